@@ -25,6 +25,10 @@ SERVERS, OURS = ("rabbitmq", "seaweedfs"), ("scheduler", "worker-prepare", "work
 
 def test_no_job_is_lost(tmp_path):
     with released() as old, guardian.scratch("test-pods") as folder:
+        # That version could not read a keyring through a kubelet's symbolic links, and so ended no
+        # job. node/test_node.py upgrades such a farm; this one must be at work when it is upgraded.
+        files = old / "storage/files.py"
+        files.write_text(files.read_text().replace("os.O_RDONLY | os.O_NOFOLLOW", "os.O_RDONLY"))
 
         def in_old_image(_, container):
             variables = {**container.variables, "PYTHONPATH": str(old)}
