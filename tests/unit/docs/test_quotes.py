@@ -22,8 +22,11 @@ MESSAGES = re.findall(r"^\| `([^`]+)` \|", TROUBLESHOOTING, re.MULTILINE)
 
 
 def phrases(tree: ast.AST) -> Iterator[str]:
-    """Yield the texts of a module, with `…` for what is put into them."""
+    """Yield the texts of a module, with `…` for what is put into them, but no docstrings."""
+    docstrings = {node.value for node in ast.walk(tree) if isinstance(node, ast.Expr)}
     for node in ast.walk(tree):
+        if node in docstrings:
+            continue
         if isinstance(node, ast.Constant) and isinstance(node.value, str):
             yield node.value
         elif isinstance(node, ast.JoinedStr):
