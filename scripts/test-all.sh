@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
 # Run the named shards of the whole test suite, or all of them. A failed shard does not stop the others.
 #   scripts/test-all.sh [SHARD...]        scripts/test-all.sh --list
+# With EVERY_COMBINATION=1 the test matrices are not thinned out.
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 unset PYTHONDONTWRITEBYTECODE # as in test.sh
@@ -14,7 +15,9 @@ declare -rA FOLDERS=(
   [compiler]=$(echo tests/{integration,unit}/{compiler,graph})
 )
 
-slow_tests() { .venv/bin/pytest -n 4 --durations=25 -m slow "$@"; }
+slow_tests() {
+  .venv/bin/pytest -n 4 --durations=25 -m slow ${EVERY_COMBINATION:+--every-combination} "$@"
+}
 
 # shellcheck disable=SC2086,SC2046,SC2048 # the lists of folders are meant to be split into words
 run() {

@@ -4,6 +4,7 @@ name: test-all
 on:
   schedule:
     - cron: "17 2 * * 6"
+    - cron: "17 2 1 * *" # once a month the test matrices are not thinned out
   workflow_dispatch:
 
 permissions:
@@ -20,9 +21,10 @@ jobs:
       matrix:
         shard: [quick, deploy, farm, vendors, compiler, commands, rabbitmq4]
     runs-on: ubuntu-24.04
-    timeout-minutes: 120
+    timeout-minutes: 360
     env:
       SHARD: ${{ matrix.shard }}
+      EVERY_COMBINATION: ${{ github.event.schedule == '17 2 1 * *' && '1' || '' }}
     steps:
       - uses: actions/checkout@3d3c42e5aac5ba805825da76410c181273ba90b1 # v7.0.1
         with: {persist-credentials: false, fetch-depth: 0} # tests build the released agents
@@ -39,4 +41,4 @@ jobs:
       - name: Run the shard as root, which the tests of images and of a Kubernetes node need
         run: |
           sudo git config --system safe.directory "$PWD"
-          sudo --preserve-env=CI env "PATH=$PATH" make test-all SHARD="$SHARD"
+          sudo --preserve-env=CI,EVERY_COMBINATION env "PATH=$PATH" make test-all SHARD="$SHARD"
