@@ -50,20 +50,23 @@ def recurrent_f32(layer: RecurrentF32Layer, prefix: str, machine: Machine) -> Ke
         packed = compact.as_half(packed) if half else packed
         constants += constants_of(f"{prefix}_{name}", machine, packed, np.pad(bias, more))
     constants += peepholes_of(layer, prefix, far=bool(machine.flash))
-    back = round_up(first, width)
+    back_at, back = rows, round_up(first, width)
     functions: dict[str, Snippet]
     if machine.scalar_arm:
         lanes = 4 if machine.dual_issue else 2
         values = {"lanes": lanes, "assembly": machine.multiply_add}
         functions = {"exponentials": shared("recurrent/exponentials_f32", _EXPONENTIALS, **values)}
         back = max(0 if layer.kind == "lstm" else back, round_up(size, lanes))
+        if layer.peepholes is not None:  # the last lanes of two gates must not reach `back`
+            back_at = max(rows, size + round_up(2 * size, lanes))
     else:
         functions = {each: curves.curve(each, helium=machine.helium) for each in _CURVES}
     functions["product"] = product
-    floats = joined = max(rows + back, round_up(rows, width))
+    floats = joined = max(back_at + back, round_up(rows, width))
     if "input" not in matrices:
         floats += matrices["gates"][0].shape[1]
     facts = {"first": first, "width": width, "joined": joined, "paired": machine.dual_issue}
+    facts["back_at"] = back_at
     names = {"exponentials": ""} | {role: snippet.name for role, snippet in functions.items()}
     library = (*curves.library(helium=machine.helium), *machine.library)
     return KernelCode(

@@ -104,9 +104,10 @@ def recurrent(layer: RecurrentF32Layer, function: str, core: CoreRecord) -> Kern
     functions = {kind: curves.curve(kind, helium=False) for kind in ("logistic", "tanh")}
     functions["product"] = shared("soft_float/gates", "nn_multiply_gates")
     names = {"exponentials": ""} | {role: snippet.name for role, snippet in functions.items()}
+    facts = {"first": first, "width": 1, "back_at": rows}
     return KernelCode(
         function,
-        body("recurrent/recurrent_f32", name=function, layer=layer, first=first, width=1, **names),
+        body("recurrent/recurrent_f32", name=function, layer=layer, **facts, **names),
         tuple(constants),
         scratch_bytes=4 * (rows + first),
         snippets=(_sums(core), _matrix(core), *functions.values()),
