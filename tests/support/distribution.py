@@ -13,7 +13,7 @@ _LONG = tuple(
     for name in (
         *("farm/chaos", "farm/jobs", "farm/processes", "farm/versions", "client/amqp"),
         *("project/install", "observability/metrics", "deploy/pods", "docs", "web"),
-        *("deploy/images", "deploy/node", "accuracy"),
+        *("deploy/images", "deploy/node"),
     )
 )
 # Folders and files whose tests need RabbitMQ or the S3 server, of which each process has its own.
@@ -27,7 +27,7 @@ _SERVED = tuple(
     )
 )
 _WITH_SERVERS = ("gw0", "gw1", "gw2")
-# These share a farm, a browser, images or an environment, so one process runs all tests of one name.
+# These share a farm, a browser, images or an environment, so one process runs all of one name.
 _TOGETHER = (
     *_SERVED,
     "tests/integration/module/exports",

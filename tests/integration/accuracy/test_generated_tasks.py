@@ -104,7 +104,9 @@ def summary(verdicts: list[Verdict]) -> str:
     return "\n".join([*lines, f"{len(verdicts)} tasks: {refused} refused, {lost} lost a part"])
 
 
-@pytest.mark.parametrize("count", [14, pytest.param(224, marks=pytest.mark.slow)])
+@pytest.mark.parametrize(
+    "count", [14, pytest.param(224, marks=(pytest.mark.slow, pytest.mark.exhaustive))]
+)
 def test_intervals_hold_and_nothing_is_lost_silently(count, tmp_path):
     verdicts = [verdict_on(seed, tmp_path / str(seed)) for seed in range(count)]
     print(summary(verdicts))

@@ -108,7 +108,9 @@ def test_convolutions_and_pools(seed, core, options, tmp_path):
 
 
 @pytest.mark.parametrize(("core", "options"), WAYS)
-@pytest.mark.parametrize("size", [1, 7, *(pytest.param(n, marks=pytest.mark.slow) for n in (2, 26))])
+@pytest.mark.parametrize(
+    "size", [1, 7, *(pytest.param(n, marks=pytest.mark.slow) for n in (2, 26))]
+)
 def test_cells_with_ordinary_and_saturated_gates(size, core, options, tmp_path):
     model = cells(size, depth=3 if size % 2 else 4)
     source = check(model, core, options, tmp_path, scales=(1.0, 30.0, 1e30), tolerance=2e-5)

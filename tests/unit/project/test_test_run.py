@@ -102,6 +102,18 @@ def test_a_thinned_matrix_keeps_every_pair_and_its_quick_cases(tmp_path: Path) -
     assert quick <= thinned
 
 
+def test_an_exhaustive_case_runs_only_with_every_combination(tmp_path: Path) -> None:
+    (tmp_path / "test_a.py").write_text(
+        "import pytest\n"
+        "@pytest.mark.parametrize('n', [1, pytest.param(2, marks=pytest.mark.exhaustive)])\n"
+        "def test_it(n): pass\n"
+    )
+    words = ("--disable-plugin-autoload", "-p", pairwise.__name__, "--collect-only")
+    for more, cases in (((), ["1"]), (("--every-combination",), ["1", "2"])):
+        printed = run_pytest(tmp_path, tmp_path, *words, *more)
+        assert re.findall(r"test_it\[(.)\]", printed) == cases
+
+
 def test_a_matrix_of_two_parameters_keeps_each_value_as_often_as_asked() -> None:
     cases = list(itertools.product("abcdef", "xyz"))
     kept = [value for index in pairwise.covering(cases, set(), each=2) for value in cases[index]]

@@ -20,6 +20,7 @@ def test_killed_at_random_every_job_ends_once() -> None:
 
 
 @pytest.mark.slow
+@pytest.mark.exhaustive
 def test_three_hundred_jobs_end_once() -> None:
     assert run(FULL, SEED).problems == []
 
@@ -29,5 +30,6 @@ def test_outages_change_no_result() -> None:
 
 
 @pytest.mark.slow
+@pytest.mark.exhaustive
 def test_outages_of_two_minutes_change_no_result_of_two_hundred_jobs() -> None:
     assert outages.run(outages.LONG, SEED).problems == []
