@@ -15,6 +15,7 @@ from tests.integration.compiler.operators.simulate import NAME, compile_for
 from tests.unit.compiler.onnx_networks import Net, quantised, samples
 from tests.unit.models.samples.files import npz
 from tinymlaas.compiler.integer_io import with_integer_io
+from tinymlaas.contract.evaluation import Criteria
 from tinymlaas.graph.from_onnx.reading import OnnxModel
 from tinymlaas.sandbox import job_files
 from tinymlaas.targets import catalog
@@ -90,7 +91,9 @@ def costs(model: bytes, folder: Path) -> dict[str, int]:
 def test_both_formats_cost_the_same(seed, tmp_path):
     real = network(seed)
     inputs = samples(real, 8)
-    tflite = quantise(Request(real, "real.onnx", npz(x=np.stack(inputs)), "x.npz"), tmp_path).model
+    plain = Criteria(accept_loss=True)  # or some layers might stay in float, unlike onnxruntime's
+    request = Request(real, "real.onnx", npz(x=np.stack(inputs)), "x.npz", criteria=plain)
+    tflite = quantise(request, tmp_path).model
     qdq = with_integer_io(quantised(real, calibration=inputs), "qdq.onnx", {}).model
     wanted = costs(tflite, tmp_path / "tflite")
     assert costs(qdq, tmp_path / "onnx") == pytest.approx(wanted, rel=_SHARE)
