@@ -1,4 +1,4 @@
-"""Thins out the slow cases of a test matrix, so that `make test-all` ends within two hours.
+"""Thins out the slow cases of a test matrix, to shorten `make test-all`.
 
 `@pytest.mark.pairwise` keeps enough cases that every two values of different parameters still meet
 in one of them. In a matrix of only two parameters that would be all cases, so there
