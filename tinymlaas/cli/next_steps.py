@@ -53,7 +53,10 @@ def _where_it_fits(model: Path) -> str:
 
 
 def try_compressing(options: Options) -> str:
-    """Return the hint to compress a model, without the options that are given already."""
+    """Return the hint that suggests ``--max-loss`` for a model that is too large.
+
+    It asks for ``--calibration`` and ``--data`` only if the user has not given them.
+    """
     from tinymlaas.contract.compressed_modules import TRY_COMPRESSING
 
     hint = TRY_COMPRESSING

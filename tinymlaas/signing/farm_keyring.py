@@ -71,7 +71,10 @@ class FarmKeyring:
         return keyring is not None and any(pool_builder(pool) in k.builders for k in keyring.keys)
 
     def distrust(self, pool: str, key: str) -> Fault | None:
-        """Return why `pool` may not sign with this key; None if it may, or without a keyring."""
+        """Return the reason why the farm's keyring does not let `pool` sign modules with `key`.
+
+        Return None if the keyring allows it, or if the farm has no keyring.
+        """
         keyring = self._keyring
         if keyring is None:
             return None

@@ -61,12 +61,12 @@ class VerifiedModule:
 
     @property
     def key(self) -> PublicKey:
-        """The public key of the first accepted signature, the one that signed `statement`."""
+        """The public key that signed the module's provenance; the first, if several did."""
         return self.keys[0]
 
     @property
     def manifest(self) -> ModuleManifest:
-        """The verified module's description: its target, how it was verified, and so on."""
+        """The module's metadata, such as the core that it was compiled for and its tensors."""
         return self.archive.manifest
 
 

@@ -58,7 +58,7 @@ def _read_little_at_once(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(batches, "_PIECE_BYTES", 2 * 30 * HOP)
 
 
-@pytest.mark.parametrize("board", ["host", pytest.param("mps2-an386", marks=pytest.mark.slow)])
+@pytest.mark.parametrize("board", ["host", "mps2-an386"])
 @pytest.mark.slow
 def test_parts_continue_each_other_and_files_do_not(
     cli: Cli, monkeypatch: pytest.MonkeyPatch, board: str

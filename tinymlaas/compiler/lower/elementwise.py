@@ -60,7 +60,10 @@ def binary(context: Context) -> None:
 
 
 def _reals(kind: str, first: Affine, second: Affine, target: Affine, shift: int) -> list[float]:
-    """Return an elementwise operator's rescaling multipliers, before conversion to fixed point."""
+    """Return the multipliers with which a quantised ADD, MUL or the like rescales its values.
+
+    They follow from the scales of its two inputs and its output, and are not yet in fixed point.
+    """
     if kind == "mul":
         return [ratio(first, target, second.scale)]
     if kind == "prelu":

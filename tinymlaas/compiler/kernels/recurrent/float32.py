@@ -57,7 +57,9 @@ def recurrent_f32(layer: RecurrentF32Layer, prefix: str, machine: Machine) -> Ke
         values = {"lanes": lanes, "assembly": machine.multiply_add}
         functions = {"exponentials": shared("recurrent/exponentials_f32", _EXPONENTIALS, **values)}
         back = max(0 if layer.kind == "lstm" else back, round_up(size, lanes))
-        if layer.peepholes is not None:  # the last lanes of two gates must not reach `back`
+        if layer.peepholes is not None:
+            # The input and forget gates are written `lanes` floats at a time. The second scratch
+            # buffer, which starts `back_at` floats in, must lie beyond the last of these writes.
             back_at = max(rows, size + round_up(2 * size, lanes))
     else:
         functions = {each: curves.curve(each, helium=machine.helium) for each in _CURVES}
