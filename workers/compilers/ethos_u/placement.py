@@ -6,10 +6,16 @@ the bit. The faults named here are those of Vela 5.2.0.
 
 from __future__ import annotations
 
+from collections.abc import Iterable, Iterator
+from dataclasses import dataclass
+
+import numpy as np
+
 from tinymlaas.compiler.lower.table import OPERATORS
 from tinymlaas.contract.tensors import DType
 from tinymlaas.graph import ABSENT, Graph, Operator, Tensor
 from tinymlaas.graph.operators import WEIGHTED
+from tinymlaas.models.arrays import Array
 
 # The operators that Vela gets to see. One that is new to our compiler stays on the core until it
 # has been tested on the NPU and added here. These were tested, and are left out on purpose:
@@ -32,6 +38,24 @@ _ON_U85 = {"BATCH_MATMUL", "RESIZE_NEAREST_NEIGHBOR", "REVERSE_V2"}
 # Of TensorFlow 1's uint8 operators, those whose results on the NPU equal LiteRT's.
 _AS_UINT8 = {"ADD", "CONV_2D", "DEPTHWISE_CONV_2D", "FULLY_CONNECTED", "MAX_POOL_2D"}
 _MAX_DEPTH = 1 << 16  # of what one output sums: for more, Vela refuses the whole model
+_CACHED = {"CONV_2D", "DEPTHWISE_CONV_2D", "FULLY_CONNECTED"}  # Vela reuses their encoded weights
+_SAME_SCALE = 1e-4  # closer scales may round to one multiplier, which for int16 has only 15 bits
+
+
+@dataclass(frozen=True, eq=False)
+class _Encoding:
+    """What Vela encodes with a layer's weights. `scales` lead from its sums to its output."""
+
+    zero_point: int
+    biases: Array
+    scales: Array
+
+    def clashes(self, other: _Encoding) -> bool:
+        """Return whether the two differ in a way that Vela's cache does not notice."""
+        return self.zero_point != other.zero_point or (
+            bool(np.any(self.biases != other.biases))
+            and np.allclose(self.scales, other.scales, rtol=_SAME_SCALE, atol=0)
+        )
 
 
 def on_cpu(graph: Graph, accelerator: str, *, folds: bool = False) -> list[int]:
@@ -40,13 +64,39 @@ def on_cpu(graph: Graph, accelerator: str, *, folds: bool = False) -> list[int]:
     `folds` says that our compiler folds constants.
     """
     folded = _computed_from_constants(graph) if folds else set()
-    return [
+    places = {
         each.origin.place
         for each in graph.operators
         if not folded.isdisjoint((*each.inputs, *each.outputs))
         or not _is_tested(each)
         or _stays(each, u85="u85" in accelerator)
-    ]
+    }
+    others = (each for each in graph.operators if each.origin.place not in places)
+    return sorted(places.union(each.origin.place for each in _mistaken_for_another(others)))
+
+
+def _mistaken_for_another(operators: Iterable[Operator]) -> Iterator[Operator]:
+    """Yield the layers that Vela would confuse with an earlier one that has the same weights.
+
+    Vela caches encoded weights by their bytes, although it has subtracted their zero point. The
+    biases are stored with them, and are encoded again only if the scales differ.
+    """
+    on_npu: dict[tuple[bytes, int], list[_Encoding]] = {}
+    for layer in (each for each in operators if each.name in _CACHED):
+        (source, weights, bias, *_), result = (*layer.inputs, ABSENT), layer.outputs[0]
+        if weights.data is None or not (source.affine and weights.affine and result.affine):
+            continue
+        own = _Encoding(
+            weights.affine.zero_point,
+            np.zeros(1) if bias.data is None else bias.data.ravel(),
+            weights.affine.scales.astype(np.float64) * source.affine.scale / result.affine.scale,
+        )
+        channels = weights.shape[-1 if layer.name == "DEPTHWISE_CONV_2D" else 0]
+        earlier = on_npu.setdefault((weights.data.tobytes(), channels), [])
+        if any(map(own.clashes, earlier)):
+            yield layer
+        else:
+            earlier.append(own)
 
 
 def _computed_from_constants(graph: Graph) -> set[Tensor]:

@@ -13,10 +13,16 @@ from tests.unit.compiler.operators import test_pools_and_sums as sums
 from tests.unit.compiler.operators import test_single_input_operators as single
 from tests.unit.compiler.operators import test_state as state
 from tests.unit.compiler.operators import test_weighted_operators as weighted
-from tests.unit.compiler.operators.networks import KIND
+from tests.unit.compiler.operators.networks import KIND, weights_of
+from tests.unit.compiler.operators.options import (
+    Conv2DOptions,
+    DepthwiseConv2DOptions,
+    FullyConnectedOptions,
+)
 from tests.unit.compiler.operators.random_cases import Case, draw, merged, values
 from tests.unit.compiler.operators.running import Oracle, assert_equal
 from tests.unit.compiler.operators.schema import Model, T
+from tests.unit.compiler.operators.test_further import litert
 from tests.unit.compiler.operators.test_mlperf import MODELS, content, samples
 from tests.unit.workers.compilers.ethos_u.graphs import GRAPHS
 from tests.unit.workers.compilers.ethos_u.running import Module, gated, network
@@ -114,6 +120,42 @@ def test_random_operators(case: Case, tmp_path: Path) -> None:
 @pytest.mark.parametrize("name", ["constant_output", "computed_weights", "long_rows"])
 def test_what_vela_loses_or_refuses_stays_on_the_core(name: str, tmp_path: Path) -> None:
     equals_tflm(GRAPHS[name], "ethos-u85-256", tmp_path)
+
+
+LAYERS = {  # the shape of the weights, and the options
+    "CONV_2D": ((4, 3, 3, 4), Conv2DOptions(0, 1, 1, 1, 1)),
+    "DEPTHWISE_CONV_2D": ((1, 3, 3, 4), DepthwiseConv2DOptions(0, 1, 1, 1, 1, 1)),
+    "FULLY_CONNECTED": ((4, 4), FullyConnectedOptions(keep_num_dims=True)),
+}
+
+
+def twin(name: str, bias: int | None, scale: float = 0.002, zero: int = 0) -> Model:
+    """A layer with the same weights every time. With a `zero` point for them, it is uint8."""
+    model, (shape, options) = Model(), LAYERS[name]
+    dtype = "uint8" if zero else "int8"
+    image = T((1, 5, 5, 4), dtype, 0.05, 100)
+    inputs = [model.input(image), model.add(T(shape, dtype, scale, zero, weights_of(shape)))]
+    if bias is not None:
+        inputs.append(model.add(T((4,), "int32", 0.05 * scale, 0, np.full(4, bias))))
+    model.outputs.append(model.op(name, inputs, image, options))
+    return model
+
+
+@pytest.mark.parametrize(("name", "bias"), [*((name, -5000) for name in LAYERS), ("CONV_2D", None)])
+def test_equal_weights_keep_their_own_biases(name: str, bias: int | None, tmp_path: Path) -> None:
+    equals_tflm(merged([twin(name, 5000), twin(name, bias)]), "ethos-u55-64", tmp_path)
+
+
+def test_equal_weights_keep_their_own_zero_points(tmp_path: Path) -> None:
+    model = merged([twin("CONV_2D", 0, 2**-9, zero=120), twin("CONV_2D", 0, 2**-10, zero=130)])
+    data, rng = model.to_bytes(), np.random.default_rng(1)
+    inputs = [values(rng, model.tensors[n]) for n in model.inputs]
+    assert_equal(Module(data, "ethos-u55-64", tmp_path).run(inputs), litert(data, inputs))
+
+
+def test_equal_weights_stay_on_the_npu_with_equal_biases_or_other_scales(tmp_path: Path) -> None:
+    model = merged([twin("CONV_2D", 5000), twin("CONV_2D", 5000), twin("CONV_2D", 0, 0.003)])
+    assert origins(equals_tflm(model, "ethos-u55-64", tmp_path)) == ["DRIVER"]
 
 
 @pytest.mark.pairwise(each=1)
