@@ -38,6 +38,7 @@ _ON_U85 = {"BATCH_MATMUL", "RESIZE_NEAREST_NEIGHBOR", "REVERSE_V2"}
 # Of TensorFlow 1's uint8 operators, those whose results on the NPU equal LiteRT's.
 _AS_UINT8 = {"ADD", "CONV_2D", "DEPTHWISE_CONV_2D", "FULLY_CONNECTED", "MAX_POOL_2D"}
 _MAX_DEPTH = 1 << 16  # of what one output sums: for more, Vela refuses the whole model
+_LEAST_SLOPE = 2.0**-31  # Vela's table for LEAKY_RELU is wrong where the slope needs a longer shift
 _CACHED = {"CONV_2D", "DEPTHWISE_CONV_2D", "FULLY_CONNECTED"}  # Vela reuses their encoded weights
 _SAME_SCALE = 1e-4  # closer scales may round to one multiplier, which for int16 has only 15 bits
 
@@ -69,6 +70,7 @@ def on_cpu(graph: Graph, accelerator: str, *, folds: bool = False) -> list[int]:
         for each in graph.operators
         if not folded.isdisjoint((*each.inputs, *each.outputs))
         or not _is_tested(each)
+        or _is_nearly_flat(each)
         or _stays(each, u85="u85" in accelerator)
     }
     others = (each for each in graph.operators if each.origin.place not in places)
@@ -130,6 +132,15 @@ def _stays(operator: Operator, *, u85: bool) -> bool:
         return one != other and max(len(one), len(other)) > 2
     # How a U55 divides at the edge is not documented.
     return name == "AVERAGE_POOL_2D" and not u85 and _is_padded(operator)
+
+
+def _is_nearly_flat(operator: Operator) -> bool:
+    """Return whether this is a LEAKY_RELU whose slope is too small for Vela, yet not zero."""
+    if operator.name != "LEAKY_RELU":
+        return False
+    given, made = operator.inputs[0].affine, operator.outputs[0].affine
+    slope = abs(operator.option("alpha")) * given.scale / made.scale if given and made else 0
+    return bool(0 < slope < _LEAST_SLOPE)
 
 
 def _is_tested(operator: Operator) -> bool:

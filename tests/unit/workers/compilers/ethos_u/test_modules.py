@@ -18,6 +18,7 @@ from tests.unit.compiler.operators.options import (
     Conv2DOptions,
     DepthwiseConv2DOptions,
     FullyConnectedOptions,
+    LeakyReluOptions,
 )
 from tests.unit.compiler.operators.random_cases import Case, draw, merged, values
 from tests.unit.compiler.operators.running import Oracle, assert_equal
@@ -120,6 +121,14 @@ def test_random_operators(case: Case, tmp_path: Path) -> None:
 @pytest.mark.parametrize("name", ["constant_output", "computed_weights", "long_rows"])
 def test_what_vela_loses_or_refuses_stays_on_the_core(name: str, tmp_path: Path) -> None:
     equals_tflm(GRAPHS[name], "ethos-u85-256", tmp_path)
+
+
+@pytest.mark.parametrize(("alpha", "steps"), [(0, 1), (1e-9, 1), (1e-12, 2), (-1.5e-10, 2)])
+def test_a_slope_that_is_nearly_zero(alpha: float, steps: int, tmp_path: Path) -> None:
+    model, row = Model(), T((1, 2000), "int8", 0.02, 78)
+    model.outputs.append(model.op("LEAKY_RELU", [model.input(row)], row, LeakyReluOptions(alpha)))
+    module = equals_tflm(merged([model, alone("HARD_SWISH", *KIND)]), "ethos-u55-64", tmp_path)
+    assert len(origins(module)) == steps
 
 
 LAYERS = {  # the shape of the weights, and the options
