@@ -64,11 +64,16 @@ class Farm:
             if more.pod.name == source:
                 self.node.network.link(more.name, target)
 
+    def hand_out_keyring(self, folder: Path) -> Path:
+        """Write the farm's present keyring into a client's folder, and return the file."""
+        keyring = folder / "keyring.json"
+        keyring.write_text(self.cluster.data("ConfigMap", "keyring")["keyring.json"])
+        return keyring
+
     @contextlib.contextmanager
     def client(self, folder: Path, **more: str) -> Iterator[Client]:
         """Return the tenant's client on the node, which trusts the farm's keyring."""
-        keyring = folder / "keyring.json"
-        keyring.write_text(self.cluster.data("ConfigMap", "keyring")["keyring.json"])
+        keyring = self.hand_out_keyring(folder)
         with pytest.MonkeyPatch.context() as patch:
             for name, value in (self.variables(f"tenant-{TENANT}") | more).items():
                 patch.setenv(name, value)

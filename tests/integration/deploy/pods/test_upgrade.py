@@ -21,6 +21,7 @@ pytestmark = [
 
 MODEL = ROOT / "examples" / "digits" / "digits_int8.tflite"
 SERVERS, OURS = ("rabbitmq", "seaweedfs"), ("scheduler", "worker-prepare", "worker-cmsis-nn")
+BUILDERS = ("worker-cmsis-nn", "worker-native")
 
 
 def test_no_job_is_lost(tmp_path):
@@ -48,7 +49,7 @@ def test_no_job_is_lost(tmp_path):
             def keep_busy():
                 submit()
                 submit()
-                workers = [each for each in farm.pods.values() if each.pod.name == OURS[-1]]
+                workers = [each for each in farm.pods.values() if each.pod.name in BUILDERS]
                 deadline = time.monotonic() + 300
                 while not any(each.page(9100, "/readyz")[1].strip() == "busy" for each in workers):
                     assert time.monotonic() < deadline, [job.status() for job in jobs[-2:]]
@@ -61,6 +62,12 @@ def test_no_job_is_lost(tmp_path):
             for pod in (each for each in farm.cluster.pods() if each.name in SERVERS):
                 keep_busy()
                 farm.pods[pod.name].become(pod)
+            # The changelog asks for the pool `native` and its key before the new schedulers.
+            # Its worker is not ready until one of those has declared its queue.
+            farm.one_more("worker-native")
+            for name in OURS:
+                farm.pods[name].update_volumes(farm.cluster)
+            farm.hand_out_keyring(tmp_path)
             for name in OURS:  # as with maxUnavailable: 0
                 new = farm.one_more(name)
                 new.await_probe(new.main, "readinessProbe")
@@ -70,4 +77,4 @@ def test_no_job_is_lost(tmp_path):
             for number, job in enumerate(jobs):
                 done = job.result(600)
                 assert done.status is JobState.DONE, (number, done.reasons)
-                job.fetch(tmp_path / str(number))  # which verifies it by the keyring of before
+                job.fetch(tmp_path / str(number))  # which verifies its signature
