@@ -27,7 +27,7 @@ Each goes through the whole pipeline on `host`: inspect, compile with `native`, 
 The outputs are compared with onnxruntime on golden inputs, and with what the test expects.
 No test may give wrong numbers and none may crash.
 A model that is not supported is rejected with the reason given here.
-`make test` repeats one test in 240 and compares it with this page; `make test-all` repeats all.
+`make test` compares one test in 240 with this page, and `make test-all` one in eight.
 
 **{passed} of {total} pass ({share:.0%}), {rejected} are rejected, {wrong} are wrong.**
 

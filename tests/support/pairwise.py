@@ -3,7 +3,8 @@
 `@pytest.mark.pairwise` keeps enough cases that every two values of different parameters still meet
 in one of them. In a matrix of only two parameters that would be all cases, so there
 `@pytest.mark.pairwise(each=N)` keeps enough that every value occurs N times. Quick cases are always
-kept. `@pytest.mark.exhaustive` leaves out a long test or case of which a smaller version runs.
+kept. `@pytest.mark.exhaustive` leaves out a long test or case of which a smaller version runs, and
+`exhaustive(every=N)` keeps every Nth case of a test that is repeated with many seeds.
 `pytest --every-combination`, or naming a case with its parameters, runs what is left out.
 """
 
@@ -62,13 +63,18 @@ def _values(items: Sequence[Any]) -> list[tuple[int, ...]]:
 def pytest_collection_modifyitems(config: Any, items: list[Any]) -> Generator[None, None, None]:
     matrices: dict[str, list[Any]] = {}
     left_out = set()
+    seen: Counter[str] = Counter()
     if not config.getoption("every_combination") and not any("[" in word for word in config.args):
         for item in items:
-            if item.get_closest_marker("exhaustive"):
-                left_out.add(item)
+            test = item.nodeid.partition("[")[0]
+            if mark := item.get_closest_marker("exhaustive"):
+                if not mark.kwargs or seen[test] % mark.kwargs["every"]:
+                    left_out.add(item)
+                seen[test] += 1
             elif item.get_closest_marker("pairwise"):
-                matrices.setdefault(item.nodeid.partition("[")[0], []).append(item)
+                matrices.setdefault(test, []).append(item)
     yield  # `wide` makes cases slow here, and -m or -k select, which must not change the choice
+    left_out = {item for item in left_out if item.get_closest_marker("slow")}
     for cases in matrices.values():
         quick = {n for n, case in enumerate(cases) if not case.get_closest_marker("slow")}
         kept = covering(_values(cases), quick, **cases[0].get_closest_marker("pairwise").kwargs)

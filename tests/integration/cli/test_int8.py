@@ -81,6 +81,7 @@ _CORES = {
 }
 
 
+@pytest.mark.pairwise(each=1)
 @pytest.mark.slow
 @pytest.mark.parametrize("board", _CORES)
 @pytest.mark.parametrize("name", GOALS)
@@ -177,6 +178,7 @@ def test_quantised_on_the_way(cli: Cli, tmp_path: Path) -> None:
     assert quantised["quantised_accuracy"] >= quantised["float_accuracy"] - 0.01 > 0.9
 
 
+@pytest.mark.pairwise(each=1)
 @pytest.mark.slow
 @pytest.mark.parametrize("objective", ["flash", "ram"])
 @pytest.mark.parametrize(

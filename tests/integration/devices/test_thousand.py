@@ -17,6 +17,7 @@ USUAL, MOVING, SLEEPING, STRANGERS, FLIPPED = 830, 100, 50, 20, 10
 ABLE = USUAL + MOVING + SLEEPING
 
 
+@pytest.mark.exhaustive  # test_fleet.py has the same faults in small fleets
 @pytest.mark.slow
 def test_a_good_module_reaches_all_and_stays_and_a_bad_one_never_leaves_the_canary(
     site: Site, simulator: Path, tmp_path: Path

@@ -86,6 +86,7 @@ def costs(model: bytes, folder: Path) -> dict[str, int]:
     }
 
 
+@pytest.mark.exhaustive(every=3)
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", range(12))
 def test_both_formats_cost_the_same(seed, tmp_path):

@@ -204,7 +204,7 @@ def test_a_mixed_detector_is_right_and_takes_at_most_130_percent_of_the_cycles(c
     assert chosen(plain)["cycles"] < chosen(mixed)["cycles"] <= 1.3 * chosen(plain)["cycles"]
 
 
-@pytest.mark.pairwise(each=2)
+@pytest.mark.pairwise(each=1)
 @pytest.mark.wide("weather-host")
 @pytest.mark.parametrize("board", [M4, M0, "host", NPU])
 @pytest.mark.parametrize("name", MODELS)

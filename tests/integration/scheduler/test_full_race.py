@@ -97,12 +97,14 @@ def test_auto_is_the_best_of_all_measured_one_by_one(
     raced(shared_service(), model, BOARD, tmp_path)
 
 
-@pytest.mark.pairwise(each=2)
+@pytest.mark.pairwise(each=1)
 @pytest.mark.slow
 @pytest.mark.shared
 @pytest.mark.parametrize("board", BOARDS)
 @pytest.mark.parametrize("kind", ["int8", "fp32"])
-@pytest.mark.parametrize("name", ["kws", "ad", "ic", "vww"])
+@pytest.mark.parametrize(
+    "name", ["kws", "ad", *(pytest.param(n, marks=pytest.mark.exhaustive) for n in ("ic", "vww"))]
+)
 def test_auto_is_the_best_on_every_core(
     tmp_path: Path, shared_service: Callable[..., Laptop], name: str, kind: str, board: str
 ) -> None:

@@ -105,13 +105,18 @@ def test_a_thinned_matrix_keeps_every_pair_and_its_quick_cases(tmp_path: Path) -
 def test_an_exhaustive_case_runs_only_with_every_combination(tmp_path: Path) -> None:
     (tmp_path / "test_a.py").write_text(
         "import pytest\n"
-        "@pytest.mark.parametrize('n', [1, pytest.param(2, marks=pytest.mark.exhaustive)])\n"
+        "slow, long = pytest.mark.slow, pytest.mark.exhaustive\n"
+        "@pytest.mark.parametrize('n', ['x', pytest.param('y', marks=(slow, long))])\n"
         "def test_it(n): pass\n"
+        "later = [pytest.param(n, marks=slow) for n in range(2, 8)]\n"
+        "@long(every=3)\n"
+        "@pytest.mark.parametrize('n', [0, 1, *later])\n"
+        "def test_seeds(n): pass\n"
     )
     words = ("--disable-plugin-autoload", "-p", pairwise.__name__, "--collect-only")
-    for more, cases in (((), ["1"]), (("--every-combination",), ["1", "2"])):
+    for more, cases in (((), "x0136"), (("--every-combination",), "xy01234567")):
         printed = run_pytest(tmp_path, tmp_path, *words, *more)
-        assert re.findall(r"test_it\[(.)\]", printed) == cases
+        assert "".join(re.findall(r"test_\w+\[(.)\]", printed)) == cases
 
 
 def test_a_matrix_of_two_parameters_keeps_each_value_as_often_as_asked() -> None:

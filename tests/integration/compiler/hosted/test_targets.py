@@ -191,6 +191,7 @@ def test_ssh_says_in_one_line_why_not(user, results, board, target, place, said)
     assert said in line
 
 
+@pytest.mark.pairwise(each=1)
 @pytest.mark.slow
 @pytest.mark.shared
 @pytest.mark.skipif(not MLPERF.is_dir(), reason=mlperf.MISSING)

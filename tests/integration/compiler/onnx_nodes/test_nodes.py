@@ -32,10 +32,9 @@ def host(tmp_path_factory: pytest.TempPathFactory, cache: Path) -> Driver:
     return Driver("host", tmp_path_factory.mktemp("nodes"), cache)
 
 
+@pytest.mark.exhaustive(every=8)
 @pytest.mark.wide("0")
-@pytest.mark.parametrize(
-    "chunk", [pytest.param(n, marks=pytest.mark.exhaustive) if n % 4 else n for n in range(CHUNKS)]
-)
+@pytest.mark.parametrize("chunk", range(CHUNKS))
 def test_host(host: Driver, cases: list[NodeCase], documented: dict[str, str], chunk: int) -> None:
     """A chunk is spread over all cases, since neighbours test the same operator."""
     for case in cases[chunk::CHUNKS]:

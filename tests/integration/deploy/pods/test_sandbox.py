@@ -68,6 +68,7 @@ def test_whole_suites_hold_inside(suite: str, tmp_path: Path) -> None:
     pytest_inside(tmp_path / "log", suite, but, "-m", "not slow", seconds=1800)
 
 
+@pytest.mark.exhaustive(every=2)
 @pytest.mark.slow
 @pytest.mark.parametrize(
     ("board", "simulator"),

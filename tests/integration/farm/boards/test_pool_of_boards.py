@@ -119,6 +119,7 @@ def test_a_board_runs_only_the_image_that_a_pool_has_signed(used, tmp_path: Path
         signed_by_farm(store, own, module)
 
 
+@pytest.mark.exhaustive
 @pytest.mark.slow
 def test_two_boards_finish_twenty_races_while_one_is_unplugged(tmp_path: Path) -> None:
     with lab(tmp_path, 2) as (desk, benches):

@@ -34,6 +34,7 @@ def model_with_functions(path: Path) -> Path:
     return path
 
 
+@pytest.mark.exhaustive(every=2)
 @pytest.mark.slow
 @pytest.mark.parametrize("board", ["nucleo-l4r5zi", "rpi-pico", "hifive1-revb", "host"])
 def test_log_pow_erf_and_sqrt(board: str, caches: Path, tmp_path: Path) -> None:

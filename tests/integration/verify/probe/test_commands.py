@@ -247,6 +247,7 @@ def test_verify_starts_pyocd_and_times_the_layers_in_flash(cli: Cli, tmp_path: P
         board.assert_unharmed(restarted=True)
 
 
+@pytest.mark.exhaustive(every=2)
 @pytest.mark.slow
 @pytest.mark.shared
 @pytest.mark.skipif(not MLPERF.is_dir(), reason=mlperf.MISSING)

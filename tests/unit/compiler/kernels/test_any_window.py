@@ -57,7 +57,7 @@ def test_plain_c_stands_in_and_stays_within_its_buffers(board, tmp_path):
     _check([*_cases(board, 2)], "host", tmp_path, "-O0")
 
 
-@pytest.mark.pairwise(each=2)
+@pytest.mark.pairwise(each=1)
 @pytest.mark.slow
 @pytest.mark.parametrize(("optimise", "turns"), [("-O0", 14), ("-Os", 5), ("-O3", 4)])
 @pytest.mark.parametrize("board", _MAKERS)

@@ -88,6 +88,7 @@ def test_plain_c_stands_in_for_the_assembly(board, tmp_path):
     _check([*_cases(firmware.BOARDS[board].target, 3)], "host", tmp_path, "-O0")
 
 
+@pytest.mark.pairwise(each=2)
 @pytest.mark.slow
 @pytest.mark.parametrize(("optimise", "each"), [("-O0", 40), ("-Os", 9), ("-O3", 7)])
 @pytest.mark.parametrize("board", ["m4", "m7", "m55", "m0plus", "rv32"])

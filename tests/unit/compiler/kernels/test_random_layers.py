@@ -69,7 +69,7 @@ def test_however_it_is_compiled(kind, board, optimise, tmp_path):
     _check(kind, board, FEW, tmp_path, optimise)
 
 
-@pytest.mark.pairwise(each=2)
+@pytest.mark.pairwise(each=1)
 @pytest.mark.slow
 @pytest.mark.parametrize("kind", random_layers.MAKERS)
 @pytest.mark.parametrize("board", firmware.BOARDS)

@@ -17,7 +17,7 @@ from hypothesis import strategies as st
 from tests.unit.compiler.operators.running import ALL_OFF, Module, Oracle, assert_equal, compiled
 from tests.unit.compiler.operators.schema import Model, T
 
-FEW, MANY = 50, 600  # cases: for every run of the tests, and for `make test-all`
+FEW, MORE, MANY = 50, 100, 600  # cases: for `make test`, `make test-all` and the monthly run
 PLAIN = 25
 CASES_A_MODEL = 25
 _RUNS = 3
@@ -27,7 +27,12 @@ Case = Callable[[st.DrawFn, Model], None]
 
 
 amounts = pytest.mark.parametrize(
-    "wanted", [pytest.param(FEW, id="few"), pytest.param(MANY, id="many", marks=pytest.mark.slow)]
+    "wanted",
+    [
+        pytest.param(FEW, id="few"),
+        pytest.param(MORE, id="more", marks=pytest.mark.slow),
+        pytest.param(MANY, id="many", marks=(pytest.mark.slow, pytest.mark.exhaustive)),
+    ],
 )
 
 
@@ -43,7 +48,9 @@ def values(rng: np.random.Generator, tensor: T) -> np.ndarray:
 
 
 def draw(case: Case, wanted: int) -> list[Model]:
-    """Return `wanted` different cases, the same every time.
+    """Return `wanted` different cases.
+
+    They are drawn from a seed, but Hypothesis also tries the constants in our imported modules.
 
     Raises:
         AssertionError: there are fewer.

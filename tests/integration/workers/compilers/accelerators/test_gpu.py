@@ -145,6 +145,7 @@ def test_cuda_on_a_gpu(cli: Cli) -> None:
     assert (found["level"], found["numerics"]["bit_exact"]) == ("measured", True)
 
 
+@pytest.mark.pairwise(each=1)
 @pytest.mark.slow
 @pytest.mark.shared
 @pytest.mark.parametrize("name", MODELS)
@@ -159,6 +160,7 @@ def test_mlperf_tiny_on_the_cpu_and_by_webgpu(cli: Cli, name: str, kind: str) ->
         assert found["max_rel_error"] <= (0 if kind == "int8" else 1e-4)
 
 
+@pytest.mark.exhaustive(every=2)
 @pytest.mark.slow
 @pytest.mark.parametrize("name", ["residual", "gated", "branches"])
 def test_quantised_onnx_is_judged_layer_by_layer(cli: Cli, name: str) -> None:

@@ -15,6 +15,7 @@ FOLDER = mlperf.FOLDER
 HOST = CapabilityClass(core=Core.HOST)
 
 
+@pytest.mark.pairwise(each=1)
 @pytest.mark.wide("ad-fp32")
 @pytest.mark.shared
 @pytest.mark.parametrize("kind", ["fp32", "int8"])

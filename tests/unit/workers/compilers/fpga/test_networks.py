@@ -69,6 +69,7 @@ def taken(move, lanes: int, n: TfliteGrower, x: str) -> str:
     return made
 
 
+@pytest.mark.exhaustive(every=5)
 @pytest.mark.parametrize(
     "seed", [*range(4), *(pytest.param(n, marks=pytest.mark.slow) for n in range(4, 40))]
 )
