@@ -155,7 +155,6 @@ def test_a_model_that_stays_float_is_compiled_if_it_fits(cli: Cli) -> None:
     assert "--max-loss" not in refused.err
 
 
-@pytest.mark.exhaustive(every=2)
 @pytest.mark.slow
 @pytest.mark.parametrize("board", ["arduino-mega2560", "msp-exp430fr5994", "rpi-pico"])
 def test_packed_weights_on_small_cores(cli: Cli, board: str) -> None:

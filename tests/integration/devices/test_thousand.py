@@ -1,4 +1,4 @@
-"""1,000 simulated devices in a bad world: loss, changing ports, sleep, other keys, flipped bits."""
+"""Up to 1,000 simulated devices with loss, changing ports, sleep, other keys and flipped bits."""
 
 from __future__ import annotations
 
@@ -13,15 +13,16 @@ from tinymlaas.contract.fleet import DeviceCounts, RolloutStatus
 from tinymlaas.signing.keys import LocalSigner
 
 PLAN = {"groups": ("5", "20%", "100%"), "timeout": 60}
-USUAL, MOVING, SLEEPING, STRANGERS, FLIPPED = 830, 100, 50, 20, 10
-ABLE = USUAL + MOVING + SLEEPING
+USUAL, MOVING, SLEEPING, STRANGERS, FLIPPED = 83, 10, 5, 2, 1  # of every hundred devices
 
 
-@pytest.mark.exhaustive  # test_fleet.py has the same faults in small fleets
 @pytest.mark.slow
+@pytest.mark.parametrize("hundreds", [1, pytest.param(10, marks=pytest.mark.exhaustive)])
 def test_a_good_module_reaches_all_and_stays_and_a_bad_one_never_leaves_the_canary(
-    site: Site, simulator: Path, tmp_path: Path
+    site: Site, simulator: Path, tmp_path: Path, hundreds: int
 ) -> None:
+    able = hundreds * (USUAL + MOVING + SLEEPING)
+    strangers, flipped = hundreds * STRANGERS, hundreds * FLIPPED
     site.patience = 1200
     good = images.make(tmp_path / "good")
     bad = images.make(tmp_path / "bad", statement="if (!arena[0] && !arena[1]) __builtin_trap();")
@@ -39,29 +40,29 @@ def test_a_good_module_reaches_all_and_stays_and_a_bad_one_never_leaves_the_cana
         def devices(count: int, first: int, **how: object) -> object:
             return stack.enter_context(site.devices(simulator, count, first, 0.05, **how))
 
-        usual = devices(USUAL, 1, restart=True, commands=True)
-        devices(MOVING, 1001, restart=True, rebind_every=45, lifetime=40)
-        devices(SLEEPING, 2001, restart=True, sleeps=True, lifetime=40)
-        devices(STRANGERS, 3001, key=LocalSigner.generate().public_key)
+        usual = devices(hundreds * USUAL, 1, restart=True, commands=True)
+        devices(hundreds * MOVING, 1001, restart=True, rebind_every=45, lifetime=40)
+        devices(hundreds * SLEEPING, 2001, restart=True, sleeps=True, lifetime=40)
+        devices(strangers, 3001, key=LocalSigner.generate().public_key)
 
         first = site.start(images.signed(good, site.signer, 1), **PLAN)
-        for done in (100, 400):
+        for done in (10 * hundreds, 40 * hundreds):
             site.until(lambda done=done: status(first).devices.done >= done)
             site.restart()
-        expected = DeviceCounts(done=ABLE, waiting=STRANGERS)
+        expected = DeviceCounts(done=able, waiting=strangers)
         site.until(lambda: status(first).devices == expected)
-        for number in range(1, FLIPPED + 1):
+        for number in range(1, flipped + 1):
             usual.stdin.write(f"sim-{number} flip\nsim-{number} reset\n".encode())
-        site.until(lambda: status(first).detail.damaged >= FLIPPED)
+        site.until(lambda: status(first).detail.damaged >= flipped)
         site.until(lambda: (status(first).state, status(first).devices) == ("done", expected))
-        assert [n for why, n in status(first).reasons.items() if "it trusts" in why] == [STRANGERS]
+        assert [n for why, n in status(first).reasons.items() if "it trusts" in why] == [strangers]
 
         second = site.start(images.signed(bad, site.signer, 2), **PLAN)
         site.until(lambda: status(second).state == "back")
         ended = site.fleet.status(second)
         assert "the module crashed on trial" in ended.reasons
         assert ended.devices.failed - ended.detail.excluded + ended.devices.back <= 5
-        site.until(lambda: having(1) == ABLE)
+        site.until(lambda: having(1) == able)
         ran = [each for each in site.store.devices().devices if each.facts.newest == 2]
         assert 1 <= len(ran) <= 5
-        assert status(first).devices.done == ABLE
+        assert status(first).devices.done == able

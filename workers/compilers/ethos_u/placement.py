@@ -45,7 +45,7 @@ _SAME_SCALE = 1e-4  # closer scales may round to one multiplier, which for int16
 
 @dataclass(frozen=True, eq=False)
 class _Encoding:
-    """What Vela encodes with a layer's weights. `scales` lead from its sums to its output."""
+    """What Vela encodes with a layer's weights. `scales` convert accumulators to outputs."""
 
     zero_point: int
     biases: Array

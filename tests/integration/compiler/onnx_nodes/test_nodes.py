@@ -1,6 +1,6 @@
 """Every ONNX backend node test with static float32 inputs: passes, or is rejected with a reason.
 
-docs/reference/onnx-node-tests.md lists the result of each. A row that is no longer true fails here.
+docs/reference/onnx-node-tests.md lists the result of each, and a test that runs must agree with it.
 """
 
 import re

@@ -68,7 +68,6 @@ def test_whole_suites_hold_inside(suite: str, tmp_path: Path) -> None:
     pytest_inside(tmp_path / "log", suite, but, "-m", "not slow", seconds=1800)
 
 
-@pytest.mark.exhaustive(every=2)
 @pytest.mark.slow
 @pytest.mark.parametrize(
     ("board", "simulator"),
@@ -76,7 +75,7 @@ def test_whole_suites_hold_inside(suite: str, tmp_path: Path) -> None:
         ("nucleo-l4r5zi", "mps2-an386"),
         ("arduino-mega2560", "simavr"),
         ("esp32-c3-devkitm-1", "virt"),
-        ("mps3-an547", "mps3-an547"),
+        pytest.param("mps3-an547", "mps3-an547", marks=pytest.mark.exhaustive),
         ("host", "host"),
     ],
 )

@@ -122,7 +122,6 @@ def test_a_farm_is_upgraded_and_taken_back_with_jobs_under_way(old: Path, tmp_pa
         again.check()
 
 
-@pytest.mark.pairwise
 @pytest.mark.slow
 @pytest.mark.parametrize("client", ["old", "new"])
 @pytest.mark.parametrize("scheduler", ["old", "new"])

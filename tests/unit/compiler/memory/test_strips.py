@@ -57,7 +57,6 @@ def check(network: Network, module: Built, folder: Path) -> None:
             assert_equal(got, want)
 
 
-@pytest.mark.exhaustive(every=5)
 @pytest.mark.parametrize(
     "seed", [*range(15), *(pytest.param(n, marks=pytest.mark.slow) for n in range(15, 90))]
 )

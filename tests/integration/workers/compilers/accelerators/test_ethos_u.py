@@ -25,7 +25,6 @@ BOARDS = [
 ]
 
 
-@pytest.mark.exhaustive(every=3)
 @pytest.mark.parametrize("name", BOARDS)
 def test_core_and_npu_are_verified_together(name: str, tmp_path: Path) -> None:
     cli, board = Cli(tmp_path, tmp_path / "cache"), catalog.get(name)
