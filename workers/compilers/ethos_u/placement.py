@@ -38,24 +38,37 @@ _ON_U85 = {"BATCH_MATMUL", "RESIZE_NEAREST_NEIGHBOR", "REVERSE_V2"}
 # Of TensorFlow 1's uint8 operators, those whose results on the NPU equal LiteRT's.
 _AS_UINT8 = {"ADD", "CONV_2D", "DEPTHWISE_CONV_2D", "FULLY_CONNECTED", "MAX_POOL_2D"}
 _MAX_DEPTH = 1 << 16  # of what one output sums: for more, Vela refuses the whole model
-_LEAST_SLOPE = 2.0**-31  # Vela's table for LEAKY_RELU is wrong where the slope needs a longer shift
-_CACHED = {"CONV_2D", "DEPTHWISE_CONV_2D", "FULLY_CONNECTED"}  # Vela reuses their encoded weights
-_SAME_SCALE = 1e-4  # closer scales may round to one multiplier, which for int16 has only 15 bits
+# Vela's results for LEAKY_RELU were right down to a slope of 1.3 * 2**-32, and wrong at half of it.
+_MIN_SLOPE = 2.0**-31
+# The operators whose encoded weights Vela caches, and reuses for a layer with identical weights.
+_CACHED = {"CONV_2D", "DEPTHWISE_CONV_2D", "FULLY_CONNECTED"}
+# Scales with a smaller relative difference may round to the same fixed-point multiplier, which for
+# int16 has only 15 bits. Vela then treats them as equal.
+_SCALE_TOLERANCE = 1e-4
 
 
 @dataclass(frozen=True, eq=False)
-class _Encoding:
-    """What Vela encodes with a layer's weights. `scales` convert accumulators to outputs."""
+class _CacheEntry:
+    """The parameters of a layer that go into Vela's weight cache along with its weights.
+
+    `zero_point` is that of the weights. `biases` has one integer for each output channel, or a
+    single zero if the layer has no bias. `scales` is input scale * weight scale / output scale,
+    either for each output channel or once for all.
+    """
 
     zero_point: int
     biases: Array
     scales: Array
 
-    def clashes(self, other: _Encoding) -> bool:
-        """Return whether the two differ in a way that Vela's cache does not notice."""
+    def collides_with(self, other: _CacheEntry) -> bool:
+        """Return whether Vela would miscompile one of two layers that have identical weights.
+
+        It reuses the cached weights even if the zero points differ. It also reuses the cached
+        biases whenever the scales are equal, even if the biases differ.
+        """
         return self.zero_point != other.zero_point or (
             bool(np.any(self.biases != other.biases))
-            and np.allclose(self.scales, other.scales, rtol=_SAME_SCALE, atol=0)
+            and np.allclose(self.scales, other.scales, rtol=_SCALE_TOLERANCE, atol=0)
         )
 
 
@@ -70,35 +83,36 @@ def on_cpu(graph: Graph, accelerator: str, *, folds: bool = False) -> list[int]:
         for each in graph.operators
         if not folded.isdisjoint((*each.inputs, *each.outputs))
         or not _is_tested(each)
-        or _is_nearly_flat(each)
+        or _has_tiny_slope(each)
         or _stays(each, u85="u85" in accelerator)
     }
     others = (each for each in graph.operators if each.origin.place not in places)
-    return sorted(places.union(each.origin.place for each in _mistaken_for_another(others)))
+    return sorted(places.union(each.origin.place for each in _cache_collisions(others)))
 
 
-def _mistaken_for_another(operators: Iterable[Operator]) -> Iterator[Operator]:
-    """Yield the layers that Vela would confuse with an earlier one that has the same weights.
+def _cache_collisions(operators: Iterable[Operator]) -> Iterator[Operator]:
+    """Yield the layers that must run on the CPU because of a bug in Vela's weight cache.
 
-    Vela caches encoded weights by their bytes, although it has subtracted their zero point. The
-    biases are stored with them, and are encoded again only if the scales differ.
+    Vela, Arm's compiler for the NPU, looks up encoded weights by their bytes. Two layers with
+    identical weights can therefore both get the zero point or the biases of one of them. Of such
+    layers, the first in `operators` stays on the NPU and the later ones are yielded.
     """
-    on_npu: dict[tuple[bytes, int], list[_Encoding]] = {}
+    on_npu: dict[tuple[bytes, int], list[_CacheEntry]] = {}
     for layer in (each for each in operators if each.name in _CACHED):
         (source, weights, bias, *_), result = (*layer.inputs, ABSENT), layer.outputs[0]
         if weights.data is None or not (source.affine and weights.affine and result.affine):
             continue
-        own = _Encoding(
+        entry = _CacheEntry(
             weights.affine.zero_point,
             np.zeros(1) if bias.data is None else bias.data.ravel(),
             weights.affine.scales.astype(np.float64) * source.affine.scale / result.affine.scale,
         )
         channels = weights.shape[-1 if layer.name == "DEPTHWISE_CONV_2D" else 0]
         earlier = on_npu.setdefault((weights.data.tobytes(), channels), [])
-        if any(map(own.clashes, earlier)):
+        if any(map(entry.collides_with, earlier)):
             yield layer
         else:
-            earlier.append(own)
+            earlier.append(entry)
 
 
 def _computed_from_constants(graph: Graph) -> set[Tensor]:
@@ -134,13 +148,17 @@ def _stays(operator: Operator, *, u85: bool) -> bool:
     return name == "AVERAGE_POOL_2D" and not u85 and _is_padded(operator)
 
 
-def _is_nearly_flat(operator: Operator) -> bool:
-    """Return whether this is a LEAKY_RELU whose slope is too small for Vela, yet not zero."""
+def _has_tiny_slope(operator: Operator) -> bool:
+    """Return whether `operator` is a LEAKY_RELU that Vela miscompiles because of a tiny slope.
+
+    The slope is the factor for negative inputs after quantisation: |alpha| * input scale / output
+    scale. Vela's results can be wrong below `_MIN_SLOPE`, but are right for exactly zero.
+    """
     if operator.name != "LEAKY_RELU":
         return False
-    given, made = operator.inputs[0].affine, operator.outputs[0].affine
-    slope = abs(operator.option("alpha")) * given.scale / made.scale if given and made else 0
-    return bool(0 < slope < _LEAST_SLOPE)
+    source, result = operator.inputs[0].affine, operator.outputs[0].affine
+    slope = abs(operator.option("alpha")) * source.scale / result.scale if source and result else 0
+    return bool(0 < slope < _MIN_SLOPE)
 
 
 def _is_tested(operator: Operator) -> bool:

@@ -37,7 +37,7 @@ from tinymlaas.targets.xtensa import stand_in
 from tinymlaas.toolchain import float_abi
 from tinymlaas.toolchain.cross_compilers import toolchain_for
 
-# Building them all takes most of an hour. node/test_node.py builds and runs three of them.
+# Building all eleven images takes too long. node/test_node.py builds and runs three of them.
 pytestmark = [pytest.mark.slow, pytest.mark.exhaustive]
 
 INT8, FLOAT = DIGITS / "digits_int8.tflite", DIGITS / "digits.onnx"

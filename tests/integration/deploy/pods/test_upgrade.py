@@ -63,7 +63,7 @@ def test_no_job_is_lost(tmp_path):
                 keep_busy()
                 farm.pods[pod.name].become(pod)
             # The changelog asks for the pool `native` and its key before the new schedulers.
-            # Its worker is not ready until one of those has declared its queue.
+            # Its worker is not ready until a new scheduler has declared its queue.
             farm.one_more("worker-native")
             for name in OURS:
                 farm.pods[name].update_volumes(farm.cluster)

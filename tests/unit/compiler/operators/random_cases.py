@@ -50,7 +50,8 @@ def values(rng: np.random.Generator, tensor: T) -> np.ndarray:
 def draw(case: Case, wanted: int) -> list[Model]:
     """Return `wanted` different cases.
 
-    They are drawn from a seed, but Hypothesis also tries the constants in our imported modules.
+    The seed is fixed, but the cases can vary between runs: Hypothesis also draws constants that
+    it finds in the source of whichever modules are imported.
 
     Raises:
         AssertionError: there are fewer.

@@ -138,8 +138,12 @@ LAYERS = {  # the shape of the weights, and the options
 }
 
 
-def twin(name: str, bias: int | None, scale: float = 0.002, zero: int = 0) -> Model:
-    """A layer with the same weights every time. With a `zero` point for them, it is uint8."""
+def one_layer(name: str, bias: int | None, scale: float = 0.002, zero: int = 0) -> Model:
+    """Return a model of one layer `name`, whose weights are the same in every call.
+
+    `bias` is the value of all biases, or None for no bias. `scale` and `zero` quantise the weights;
+    the layer is uint8 if `zero` is not 0, and otherwise int8.
+    """
     model, (shape, options) = Model(), LAYERS[name]
     dtype = "uint8" if zero else "int8"
     image = T((1, 5, 5, 4), dtype, 0.05, 100)
@@ -152,18 +156,22 @@ def twin(name: str, bias: int | None, scale: float = 0.002, zero: int = 0) -> Mo
 
 @pytest.mark.parametrize(("name", "bias"), [*((name, -5000) for name in LAYERS), ("CONV_2D", None)])
 def test_equal_weights_keep_their_own_biases(name: str, bias: int | None, tmp_path: Path) -> None:
-    equals_tflm(merged([twin(name, 5000), twin(name, bias)]), "ethos-u55-64", tmp_path)
+    equals_tflm(merged([one_layer(name, 5000), one_layer(name, bias)]), "ethos-u55-64", tmp_path)
 
 
 def test_equal_weights_keep_their_own_zero_points(tmp_path: Path) -> None:
-    model = merged([twin("CONV_2D", 0, 2**-9, zero=120), twin("CONV_2D", 0, 2**-10, zero=130)])
+    model = merged(
+        [one_layer("CONV_2D", 0, 2**-9, zero=120), one_layer("CONV_2D", 0, 2**-10, zero=130)]
+    )
     data, rng = model.to_bytes(), np.random.default_rng(1)
     inputs = [values(rng, model.tensors[n]) for n in model.inputs]
     assert_equal(Module(data, "ethos-u55-64", tmp_path).run(inputs), litert(data, inputs))
 
 
 def test_equal_weights_stay_on_the_npu_with_equal_biases_or_other_scales(tmp_path: Path) -> None:
-    model = merged([twin("CONV_2D", 5000), twin("CONV_2D", 5000), twin("CONV_2D", 0, 0.003)])
+    model = merged(
+        [one_layer("CONV_2D", 5000), one_layer("CONV_2D", 5000), one_layer("CONV_2D", 0, 0.003)]
+    )
     assert origins(equals_tflm(model, "ethos-u55-64", tmp_path)) == ["DRIVER"]
 
 
