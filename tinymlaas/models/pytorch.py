@@ -28,6 +28,8 @@ _VARIED_SAMPLES = 3
 # The largest allowed difference, as a share of an output's range. Sums of floats may be in another
 # order; in a quantised model that can change a rounding, which grows in later layers.
 _FLOAT_TOLERANCE, _QUANTISED_TOLERANCE = 1e-3, 0.1
+# On a processor without VNNI these add pairs of products in 16 bits, which saturate.
+_SATURATING_ENGINES = ("x86", "fbgemm", "onednn")
 
 
 def require() -> None:
@@ -245,12 +247,22 @@ def _check_same(proto: Any, module: Any, args: tuple[Any, ...], kwargs: dict[str
         raise UnsupportedModel(
             f"the ONNX model that torch exported cannot be compared with it: {first_line(failure)}"
         ) from None
-    if not error <= bound:
-        raise UnsupportedModel(
-            f"exported to ONNX, the model gives other results than in PyTorch (off by {error:.2g} "
-            "of the output's range): it must not draw random numbers or keep state between calls; "
-            "pass state as inputs and outputs, and compile with --state"
+    if error <= bound:
+        return
+    advice = (
+        "it must not draw random numbers or keep state between calls; pass state as inputs and "
+        "outputs, and compile with --state"
+    )
+    if quantised and (engine := torch.backends.quantized.engine) in _SATURATING_ENGINES:
+        advice = (
+            f"torch's {engine} engine can overflow on a model that was quantised without "
+            'reduce_range, so set torch.backends.quantized.engine = "qnnpack" before you convert '
+            f"it; also, {advice}"
         )
+    raise UnsupportedModel(
+        f"exported to ONNX, the model gives other results than in PyTorch (off by {error:.2g} "
+        f"of the output's range): {advice}"
+    )
 
 
 def _run(module: Any, args: Sequence[Any], kwargs: Mapping[str, Any]) -> list[Array]:

@@ -123,9 +123,11 @@ def test_inputs_stay_apart_and_in_order_however_the_example_is_written(torch):
 
 
 @pytest.mark.filterwarnings("ignore")
-def test_torchscript_and_eager_quantisation_are_converted(net, torch):
+def test_torchscript_and_eager_quantisation_are_converted(net, torch, monkeypatch):
     from torch.ao import quantization
 
+    # The engine must match the configuration: see the next test.
+    monkeypatch.setattr(torch.backends.quantized, "engine", "qnnpack")
     aware = torch.nn.Sequential(quantization.QuantStub(), torch.nn.Linear(8, 3))
     aware.append(quantization.DeQuantStub()).qconfig = quantization.get_default_qat_qconfig(
         "qnnpack", version=0
@@ -143,6 +145,32 @@ def test_torchscript_and_eager_quantisation_are_converted(net, torch):
     fused = torch.nn.Sequential(quantization.FusedMovingAvgObsFakeQuantize())
     with pytest.raises(UnsupportedModel, match=r"quantization\.convert"):
         serialised(fused, x)
+
+
+@pytest.mark.filterwarnings("ignore")
+def test_an_engine_that_overflows_is_named_and_the_advice_works(torch, monkeypatch):
+    """`get_default_qconfig` in torch/ao/quantization/qconfig.py reduces the range for fbgemm."""
+    from torch.ao import quantization
+
+    x = torch.ones(1, 8)
+
+    def converted(engine):
+        monkeypatch.setattr(torch.backends.quantized, "engine", engine)
+        layer = torch.nn.Linear(8, 2, bias=False)
+        layer.weight.data = torch.tensor([[1.0] * 8, [0.0] * 8])
+        model = torch.nn.Sequential(quantization.QuantStub(), layer, quantization.DeQuantStub())
+        model.qconfig = quantization.get_default_qconfig("qnnpack")
+        quantization.prepare(model.eval(), inplace=True)(torch.linspace(0, 1, 50)[:, None] * x)
+        return quantization.convert(model)
+
+    assert serialised(converted("qnnpack"), x)
+    if "fbgemm" not in torch.backends.quantized.supported_engines:
+        pytest.skip("this processor has no engine that overflows")
+    model = converted("fbgemm")
+    if model(x)[0, 0] > 7:
+        pytest.skip("this processor has VNNI, with which the sums do not overflow")
+    with pytest.raises(UnsupportedModel, match=r'fbgemm engine can overflow .* = "qnnpack"'):
+        serialised(model, x)
 
 
 def test_a_model_that_the_export_changes_is_refused(torch):
