@@ -44,10 +44,11 @@ class Cluster:
     def __enter__(self) -> Self:
         try:
             self._mapper.start()
-            for node in self._nodes:
+            # One after the other: a node whose attempts to join run out starts a cluster of its
+            # own, which three that boot at once on a busy machine risk.
+            for number, node in enumerate(self._nodes):
                 node.start()
-            for number in range(_NODES):
-                self._await_ready(number)
+                self._await_ready(number, members=number + 1)
         except BaseException:
             self.__exit__()
             raise
@@ -68,10 +69,10 @@ class Cluster:
     def start(self, number: int) -> None:
         """Bring a killed node back; return when it is in the cluster again."""
         self._nodes[number].start()
-        self._await_ready(number)
+        self._await_ready(number, members=_NODES)
 
-    def _await_ready(self, number: int) -> None:
-        self._nodes[number].await_ready(lambda: self._probe(number), _READY_SECONDS)
+    def _await_ready(self, number: int, members: int) -> None:
+        self._nodes[number].await_ready(lambda: self._probe(number, members), _READY_SECONDS)
 
     def control(self, number: int, *command: str) -> str:
         """Have a node execute a command of ``rabbitmqctl``; return what that prints."""
@@ -83,18 +84,18 @@ class Cluster:
             check=True,
         ).stdout
 
-    def _probe(self, number: int) -> None:
+    def _probe(self, number: int, members: int) -> None:
         try:
             running = self.control(number, "cluster_status", "--formatter", "json")
         except subprocess.CalledProcessError as error:
             raise NotReady(error.stderr[-200:]) from error
         count = running.partition('"running_nodes":[')[2].partition("]")[0].count("@")
-        if count < _NODES:
+        if count < members:
             raise NotReady(f"{count} nodes have joined")
 
     def _node(self, number: int) -> ServerProcess:
         text = _CONFIGURATION.format(port=self.ports[number], user=_USER, secret=self._secret)
-        for each in range(_NODES):
+        for each in range(number + 1):  # it would wait for nodes that have not started
             text += f"cluster_formation.classic_config.nodes.{each + 1} = {_name(each)}\n"
         (self._folder / f"{number}.conf").write_text(text)
         (self._folder / f"{number}.plugins").write_text("[].\n")
