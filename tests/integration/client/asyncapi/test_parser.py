@@ -11,6 +11,7 @@ from pathlib import Path
 import pytest
 
 from tests.unit.project.project import ROOT
+from tinymlaas.system import files
 
 pytestmark = pytest.mark.slow
 
@@ -21,9 +22,11 @@ INSTALLED = ROOT / ".cache" / f"asyncapi-parser-{VERSION}"
 def parsed(path: Path) -> dict:
     if not shutil.which("npm"):
         pytest.skip("no npm: scripts/cluster-tools.sh")
-    if not (INSTALLED / "node_modules" / ".package-lock.json").exists():
-        options = ("--prefix", INSTALLED, "--ignore-scripts", "--no-audit", "--no-fund")
-        subprocess.run(["npm", "install", *options, f"@asyncapi/parser@{VERSION}"], check=True)
+    INSTALLED.mkdir(parents=True, exist_ok=True)
+    with files.locked(INSTALLED):  # tests run in parallel, and npm does not lock its folder
+        if not (INSTALLED / "node_modules" / ".package-lock.json").exists():
+            options = ("--prefix", INSTALLED, "--ignore-scripts", "--no-audit", "--no-fund")
+            subprocess.run(["npm", "install", *options, f"@asyncapi/parser@{VERSION}"], check=True)
     environment = {**os.environ, "NODE_PATH": str(INSTALLED / "node_modules")}
     command = ["node", Path(__file__).with_name("parse.cjs"), path]
     return json.loads(subprocess.check_output(command, env=environment, timeout=600))

@@ -11,6 +11,7 @@ import pytest
 
 from tests.integration.project.install.installed import UV
 from tests.unit.project.project import ROOT
+from tinymlaas.system import files
 
 OLDEST, NEWEST = "3.11", "3.14"
 _KEPT = ROOT / ".cache" / "pythons"
@@ -20,6 +21,12 @@ def python(version: str) -> str:
     """Return ours if it has this version, else conda-forge's, else the one that uv offers."""
     if version == f"{sys.version_info.major}.{sys.version_info.minor}":
         return sys.executable
+    _KEPT.mkdir(parents=True, exist_ok=True)
+    with files.locked(_KEPT):  # a parallel test must not find a Python that is half installed
+        return _installed(version)
+
+
+def _installed(version: str) -> str:
     folder = _KEPT / version
     if (folder / "bin" / "python").exists():
         return str(folder / "bin" / "python")
