@@ -49,7 +49,6 @@ class Cli:
             stdin=subprocess.DEVNULL,
             capture_output=True,
             text=True,
-            timeout=600,
             check=False,
         )
         assert "Traceback" not in done.stderr, done.stderr

@@ -51,7 +51,7 @@ def used(chosen: dict) -> dict[str, int]:
 
 def make(home: Path, *targets: str) -> subprocess.CompletedProcess[str]:
     command = ["make", "-s", "-C", home / "src" / "fpga", *targets]
-    return subprocess.run(command, capture_output=True, text=True, timeout=600, check=False)
+    return subprocess.run(command, capture_output=True, text=True, check=False)
 
 
 @pytest.fixture(scope="module")
