@@ -140,6 +140,10 @@ def install(farm: Farm, values: str = "") -> None:
     (farm.folder / "small.yaml").write_text(_VALUES + values)
     farm.follow("Create the secrets")
     farm.follow("Deploy", "-f small.yaml")
+    # `rollout status` gives up after ten minutes without a new pod (progressDeadlineSeconds), and
+    # a busy machine can take longer to unpack the images, which the kubelet does one at a time.
+    available = "'jsonpath={.status.availableReplicas}'"
+    farm.shell(f"kubectl -n tinymlaas wait deployment --all --for {available} --timeout 30m")
     farm.await_rollouts()
     farm.say("all pods are ready")
 
