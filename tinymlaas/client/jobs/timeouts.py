@@ -2,13 +2,17 @@
 
 from __future__ import annotations
 
+import atexit
 import threading
+import time
 from collections.abc import Callable
 from concurrent.futures import Future
 from typing import TypeVar
 
 T = TypeVar("T")
 
+_THREAD_NAME = "timed-call"
+_EXIT_SECONDS = 2.0
 _room = threading.Semaphore(256)  # calls that nobody waits for pile up while a service hangs
 
 
@@ -30,8 +34,22 @@ def within(seconds: float, call: Callable[[], T], late: Exception) -> T:
 
     if not _room.acquire(blocking=False):
         raise late
-    threading.Thread(target=run, name="glance", daemon=True).start()
+    threading.Thread(target=run, name=_THREAD_NAME, daemon=True).start()
     try:
         return answer.result(seconds)
     except TimeoutError:
         raise late from None
+
+
+@atexit.register
+def _await_late_calls() -> None:
+    """Give late calls a moment to end before the interpreter does.
+
+    Python before 3.14 ends a daemon thread with `pthread_exit`, which crashes the process if the
+    thread is inside pydantic's Rust code (CPython's gh-87135). A call that hangs in a socket is in
+    no such code, and is left behind.
+    """
+    deadline = time.monotonic() + _EXIT_SECONDS
+    for thread in threading.enumerate():
+        if thread.name == _THREAD_NAME:
+            thread.join(max(0.0, deadline - time.monotonic()))

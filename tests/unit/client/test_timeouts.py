@@ -1,0 +1,48 @@
+"""A call that takes too long neither crashes the program at its exit nor keeps it from exiting."""
+
+from __future__ import annotations
+
+import subprocess
+import sys
+
+_PROGRAM = """
+import threading, time
+import pydantic
+from tinymlaas.client.jobs.timeouts import within
+
+class Record(pydantic.BaseModel):
+    number: int
+
+    @pydantic.field_validator("number")
+    @classmethod
+    def slowly(cls, number):
+        time.sleep(0.001)
+        return number
+
+def parse():
+    end = time.monotonic() + 0.5
+    while time.monotonic() < end:
+        Record(number=1)
+    print("parsed")
+
+hang = threading.Event().wait
+try:
+    within(0.05, {call}, LookupError())
+except LookupError:
+    pass
+"""
+
+
+def ran(call: str) -> tuple[int, str, str]:
+    command = [sys.executable, "-c", _PROGRAM.format(call=call)]
+    done = subprocess.run(command, capture_output=True, text=True, check=False)
+    return done.returncode, done.stdout, done.stderr
+
+
+def test_a_late_call_that_is_parsing_ends_before_the_interpreter() -> None:
+    """Otherwise the process dies of SIGABRT or SIGSEGV: CPython's gh-87135."""
+    assert ran("parse") == (0, "parsed\n", "")
+
+
+def test_a_call_that_hangs_is_left_behind() -> None:
+    assert ran("hang") == (0, "", "")
