@@ -19,7 +19,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 
 from tests.support import running
-from tests.support.ports import reserve_port
+from tests.support.ports import reserve_port, reserved_port
 from tests.unit.project.project import ROOT
 from tinymlaas.broker.connection import connect
 from tinymlaas.broker.declaration import remove
@@ -78,6 +78,7 @@ class RunningFarm:
     schedulers: list[FarmProcess] = field(default_factory=list)
     workers: dict[str, list[FarmProcess]] = field(default_factory=dict)
     device_servers: list[FarmProcess] = field(default_factory=list)
+    ports: contextlib.ExitStack = field(default_factory=contextlib.ExitStack)
 
     @property
     def amqp_url(self) -> str:
@@ -128,7 +129,8 @@ class RunningFarm:
     def _started(
         self, name: str, arguments: list[str], variables: Mapping[str, str]
     ) -> FarmProcess:
-        process = FarmProcess(name, arguments, {**self.environment, **variables}, self.folder)
+        port = self.ports.enter_context(reserved_port())
+        process = FarmProcess(name, arguments, {**self.environment, **variables}, self.folder, port)
         process.start()
         return process
 
@@ -166,6 +168,7 @@ def farm(
             yield started
         finally:
             stop(started.processes())
+            started.ports.close()
 
 
 def _environment(

@@ -3,30 +3,40 @@
 from __future__ import annotations
 
 import atexit
+import contextlib
 import random
 import socket
+from collections.abc import Iterator
 
 # Above the ports that a farm picks for its services, and below Linux's ephemeral range.
 PORTS = range(31_000, 32_768, 2)
 
+_kept = contextlib.ExitStack()
+atexit.register(_kept.close)
+
 
 def reserve_port(candidates: range = PORTS) -> int:
-    """Return a port that is free for TCP and UDP, as is the next one, which DTLS takes.
+    """Return a port as `reserved_port` does, and keep it for as long as this process lives."""
+    return _kept.enter_context(reserved_port(candidates))
 
-    No other test process gets the pair while this one lives, even when its server is restarting.
-    The reservation is a socket with an abstract name, which the kernel frees with its process.
+
+@contextlib.contextmanager
+def reserved_port(candidates: range = PORTS) -> Iterator[int]:
+    """Yield a port that is free for TCP and UDP, as is the next one, which DTLS takes.
+
+    No other test process gets the pair meanwhile, even when its server is restarting. The
+    reservation is a socket with an abstract name, which the kernel frees with its process.
     """
     for port in random.SystemRandom().sample(candidates, len(candidates)):
-        reservation = socket.socket(socket.AF_UNIX)
-        try:
-            reservation.bind(f"\0tinymlaas-tests/port/{port}")
-            _bind_briefly(port)
-            _bind_briefly(port + 1)
-        except OSError:
-            reservation.close()
-            continue
-        atexit.register(reservation.close)
-        return port
+        with socket.socket(socket.AF_UNIX) as reservation:
+            try:
+                reservation.bind(f"\0tinymlaas-tests/port/{port}")
+                _bind_briefly(port)
+                _bind_briefly(port + 1)
+            except OSError:
+                continue
+            yield port
+            return
     raise RuntimeError(f"no pair of ports is free in {candidates}")
 
 
