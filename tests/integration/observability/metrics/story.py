@@ -24,6 +24,9 @@ weight = 3
 tenants = ["acme"]
 """
 SECONDS = 40.0  # that it lasts at least: 20 minutes of the long half hour
+# The alert on the error budget needs ten finished jobs, and then some time. A busy machine would
+# not get that far within `SECONDS`.
+LEAST_JOBS = 25
 LONG = "600000"  # only a cancel ends such a job
 LONG_SECONDS = 2.0
 _AT_ONCE = 8
@@ -61,7 +64,11 @@ class Story:
         with kept_alive(desk.farm.workers[stub.name]):
             poison = self._submit(stub.order("b", "poison", does="kill", milliseconds="100"))
             kinds = self._kinds()
-            while time.monotonic() < began + SECONDS or poison not in desk.ends:
+            while (
+                time.monotonic() < began + SECONDS
+                or len(self.jobs) < LEAST_JOBS
+                or poison not in desk.ends
+            ):
                 self._submit(next(kinds))
                 if len(self.jobs) % 5 == 0:
                     desk.publish(sent_by("b", COMPILE_KEY), b"no request")
