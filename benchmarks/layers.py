@@ -1,0 +1,99 @@
+"""Measures single layers with random weights, in modelled cycles for each unit of their work.
+
+    python benchmarks/layers.py [--seed 1]
+
+The unit is a multiply-accumulate (MAC), or an element for a function such as Tanh. Each layer is a
+model of its own, compiled by `native` for `latency`. The exit status is 1 if one gives no module.
+"""
+
+from __future__ import annotations
+
+import argparse
+import sys
+import tempfile
+from collections.abc import Callable, Iterator
+from functools import partial
+from pathlib import Path
+
+import beside_arm
+import numpy as np
+from floats import Network
+from tflite_graph import Graph
+
+_M4, _M55, _MSP430 = "nucleo-l4r5zi", "mps3-an547", "msp-exp430fr5994"
+_ELEMENTS = 1024
+_LINE = "{:<22} {:<18} {:<20} {:>10} {:>8}  {}"
+
+# Writes a model from a seed into a folder, and returns its file and its units of work.
+Written = tuple[Path, int]
+Writer = Callable[[int, Path], Written]
+
+
+def recurrent(
+    kind: str, sizes: tuple[int, int, int], ways: int, seed: int, folder: Path
+) -> Written:
+    """Write a float LSTM or GRU as PyTorch exports it; `sizes` are its units, inputs and steps."""
+    (units, inputs, steps), n, file = sizes, Network(seed), folder / "layer.onnx"
+    rows = units * {"LSTM": 4, "GRU": 3}[kind]
+    arrays = n.weights(ways, rows, inputs), n.weights(ways, rows, units), n.weights(ways, 2 * rows)
+    attributes = {"hidden_size": units, "direction": "bidirectional" if ways == 2 else "forward"}
+    if kind == "GRU":
+        attributes["linear_before_reset"] = 1
+    n.save(n.add(kind, n.input(steps, 1, inputs), *arrays, **attributes), file)
+    return file, ways * steps * rows * (inputs + units)
+
+
+def function(operator: str, seed: int, folder: Path) -> Written:
+    """Write a function of each element of a float tensor."""
+    n, file = Network(seed), folder / "layer.onnx"
+    n.save(n.add(operator, n.input(1, _ELEMENTS)), file)
+    return file, _ELEMENTS
+
+
+def int8_lstm(units: int, inputs: int, steps: int, seed: int, folder: Path) -> Written:
+    """Write an int8 LSTM."""
+    graph, file = Graph(np.random.default_rng(seed)), folder / "layer.tflite"
+    file.write_bytes(graph.file(graph.lstm(graph.input(1, steps, inputs), units)))
+    return file, steps * 4 * units * (inputs + units)
+
+
+def int8_dense(inputs: int, outputs: int, seed: int, folder: Path) -> Written:
+    """Write an int8 dense layer."""
+    graph, file = Graph(np.random.default_rng(seed)), folder / "layer.tflite"
+    file.write_bytes(graph.file(graph.dense(graph.input(1, inputs), outputs)))
+    return file, inputs * outputs
+
+
+def cases() -> Iterator[tuple[str, Writer, str, dict[str, str]]]:
+    """Yield each layer's name and writer, with a board and the compiler's options."""
+    for board in (_M4, _M55):
+        yield "LSTM, 48 units", partial(recurrent, "LSTM", (48, 12, 32), 1), board, {}
+        yield "GRU, 4 units, 2 ways", partial(recurrent, "GRU", (4, 8, 33), 2), board, {}
+        for units in (48, 16):
+            yield f"int8 LSTM, {units} units", partial(int8_lstm, units, 12, 32), board, {}
+        for operator in ("Erf", "Sigmoid", "Tanh"):
+            yield operator, partial(function, operator), board, {}
+    for options in ({}, {"multiplier": "software"}):
+        yield "int8 dense, 256 by 64", partial(int8_dense, 256, 64), _MSP430, options
+
+
+def main() -> int:
+    """Print the table."""
+    parser = argparse.ArgumentParser(description=__doc__.partition("\n")[0])
+    parser.add_argument("--seed", type=int, default=1)
+    seed, failed = parser.parse_args().seed, False
+    print(_LINE.format("layer", "board", "options", "cycles", "a unit", "bit-exact"))
+    for name, write, board, options in cases():
+        with tempfile.TemporaryDirectory() as scratch:
+            file, work = write(seed, Path(scratch))
+            found = beside_arm.result_of(file, board, Path(scratch), "native/portable", options)
+        failed |= not found.cycles
+        given = " ".join(f"{key}={value}" for key, value in options.items())
+        each = found.cycles / work
+        remark = found.reason or ("yes" if found.bit_exact else "no")
+        print(_LINE.format(name, board, given, f"{found.cycles:,}", f"{each:.2f}", remark))
+    return int(failed)
+
+
+if __name__ == "__main__":
+    sys.exit(main())
