@@ -254,10 +254,10 @@ def _check_same(proto: Any, module: Any, args: tuple[Any, ...], kwargs: dict[str
         "outputs, and compile with --state"
     )
     if quantised and (engine := torch.backends.quantized.engine) in _SATURATING_ENGINES:
-        advice = (
-            f"torch's {engine} engine can overflow on a model that was quantised without "
-            'reduce_range, so set torch.backends.quantized.engine = "qnnpack" before you convert '
-            f"it; also, {advice}"
+        advice += (
+            f"; also, torch's {engine} engine can overflow on a model that was quantised without "
+            'reduce_range, so set torch.backends.quantized.engine = "qnnpack" before you call '
+            "torch.ao.quantization.convert"
         )
     raise UnsupportedModel(
         f"exported to ONNX, the model gives other results than in PyTorch (off by {error:.2g} "
