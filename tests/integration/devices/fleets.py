@@ -34,7 +34,8 @@ class Site:
     def process(self, name: str, port: int) -> FarmProcess:
         own = {"HOME": str(self.folder), "TINYMLAAS_STORE": str(self.folder / "store")}
         arguments = ["tinymlaas.devices", "--port", str(port)]
-        return FarmProcess(name, arguments, {"PATH": os.environ["PATH"], **own}, self.folder)
+        environment = {"PATH": os.environ["PATH"], **own}
+        return FarmProcess(name, arguments, environment, self.folder, reserve_port())
 
     def __enter__(self) -> Site:
         self.restart()

@@ -92,7 +92,7 @@ def test_a_pool_without_a_compiler_is_told(ours: RunningFarm) -> None:
 def test_a_broker_that_is_not_there_yet_is_waited_for(ours: RunningFarm) -> None:
     port = reserve_port()
     env = ours.environment | {"TINYMLAAS_AMQP_URL": f"amqp://guest:guest@127.0.0.1:{port}/"}
-    process = FarmProcess("waiting", ["tinymlaas.scheduler"], env, ours.folder)
+    process = FarmProcess("waiting", ["tinymlaas.scheduler"], env, ours.folder, reserve_port())
     process.start()
     try:
         said = "service unavailable; retrying"
