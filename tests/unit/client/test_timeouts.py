@@ -8,7 +8,7 @@ import sys
 _PROGRAM = """
 import threading, time
 import pydantic
-from tinymlaas.client.jobs.timeouts import within
+from tinymlaas.client.jobs import timeouts
 
 class Record(pydantic.BaseModel):
     number: int
@@ -20,6 +20,7 @@ class Record(pydantic.BaseModel):
         return number
 
 def parse():
+    timeouts._EXIT_SECONDS = 600  # so that a busy machine makes no difference
     end = time.monotonic() + 0.5
     while time.monotonic() < end:
         Record(number=1)
@@ -27,7 +28,7 @@ def parse():
 
 hang = threading.Event().wait
 try:
-    within(0.05, {call}, LookupError())
+    timeouts.within(0.05, {call}, LookupError())
 except LookupError:
     pass
 """

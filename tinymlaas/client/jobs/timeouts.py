@@ -45,7 +45,7 @@ def within(seconds: float, call: Callable[[], T], late: Exception) -> T:
 def _await_late_calls() -> None:
     """Give late calls a moment to end before the interpreter does.
 
-    Python before 3.14 ends a daemon thread with `pthread_exit`, which crashes the process if the
+    Older Pythons end a daemon thread with `pthread_exit`, which crashes the process if the
     thread is inside pydantic's Rust code (CPython's gh-87135). A call that hangs in a socket is in
     no such code, and is left behind.
     """
