@@ -43,6 +43,8 @@ _OUTCOME_BYTES = 16 << 20  # of JSON, which takes several times as much once it 
 _INSPECTION_BYTES = _RACE_BYTES = 8 << 20  # likewise
 _NAME_BYTES = 4 << 20  # of the names of files
 
+_Signers = Callable[[str], Collection[str]]
+
 
 class _RefusingStore:
     """An `ObjectStore` that refuses every call."""
@@ -58,18 +60,21 @@ class FarmStore:
         self,
         store: ObjectStore,
         now: Callable[[], float] = time.monotonic,
-        signers: Callable[[str], Collection[str]] | None = None,
+        signers: _Signers | None = None,
         recorded: Callable[[JobEnded], None] = lambda _: None,
+        accepted: _Signers | None = None,
     ) -> None:
         """Use `store`, which must be thread-safe.
 
         `signers` returns the fingerprints of a pool's present keys. A stored module counts as
         finished only if one of them has signed it: otherwise a worker signs it again. Without
         `signers`, or if a pool has no known key, any module counts. `recorded` is called once for
-        each record that is written.
+        each record that is written. `accepted` is like `signers`, but also has the keys that are
+        being rotated out; the default is `signers`.
         """
         self._store = store
         self._signers = signers
+        self._accepted = accepted or signers
         self._recorded = recorded
         self._unanswered: set[keys.Key] = set()  # records that a failed call may have written
         names = partial(RecentValues[str, int], _NAME_BYTES, _REMEMBERED_SECONDS, now)
@@ -215,19 +220,11 @@ class FarmStore:
         """Return whether a module is stored with a signature that its user can verify."""
         if not self._fits(keys.module_archive(archive), MAX_ARCHIVE_BYTES):
             return False
-        places = self._signed((pool,), archive)
+        places = _signed(self._signers, (pool,), archive)
         if not places or any(self._store.head(place) is not None for place in places):
             return True
         self._rotations += 1  # copies of the module lack the signature that is made now
         return False
-
-    def _signed(self, pools: Sequence[str], archive: str) -> list[keys.Key]:
-        """Return the store keys of a module's signatures by `pools`; empty if no signer
-        is known.
-        """
-        known = self._signers
-        signers = {each for pool in pools for each in known(pool)} if known is not None else ()
-        return [keys.module_envelope(archive, signer) for signer in sorted(signers)]
 
     def _read_bounded(self, key: keys.Key) -> bytes:
         """Return an object that a worker has stored, unless it is larger than any worker may write.
@@ -332,7 +329,8 @@ class FarmStore:
 
         A damaged module is not copied: fetching it will say that it is gone. Any worker can store
         signatures next to a module, so if the pool's keys are known, only their signatures are
-        copied.
+        copied. That includes a key which is being rotated out: it may have signed the module while
+        the job was running.
         """
         archive = keys.module_archive(digest)
         own = keys.given(tenant, archive)
@@ -341,7 +339,7 @@ class FarmStore:
             return
         with contextlib.suppress(ObjectNotFound, ObjectDamaged):
             listed = islice(self._store.list(keys.envelopes(digest)), _ENVELOPES)
-            for envelope in self._signed(pools, digest) or [each.key for each in listed]:
+            for envelope in _signed(self._accepted, pools, digest) or [each.key for each in listed]:
                 place = keys.given(tenant, envelope)
                 if self._store.head(place) is None and self._fits(envelope, MAX_ENVELOPE_BYTES):
                     self._store.put_if_absent(place, self._store.get(envelope))
@@ -366,6 +364,12 @@ class FarmStore:
     def _give_log(self, tenant: str, digest: str) -> None:
         with contextlib.suppress(ObjectNotFound, ObjectDamaged):
             self._store.put(keys.tenant_log(tenant, digest), self._read_bounded(keys.blob(digest)))
+
+
+def _signed(known: _Signers | None, pools: Sequence[str], archive: str) -> list[keys.Key]:
+    """Return the store keys of a module's signatures by `pools`; empty if no signer is known."""
+    signers = {each for pool in pools for each in known(pool)} if known is not None else ()
+    return [keys.module_envelope(archive, signer) for signer in sorted(signers)]
 
 
 def _pools_of(result: CompileResult) -> tuple[str, ...]:

@@ -240,7 +240,12 @@ class _Scheduler:
         self._watch = StoreWatch()
         self._metrics.outages(lambda: self._publisher.alarm, self._watch.awaited)
         store = self._watch.around(services.store, self._metrics.stored)
-        records = FarmStore(store, signers=signers_of(environment.own), recorded=self._history.add)
+        records = FarmStore(
+            store,
+            signers=signers_of(environment.own),
+            recorded=self._history.add,
+            accepted=signers_of(environment.own, retiring=True),
+        )
         ports = Ports(
             self._source,
             roles(services.names),

@@ -102,6 +102,14 @@ def test_of_what_lies_beside_a_module_its_tenant_is_given_what_its_pool_has_sign
     assert given == {keys.given("a", each) for each in wanted}
 
 
+def test_a_job_during_which_the_key_is_rotated_gets_the_former_keys_signature() -> None:
+    store, digest, old, new = MemoryStore(), sha256(ARCHIVE), "1" * 64, "2" * 64
+    store.put(keys.module_archive(digest), ARCHIVE)
+    store.put_if_absent(keys.module_envelope(digest, old), b"by the old key")
+    FarmStore(store, signers=lambda _: {new}, accepted=lambda _: {old, new}).save(_built())
+    assert store.get(keys.given("a", keys.module_envelope(digest, old))) == b"by the old key"
+
+
 def test_where_no_key_is_known_not_all_that_lies_beside_a_module_is_given() -> None:
     store, digest = Reads(), sha256(ARCHIVE)
     store.put(keys.module_archive(digest), ARCHIVE)

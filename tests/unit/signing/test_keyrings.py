@@ -313,8 +313,11 @@ def test_who_signs_for_a_pool_now_follows_the_file(tmp_path: Path) -> None:
     assert signers("tflm") == frozenset()
     second = own_keyring.rotate(tmp_path / "keys", TVM, 1000 * DAY, None, NOW).keyring.keys[1]
     assert signers("tvm") == {second.fingerprint}
+    accepted = trust.signers_of(_settings(tmp_path, ring), retiring=True)
+    assert accepted("tvm") == {first.fingerprint, second.fingerprint}
     own_keyring.revoke(tmp_path / "keys", second.fingerprint, "lost", NOW)
     assert signers("tvm") == frozenset()
+    assert accepted("tvm") == {first.fingerprint}
     ring.write_bytes(b"{}")
     with pytest.raises(StoreError, match="malformed"):
         signers("tvm")

@@ -1,0 +1,50 @@
+"""A pool's key is rotated while a job is running."""
+
+from __future__ import annotations
+
+import contextlib
+from datetime import UTC, datetime, timedelta
+from pathlib import Path
+
+import pytest
+
+from tests.integration.cli.runner import Cli
+from tests.integration.farm.jobs.desk import Desk
+from tests.support.farm import farm
+from tests.support.stub_compiler import install
+from tinymlaas.contract.messages import JobState
+from tinymlaas.signing.own_keyring import rotate
+from tinymlaas.signing.provenance import pool_builder
+
+
+@pytest.mark.slow
+def test_a_module_that_was_signed_before_the_rotation_can_be_fetched(
+    cli: Cli, tmp_path: Path
+) -> None:
+    quick, late = (install(tmp_path / name, name) for name in ("quick", "late"))
+    quick.mend()  # so that only `late` refuses the job
+    keys = tmp_path / "farm" / "keys"
+    with (
+        farm(
+            tmp_path / "farm",
+            ["quick", "late"],
+            compilers=[quick.folder, late.folder],
+            TINYMLAAS_KEYRING=str(keys / "keyring.json"),
+        ) as running,
+        contextlib.closing(Desk(running)) as desk,
+    ):
+        busy = desk.submit(late.order("a", "busy", milliseconds="600000"))
+        desk.until(lambda: "busy" in late.begun())
+        order = quick.order("a", "raced", does="refuse", board="host")
+        job = desk.submit(order.model_copy(update={"compiler": "auto"}))
+        desk.until(lambda: "raced" in quick.begun())
+        # The pool has one worker, so the scheduler has the first module once the next job ends.
+        desk.end(desk.submit(quick.order("b", "next")))
+        rotated = rotate(keys, pool_builder("quick"), timedelta(days=1), None, datetime.now(UTC))
+        assert job not in desk.ends
+        desk.cancel("a", busy)
+        assert desk.end(job).state is JobState.DONE
+        fetched = cli("fetch", job, "--tenant", "a", "--json", **running.environment)
+    assert fetched.status == 0, fetched.err
+    former, _ = (each for each in rotated.keyring.keys if pool_builder("quick") in each.builders)
+    assert fetched.json["signer"] == former.fingerprint
