@@ -69,8 +69,8 @@ class FarmStore:
         `signers` returns the fingerprints of a pool's present keys. A stored module counts as
         finished only if one of them has signed it: otherwise a worker signs it again. Without
         `signers`, or if a pool has no known key, any module counts. `recorded` is called once for
-        each record that is written. `accepted` is like `signers`, but also has the keys that are
-        being rotated out; the default is `signers`.
+        each record that is written. `accepted` returns the keys whose signatures are copied to a
+        tenant: those of `signers`, and those that are being rotated out. The default is `signers`.
         """
         self._store = store
         self._signers = signers

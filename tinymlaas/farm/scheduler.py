@@ -244,7 +244,7 @@ class _Scheduler:
             store,
             signers=signers_of(environment.own),
             recorded=self._history.add,
-            accepted=signers_of(environment.own, retiring=True),
+            accepted=signers_of(environment.own, include_retiring=True),
         )
         ports = Ports(
             self._source,

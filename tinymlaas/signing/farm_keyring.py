@@ -33,18 +33,18 @@ def read_farm_keyring(path: Path | None) -> Keyring | None:
         raise StoreFault(f"{path}: {error}", fault=fault) from error
 
 
-def signers_in(keyring: Keyring, pool: str, *, retiring: bool = False) -> frozenset[str]:
+def signers_in(keyring: Keyring, pool: str, *, include_retiring: bool = False) -> frozenset[str]:
     """Return the fingerprints of the keys that a worker pool may currently sign modules with.
 
     Keys that are being rotated out are omitted, because their signatures will soon be rejected.
-    With `retiring` they are included until their overlap ends.
+    `include_retiring` adds them until their overlap ends, for modules that they signed earlier.
     """
     now = datetime.now(UTC)
     return frozenset(
         entry.fingerprint
         for entry in keyring.keys
         if pool_builder(pool) in entry.builders
-        and (retiring or entry.status is KeyStatus.ACTIVE)
+        and (include_retiring or entry.status is KeyStatus.ACTIVE)
         and entry.refusal(now) is None
     )
 

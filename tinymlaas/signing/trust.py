@@ -91,19 +91,25 @@ def keyring_trust(
     return Trust(keyring.trusted(now or datetime.now(UTC)), keyring.threshold, remarks)
 
 
-def signers_of(settings: Settings, *, retiring: bool = False) -> Callable[[str], frozenset[str]]:
+def signers_of(
+    settings: Settings, *, include_retiring: bool = False
+) -> Callable[[str], frozenset[str]]:
     """Return a function that maps a worker pool's name to its current signing keys' fingerprints.
 
     The keys come from the keyring in `settings`, which is read on every call because it changes at
-    run time. See `signers_in` for `retiring`. The result is empty for an unlisted pool, or if there
-    is no keyring.
+    run time. See `signers_in` for `include_retiring`. The result is empty for an unlisted pool, or
+    if there is no keyring.
 
     The function raises StoreError if the keyring is unreadable or invalid.
     """
 
     def signers(pool: str) -> frozenset[str]:
         keyring = read_farm_keyring(settings.keyring)
-        return frozenset() if keyring is None else signers_in(keyring, pool, retiring=retiring)
+        return (
+            frozenset()
+            if keyring is None
+            else signers_in(keyring, pool, include_retiring=include_retiring)
+        )
 
     return signers
 

@@ -303,6 +303,17 @@ def test_the_environment_names_the_keyring() -> None:
     assert named.keyring == Path("/srv/keyring.json")
 
 
+def test_a_former_key_is_accepted_until_its_overlap_ends_or_it_is_revoked(tmp_path: Path) -> None:
+    folder, now = tmp_path / "keys", datetime.now(UTC)
+    accepted = trust.signers_of(_settings(tmp_path, folder / "keyring.json"), include_retiring=True)
+    own_keyring.new(folder, TVM, None, now - 3 * DAY)
+    own_keyring.rotate(folder, TVM, DAY, None, now - 2 * DAY)
+    _ended, former, present = own_keyring.rotate(folder, TVM, DAY, None, now).keyring.keys
+    assert accepted("tvm") == {former.fingerprint, present.fingerprint}
+    own_keyring.revoke(folder, former.fingerprint, "lost", now)
+    assert accepted("tvm") == {present.fingerprint}
+
+
 def test_who_signs_for_a_pool_now_follows_the_file(tmp_path: Path) -> None:
     assert trust.signers_of(_settings(tmp_path))("tvm") == frozenset()
     ring = tmp_path / "keys" / "keyring.json"
@@ -313,11 +324,8 @@ def test_who_signs_for_a_pool_now_follows_the_file(tmp_path: Path) -> None:
     assert signers("tflm") == frozenset()
     second = own_keyring.rotate(tmp_path / "keys", TVM, 1000 * DAY, None, NOW).keyring.keys[1]
     assert signers("tvm") == {second.fingerprint}
-    accepted = trust.signers_of(_settings(tmp_path, ring), retiring=True)
-    assert accepted("tvm") == {first.fingerprint, second.fingerprint}
     own_keyring.revoke(tmp_path / "keys", second.fingerprint, "lost", NOW)
     assert signers("tvm") == frozenset()
-    assert accepted("tvm") == {first.fingerprint}
     ring.write_bytes(b"{}")
     with pytest.raises(StoreError, match="malformed"):
         signers("tvm")
