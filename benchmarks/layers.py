@@ -1,9 +1,10 @@
-"""Measures single layers with random weights, in modelled cycles for each unit of their work.
+"""Measures the modelled cycles of single layers with random weights.
 
     python benchmarks/layers.py [--seed 1]
 
-The unit is a multiply-accumulate (MAC), or an element for a function such as Tanh. Each layer is a
-model of its own, compiled by `native` for `latency`. The exit status is 1 if one gives no module.
+It also divides them by the layer's multiply-accumulates (MACs), or by its elements for an operator
+such as Tanh. Each layer is a model of its own, compiled by `native` for `latency`. The exit status
+is 1 if one gives no module.
 """
 
 from __future__ import annotations
@@ -24,7 +25,7 @@ _M4, _M55, _MSP430 = "nucleo-l4r5zi", "mps3-an547", "msp-exp430fr5994"
 _ELEMENTS = 1024
 _LINE = "{:<22} {:<18} {:<20} {:>10} {:>8}  {}"
 
-# Writes a model from a seed into a folder, and returns its file and its units of work.
+# A writer saves a model from a seed in a folder, and returns its path and its MACs or elements.
 Written = tuple[Path, int]
 Writer = Callable[[int, Path], Written]
 
@@ -32,7 +33,10 @@ Writer = Callable[[int, Path], Written]
 def recurrent(
     kind: str, sizes: tuple[int, int, int], ways: int, seed: int, folder: Path
 ) -> Written:
-    """Write a float LSTM or GRU as PyTorch exports it; `sizes` are its units, inputs and steps."""
+    """Save an ONNX model of one float LSTM or GRU; return its path and its MACs.
+
+    `sizes` are the hidden units, input features and time steps. `ways` is 2 if it is bidirectional.
+    """
     (units, inputs, steps), n, file = sizes, Network(seed), folder / "layer.onnx"
     rows = units * {"LSTM": 4, "GRU": 3}[kind]
     arrays = n.weights(ways, rows, inputs), n.weights(ways, rows, units), n.weights(ways, 2 * rows)
@@ -44,28 +48,28 @@ def recurrent(
 
 
 def function(operator: str, seed: int, folder: Path) -> Written:
-    """Write a function of each element of a float tensor."""
+    """Save an ONNX model of one element-wise operator; return its path and its elements."""
     n, file = Network(seed), folder / "layer.onnx"
     n.save(n.add(operator, n.input(1, _ELEMENTS)), file)
     return file, _ELEMENTS
 
 
 def int8_lstm(units: int, inputs: int, steps: int, seed: int, folder: Path) -> Written:
-    """Write an int8 LSTM."""
+    """Save a TFLite model of one int8 LSTM; return its path and its MACs."""
     graph, file = Graph(np.random.default_rng(seed)), folder / "layer.tflite"
     file.write_bytes(graph.file(graph.lstm(graph.input(1, steps, inputs), units)))
     return file, steps * 4 * units * (inputs + units)
 
 
 def int8_dense(inputs: int, outputs: int, seed: int, folder: Path) -> Written:
-    """Write an int8 dense layer."""
+    """Save a TFLite model of one int8 dense layer; return its path and its MACs."""
     graph, file = Graph(np.random.default_rng(seed)), folder / "layer.tflite"
     file.write_bytes(graph.file(graph.dense(graph.input(1, inputs), outputs)))
     return file, inputs * outputs
 
 
 def cases() -> Iterator[tuple[str, Writer, str, dict[str, str]]]:
-    """Yield each layer's name and writer, with a board and the compiler's options."""
+    """Yield each measurement: its name, the function that saves its model, board and options."""
     for board in (_M4, _M55):
         yield "LSTM, 48 units", partial(recurrent, "LSTM", (48, 12, 32), 1), board, {}
         yield "GRU, 4 units, 2 ways", partial(recurrent, "GRU", (4, 8, 33), 2), board, {}
@@ -78,7 +82,7 @@ def cases() -> Iterator[tuple[str, Writer, str, dict[str, str]]]:
 
 
 def main() -> int:
-    """Print the table."""
+    """Compile each layer and print its cycles; return 1 if any did not compile."""
     parser = argparse.ArgumentParser(description=__doc__.partition("\n")[0])
     parser.add_argument("--seed", type=int, default=1)
     seed, failed = parser.parse_args().seed, False

@@ -367,7 +367,11 @@ class FarmStore:
 
 
 def _signed(known: _Signers | None, pools: Sequence[str], archive: str) -> list[keys.Key]:
-    """Return the store keys of a module's signatures by `pools`; empty if no signer is known."""
+    """Return where the store would keep a module's signatures by the signing keys of `pools`.
+
+    `archive` is the module's digest, and `known` returns the fingerprints of a pool's signing keys.
+    The list is empty if no key is known.
+    """
     signers = {each for pool in pools for each in known(pool)} if known is not None else ()
     return [keys.module_envelope(archive, signer) for signer in sorted(signers)]
 

@@ -16,7 +16,7 @@ class Record(pydantic.BaseModel):
     @pydantic.field_validator("number")
     @classmethod
     def slowly(cls, number):
-        time.sleep(0.001)
+        time.sleep(0.001)  # releases the GIL while pydantic's Rust code is on the stack
         return number
 
 def parse():

@@ -43,7 +43,7 @@ def within(seconds: float, call: Callable[[], T], late: Exception) -> T:
 
 @atexit.register
 def _await_late_calls() -> None:
-    """Give late calls a moment to end before the interpreter does.
+    """At exit, wait briefly for calls that timed out in `within` and are still running.
 
     Older Pythons end a daemon thread with `pthread_exit`, which crashes the process if the
     thread is inside pydantic's Rust code (CPython's gh-87135). A call that hangs in a socket is in
