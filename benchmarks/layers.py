@@ -33,7 +33,7 @@ Writer = Callable[[int, Path], Written]
 def recurrent(
     kind: str, sizes: tuple[int, int, int], ways: int, seed: int, folder: Path
 ) -> Written:
-    """Save an ONNX model of one float LSTM or GRU; return its path and its MACs.
+    """Save an ONNX model of one float LSTM or GRU; return its path and its MAC count.
 
     `sizes` are the hidden units, input features and time steps. `ways` is 2 if it is bidirectional.
     """
@@ -48,28 +48,28 @@ def recurrent(
 
 
 def function(operator: str, seed: int, folder: Path) -> Written:
-    """Save an ONNX model of one element-wise operator; return its path and its elements."""
+    """Save an ONNX model of one element-wise operator; return its path and its element count."""
     n, file = Network(seed), folder / "layer.onnx"
     n.save(n.add(operator, n.input(1, _ELEMENTS)), file)
     return file, _ELEMENTS
 
 
 def int8_lstm(units: int, inputs: int, steps: int, seed: int, folder: Path) -> Written:
-    """Save a TFLite model of one int8 LSTM; return its path and its MACs."""
+    """Save a TFLite model of one int8 LSTM; return its path and its MAC count."""
     graph, file = Graph(np.random.default_rng(seed)), folder / "layer.tflite"
     file.write_bytes(graph.file(graph.lstm(graph.input(1, steps, inputs), units)))
     return file, steps * 4 * units * (inputs + units)
 
 
 def int8_dense(inputs: int, outputs: int, seed: int, folder: Path) -> Written:
-    """Save a TFLite model of one int8 dense layer; return its path and its MACs."""
+    """Save a TFLite model of one int8 dense layer; return its path and its MAC count."""
     graph, file = Graph(np.random.default_rng(seed)), folder / "layer.tflite"
     file.write_bytes(graph.file(graph.dense(graph.input(1, inputs), outputs)))
     return file, inputs * outputs
 
 
 def cases() -> Iterator[tuple[str, Writer, str, dict[str, str]]]:
-    """Yield each measurement: its name, the function that saves its model, board and options."""
+    """Yield (name, function that saves the model, board, compiler options) for each layer."""
     for board in (_M4, _M55):
         yield "LSTM, 48 units", partial(recurrent, "LSTM", (48, 12, 32), 1), board, {}
         yield "GRU, 4 units, 2 ways", partial(recurrent, "GRU", (4, 8, 33), 2), board, {}
