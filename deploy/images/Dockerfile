@@ -76,11 +76,11 @@ FROM packages AS ours
 COPY --from=wheel tinymlaas-*.whl /tmp/
 RUN pip --python /opt/tinymlaas install --no-cache-dir --no-compile --no-index --no-deps \
         --root /ours /tmp/tinymlaas-*.whl \
-    && python3 -m compileall -q --invalidation-mode unchecked-hash -s /ours -p / /ours
+    && python3 -X no_debug_ranges -m compileall -q --invalidation-mode unchecked-hash -s /ours -p / /ours
 # The scheduler imports hardly any of the code that reads, builds, verifies and installs.
 ARG IMAGE
 RUN [ "${IMAGE}" != scheduler ] || find /ours -regextype posix-extended \
-    -regex '.*/site-packages/tinymlaas/(compiler|compression|devices|models|sandbox|toolchain|verify|workers)/.*[.]pyc' -delete
+    -regex '.*/site-packages/tinymlaas/(compiler|compression|devices|graph|models|quantise|sandbox|toolchain|verify|workers)/.*[.]pyc' -delete
 
 FROM debian AS cmsis-nn-sources
 COPY prune/sources.sh /tmp/

@@ -6,6 +6,8 @@ cd /opt/tinymlaas/lib/python3*/site-packages
 # Of AWS's hundreds of services: the store, and those that hand out credentials.
 find botocore/data boto3/data -mindepth 1 -maxdepth 1 -type d \
   ! -name s3 ! -name sts ! -name 'sso*' ! -name signin -exec rm -rf {} +
+# botocore reads any of its data files compressed too (loaders.py).
+gzip --best --no-name botocore/data/endpoints.json
 find . -type d -path './numpy/*' -name tests -prune -exec rm -rf {} +
 find . \( -name '*.pyi' -o -name examples-1.json \) -delete
 rm -rf tensorflow/include onnx/backend/test/data numpy/distutils numpy/f2py
@@ -14,8 +16,11 @@ rm -rf fastapi/.agents
 find pygments/lexers -type f ! -name __init__.py ! -name _mapping.py ! -name python.py \
   ! -name special.py -delete
 # Not all libraries: strip damages some that patchelf has changed.
-find . -type f \( -name 'libtensorflow_*.so*' -o -name '_rust.abi3.so' \) -exec strip --strip-unneeded {} +
+find . -type f \( -name 'libtensorflow_*.so*' -o -name '_rust.abi3.so' -o -name '_yaml.*.so' \) \
+  -exec strip --strip-unneeded {} +
 
-# Pods cannot write bytecode, and a build may change the times of files. Lexers are hardly ever used.
-python3 -m compileall -q --invalidation-mode unchecked-hash \
-  -x 'pygments/(lexers|styles|formatters)/[a-z]' "$PWD"
+# Pods cannot write bytecode, and a build may change the times of files. Tracebacks need no columns.
+# Modules that are hardly ever imported get no bytecode; they still work, but load more slowly.
+rare='pygments/(lexers|styles|formatters)/[a-z]|/(cffi|pycparser)/'
+rare="$rare|opentelemetry/(sdk/metrics|semconv/_incubating)/"
+python3 -X no_debug_ranges -m compileall -q --invalidation-mode unchecked-hash -x "$rare" "$PWD"
