@@ -33,9 +33,10 @@ Writer = Callable[[int, Path], Written]
 def recurrent(
     kind: str, sizes: tuple[int, int, int], ways: int, seed: int, folder: Path
 ) -> Written:
-    """Save an ONNX model of one float LSTM or GRU; return its path and its MAC count.
+    """Save an ONNX model of one float LSTM or GRU with random weights in `folder`.
 
     `sizes` are the hidden units, input features and time steps. `ways` is 2 if it is bidirectional.
+    Return the file's path and the number of multiply-accumulates in one inference.
     """
     (units, inputs, steps), n, file = sizes, Network(seed), folder / "layer.onnx"
     rows = units * {"LSTM": 4, "GRU": 3}[kind]
@@ -48,28 +49,42 @@ def recurrent(
 
 
 def function(operator: str, seed: int, folder: Path) -> Written:
-    """Save an ONNX model of one element-wise operator; return its path and its element count."""
+    """Save an ONNX model of one element-wise operator, such as Tanh, in `folder`.
+
+    Return the file's path and the number of values that the operator computes in one inference.
+    """
     n, file = Network(seed), folder / "layer.onnx"
     n.save(n.add(operator, n.input(1, _ELEMENTS)), file)
     return file, _ELEMENTS
 
 
 def int8_lstm(units: int, inputs: int, steps: int, seed: int, folder: Path) -> Written:
-    """Save a TFLite model of one int8 LSTM; return its path and its MAC count."""
+    """Save a TFLite model of one int8 LSTM with random weights in `folder`.
+
+    It has `units` hidden units, and reads `inputs` features in each of `steps` time steps.
+    Return the file's path and the number of multiply-accumulates in one inference.
+    """
     graph, file = Graph(np.random.default_rng(seed)), folder / "layer.tflite"
     file.write_bytes(graph.file(graph.lstm(graph.input(1, steps, inputs), units)))
     return file, steps * 4 * units * (inputs + units)
 
 
 def int8_dense(inputs: int, outputs: int, seed: int, folder: Path) -> Written:
-    """Save a TFLite model of one int8 dense layer; return its path and its MAC count."""
+    """Save a TFLite model of one int8 dense layer with random weights in `folder`.
+
+    Return the file's path and the number of multiply-accumulates in one inference.
+    """
     graph, file = Graph(np.random.default_rng(seed)), folder / "layer.tflite"
     file.write_bytes(graph.file(graph.dense(graph.input(1, inputs), outputs)))
     return file, inputs * outputs
 
 
 def cases() -> Iterator[tuple[str, Writer, str, dict[str, str]]]:
-    """Yield (name, function that saves the model, board, compiler options) for each layer."""
+    """Yield one tuple for each row of the benchmark's table.
+
+    It holds the layer's name, a function that saves the layer as a model given a seed and a folder,
+    the name of the board to compile for, and the compiler's options.
+    """
     for board in (_M4, _M55):
         yield "LSTM, 48 units", partial(recurrent, "LSTM", (48, 12, 32), 1), board, {}
         yield "GRU, 4 units, 2 ways", partial(recurrent, "GRU", (4, 8, 33), 2), board, {}

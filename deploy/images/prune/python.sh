@@ -6,7 +6,7 @@ cd /opt/tinymlaas/lib/python3*/site-packages
 # Of AWS's hundreds of services: the store, and those that hand out credentials.
 find botocore/data boto3/data -mindepth 1 -maxdepth 1 -type d \
   ! -name s3 ! -name sts ! -name 'sso*' ! -name signin -exec rm -rf {} +
-# botocore reads any of its data files compressed too (loaders.py).
+# This table of AWS endpoints takes over 1 MB, and botocore also reads it gzipped (its loaders.py).
 gzip --best --no-name botocore/data/endpoints.json
 find . -type d -path './numpy/*' -name tests -prune -exec rm -rf {} +
 find . \( -name '*.pyi' -o -name examples-1.json \) -delete
@@ -19,7 +19,8 @@ find pygments/lexers -type f ! -name __init__.py ! -name _mapping.py ! -name pyt
 find . -type f \( -name 'libtensorflow_*.so*' -o -name '_rust.abi3.so' -o -name '_yaml.*.so' \) \
   -exec strip --strip-unneeded {} +
 
-# Pods cannot write bytecode, and a build may change the times of files. Tracebacks need no columns.
+# Pods cannot write bytecode, and a build may change the times of files.
+# no_debug_ranges makes bytecode smaller; tracebacks then show the line, but do not underline it.
 # Modules that are hardly ever imported get no bytecode; they still work, but load more slowly.
 rare='pygments/(lexers|styles|formatters)/[a-z]|/(cffi|pycparser)/'
 rare="$rare|opentelemetry/(sdk/metrics|semconv/_incubating)/"
