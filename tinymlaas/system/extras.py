@@ -39,6 +39,7 @@ MODULES = {
     "torch": ("torch", "onnxscript"),
     "sklearn": ("skl2onnx",),
     "probe": ("pyocd",),
+    "standalone": ("ziglang", "unicorn", "capstone"),
     "plot": ("matplotlib",),
     "client": ("boto3", "botocore", "pika"),
     "farm": (

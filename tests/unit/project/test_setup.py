@@ -241,8 +241,8 @@ def test_the_first_run_sets_up_and_the_second_does_nothing(machine: Machine) -> 
     installs = [call for call in machine.calls("python") if " pip install " in call]
     assert [call.split()[2] for call in installs] == ["pip", "pip", "uv"]
     assert all("--constraint constraints.txt" in call for call in installs)
-    extras = "laptop,iree,emx,ethos-u,gpu,fpga,quantize,farm,devices,probe,plot,examples,docs,"
-    extras += "deploy,dev"
+    extras = "laptop,iree,emx,ethos-u,gpu,fpga,quantize,farm,devices,probe,standalone,"
+    extras += "plot,examples,docs,deploy,dev"
     assert installs[2].endswith(f"--no-build-isolation --editable .[{extras}]")
     second = machine.run()
     assert (second.returncode, second.stderr) == (0, "")
