@@ -137,6 +137,12 @@ nav:
       - Codes of messages: reference/codes.md
       - Device image format: device-image-format.md
       - Metrics: reference/metrics.md
+      - Model formats: reference/model-formats.md
+      - Sample files: reference/sample-files.md
+      - Front ends and streams: reference/front-ends.md
+      - Compilers: reference/compilers.md
+      - Plugin interface: reference/plugin-interface.md
+      - Board profiles: reference/board-profiles.md
       - Boards: reference/boards.md
       - Formats, targets and options: reference/combinations.md
       - Operators: reference/operators.md

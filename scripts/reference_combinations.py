@@ -86,7 +86,7 @@ _HEAD = """\
 # Formats, targets and options
 
 This table says which kind of model works with which compiler and option.
-It is derived from the [abilities](../add-a-compiler.md#abilities) that the compilers declare, and a test compiles a small dense network for enough cells to cover every pair of target, format and option.
+It is derived from the [abilities](plugin-interface.md#abilities) that the compilers declare, and a test compiles a small dense network for enough cells to cover every pair of target, format and option.
 [Operators](operators.md) lists what each compiler takes beyond that network.
 
 | cell | meaning |

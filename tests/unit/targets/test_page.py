@@ -1,4 +1,4 @@
-"""docs/boards.md: its example works, and its keys and cores are all there are."""
+"""The guide's example of a profile works, and the reference lists every key and core."""
 
 from __future__ import annotations
 
@@ -10,6 +10,7 @@ from tinymlaas.contract.device import Core, DeviceProfile, MemoryRegion
 from tinymlaas.targets.check import check_file
 
 PAGE = (ROOT / "docs" / "boards.md").read_text(encoding="utf-8")
+REFERENCE = (ROOT / "docs" / "reference" / "board-profiles.md").read_text(encoding="utf-8")
 
 
 def test_documented_example_is_a_valid_profile(tmp_path: Path) -> None:
@@ -20,6 +21,6 @@ def test_documented_example_is_a_valid_profile(tmp_path: Path) -> None:
 
 
 def test_every_profile_key_and_core_is_documented() -> None:
-    keys = PAGE[PAGE.index("| key |") : PAGE.index("- **Regions**")]
+    keys = REFERENCE[REFERENCE.index("| key |") : REFERENCE.index("- **Regions**")]
     for name in [*DeviceProfile.model_fields, *MemoryRegion.model_fields, *Core]:
         assert f"`{name}`" in keys or f"`[[{name}]]`" in keys, name
