@@ -56,7 +56,7 @@ def _render() -> _Names:
 
 
 def _render_result() -> _Names:
-    from tinymlaas.cli.render.result import brief
+    from tinymlaas.client.reports.summary import brief
 
     return {"brief": lambda *given: "\n".join(f"{k:<12}{text}" for k, text in brief(*given))}
 

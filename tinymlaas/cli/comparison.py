@@ -9,8 +9,8 @@ from typing import TYPE_CHECKING
 
 from tinymlaas.cli.errors import explain
 from tinymlaas.cli.output import Output
-from tinymlaas.cli.render.result import notes_to_show
 from tinymlaas.client.compilation import compile_anywhere
+from tinymlaas.client.reports.summary import notes_to_show
 from tinymlaas.contract.device import DeviceProfile
 from tinymlaas.contract.errors import TinymlaasError, UsageError
 from tinymlaas.contract.manifest import Level

@@ -8,7 +8,6 @@ from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
 
-from tinymlaas.cli import next_steps as cli_next
 from tinymlaas.cli import preload
 from tinymlaas.cli.arguments import (
     BoardsOption,
@@ -137,7 +136,8 @@ def compile(
         _print_and_write_result(output, result, board, details=details, hints=found.hints)
     else:
         result = done.result
-        from tinymlaas.cli.render.result import notes_to_show
+        from tinymlaas.client.reports.hints import next_steps
+        from tinymlaas.client.reports.summary import notes_to_show
         from tinymlaas.contract.compressed_modules import suggest_compressing
 
         notes = [each for each in done.remarks if not Code.TRY_COMPRESSING.matches(each)]
@@ -146,7 +146,7 @@ def compile(
         output.notices(_ota_warnings(result))
         if profile and result.module:
             result = result.model_copy(update={"profile": _profile(output, result.module, device)})
-        hints = [*cli_next.next_steps(result, model, options, board)]
+        hints = [*next_steps(result, model, options, board)]
         if any(map(Code.TRY_COMPRESSING.matches, done.remarks)):  # as a hint it follows the reasons
             calibration, data = options.calibration is not None, options.data is not None
             hints.append(suggest_compressing(has_calibration=calibration, has_data=data))
@@ -312,16 +312,16 @@ def _write_report(
     if file is None or done.order is None:
         return
     from tinymlaas.client.outputs.delivery import write_file
+    from tinymlaas.client.reports.page import render_report
     from tinymlaas.settings import from_environment
     from tinymlaas.storage.directory import DirectoryStore
     from tinymlaas.storage.keys import LOCAL_POOL
-    from tinymlaas.web.status import report
 
     if farm is not None and done.job_id is not None and done.result.module is not None:
         page = farm.report(done.job_id)  # it takes facts from the farm's store
     else:
         store = DirectoryStore(from_environment().store)
-        page = report.render_report(done.result, done.order, store, LOCAL_POOL, typed)
+        page = render_report(done.result, done.order, store, LOCAL_POOL, typed)
     write_file(file, page)
     if not output.as_json:
         output.line(f"report      {file}")
@@ -329,8 +329,9 @@ def _write_report(
 
 def _show_briefly(output: Output, result: CompileResult, device: DeviceProfile) -> None:
     from tinymlaas.cli.render import result as render_result
+    from tinymlaas.client.reports import summary
 
-    output.facts(render_result.brief(result, device, _read_manifest(result)))
+    output.facts(summary.brief(result, device, _read_manifest(result)))
     for line in render_result.next_steps(result, device):
         output.line(line)
 
@@ -345,13 +346,13 @@ def _show_details(
     output: Output, result: CompileResult, board: str, device: DeviceProfile | None
 ) -> None:
     from tinymlaas.cli.render import reports as render
-    from tinymlaas.cli.render import result as render_result
+    from tinymlaas.client.reports import summary
 
     for line in render.quantisation(result.quantisation) if result.quantisation else ():
         output.line(line)
     output.show(render.compile_result(result, board))
-    output.facts(render_result.winner_rows(result))
-    output.facts(render_result.brief(result, device, _read_manifest(result)))
+    output.facts(summary.winner_rows(result))
+    output.facts(summary.brief(result, device, _read_manifest(result)))
     if result.module:
         output.line(f"module      {result.module}")
         output.line(f"provenance  {result.module}.intoto.jsonl")

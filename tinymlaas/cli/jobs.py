@@ -347,22 +347,22 @@ def _follow_job(output: Output, client: JobClient, job: str, *, quiet: bool, det
 
 
 def _show_job_result(output: Output, found: JobStatus, *, details: bool) -> None:
-    from tinymlaas.cli import next_steps as cli_next
     from tinymlaas.cli.render import jobs as render_jobs
     from tinymlaas.cli.render import reports as render
-    from tinymlaas.cli.render import result as render_result
+    from tinymlaas.client.reports import summary
+    from tinymlaas.client.reports.hints import hints_for_failed_job
     from tinymlaas.contract.messages import JobState
 
     warnings = found.quantisation.warnings if found.quantisation else ()
     notes = dict.fromkeys((*found.notes, *warnings))
-    output.notices(render_result.notes_to_show(notes, details=details or found.chosen is None))
+    output.notices(summary.notes_to_show(notes, details=details or found.chosen is None))
     for line in render.quantisation(found.quantisation) if details and found.quantisation else ():
         output.line(line)
     result = render_jobs.compile_result_of_job(found)
     if details:
         output.show(render.compile_result(result, found.board or "the board"))
-        output.facts(render_result.winner_rows(result))
-    output.facts(render_result.brief(result, _find_board_profile(found.board)))
+        output.facts(summary.winner_rows(result))
+    output.facts(summary.brief(result, _find_board_profile(found.board)))
     for line in render_jobs.module_and_log_lines(found):
         output.line(line)
     if found.status is JobState.DONE:
@@ -370,7 +370,7 @@ def _show_job_result(output: Output, found: JobStatus, *, details: bool) -> None
     else:
         reasons = tuple(reason for reason in found.reasons if not Code.CANCELLED.matches(reason))
         output.reasons(str(found.status), reasons)  # "cancelled" is already in the line above
-        output.notices(cli_next.hints_for_failed_job(found))
+        output.notices(hints_for_failed_job(found))
 
 
 def _find_board_profile(board: str | None) -> DeviceProfile | None:

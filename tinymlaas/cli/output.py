@@ -31,12 +31,13 @@ class Output:
 
         Without `details`, the candidates of a compile are counted but not named.
         """
-        from tinymlaas.cli.progress import CondensedProgress, LineProgress
+        from tinymlaas.cli.progress import LineProgress
+        from tinymlaas.client.progress.condensed import CondensedProgress
         from tinymlaas.contract.progress import Silent
 
         console = terminal.live_console()
         if console is not None:
-            from tinymlaas.cli.live import open_spinner_display
+            from tinymlaas.client.progress.spinner import open_spinner_display
 
             with open_spinner_display(console) as live:
                 yield live if details else CondensedProgress(live, repeat=True)

@@ -24,13 +24,13 @@ from tests.unit.project.project import DIGITS
 from tests.unit.web.status.evaluations import EVALUATED
 from tests.unit.web.status.facts import order
 from tinymlaas import Client
+from tinymlaas.client.reports.page import render_report
 from tinymlaas.contract.messages import CompileOrder
 from tinymlaas.module.archive import read_archive
 from tinymlaas.storage.memory import MemoryStore
 from tinymlaas.system import guardian
 from tinymlaas.targets import catalog
 from tinymlaas.targets.overrides import Overrides
-from tinymlaas.web.status import report
 
 MARKUP = "<img src=x id=planted><b>"
 COMPILE_SECONDS = 400.0  # for a farm whose toolchain cache is empty
@@ -388,7 +388,7 @@ import("./evaluation.js").then((m) => {
 @pytest.mark.parametrize("case", EVALUATED)
 def test_the_page_shows_the_same_evaluation_as_the_report(page, case):
     result = EVALUATED[case][0]
-    html = report.render_report(result, order(), MemoryStore()).decode()
+    html = render_report(result, order(), MemoryStore()).decode()
     drawn, reported = page.execute_async_script(TABLE, result.model_dump(mode="json"), html)
     assert len(drawn) > 2
     assert drawn == reported

@@ -2,7 +2,7 @@
 
 from pathlib import Path
 
-from tinymlaas.cli.next_steps import next_steps
+from tinymlaas.client.reports.hints import next_steps
 from tinymlaas.contract.codes import Code
 from tinymlaas.contract.options import Options
 from tinymlaas.contract.report import CompileResult

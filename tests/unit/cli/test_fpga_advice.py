@@ -6,8 +6,8 @@ from pathlib import Path
 
 import pytest
 
-from tinymlaas.cli.next_steps import next_steps
 from tinymlaas.client.model_tools.chip_check import check_chip
+from tinymlaas.client.reports.hints import next_steps
 from tinymlaas.contract.chips import Chip
 from tinymlaas.contract.errors import ReasonCode
 from tinymlaas.contract.options import Options

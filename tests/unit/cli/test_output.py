@@ -7,8 +7,8 @@ import pytest
 from rich.console import Console
 from rich.progress import Progress as Bar
 
-from tinymlaas.cli.live import _SpinnerProgress
 from tinymlaas.cli.output import Output
+from tinymlaas.client.progress.spinner import _SpinnerProgress
 from tinymlaas.contract.progress import PrefixedProgress
 from tinymlaas.targets.catalog import BoardList
 

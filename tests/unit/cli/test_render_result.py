@@ -10,6 +10,7 @@ import pytest
 
 from tinymlaas.cli.output import Output
 from tinymlaas.cli.render import result as render_result
+from tinymlaas.client.reports import summary as summary_rows
 from tinymlaas.contract.compression import Loss, Measure
 from tinymlaas.contract.manifest import Level, RegionUse
 from tinymlaas.contract.report import CandidateReport, CandidateStatus, CompileResult, ResultStatus
@@ -52,8 +53,8 @@ def shown(
     output, said = Output(), io.StringIO()
     with contextlib.redirect_stdout(said):
         if details:
-            output.facts(render_result.winner_rows(result))
-        output.facts(render_result.brief(result, BOARD))
+            output.facts(summary_rows.winner_rows(result))
+        output.facts(summary_rows.brief(result, BOARD))
         for line in render_result.next_steps(result, BOARD):
             output.line(line)
     return [part for line in said.getvalue().splitlines() for part in textwrap.wrap(line, 80)]
@@ -89,8 +90,8 @@ def test_details_name_the_candidate_and_the_simulator(monkeypatch: pytest.Monkey
 
 def test_only_details_list_the_compilers_that_were_left_out() -> None:
     notes = ["did not race: tvm (too slow)", "the check is weak: all inputs give one output"]
-    assert render_result.notes_to_show(notes, details=False) == notes[1:]
-    assert render_result.notes_to_show(notes, details=True) == notes
+    assert summary_rows.notes_to_show(notes, details=False) == notes[1:]
+    assert summary_rows.notes_to_show(notes, details=True) == notes
 
 
 @pytest.mark.parametrize(

@@ -8,7 +8,7 @@ import pytest
 
 from tests.integration.cli.models import small_onnx, write
 from tests.unit.models.tflite.test_signatures import signed
-from tinymlaas.cli import next_steps as cli_next
+from tinymlaas.client.reports import hints as compile_hints
 from tinymlaas.contract.compressed_modules import suggest_compressing
 from tinymlaas.contract.options import Options
 from tinymlaas.contract.report import CompileResult
@@ -43,11 +43,11 @@ LARGE = ended("rejected", {"reason_code": "too-large"}, {"reason_code": "needs-i
 def test_reason_code_selects_the_next_step_hint(
     result: CompileResult, step: str | None, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(cli_next, "is_linux", lambda: False)  # where no model is read
-    told = [*cli_next.next_steps(result, Path("m"), Options(), "host")]
+    monkeypatch.setattr(compile_hints, "is_linux", lambda: False)  # where no model is read
+    told = [*compile_hints.next_steps(result, Path("m"), Options(), "host")]
     assert [step in each for each in told] == [True] * bool(step)
     quantised = Options(calibration=b"")
-    assert "int8" not in "".join(cli_next.next_steps(result, Path("m"), quantised, "host"))
+    assert "int8" not in "".join(compile_hints.next_steps(result, Path("m"), quantised, "host"))
 
 
 def test_oversized_float_model_gets_two_suggestions(
@@ -58,13 +58,13 @@ def test_oversized_float_model_gets_two_suggestions(
     small = tmp_path / "small.toml"
     text = (profile_files.PROFILES / "nucleo-l4r5zi.toml").read_text()
     small.write_text(text.replace('"640 KiB"', '"8 B"'))
-    int8, fit = cli_next.next_steps(LARGE, model, Options(), "nucleo-l4r5zi")
+    int8, fit = compile_hints.next_steps(LARGE, model, Options(), "nucleo-l4r5zi")
     assert "B of flash for weights and" in int8
     assert "(estimated): add --int8 --calibration" in int8
     assert fit == f"'tinymlaas fit {model}' lists the boards that have room"
-    too_small, _ = cli_next.next_steps(LARGE, model, Options(), str(small))
+    too_small, _ = compile_hints.next_steps(LARGE, model, Options(), str(small))
     assert too_small.startswith("as int8 it is too large for nucleo-l4r5zi, too")
-    (only,) = cli_next.next_steps(LARGE, model, Options(calibration=b""), "nucleo-l4r5zi")
+    (only,) = compile_hints.next_steps(LARGE, model, Options(calibration=b""), "nucleo-l4r5zi")
     assert only.endswith("a quantised model, which 'tinymlaas quantize' writes")
 
 
@@ -90,7 +90,7 @@ def test_the_estimate_is_of_the_signature_that_was_chosen(
     model = write(tmp_path, "two.tflite", signed(train="ADD", infer="MUL"))
 
     def told(signature: str) -> list[str]:
-        steps = cli_next.next_steps(LARGE, model, Options(signature=signature), "host")
+        steps = compile_hints.next_steps(LARGE, model, Options(signature=signature), "host")
         return [*steps]
 
     assert len(told("infer")) == 2
@@ -102,5 +102,5 @@ def test_json_holds_the_hint_for_a_model_whose_path_is_not_utf8(
 ) -> None:
     monkeypatch.setenv("TINYMLAAS_STORE", str(tmp_path / "store"))
     model = write(tmp_path, "caf\udce9.onnx", small_onnx().SerializeToString())
-    hints = tuple(cli_next.next_steps(LARGE, model, Options(), "nucleo-l4r5zi"))
+    hints = tuple(compile_hints.next_steps(LARGE, model, Options(), "nucleo-l4r5zi"))
     assert "try-other-boards" in LARGE.model_copy(update={"hints": hints}).model_dump_json()

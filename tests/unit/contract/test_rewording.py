@@ -15,8 +15,8 @@ from tests.unit.devices.test_rollout_evaluation import Counting
 from tests.unit.project.project import ROOT
 from tests.unit.scheduler import test_compiler_selection, test_compression, test_operator_faults
 from tests.unit.scheduler.world import BOARD, World, ended
-from tinymlaas.cli.render.result import notes_to_show
 from tinymlaas.client.doctor import trial_jobs
+from tinymlaas.client.reports.summary import notes_to_show
 from tinymlaas.contract.codes import Code, code_of, fields_of
 from tinymlaas.contract.compiler import Estimate, SitsOut
 from tinymlaas.contract.delivery import Reply

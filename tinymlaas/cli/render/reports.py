@@ -14,16 +14,16 @@ from rich.text import Text
 from tinymlaas.cli.render import measurement
 from tinymlaas.cli.render.compressed import best_variant_layer_table
 from tinymlaas.cli.render.evaluation import evaluation_table
-from tinymlaas.cli.render.quantisation import (
+from tinymlaas.cli.terminal import label_value_table, printable
+from tinymlaas.client import report_text
+from tinymlaas.client.report_text import format_in_millions, number
+from tinymlaas.client.reports.quantisation import (
     assumed_rows,
     comparison_lines,
     layer_types,
     loss_line,
     mixed_rows,
 )
-from tinymlaas.cli.terminal import label_value_table, printable
-from tinymlaas.client import report_text
-from tinymlaas.client.report_text import format_in_millions, number
 from tinymlaas.contract.manifest import (
     NOT_VERIFIED,
     PARTLY_STEPWISE,

@@ -5,6 +5,7 @@ from __future__ import annotations
 from http import HTTPStatus
 from pathlib import Path
 
+from tinymlaas.client.reports.templating import STYLE_SHEET
 from tinymlaas.web.app.form import render_page
 from tinymlaas.web.status.http import HTML, SECURE, HttpResponse, Request, redirect_to, text_answer
 
@@ -15,7 +16,7 @@ _CSS, _SCRIPT = "text/css; charset=utf-8", "text/javascript; charset=utf-8"
 _BYTES = "application/octet-stream"
 _FILES = {
     "icon.svg": (_SHARED / "icon.svg", "image/svg+xml"),
-    "style.css": (_SHARED / "style.css", _CSS),
+    "style.css": (STYLE_SHEET, _CSS),
     "app.css": (_HERE / "app.css", _CSS),
     **{path.name: (path, _SCRIPT) for path in _HERE.glob("*.js")},
     # Copies of files in examples/digits/, which is not part of the installed package.

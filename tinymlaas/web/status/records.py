@@ -14,6 +14,7 @@ from itertools import islice
 from pydantic import ValidationError
 
 from tinymlaas.client.errors import NoScheduler
+from tinymlaas.client.reports.page import POLICY, render_report
 from tinymlaas.contract.messages import JobEnd, JobEnded
 from tinymlaas.contract.pool_messages import PREPARE_POOL, PoolDescription
 from tinymlaas.contract.queue_messages import FarmCompiler, FarmCompilers, QueueReport
@@ -22,7 +23,6 @@ from tinymlaas.signing import dsse
 from tinymlaas.storage import keys
 from tinymlaas.storage.port import ObjectDamaged, ObjectNotFound, StreamingStore
 from tinymlaas.system.recent_values import RecentValues
-from tinymlaas.web.status import report
 from tinymlaas.web.status.fleets import FleetCache
 from tinymlaas.web.status.http import HTML, Busy, HttpResponse
 
@@ -207,8 +207,8 @@ class Records:
             return None
         result = end.result.model_copy(update={"notes": record.user_notes})
         with self._acquire_read_slot():
-            page = report.render_report(result, end.order, self._store)
-        return HttpResponse(HTTPStatus.OK, HTML, page, {"Content-Security-Policy": report.POLICY})
+            page = render_report(result, end.order, self._store)
+        return HttpResponse(HTTPStatus.OK, HTML, page, {"Content-Security-Policy": POLICY})
 
     def list_compilers(self, queue: QueueReport) -> FarmCompilers:
         """Return the compilers of the pools in `queue`, as their workers have described them.

@@ -7,11 +7,13 @@ import re
 from collections import deque
 from collections.abc import Callable
 from http import HTTPStatus
+from pathlib import Path
 from threading import Lock
 from time import monotonic
 from typing import Any
 from urllib.parse import parse_qs
 
+from tinymlaas.client.reports.templating import STYLE_SHEET, Templates, format_iso_time
 from tinymlaas.contract.errors import StoreError
 from tinymlaas.contract.messages import JobChanged, JobEnded
 from tinymlaas.contract.patterns import JOB_ID, TENANT
@@ -22,8 +24,8 @@ from tinymlaas.web.status import access, views
 from tinymlaas.web.status.http import HTML, Busy, HttpResponse, Request, redirect_to, text_answer
 from tinymlaas.web.status.records import Download, Records
 from tinymlaas.web.status.status_client import Snapshot, StatusClient
-from tinymlaas.web.status.templating import FOLDER, Templates, format_iso_time
 
+_FOLDER = Path(__file__).parent
 STATIC = {"style.css": "text/css", "live.js": "text/javascript", "icon.svg": "image/svg+xml"}
 _MAX_FORM_FIELDS = 8
 _PAGE = re.compile(rf"/|/fleets|/(tenants|fleets)/{TENANT}|/jobs/{TENANT}/{JOB_ID}(/report\.html)?")
@@ -48,8 +50,8 @@ class StatusSite:
         self._name = name
         self._records = reads
         self._asking: StatusClient | None = None
-        self._templates = Templates()
-        self._static = {name: (FOLDER / "static" / name).read_bytes() for name in STATIC}
+        self._templates = Templates(_FOLDER / "templates")
+        self._static = {name: _static_path(name).read_bytes() for name in STATIC}
         self._lock = Lock()
         self._pages = RecentValues[tuple[str, str, str], bytes](_PAGE_BYTES)
         self._looks: deque[float] = deque(maxlen=_MAX_RECENT_VISITS)
@@ -388,3 +390,7 @@ def _safe_redirect_path(path: str) -> str:
 
 def _make_etag(data: bytes) -> str:
     return f'W/"{hashlib.sha256(data).hexdigest()[:32]}"'
+
+
+def _static_path(name: str) -> Path:
+    return STYLE_SHEET if name == STYLE_SHEET.name else _FOLDER / "static" / name

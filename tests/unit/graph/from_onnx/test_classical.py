@@ -9,7 +9,7 @@ from onnx import helper
 
 from tests.unit.cli.test_too_large_hints import LARGE
 from tests.unit.compiler.operators.running import HOST, UNOPTIMISED, Module
-from tinymlaas.cli import next_steps
+from tinymlaas.client.reports import hints
 from tinymlaas.compiler.switches import Switches
 from tinymlaas.contract.classes import find_classification_output
 from tinymlaas.contract.errors import UnsupportedModel, UsageError
@@ -295,7 +295,7 @@ def test_anomaly_score_is_not_taken_for_a_probability():
 def test_an_svm_that_is_too_large_is_not_sent_to_the_quantiser(tmp_path, monkeypatch):
     monkeypatch.setenv("TINYMLAAS_STORE", str(tmp_path / "store"))
     onnx.save(exported(svm.SVR(), Z), file := tmp_path / "m.onnx")
-    (step,) = next_steps.next_steps(LARGE, file, Options(), "arduino-uno")
+    (step,) = hints.next_steps(LARGE, file, Options(), "arduino-uno")
     assert "lists the boards" in step
 
 

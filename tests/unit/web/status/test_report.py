@@ -12,6 +12,7 @@ import pytest
 from tests.unit.web.status.evaluations import EVALUATED, MARKUP
 from tests.unit.web.status.facts import ARCHIVE, EVIL, order, report
 from tests.unit.web.status.test_pages import Outline, ready
+from tinymlaas.client.reports.page import render_report
 from tinymlaas.contract.digest import sha256
 from tinymlaas.contract.messages import Payload
 from tinymlaas.contract.report import CompileResult, ResultStatus
@@ -19,7 +20,6 @@ from tinymlaas.module.source_digest import service_digest
 from tinymlaas.storage.accuracies import Accuracy, accuracy_key
 from tinymlaas.storage.memory import MemoryStore
 from tinymlaas.targets import catalog
-from tinymlaas.web.status.report import render_report
 
 
 def test_report_works_without_its_module_and_loads_no_resources() -> None:

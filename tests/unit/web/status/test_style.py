@@ -6,7 +6,7 @@ import re
 
 import pytest
 
-from tinymlaas.web.status.templating import FOLDER
+from tinymlaas.client.reports.templating import FOLDER
 
 SHEET = (FOLDER / "static" / "style.css").read_text()
 LIGHT, DARK = re.findall(r":root \{(.*?)\}", SHEET, re.S)

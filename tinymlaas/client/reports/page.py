@@ -11,6 +11,9 @@ from typing import Any
 from markupsafe import Markup
 
 from tinymlaas import __version__
+from tinymlaas.client.reports.reproduction import reproduce_order
+from tinymlaas.client.reports.result_views import candidate_table_values
+from tinymlaas.client.reports.templating import FOLDER, Templates
 from tinymlaas.client.running.profiles import profile_of
 from tinymlaas.contract.compiler_names import pools_of
 from tinymlaas.contract.device import DeviceProfile
@@ -26,9 +29,6 @@ from tinymlaas.storage import keys
 from tinymlaas.storage.accuracies import Accuracy, read_stored_accuracy
 from tinymlaas.storage.port import ObjectNotFound, ObjectStore
 from tinymlaas.targets import catalog
-from tinymlaas.web.status import views
-from tinymlaas.web.status.reproduction import reproduce_order
-from tinymlaas.web.status.templating import FOLDER, Templates
 
 POLICY = "default-src 'none'; style-src 'unsafe-inline'; base-uri 'none'; form-action 'none'"
 _MAX_CLASSES = 20  # in a matrix; with more, this many of the most frequent mistakes are listed
@@ -93,7 +93,7 @@ def render_report(
         board=board.name if board else order.board,
         command=command,
         files=files,
-        **views.candidate_table_values(result),
+        **candidate_table_values(result),
         **facts,
     )
 

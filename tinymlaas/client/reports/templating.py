@@ -13,6 +13,8 @@ from tinymlaas.client import report_text
 from tinymlaas.contract.report import NOT_APPLICABLE, name_of
 
 FOLDER = Path(__file__).parent
+STYLE_SHEET = FOLDER / "static" / "style.css"
+"""The style that the report shares with the pages of a farm."""
 _TAB = "    "
 _SHORT = 12
 _SIGNS = {
@@ -44,10 +46,10 @@ _SIGNS = {
 class Templates:
     """All templates, compiled once; safe to share between threads."""
 
-    def __init__(self) -> None:
-        """Set up Jinja with escaping and the status page's filters. Templates load on first use."""
+    def __init__(self, *folders: Path) -> None:
+        """Set up Jinja for the report's templates and those in `folders`, loaded on first use."""
         self._known = Environment(
-            loader=FileSystemLoader(FOLDER / "templates"),
+            loader=FileSystemLoader([*folders, FOLDER / "templates"]),
             autoescape=True,
             undefined=StrictUndefined,
             finalize=_escape_if_text,

@@ -1,0 +1,1 @@
+"""Shows the progress of a compile, on a terminal or in a notebook."""

@@ -1,0 +1,93 @@
+"""Condenses a compile's progress: its candidates are counted, and not named."""
+
+from __future__ import annotations
+
+import threading
+from collections import defaultdict
+from collections.abc import Iterable
+
+from tinymlaas.contract.progress import Progress
+
+# The steps of a job that report progress under a name of their own. All other names are candidates.
+_JOB_STEPS = frozenset({"model", "quantise", "compress", "original", "samples", "farm", "board"})
+
+
+class CandidateCount:
+    """Counts how many of a compile's candidates have finished, for the progress display."""
+
+    def __init__(self) -> None:
+        self._expected: set[str] = set()
+        self._ended: set[str] = set()
+        self._lock = threading.Lock()  # candidates are built on several threads
+
+    def expect(self, names: Iterable[str]) -> None:
+        """Add the candidates called `names` to the expected total."""
+        self._expected.update(names)
+
+    def end(self, who: str) -> bool:
+        """Count `who` as finished if it is an expected candidate, and return whether it is one."""
+        with self._lock:
+            if who in self._expected:
+                self._ended.add(who)
+            return who in self._expected
+
+    @property
+    def is_complete(self) -> bool:
+        """Whether every expected candidate has ended."""
+        return len(self._ended) == len(self._expected)
+
+    def __str__(self) -> str:
+        return f"{len(self._ended)} of {len(self._expected)}"
+
+
+class CondensedProgress:
+    """A progress display that shows all candidates of a compile as one item, without their names.
+
+    With `repeat`, every stage is passed on, as a live display needs. Without it, a stage is passed
+    on only when the first candidate reaches it, which keeps logs short.
+    """
+
+    def __init__(self, progress: Progress, *, repeat: bool) -> None:
+        """Pass the condensed progress on to `progress`."""
+        self._progress = progress
+        self._repeat = repeat
+        self._counts: defaultdict[str, CandidateCount] = defaultdict(
+            CandidateCount
+        )  # by item: one for each board
+        self._shown: set[tuple[str, str]] = set()
+        self._lock = threading.Lock()  # candidates are built on several threads
+
+    def expect(self, names: Iterable[str]) -> None:
+        """Add the candidates called `names` to the total."""
+        with self._lock:
+            for name in names:
+                self._counts[_condensed_item_name(name)].expect([name])
+
+    def stage(self, who: str, what: str) -> None:
+        """Show that a step of the job, or one of its candidates, has begun the stage `what`."""
+        item = _condensed_item_name(who)
+        with self._lock:
+            if item == who:
+                self._progress.stage(who, what)
+            elif self._repeat:
+                count = self._counts[item]
+                self._progress.stage(item, what if count.is_complete else f"{count} done; {what}")
+            elif (item, what) not in self._shown:
+                self._shown.add((item, what))
+                self._progress.stage(item, what)
+
+    def end(self, who: str, how: str) -> None:
+        """Show how a step of the job has ended, or how many candidates are done."""
+        item = _condensed_item_name(who)
+        with self._lock:
+            if item == who:
+                self._progress.end(who, how)
+            elif (count := self._counts[item]).end(who):
+                show = self._progress.end if count.is_complete else self._progress.stage
+                show(item, f"{count} done")
+
+
+def _condensed_item_name(who: str) -> str:
+    """Return the name that `CondensedProgress` shows for `who`, keeping any board prefix."""
+    board, separator, name = who.rpartition(": ")
+    return who if name in _JOB_STEPS else f"{board}{separator}candidates"

@@ -1,0 +1,154 @@
+"""Turns a result into the values that the template `result.html` shows; no I/O."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from dataclasses import dataclass
+from typing import Any
+
+from tinymlaas.client import report_text
+from tinymlaas.client.reports.trade_chart import lay_out_chart
+from tinymlaas.contract.evaluation import Evaluation
+from tinymlaas.contract.report import CandidateReport, CompileResult, name_of
+from tinymlaas.evaluate import text
+
+_ROWS, _WHY = 200, 100
+
+
+@dataclass(frozen=True)
+class CandidateRow:
+    """One candidate, as the table of `tinymlaas compile` has it."""
+
+    name: str
+    status: str
+    chosen: bool
+    pareto: bool
+    flash: str
+    ram: str
+    instructions: str
+    cycles: str
+    milliseconds: str
+    microjoules: str
+    error: str
+    right: str
+
+
+@dataclass(frozen=True)
+class MemoryRow:
+    """A row of the memory table: one section's bytes in a region, or (`whole`) the
+    region's total.
+    """
+
+    region: str
+    section: str
+    bytes: str
+    length: str = ""
+    free: str = ""
+    percent: str = ""
+    whole: bool = False
+    over: bool = False
+
+
+@dataclass(frozen=True)
+class BoardFit:
+    """How one candidate fits its board."""
+
+    name: str
+    level: str
+    uses: tuple[MemoryRow, ...]
+    estimate: tuple[str, ...]
+
+
+def candidate_table_values(result: CompileResult) -> dict[str, Any]:
+    """Return the template values for a result's table of candidates and their memory use."""
+    return {
+        "rows": [_make_row(result, index) for index in range(min(len(result.candidates), _ROWS))],
+        "judged": report_text.has_labels(result.candidates),
+        "why": report_text.explanations(result)[:_WHY],
+        "fits": [_board_fit(report) for report in report_text.candidates_with_memory_map(result)],
+        "changes": _compression_changes(result),
+        "evaluation": evaluation_values(result),
+    }
+
+
+def evaluation_values(result: CompileResult) -> dict[str, Any] | None:
+    """Return the template values for the result's most relevant quality evaluation, if any."""
+    found, subject = _choose_evaluation(result)
+    rows = [] if found is None else list(text.metric_rows(found))
+    if found is None or not rows:
+        return None
+    assumed = text.describe_assumed_meanings(found)
+    return {
+        "subject": subject,
+        "rows": rows,
+        "compared": any(row.original for row in rows),
+        "footnotes": [*([f"Assumed: {assumed}."] if assumed else []), *text.footnotes(found)],
+    }
+
+
+def _choose_evaluation(result: CompileResult) -> tuple[Evaluation | None, str]:
+    """Choose the evaluation to show and its label, preferring a comparison with the original."""
+    chosen = None if result.chosen is None else result.candidates[result.chosen]
+    measured = chosen or report_text.best_candidate(result)
+    if measured and measured.loss and measured.loss.evaluation:
+        return measured.loss.evaluation, "module" if chosen else "compressed, not chosen"
+    if (quantised := result.quantisation) and quantised.evaluation:
+        if chosen and chosen.quantised:
+            return quantised.evaluation, quantised.activations.value
+        if any(each.quantised and each.shortfalls for each in result.candidates):
+            return quantised.evaluation, f"{quantised.activations}, not chosen"
+    return chosen.evaluation if chosen else None, "module"
+
+
+def _compression_changes(result: CompileResult) -> dict[str, Any] | None:
+    """Return what was done to the layers of the compressed model, if there is one."""
+    report = report_text.best_candidate(result)
+    if report is None or report.compression is None:
+        return None
+    layers = [report_text.layer_cells(layer) for layer in report.compression.layers]
+    return {
+        "name": name_of(report),
+        "summary": report_text.compression_text(report),
+        "layers": layers,
+        "chart": lay_out_chart(report),
+    }
+
+
+def _make_row(result: CompileResult, index: int) -> CandidateRow:
+    report = result.candidates[index]
+    return CandidateRow(
+        name_of(report),
+        report.label,
+        index == result.chosen,
+        report.pareto,
+        report_text.number(report.flash_bytes),
+        report_text.number(report.ram_bytes),
+        report_text.format_in_millions(report.instructions),
+        report_text.format_in_millions(report.cycles),
+        report_text.format_3_digits(report.milliseconds),
+        report_text.format_3_digits(report.microjoules),
+        report_text.format_output_error(report),
+        "–" if report.accuracy is None else f"{report.accuracy:.1%}",
+    )
+
+
+def _board_fit(report: CandidateReport) -> BoardFit:
+    estimate = tuple(report_text.estimate_error_lines(report))
+    return BoardFit(name_of(report), str(report.size_level), tuple(_memory_rows(report)), estimate)
+
+
+def _memory_rows(report: CandidateReport) -> Iterator[MemoryRow]:
+    for region in report.regions:
+        for section in report.sections:
+            if section.region == region.region:
+                yield MemoryRow(region.region, section.section, report_text.number(section.bytes))
+        yield MemoryRow(
+            region.region,
+            "all",
+            report_text.number(region.used),
+            report_text.number(region.length),
+            report_text.number(region.free),
+            f"{region.free_percent:.1f} %",
+            whole=True,
+            over=region.free < 0,
+        )

@@ -1,0 +1,301 @@
+"""Summarises a compiled module: whether it fits, and how fast and accurate it is.
+
+The summary fits a terminal of 80 by 24 characters. Names of candidates and simulators are left to
+``--details``.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+
+from tinymlaas.client import report_text
+from tinymlaas.client.reports.quantisation import (
+    assumed_rows,
+    describe_no_loss,
+    loss_line,
+    mixed_rows,
+)
+from tinymlaas.contract.accelerators import GPU_STAND_IN
+from tinymlaas.contract.codes import Code, code_of
+from tinymlaas.contract.compiler_names import (
+    EXTERNAL_FLASH,
+    EXTERNAL_RAM,
+    INTERFACE_OPTIONS,
+    STEPS,
+)
+from tinymlaas.contract.compressed_modules import loss_text
+from tinymlaas.contract.compression import Loss, Measure
+from tinymlaas.contract.coverage import Coverage
+from tinymlaas.contract.device import DeviceProfile
+from tinymlaas.contract.evaluation import Evaluation
+from tinymlaas.contract.manifest import Level, ModuleManifest
+from tinymlaas.contract.quantisation import QuantisationReport
+from tinymlaas.contract.report import CandidateReport, CandidateStatus, CompileResult, name_of
+from tinymlaas.contract.stand_in import OTHER_CORE
+from tinymlaas.contract.timing import WorstCase
+from tinymlaas.evaluate.text import describe_main_figures, headline
+
+# The notes that list candidates, or that repeat a line of the summary.
+_DETAIL_NOTES = (Code.DID_NOT_RACE.code, Code.COMPRESSED.code)
+
+
+def brief(
+    result: CompileResult, board: DeviceProfile | None, manifest: ModuleManifest | None = None
+) -> Iterator[tuple[str, str]]:
+    """Yield a label and a text for each line of the summary; nothing if there is no module.
+
+    The module's `manifest` adds the types of its inputs and outputs.
+    """
+    if result.chosen is None:
+        return
+    chosen = result.candidates[result.chosen]
+    yield from _memory_rows(chosen, board)
+    yield from _accelerator_rows(result, chosen, board)
+    yield from _speed_rows(chosen, board)
+    if precision := _precision(result, chosen, manifest):
+        yield "precision", precision
+    yield from _accuracy_rows(result, chosen)
+    if (threshold := chosen.anomaly_threshold) is not None:
+        yield "threshold", threshold.text
+        if threshold.doubt:
+            yield "note", threshold.doubt
+    if chosen.coverage is not None and chosen.coverage.export is not None:
+        yield "export", chosen.coverage.export.text
+    yield "checked", _describe_verification(chosen)
+    if chosen.checked:
+        yield from (("note", remark) for remark in chosen.reasons)
+
+
+def winner_rows(result: CompileResult) -> Iterator[tuple[str, str]]:
+    """Yield the lines that ``--details`` adds to the summary: which candidate won, and why."""
+    if result.chosen is None:
+        return
+    chosen = result.candidates[result.chosen]
+    where = f"; run on {report_text.describe_run_machine(chosen)}" if chosen.machine else ""
+    yield "chosen", f"{name_of(chosen)}: {_describe_run_and_error(chosen)}{where}"
+    yield "why", chosen.won or "the only candidate that can be used"
+    if chosen.coverage is not None:
+        yield "compared", report_text.describe_coverage(chosen.coverage)
+    if chosen.milliseconds is not None:  # otherwise the summary has the instructions
+        yield from _instruction_count_rows(chosen)
+
+
+def notes_to_show(notes: Iterable[str], *, details: bool) -> list[str]:
+    """Return a job's notes to print; without `details`, only those that add to the summary."""
+    return [note for note in notes if details or code_of(note) not in _DETAIL_NOTES]
+
+
+def _memory_rows(chosen: CandidateReport, board: DeviceProfile | None) -> Iterator[tuple[str, str]]:
+    if chosen.regions and all(region.free >= 0 for region in chosen.regions):
+        on = f", on {board.name}" if board else ""
+        basis = "" if chosen.size_level is Level.LINKED else ", going by estimated sizes"
+        yield "fits", f"yes{on}{basis}"
+    level = "" if chosen.size_level is None else f", {chosen.size_level}"
+    regions = {region.region: region for region in chosen.regions}
+    for label, used, external in (
+        ("flash", chosen.flash_bytes, regions.get(EXTERNAL_FLASH)),
+        ("RAM", chosen.ram_bytes, regions.get(EXTERNAL_RAM)),
+    ):
+        if used is not None and external is not None:
+            outside = f"{external.used:,} of {external.length:,} outside"
+            yield label, f"{used - external.used:,} B in the chip and {outside}{level}"
+        elif used is not None:
+            room = regions.get(label.lower())
+            of = "" if room is None else f" of {room.length:,} ({_used_percent(used, room.length)})"
+            yield label, f"{used:,} B{of}{level}"
+
+
+def _accelerator_rows(
+    result: CompileResult, chosen: CandidateReport, board: DeviceProfile | None
+) -> Iterator[tuple[str, str]]:
+    yield from (unused := list(report_text.unused_accelerator(result)))
+    idle = board.capability_class().vendor_chip if board else ""
+    if idle and chosen.chip is None and not unused:
+        yield "NPU", f"{idle} is not used; --details says why"
+    yield from (("chip", used) for used in report_text.accelerator_resource_lines(chosen))
+
+
+def _speed_rows(chosen: CandidateReport, board: DeviceProfile | None) -> Iterator[tuple[str, str]]:
+    if chosen.milliseconds is None:
+        yield from _instruction_count_rows(chosen)
+    yield from _time_rows(chosen, board)
+    if chosen.options.get(STEPS) == INTERFACE_OPTIONS[STEPS]:
+        yield "steps", _describe_longest_step(chosen)
+    if chosen.microjoules is not None:
+        power = board.timing.milliwatts if board and board.timing else None
+        at = f" at {power:g} mW" if power else ""
+        how = "estimated" if chosen.cycles is None else "modelled"
+        yield "energy", f"{report_text.format_3_digits(chosen.microjoules)} µJ{at}, {how}"
+    if chosen.real_time:
+        yield "stream", report_text.describe_real_time_load(chosen.real_time)
+
+
+def _instruction_count_rows(chosen: CandidateReport) -> Iterator[tuple[str, str]]:
+    if chosen.instructions is not None:
+        yield "work", f"{chosen.instructions:,} instructions per inference, {chosen.level}"
+
+
+def _precision(
+    result: CompileResult, chosen: CandidateReport, manifest: ModuleManifest | None
+) -> str:
+    """Return the module's number type, such as int8 or float32; empty if it is not known.
+
+    For a model that the job did not quantise, only the types of inputs and outputs are known. A
+    model file with float32 inputs and outputs may still have int8 layers.
+    """
+    if chosen.quantised and result.quantisation:
+        mostly = "mostly " if result.quantisation.mixed else ""
+        return f"{mostly}{result.quantisation.activations.value}, quantised from the float model"
+    if manifest is None:
+        return ""
+    inputs, outputs = (
+        " and ".join(dict.fromkeys(str(tensor.spec.dtype) for tensor in tensors))
+        for tensors in (manifest.inputs, manifest.outputs)
+    )
+    types = f"{inputs} inputs, {outputs} outputs"
+    if inputs == outputs:
+        types = f"{inputs} inputs and outputs"
+    if (own := chosen.own_arithmetic) is not None and own.calibration_samples:
+        return f"{types}; quantised by {chosen.compiler} with {own.calibration_samples:,} samples"
+    changed = chosen.quantised or chosen.compression is not None
+    return types if changed else f"{types}; the layers keep the model's types"
+
+
+def _time_rows(chosen: CandidateReport, board: DeviceProfile | None) -> Iterator[tuple[str, str]]:
+    if chosen.milliseconds is not None:
+        hertz = (chosen.chip and chosen.chip.clock_hz) or (board and board.clock_hz)
+        clock = f" at {hertz / 1e6:g} MHz" if hertz else ""
+        if chosen.on_board is not None:
+            clock = f" {chosen.on_board.text}"
+        elif chosen.cycle_level is Level.MEASURED:
+            clock = " on the machine that compiled"
+        took = report_text.format_3_digits(chosen.milliseconds)
+        cycles = "" if chosen.cycles is None else f": {chosen.cycles:,} cycles"
+        yield "time", f"{took} ms{clock}{cycles}, {chosen.cycle_level}"
+        if chosen.worst_case is not None:
+            yield "worst case", _describe_worst_case(chosen.worst_case, chosen)
+        if chosen.on_board is not None and (modelled := chosen.on_board.modelled_cycles):
+            error = modelled / chosen.on_board.cycles - 1
+            alike = chosen.on_board.place == "flash"  # the model includes its wait states
+            yield "modelled", f"{modelled:,} cycles {f'({error:+.1%})' if alike else 'from flash'}"
+    elif chosen.chip and chosen.cycles is not None:  # no clock is known
+        yield "time", f"{chosen.cycles:,} cycles, {chosen.cycle_level}"
+
+
+def _describe_worst_case(worst: WorstCase, chosen: CandidateReport) -> str:
+    took = report_text.format_3_digits(worst.milliseconds)
+    inputs = "of your samples" if worst.given else "generated inputs"
+    rest = "modelled" if chosen.on_board else "the time above is their mean"
+    return f"{took} ms: {worst.cycles:,} cycles, the slowest of {worst.samples:,} {inputs}; {rest}"
+
+
+def _describe_longest_step(chosen: CandidateReport) -> str:
+    longest = chosen.longest_step_cycles
+    if longest is None:
+        return "the longest is not known, since this core's run was not traced"
+    took = ""
+    if chosen.milliseconds and chosen.cycles:
+        took = f"{report_text.format_3_digits(chosen.milliseconds * longest / chosen.cycles)} ms: "
+    return f"the longest takes {took}{longest:,} cycles, {chosen.cycle_level}"
+
+
+def _accuracy_rows(result: CompileResult, chosen: CandidateReport) -> Iterator[tuple[str, str]]:
+    if chosen.accuracy is not None:
+        yield "accuracy", f"{chosen.accuracy:.2%} of the labelled samples"
+    elif labelled := _labelled_evaluations(result, chosen):
+        if figures := describe_main_figures(labelled[0]):
+            yield "accuracy", figures
+    elif chosen.checked:
+        yield "accuracy", "not measured: add --data FILE with labelled samples"
+    evaluation = None
+    if chosen.loss is not None:
+        yield "loss", _compression_loss(chosen.loss)
+    if chosen.compression is not None:
+        yield "compressed", report_text.compression_text(chosen)
+    elif result.quantisation and (
+        lines := [*_quantisation_rows(result, result.quantisation, chosen)]
+    ):
+        yield from lines
+        evaluation = result.quantisation.evaluation
+    yield from assumed_rows(chosen.loss.evaluation if chosen.loss else evaluation)
+
+
+def _labelled_evaluations(result: CompileResult, chosen: CandidateReport) -> list[Evaluation]:
+    """Return the evaluations of the module, or of its quantised model, against the truth."""
+    quantisation = result.quantisation if chosen.quantised and not chosen.compression else None
+    found = (each.evaluation for each in (chosen, chosen.loss, quantisation) if each)
+    return [each for each in found if each and each.labelled]
+
+
+def _compression_loss(loss: Loss) -> str:
+    if loss.measure is Measure.ACCURACY and loss.value <= 0:
+        return describe_no_loss(f"{loss.samples:,} samples", loss.high)
+    return loss_text(loss)
+
+
+def _quantisation_rows(
+    result: CompileResult, quantisation: QuantisationReport, chosen: CandidateReport
+) -> Iterator[tuple[str, str]]:
+    """Yield the accuracy that quantising has cost, or why the quantised model was not chosen."""
+    barred = (each.shortfalls for each in result.candidates if each.quantised)
+    if chosen.quantised:
+        yield "loss", loss_line(quantisation)
+        yield from mixed_rows(quantisation)
+    elif shortfalls := next(filter(None, barred), None):
+        label = "quantised" if quantisation.mixed else quantisation.activations.value
+        yield label, f"not chosen: {headline(shortfalls)}"
+
+
+def _describe_verification(report: CandidateReport) -> str:
+    """Return how closely the module's outputs match the reference runtime's, and on what inputs."""
+    coverage = report.coverage
+    if report.own_arithmetic is not None:
+        return report_text.describe_own_arithmetic(report)
+    if report.machine in (GPU_STAND_IN, OTHER_CORE):
+        outcome = _describe_run_and_error(report)
+        return f"{outcome} when run on {report.machine}{_coverage_text(coverage)}"
+    if report.status is not CandidateStatus.VERIFIED:
+        return _describe_run_and_error(report)
+    reference = coverage.references[0].split()[0] if coverage else "the reference"
+    if report.bit_exact:
+        match = f"verified bit for bit against {reference}"
+    elif report.max_rel_error is None:
+        match = f"{report.verdict}, compared with {reference}"
+    else:
+        error = report_text.format_error(report.max_rel_error, None)
+        match = f"{report.verdict}, within {error} of {reference}"
+    level = f", {report.level}" if report.level else ""
+    run_by = f" by the compiler {report.chip.run_by}" if report.chip and report.chip.run_by else ""
+    return f"{match}{_coverage_text(coverage)}{level}{run_by}"
+
+
+def _coverage_text(coverage: Coverage | None) -> str:
+    if coverage is None:
+        return ""
+    own = f" and {coverage.samples:,} of yours" if coverage.samples else ""
+    weakly = "weakly, " if coverage.weak else ""
+    return f", {weakly}on {coverage.inputs:,} inputs{own}"
+
+
+def _describe_run_and_error(report: CandidateReport) -> str:
+    """Return whether a candidate was run, and how far its outputs are from the reference's."""
+    if report.machine in (GPU_STAND_IN, OTHER_CORE):
+        error = report_text.format_error(report.max_rel_error or 0.0, report.bit_exact)
+        what = "built as source" if report.machine == OTHER_CORE else "built, not executed on a GPU"
+        return f"{what}; {error}{'' if report.bit_exact else ' off'}"
+    if report.own_arithmetic is not None:
+        return report.verdict
+    if report.status is not CandidateStatus.VERIFIED:
+        # With a machine, only its interpreter was run, in a build for that machine.
+        return f"{report.verdict}, not run{' on its core' if report.machine else ''}"
+    if report.bit_exact:
+        return f"{report.verdict} bit for bit"
+    if report.max_rel_error is None:
+        return report.verdict
+    error = report_text.format_error(report.max_rel_error, None)
+    return f"{report.verdict}, {error} off its reference"
+
+
+def _used_percent(used: int, length: int) -> str:
+    """Return the used share of a memory region, rounded up to a whole percent."""
+    return f"{-(-100 * used // length)}%"
