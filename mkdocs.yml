@@ -133,6 +133,9 @@ nav:
       - Options of a job: reference/options.md
       - Python: reference/python.md
       - Environment variables: reference/environment.md
+      - HTTP routes: reference/http.md
+      - Processes of a farm: reference/farm.md
+      - Kubernetes: reference/kubernetes.md
       - Farm messages: reference/messages.md
       - Codes of messages: reference/codes.md
       - Device image format: device-image-format.md

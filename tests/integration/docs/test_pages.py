@@ -86,6 +86,7 @@ def test_a_tutorial_ends_in_firmware_that_prints_the_classes(name: str, last_lin
         "docs/fpga.md",
         "docs/measure-on-a-board.md",
         "docs/gpu.md",
+        "docs/farm.md",
         "docs/http.md",
         "docs/observability.md",
         "docs/security.md",

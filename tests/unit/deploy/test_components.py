@@ -85,7 +85,7 @@ def test_secrets_support_an_external_store_and_the_operator(rendered, tmp_path):
 
 
 def test_secrets_table_lists_every_secret_with_its_keys():
-    page = (ROOT / "docs" / "kubernetes.md").read_text()
+    page = (ROOT / "docs" / "reference" / "kubernetes.md").read_text()
     rows = [line.split("|") for line in page.splitlines() if line.startswith("| `")]
     for (_, name), keys in (secrets.keys_made(["tvm"]) | dict.fromkeys(BY_HAND, ())).items():
         row = next(each for each in rows if f"`{name}`".replace("tvm", "POOL") in each[1])

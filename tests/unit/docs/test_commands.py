@@ -13,8 +13,8 @@ from scripts.docs_links import markdown_files
 from tests.unit.project.project import ROOT
 from tinymlaas.cli.app import app
 
-# The code itself writes the reference.
-PAGES = [name for name in markdown_files() if not name.startswith("docs/reference/")]
+# The code itself writes the generated pages.
+PAGES = [name for name in markdown_files() if b"<!-- generated" not in (ROOT / name).read_bytes()]
 SHOWN = re.compile(
     r"(?:^|[`$]|&& |PATH |[A-Z_]+=\S+ )[ ]*tinymlaas ((?:[^`\n]|\\\n)+)", re.MULTILINE
 )
