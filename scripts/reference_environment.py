@@ -262,9 +262,9 @@ VARIABLES = (
     Variable(
         "TINYMLAAS_TOOLCHAIN",
         "command line, workers",
-        "folders with [toolchains](../doctor.md#your-own-toolchain) of your own, separated as in "
-        "`PATH`",
-        "the system's",
+        "`gcc` or `zig` to force one, or folders with "
+        "[toolchains](../doctor.md#your-own-toolchain) of your own, separated as in `PATH`",
+        "the system's gcc, else zig",
     ),
     Variable(
         "TINYMLAAS_UNSAFE_NO_SANDBOX",

@@ -16,7 +16,8 @@ BUILDING = tuple(
     f"tinymlaas.{name}"
     for name in (
         *("compiler", "contract", "models", "module", "sandbox", "toolchain", "verify"),
-        *("system.tool_paths", "system.tools", "workers.build", "workers.compilers"),
+        *("system.tool_paths", "system.tools", "system.zig"),
+        *("workers.build", "workers.compilers"),
         *("targets.core_record", "targets.cores", "targets.instructions", "targets.machines"),
         *("targets.counters", "targets.msp430_multiplier", "targets.xtensa"),
         *("targets.address_ranges", "targets.linker_map"),
@@ -110,7 +111,7 @@ def service_sources_digest() -> str:
 
 
 def service_digest() -> str:
-    """Return a digest of tinymlaas's build code and of any C toolchains that the user chose.
+    """Return a digest of tinymlaas's build code and of any C toolchains but the system's.
 
     Raises:
         UsageError: the user's choice of toolchains is wrong.

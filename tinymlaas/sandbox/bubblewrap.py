@@ -84,7 +84,7 @@ def sandbox_environment() -> dict[str, str]:
 
     Only the search paths of Python modules and tools are derived from the host's environment.
     """
-    toolchains = os.pathsep.join(map(str, tool_paths.user_toolchain_folders()))
+    toolchains = tool_paths.variable_for_jobs()
     return {
         **({tool_paths.VARIABLE: toolchains} if toolchains else {}),
         "PATH": os.pathsep.join(map(str, tool_paths.folders())),

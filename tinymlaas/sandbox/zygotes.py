@@ -52,7 +52,7 @@ class ZygoteSpec:
 
     preload: tuple[str, ...] = ()
     readable: tuple[Path, ...] = ()
-    toolchains: tuple[Path, ...] = field(default_factory=tool_paths.user_toolchain_folders)
+    toolchains: str = field(default_factory=tool_paths.variable_for_jobs)
 
     @property
     def socket_name(self) -> str:

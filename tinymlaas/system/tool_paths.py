@@ -14,6 +14,7 @@ import sys
 from pathlib import Path
 
 from tinymlaas.contract.errors import UsageError
+from tinymlaas.system import zig
 
 _PRIVATE = ("TINYMLAAS_KEYS", "TINYMLAAS_STORE")  # what no job may see
 VARIABLE = "TINYMLAAS_TOOLCHAIN"
@@ -30,6 +31,9 @@ COMPILERS = (
     "clang-22",
 )
 """The compilers of all cores."""
+GCC, ZIG = "gcc", "zig"  # in the variable these words choose a toolchain; all else is a folder
+ZIG_CAN_REPLACE = COMPILERS[:2]
+_ZIG_FOR = "zig="  # before a compiler's name: tells a job what its caller has decided
 _SYSTEM = (Path("/usr/bin"), Path("/bin"))
 _SYSTEM_FOLDERS = ("/usr", "/bin", "/sbin", "/lib")
 # Where Nix and Guix keep every package, readable by all users.
@@ -42,7 +46,52 @@ def user_toolchain_folders() -> tuple[Path, ...]:
     Raises:
         UsageError: one holds no compiler that jobs could run, or holds the home folder.
     """
-    return tuple(_validate(text) for text in os.environ.get(VARIABLE, "").split(os.pathsep) if text)
+    return tuple(_validate(text) for text in _entries() if not _is_choice(text))
+
+
+def _entries() -> list[str]:
+    return [text for text in os.environ.get(VARIABLE, "").split(os.pathsep) if text]
+
+
+def _is_choice(entry: str) -> bool:
+    return entry in (GCC, ZIG) or entry.startswith(_ZIG_FOR)
+
+
+def chosen_toolchain() -> str | None:
+    """Return `GCC` or `ZIG` if TINYMLAAS_TOOLCHAIN forces one, else None.
+
+    Raises:
+        UsageError: it names both.
+    """
+    chosen = {GCC, ZIG}.intersection(_entries())
+    if len(chosen) > 1:
+        raise UsageError(f"{VARIABLE} names both {GCC} and {ZIG}: choose one")
+    return next(iter(chosen), None)
+
+
+def uses_zig(compiler: str) -> bool:
+    """Return whether zig builds in place of the cross compiler `compiler`.
+
+    It does if the user chose it, or if it is installed and `compiler` is not.
+    Raises UsageError if the variable is wrong.
+    """
+    if compiler not in ZIG_CAN_REPLACE:
+        return False
+    if (chosen := chosen_toolchain()) is not None:
+        return chosen == ZIG
+    if _ZIG_FOR + compiler in _entries():
+        return True
+    return find_tool(compiler) is None and zig.find_program() is not None
+
+
+def variable_for_jobs() -> str:
+    """Return the value of TINYMLAAS_TOOLCHAIN with which jobs choose the tools that we would.
+
+    A job's PATH may have a gcc that the user's lacks. Raises UsageError if the variable is wrong.
+    """
+    chosen = chosen_toolchain()
+    words = [chosen] if chosen else [_ZIG_FOR + each for each in ZIG_CAN_REPLACE if uses_zig(each)]
+    return os.pathsep.join((*map(str, user_toolchain_folders()), *words))
 
 
 def toolchain_root(path: Path) -> Path:
@@ -56,7 +105,8 @@ def toolchain_root(path: Path) -> Path:
 def _validate(text: str) -> Path:
     root = toolchain_root(Path(text))
     if not root.is_dir():
-        raise UsageError(f"{VARIABLE} names {text}, which does not exist")
+        words = "" if os.sep in text else f": give {GCC}, {ZIG} or a toolchain's folder"
+        raise UsageError(f"{VARIABLE} names {text}, which does not exist{words}")
     if Path(os.path.expanduser("~")).resolve().is_relative_to(root):
         raise UsageError(
             f"{VARIABLE} names {root}, which holds your home folder, and jobs can read all of "
@@ -143,12 +193,14 @@ def find_unused_toolchain(compiler: str) -> Path | None:
 
 
 def compilers_digest() -> str:
-    """Return a digest of the C compilers that override the system's in the sandbox, or "".
+    """Return a digest of the C compilers that jobs use in place of the system's, or "".
 
     Raises UsageError as `user_toolchain_folders` does.
     """
     own = [each for folder in folders() if folder not in _SYSTEM for each in _compilers_in(folder)]
     facts = [f"{each.name}:{_file_digest(each, each.stat().st_mtime_ns)}" for each in own]
+    if zig.find_program() is not None:
+        facts += [f"{each}:zig {zig.package_version()}" for each in filter(uses_zig, COMPILERS)]
     return hashlib.sha256(" ".join(facts).encode()).hexdigest() if facts else ""
 
 

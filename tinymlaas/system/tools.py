@@ -11,7 +11,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from tinymlaas.contract.errors import ToolchainError, ToolNotInstalled
-from tinymlaas.system import guardian, tool_paths
+from tinymlaas.system import guardian, tool_paths, zig
 
 _POLL = 0.02  # seconds between two calls of `until`
 _PASSED_ON = ("PATH", "HOME")
@@ -63,6 +63,7 @@ def run(
 ) -> CompletedTool:
     """Run `command` in `cwd` in a process group of its own, and return its result.
 
+    Its temporary files and caches are in `cwd` too, and so are removed with it.
     If `output` is given, all output goes there instead of `CompletedTool.stdout` and `.stderr`.
     `until` is for a command that does not end by itself: it is killed, with `returncode` 0, once
     `until()` is true.
@@ -75,7 +76,7 @@ def run(
         child = subprocess.Popen(
             command,
             cwd=cwd,
-            env=child_environment() | {"TMPDIR": str(cwd)},  # removed with `cwd`
+            env=child_environment() | {"TMPDIR": str(cwd)} | zig.cache_variables(cwd),
             stdin=subprocess.DEVNULL,
             stdout=sink,
             stderr=subprocess.PIPE if output is None else subprocess.STDOUT,

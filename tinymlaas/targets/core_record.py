@@ -63,6 +63,7 @@ class CoreRecord:
     flags: tuple[str, ...] = ()  # {cpu} is the profile's `cpu`; see `machine_flags`
     image_flags: tuple[str, ...] = ()  # for an image that is installed over the air
     objdump_flags: tuple[str, ...] = ()
+    zig_target: tuple[str, str] = ("", "")  # the triple and CPU for which zig builds compiler_rt
 
     # What a board may have
     fpus: Mapping[Fpu, str] = field(default_factory=dict)  # with gcc's name

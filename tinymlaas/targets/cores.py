@@ -30,6 +30,7 @@ _M3 = CoreRecord(
         "arm-none-eabi-", "gcc-arm-none-eabi libnewlib-arm-none-eabi", "libc.a", ("EM_ARM",)
     ),
     flags=("-mthumb",),
+    zig_target=("thumb-freestanding-eabi", "cortex_m3"),
     thumb=2,
     machines=(machines.AN385,),
     system_bus=True,
@@ -40,6 +41,7 @@ _M3 = CoreRecord(
 _M0 = replace(
     _M3,
     name="cortex-m0",
+    zig_target=("thumb-freestanding-eabi", "cortex_m0"),
     system_bus=False,
     thumb=1,
     registers=8,
@@ -127,6 +129,7 @@ _RV32IMAC = CoreRecord(
     ),
     flags=("-march=rv32imac", "-mabi=ilp32"),
     image_flags=("-mcmodel=medany",),
+    zig_target=("riscv32-freestanding-none", "generic_rv32+m+c"),
     registers=26,
     loop_registers=24,
     spills=True,
@@ -146,6 +149,7 @@ _RV32IMAFC = replace(
     _RV32IMAC,
     name="rv32imafc",
     flags=("-march=rv32imafc", "-mabi=ilp32f"),
+    zig_target=("riscv32-freestanding-none", "generic_rv32+m+c+f"),
     fpus={Fpu.SINGLE: ""},
     always_fpu=True,
     machines=(machines.VIRT_WITH_FPU,),

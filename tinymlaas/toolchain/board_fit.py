@@ -15,7 +15,7 @@ from tinymlaas.sandbox import WorkKind
 from tinymlaas.targets.core_record import CoreFamily
 from tinymlaas.targets.cores import family_of
 from tinymlaas.targets.xtensa import target_of_library
-from tinymlaas.toolchain import elf_image
+from tinymlaas.toolchain import elf_image, zig_runtime
 from tinymlaas.toolchain.board_fit_job import LinkResult, default_placement, link_for_board
 from tinymlaas.toolchain.firmware import (
     FIRMWARE_DIR,
@@ -66,6 +66,7 @@ def link(
     if target.accelerator in ETHOS_U:
         sources.append(FIRMWARE_DIR / "ethos_u_names.c")
     parts = firmware_objects(sources, built, cache=cache)
+    parts |= zig_runtime.objects_for([module.library, *parts.values()], built, cache)
     fitted = sandbox.call(
         link_for_board,
         LinkInputs(name, built, module.library, module.header, parts, driver_symbols),

@@ -24,6 +24,13 @@ BASE = (
     "-fno-asynchronous-unwind-tables",
     "-fno-stack-protector",
 )
+INDEPENDENT = ("-fpie", "-fvisibility=hidden")
+# For functions of our own in the place of a C library's.
+OWN_LIBC = ("-fno-builtin", "-fno-tree-loop-distribute-patterns")
+EXACT_FLOATS = (
+    *("-O2", "-fno-fast-math", "-fno-math-errno", "-ffp-contract=off"),
+    *("-ffunction-sections", "-fdata-sections"),
+)
 LANGUAGE = {
     ".c": ("-std=c11",),
     ".S": (),

@@ -1,21 +1,36 @@
-"""Finds the cross compiler of a core on this machine."""
+"""Finds the cross compiler of a core on this machine: the system's, or zig from PyPI."""
 
 from __future__ import annotations
 
 import functools
 import os
+import re
+from collections.abc import Sequence
 from pathlib import Path
 
+from tinymlaas.contract.compiler_names import NATIVE
 from tinymlaas.contract.device import CapabilityClass, Core
 from tinymlaas.contract.errors import ToolchainError, ToolNotInstalled
-from tinymlaas.system import tool_paths, tools
+from tinymlaas.system import extras, tool_paths, tools, zig
 from tinymlaas.targets.core_record import CoreFamily, CrossTools
 from tinymlaas.targets.cores import family_of, non_custom_cores, record_of
 from tinymlaas.toolchain import cflags
+from tinymlaas.toolchain.elf_symbols import ElfObject
 
 _FOR_MSP430 = "apt-get install clang lld mspdebug"
 _PROBE_TIMEOUT = 30.0
 _FORMATS = {b"\x7fELF\x01\x01": "elf32-little", b"\x7fELF\x02\x01": "elf64-little"}
+# By ELF machine: clang's options, and the folder of musl's headers, which zig has for Linux.
+_CLANG_TARGETS = {
+    # Without -meabi gnu it would call __aeabi_memcpy, which not every C library has.
+    "EM_ARM": (("--target=arm-none-eabi", "-meabi", "gnu"), "arm-linux-musl"),
+    "EM_RISCV": (("--target=riscv32-unknown-elf",), "riscv32-linux-musl"),
+}
+_NOT_FOR_LLD = ("-nostartfiles", "-lm", "--no-warn-rwx-segments")
+_ONLY_FOR_GCC = re.compile(
+    r"--specs=.*|--param=.*"
+    r"|-f(no-)?(tree-loop-distribute-patterns|ivopts|gcse|schedule-insns2?|move-loop-invariants)"
+)
 
 
 class Toolchain(CrossTools):
@@ -32,10 +47,27 @@ class Toolchain(CrossTools):
         Raises:
             ToolchainError: it is not installed; the reason names the Debian packages.
         """
-        found = tools.require(self.program(name), self.packages)
+        try:
+            found = tools.require(self.program(name), self.packages)
+        except ToolNotInstalled as error:
+            if self.program(name) not in tool_paths.ZIG_CAN_REPLACE:
+                raise
+            ways = (_how_to_use_zig(),)
+            raise ToolNotInstalled(error.lack, remedy=error.remedy, alternatives=ways) from None
         if name == "g++" and Path(found).parent != (own := Path(self.path("gcc")).parent):
             raise ToolchainError(f"{own} has {self.prefix}gcc, but no {self.prefix}g++ for C++")
         return found
+
+    def command(self, name: str, flags: Sequence[str] = ()) -> list[str]:
+        """Return the command that runs a tool with `flags`. Raises as `path` does."""
+        return [self.path(name), *flags]
+
+    def link_command(self, flags: Sequence[str], arguments: Sequence[str]) -> list[str]:
+        """Return the command that links code compiled with `flags`; `arguments` are for gcc."""
+        return self.command("gcc", (*flags, *arguments))
+
+    def finish_object(self, path: Path) -> None:
+        """Adapt an object that was just compiled to the linkers of firmware; gcc's need nothing."""
 
     def version(self) -> str:
         """Return the compiler's version line.
@@ -51,16 +83,139 @@ class Toolchain(CrossTools):
         return (*self.specs, *cflags.machine_flags(target), *cflags.BASE, *rolled)
 
 
+class ZigToolchain(Toolchain):
+    """clang, LLD and ar from zig, in place of the gcc and binutils whose names begin with `prefix`.
+
+    It has no C library: see `zig_runtime`. Its flags are spelt as gcc's, so that a module's
+    manifest serves both toolchains.
+    """
+
+    def path(self, name: str) -> str:
+        """Return the path of zig for ``zig`` or ``gcc``, else of the system's tool (``objdump``).
+
+        Raises:
+            ToolchainError: it is not installed.
+        """
+        return _require_zig() if name in ("zig", "gcc") else super().path(name)
+
+    def command(self, name: str, flags: Sequence[str] = ()) -> list[str]:
+        """Return the command for ``gcc``, ``ar`` or ``ld.lld``, without flags that clang lacks.
+
+        Raises:
+            ToolchainError: zig is not installed, or `name` is ``g++``.
+        """
+        program = _require_zig()
+        if name == "g++":
+            raise ToolNotInstalled(
+                f"C++ needs {self.prefix}g++", remedy=f"apt-get install {self.packages}"
+            )
+        if name != "gcc":
+            return [program, name, *flags]
+        # Not `zig cc`, which takes other flags, and silently uses software floats.
+        options, musl = _CLANG_TARGETS[self.elf_machine[0]]
+        folders = ("include", f"libc/include/{musl}", "libc/include/generic-musl")
+        return [
+            *(program, "clang", *options, "-fno-addrsig", "-nostdinc"),
+            *(f"-isystem{Path(program).parent / 'lib' / folder}" for folder in folders),
+            *(flag for flag in flags if not _ONLY_FOR_GCC.fullmatch(flag)),
+        ]
+
+    def link_command(self, flags: Sequence[str], arguments: Sequence[str]) -> list[str]:
+        """Return the command of LLD itself, since `zig clang` cannot start it."""
+        words = [
+            word
+            for each in arguments
+            for word in (each.split(",")[1:] if each.startswith("-Wl,") else [each])
+            if word not in _NOT_FOR_LLD
+        ]
+        return self.command("ld.lld", ("--threads=1", "--nmagic", *words))
+
+    def finish_object(self, path: Path) -> None:
+        """Remove clang's mark for a stack that is not executable, which only an OS would read.
+
+        If one object has it, GNU ld warns about all that lack it, as those of its C library do.
+        """
+        made = ElfObject(path.read_bytes())
+        if (note := made.find_section(".note.GNU-stack")) is not None:
+            path.write_bytes(made.disable_section(note))
+
+    def version(self) -> str:
+        """Return the versions of zig and its clang, in the form of gcc's version line."""
+        return _zig_version(_require_zig())
+
+    def cflags(self, target: CapabilityClass) -> tuple[str, ...]:
+        """Return the flags for every source for `target`; the last ones are gcc's defaults."""
+        enums = ("-fshort-enums",) if "EM_ARM" in self.elf_machine else ()
+        as_gcc = ("-fno-unroll-loops", "-fomit-frame-pointer", *enums)
+        return (*cflags.machine_flags(target), *cflags.BASE, *as_gcc)
+
+
 _TOOLCHAINS = {core: Toolchain(**vars(record_of(core).tools)) for core in Core}
 
 
-def no_plugin_options(objects: Path) -> tuple[str, ...]:
-    """Return a ``--target`` option that stops `ar` and `nm` from loading linker plugins.
+def _choose_toolchain(core: Core) -> Toolchain:
+    usual = _TOOLCHAINS[core]
+    if tool_paths.uses_zig(usual.program(usual.compiler)):
+        return ZigToolchain(usual.prefix, usual.packages, "", usual.elf_machine)
+    return usual
 
-    Without the format they load every plugin, and loading LLVM's takes longer than their work. The
+
+def _require_zig() -> str:
+    if (program := zig.find_program()) is None:
+        raise ToolNotInstalled("zig is not installed", remedy=extras.install_command(zig.EXTRA))
+    return str(program)
+
+
+def _how_to_use_zig() -> str:
+    if zig.find_program() is None:
+        return f"or, without root, a compiler from PyPI: {extras.install_command(zig.EXTRA)}"
+    return f"or use zig, which is installed: remove {tool_paths.GCC} from {tool_paths.VARIABLE}"
+
+
+@functools.cache
+def _zig_version(program: str) -> str:
+    done = tools.run([program, "clang", "--version"], Path(program).parent, _PROBE_TIMEOUT)
+    if (clang := re.search(r"clang version (\S+)", done.stdout)) is None:
+        raise ToolchainError(f"zig clang --version failed: {done.stderr}")
+    return f"zig (clang {clang[1]}) {zig.package_version()}"
+
+
+def host_compiler() -> list[str] | None:
+    """Return the command of a C compiler for this machine: the system's, else zig; or None.
+
+    It takes gcc's usual flags, and links too. Run it with `tools.run`, which gives zig a cache.
+    zig first builds its start-up code there, which takes seconds: keep the result.
+    """
+    chosen, program = tool_paths.chosen_toolchain(), zig.find_program()
+    system = tool_paths.find_tool("gcc") or tool_paths.find_tool("cc")
+    if program is not None and (chosen == tool_paths.ZIG or (chosen is None and system is None)):
+        return [str(program), "cc"]
+    return [system] if system else None
+
+
+def why_toolchain_declines(compiler: str, core: Core) -> str | None:
+    """Return why the code of the model compiler `compiler` is not built for `core` here, or None.
+
+    Only our own kernels are tested with zig. Vendors' runtimes need C++ or a whole C library.
+    """
+    toolchain = _choose_toolchain(core)
+    if compiler == NATIVE or not isinstance(toolchain, ZigToolchain):
+        return None
+    way_on = f"apt-get install {toolchain.packages}"
+    if tool_paths.chosen_toolchain():
+        way_on = f"remove {tool_paths.ZIG} from {tool_paths.VARIABLE}"
+    return f"{compiler} needs {toolchain.prefix}gcc, as zig builds only {NATIVE}'s code: {way_on}"
+
+
+def no_plugin_options(toolchain: Toolchain, objects: Path) -> tuple[str, ...]:
+    """Return a ``--target`` option that stops GNU `ar` from loading linker plugins.
+
+    Without the format it loads every plugin, and loading LLVM's takes longer than its work. The
     result is empty if the `objects` folder has mixed formats, or an object for link-time
     optimisation (sections ``.gnu.lto_…``), whose symbols need a plugin.
     """
+    if isinstance(toolchain, ZigToolchain):
+        return ("--format=gnu",)  # on macOS and Windows too
     contents = [path.read_bytes() for path in objects.iterdir()]
     formats = {None if b".gnu.lto_" in each else _FORMATS.get(each[:6]) for each in contents}
     return (f"--target={formats.pop()}",) if len(formats) == 1 and None not in formats else ()
@@ -70,7 +225,7 @@ def cores_by_toolchain() -> dict[Toolchain, list[Core]]:
     """Return all toolchains, installed or not, each with its cores."""
     found: dict[Toolchain, list[Core]] = {}
     for core in non_custom_cores():
-        found.setdefault(_TOOLCHAINS[core], []).append(core)
+        found.setdefault(_choose_toolchain(core), []).append(core)
     return found
 
 
@@ -121,14 +276,14 @@ def toolchain_for(core: Core) -> Toolchain:
         raise ToolchainError(str(why_cannot_link(core)))
     if why_cannot_link(core):
         raise ToolNotInstalled(f"modules for {core.value} cannot be linked", remedy=_FOR_MSP430)
-    return _TOOLCHAINS[core]
+    return _choose_toolchain(core)
 
 
 def archiver_for(core: Core, *, objects: bool = False) -> Toolchain:
     """Return a toolchain that can at least put objects for `core` into a library."""
     if why_cannot_link(core, objects=objects):
         return Toolchain("", "binutils", "", _TOOLCHAINS[core].elf_machine, compiler="ar")
-    return _TOOLCHAINS[core]
+    return _choose_toolchain(core)
 
 
 @functools.cache

@@ -20,6 +20,8 @@ _MAP_LINE = re.compile(
 )
 # lld lists both addresses, size, alignment, and file:(section).
 _LLD_LINE = re.compile(r"^ *(\w+) +\w+ +([0-9a-f]+) +\d+ +(\S+):\((\.\S+)\)$", re.MULTILINE)
+# The lines below the output section, up to the next one, whose name follows after a single space.
+_LLD_WEIGHTS = re.compile(r" \d+ \.weights\n((?: *\w+ +\w+ +\w+ +\d+  .*\n)*)")
 _SHF_ALLOC, _SHF_EXECINSTR, _SHF_WRITE, _SHF_TLS = 0x2, 0x4, 0x1, 0x400  # gABI, sh_flags
 _CONSTANTS = (".rodata", ".srodata", ".data.rel.ro", ".progmem")
 _AR_MAGIC = b"!<arch>\n"
@@ -137,7 +139,7 @@ def object_sections(archive: bytes) -> tuple[Section, ...]:
     """
     found: list[Section] = []
     with _wrap_parser_errors():
-        for member in _iter_archive_members(archive):
+        for member in iter_archive_members(archive):
             found.extend(_iter_allocated_sections(_open_elf(io.BytesIO(member))))
     return tuple(found)
 
@@ -152,7 +154,7 @@ def _wrap_parser_errors() -> Iterator[None]:
         raise DamagedObject(f"it is not a valid ELF file: {reason}") from None
 
 
-def _iter_archive_members(archive: bytes) -> Iterator[bytes]:
+def iter_archive_members(archive: bytes) -> Iterator[bytes]:
     """Yield the files of a GNU ar archive: each has a 60-byte header with its size at 48, and is
     padded to an even length.
 
@@ -195,6 +197,7 @@ def module_bytes_from_map(linker_map: str, name: str) -> ModuleBytes:
     # Our linker scripts put the module's constants there, whatever their section is called.
     in_weights = _MAP_LINE.findall(placed.partition("\n.weights ")[2].partition("\n\n")[0])
     named = {line[0] for line in in_weights}
+    named |= {m[3] for part in _LLD_WEIGHTS.findall(linker_map) for m in _LLD_LINE.findall(part)}
     for section, _address, size, file in lines:
         if f"lib{name}.a(" not in file:
             continue

@@ -1,16 +1,16 @@
-"""Reads and renames the symbols of a relocatable ELF object, for any machine.
+"""Reads and changes the symbols and sections of a relocatable ELF object, for any machine.
 
-objcopy does that only for the machines that it was built for, and a vendor's core or an MSP430 has
-none here. The layouts are those of the System V gABI, chapter 4.
+objcopy does that only for the machines that it was built for, and a vendor's core, an MSP430 or
+zig has none. The layouts are those of the System V gABI, chapter 4.
 """
 
 from __future__ import annotations
 
 import struct
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from typing import NamedTuple
 
-from tinymlaas.toolchain.elf_image import DamagedObject
+from tinymlaas.toolchain.elf_image import DamagedObject, iter_archive_members
 
 MAGIC = b"\x7fELF"
 UNDEFINED, COMMON = 0, -1  # in place of a symbol's section
@@ -162,6 +162,43 @@ class ElfObject:
         new = old._replace(offset=len(data), size=len(strings))
         self._header.pack_into(data, self._first + table.link * self._header.size, *new)
         return bytes(data + strings)
+
+    def find_section(self, name: str) -> int | None:
+        """Return the number of the first section called `name`, or None."""
+        return next((n for n in range(len(self.sections)) if self.name_of(n) == name), None)
+
+    def section_content(self, section: int) -> bytes:
+        """Return the bytes of the section with this number."""
+        return self._content(self.sections[section])
+
+    def replace_section(self, section: int, content: bytes) -> bytes:
+        """Return this object's bytes with new `content` for a section that needs no alignment."""
+        new = self.sections[section]._replace(offset=len(self._data), size=len(content))
+        return self._with_header(section, new) + content
+
+    def disable_section(self, section: int) -> bytes:
+        """Return this object's bytes with an inactive header (SHT_NULL) in place of a section's."""
+        return self._with_header(section, Section(*(0 for _ in Section._fields)))
+
+    def _with_header(self, section: int, header: Section) -> bytes:
+        data = bytearray(self._data)
+        self._header.pack_into(data, self._first + section * self._header.size, *header)
+        return bytes(data)
+
+
+def undefined_symbols(files: Iterable[bytes]) -> set[str]:
+    """Return the symbols that the objects and static libraries `files` use, and none defines.
+
+    Raises:
+        DamagedObject: one is no valid ELF file.
+    """
+    used, defined = set[str](), set[str]()
+    for file in files:
+        for member in [file] if file.startswith(MAGIC) else iter_archive_members(file):
+            for symbol in ElfObject(member).symbols:
+                if symbol.external:
+                    (used if symbol.section == UNDEFINED else defined).add(symbol.name)
+    return used - defined
 
 
 def _string_table_entry(table: bytes, at: int) -> str:

@@ -14,14 +14,14 @@ from typing import Protocol
 
 from tinymlaas import sandbox
 from tinymlaas.contract.device import CapabilityClass, Core
-from tinymlaas.contract.errors import CompilerCrashed, ToolchainError
+from tinymlaas.contract.errors import CompilerCrashed, ToolchainError, ToolNotInstalled
 from tinymlaas.sandbox import WorkKind, job_files
 from tinymlaas.sandbox.job_files import Files
 from tinymlaas.system import tools
 from tinymlaas.targets.core_record import CoreFamily
 from tinymlaas.targets.cores import family_of, record_of
 from tinymlaas.toolchain import object_cache, xtensa
-from tinymlaas.toolchain.cross_compilers import toolchain_for
+from tinymlaas.toolchain.cross_compilers import ZigToolchain, toolchain_for
 from tinymlaas.toolchain.library_job import compile_source, first_error
 
 FIRMWARE_DIR = Path(__file__).parent / "firmware"
@@ -29,12 +29,14 @@ FIRMWARE = "firmware.elf"
 _LIBRARY = "lib/lib{name}.a"
 ARENA_SYMBOL = "tinymlaas_arena"
 _LINK_TIMEOUT = 300.0
-UNDEFINED = re.compile(r"undefined reference to [`']([^']+)'")
+# In the words of GNU ld and of LLD.
+UNDEFINED = re.compile(r"undefined (?:reference to [`']|(?:hidden )?symbol: )([^'\s]+)")
 _OVERFLOW = (
     "overflowed by",
     "will not fit in region",
     "is not within region",
     "relocation truncated to fit",
+    "out of range:",
 )
 
 _TABLE = """\
@@ -229,7 +231,7 @@ def link_image(
     image = folder / FIRMWARE
     by_lx106 = family_of(target.core) is CoreFamily.XTENSA
     flags = xtensa.LINK_FLAGS if by_lx106 else toolchain.cflags(target)
-    command = [toolchain.path("gcc"), *flags, "-Wl,--gc-sections"]
+    command = ["-Wl,--gc-sections"]
     if script is not None:
         path = folder / "firmware.ld"
         path.write_text(script, encoding="utf-8")
@@ -238,20 +240,24 @@ def link_image(
         command += ["-pie", "-Wl,-z,now"]  # lazy binding would use the measured stack
     command += [*extra, "-Wl,-Map=firmware.map", "-o", image.name, *around]
     command += [_LIBRARY.format(name=module.name), "-lm"]
-    done = tools.run(command, folder, _LINK_TIMEOUT)
+    done = tools.run(toolchain.link_command(flags, command), folder, _LINK_TIMEOUT)
     if done.returncode == 0:
         return image
     if any(sign in done.stderr for sign in _OVERFLOW):
         raise LinkOverflow(first_error(done.stderr))
     missing = sorted(set(UNDEFINED.findall(done.stderr)))
+    if missing and isinstance(toolchain, ZigToolchain):
+        raise ToolNotInstalled(
+            f"the module needs {', '.join(missing[:5])}, and zig has no whole C library",
+            remedy=f"apt-get install {toolchain.packages}",
+        )
     if missing:
         raise CompilerCrashed(
             f"the module needs {', '.join(missing[:5])}, which no library for {target.core.value} "
             "has (a module has no heap and makes no system call)"
         )
-    raise ToolchainError(
-        f"{toolchain.prefix}gcc cannot link the module: {first_error(done.stderr)}"
-    )
+    linker = Path(toolchain.path("gcc")).name
+    raise ToolchainError(f"{linker} cannot link the module: {first_error(done.stderr)}")
 
 
 def _link_with_lld(
@@ -275,7 +281,7 @@ def _link_with_lld(
     ]
     command += ["-o", FIRMWARE, *around, _LIBRARY.format(name=module.name)]
     done = tools.run(command, folder, _LINK_TIMEOUT)
-    if missing := sorted(set(re.findall(r"undefined symbol: (\w+)", done.stderr))):
+    if missing := sorted(set(UNDEFINED.findall(done.stderr))):
         raise CannotLink(
             f"the module cannot be linked here: it needs {', '.join(missing[:5])}; "
             "link it with the vendor's toolchain"

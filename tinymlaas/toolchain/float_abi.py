@@ -9,6 +9,7 @@ is 3, "code is compatible with both" (Addenda to the ABI for the Arm Architectur
 from __future__ import annotations
 
 import re
+from collections.abc import Mapping
 from pathlib import Path
 
 from tinymlaas.contract.device import CapabilityClass, FloatAbi, Fpu
@@ -16,7 +17,8 @@ from tinymlaas.contract.errors import ToolchainError
 from tinymlaas.system import tools
 from tinymlaas.targets.core_record import CoreFamily
 from tinymlaas.targets.cores import family_of
-from tinymlaas.toolchain.cross_compilers import Toolchain, no_plugin_options
+from tinymlaas.toolchain.cross_compilers import Toolchain, ZigToolchain, no_plugin_options
+from tinymlaas.toolchain.elf_symbols import ElfObject, undefined_symbols
 
 # Code that does not use the FPU (soft) passes floats as softfp does.
 _OTHER = {
@@ -25,7 +27,6 @@ _OTHER = {
     FloatAbi.SOFT: FloatAbi.HARD,
 }
 _SECTION = ".ARM.attributes"
-_UNDEFINED = ("U", "w", "v")
 _TIMEOUT = 60.0
 
 # Functions without floats, or helpers of Arm's run-time ABI, which use the same registers in both
@@ -48,17 +49,13 @@ def with_other_abi(target: CapabilityClass) -> CapabilityClass | None:
     return target.model_copy(update={"float_abi": _OTHER[target.float_abi]})
 
 
-def abi_dependent_calls(library: Path, name: str, toolchain: Toolchain, cwd: Path) -> set[str]:
+def abi_dependent_calls(library: Path, name: str) -> set[str]:
     """Return the functions that the library of module `name` calls and that may depend on the ABI.
 
     Raises:
-        ToolchainError: a tool failed.
+        DamagedObject: the library cannot be read.
     """
-    command = [toolchain.path("nm"), "-gP", *no_plugin_options(cwd / "obj"), library.name]
-    listed = _run(command, cwd)  # POSIX: name, type, value
-    found = [line.split()[:2] for line in listed.splitlines() if len(line.split()) > 1]
-    defined = {symbol for symbol, kind in found if kind not in _UNDEFINED}
-    called = {symbol for symbol, _ in found} - defined
+    called = undefined_symbols([library.read_bytes()])
     return {
         each for each in called if not (each.startswith(f"{name}_") or _NEUTRAL.fullmatch(each))
     }
@@ -81,11 +78,15 @@ def convert_to_softfp(
     (cwd / "softfp.c").write_text(
         "".join(_ADAPTER % (call, own, call) for call, own in names.items())
     )
-    renamed = (f"--redefine-sym={call}={own}" for call, own in names.items())
-    _run([toolchain.path("objcopy"), "-D", *renamed, library.name, copy.name], cwd)
-    mark_neutral(copy, toolchain, flags, cwd)
-    _run([toolchain.path("gcc"), *flags, "-mfloat-abi=softfp", "-c", "softfp.c"], cwd)
-    _run([toolchain.path("ar"), "rsD", *no_plugin_options(cwd / "obj"), copy.name, "softfp.o"], cwd)
+    if isinstance(toolchain, ZigToolchain):
+        _archive_marked_objects(copy, names, toolchain, flags, cwd)
+    else:
+        renamed = (f"--redefine-sym={call}={own}" for call, own in names.items())
+        _run([toolchain.path("objcopy"), "-D", *renamed, library.name, copy.name], cwd)
+        mark_neutral(copy, toolchain, flags, cwd)
+    _run(toolchain.command("gcc", (*flags, "-mfloat-abi=softfp", "-c", "softfp.c")), cwd)
+    toolchain.finish_object(cwd / "softfp.o")
+    _add_to_archive(copy, ["softfp.o"], toolchain, cwd)
     return copy.read_bytes()
 
 
@@ -95,19 +96,43 @@ def mark_neutral(library: Path, toolchain: Toolchain, flags: tuple[str, ...], cw
     Raises:
         ToolchainError: a tool failed.
     """
-    source, made, attributes = "float_abi.c", "float_abi.o", "float_abi.bin"
-    (cwd / source).write_text(_MARK)
-    objcopy = toolchain.path("objcopy")
-    for command in (
-        [toolchain.path("gcc"), *flags, "-c", source, "-o", made],
-        [objcopy, "--dump-section", f"{_SECTION}={attributes}", made],
-        [objcopy, "-D", "--update-section", f"{_SECTION}={attributes}", library.name],
-    ):
-        _run(command, cwd)
+    if isinstance(toolchain, ZigToolchain):
+        _archive_marked_objects(library, {}, toolchain, flags, cwd)
+        return
+    (cwd / "float_abi.bin").write_bytes(_neutral_attributes(toolchain, flags, cwd))
+    update = ("-D", "--update-section", f"{_SECTION}=float_abi.bin", library.name)
+    _run(toolchain.command("objcopy", update), cwd)
 
 
-def _run(command: list[str], cwd: Path) -> str:
+def _neutral_attributes(toolchain: Toolchain, flags: tuple[str, ...], cwd: Path) -> bytes:
+    (cwd / "float_abi.c").write_text(_MARK)
+    _run(toolchain.command("gcc", (*flags, "-c", "float_abi.c", "-o", "float_abi.o")), cwd)
+    made = ElfObject((cwd / "float_abi.o").read_bytes())
+    return made.section_content(made.find_section(_SECTION) or 0)
+
+
+def _archive_marked_objects(
+    library: Path, names: Mapping[str, str], toolchain: Toolchain, flags: tuple[str, ...], cwd: Path
+) -> None:
+    """Mark the objects in ``obj`` as neutral, rename their symbols, and put them into `library`.
+
+    This is for zig, whose objcopy can do neither.
+    """
+    attributes = _neutral_attributes(toolchain, flags, cwd)
+    objects = sorted(f"obj/{path.name}" for path in (cwd / "obj").iterdir())
+    for path in (cwd / each for each in objects):
+        made = ElfObject(ElfObject(path.read_bytes()).rename_symbols(names))
+        if (section := made.find_section(_SECTION)) is not None:
+            path.write_bytes(made.replace_section(section, attributes))
+    _add_to_archive(library, objects, toolchain, cwd)
+
+
+def _add_to_archive(library: Path, objects: list[str], toolchain: Toolchain, cwd: Path) -> None:
+    options = ("rcsD", *no_plugin_options(toolchain, cwd / "obj"))
+    _run(toolchain.command("ar", (*options, library.name, *objects)), cwd)
+
+
+def _run(command: list[str], cwd: Path) -> None:
     done = tools.run(command, cwd, _TIMEOUT)
     if done.returncode != 0:
         raise ToolchainError(f"{Path(command[0]).name} failed: {done.stderr.strip()[:200]}")
-    return done.stdout

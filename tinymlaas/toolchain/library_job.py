@@ -13,7 +13,12 @@ from tinymlaas.sandbox import job_files
 from tinymlaas.sandbox.job_files import Files
 from tinymlaas.system import tools
 from tinymlaas.toolchain import cflags, elf_image, elf_symbols, float_abi, isolation, xtensa
-from tinymlaas.toolchain.cross_compilers import Toolchain, archiver_for, no_plugin_options
+from tinymlaas.toolchain.cross_compilers import (
+    Toolchain,
+    ZigToolchain,
+    archiver_for,
+    no_plugin_options,
+)
 
 _JOBS = 2
 _TIMEOUT = 600.0
@@ -104,7 +109,7 @@ def _to_machine_code(made: Path, path: str, toolchain: Toolchain, flags: tuple[s
     """Compile a link-time-optimisation object to machine code, so that its symbols can be read."""
     if b".gnu.lto_" not in made.read_bytes():
         return
-    if toolchain.compiler == "gcc":
+    if toolchain.compiler == "gcc" and not isinstance(toolchain, ZigToolchain):
         partly = ("-r", "-nostdlib", "-flto", "-flinker-output=nolto-rel", "-o", "plain.o")
         command = [toolchain.path("gcc"), *flags, *partly, str(made)]
         if tools.run(command, Path(), _TIMEOUT).returncode == 0:
@@ -120,7 +125,7 @@ def _archive_for_float_abis(recipe: Recipe, toolchain: Toolchain, here: Path) ->
         return BuiltArchive(library.read_bytes(), neutral=True)
     if recipe.given:  # objects that were not compiled here have other attributes
         return BuiltArchive(library.read_bytes(), neutral=False)
-    if calls := float_abi.abi_dependent_calls(library, recipe.name, toolchain, here):
+    if calls := float_abi.abi_dependent_calls(library, recipe.name):
         other = float_abi.convert_to_softfp(library, recipe.name, calls, toolchain, recipe.flags)
         return BuiltArchive(library.read_bytes(), neutral=False, other=other)
     float_abi.mark_neutral(library, toolchain, recipe.flags, here)
@@ -158,11 +163,9 @@ def compile_source(
         ToolchainError: gcc is not installed, or ran out of time.
     """
     suffix = PurePosixPath(source).suffix
-    gcc = toolchain.path(
-        "g++" if toolchain.compiler == "gcc" and suffix not in (".c", ".S") else toolchain.compiler
-    )
+    cpp = toolchain.compiler == "gcc" and suffix not in (".c", ".S")
     language_flags = cflags.LANGUAGE[suffix] if language is None else language
-    command = [gcc, *flags, *language_flags]
+    command = toolchain.command("g++" if cpp else toolchain.compiler, (*flags, *language_flags))
     command += [f"-isystem{toolchain.headers}"] if toolchain.headers else []
     if "EM_XTENSA" not in toolchain.elf_machine:
         done = tools.run([*command, "-c", source, "-o", made], cwd, _TIMEOUT)
@@ -172,7 +175,9 @@ def compile_source(
         done = xtensa.compile_object(command, source, made, cwd, _TIMEOUT)
     if done.returncode != 0:
         sys.stderr.write(done.stderr)  # all errors, for the log
-        raise CompilerCrashed(f"{Path(gcc).name} rejects {source}: {first_error(done.stderr)}")
+        compiler = Path(command[0]).name
+        raise CompilerCrashed(f"{compiler} rejects {source}: {first_error(done.stderr)}")
+    toolchain.finish_object(cwd / made)
 
 
 def first_error(stderr: str) -> str:
@@ -198,9 +203,8 @@ def _check_elf_machine(made: Path, path: str, toolchain: Toolchain) -> None:
 
 
 def _archive_objects(toolchain: Toolchain, library: Path, here: Path) -> None:
-    ar = toolchain.path("ar")
     objects = sorted(f"obj/{path.name}" for path in (here / "obj").iterdir())
-    command = [ar, "rcsD", *no_plugin_options(here / "obj"), library.name, *objects]
-    done = tools.run(command, here, _TIMEOUT)
+    command = toolchain.command("ar", ("rcsD", *no_plugin_options(toolchain, here / "obj")))
+    done = tools.run([*command, library.name, *objects], here, _TIMEOUT)
     if done.returncode != 0:
-        raise ToolchainError(f"{Path(ar).name} failed: {first_error(done.stderr)}")
+        raise ToolchainError(f"{Path(command[0]).name} failed: {first_error(done.stderr)}")

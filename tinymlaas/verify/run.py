@@ -24,6 +24,7 @@ from tinymlaas.targets.core_record import CoreFamily
 from tinymlaas.targets.cores import family_of, record_of
 from tinymlaas.targets.machines import Machine
 from tinymlaas.targets.xtensa import target_of_library
+from tinymlaas.toolchain import zig_runtime
 from tinymlaas.toolchain.cross_compilers import check_installed, why_cannot_link
 from tinymlaas.toolchain.firmware import ModuleFiles, firmware_objects, startup_sources
 from tinymlaas.verify import harness_streams, repeats
@@ -111,6 +112,7 @@ def run_module(
         harness_streams.to_bytes(sample, inputs)
     places = tuple(_run_targets(target_of_library(target, module.library), cache))
     library, header = module.library, module.header
+    places = tuple(_add_runtime(place, library, cache) for place in places)
     timed = (trace_all or layers is not None) and places[0].target.core is target.core
     tracing = _make_trace_request(places[0], layers or (), cache) if timed else None
     if tracing is not None:
@@ -234,6 +236,11 @@ def _run_targets(target: CapabilityClass, cache: Path | None) -> Iterator[RunTar
             yield RunTarget(
                 machine, target, _build_harness(target, qemu.sources(machine), defines, cache)
             )
+
+
+def _add_runtime(place: RunTarget, library: bytes, cache: Path | None) -> RunTarget:
+    runtime = zig_runtime.objects_for([library, *place.parts.values()], place.target, cache)
+    return replace(place, parts=place.parts | runtime)
 
 
 def _build_harness(

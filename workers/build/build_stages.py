@@ -71,7 +71,11 @@ from tinymlaas.targets.core_record import CoreFamily
 from tinymlaas.targets.cores import family_of, record_of
 from tinymlaas.toolchain import c_interface, float_abi, webassembly
 from tinymlaas.toolchain.board_fit import link, object_footprint
-from tinymlaas.toolchain.cross_compilers import check_installed, why_cannot_link
+from tinymlaas.toolchain.cross_compilers import (
+    check_installed,
+    why_cannot_link,
+    why_toolchain_declines,
+)
 from tinymlaas.toolchain.firmware import CannotLink
 from tinymlaas.toolchain.footprint import with_stack
 from tinymlaas.toolchain.static_library import Library, build_library
@@ -453,6 +457,8 @@ class Stages:
         self._progress.stage(name, what)
 
     def _compile(self, data: bytes) -> Output:
+        if reason := why_toolchain_declines(self._description.name, self._task.target.core):
+            raise UnsupportedModel(reason)
         wraps = self._description.can.needs_wrapper(self._task.summary)
         task = network_only_task(self._task) if wraps else self._task
         own = task.summary

@@ -13,7 +13,7 @@ from numpy.typing import NDArray
 from tinymlaas import sandbox
 from tinymlaas.contract.compiler import ArenaPlan, ArenaTensor, Compiled
 from tinymlaas.contract.device import CapabilityClass, Core, FloatAbi, Fpu, MemoryKind
-from tinymlaas.contract.errors import Rejection, UsageError
+from tinymlaas.contract.errors import Rejection, ToolchainError, UsageError
 from tinymlaas.contract.tensors import DType, TensorSpec
 from tinymlaas.models.arrays import Array
 from tinymlaas.module import graph_scales, image, image_meaning
@@ -24,7 +24,8 @@ from tinymlaas.module.image_layers import LayerEntries, layer_entries
 from tinymlaas.sandbox import WorkKind
 from tinymlaas.targets.core_record import CoreFamily
 from tinymlaas.targets.cores import family_of
-from tinymlaas.toolchain.cross_compilers import why_cannot_link
+from tinymlaas.toolchain import zig_runtime
+from tinymlaas.toolchain.cross_compilers import why_cannot_link, why_toolchain_declines
 from tinymlaas.toolchain.image.linking import ImageRecipe, LinkedImage, NoImage, link
 from tinymlaas.toolchain.static_library import build_library
 from tinymlaas.verify.replay.archive_run import may_keep_state, verify_golden
@@ -66,7 +67,7 @@ def make_image(archive: Archive, cache: Path, address: int | None = None) -> Uns
     if reason is not None:
         raise Rejection(f"no image can be made: {reason}")
     _check_address(target, address, image.HEADER_BYTES)
-    linked = link_image(archive, address)
+    linked = link_image(archive, address, cache)
     tensors = image.encode_tensor_table(graph_scales.io_tensors_with_scales(archive))
     setup, run = (image.HEADER_BYTES + entry for entry in linked.entries)
     bare = Image(
@@ -112,17 +113,29 @@ def make_image(archive: Archive, cache: Path, address: int | None = None) -> Uns
     return UnsignedImage(whole, ran, layer_entries(archive, functions))
 
 
-def link_image(archive: Archive, address: int | None = None) -> LinkedImage:
+def link_image(
+    archive: Archive, address: int | None = None, cache: Path | None = None
+) -> LinkedImage:
     """Link the module of `archive` as an image's content. Raises as `make_image` does."""
-    recipe = _link_recipe(archive, address)
+    manifest = archive.manifest
+    if reason := why_toolchain_declines(manifest.compiler.name, manifest.target.core):
+        raise ToolchainError(reason)
+    recipe = _add_runtime(_link_recipe(archive, address), archive, cache)
     return sandbox.call(link, recipe, step=WorkKind.COMPILE, what="linking the image")
 
 
-def link_source(archive: Archive, source: bytes, entries: tuple[str, ...]) -> LinkedImage:
+def link_source(
+    archive: Archive, source: bytes, entries: tuple[str, ...], cache: Path | None = None
+) -> LinkedImage:
     """Link one C `source` as position-independent code, with the flags of the module."""
     manifest, files = archive.manifest, {"source.c": source}
     recipe = ImageRecipe(manifest.target.core, files, (*files,), manifest.compiler.cflags, entries)
+    recipe = _add_runtime(recipe, archive, cache)
     return sandbox.call(link, recipe, step=WorkKind.COMPILE, what="linking the image's caller")
+
+
+def _add_runtime(recipe: ImageRecipe, archive: Archive, cache: Path | None) -> ImageRecipe:
+    return replace(recipe, runtime=zig_runtime.objects_for(None, archive.manifest.target, cache))
 
 
 def _check_address(target: CapabilityClass, address: int | None, size: int) -> None:

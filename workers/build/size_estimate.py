@@ -11,6 +11,7 @@ from tinymlaas.contract.device import CapabilityClass, MemoryKind
 from tinymlaas.contract.errors import DoesNotFit, Failure, Rejection, UnsupportedModel
 from tinymlaas.contract.jobs import VariantEstimate
 from tinymlaas.contract.variants import variants_to_estimate
+from tinymlaas.toolchain.cross_compilers import why_toolchain_declines
 from tinymlaas.toolchain.footprint import format_size
 from tinymlaas.verify.machines import too_large_to_run
 from tinymlaas.workers.compilers.built_in_compiler import BuiltInCompiler, Hint
@@ -102,7 +103,9 @@ def checked_estimates(tasks: Sequence[CompileTask], model: bytes, compiler: Comp
     found: dict[int, Hint] = {}
     for number, task in enumerate(tasks):
         try:
-            if reasons := compiler.supports(task, model).reasons:
+            if reason := why_toolchain_declines(compiler.describe().name, task.target.core):
+                found[number] = UnsupportedModel(reason)
+            elif reasons := compiler.supports(task, model).reasons:
                 found[number] = UnsupportedModel(*reasons)
         except Failure:
             found[number] = None

@@ -33,7 +33,7 @@ def test_doctor_gives_install_commands_and_errors_point_to_doctor(cli: Cli, tmp_
     folder = tmp_path / "bin"
     folder.mkdir()
     (folder / "bwrap").symlink_to(shutil.which("bwrap"))
-    ran = cli("doctor", "--json", PATH=str(folder))
+    ran = cli("doctor", "--json", PATH=str(folder), TINYMLAAS_TOOLCHAIN="gcc")
     assert (ran.status, ran.json["compiles"]) == (1, False)
     found = by_name(ran.json)
     assert found["sandbox"]["ok"]

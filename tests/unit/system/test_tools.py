@@ -48,6 +48,7 @@ def test_child_processes_get_no_secrets_and_an_english_locale(tmp_path, monkeypa
 
 def test_a_missing_compiler_names_its_packages(monkeypatch):
     monkeypatch.setenv("PATH", os.devnull)
+    monkeypatch.setenv("TINYMLAAS_TOOLCHAIN", "gcc")
     with pytest.raises(ToolchainError, match="apt-get install gcc-arm-none-eabi libnewlib"):
         toolchain_for(Core.CORTEX_M4).version()
     with pytest.raises(ToolchainError, match="apt-get install gcc-riscv64-unknown-elf picolibc"):

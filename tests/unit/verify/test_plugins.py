@@ -5,7 +5,8 @@ from pathlib import Path
 
 import pytest
 
-from tinymlaas.toolchain.cross_compilers import no_plugin_options
+from tinymlaas.contract.device import Core
+from tinymlaas.toolchain.cross_compilers import no_plugin_options, toolchain_for
 
 
 @pytest.mark.parametrize(
@@ -24,7 +25,7 @@ def test_ar_without_linker_plugins_writes_the_same_library(
     for number, compiler in enumerate(compilers):
         command = [*compiler.split(), "-xc", "-c", "-", "-o", tmp_path / f"{number}.o"]
         subprocess.run(command, input=b"int f%d(void) { return 1; }" % number, check=True)
-    assert no_plugin_options(tmp_path) == options
+    assert no_plugin_options(toolchain_for(Core.HOST), tmp_path) == options
     objects = sorted(tmp_path.iterdir())
     for name, given in (("quick.a", options), ("usual.a", ())):
         subprocess.run(["ar", "rcsD", *given, tmp_path / name, *objects], check=True)

@@ -75,7 +75,7 @@ def find_ota_obstacle(archive: Archive) -> str | None:
             from tinymlaas.workers.build.device_image import link_image
 
             try:
-                link_image(archive)
+                link_image(archive, cache=from_environment().toolchain_cache)
             except Rejection as refusal:
                 return str(refusal)
     return None

@@ -77,8 +77,10 @@ def _make_micropython_files(archive: Archive, release: Metadata) -> dict[str, by
     configure_sandbox()
     from tinymlaas.workers.build.device_image import link_source, make_image
 
-    made = make_image(archive, from_environment().toolchain_cache).image
-    glue = link_source(archive, micropython.generate_glue(archive, made), micropython.GLUE_SYMBOLS)
+    cache = from_environment().toolchain_cache
+    made = make_image(archive, cache).image
+    source = micropython.generate_glue(archive, made)
+    glue = link_source(archive, source, micropython.GLUE_SYMBOLS, cache)
     return micropython.make_files(
         archive, release, made, micropython.Glue(glue.content, glue.entries)
     )

@@ -6,7 +6,7 @@ This runs in the sandbox.
 from __future__ import annotations
 
 from collections.abc import Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from pathlib import Path
 
 from elftools.elf.elffile import ELFFile
@@ -18,23 +18,18 @@ from tinymlaas.sandbox.job_files import Files
 from tinymlaas.system import tools
 from tinymlaas.targets.core_record import CoreFamily
 from tinymlaas.targets.cores import family_of, record_of
+from tinymlaas.toolchain import cflags
 from tinymlaas.toolchain.cross_compilers import toolchain_for
 from tinymlaas.toolchain.firmware import UNDEFINED
 from tinymlaas.toolchain.library_job import compile_source, first_error, object_name
 
 _FOLDER = Path(__file__).parent
-# Functions of our own in the place of a C library's, and how they are compiled.
-_OWN = ("-fno-builtin", "-fno-tree-loop-distribute-patterns")
+# Functions of our own in the place of a C library's.
 _OWN_SOURCES = {CoreFamily.LINUX: ("math.c", "memory.c"), CoreFamily.AVR: ()}
-_EXACT = (
-    *("-O2", "-fno-fast-math", "-fno-math-errno", "-ffp-contract=off"),
-    *("-ffunction-sections", "-fdata-sections"),
-)
 _NOT_MATH = ("_", "mem", "str")
 _TIMEOUT = 300.0
 # Where an image is linked to see whether its bytes depend on that: they differ in many bits.
 _BASES = (0x0001_0000, 0x0ABC_D570)
-_INDEPENDENT = ("-fpie", "-fvisibility=hidden")
 
 
 class NoImage(Rejection):
@@ -48,6 +43,7 @@ class ImageRecipe:
     """The inputs for linking a module's device image: `units` are the `files` to compile.
 
     `address` is the image's fixed load address, or None for position-independent code.
+    `runtime` has the objects of `zig_runtime`, if zig links.
     """
 
     core: Core
@@ -56,6 +52,7 @@ class ImageRecipe:
     flags: tuple[str, ...]
     entries: tuple[str, ...]
     address: int | None = None
+    runtime: Files = field(default_factory=dict)
 
 
 @dataclass(frozen=True)
@@ -81,22 +78,20 @@ def link(recipe: ImageRecipe) -> LinkedImage:
         ToolchainError: a tool is missing or failed.
     """
     here, toolchain = Path(), toolchain_for(recipe.core)
-    independent = _INDEPENDENT if recipe.address is None else ()
+    independent = cflags.INDEPENDENT if recipe.address is None else ()
     flags = (*recipe.flags, *independent, *record_of(recipe.core).image_flags)
+    flags += tuple(each for each in toolchain.specs if each not in flags)  # if zig built the module
     job_files.write(here, recipe.files)
     (here / "obj").mkdir()
     objects = []
     for unit in recipe.units:
         objects.append(f"obj/{object_name(unit)}")
         compile_source(toolchain, flags, unit, objects[-1], here)
-    for own in _OWN_SOURCES.get(family_of(recipe.core), ("math.c",)):
-        (here / own).write_bytes((_FOLDER / own).read_bytes())
-        objects.append(f"obj/{own}.o")
-        compile_source(toolchain, (*flags, *_OWN), own, objects[-1], here)
-    for own in _runtime_support_sources(recipe.core, objects):
-        (here / own).write_bytes((_FOLDER / own).read_bytes())
-        objects.append(f"obj/{own}.o")
-        compile_source(toolchain, (*flags, *_OWN, *_EXACT), own, objects[-1], here)
+    if recipe.runtime:
+        job_files.write(here / "runtime", recipe.runtime)
+        objects += [f"runtime/{name}" for name in recipe.runtime]
+    else:
+        _add_own_functions(recipe.core, (*flags, *cflags.OWN_LIBC), objects)
     if family_of(recipe.core) is CoreFamily.LINUX:
         _align_code(toolchain.path("objcopy"), objects)
     bases = _BASES if recipe.address is None else (recipe.address,)
@@ -104,6 +99,20 @@ def link(recipe: ImageRecipe) -> LinkedImage:
     if (made[0].content, made[0].entries) != (made[-1].content, made[-1].entries):
         raise NoImage(_explain_address_dependence(made, Path(f"{bases[0]:x}.elf")))
     return made[0]
+
+
+def _add_own_functions(core: Core, flags: tuple[str, ...], objects: list[str]) -> None:
+    """Compile what replaces parts of gcc's libraries, and add it to `objects`."""
+
+    def add(source: str, more: tuple[str, ...] = ()) -> None:
+        Path(source).write_bytes((_FOLDER / source).read_bytes())
+        objects.append(f"obj/{source}.o")
+        compile_source(toolchain_for(core), (*flags, *more), source, objects[-1], Path())
+
+    for source in _OWN_SOURCES.get(family_of(core), ("math.c",)):
+        add(source)
+    for source in _runtime_support_sources(core, objects):
+        add(source, cflags.EXACT_FLOATS)
 
 
 def _runtime_support_sources(core: Core, objects: Sequence[str]) -> list[str]:
@@ -142,15 +151,15 @@ def _link(
 ) -> LinkedImage:
     toolchain = toolchain_for(recipe.core)
     program, avr = f"{base:x}.elf", family_of(recipe.core) is CoreFamily.AVR
-    command = [
-        *(toolchain.path("gcc"), *flags, "-nostartfiles", "-static", "-Wl,--gc-sections"),
+    arguments = [
+        *("-nostartfiles", "-static", "-Wl,--gc-sections"),
         *(() if avr else ("-no-pie", "-Wl,--no-relax", "-Wl,--no-warn-rwx-segments")),
         *(f"-Wl,--undefined={entry}" for entry in recipe.entries),
         *(f"-Wl,--entry={recipe.entries[0]}", f"-Wl,--defsym=BASE={base}"),
         *("-T", str(_FOLDER / ("layout_avr.ld" if avr else "layout.ld")), *objects, "-o", program),
         *(("-nodefaultlibs", "-lgcc") if recipe.core is Core.HOST else ("-lm",)),
     ]
-    done = tools.run(command, Path(), _TIMEOUT)
+    done = tools.run(toolchain.link_command(flags, arguments), Path(), _TIMEOUT)
     if missing := sorted(set(UNDEFINED.findall(done.stderr))):
         raise NoImage(f"the module calls {', '.join(missing[:5])}, which its sources lack")
     if done.returncode != 0:
