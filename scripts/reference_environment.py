@@ -228,6 +228,12 @@ VARIABLES = (
         "the worker starts its own signer, which ends with it",
     ),
     Variable(
+        "TINYMLAAS_SIMULATOR",
+        "command line, scheduler, workers",
+        "`qemu` or `unicorn`: the simulator for Cortex-M and RV32",
+        "QEMU if it is installed, else Unicorn",
+    ),
+    Variable(
         "TINYMLAAS_STATUS_PROXY_FROM",
         "scheduler",
         "networks from which the header of the next line is trusted, separated by commas, as in "

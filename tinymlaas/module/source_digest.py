@@ -11,6 +11,7 @@ from functools import cache
 from pathlib import Path
 
 from tinymlaas.system import tool_paths
+from tinymlaas.targets import simulator_choice
 
 BUILDING = tuple(
     f"tinymlaas.{name}"
@@ -22,7 +23,7 @@ BUILDING = tuple(
         *("targets.counters", "targets.msp430_multiplier", "targets.xtensa"),
         *("targets.address_ranges", "targets.linker_map"),
         *("compression", "evaluate", "graph", "quantise", "targets.pipelines"),
-        "targets.xtensa_instructions",
+        *("targets.simulator_choice", "targets.xtensa_instructions"),
         "workers.tasks.execution",
     )
 )
@@ -113,9 +114,12 @@ def service_sources_digest() -> str:
 def service_digest() -> str:
     """Return a digest of tinymlaas's build code and of any C toolchains but the system's.
 
+    It also covers Unicorn, where that takes the place of QEMU.
+
     Raises:
-        UsageError: the user's choice of toolchains is wrong.
+        UsageError: the user's choice of toolchains or of the simulator is wrong.
+        ToolNotInstalled: the user has chosen Unicorn, which is missing.
     """
-    own = tool_paths.compilers_digest()
+    own = tool_paths.compilers_digest() + simulator_choice.describe_replacements()
     sources = service_sources_digest()
     return hashlib.sha256(f"{sources} {own}".encode()).hexdigest() if own else sources

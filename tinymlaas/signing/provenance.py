@@ -29,6 +29,7 @@ from tinymlaas.module.archive import MANIFEST_PATH, Archive, printable, read_arc
 from tinymlaas.module.sbom import GENERATED, SBOM_PATH, SBOM_TYPE
 from tinymlaas.signing import dsse
 from tinymlaas.signing.keys import Signer
+from tinymlaas.targets.simulator_choice import UNICORN_NAME
 
 PAYLOAD_TYPE = "application/vnd.in-toto+json"
 STATEMENT_TYPE = "https://in-toto.io/Statement/v1"
@@ -314,8 +315,8 @@ def _expect(found: object, wanted: str, what: str) -> None:
 def _dependencies(archive: Archive, original: str | None) -> tuple[ResourceDescriptor, ...]:
     """Return a build's inputs: model, compiler, toolchain, kernels and bill of materials.
 
-    Tools are identified by generic package URLs. The bill of materials, which lists everything
-    else, is identified by its digest.
+    Unicorn is listed too. Tools are identified by generic package URLs. The bill of materials,
+    which lists everything else, is identified by its digest.
     """
     manifest = archive.manifest
     compiler = manifest.compiler
@@ -331,6 +332,9 @@ def _dependencies(archive: Archive, original: str | None) -> tuple[ResourceDescr
             ResourceDescriptor(name="calibration", digest=DigestSet(sha256=own.calibration))
         )
     named = {"toolchain": compiler.toolchain, "kernels": compiler.kernels}
+    simulator = manifest.verification.simulator if manifest.verification else ""
+    if simulator.startswith(UNICORN_NAME):  # it is in the action digest, unlike the others
+        named["simulator"] = simulator
     for name, text in named.items():
         if text and text != GENERATED:
             uri = f"pkg:generic/{quote(text, safe='')}"

@@ -1,4 +1,4 @@
-"""Parses a line of objdump's listing into the facts that decide an instruction's cycles."""
+"""Parses a disassembled instruction into the facts that decide an instruction's cycles."""
 
 from __future__ import annotations
 
@@ -54,7 +54,7 @@ class Instruction:
     words: int = 1
 
 
-_CONDITION = "(eq|ne|cs|cc|mi|pl|vs|vc|hi|ls|ge|lt|gt|le)?"
+_CONDITION = "(eq|ne|cs|hs|cc|lo|mi|pl|vs|vc|hi|ls|ge|lt|gt|le)?"
 _THUMB = (
     (Kind.BRANCH, rf"(b|bl|bx|blx){_CONDITION}$|cbn?z|wls"),
     (Kind.TABLE_BRANCH, r"tb[bh]"),

@@ -44,6 +44,7 @@ class Machine:
     """One machine of an emulator. `arguments` follow the emulator's name. `weights` is the region
     for constants, if not `flash`. The stack has `stack_bytes`, or less if there is less memory.
     `support` names further source files that the harness needs on this machine.
+    `unicorn_cpu` is Unicorn's constant for its core, if Unicorn has that.
     """
 
     name: str
@@ -56,6 +57,7 @@ class Machine:
     weights: MemoryRegion | None = None
     stack_bytes: int = 64 * 1024
     support: tuple[str, ...] = ()
+    unicorn_cpu: str = ""
 
 
 def _flash_region(origin: int, length: int, name: str = "flash") -> MemoryRegion:
@@ -76,9 +78,13 @@ def _arm_machine(
     flash: MemoryRegion,
     ram: MemoryRegion,
     weights: MemoryRegion | None = None,
+    *,
+    cpu: str = "",
 ) -> Machine:
+    emulator, model = "qemu-system-arm", cpu and f"UC_CPU_ARM_CORTEX_{cpu}"
+    arguments = ("-M", name)
     return Machine(
-        name, "qemu-system-arm", "qemu-system-arm", ("-M", name), clock, flash, ram, weights
+        name, emulator, emulator, arguments, clock, flash, ram, weights, unicorn_cpu=model
     )
 
 
@@ -90,13 +96,13 @@ def _cmsdk_timer_clock(base: int, hertz: int) -> InstructionClock:
 # Arm MPS2 with the images of AN385, AN386 and AN500: ZBT SSRAM at 0, PSRAM for data.
 _MPS2_CLOCK = _cmsdk_timer_clock(0x40002000, 25_000_000)
 AN385 = _arm_machine(
-    "mps2-an385", _MPS2_CLOCK, _flash_region(0, 4 * _MIB), _ram(0x21000000, 16 * _MIB)
+    "mps2-an385", _MPS2_CLOCK, _flash_region(0, 4 * _MIB), _ram(0x21000000, 16 * _MIB), cpu="M3"
 )
 AN386 = _arm_machine(
-    "mps2-an386", _MPS2_CLOCK, _flash_region(0, 4 * _MIB), _ram(0x21000000, 16 * _MIB)
+    "mps2-an386", _MPS2_CLOCK, _flash_region(0, 4 * _MIB), _ram(0x21000000, 16 * _MIB), cpu="M4"
 )
 AN500 = _arm_machine(
-    "mps2-an500", _MPS2_CLOCK, _flash_region(0, 4 * _MIB), _ram(0x60000000, 16 * _MIB)
+    "mps2-an500", _MPS2_CLOCK, _flash_region(0, 4 * _MIB), _ram(0x60000000, 16 * _MIB), cpu="M7"
 )
 # AN505 and AN547 start in the secure state: memory and timers at their secure aliases.
 AN505 = _arm_machine(
@@ -104,6 +110,7 @@ AN505 = _arm_machine(
     _cmsdk_timer_clock(0x50002000, 20_000_000),
     _flash_region(0x10000000, 4 * _MIB),
     _ram(0x38000000, 4 * _MIB),
+    cpu="M33",
 )
 AN547 = _arm_machine(
     "mps3-an547",
@@ -118,6 +125,7 @@ MICROBIT = _arm_machine(
     InstructionClock("ticks_nrf51.c", 16_000_000, 256),
     _flash_region(0, 256 * _KIB),
     _ram(0x20000000, 16 * _KIB),
+    cpu="M0",
 )
 # SiFive's E31 is RV32IMAC in every QEMU, so code cannot use another extension unseen. The generic
 # core gains extensions with each version, and from 8.1 on does not start with only F and D off.
@@ -130,10 +138,13 @@ VIRT = Machine(
     clock=InstructionClock("ticks_instret.c", 1_000_000_000, None, shift=0),
     flash=_flash_region(0x80000000, 32 * _MIB),
     ram=_ram(0x82000000, 64 * _MIB),
+    unicorn_cpu="UC_CPU_RISCV32_SIFIVE_E31",
 )
-# The E34 is an E31 with single-precision floats.
+# The E34 is an E31 with single-precision floats. Unicorn's nearest core also has doubles.
 VIRT_WITH_FPU = replace(
-    VIRT, arguments=tuple(each.replace("sifive-e31", "sifive-e34") for each in VIRT.arguments)
+    VIRT,
+    arguments=tuple(each.replace("sifive-e31", "sifive-e34") for each in VIRT.arguments),
+    unicorn_cpu="UC_CPU_RISCV32_SIFIVE_U34",
 )
 # Of QEMU's Xtensa cores this one is nearest to an ESP32: it has the FPU, MAC16 and loops.
 XTENSA_SIM = Machine(

@@ -2,13 +2,16 @@
 
 from __future__ import annotations
 
+from tinymlaas.contract.accelerators import ETHOS_U
 from tinymlaas.contract.compiler import Estimate
 from tinymlaas.contract.device import CapabilityClass
-from tinymlaas.contract.errors import ToolchainError
+from tinymlaas.contract.errors import ToolchainError, ToolNotInstalled
+from tinymlaas.system import extras, tool_paths, zig
+from tinymlaas.targets import simulator_choice as choice
 from tinymlaas.targets.core_record import CoreFamily
 from tinymlaas.targets.cores import record_of
 from tinymlaas.targets.machines import Machine
-from tinymlaas.verify.avr_chips import Chip, chips_for
+from tinymlaas.verify.avr_chips import SIMAVR, Chip, chips_for
 
 
 class CannotSimulate(ToolchainError):
@@ -22,14 +25,37 @@ def machines_for(target: CapabilityClass) -> tuple[Machine | Chip, ...]:
     the host.
 
     Raises:
-        ToolchainError: for an AVR: simavr or avr-gcc, which know the chips, is not installed.
+        CannotSimulate: there is only Unicorn, which cannot run it.
+        ToolchainError: there is no simulator; or for an AVR no avr-gcc, which knows the chips.
     """
     record = record_of(target.core)
-    return chips_for(target.cpu) if record.family is CoreFamily.AVR else record.machines
+    if record.family is CoreFamily.AVR:
+        if not tool_paths.find_tool(SIMAVR) and choice.unicorn_replaces(SIMAVR):
+            raise CannotSimulate(f"Unicorn cannot run {target.core}: apt-get install {SIMAVR}")
+        return chips_for(target.cpu)
+    return tuple(_choose_simulator(machine, target) for machine in record.machines)
+
+
+def _choose_simulator(machine: Machine, target: CapabilityClass) -> Machine:
+    """Return `machine` with the simulator that runs it here."""
+    npu = target.accelerator if target.accelerator in ETHOS_U else None
+    possible, forced = machine.unicorn_cpu and not npu, choice.forced_simulator()
+    install = f"apt-get install {machine.package}"
+    if choice.unicorn_replaces(machine.emulator):
+        if possible:
+            return choice.in_unicorn(machine)
+        way_on = f"unset {choice.VARIABLE} to use QEMU" if forced else install
+        raise CannotSimulate(f"Unicorn cannot run {npu or target.core}: {way_on}")
+    if possible and not forced and not tool_paths.find_tool(machine.emulator):
+        raise ToolNotInstalled(
+            f"{machine.emulator} is not installed",
+            remedy=f"{install}, or without root: {extras.install_command(zig.EXTRA)}",
+        )
+    return machine
 
 
 def too_large_to_run(estimate: Estimate, target: CapabilityClass) -> bool:
-    """Return whether a module certainly needs more memory than each of QEMU's machines has."""
+    """Return whether a module certainly needs more memory than each simulated machine has."""
     machines = record_of(target.core).machines
     return bool(machines) and all(
         estimate.flash_at_least > each.flash.length + (each.weights.length if each.weights else 0)

@@ -23,18 +23,20 @@ from tinymlaas.sandbox import WorkKind
 from tinymlaas.targets.core_record import CoreFamily
 from tinymlaas.targets.cores import family_of, record_of
 from tinymlaas.targets.machines import Machine
+from tinymlaas.targets.simulator_choice import UNICORN
 from tinymlaas.targets.xtensa import target_of_library
 from tinymlaas.toolchain import zig_runtime
 from tinymlaas.toolchain.cross_compilers import check_installed, why_cannot_link
 from tinymlaas.toolchain.firmware import ModuleFiles, firmware_objects, startup_sources
 from tinymlaas.verify import harness_streams, repeats
 from tinymlaas.verify.avr_chips import SIMAVR, Chip
-from tinymlaas.verify.cycles.plugin import get_trace_plugin
+from tinymlaas.verify.cycles.listing import can_disassemble
+from tinymlaas.verify.cycles.plugin import get_trace_plugin, get_unicorn_hooks
 from tinymlaas.verify.cycles.trace import TraceRequest
 from tinymlaas.verify.harness_streams import RESET, Commands, HarnessOutput, Sample
 from tinymlaas.verify.machines import CannotSimulate, machines_for
 from tinymlaas.verify.run_job import HARNESS_DIR, JobResult, RunFailed, RunJob, RunResult, RunTarget
-from tinymlaas.verify.simulators import host, mspdebug, qemu, simavr
+from tinymlaas.verify.simulators import bare_metal, host, mspdebug, simavr
 
 __all__ = ["CannotSimulate", "RunFailed", "RunResult", "run_module"]
 
@@ -198,7 +200,7 @@ def link_and_run(job: RunJob) -> JobResult:
         return simavr.run_in_simavr(job)
     if family_of(job.target.core) is CoreFamily.MSP430:
         return mspdebug.run_in_mspdebug(job)
-    return qemu.run_in_qemu(job)
+    return bare_metal.run_on_machine(job)
 
 
 def _make_trace_request(
@@ -206,7 +208,11 @@ def _make_trace_request(
 ) -> TraceRequest | None:
     if not isinstance(place.where, Machine):
         return None
-    plugin = get_trace_plugin(qemu.version(place.where), cache)
+    if place.where.emulator == UNICORN:
+        return TraceRequest(b"", layers)
+    if not can_disassemble(place.target.core):
+        return None
+    plugin = get_trace_plugin(bare_metal.version(place.where), cache)
     return None if plugin is None else TraceRequest(plugin, layers)
 
 
@@ -232,10 +238,11 @@ def _run_targets(target: CapabilityClass, cache: Path | None) -> Iterator[RunTar
             own = target.model_copy(update={"cpu": machine.cpu})
             yield RunTarget(machine, own, _build_harness(own, simavr.SOURCES, (), cache))
         else:
-            defines = machine.clock.defines
-            yield RunTarget(
-                machine, target, _build_harness(target, qemu.sources(machine), defines, cache)
+            parts = _build_harness(
+                target, bare_metal.sources(machine), machine.clock.defines, cache
             )
+            hooks = get_unicorn_hooks(cache) if machine.emulator == UNICORN else None
+            yield RunTarget(machine, target, parts, hooks)
 
 
 def _add_runtime(place: RunTarget, library: bytes, cache: Path | None) -> RunTarget:
@@ -273,7 +280,9 @@ def _result(
     counted = job.places[0].counter or family_of(job.target.core) is CoreFamily.MSP430
     counts = ran.instructions if counted else ()
     if isinstance(where, Machine):
-        counts = tuple(n for each in answers for n in qemu.instruction_counts(each, where.clock))
+        counts = tuple(
+            n for each in answers for n in bare_metal.instruction_counts(each, where.clock)
+        )
     if min(counts, default=0) < 0:
         raise RunFailed("the harness has counted fewer instructions than an empty call takes")
     costs, counts = counts or ran.cycles, counts[:measured]
@@ -304,9 +313,9 @@ def _machine_names(where: Machine | Chip | None, target: CapabilityClass) -> tup
     if where is None:
         return host.identify(target.core)
     if target.accelerator in ETHOS_U and isinstance(where, Machine):
-        simulator = f"tinymlaas's interpreter of command streams and {qemu.version(where)}"
+        simulator = f"tinymlaas's interpreter of command streams and {bare_metal.version(where)}"
         return f"{where.name}+{target.accelerator}", simulator
-    return where.name, SIMAVR if isinstance(where, Chip) else qemu.version(where)
+    return where.name, SIMAVR if isinstance(where, Chip) else bare_metal.version(where)
 
 
 def _decode_harness_output(stream: bytes, samples: int, job: RunJob) -> HarnessOutput:

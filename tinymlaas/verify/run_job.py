@@ -90,7 +90,7 @@ class RunTarget:
     where: Machine | Chip | None
     target: CapabilityClass
     parts: Files
-    counter: bytes | None = None  # the plugin with which qemu-user counts instructions
+    counter: bytes | None = None  # the library with which qemu-user or Unicorn counts instructions
 
 
 @dataclass(frozen=True)

@@ -1,37 +1,67 @@
-"""Compiles the QEMU plugin that traces an inference, once for each host."""
+"""Compiles the libraries that count and trace inside QEMU and Unicorn, once for each host."""
 
 from __future__ import annotations
 
-import os
+import platform
 import re
+import sys
 from pathlib import Path
 
 from tinymlaas import sandbox
-from tinymlaas.contract.errors import ToolchainError
+from tinymlaas.contract.errors import ToolchainError, ToolNotInstalled
 from tinymlaas.sandbox import WorkKind
-from tinymlaas.system import tool_paths, tools
+from tinymlaas.system import extras, tools, zig
 from tinymlaas.toolchain import object_cache
+from tinymlaas.toolchain.cross_compilers import host_compiler
 
 _SOURCE = Path(__file__).with_name("trace_plugin.c")
+_HOOKS = _SOURCE.with_name("unicorn_hooks.c")
+_TRACER = _SOURCE.with_name("tracer.h")
+_LIBRARY = "trace.dll" if sys.platform == "win32" else "trace.so"
 _TIMEOUT = 120.0
 _SECOND_API = 9  # from this version on, QEMU refuses plugins of the first one
 
 
 def get_trace_plugin(emulator: str, cache: Path | None, source: Path = _SOURCE) -> bytes | None:
-    """Return the plugin for the QEMU with this version line; None if the host has no gcc.
+    """Return the plugin for the QEMU with this version line; None if the host has no C compiler.
 
     Raises:
-        ToolchainError: gcc failed, or the plugin cannot be kept in `cache`.
+        ToolchainError: the compiler failed, or the plugin cannot be kept in `cache`.
     """
     major = re.search(r"version (\d+)", emulator)
     api = 2 if major and int(major[1]) >= _SECOND_API else 1
-    key = object_cache.make_key((emulator, os.uname().machine), {source.name: source.read_bytes()})
+    return _load_or_compile(source, emulator, host_compiler(), [f"-DAPI_VERSION={api}"], cache)
+
+
+def get_unicorn_hooks(cache: Path | None) -> bytes:
+    """Return the library with the hooks for Unicorn.
+
+    Raises:
+        ToolchainError: the compiler is missing or failed, or the library cannot be kept in `cache`.
+    """
+    # zig comes with Unicorn, whereas the `cc` of a Mac may only offer to install Xcode.
+    program = zig.find_program()
+    compiler = [str(program), "cc"] if program else host_compiler()
+    flags = ["-ffreestanding", "-fno-stack-protector", "-fvisibility=hidden"]
+    if sys.platform != "darwin":  # there every library needs libSystem
+        flags.append("-nostdlib")
+    made = _load_or_compile(_HOOKS, sys.platform, compiler, flags, cache)
+    if made is None:
+        remedy = extras.install_command(zig.EXTRA)
+        raise ToolNotInstalled("Unicorn needs a C compiler for this machine", remedy=remedy)
+    return made
+
+
+def _load_or_compile(
+    source: Path, variant: str, compiler: list[str] | None, flags: list[str], cache: Path | None
+) -> bytes | None:
+    contents = {path.name: path.read_bytes() for path in (source, _TRACER)}
+    key = object_cache.make_key((variant, platform.machine()), contents)
     made = object_cache.load(cache, key)
-    if made is None and tool_paths.find_tool("gcc"):
+    if made is None and compiler is not None:
         made = sandbox.call(
             compile_plugin,
-            api,
-            str(source),
+            [*compiler, *flags, str(source)],
             step=WorkKind.COMPILE,
             what="compiling the cycle model",
         )
@@ -39,12 +69,12 @@ def get_trace_plugin(emulator: str, cache: Path | None, source: Path = _SOURCE) 
     return made
 
 
-def compile_plugin(api: int, source: str) -> bytes:
-    """Compile the QEMU tracing plugin, and return its shared library; runs in the sandbox."""
-    flags = ("-O2", "-ftree-vectorize", "-shared", "-fPIC", "-s", f"-DAPI_VERSION={api}")
-    done = tools.run(["gcc", *flags, source, "-o", "trace.so"], Path.cwd(), _TIMEOUT)
+def compile_plugin(command: list[str]) -> bytes:
+    """Return the shared library that the compiler's `command` makes; runs in the sandbox."""
+    flags = ("-O2", "-ftree-vectorize", "-shared", "-fPIC", "-s", "-o", _LIBRARY)
+    done = tools.run([*command, *flags], Path.cwd(), _TIMEOUT)
     if done.returncode != 0:
-        raise ToolchainError(
-            f"gcc cannot compile the cycle model (apt-get install libc6-dev): {done.stderr[:200]}"
-        )
-    return Path("trace.so").read_bytes()
+        name = Path(command[0]).stem
+        advice = "" if name == "zig" else " (apt-get install libc6-dev)"
+        raise ToolchainError(f"{name} cannot compile the cycle model{advice}: {done.stderr[:200]}")
+    return Path(_LIBRARY).read_bytes()

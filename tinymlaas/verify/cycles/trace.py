@@ -1,6 +1,6 @@
 """Sets up the trace of an inference and converts it to cycles, in the sandbox.
 
-``trace_plugin.c`` describes the two files.
+``tracer.h`` describes the two files.
 """
 
 from __future__ import annotations
@@ -24,8 +24,9 @@ from tinymlaas.contract.timing import (
 )
 from tinymlaas.targets.cores import record_of
 from tinymlaas.targets.pipelines import count_cycles
-from tinymlaas.verify.cycles.listing import Listing
+from tinymlaas.verify.cycles.listing import read_listing
 
+TRACE_FILE = "trace.out"
 _CALLER = "measure"  # in harness/measure.c
 _TRAPS = "tinymlaas_traps"  # in harness/traps_xtensa.S; a real core has what they emulate
 _END = "end\n"
@@ -34,7 +35,7 @@ _LONG_STEPS = 3  # how many steps `_slowest_steps` keeps for each kind of cost
 
 @dataclass(frozen=True)
 class TraceRequest:
-    """A request to trace: the compiled `plugin`, and the module's `layers`.
+    """A request to trace: QEMU's compiled `plugin`, and the module's `layers`.
 
     `slow_arena` says that the arena is in slow RAM, so accesses to it are counted too. With several
     `calls`, layers are not told apart.
@@ -49,9 +50,17 @@ class TraceRequest:
 class Trace:
     """The trace of the first calls of `function` in `program`."""
 
-    def __init__(self, tracing: TraceRequest, program: Path, core: Core, function: str) -> None:
+    def __init__(
+        self,
+        tracing: TraceRequest,
+        program: Path,
+        core: Core,
+        function: str,
+        *,
+        with_capstone: bool = False,
+    ) -> None:
         self._tracing, self._folder, self._core = tracing, program.parent, core
-        self._listing = Listing(program, core)
+        self._listing = read_listing(program, core, with_capstone=with_capstone)
         self._entry = self._listing.function_addresses(function).start
         self._traps = self._listing.function_addresses(_TRAPS)
         names = {layer.function for layer in tracing.layers}
@@ -61,8 +70,8 @@ class Trace:
         step = self._listing.function_addresses(f"{function.removesuffix('_invoke')}_run_step")
         self._step = step.start if step and tracing.calls == 1 else None
 
-    def prepare(self) -> tuple[str, ...]:
-        """Write the plugin and its input beside the program; return QEMU's arguments."""
+    def settings(self) -> tuple[int, ...]:
+        """Return the numbers that tell the tracer what to trace."""
         sections = self._listing.sections
         code = _align_to_cache_lines(range(sections[".text"].start, sections[".rodata"].stop))
         spans = (
@@ -73,14 +82,17 @@ class Trace:
         )
         bounds = (n for s in spans for n in (s.start, s.stop))
         numbers = (self._tracing.calls, self._entry, *bounds, *self._layers)
-        if self._step is not None:
-            numbers += (self._step,)
+        return numbers if self._step is None else (*numbers, self._step)
+
+    def prepare(self) -> tuple[str, ...]:
+        """Write the plugin and its input beside the program; return QEMU's arguments."""
+        numbers = self.settings()
         (self._folder / "trace.in").write_text(" ".join(f"{number:x}" for number in numbers))
         (self._folder / "trace.so").write_bytes(self._tracing.plugin)
         return "-plugin", "./trace.so"
 
     def read_layer_cycles(self) -> ModuleWork | None:
-        """Convert QEMU's trace to cycle counts per layer; None if the trace is incomplete."""
+        """Convert the trace to cycle counts per layer; None if the trace is incomplete."""
         if not (traced := self._read_parts()):
             return None
         parts: dict[str, list[list[int]]] = {}
@@ -124,7 +136,7 @@ class Trace:
 
     def _read_parts(self) -> list[list[list[int]]]:
         """Return the numbers in the lines of each part of the trace; none if it is incomplete."""
-        path = self._folder / "trace.out"
+        path = self._folder / TRACE_FILE
         text = path.read_text() if path.exists() else ""
         parts = text.removesuffix(_END).split("layer ")[1:] if text.endswith(_END) else []
         return [[[int(n, 16) for n in line.split()] for line in p.splitlines()] for p in parts]

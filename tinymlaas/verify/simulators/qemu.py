@@ -1,92 +1,23 @@
-"""Runs a module in QEMU, with semihosting for its data and a timer that counts instructions."""
+"""Runs a linked test harness in qemu-system, whose timers count instructions."""
 
 from __future__ import annotations
 
-import contextlib
 import functools
-import re
-from dataclasses import replace
 from pathlib import Path
 
-from tinymlaas.contract.accelerators import ETHOS_U
 from tinymlaas.system import tools
-from tinymlaas.targets.machines import InstructionClock, Machine
-from tinymlaas.toolchain import elf_image, linker_scripts
-from tinymlaas.toolchain.firmware import FIRMWARE, LinkOverflow
+from tinymlaas.targets.machines import Machine
 from tinymlaas.verify.cycles.trace import Trace
-from tinymlaas.verify.harness_streams import HarnessOutput
-from tinymlaas.verify.machines import CannotSimulate
-from tinymlaas.verify.run_job import NO_STACK, JobResult, RunFailed, RunFolder, RunJob, StackTooDeep
+from tinymlaas.verify.run_job import RunFolder
 
 # QEMU reserves 1 GiB for translated code by default. When this is full, it translates again.
 _TRANSLATION_MIB = 128
-_FAULT = re.compile(r"(?:HardFault|trap): [^=]*= (0x[0-9a-f]+)")
 
 
-def sources(machine: Machine) -> tuple[str, ...]:
-    """Return the names of the test harness's source files for a QEMU `machine`."""
-    return (
-        "harness_streams.c",
-        "measure.c",
-        "port_semihost.c",
-        "faults.c",
-        machine.clock.source,
-        *machine.support,
-    )
-
-
-def run_in_qemu(job: RunJob) -> JobResult:
-    """Run `job` on the most similar machine with enough memory, inside the sandbox.
-
-    Raises:
-        CannotSimulate: no machine has enough memory.
-        RunFailed: the module crashed, reported an error or did not end in time.
-        StackTooDeep: it needs more stack than the largest machine has.
-    """
-    machines = [p.where for p in job.places if isinstance(p.where, Machine)]
-    for number, machine in enumerate(machines):
-        bench = RunFolder.of(job, number)
-        bench.write_inputs(job.samples, job.script)
-        try:
-            with _emulate_npu_if_needed(bench):
-                trace = _run_on_machine(bench, machine, _link_for_machine(bench, machine))
-        except LinkOverflow:
-            continue
-        except StackTooDeep:
-            # the depth is known only now; a larger machine may have enough memory
-            if machine is machines[-1]:
-                raise
-        else:
-            if trace is not None and job.tracing and job.tracing.calls > 1:
-                return replace(bench.read_result(number), sample_work=trace.read_sample_work())
-            return bench.read_result(number, trace.read_layer_cycles() if trace else None)
-    raise CannotSimulate(
-        f"the module is too large for {' and '.join(machine.name for machine in machines)}"
-    )
-
-
-def _emulate_npu_if_needed(bench: RunFolder) -> contextlib.AbstractContextManager[None]:
-    accelerator = bench.job.target.accelerator
-    if accelerator not in ETHOS_U:
-        return contextlib.nullcontext()
-    from tinymlaas.verify.ethos_u.bridge import emulate_npu
-
-    return emulate_npu(accelerator, bench.folder)
-
-
-def _link_for_machine(bench: RunFolder, machine: Machine) -> Path:
-    name, stack_bytes = bench.job.name, machine.stack_bytes
-    return bench.link(
-        linker_scripts.render(
-            linker_scripts.Placement.for_machine(machine), name, stack_bytes=stack_bytes
-        )
-    )
-
-
-def _run_on_machine(bench: RunFolder, machine: Machine, program: Path) -> Trace | None:
-    job = bench.job
-    entry = f"{job.name}_invoke"
-    trace = Trace(job.tracing, program, job.target.core, entry) if job.tracing else None
+def run_program(
+    bench: RunFolder, machine: Machine, program: Path, trace: Trace | None
+) -> tools.CompletedTool:
+    """Run `program` on `machine`; runs in the sandbox."""
     command = [
         tools.require(machine.emulator, machine.package),
         *machine.arguments,
@@ -99,27 +30,7 @@ def _run_on_machine(bench: RunFolder, machine: Machine, program: Path) -> Trace 
     done = bench.run_command([*command, *plugin], machine.name, simulated=True)
     if done.returncode != 0 and "plugin" in done.stderr:  # a QEMU built without plugins
         done = bench.run_command(command, machine.name, simulated=True)
-    if done.returncode != 0:
-        lines = [line for line in done.stderr.splitlines() if line and "warning:" not in line]
-        line = lines[0] if lines else f"exit status {done.returncode}, no message"
-        error = StackTooDeep if line.startswith(NO_STACK) else RunFailed
-        raise error(f"the module failed on {machine.name}: {line}{_crashed_function(line, bench)}")
-    return trace
-
-
-def _crashed_function(line: str, bench: RunFolder) -> str:
-    """Return the name of the function that crashed, by the harness's first message."""
-    fault = _FAULT.match(line)
-    if fault is None:
-        return ""
-    name = elf_image.function_at(bench.folder / FIRMWARE, int(fault.group(1), 16))
-    return f" (in {name})" if name else " (at an address with no code)"
-
-
-def instruction_counts(answer: HarnessOutput, clock: InstructionClock) -> tuple[int, ...]:
-    """Return the instructions of each sample, without the cost of counting."""
-    empty = clock.count_instructions(answer.empty.fine, answer.empty.coarse)
-    return tuple(clock.count_instructions(m.fine, m.coarse) - empty for m in answer.samples)
+    return done
 
 
 @functools.cache
