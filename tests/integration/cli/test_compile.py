@@ -97,7 +97,7 @@ def test_the_same_command_twice_gives_the_same_bytes_and_compiles_once(
 ) -> None:
     once = first[1].json
     # Whatever were built again would fail: no tool is within reach.
-    no_tools = {"PATH": str(tmp_path), "TINYMLAAS_TOOLCHAIN": "gcc"}
+    no_tools = {"PATH": str(tmp_path), "TINYMLAAS_TOOLCHAIN": "gcc", "TINYMLAAS_SIMULATOR": "qemu"}
     again = compile_for(cli, model, "nucleo-l4r5zi", tmp_path / "two", **no_tools)
     assert not chosen_of(once)["cached"]
     assert chosen_of(again)["cached"]
