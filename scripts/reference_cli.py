@@ -27,7 +27,7 @@ So does one that is given twice but is not repeatable: its last value is used.
 `watch` and `submit --wait` have the exit status that `compile` would have.
 """
 OF_ALL = """\
-These options go before the name of a command; `--unsafe-no-sandbox` may also follow it.
+These options go before the name of a command; the two for the sandbox may also follow it.
 `-h` or `--help` shows the options of any command, and examples.
 """
 HEADINGS = "| | | default |\n| --- | --- | --- |\n"

@@ -153,6 +153,13 @@ VARIABLES = (
         "into its `env` file",
     ),
     Variable(
+        "TINYMLAAS_NO_SANDBOX",
+        "command line, Python",
+        "`1` runs parsers and compilers [without the sandbox](../security.md#without-a-sandbox), "
+        "as `--no-sandbox` does; a farm ignores it",
+        "`0`",
+    ),
+    Variable(
         "TINYMLAAS_POLICY",
         "scheduler",
         "TOML file with [limits and tenant classes](../farm.md#policy)",
@@ -275,7 +282,7 @@ VARIABLES = (
     Variable(
         "TINYMLAAS_UNSAFE_NO_SANDBOX",
         "command line, workers",
-        "`1` runs parsers and compilers without the sandbox, as `--unsafe-no-sandbox` does",
+        "as `TINYMLAAS_NO_SANDBOX`, and also for a farm's workers, as `--unsafe-no-sandbox` does",
         "`0`",
     ),
     Variable(

@@ -90,9 +90,10 @@ def refusals(given: Path) -> None:
         ("evidence", *module),
         ("verify", *module, "--rerun"),
         ("verify", *module, "--layers"),
-        ("farm", "up"),
-        ("devices", "simulate"),
     ):
+        (line,) = tinymlaas(*words, status=1).splitlines()
+        assert all(part in line for part in ("a farm", "--no-sandbox", "malicious")), (words, line)
+    for words in (("farm", "up"), ("devices", "simulate")):
         said = tinymlaas(*words, status=1)
         assert all(way in said for way in ("WSL", "a container", "a farm")), (words, said)
 

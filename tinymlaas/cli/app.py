@@ -15,7 +15,13 @@ from tinymlaas.cli.errors import explain, is_debug_enabled
 from tinymlaas.cli.lazy import LazyCommand, LazyGroup
 from tinymlaas.cli.output import Output
 from tinymlaas.contract.errors import UsageError
-from tinymlaas.settings.sandbox import UNSAFE_FLAG, UNSAFE_NOTICE, UNSAFE_VARIABLE, is_disabled
+from tinymlaas.settings.sandbox import (
+    UNSAFE_FLAG,
+    UNSAFE_VARIABLE,
+    find_disabling_variable,
+    require_job_runner,
+)
+from tinymlaas.system import sandbox_choice
 
 # By heading, in the order of `--help`: each command's module here, and the first line of its help.
 _COMMANDS = {
@@ -94,8 +100,9 @@ _SANDBOXED = frozenset(
         "verify",
     ]
 )
-# These four commands do part of their work on any system; the other sandboxed ones need Linux.
-_ONLY_ON_LINUX = _SANDBOXED - {"compile", "evidence", "run", "verify"}
+# These four commands do part of their work without running any job.
+_ALWAYS_RUN_JOBS = _SANDBOXED - {"compile", "evidence", "run", "verify"}
+_HELPS = "tinymlaas.helps"  # in the context: only a command's help is asked for
 
 
 class _RootCommand(LazyGroup):
@@ -106,12 +113,13 @@ class _RootCommand(LazyGroup):
         super().__init__(**attributes)
         for panel, commands in _COMMANDS.items():
             for name, (module, summary) in commands.items():
-                self.add_command(LazyCommand(name, module, summary, panel, name in _ONLY_ON_LINUX))
+                self.add_command(LazyCommand(name, module, summary, panel))
 
     def parse_args(self, ctx: Any, args: list[str]) -> list[str]:
-        """Parse the arguments, accepting ``--unsafe-no-sandbox`` after a subcommand's name too."""
-        given = [UNSAFE_FLAG] if UNSAFE_FLAG in args else []
-        return super().parse_args(ctx, [*given, *(arg for arg in args if arg != UNSAFE_FLAG)])
+        """Parse the arguments, accepting ``--no-sandbox`` after a subcommand's name too."""
+        given = [flag for flag in (sandbox_choice.FLAG, UNSAFE_FLAG) if flag in args]
+        ctx.meta[_HELPS] = not {"-h", "--help"}.isdisjoint(args)
+        return super().parse_args(ctx, [*given, *(arg for arg in args if arg not in given)])
 
     def invoke(self, ctx: Any) -> Any:
         """Run a subcommand; if ``--board`` is missing, add a hint on how to list the boards."""
@@ -151,22 +159,38 @@ def root(
             "--version", callback=_print_version, is_eager=True, help="Print the version."
         ),
     ] = False,
+    no_sandbox: Annotated[
+        bool,
+        typer.Option(
+            sandbox_choice.FLAG,
+            help="Run parsers and compilers without the sandbox: only for files that you trust.",
+        ),
+    ] = False,
     unsafe_no_sandbox: Annotated[
-        bool, typer.Option(UNSAFE_FLAG, help="Run parsers and compilers without the sandbox.")
+        bool, typer.Option(UNSAFE_FLAG, help="The same, and also for the workers of 'farm up'.")
     ] = False,
 ) -> None:
     """TinyML as a Service: from a trained model to a verified, signed inference module."""
+    if no_sandbox:
+        if context.invoked_subcommand == "farm":
+            raise UsageError(f"{sandbox_choice.FLAG} is for your own models, and not for a farm")
+        os.environ[sandbox_choice.VARIABLE] = "1"
     if unsafe_no_sandbox:
         os.environ[UNSAFE_VARIABLE] = "1"
     if context.invoked_subcommand not in _SANDBOXED:
         return
+    if context.invoked_subcommand in _ALWAYS_RUN_JOBS and not context.meta[_HELPS]:
+        require_job_runner()
+    from tinymlaas.contract.codes import Code
     from tinymlaas.settings import writable_cache
 
     ending = contextlib.ExitStack()
     context.call_on_close(ending.close)
     output = Output()
     with contextlib.suppress(UsageError):  # the command says so, when it needs the sandbox
-        output.notices((UNSAFE_NOTICE,) * is_disabled())
+        if variable := find_disabling_variable():
+            flag = UNSAFE_FLAG if variable == UNSAFE_VARIABLE else sandbox_choice.FLAG
+            output.notices([Code.NO_SANDBOX(flag=flag)])
     output.notices(writable_cache.ensure_writable_cache(ending))
 
 

@@ -38,16 +38,16 @@ def evidence(
     from tinymlaas.client.audit import evidence as audit
     from tinymlaas.client.outputs.delivery import check_file, write_file
     from tinymlaas.settings import from_environment
+    from tinymlaas.settings.sandbox import require_job_runner
     from tinymlaas.signing.ready import new_key_notice
     from tinymlaas.signing.signer_process import UserSigner
-    from tinymlaas.system.host import require_linux
 
     output = Output(as_json)
     if verify:
         found = audit.verify(module, key)
         headline = f"ok: {module.name} is signed by key {found.signer} and unchanged"
     else:
-        require_linux("making evidence")
+        require_job_runner()
         if module.name.endswith(".evidence.zip"):
             raise UsageError(f"{module.name} is an evidence file: --verify checks it")
         checked = modules.verify(module, key)

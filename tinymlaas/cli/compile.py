@@ -38,7 +38,6 @@ from tinymlaas.contract.codes import Code
 from tinymlaas.contract.errors import TinymlaasError, UsageError
 from tinymlaas.contract.options import BOARD, FEATURES, FILES, OPTIONS, Options, flag
 from tinymlaas.settings import api_url
-from tinymlaas.system.host import is_linux
 
 if TYPE_CHECKING:
     from tinymlaas.client.compilation import CompileOutcome
@@ -97,7 +96,7 @@ def compile(
     """Compile a model into a verified, signed C module for a board."""
     output = Output(as_json)
     silence_logs()
-    if is_linux() and farm_url is None and api_url() is None:
+    if farm_url is None and api_url() is None:
         preload.preload_compiler(model)
     try:
         from tinymlaas.client.compilation import compile_anywhere, open_farm_client

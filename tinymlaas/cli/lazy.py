@@ -9,7 +9,6 @@ import typer
 from typer.core import TyperCommand, TyperGroup
 
 from tinymlaas.cli.output import Output
-from tinymlaas.system.host import is_linux, require_linux
 
 
 class _CommandWithExamples(TyperCommand):
@@ -57,11 +56,10 @@ def _write_examples(ctx: Any, formatter: Any) -> None:
 class LazyCommand(TyperCommand):
     """A placeholder for a command that is not imported yet, with the summary shown by `--help`."""
 
-    def __init__(self, name: str, module: str, summary: str, panel: str, needs_linux: bool) -> None:
+    def __init__(self, name: str, module: str, summary: str, panel: str) -> None:
         """List the command `name` of `tinymlaas.cli.<module>` under the heading `panel`."""
         super().__init__(name, help=summary, rich_help_panel=panel)
         self._module = module
-        self._needs_linux = needs_linux
 
     def load(self) -> Any:
         """Import the real command: its module's Typer `app`, or the function of that name."""
@@ -74,8 +72,6 @@ class LazyCommand(TyperCommand):
         for each in app.registered_commands:
             each.cls = _CommandWithExamples
         command = typer.main.get_command(app)
-        if self._needs_linux and not is_linux():  # its help is shown all the same
-            command.callback = lambda **_: require_linux(f"'tinymlaas {self.name}'")
         return command
 
 

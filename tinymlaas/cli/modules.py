@@ -38,7 +38,7 @@ from tinymlaas.cli.probe_options import (
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.options import Options, flag
 from tinymlaas.contract.quantities import parse, parse_positive_seconds
-from tinymlaas.system.host import require_linux
+from tinymlaas.settings.sandbox import require_job_runner
 
 if TYPE_CHECKING:
     from tinymlaas.client.module_tools.probe_runs import ProbeRunner
@@ -392,7 +392,7 @@ def _show_verification(found: Verification | None, how: str, output: Output) -> 
 
 
 def _compare_layers(checked: CheckedModule, model: Path | None, name: str, output: Output) -> None:
-    require_linux("--layers")
+    require_job_runner()
     from tinymlaas.cli.render import layers as render_layers
     from tinymlaas.client.module_tools import layer_comparison
 

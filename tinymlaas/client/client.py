@@ -48,10 +48,10 @@ from tinymlaas.contract.report import name_of
 from tinymlaas.contract.usage import Usage
 from tinymlaas.settings import FarmSettings, Settings, farm_from_environment, valid_tenant
 from tinymlaas.settings import from_environment as own_settings
+from tinymlaas.settings.sandbox import require_job_runner
 from tinymlaas.signing.trust import MAX_KEY_BYTES
 from tinymlaas.storage import keys
 from tinymlaas.storage.port import ObjectNotFound
-from tinymlaas.system.host import require_linux
 from tinymlaas.system.inputs import read_input
 
 if TYPE_CHECKING:
@@ -154,7 +154,7 @@ class Client:
             UsageError: a variable is malformed.
             StoreError: the store cannot be used.
         """
-        require_linux("working without a farm")
+        require_job_runner()
         from tinymlaas.client.farms.local import LocalFarm
 
         return cls.on(LocalFarm(settings or own_settings(), progress or Silent()))

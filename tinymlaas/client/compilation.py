@@ -36,8 +36,9 @@ from tinymlaas.contract.report import (
 )
 from tinymlaas.contract.text import path_text
 from tinymlaas.settings import Settings, api_url, from_environment
+from tinymlaas.settings.sandbox import has_job_runner, is_disabled, require_job_runner
 from tinymlaas.signing.provenance import envelope_name
-from tinymlaas.system.host import is_linux, require_linux
+from tinymlaas.system import sandbox_choice
 from tinymlaas.targets import catalog, external_memory
 from tinymlaas.targets.external_memory import find_lacking_memory
 from tinymlaas.targets.overrides import Overrides
@@ -96,6 +97,7 @@ class CompileOutcome:
 
 
 @python_interface
+@sandbox_choice.takes_choice
 @takes_options
 def compile(
     model: Source,
@@ -106,6 +108,7 @@ def compile(
     farm: str | None = None,
     token: str | Path | Callable[[], str] | None = None,
     progress: Progress | None = None,
+    sandbox: bool | None = None,
     **keywords: Unpack[Keywords],
 ) -> CompiledModel:
     """Compile `model` for `board`, here or on a farm, and write the module into `directory`.
@@ -122,6 +125,9 @@ def compile(
             TINYMLAAS_API_URL names, and without it this machine.
         token: Yours for that farm, as `HttpClient` takes it; by default the environment's.
         progress: Gets the stages of each candidate.
+        sandbox: False runs parsers and compilers on this machine without the sandbox, which only
+            Linux has; a malicious model can then run code with your rights. A farm keeps its own.
+            By default there is one, unless TINYMLAAS_NO_SANDBOX is set.
         keywords: The fields of `Options`, as in ``max_ram="64k"``.
 
     Raises:
@@ -131,17 +137,19 @@ def compile(
     given = Options(None, None, **unalias(keywords))
     client = open_farm_client(farm, token)
     if client is None:
-        warn(farm_only_option_warnings(vars(given)), stacklevel=3)
+        warn(farm_only_option_warnings(vars(given)), stacklevel=4)
     if example is not None:
         model = load_job_model(model, given, example)
     answer = compile_anywhere(client, model, str(board), Path(directory), given, progress)
+    notes = (Code.NO_SANDBOX(flag=sandbox_choice.FLAG),) * (client is None and is_disabled())
     result = answer.result
     if result.module is None or result.chosen is None:
         kind = Rejection if result.status is ResultStatus.REJECTED else Failure
         raise kind(*result.reasons, *filter(Code.TRY_COMPRESSING.matches, result.notes))
     path = Path(result.module)
     beside = path.with_name(envelope_name(path.name))
-    return CompiledModel(path, beside, result.candidates[result.chosen], result, answer.remarks)
+    remarks = (*notes, *answer.remarks)
+    return CompiledModel(path, beside, result.candidates[result.chosen], result, remarks)
 
 
 def open_farm_client(
@@ -153,13 +161,13 @@ def open_farm_client(
 
     Raises:
         UsageError: URL or token is malformed.
-        NeedsLinux: this machine is meant, and cannot compile.
+        NeedsLinux: this machine is meant, has no sandbox, and the user has not waived it.
     """
     url = api_url() if url is None else url
     if url is None or url.strip().lower() == HERE:
         if token is not None:
             raise UsageError("an API token needs a farm: give its URL too")
-        require_linux("compiling")
+        require_job_runner()
         return None
     from tinymlaas.client.http.client import HttpClient
 
@@ -210,7 +218,7 @@ def _compile_for_board(
     try:
         farm.trust()  # before the work, and before a stranger gets the model
     except FarmUnavailable as error:
-        hint = (f"--farm {HERE} compiles on this machine",) if is_linux() else ()
+        hint = (f"--farm {HERE} compiles on this machine",) if has_job_runner() else ()
         raise FarmUnavailable(*error.reasons, *hint) from None
     job, order = farm.send(plan.model, plan.options)
     status = _with_file_names(_follow_farm_job(farm, job.id, progress or Silent()), model, options)
@@ -240,7 +248,7 @@ def compile_here(
     Raises:
         TinymlaasError: nothing was tried: an argument is malformed, or the store cannot be used.
     """
-    require_linux("compiling")
+    require_job_runner()
     from tinymlaas.toolchain.cross_compilers import check_installed
 
     settings = settings or from_environment()

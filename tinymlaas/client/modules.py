@@ -39,7 +39,7 @@ from tinymlaas.module.archive import Archive
 from tinymlaas.module.archive_layout import write_to_new_folder
 from tinymlaas.module.stored_zip import MAX_ARCHIVE_BYTES
 from tinymlaas.settings import Settings, from_environment
-from tinymlaas.settings.sandbox import UNSAFE_FLAG, configure_sandbox, is_disabled
+from tinymlaas.settings.sandbox import configure_sandbox, is_disabled
 from tinymlaas.signing import known_farms
 from tinymlaas.signing.bundle import (
     MAX_BUNDLE_BYTES,
@@ -56,6 +56,7 @@ from tinymlaas.signing.verify import verify_module
 from tinymlaas.system import files
 from tinymlaas.system.host import is_linux
 from tinymlaas.system.inputs import read_input
+from tinymlaas.system.sandbox_choice import FLAG, takes_choice
 from tinymlaas.verify.board.harness_export import Transport, write_harness_export
 from tinymlaas.verify.board.harness_project import find_build_system, project_files
 from tinymlaas.verify.replay import archive_run, detection
@@ -347,7 +348,7 @@ def prepare_to_run(*, on_board: bool, with_original: bool) -> None:
     """Set the sandbox up for `run_samples`. A run on a board needs it only to read the samples.
 
     Raises:
-        NeedsLinux: the run needs a simulator or the original model, and this is not Linux.
+        NeedsLinux: the run needs a simulator or the original model; see `configure_sandbox`.
         UsageError: this system has no sandbox, and the user has not agreed to go without.
     """
     if is_linux() or with_original or not on_board:
@@ -355,11 +356,12 @@ def prepare_to_run(*, on_board: bool, with_original: bool) -> None:
     elif not is_disabled():
         raise UsageError(
             "samples are read in a sandbox, which only Linux has: if you trust the file, add "
-            f"{UNSAFE_FLAG}"
+            f"{FLAG}"
         )
 
 
 @python_interface
+@takes_choice
 def run_samples(
     path: Path | str,
     data: Path | str | Samples,
@@ -374,6 +376,7 @@ def run_samples(
     columns: Sequence[str | int] | str | None = None,
     progress: Progress | None = None,
     on_board: archive_run.BoardRun | None = None,
+    sandbox: bool | None = None,
 ) -> RunReport:
     """Run the module at `path`, once its signature is verified, on the samples `data`.
 
@@ -391,7 +394,7 @@ def run_samples(
     outputs are, as for `compile` (see docs/accuracy.md).
 
     With `on_board`, such as `archive_run.make_serial_runner(...)`, a board runs the samples in
-    place of the simulator.
+    place of the simulator. `sandbox` is as for `compile`.
 
     Raises:
         UsageError: the samples, the original or the meanings do not go with the module; says how.

@@ -47,6 +47,7 @@ class Code(Enum):
     )
     TOO_FEW_SAMPLES = "cannot tell whether {what} still found: {why}; give more such samples{how}"
     UNTRUSTED_POOL = "in pool {pool}, {why}"
+    NO_SANDBOX = "no sandbox: parsers and compilers run with all your rights, as asked ({flag})"
     NOT_TIMED = "the candidates could not be timed: {why}"
     NOT_TIMED_ON_BOARD = "the time was not measured on a board: {why}"
     CANDIDATE_NOT_TIMED = "{candidate} was not timed on the board: {why}"

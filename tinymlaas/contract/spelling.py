@@ -45,6 +45,8 @@ class OptionSyntax:
         if found["command"]:
             return found[0]
         own = found["flag"][2:].replace("-", "_")
+        if own == "no_sandbox" and "sandbox" in parameters:
+            return found[0].replace(found["flag"], "sandbox=False")
         name = own if own in parameters else _NAMES.get(found["flag"])
         if name is None:
             return found[0]

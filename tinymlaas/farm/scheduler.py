@@ -43,6 +43,7 @@ from tinymlaas.scheduler.ports import Unreachable
 from tinymlaas.scheduler.service import Ports, QueueRole, Service
 from tinymlaas.scheduler.store import FarmStore
 from tinymlaas.settings import KEYRING_VARIABLE
+from tinymlaas.settings.sandbox import ignore_user_choice
 from tinymlaas.signing.farm_keyring import FarmKeyring
 from tinymlaas.signing.trust import make_pool_key_lookup
 from tinymlaas.storage import rights
@@ -100,6 +101,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
     parser = argparse.ArgumentParser(prog="python -m tinymlaas.scheduler", description=__doc__)
     parser.add_argument("--http-port", type=int, metavar="PORT", help="metrics (0: any free)")
     asked = parser.parse_args(arguments)
+    ignore_user_choice()  # it links the export for MicroPython
 
     def run() -> None:
         environment = from_environment()

@@ -15,6 +15,7 @@ from functools import partial
 from pathlib import Path
 
 from tinymlaas import sandbox
+from tinymlaas.contract.codes import Code
 from tinymlaas.contract.errors import NotInstalled, TinymlaasError, UsageError
 from tinymlaas.contract.faults import Cause, Fault, StoreFault
 from tinymlaas.contract.pool_messages import PREPARE_POOL
@@ -31,7 +32,7 @@ from tinymlaas.farm.workbench import WorkbenchConfig, open_workbench
 from tinymlaas.farm.worker_process import LIMITS, WorkerProcess, worker_name
 from tinymlaas.observability.logs import WORKER_SERVICE, configure, get_logger
 from tinymlaas.settings import writable_cache
-from tinymlaas.settings.sandbox import UNSAFE_NOTICE, UNSAFE_VARIABLE
+from tinymlaas.settings.sandbox import UNSAFE_FLAG, UNSAFE_VARIABLE, ignore_user_choice
 from tinymlaas.signing.remote_signer import RemoteSigner
 from tinymlaas.signing.signer_process import SignerProcess
 from tinymlaas.storage.s3_credentials import TemporaryCredentials
@@ -73,6 +74,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
     )
     board_worker.add_options(parser)
     asked = parser.parse_args(arguments)
+    ignore_user_choice()
     if asked.unsafe_no_sandbox:
         os.environ[UNSAFE_VARIABLE] = "1"
 
@@ -202,7 +204,7 @@ def _set_up_sandbox(contained: sandbox.Settings) -> None:
     """
     sandbox.configure(contained)
     if contained.unsafe:
-        _log.warning(UNSAFE_NOTICE)
+        _log.warning(Code.NO_SANDBOX(flag=UNSAFE_FLAG))
     try:
         sandbox.check()
     except NotInstalled as error:  # the alternatives are for one's own models, and not for a farm

@@ -2,6 +2,7 @@
 
 `call` runs a function as a job. Its process is forked from a zygote within bubblewrap, and has
 namespaces, a tmpfs and limits of its own. Only bytes go in and come out.
+A user who trusts the model may choose a plain subprocess instead (`plain`).
 """
 
 from tinymlaas.sandbox.calls import (

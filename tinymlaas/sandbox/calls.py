@@ -42,25 +42,33 @@ from tinymlaas.sandbox.frames import (
     send_modules,
 )
 from tinymlaas.sandbox.namespace_rights import no_sandbox_error
+from tinymlaas.sandbox.plain import PlainProcesses
 from tinymlaas.sandbox.seccomp import Profile
 from tinymlaas.sandbox.step_limits import VARIABLE, Limits, WorkKind
 from tinymlaas.sandbox.zygotes import NoNesting, Settings, Zygotes, ZygoteSpec, start_standalone
 from tinymlaas.system import fork_server, guardian
+from tinymlaas.system.sandbox_choice import get_choice
 
 _Args = TypeVarTuple("_Args")
 _Result = TypeVar("_Result")
+_NextFrame = Callable[[float], tuple[bytes, bytes]]  # waits for at most so many seconds
 _PROFILES = {WorkKind.INSPECT: Profile.PARSE, WorkKind.REFERENCE: Profile.PARSE}
 # Modules that functions of these steps import; the zygote imports them once for all jobs.
 _LIBRARIES = {WorkKind.LINK: ("elftools.elf.elffile",)}
+# These load users' objects and frameworks, or take much memory: a plain process ends with them.
+_SINGLE_USE = (WorkKind.QUANTISE, WorkKind.COMPRESS)
 _MIB = 1 << 20
 # What libraries print when they abort for lack of memory.
 _NO_MEMORY = (b"bad_alloc", b"out of memory", b"Cannot allocate memory", b"RESOURCE_EXHAUSTED")
+_FIRST_WINDOWS_FAULT = 0xC0000000  # exit statuses from here on are its counterpart of signals
 BUBBLEWRAP, NONE = "bubblewrap", "none"
 # Why a job was stopped: a limit, a signal, an exception, or a fault of the sandbox.
 REASONS = ("memory", "processes", "threads", "answer", "time", "cpu", "signal", "crash", "sandbox")
 _on_stop: list[Callable[[WorkKind, str], None]] = []
 _zygotes = Zygotes()
 atexit.register(_zygotes.close)
+_plain = PlainProcesses()
+atexit.register(_plain.close)
 
 
 def configure(settings: Settings) -> None:
@@ -69,8 +77,11 @@ def configure(settings: Settings) -> None:
 
 
 def settings() -> Settings:
-    """Return the sandbox's limits and mode for the jobs that this process starts."""
-    return _zygotes.settings
+    """Return the sandbox's limits and mode for the jobs that this thread starts."""
+    ours, wanted = _zygotes.settings, get_choice()
+    if wanted is None or ours.bare:
+        return ours
+    return replace(ours, unsafe=not wanted, plain=not wanted)
 
 
 def on_stop(callback: Callable[[WorkKind, str], None]) -> None:
@@ -83,7 +94,7 @@ def on_stop(callback: Callable[[WorkKind, str], None]) -> None:
 
 def sandbox_kind() -> str:
     """Return the kind of sandbox that jobs of this process use, for reports and provenance."""
-    return NONE if _zygotes.settings.unsafe else BUBBLEWRAP
+    return NONE if settings().unsafe else BUBBLEWRAP
 
 
 def forks_jobs() -> bool:
@@ -105,7 +116,8 @@ def start_fork_server(*, preload: Sequence[str] = (), readable: Sequence[Path] =
     Raises:
         Failure: there is no sandbox.
     """
-    _zygotes.ensure_running(ZygoteSpec(tuple(preload), tuple(readable)))
+    if not settings().plain:
+        _zygotes.ensure_running(ZygoteSpec(tuple(preload), tuple(readable)))
 
 
 def preload_modules(modules: Sequence[str]) -> None:
@@ -114,6 +126,9 @@ def preload_modules(modules: Sequence[str]) -> None:
     Raises:
         Failure: there is no sandbox.
     """
+    if settings().plain:
+        _plain.preload(modules)
+        return
     with contextlib.suppress(NoNesting, OSError), _zygotes.connect(ZygoteSpec())[0] as connection:
         send_modules(connection, modules)
 
@@ -164,7 +179,7 @@ def call(  # type: ignore[misc]  # mypy does not match `*_Args` with `*args: Any
     if not isinstance(function, str):
         function, returns = _import_name_and_return_type(function)
     step, what, log = job["step"], job["what"], job.get("log", Path(os.devnull))
-    ours = _zygotes.settings
+    ours = settings()
     limits = ours.limits[step]
     if (seconds := job.get("seconds")) is not None:
         limits = replace(limits, seconds=min(int(seconds) or 1, limits.seconds))
@@ -173,13 +188,25 @@ def call(  # type: ignore[misc]  # mypy does not match `*_Args` with `*args: Any
     base = ZygoteSpec(tuple(job.get("preload", ())), tuple(job.get("readable", ())))
     modules = (function.partition(":")[0], *job.get("imports", ()), *_LIBRARIES.get(step, ()))
 
+    def read_answer(next_frame: _NextFrame) -> bytearray | None:
+        with fork_server.log_path(log).open("ab") as sink:
+            return _JobReader(what, step, limits, sink, job.get("hears")).read_answer(next_frame)
+
+    if ours.plain:
+        reuse = not base.preload and step not in _SINGLE_USE
+        with _plain.borrow((*base.preload, *modules), reuse=reuse) as process:
+            process.send(order)
+            if (answer := read_answer(process.receive)) is None:
+                raise Failure(f"{what} was stopped: its process was killed")
+        return _decode_answer(answer, returns, what)
+
     def converse(connection: socket.socket) -> bytearray | None:
         connection.settimeout(limits.seconds)
-        with connection, _close_on_cancel(connection), fork_server.log_path(log).open("ab") as sink:
+        with connection, _close_on_cancel(connection):
             with contextlib.suppress(OSError):  # the answer says what went wrong
                 send_modules(connection, modules)
                 send_job_request(connection, order)
-            return _JobReader(what, step, limits, sink, job.get("hears")).read_answer(connection)
+            return read_answer(functools.partial(receive, connection))
 
     try:
         answer, why = _run_in_fork(base, converse)
@@ -234,7 +261,7 @@ def _close_on_cancel(connection: socket.socket) -> Iterator[None]:
 
 @dataclass
 class _JobReader:
-    """Reads a sandbox job's log output and answer from its socket until the job ends."""
+    """Reads a sandbox job's log output and answer until the job ends."""
 
     what: str
     step: WorkKind
@@ -242,7 +269,7 @@ class _JobReader:
     sink: Any
     hears: Callable[[bytes], None] | None = None
 
-    def read_answer(self, connection: socket.socket) -> bytearray | None:
+    def read_answer(self, next_frame: _NextFrame) -> bytearray | None:
         """Return the sandbox job's encoded answer, or None if the connection broke.
 
         Raises:
@@ -252,9 +279,8 @@ class _JobReader:
         deadline = time.monotonic() + self.limits.seconds
         last, printed = b"", 0
         while (left := deadline - time.monotonic()) > 0:
-            connection.settimeout(left)
             try:
-                kind, data = receive(connection)
+                kind, data = next_frame(left)
             except TimeoutError:
                 break
             except ConnectionLost:
@@ -313,6 +339,8 @@ class _JobReader:
             raise self._report_stop(
                 known, f" {_describe_kill_signal(-status, self.limits)}{last_line}"
             )
+        if isinstance(status, int) and status >= _FIRST_WINDOWS_FAULT:
+            raise self._report_stop("signal", f" was killed by Windows' exception 0x{status:08X}")
         raise self._report_stop("crash", f" crashed: {_last_line(last) or 'it printed nothing'}")
 
     def _limit_exceeded_message(self, reason: str) -> str:

@@ -13,7 +13,7 @@ import socket
 import struct
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
-from typing import Any
+from typing import IO, Any
 
 from tinymlaas.sandbox.step_limits import Limits
 
@@ -80,17 +80,31 @@ def encode_frame(kind: bytes, payload: bytes) -> bytes:
     return _HEAD.pack(kind, len(payload)) + payload
 
 
-def receive(connection: socket.socket) -> tuple[bytes, bytes]:
+def receive(connection: socket.socket, seconds: float) -> tuple[bytes, bytes]:
     """Read the next message from the sandbox's socket, and return its kind and payload.
 
     Raises:
         Broken: the connection ended, or the data is no frame.
-        TimeoutError: the socket's time limit.
+        TimeoutError: nothing has come for `seconds`.
     """
+    connection.settimeout(seconds)
     kind, length = _HEAD.unpack(_read_exact(connection, _HEAD.size))
     if length > CHUNK:
         raise ConnectionLost("a message frame from the sandbox is too long")
     return kind, _read_exact(connection, length)
+
+
+def read_frame(pipe: IO[bytes]) -> tuple[bytes, bytes]:
+    """Read the next message of a job without a sandbox from `pipe`; return its kind and payload.
+
+    Raises:
+        ConnectionLost: the pipe has closed.
+    """
+    if len(head := pipe.read(_HEAD.size)) == _HEAD.size:
+        kind, length = _HEAD.unpack(head)
+        if length <= CHUNK and len(payload := pipe.read(length)) == length:
+            return kind, payload
+    raise ConnectionLost("the job's process has closed its pipe")
 
 
 def _read_exact(connection: socket.socket, size: int) -> bytes:

@@ -8,13 +8,13 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from tinymlaas.contract.errors import NotInstalled
+from tinymlaas.system.sandbox_choice import WAY_ON
 
 CONTAINER_PROFILE = Path(__file__).with_name("container_seccomp.json")
 _ALTERNATIVES = (
     "or compile on a farm: set TINYMLAAS_API_TOKEN, and give 'tinymlaas compile' the option "
     "--farm URL",
-    "or, only for models that you trust, go without a sandbox: add --unsafe-no-sandbox, or set "
-    "TINYMLAAS_UNSAFE_NO_SANDBOX=1",
+    f"or, {WAY_ON}",
 )
 _CONTAINER_OPTIONS = (
     f"copy {CONTAINER_PROFILE} to the host, and start the container with --security-opt "

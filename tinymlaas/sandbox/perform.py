@@ -2,9 +2,7 @@
 
 from __future__ import annotations
 
-import importlib
 import os
-import pickle
 import resource
 import signal
 import socket
@@ -15,12 +13,12 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import NoReturn
 
-from tinymlaas.contract.errors import CompilerCrashed, TinymlaasError
-from tinymlaas.sandbox import encoder, error_transfer, linux, seccomp
-from tinymlaas.sandbox.frames import ERROR, VALUE, JobRequest
+from tinymlaas.sandbox import linux, seccomp
+from tinymlaas.sandbox.frames import JobRequest
+from tinymlaas.sandbox.job_function import compute_answer
 from tinymlaas.sandbox.procfs import Monitor
-from tinymlaas.sandbox.step_limits import VARIABLE, Limits
-from tinymlaas.system import extras, guardian, tool_paths
+from tinymlaas.sandbox.step_limits import Limits
+from tinymlaas.system import guardian, tool_paths
 
 _ANSWER, _FIRST_CLOSED = 3, 4
 _VARIABLES = (
@@ -61,7 +59,8 @@ def run_job(
         _set_resource_limits(order.limits)
         supervisor_socket = _close_other_descriptors(ends)
         _drop_privileges(order.filter, supervisor_socket, bare=processes is None)
-        _call_and_write_result(order)
+        with open(_ANSWER, "wb", closefd=False) as pipe:
+            pipe.write(compute_answer(order))
         status = 0
     except BaseException:  # nothing may escape: this is a fork of another process
         traceback.print_exc()
@@ -122,24 +121,3 @@ def _drop_privileges(program: bytes, supervisor_socket: socket.socket, *, bare: 
         socket.send_fds(supervisor_socket, [b"."], [listener])
         os.close(listener)
     supervisor_socket.close()
-
-
-def _call_and_write_result(order: JobRequest) -> None:
-    """Call the sandbox job's function, and write its encoded result or error to the result pipe."""
-    module, _, name = order.function.partition(":")
-    try:
-        arguments = pickle.loads(order.arguments)  # noqa: S301 - from outside, our own
-        value = getattr(importlib.import_module(module), name)(*arguments)
-        data = VALUE + encoder.encode(value)
-    except TinymlaasError as error:
-        data = ERROR + error_transfer.encode(error).encode()
-    except ModuleNotFoundError as error:
-        if extras.extra_for_module(error.name) is None:
-            raise
-        data = ERROR + error_transfer.encode_missing_library(str(error.name)).encode()
-    except MemoryError:
-        most = f"it may use {order.limits.memory >> 20:,} MiB, which {VARIABLE} sets"
-        message = f"{name} ran out of memory: {most}"
-        data = ERROR + error_transfer.encode(CompilerCrashed(message)).encode()
-    with open(_ANSWER, "wb", closefd=False) as pipe:
-        pipe.write(data)

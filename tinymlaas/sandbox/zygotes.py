@@ -14,7 +14,7 @@ import subprocess
 import tempfile
 import threading
 from collections.abc import Callable, Iterator, Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 
 from tinymlaas.contract.errors import Failure, NotInstalled
@@ -39,11 +39,18 @@ class Settings:
     """How sandbox jobs run: within `limits`, or without any isolation if `unsafe`.
 
     `folder`, if set, holds the sockets of a parent process's fork servers (zygotes) to reuse.
+    With `plain` as well as `unsafe`, jobs run in plain subprocesses, and no zygote is used.
     """
 
     limits: Mapping[WorkKind, Limits] = field(default_factory=lambda: DEFAULTS)
     unsafe: bool = False
     folder: Path | None = None
+    plain: bool = False
+
+    @property
+    def bare(self) -> bool:
+        """Whether zygotes run outside bubblewrap, as those of a worker without a sandbox do."""
+        return self.unsafe and not self.plain
 
 
 @dataclass(frozen=True)
@@ -84,9 +91,9 @@ class Zygotes:
             return not any(zygote.failed_to_nest for zygote in self._started.values())
 
     def configure(self, settings: Settings) -> None:
-        """Apply `settings` to all sandbox jobs; stop the fork servers if `unsafe` changes."""
+        """Apply `settings` to all sandbox jobs; stop the fork servers if their kind changes."""
         with self._lock:
-            if settings.unsafe != self._settings.unsafe:
+            if settings.bare != self._settings.bare:
                 self._kill_all()
             self._settings = settings
 
@@ -95,7 +102,7 @@ class Zygotes:
         with self._lock:
             for base in self._started:
                 self._get_or_start_zygote(base)
-            return Settings(self._settings.limits, self._settings.unsafe, self._socket_folder())
+            return replace(self._settings, folder=self._socket_folder())
 
     def ensure_running(self, base: ZygoteSpec) -> None:
         """Start the sandbox fork server (zygote) described by `base`, unless it is running.
@@ -135,7 +142,7 @@ class Zygotes:
         place = self._socket_folder()
         path = place / base.socket_name
         path.unlink(missing_ok=True)
-        zygote = self._started[base] = _Zygote(path, base, bare=self._settings.unsafe)
+        zygote = self._started[base] = _Zygote(path, base, bare=self._settings.bare)
         return zygote
 
     def _socket_folder(self) -> Path:

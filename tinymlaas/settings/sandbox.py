@@ -4,35 +4,73 @@ from __future__ import annotations
 
 import os
 from collections.abc import Mapping
+from dataclasses import replace
 from typing import TYPE_CHECKING
 
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.quantities import on_off, parse
-from tinymlaas.system.host import require_linux
+from tinymlaas.system import sandbox_choice
+from tinymlaas.system.host import NeedsLinux, is_linux, system_name
 
 if TYPE_CHECKING:  # loaded when something is contained: the command line names only the variable
     from tinymlaas import sandbox
 
+# Released names. Unlike `sandbox_choice.FLAG` and `VARIABLE`, they also apply to a farm's workers.
 UNSAFE_FLAG = "--unsafe-no-sandbox"
 UNSAFE_VARIABLE = "TINYMLAAS_UNSAFE_NO_SANDBOX"
-UNSAFE_NOTICE = (
-    f"no sandbox: parsers and compilers run with all your rights, as asked ({UNSAFE_FLAG})"
-)
 
 
-def is_disabled(environment: Mapping[str, str] = os.environ) -> bool:
-    """Return whether `environment` switches the sandbox off.
+def is_disabled() -> bool:
+    """Return whether the user has chosen to go without the sandbox, in this call or for all.
 
     Raises:
-        UsageError: the variable is malformed.
+        UsageError: a variable is malformed.
     """
-    return parse(on_off, environment.get(UNSAFE_VARIABLE, ""), UNSAFE_VARIABLE)
+    wanted = sandbox_choice.get_choice()
+    return find_disabling_variable() is not None if wanted is None else not wanted
+
+
+def find_disabling_variable() -> str | None:
+    """Return the environment variable that switches the user's sandbox off, if one does.
+
+    Raises:
+        UsageError: a variable is malformed.
+    """
+    names = (sandbox_choice.VARIABLE, UNSAFE_VARIABLE)
+    return next(iter([name for name in names if _is_on(name, os.environ)]), None)
+
+
+def has_job_runner() -> bool:
+    """Return whether jobs may run here: this system has a sandbox, or the user does without."""
+    return is_linux() or is_disabled()
+
+
+def require_job_runner() -> None:
+    """Refuse to go on if this system has no sandbox, unless the user has chosen to do without.
+
+    Raises:
+        NeedsLinux: names that choice, and its risk.
+    """
+    if not has_job_runner():
+        raise NeedsLinux(
+            f"there is no sandbox on {system_name()}: use a farm or Linux (docs/windows-macos.md); "
+            f"or, {sandbox_choice.WAY_ON}"
+        )
+
+
+def ignore_user_choice() -> None:
+    """Keep the sandbox in this process of a farm, whatever its user has chosen for own models."""
+    os.environ.pop(sandbox_choice.VARIABLE, None)
+
+
+def _is_on(name: str, environment: Mapping[str, str]) -> bool:
+    return parse(on_off, environment.get(name, ""), name)
 
 
 def from_environment(
     environment: Mapping[str, str] = os.environ, memory: int | None = None
 ) -> sandbox.Settings:
-    """Read the sandbox's settings from the environment, capping each step at `memory` bytes.
+    """Read a worker's sandbox settings from the environment, capping each step at `memory` bytes.
 
     Raises:
         UsageError: a variable is malformed; each has its reason.
@@ -46,23 +84,25 @@ def from_environment(
         found = step_limits.parse(environment.get(step_limits.VARIABLE, ""))
     except UsageError as error:
         wrong += error.reasons
+    unsafe = False
     try:
-        is_disabled(environment)
+        unsafe = _is_on(UNSAFE_VARIABLE, environment)
     except UsageError as error:
         wrong += error.reasons
     if wrong:
         raise UsageError(*wrong)
-    return sandbox.Settings(step_limits.cap_memory(found, memory), is_disabled(environment))
+    return sandbox.Settings(step_limits.cap_memory(found, memory), unsafe)
 
 
 def configure_sandbox() -> None:
-    """Configure this process's sandbox from its environment variables.
+    """Configure the sandbox for the user's own work from the environment variables.
 
     Raises:
         UsageError: see `from_environment`.
-        NeedsLinux: this system has no sandbox.
+        NeedsLinux: see `require_job_runner`.
     """
-    require_linux("reading a model or running a module")
+    require_job_runner()
     from tinymlaas import sandbox
 
-    sandbox.configure(from_environment())
+    found, off = from_environment(), find_disabling_variable() is not None
+    sandbox.configure(replace(found, unsafe=off, plain=off))

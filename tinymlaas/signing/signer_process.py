@@ -14,6 +14,7 @@ from pathlib import Path
 from tinymlaas.contract.errors import Failure, StoreError, TinymlaasError
 from tinymlaas.observability.log_lines import LOG_FORMAT_VARIABLE
 from tinymlaas.settings import Settings
+from tinymlaas.settings.sandbox import is_disabled
 from tinymlaas.signing.key_folder import public_key_of, signing_key
 from tinymlaas.signing.keys import PublicKey, Signer
 from tinymlaas.signing.provenance import LOCAL_BUILDER
@@ -133,6 +134,8 @@ class UserSigner:
         if settings.signer:
             require_linux("a signer in another process")
         self._settings = settings
+        # Without a sandbox a job can read the key anyway, so another process would protect nothing.
+        self._signs_here = not is_linux() or is_disabled()
         self._own = None if settings.signer else _cached_signer_process(settings.keys.absolute())
         self._made: StartReport | None = None
         self._remote = RemoteSigner(settings.signer) if settings.signer else None
@@ -166,6 +169,8 @@ class UserSigner:
 
     def warm_up(self) -> None:
         """Start the signing process in the background for a known key; `sign` reports errors."""
+        if self._signs_here:
+            return
         if self._known is not None and self._own is not None and self._own.pid is None:
             threading.Thread(target=self._try_to_start, name="signer", daemon=False).start()
 
@@ -179,7 +184,7 @@ class UserSigner:
             self._own.close()
 
     def _get_signer(self) -> Signer:
-        if self._own is not None and not is_linux():  # no model is parsed here: no isolation
+        if self._own is not None and self._signs_here:
             key = signing_key(self._settings.keys)
             if key.created:
                 self._made = StartReport(str(key.private_path), str(key.public_path), created=True)

@@ -34,6 +34,12 @@ while read -r line; do left=$line; done
 [ -z "$left" ] || exec "$@" $left
 """
 
+# `creationflags` that do on Windows what `start_new_session` does elsewhere: Ctrl-C does not reach
+# the child. It opens no console window either, as it would below a notebook.
+DETACHED: int = sum(
+    getattr(subprocess, name, 0) for name in ("CREATE_NEW_PROCESS_GROUP", "CREATE_NO_WINDOW")
+)
+
 
 @contextlib.contextmanager
 def scratch_folder(purpose: str, parent: Path | None = None) -> Iterator[Path]:
@@ -66,7 +72,7 @@ def guard_process_group(pid: int) -> Iterator[None]:
     if scope is not None:
         scope.groups.add(pid)
     try:
-        with _register_for_cleanup(GROUP, str(pid)):
+        with _guard_group(pid):
             yield
     finally:
         if scope is not None:
@@ -129,8 +135,21 @@ def rely_on_namespaces() -> None:
 
 def kill_group(pid: int) -> None:
     """Kill all processes of the group that `pid` leads, if it still exists."""
+    if sys.platform == "win32":
+        from tinymlaas.system import windows_jobs
+
+        windows_jobs.kill(pid)
+        return
     with contextlib.suppress(ProcessLookupError, PermissionError):
         os.killpg(pid, signal.SIGKILL)
+
+
+def _guard_group(pid: int) -> contextlib.AbstractContextManager[None]:
+    if sys.platform == "win32":
+        from tinymlaas.system import windows_jobs
+
+        return windows_jobs.contain(pid)
+    return _register_for_cleanup(GROUP, str(pid))
 
 
 @contextlib.contextmanager
@@ -149,7 +168,7 @@ class _Guardian:
         self._lock = threading.Lock()
         self._things: set[str] = set()
         self._process: subprocess.Popen[bytes] | None = None
-        self.idle = sys.platform == "win32"  # no shell there, and nothing that starts processes
+        self.idle = sys.platform == "win32"  # no shell there; job objects end the processes
 
     def begin(self) -> None:
         """Start the clean-up process (the guardian), unless it is already running."""

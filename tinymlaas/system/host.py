@@ -1,8 +1,9 @@
-"""Checks this machine's addresses and operating system; builds need Linux."""
+"""Checks this machine's addresses and operating system."""
 
 from __future__ import annotations
 
 import ipaddress
+import os
 import re
 import shlex
 import sys
@@ -11,6 +12,11 @@ from collections.abc import Iterable
 from tinymlaas.contract.errors import Failure
 
 _NAMES = {"win32": "Windows", "darwin": "macOS"}
+# Without these, Windows' programs find no system libraries, processor or file name extensions.
+_WINDOWS_VARIABLES = (
+    *("SYSTEMROOT", "WINDIR", "COMSPEC", "PATHEXT"),
+    *("PROCESSOR_ARCHITECTURE", "NUMBER_OF_PROCESSORS"),
+)
 _PLAIN = re.compile(r"[\w+=:./\\-]+")
 
 
@@ -23,8 +29,19 @@ def is_linux() -> bool:
     return sys.platform == "linux"
 
 
+def system_name() -> str:
+    """Return the name by which users know this operating system."""
+    return _NAMES.get(sys.platform, sys.platform)
+
+
+def system_environment() -> dict[str, str]:
+    """Return the environment variables that every program needs on this operating system."""
+    names = _WINDOWS_VARIABLES if sys.platform == "win32" else ()
+    return {name: os.environ[name] for name in names if name in os.environ}
+
+
 def require_linux(what: str) -> None:
-    """Refuse `what`, such as ``compiling``, on any other system than Linux.
+    """Refuse `what`, such as ``a farm``, on any other system than Linux.
 
     Raises:
         NeedsLinux: names the ways to get it done.
@@ -32,7 +49,7 @@ def require_linux(what: str) -> None:
     if is_linux():
         return
     raise NeedsLinux(
-        f"{what} needs Linux, and this is {_NAMES.get(sys.platform, sys.platform)}; there are "
+        f"{what} needs Linux, and this is {system_name()}; there are "
         "three ways (docs/windows-macos.md):",
         "WSL, on Windows: run 'wsl --install', and install tinymlaas there as on Ubuntu",
         "a container: 'docker run' the image private-farm, which is a farm on this machine",

@@ -12,8 +12,10 @@ from pathlib import Path
 
 from tinymlaas.contract.errors import ToolchainError, ToolNotInstalled
 from tinymlaas.system import guardian, tool_paths, zig
+from tinymlaas.system.host import system_environment
 
 _POLL = 0.02  # seconds between two calls of `until`
+_TEMPORARY = ("TMPDIR", "TEMP", "TMP") if os.name == "nt" else ("TMPDIR",)
 _PASSED_ON = ("PATH", "HOME")
 
 
@@ -35,7 +37,7 @@ class CompletedTool:
 def child_environment() -> dict[str, str]:
     """Return the environment of all tools: the search path, and English messages."""
     kept = {name: os.environ[name] for name in _PASSED_ON if name in os.environ}
-    return {**kept, "LC_ALL": "C", "SOURCE_DATE_EPOCH": "0"}
+    return {**system_environment(), **kept, "LC_ALL": "C", "SOURCE_DATE_EPOCH": "0"}
 
 
 def require(tool: str, package: str) -> str:
@@ -76,7 +78,9 @@ def run(
         child = subprocess.Popen(
             command,
             cwd=cwd,
-            env=child_environment() | {"TMPDIR": str(cwd)} | zig.cache_variables(cwd),
+            env=child_environment()
+            | dict.fromkeys(_TEMPORARY, str(cwd))
+            | zig.cache_variables(cwd),
             stdin=subprocess.DEVNULL,
             stdout=sink,
             stderr=subprocess.PIPE if output is None else subprocess.STDOUT,

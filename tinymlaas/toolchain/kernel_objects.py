@@ -17,6 +17,7 @@ from tinymlaas import sandbox
 from tinymlaas.contract.device import CapabilityClass, Core
 from tinymlaas.sandbox import WorkKind
 from tinymlaas.sandbox.job_files import Files
+from tinymlaas.system.sandbox_choice import bind_choice
 from tinymlaas.toolchain import cflags, object_cache
 from tinymlaas.toolchain.cross_compilers import archiver_for
 from tinymlaas.toolchain.library_job import make_object
@@ -81,10 +82,9 @@ class KernelLibrary:
         self, sources: Sequence[str], target: CapabilityClass, cache: Path | None
     ) -> list[bytes]:
         """Return the objects of `sources`: prebuilt, from `cache`, or compiled in the sandbox."""
+        get_object = bind_choice(lambda s: _load_or_compile(self.plan_compile(s, target), cache))
         with ThreadPoolExecutor(max_workers=_JOBS) as pool:
-            return list(
-                pool.map(lambda s: _load_or_compile(self.plan_compile(s, target), cache), sources)
-            )
+            return list(pool.map(get_object, sources))
 
 
 def _load_or_compile(wanted: Compilation, cache: Path | None) -> bytes:

@@ -129,7 +129,9 @@ class BuiltInCompiler:
         needs = getattr(self._import_plugin(), "needs_preload", None)
         heavy = self._preload if needs is None or needs(task) else ()
         # A process of their own pays off from the second job on; the first imports them itself.
-        again = heavy in _IMPORTED or sandbox.settings().folder is not None
+        # A plain process is never used again after a job with `preload`, as these libraries need.
+        ours = sandbox.settings()
+        again = heavy in _IMPORTED or ours.folder is not None or ours.plain
         _IMPORTED.add(heavy)
         files = sandbox.call(
             compile_built_in,

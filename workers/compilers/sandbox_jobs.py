@@ -72,7 +72,7 @@ def estimate_built_in(
 
 
 def _import_plugin(module: str, variables: Mapping[str, str]) -> Any:
-    os.environ.update(variables)  # this process serves one job only
+    os.environ.update(variables)  # the next job has an environment of its own
     return importlib.import_module(module)
 
 

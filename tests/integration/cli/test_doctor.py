@@ -58,7 +58,7 @@ def test_a_toolchain_on_the_path_is_offered_and_a_chosen_one_is_shown(
 
 
 def test_doctor_checks_only_the_farm_on_non_linux_systems(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(checks.host_system, "is_linux", lambda: False)
+    monkeypatch.setattr(checks, "has_job_runner", lambda: False)
     with socket.socket() as ours:  # bound, and never listening
         ours.bind(("127.0.0.1", 0))
         monkeypatch.setenv("TINYMLAAS_API_URL", f"http://127.0.0.1:{ours.getsockname()[1]}")

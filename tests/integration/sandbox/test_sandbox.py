@@ -29,11 +29,12 @@ SMALL = replace(
 )
 
 
-@pytest.fixture(params=[False, True], ids=["sandbox", "bare"])
+@pytest.fixture(params=["sandbox", "bare", "plain"])
 def unsafe(request: pytest.FixtureRequest) -> Iterator[bool]:
-    before = sandbox.settings()
-    sandbox.configure(sandbox.Settings({**DEFAULTS, WorkKind.LINK: SMALL}, request.param))
-    yield request.param
+    before, off = sandbox.settings(), request.param != "sandbox"
+    limits = {**DEFAULTS, WorkKind.LINK: SMALL}
+    sandbox.configure(sandbox.Settings(limits, off, plain=request.param == "plain"))
+    yield off
     sandbox.configure(before)
 
 

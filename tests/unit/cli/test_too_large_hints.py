@@ -43,7 +43,7 @@ LARGE = ended("rejected", {"reason_code": "too-large"}, {"reason_code": "needs-i
 def test_reason_code_selects_the_next_step_hint(
     result: CompileResult, step: str | None, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(compile_hints, "is_linux", lambda: False)  # where no model is read
+    monkeypatch.setattr(compile_hints, "has_job_runner", lambda: False)  # where no model is read
     told = [*compile_hints.next_steps(result, Path("m"), Options(), "host")]
     assert [step in each for each in told] == [True] * bool(step)
     quantised = Options(calibration=b"")

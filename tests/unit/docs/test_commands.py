@@ -44,7 +44,7 @@ def test_documented_commands_and_options_exist(page: str, line: str) -> None:
         command = command.commands[name]
     known = {option for parameter in command.params for option in parameter.opts} | {"--help"}
     used = {word.partition("=")[0].rstrip(",;.:)") for word in words if word.startswith("-")}
-    assert used - {"--unsafe-no-sandbox"} <= known, f"{page}: {line}"
+    assert used - {"--no-sandbox", "--unsafe-no-sandbox"} <= known, f"{page}: {line}"
 
 
 def test_many_documented_commands_are_found() -> None:

@@ -42,6 +42,7 @@ from tinymlaas.models.user_files.excerpts import UserFile
 from tinymlaas.module.archive import Archive
 from tinymlaas.settings import from_environment
 from tinymlaas.settings.sandbox import configure_sandbox
+from tinymlaas.system.sandbox_choice import takes_choice
 from tinymlaas.verify.replay import archive_run, detection
 from tinymlaas.verify.replay.long_runs import choose_fast_runner
 from tinymlaas.verify.run_job import RunResult
@@ -82,6 +83,7 @@ class Request:
 
 
 @python_interface
+@takes_choice
 def evaluate_detector(
     module: Path | str,
     recordings: Sequence[Path | str] | Path | str | Samples,
@@ -100,10 +102,12 @@ def evaluate_detector(
     model: Path | str | None = None,
     key: Path | None = None,
     progress: Progress | None = None,
+    sandbox: bool | None = None,
 ) -> DetectionReport:
     """Measure the misses, false accepts and delay of a stream's detector; see docs/detectors.md.
 
-    `recordings` are files or folders, or logs in memory as `run_samples` takes them.
+    `recordings` are files or folders, or logs in memory as `run_samples` takes them, and
+    `sandbox` is as for `compile`.
     Their events are in label files beside them, in the file
     `events`, or are the clips in folders that are named after a class or match `positive`. A hit is
     right until `tolerance` seconds after an event's end.

@@ -17,9 +17,10 @@ from tinymlaas import settings
 from tinymlaas.contract.base import Model
 from tinymlaas.contract.device import Core
 from tinymlaas.contract.errors import NotInstalled, TinymlaasError, ToolchainError, UsageError
-from tinymlaas.settings.sandbox import UNSAFE_VARIABLE, configure_sandbox
+from tinymlaas.settings.sandbox import configure_sandbox, find_disabling_variable, has_job_runner
 from tinymlaas.system import extras
 from tinymlaas.system import host as host_system
+from tinymlaas.system.sandbox_choice import WAY_ON
 from tinymlaas.targets.core_record import CoreFamily
 from tinymlaas.targets.cores import cores_in_families, record_of
 from tinymlaas.workers.compilers.built_in_table import BUILT_IN, FOR_ACCELERATORS
@@ -108,15 +109,16 @@ def run_checks(test: FarmOptions = FarmOptions(), *, farm_only: bool = False) ->
 
 
 def _check_this_machine() -> Iterator[Finding]:
-    if not host_system.is_linux():
+    if not has_job_runner():
         yield Finding(
             area="system",
             name="Linux",
             ok=False,
-            detail="use WSL, a container or a farm (docs/windows-macos.md); commands that do not "
-            "compile or simulate work here",
+            detail=f"{host_system.system_name()} has no sandbox: use WSL, a container or a farm "
+            "(docs/windows-macos.md); commands that do not compile or simulate work here",
             serves="compiling on this machine",
             remedy="wsl --install" if os.name == "nt" else None,
+            alternatives=(f"or, {WAY_ON}",),
         )
         return
     from tinymlaas.system import tool_paths
@@ -140,7 +142,7 @@ def _try_run(area: Area, name: str, serves: str, attempt: Callable[[], str]) -> 
         detail, remedy = str(error), None
     except OSError as error:  # a program for another system
         detail, remedy = f"{error.filename}: {error.strerror}", None
-    if remedy is not None:
+    if remedy is not None and host_system.is_linux():
         remedy = ("" if os.geteuid() == 0 else "sudo ") + remedy.removeprefix("sudo ")
     return Finding(
         area=area,
@@ -158,7 +160,7 @@ def _check_sandbox() -> str:
 
     sandbox.check()
     if sandbox.sandbox_kind() == sandbox.NONE:
-        return f"off, because {UNSAFE_VARIABLE} is set"
+        return f"off, because {find_disabling_variable()} is set"
     if sandbox.forks_jobs():
         return "bubblewrap"
     return "bubblewrap, started anew for each job: namespaces cannot be nested here"

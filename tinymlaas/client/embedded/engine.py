@@ -51,6 +51,7 @@ from tinymlaas.signing.signer_process import UserSigner
 from tinymlaas.storage.accuracies import read_stored_accuracy, stored_check
 from tinymlaas.storage.directory import DirectoryStore
 from tinymlaas.system import guardian
+from tinymlaas.system.sandbox_choice import bind_choice
 from tinymlaas.targets import catalog
 from tinymlaas.workers.build.candidate import BuildTools
 from tinymlaas.workers.compilers.built_in_table import BUILT_IN
@@ -127,7 +128,7 @@ class InProcessFarm:
         self._service = service_digest()
         self._sources = {role: MemorySource(role.value) for role in QueueRole}
         self._workers = Workers(
-            self._run_task,
+            bind_choice(self._run_task),
             self._stored_result,
             self._send_to_scheduler,
             self._display.request_position,
@@ -152,7 +153,9 @@ class InProcessFarm:
             clock,
         )
         self._loop = Service(core, ports, self._service)
-        self._thread = threading.Thread(target=self._loop.run, name="scheduler", daemon=True)
+        self._thread = threading.Thread(
+            target=bind_choice(self._loop.run), name="scheduler", daemon=True
+        )
 
     def submit_event(self, event: Event, role: QueueRole) -> None:
         """Give the scheduler a request, or (`QueueRole.CONTROL`) a question or cancellation.

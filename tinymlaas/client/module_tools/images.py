@@ -17,13 +17,12 @@ from tinymlaas.module import image
 from tinymlaas.module.archive import Archive
 from tinymlaas.module.image import Image
 from tinymlaas.settings import from_environment
-from tinymlaas.settings.sandbox import configure_sandbox
+from tinymlaas.settings.sandbox import configure_sandbox, has_job_runner
 from tinymlaas.signing import image_signature
 from tinymlaas.signing.image_keys import ImageKeys
 from tinymlaas.signing.ready import new_key_notice
 from tinymlaas.signing.signer_process import UserSigner
 from tinymlaas.system import files
-from tinymlaas.system.host import is_linux
 from tinymlaas.targets.cores import record_of
 
 if TYPE_CHECKING:
@@ -70,7 +69,7 @@ def find_ota_obstacle(archive: Archive) -> str | None:
     if known := image.unsupported_reason(target, compiler):
         return known
     with contextlib.suppress(Failure, ImportError):  # a farm's client may have no toolchain
-        if is_linux():
+        if has_job_runner():
             configure_sandbox()
             from tinymlaas.workers.build.device_image import link_image
 

@@ -18,7 +18,7 @@ from tinymlaas.module.archive import Archive
 from tinymlaas.module.image import Image
 from tinymlaas.module.image_layers import LayerEntries, decode_entries
 from tinymlaas.module.stored_zip import MAX_ARCHIVE_BYTES
-from tinymlaas.system.host import is_linux
+from tinymlaas.settings.sandbox import has_job_runner
 from tinymlaas.system.inputs import read_input
 from tinymlaas.verify.harness_streams import Sample
 from tinymlaas.verify.probe.connection import ProbeSetup, check_target, connect
@@ -101,7 +101,7 @@ def _load_linked_image(checked: CheckedModule, path: Path) -> tuple[Image, Layer
         data = read_input(beside, "image", MAX_ARCHIVE_BYTES)
         if sha256(data) == checked.image_digest:
             return image.decode(data), decode_entries(checked.image_layers, checked.archive)
-    if not is_linux():
+    if not has_job_runner():
         raise UsageError(
             f"a probe runs the module's image, and {beside.name} is missing or not the one that "
             "the farm has signed: download the module on this machine with 'tinymlaas compile "

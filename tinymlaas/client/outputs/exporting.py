@@ -14,7 +14,7 @@ from tinymlaas.contract.errors import UsageError
 from tinymlaas.module.archive import Archive
 from tinymlaas.module.exports.package import Metadata, make_files, path_placeholders
 from tinymlaas.module.exports.systems import MICROPYTHON, BuildSystem
-from tinymlaas.system.host import command_line, require_linux
+from tinymlaas.system.host import command_line
 
 _SUMS = "SHA256SUMS"
 
@@ -73,7 +73,6 @@ def _make_micropython_files(archive: Archive, release: Metadata) -> dict[str, by
     from tinymlaas.settings.sandbox import configure_sandbox
 
     micropython.check_exportable(archive)
-    require_linux("the export for MicroPython")
     configure_sandbox()
     from tinymlaas.workers.build.device_image import link_source, make_image
 

@@ -12,7 +12,8 @@ from tinymlaas.contract.codes import Code
 from tinymlaas.contract.errors import ReasonCode, TinymlaasError
 from tinymlaas.contract.options import Options
 from tinymlaas.contract.text import path_text
-from tinymlaas.system.host import command_line, is_linux
+from tinymlaas.settings.sandbox import has_job_runner
+from tinymlaas.system.host import command_line
 
 if TYPE_CHECKING:
     from tinymlaas.contract.device import DeviceProfile
@@ -67,7 +68,7 @@ def next_steps(result: CompileResult, model: Path, options: Options, board: str)
         yield Code.TRY_LARGER_FPGA()
         return
     yield from _external_memory_hints(result, options, board)
-    if not is_linux() or find_spec("onnx") is None:  # a farm has read the model; we cannot
+    if not has_job_runner() or find_spec("onnx") is None:  # a farm has read the model; we cannot
         if not quantised:
             yield Code.MAY_FIT_AS_INT8(advice=_TRY_INT8)
         return

@@ -57,7 +57,7 @@ def test_farm_compile_on_windows_matches_linux(
     work = tmp_path / "Jörg's models"
     for folder in (work, cli.home):
         shutil.copytree(DIGITS, folder / "in")
-    assert "three ways" in tinymlaas(windows, work, "compile", INT8.name, *FLAGS, status=1)
+    assert "--no-sandbox" in tinymlaas(windows, work, "compile", INT8.name, *FLAGS, status=1)
     for model, *more in (
         (INT8.name, "--profile", "--export", "arduino", "--report", "report.html"),
         ("digits.onnx", "--int8", "--calibration", "in/calibration_digits.npz"),

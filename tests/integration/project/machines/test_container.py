@@ -39,7 +39,7 @@ def test_compile_and_doctor_list_workarounds_for_forbidden_namespaces(cli: Cli) 
     assert (refused.returncode, doctor.returncode) == (1, 1)
     assert not list(cli.home.glob("out/*"))
     for text in (refused.stderr, doctor.stdout):
-        for way in ("--farm URL", "--unsafe-no-sandbox", "TINYMLAAS_UNSAFE_NO_SANDBOX=1"):
+        for way in ("--farm URL", "--no-sandbox", "TINYMLAAS_NO_SANDBOX=1", "malicious model"):
             assert text.count(way) == 1, text
         (profile,) = re.findall(r"copy (.+?) to the host, .* --security-opt seccomp=", text)
         tested = ROOT / "deploy/node/seccomp/tinymlaas-worker.json"

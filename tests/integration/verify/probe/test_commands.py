@@ -158,7 +158,7 @@ def test_with_a_farms_module_windows_needs_no_compiler(
     assert_layers_add_up(json.loads(done.stdout)["verification"], 1.6, module)
 
     run = ("run", module, SAMPLES, "--limit", "40", "--json")
-    assert "add --unsafe-no-sandbox" in on_windows(*run).stderr
+    assert "add --no-sandbox" in on_windows(*run).stderr
     done = on_windows(*run, "--unsafe-no-sandbox")
     assert done.returncode == 0, done.stderr
     found, simulated = json.loads(done.stdout), cli(*run, *keys).json

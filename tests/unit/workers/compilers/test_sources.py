@@ -67,6 +67,7 @@ HARMLESS = (
     "targets.speed",  # gives the modelled time that a run through a probe is compared with
     "module.exports.",  # writes projects around a finished module
     *("system.host", "system.inputs"),  # for reading a user's samples, whose digest counts
+    "system.sandbox_choice",  # a module is the same without the sandbox
     *("system.extras", "system.files", "system.recent_values", "system.startup"),
     *("system.fork_server", "system.guardian"),  # start and end processes
     "system.socket_address",  # reaches them

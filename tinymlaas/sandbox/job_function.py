@@ -1,0 +1,34 @@
+"""Calls a job's function in the job's own process, and encodes its result or its error."""
+
+from __future__ import annotations
+
+import importlib
+import pickle
+
+from tinymlaas.contract.errors import CompilerCrashed, TinymlaasError
+from tinymlaas.sandbox import encoder, error_transfer
+from tinymlaas.sandbox.frames import ERROR, VALUE, JobRequest
+from tinymlaas.sandbox.step_limits import VARIABLE
+from tinymlaas.system import extras
+
+
+def compute_answer(order: JobRequest, *, limited: bool = True) -> bytes:
+    """Return the answer to `order`; an exception that is not one of ours is a crash, and escapes.
+
+    `limited` says that the order's memory limit applies to this process.
+    """
+    module, _, name = order.function.partition(":")
+    try:
+        arguments = pickle.loads(order.arguments)  # noqa: S301 - from outside, our own
+        value = getattr(importlib.import_module(module), name)(*arguments)
+        return VALUE + encoder.encode(value)
+    except TinymlaasError as error:
+        return ERROR + error_transfer.encode(error).encode()
+    except ModuleNotFoundError as error:
+        if extras.extra_for_module(error.name) is None:
+            raise
+        return ERROR + error_transfer.encode_missing_library(str(error.name)).encode()
+    except MemoryError:
+        most = f": it may use {order.limits.memory >> 20:,} MiB, which {VARIABLE} sets"
+        message = f"{name} ran out of memory{most * limited}"
+        return ERROR + error_transfer.encode(CompilerCrashed(message)).encode()
