@@ -59,7 +59,7 @@ dashboards: setup  ## regenerate Grafana's dashboards, Prometheus' rules and wha
 docs-node-tests: setup  ## run all ONNX backend node tests and regenerate docs/reference/onnx-node-tests.md
 	@$(PYTHON_IN_VENV) scripts/node_tests_table.py
 
-docs-reference: setup  ## regenerate the other pages of docs/reference/ from code, schemas and asyncapi.yaml
+docs-reference: setup  ## write the other generated pages of docs/reference/ from code, schemas and asyncapi.yaml
 	@$(PYTHON_IN_VENV) -m scripts.reference
 
 screenshots: setup  ## take the pictures in docs/screenshots/ anew, of a real farm in Chromium

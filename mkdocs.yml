@@ -143,6 +143,7 @@ nav:
       - Model formats: reference/model-formats.md
       - Sample files: reference/sample-files.md
       - Front ends and streams: reference/front-ends.md
+      - Accelerators: reference/accelerators.md
       - Compilers: reference/compilers.md
       - Plugin interface: reference/plugin-interface.md
       - Board profiles: reference/board-profiles.md

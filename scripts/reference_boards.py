@@ -11,7 +11,8 @@ HEAD = """\
 # Boards shipped
 
 Sorted by core. `flash` and `RAM` are what an application may use.
-[Boards](../boards.md) says what the columns mean and how to add one.
+[Board profiles](board-profiles.md#profile) explains the columns.
+[Boards](../boards.md) shows how to add one.
 
 """
 HEADINGS = ("board", "MCU", "core", "extensions", "MHz", "flash", "RAM", "simulator")

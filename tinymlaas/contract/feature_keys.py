@@ -85,7 +85,7 @@ MOMENTS = 2
 
 
 class Features(Model):
-    """How features are computed from a sensor's samples; see docs/features.md for each key.
+    """How features are computed from a sensor's samples; see docs/reference/front-ends.md.
 
     Lengths are in samples. A key that is left out has the default of the library that they are
     `like`. As in the libraries, ``top_db=None`` and ``mel_norm=None`` mean ``False``.

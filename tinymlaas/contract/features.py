@@ -49,7 +49,7 @@ class _LazyFeaturesValidator:
     def __get_pydantic_json_schema__(self, *_: object) -> Any:
         keys = {"kind": {"type": "string"}, "sample_rate": {"type": "number"}}
         signal = {
-            "description": "The keys of a features file: see docs/features.md.",
+            "description": "The keys of a features file: see docs/reference/front-ends.md.",
             **{"type": "object", "properties": keys, "required": [*keys]},
         }
         return {"anyOf": [signal, image_schema()]} if self._images else signal

@@ -23,7 +23,7 @@ _NOTABLE = 0.1  # a mismatch beyond this share of the pixels' range is reported
 def image_schema() -> dict[str, Any]:
     """Return the JSON Schema of `ImageFeatures` in messages."""
     return {
-        "description": "The keys of a features file for images: see docs/cameras.md.",
+        "description": "The keys of a features file for images: see docs/reference/front-ends.md.",
         "type": "object",
         "properties": {"kind": {"type": "string", "const": "image"}},
         "required": ["kind"],

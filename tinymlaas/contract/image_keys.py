@@ -44,7 +44,7 @@ _MIN_PIXEL_DEVIATION = 0.9
 
 
 class ImageFeatures(Model):
-    """How a camera's frame becomes a model's input; see docs/cameras.md for each key.
+    """How a camera's frame becomes a model's input; see docs/reference/front-ends.md.
 
     `width` and `height` are the frame's. The model gets (pixel − `mean`) ÷ `deviation`, for pixels
     from 0 to 255. `input_width`, `input_height`, `channels` and `layout` describe the model's

@@ -33,7 +33,7 @@ class Output:
 
 
 class Compiler(Protocol):
-    """A compiler behind the plugin interface (docs/add-a-compiler.md).
+    """A compiler behind the plugin interface (docs/reference/plugin-interface.md).
 
     `model` holds the bytes of the static model that the task names. Only a job in the sandbox
     parses them.

@@ -6,10 +6,12 @@ import shutil
 import subprocess
 import sys
 import zipfile
+from collections.abc import Callable
 from pathlib import Path
 
 import pytest
 
+from tests.integration.docs import own_files
 from tests.integration.docs.pages import blocks, environment_of, missing, newcomer, run, steps
 from tests.unit.client.gate.test_gate import commit
 from tests.unit.project.project import ROOT
@@ -76,6 +78,8 @@ def test_a_tutorial_ends_in_firmware_that_prints_the_classes(name: str, last_lin
     "name",
     [
         "docs/compile-a-model.md",
+        "docs/choose-a-compiler.md",
+        "docs/classical-models.md",
         "docs/accuracy.md",
         "docs/time-and-energy.md",
         "docs/linux.md",
@@ -95,6 +99,23 @@ def test_a_tutorial_ends_in_firmware_that_prints_the_classes(name: str, last_lin
 def test_doc_page_commands_produce_the_documented_output(name: str) -> None:
     with guardian.scratch_folder("test-pages") as folder:
         newcomer(folder)
+        assert run(page_of(name), folder, environment_of(folder), SECONDS) == []
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("name", "write_files"),
+    [
+        ("docs/features.md", own_files.write_audio_files),
+        ("docs/cameras.md", own_files.write_camera_files),
+        ("docs/streams.md", own_files.write_motion_files),
+    ],
+)
+def test_a_guide_works_with_the_readers_own_model(
+    name: str, write_files: Callable[[Path], None]
+) -> None:
+    with guardian.scratch_folder("test-pages") as folder:
+        write_files(folder)
         assert run(page_of(name), folder, environment_of(folder), SECONDS) == []
 
 

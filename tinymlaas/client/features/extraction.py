@@ -74,8 +74,8 @@ def _describe_unknown_key(error: ValidationError) -> str | None:
             near = get_close_matches(
                 key, ImageFeatures.model_fields if image else known_keys(), n=1
             )
-            page = "cameras" if image else "features"
-            hint = f'did you mean "{near[0]}"?' if near else f"docs/{page}.md lists the keys"
+            page = "docs/reference/front-ends.md"
+            hint = f'did you mean "{near[0]}"?' if near else f"{page} lists the keys"
             return f"unknown key {key!a}; {hint}"
     return None
 

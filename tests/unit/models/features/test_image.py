@@ -155,7 +155,7 @@ def test_frames_come_as_bytes_rows_or_batches() -> None:
         ({"yuv_range": "limited"}, "does not apply to rgb888"),
         ({"input_width": 4}, "give both"),
         ({"heigth": 4}, 'did you mean "height"'),
-        ({"sample_rate": 4}, "docs/cameras.md lists the keys"),
+        ({"sample_rate": 4}, "docs/reference/front-ends.md lists the keys"),
     ],
 )
 def test_invalid_image_feature_keys_are_named(keys, message) -> None:

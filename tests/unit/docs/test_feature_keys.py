@@ -1,0 +1,14 @@
+"""The page that the error for an unknown key names has every key of a features file."""
+
+from __future__ import annotations
+
+import re
+
+from tests.unit.project.project import ROOT
+from tinymlaas import Features, ImageFeatures
+
+
+def test_every_key_of_a_features_file_is_in_the_reference() -> None:
+    page = (ROOT / "docs/reference/front-ends.md").read_text(encoding="utf-8")
+    documented = set(re.findall(r"`(\w+)(?:`| = )", page))
+    assert {*Features.model_fields, *ImageFeatures.model_fields} - documented == set()
