@@ -12,6 +12,7 @@ from pathlib import Path
 
 from pydantic import ValidationError
 
+from tinymlaas.client.outputs.column_record import read_column_record
 from tinymlaas.client.outputs.delivery import check_directory
 from tinymlaas.client.python_interface import python_interface
 from tinymlaas.client.running.batches import BatchRunner, RunOutcome
@@ -405,7 +406,8 @@ def run_samples(
     archive = checked.archive
     prepare_to_run(on_board=on_board is not None, with_original=original is not None)
     ends = archive_run.get_io_tensors(archive, quantised=quantised)
-    ends = ends.with_columns(Options(columns=columns).checked()["columns"])
+    known = read_column_record(archive, Path(path))
+    ends = ends.with_columns(Options(columns=columns).checked()["columns"], known)
     manifest = archive.manifest
     if detector is not None:
         detection.check_module(detector, manifest, ends.classes)

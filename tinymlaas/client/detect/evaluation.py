@@ -5,7 +5,7 @@ from __future__ import annotations
 import dataclasses
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import ExitStack
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from os import PathLike
 from pathlib import Path
 
@@ -14,6 +14,7 @@ import numpy as np
 from tinymlaas.client import modules
 from tinymlaas.client.detect import sources
 from tinymlaas.client.detect.playback import Player, seconds_to_hops
+from tinymlaas.client.outputs.column_record import read_column_record
 from tinymlaas.client.outputs.delivery import check_file, write_module
 from tinymlaas.client.python_interface import python_interface
 from tinymlaas.contract.detection import DetectionReport, EventLimit, Origin, parse_event_limits
@@ -74,6 +75,7 @@ class Request:
     tolerance: float | None = None
     simulate: bool = False
     columns: Sequence[str] | None = None
+    known_headings: tuple[str, ...] = ()
 
     @property
     def should_tune_settings(self) -> bool:
@@ -138,6 +140,7 @@ def evaluate_detector(
     if output is not None:
         check_file(Path(output), [each for each in request.recordings if isinstance(each, Path)])
     checked = modules.verify(Path(module), key)
+    request = replace(request, known_headings=read_column_record(checked.archive, Path(module)))
     if output is None:
         return measure_detector(checked.archive, request, progress)
     from tinymlaas.client.module_tools import module_rebuild
@@ -197,7 +200,7 @@ def _measure(
 ) -> DetectionReport:
     configure_sandbox()
     manifest, remarks = archive.manifest, list[str]()
-    ends = archive_run.get_io_tensors(archive).with_columns(request.columns)
+    ends = archive_run.get_io_tensors(archive).with_columns(request.columns, request.known_headings)
     number = scores_index(ends.outputs)
     if not manifest.is_streaming or number is None:
         raise UsageError(

@@ -79,7 +79,8 @@ class ModelTensors:
     handles missing values, which samples give as NaN. `sensor` has the user's columns and rate.
     `step` is the number of values in a step of time, if the samples are pieces of a recording.
     With a `camera`, the first input takes its frames. With `any_labels`, labels need not be
-    classes, and are returned as places among the file's own `words`.
+    classes, and are returned as places among the file's own `words`. For `known_headings` see
+    `ColumnSelection`.
     """
 
     inputs: Sequence[TensorSpec]
@@ -95,6 +96,7 @@ class ModelTensors:
     camera: ImageFrontEnd | None = None
     any_labels: bool = False
     head: Head | None = None
+    known_headings: tuple[str, ...] = ()
 
     @classmethod
     def of(
@@ -116,10 +118,12 @@ class ModelTensors:
             return replace(ends, camera=front_end)
         return replace(ends, front_end=front_end)
 
-    def with_columns(self, columns: Sequence[str] | None) -> ModelTensors:
-        """Return a copy that reads the named `columns` of a table, or `self` if none are given."""
+    def with_columns(
+        self, columns: Sequence[str] | None, known: Sequence[str] = ()
+    ) -> ModelTensors:
+        """Return a copy that reads the named `columns` of a table, or else `known_headings`."""
         if not columns:
-            return self
+            return replace(self, known_headings=tuple(known))
         rate = self.sensor.rate if self.sensor else None
         return replace(self, sensor=Sensor(columns=tuple(columns), rate=rate))
 
@@ -155,14 +159,15 @@ class ModelTensors:
         """
         columns, width = self.sensor.columns if self.sensor else None, self.step
         named = column_names.find_wanted(self.inputs)
+        found = ColumnSelection(columns=columns, named=named, known_headings=self.known_headings)
         if not readings or len(self.inputs) != 1:
-            return ColumnSelection(columns=columns, named=named, apart=len(self.inputs) > 1)
+            return replace(found, apart=len(self.inputs) > 1)
         if width is None and self.front_end is not None:
             features = self.front_end.features.definition
             width = features.axes if features.kind == "motion" else None
         elif width is None and self.rate is not None:  # a stream that has only state
             width = self.inputs[0].size
-        return ColumnSelection(width, self.rate, columns, named)
+        return replace(found, width=width, rate=self.rate)
 
     def log_signal(self, cut: CutSettings) -> ColumnSelection:
         """Return what to read from each log of a folder; only the logs may show the width."""
@@ -171,7 +176,8 @@ class ModelTensors:
             step = self.inputs[0].size // (cut.window.hop if cut.window else 1)
         elif self.front_end is not None:
             step = self.front_end.features.definition.axes
-        return ColumnSelection(step, self.rate, self.sensor.columns if self.sensor else None)
+        columns = self.sensor.columns if self.sensor else None
+        return ColumnSelection(step, self.rate, columns, known_headings=self.known_headings)
 
     @property
     def outputs(self) -> tuple[TensorSpec, ...]:

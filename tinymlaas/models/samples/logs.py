@@ -38,6 +38,7 @@ class ColumnSelection:
 
     Without a `width` the rows are samples of their own, which do not follow each other in time.
     `named` are the model's own names for its columns; with `apart` each is an input of its own.
+    Without those, columns that have `known_headings` are read as if they stood in that order.
     """
 
     width: int | None = None
@@ -45,6 +46,7 @@ class ColumnSelection:
     columns: tuple[str, ...] | None = None
     named: tuple[str, ...] = ()
     apart: bool = False
+    known_headings: tuple[str, ...] = ()
 
 
 @dataclass(frozen=True)
@@ -52,12 +54,13 @@ class ColumnRoles:
     """The positions of a table's columns, by what they are used for.
 
     `data` are the model's inputs, in the model's order. `label` has the classes, if any column
-    does, and `times` have time stamps.
+    does, and `times` have time stamps. With `by_name` the order is that of known headings.
     """
 
     data: list[int]
     label: int | None
     times: list[int]
+    by_name: bool = False
 
 
 @dataclass(frozen=True)
@@ -94,8 +97,27 @@ def assign_column_roles(
         return ColumnRoles(list(everything), None, [])
     if not signal.width and (data := _find_named_columns(names, signal.named, name)):
         others = [at for at in everything if at not in data]
-        return ColumnRoles(data, _find_label_column(names, others, sure=False), [])
-    return _guess_roles(table, size, signal, name)
+        return ColumnRoles(data, _find_label_column(names, others, sure=False), [], by_name=True)
+    order = _find_known_order(names, signal.known_headings)
+    if order == list(everything):
+        return _guess_roles(table, size, signal, name)
+    moved = replace(table, columns=tuple(names[at] for at in order), values=table.values[:, order])
+    found = _guess_roles(moved, size, signal, name)
+    label = None if found.label is None else order[found.label]
+    data, times = ([order[at] for at in each] for each in (found.data, found.times))
+    return ColumnRoles(data, label, times, by_name=True)
+
+
+def _find_known_order(names: Sequence[str], known: Sequence[str]) -> list[int]:
+    """Return the columns' positions, with those that have `known` headings in that order."""
+    exact = {heading: at for at, heading in enumerate(known)}
+    loose = {to_key(heading): at for at, heading in enumerate(known)}
+    ranks = {at: exact.get(each, loose.get(to_key(each), -1)) for at, each in enumerate(names)}
+    found = [at for at, rank in ranks.items() if rank >= 0]
+    if len({ranks[at] for at in found}) < len(found):  # equal headings tell no order
+        return list(ranks)
+    in_order = iter(sorted(found, key=ranks.__getitem__))
+    return [at if rank < 0 else next(in_order) for at, rank in ranks.items()]
 
 
 def _guess_roles(table: Table, size: int | None, signal: ColumnSelection, name: str) -> ColumnRoles:
@@ -267,12 +289,14 @@ def describe_column_use(table: Table, found: ColumnRoles, signal: ColumnSelectio
     unused = sorted((*unused, *times[1:]))
     if found.label is not None and table.unlabelled:
         remarks.append(f"the labels are those in '{names[found.label]}': {table.unlabelled}")
-    if signal.columns or unused or (table.columns and len(found.data) == signal.width):
+    is_moved = found.data != sorted(found.data)
+    is_log = table.columns and len(found.data) == signal.width
+    if signal.columns or unused or is_log or (is_moved and signal.known_headings):
         rest = f"; not used: {name_list([names[at] for at in unused])}" if unused else ""
         remarks.append(
             f"columns used, in this order: {name_list([names[at] for at in found.data])}{rest}"
         )
-    if not signal.columns and found.data != sorted(found.data):
+    if is_moved and not signal.columns and not found.by_name:
         as_written = ",".join(names[at] for at in sorted(found.data)[:12])
         remarks.append(
             "the axes were put in the order x, y, z; if the model was trained on the file's order, "

@@ -108,6 +108,12 @@ def has_headings(source: Any) -> bool:
     return bool(names) and not (raw and all(_is_reading(name) for name in names))
 
 
+def list_headings(source: Any) -> tuple[str, ...]:
+    """Return the headings that `pack_samples` gives a DataFrame's columns; none for the rest."""
+    frame = source[0] if isinstance(source, tuple) and len(source) == 2 else source
+    return tuple(map(_to_heading, frame.columns)) if has_headings(frame) else ()
+
+
 def _is_reading(heading: str) -> bool:
     return heading.casefold() == _TRUTH or not (
         naming.is_label(heading) or headings.is_time(heading)
