@@ -60,6 +60,7 @@ class QuantisationReport(CodedModel):
     and otherwise on those of the calibration. Older versions leave it out.
 
     `layers` are listed only if the model has mixed precision, because plain quantising damaged it.
+    `origins` has for the first operators, by their kind and index, the name in the float model.
     """
 
     source: FloatFormat
@@ -81,6 +82,7 @@ class QuantisationReport(CodedModel):
     evaluation: Evaluation | None = omittable(None)
     evaluated_on_data: bool = omittable(False)
     layers: tuple[LayerPrecision, ...] | None = omittable(None)
+    origins: dict[str, str] | None = omittable(None)
 
     @property
     def mixed(self) -> bool:
@@ -88,7 +90,9 @@ class QuantisationReport(CodedModel):
         return bool(self.layers)
 
 
-NEWER_IN_QUANTISATION = dict.fromkeys(("evaluation", "evaluated_on_data", "layers", "codes"), True)
+NEWER_IN_QUANTISATION = dict.fromkeys(
+    ("evaluation", "evaluated_on_data", "layers", "origins", "codes"), True
+)
 """The fields of a `QuantisationReport` that older versions would refuse in a message."""
 
 

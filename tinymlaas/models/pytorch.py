@@ -150,10 +150,11 @@ def _convert(model: Any, module: Any, example: Arguments, samples: UserSamples) 
     ]
     if names := user_names.pair_names((value.name, name) for value, name in named):
         proto.metadata_props.add(key=user_names.METADATA_KEY, value=user_names.encode_names(names))
+    layers = pytorch_names.name_layers(proto.graph)
     _remove_source_references(proto)
     data = bytes(proto.SerializeToString(deterministic=True))
     generated, own = compare_with_pytorch(data, module, example, states, samples)
-    return Conversion(add_mark(data, f"PyTorch {torch.__version__}", generated), own)
+    return Conversion(add_mark(data, f"PyTorch {torch.__version__}", generated), own, (), layers)
 
 
 def _export_with_state(

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import ast
 import inspect
 from collections.abc import Mapping, Sequence
 from dataclasses import astuple
@@ -69,3 +70,19 @@ def _make_unique(name: str, taken: set[str]) -> str:
     while name in taken:
         name += "_"
     return name
+
+
+def name_layers(graph: Any) -> tuple[tuple[str, str], ...]:
+    """Return the `Conversion.layer_names` of an exported graph: the paths of the user's modules.
+
+    The exporter notes for each node the modules around it, from the outermost, and then its call.
+    """
+    found = []
+    for index, node in enumerate(graph.node):
+        notes = {each.key: each.value for each in node.metadata_props}
+        scopes = ast.literal_eval(notes.get("pkg.torch.onnx.name_scopes", "[]"))
+        # A convolution with a folded batch norm has the notes of the norm, but its own weights.
+        owners = [each.removesuffix(".weight") for each in node.input if each.endswith(".weight")]
+        if name := next(filter(None, (*owners, *scopes[-2:])), ""):
+            found += [(f"{node.op_type} {index}", name), (node.name or name, name)]
+    return tuple(found)

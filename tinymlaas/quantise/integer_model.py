@@ -6,7 +6,7 @@ from collections.abc import Sequence
 
 import numpy as np
 
-from tinymlaas.contract.errors import UnsupportedModel
+from tinymlaas.contract.errors import UnsupportedModel, one_line
 from tinymlaas.contract.model import ModelFormat, ModelSummary
 from tinymlaas.contract.quantisation import Activations
 from tinymlaas.contract.tensors import DType
@@ -21,35 +21,41 @@ from tinymlaas.graph.fusion import fuse_operators
 from tinymlaas.graph.loops import unroll_loops
 from tinymlaas.graph.operators import WEIGHTED, traits
 from tinymlaas.graph.simplify import copy_aliased_outputs, fold_constants
+from tinymlaas.graph.to_while import loops_to_whiles
 from tinymlaas.models.arrays import Array
 from tinymlaas.models.float_origin import MARK
 from tinymlaas.models.reference import TflmReference, open_reference
 from tinymlaas.models.tflite import tflm_host
 from tinymlaas.quantise import deviation
-from tinymlaas.quantise.scales import quantise_graph
 from tinymlaas.quantise.source_model import FloatModel, pick_probe, reject_different_outputs
 
 Samples = Sequence[Sequence[Array]]
+_MAX_ORIGINS, _MAX_ORIGIN_CHARS = 160, 60  # they travel in messages
 _INT32 = 2
 """In the schema's ``TensorType``."""
 
 
-def quantise_to_tflite(
-    model: FloatModel, graph: Graph, ranges: float_run.Ranges, activations: Activations
-) -> bytes:
-    """Quantise the `prepare_and_calibrate` float `graph` of `model`, and return the TFLite file.
-
-    It keeps the names and the order of inputs, outputs and axes. Weights are int8 with a scale for
-    each channel.
-    """
-    return write_quantised_tflite(model, quantise_graph(graph, ranges, activations))
-
-
 def write_quantised_tflite(model: FloatModel, quantised: Graph) -> bytes:
-    """Return the TFLite file of a `quantised` graph of `model`."""
+    """Return the TFLite file of a `quantised` graph of `model`, with its inputs and outputs."""
     names = [spec.name for spec in (*model.boundary.inputs, *model.boundary.outputs)]
     description = MARK + model.boundary.marks
     return to_tflite.write(quantised, names, description)
+
+
+def name_origins(graph: Graph, quantised: Graph) -> dict[str, str]:
+    """Return the `QuantisationReport.origins` of the `quantised` form of the float `graph`."""
+    # TFLite names no operators, and joins the names of fused results with semicolons.
+    names = {
+        each.origin: each.origin.name or each.outputs[0].name.partition(";")[0]
+        for each in graph.operators
+        if each.origin.label and each.outputs
+    }
+    written = loops_to_whiles(quantised).operators[:_MAX_ORIGINS]
+    return {
+        f"{each.name} {place}": one_line(name)[-_MAX_ORIGIN_CHARS:]
+        for place, each in enumerate(written)
+        if (name := names.get(each.origin))
+    }
 
 
 def prepare_and_calibrate(

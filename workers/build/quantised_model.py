@@ -48,13 +48,14 @@ from tinymlaas.quantise.from_tensorflow import ConvertedModel
 from tinymlaas.quantise.from_tflite import TfliteModel
 from tinymlaas.quantise.integer_model import (
     Samples,
+    name_origins,
     prepare_and_calibrate,
-    quantise_to_tflite,
     run_integer_model,
     write_quantised_tflite,
 )
 from tinymlaas.quantise.mixed_precision import search_mixed_precision
 from tinymlaas.quantise.precheck import ModelInput, choose_signature, detect_format, inspect_samples
+from tinymlaas.quantise.scales import quantise_graph
 from tinymlaas.quantise.source_model import FloatModel, reject_non_finite_outputs
 from tinymlaas.storage import keys
 from tinymlaas.storage.finished_work import read_finished, write_derived_record
@@ -173,13 +174,14 @@ def quantise(request: Request, scratch: Path) -> Quantised:
     graph, ranges = prepare_and_calibrate(model, samples, request.activations, floats=True)
     if request.activations is Activations.INT8:
         graph, ranges = improve_for_int8(graph, ranges, samples) or (graph, ranges)
-    plain = quantise_to_tflite(model, graph, ranges, request.activations)
+    integers = quantise_graph(graph, ranges, request.activations)
+    plain = write_quantised_tflite(model, integers)
     tested, layers = _evaluate(plain, samples, evaluator, on_data), None
     repair = (tested.damaged or tested.likely_loss) and not request.criteria.accept_loss
     if repair and (mixed := search_mixed_precision(graph, ranges, evaluator, request.activations)):
         other = _evaluate(write_quantised_tflite(model, mixed.graph), samples, evaluator, on_data)
         if not other.damaged:
-            tested, layers = other, mixed.layers
+            tested, layers, integers = other, mixed.layers, mixed.graph
         elif other.only_on_data:  # so better calibration samples would let it be repaired
             tested = tested._replace(only_on_data=True)
     made, summary, got, reference, remarks, evaluation, evaluator, _, only_on_data, likely = tested
@@ -226,6 +228,7 @@ def quantise(request: Request, scratch: Path) -> Quantised:
         evaluation=evaluation,
         evaluated_on_data=evaluator is on_data,
         layers=layers,
+        origins=name_origins(graph, integers) or None,
     )
     return Quantised(made, report)
 

@@ -62,13 +62,13 @@ def run_quantised(model: bytes, x: np.ndarray) -> np.ndarray:
 
 def quantise_and_keep_plain(request: Request) -> tuple[Quantised, bytes]:
     """Return the quantiser's result, and the plain int8 model that it has tried first."""
-    write, written = quantised_model.quantise_to_tflite, []
+    write, written = quantised_model.write_quantised_tflite, []
 
     def keep(*given):
         written.append(write(*given))
         return written[-1]
 
-    with mock.patch.object(quantised_model, "quantise_to_tflite", keep):
+    with mock.patch.object(quantised_model, "write_quantised_tflite", keep):
         return quantise(request, Path()), written[0]
 
 

@@ -29,12 +29,13 @@ class ModelFile(UserFile):
     """A model as a job takes it, read from the path `origin` or from memory.
 
     If it was converted, it agreed with its framework on `compared_samples` of the user's samples.
-    `meanings` are those of its outputs that the framework knows.
+    `meanings` are those of its outputs that the framework knows; see `Conversion`.
     """
 
     origin: Path | None
     compared_samples: int
     meanings: tuple[tuple[str, str], ...]
+    layer_names: tuple[tuple[str, str], ...] = ()
 
 
 def load_model(
@@ -67,6 +68,7 @@ def load_model(
         origin=origin,
         compared_samples=found.samples,
         meanings=found.meanings,
+        layer_names=found.layer_names,
     )
 
 

@@ -11,6 +11,7 @@ from typing import Any
 from markupsafe import Markup
 
 from tinymlaas import __version__
+from tinymlaas.client.reports.layer_names import rename_layers
 from tinymlaas.client.reports.reproduction import reproduce_order
 from tinymlaas.client.reports.result_views import candidate_table_values
 from tinymlaas.client.reports.templating import FOLDER, Templates
@@ -41,11 +42,12 @@ def render_report(
     store: ObjectStore,
     pool: str | None = None,
     typed: Mapping[str, Any] | None = None,
+    layer_names: Mapping[str, str] | None = None,
 ) -> bytes:
     """Render a compile job's HTML report. Anything that `store` has lost is shown as missing.
 
     `pool` is the one that has measured the accuracy; by default the chosen compiler's. For `typed`
-    see `reproduce_order`.
+    see `reproduce_order`, and for `layer_names` `rename_layers`.
 
     Raises:
         StoreError: the store cannot be read.
@@ -58,7 +60,9 @@ def render_report(
     if chosen is not None and (digest := chosen.module_digest) is not None:
         with contextlib.suppress(ObjectNotFound):
             archive = read_archive(store.get(keys.module_archive(digest)))
-            facts |= {"manifest": archive.manifest, "profile": board and profile_of(archive, board)}
+            facts["manifest"] = archive.manifest
+            if profile := board and profile_of(archive, board):
+                facts["profile"] = rename_layers(profile, result, layer_names or {})
             names = class_names.read_from_archive(archive.members) or names
             outputs = [each.spec for each in archive.manifest.outputs]
         envelopes = islice(store.list(keys.envelopes_prefix(digest)), dsse.MAX_ENVELOPES)

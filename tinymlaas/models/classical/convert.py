@@ -171,7 +171,8 @@ def _convert_and_compare(model: Any, samples: UserSamples) -> Conversion:
         for file, rows in _read_rows(samples, found.summary.inputs)
     )
     meanings = tuple(export.meanings.items())
-    return Conversion(add_mark(data, _name_libraries(model), inputs), own, meanings)
+    marked = add_mark(data, _name_libraries(model), inputs)
+    return Conversion(marked, own, meanings, (("", type(model).__name__),))
 
 
 def _name_libraries(model: Any) -> str:
