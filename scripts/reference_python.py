@@ -121,7 +121,7 @@ def _described(name: str, thing: Any) -> Iterator[str]:
     record = dataclasses.is_dataclass(thing) or hasattr(thing, "model_fields")
     if record:
         fields = getattr(thing, "model_fields", None) or thing.__annotations__
-        yield "Fields: " + ", ".join(f"`{each}`" for each in fields)
+        yield "Fields: " + ", ".join(f"`{each}`" for each in fields if not each.startswith("_"))
     members: list[tuple[str, Any]] = []
     for key, member in dict(vars(thing)).items():  # pydantic adds to it when it is looked at
         function = getattr(member, "__func__", member)

@@ -11,7 +11,8 @@ from typing import TYPE_CHECKING
 if TYPE_CHECKING:
     from tinymlaas.broker.errors import BrokerBlocked, BrokerError, BrokerUnavailable
     from tinymlaas.client.client import Client, Job
-    from tinymlaas.client.compilation import CompiledModel, compile
+    from tinymlaas.client.compilation import compile
+    from tinymlaas.client.compiled_model import CompiledModel
     from tinymlaas.client.detect.evaluation import evaluate_detector
     from tinymlaas.client.errors import (
         FarmBusy,
@@ -31,6 +32,7 @@ if TYPE_CHECKING:
     from tinymlaas.client.fleet import Fleet
     from tinymlaas.client.http.client import HttpClient
     from tinymlaas.client.modules import run_samples
+    from tinymlaas.client.outputs.exporting import Export
     from tinymlaas.contract.activations import Activations
     from tinymlaas.contract.codes import code_of
     from tinymlaas.contract.detection import DetectionReport
@@ -82,7 +84,7 @@ __all__ = [
     # Results
     "CompiledModel", "CompileResult", "ResultStatus", "CandidateReport", "CandidateStatus",
     "RunReport", "DetectionReport", "JobStatus", "JobState", "FetchedModule", "RolloutStatus",
-    "code_of",
+    "Export", "code_of",
     # Errors
     "TinymlaasError", "Rejection", "UsageError", "InvalidModel", "UnsupportedModel",
     "UnknownBoard", "InvalidBoard", "DoesNotFit", "VerificationError", "Refused", "NoModule",
@@ -97,7 +99,7 @@ _MODULES = (
     *(f"contract.{name}" for name in ("device", "messages", "job_status", "fleet", "detection")),
     *("storage.port", "broker.errors"),
     *(f"client.{name}" for name in ("errors", "client", "compilation", "http.client")),
-    *("client.fleet", "client.modules", "client.detect.evaluation"),
+    *("client.fleet", "client.modules", "client.detect.evaluation", "client.outputs.exporting"),
 )
 _OF_FEATURES = (
     *("Features", "ImageFeatures", "read_features", "compute_features", "read_wav"),

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 from pathlib import Path
-from typing import TYPE_CHECKING, Annotated, Any
+from typing import TYPE_CHECKING, Annotated
 
 import typer
 
@@ -36,7 +36,7 @@ from tinymlaas.cli.probe_options import (
 )
 from tinymlaas.contract.codes import Code
 from tinymlaas.contract.errors import TinymlaasError, UsageError
-from tinymlaas.contract.options import BOARD, FEATURES, FILES, OPTIONS, Options, flag
+from tinymlaas.contract.options import Options, flag
 from tinymlaas.settings import api_url
 
 if TYPE_CHECKING:
@@ -154,7 +154,7 @@ def compile(
             result,
             board,
             lambda: draw_plot(plot, result, f"{model.name} on {board}"),
-            lambda: _write_report(output, report_file, done, farm, _typed(model, board, options)),
+            lambda: _write_report(output, report_file, done, farm, (model, board, options)),
             lambda: export_compiled(output, result, systems),
             device=device,
             details=details,
@@ -285,20 +285,10 @@ def _print_and_write_result(
 
 
 def _check_report_path(file: Path | None) -> None:
-    from tinymlaas.client.outputs.delivery import check_file
+    from tinymlaas.client.outputs.delivery import check_report_path
 
-    if file is None:
-        return
-    if file.suffix.lower() not in {".html", ".htm"}:
-        raise UsageError(f"--report {file}: name a FILE.html; a browser prints it as PDF")
-    check_file(file)
-
-
-def _typed(model: Path, board: str, options: Options) -> dict[str, Any]:
-    """Return the files and the board as the user named them, which an order does not keep."""
-    names = (n for n, o in OPTIONS.items() if o.written in (*FILES, FEATURES) or o.group == BOARD)
-    # --probe sets an order's `measure` too, but --measure itself needs a farm.
-    return {"model": model, "board": board} | {name: options[name] for name in (*names, "measure")}
+    if file is not None:
+        check_report_path(file, "--report")
 
 
 def _write_report(
@@ -306,22 +296,17 @@ def _write_report(
     file: Path | None,
     done: CompileOutcome,
     farm: HttpClient | None,
-    typed: dict[str, Any],
+    given: tuple[Path, str, Options],
 ) -> None:
     if file is None or done.order is None:
         return
+    from tinymlaas.client.compiled_model import JobRecord
     from tinymlaas.client.outputs.delivery import write_file
-    from tinymlaas.client.reports.page import render_report
-    from tinymlaas.settings import from_environment
-    from tinymlaas.storage.directory import DirectoryStore
-    from tinymlaas.storage.keys import LOCAL_POOL
+    from tinymlaas.client.reports.reproduction import find_typed_values
 
-    if farm is not None and done.job_id is not None and done.result.module is not None:
-        page = farm.report(done.job_id)  # it takes facts from the farm's store
-    else:
-        store = DirectoryStore(from_environment().store)
-        page = render_report(done.result, done.order, store, LOCAL_POOL, typed)
-    write_file(file, page)
+    typed = find_typed_values(*given)
+    job = JobRecord(done.result, done.order, typed, done.layer_names, farm, done.job_id)
+    write_file(file, job.render_report())
     if not output.as_json:
         output.line(f"report      {file}")
 

@@ -7,18 +7,22 @@ import threading
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, field, replace
 from pathlib import Path
-from typing import TYPE_CHECKING, Unpack
+from typing import TYPE_CHECKING, Literal, Unpack
 
 from tinymlaas.client.client import Client
+from tinymlaas.client.compiled_model import CompiledModel, JobRecord, load_compiled_model
 from tinymlaas.client.errors import FarmUnavailable
 from tinymlaas.client.inputs.model_files import ModelFile
 from tinymlaas.client.jobs import module_download
 from tinymlaas.client.keywords import Keywords
 from tinymlaas.client.orders import Source, load_job_model, takes_options
 from tinymlaas.client.outputs.board_file import write_board_file
+from tinymlaas.client.outputs.column_record import write_column_record
 from tinymlaas.client.outputs.delivery import check_directory
 from tinymlaas.client.outputs.written_modules import OutputGuard
+from tinymlaas.client.progress.automatic import open_progress
 from tinymlaas.client.python_interface import python_interface, warn, with_cli_flags
+from tinymlaas.client.reports.reproduction import find_typed_values
 from tinymlaas.contract.codes import Code, with_text
 from tinymlaas.contract.device import DeviceProfile, MemoryKind
 from tinymlaas.contract.errors import Failure, Rejection, TinymlaasError, UsageError, one_line
@@ -29,15 +33,14 @@ from tinymlaas.contract.option_warnings import farm_only_option_warnings
 from tinymlaas.contract.options import Options, unalias
 from tinymlaas.contract.progress import Progress, Silent
 from tinymlaas.contract.report import (
-    CandidateReport,
     CompileResult,
     ResultStatus,
     name_of,
 )
 from tinymlaas.contract.text import path_text
+from tinymlaas.models.user_files.excerpts import UserFile
 from tinymlaas.settings import Settings, api_url, from_environment
 from tinymlaas.settings.sandbox import has_job_runner, is_disabled, require_job_runner
-from tinymlaas.signing.provenance import envelope_name
 from tinymlaas.system import sandbox_choice
 from tinymlaas.targets import catalog, external_memory
 from tinymlaas.targets.external_memory import find_lacking_memory
@@ -56,44 +59,23 @@ _STATUS = {JobState.DONE: ResultStatus.DONE, JobState.REJECTED: ResultStatus.REJ
 
 
 @dataclass(frozen=True)
-class CompiledModel:
-    """A compiled module on disk. `path` is its archive, and `provenance` its signed provenance.
-
-    `report` has the figures of the chosen candidate, and `result` those of all candidates.
-    `remarks` are notes and warnings for the user.
-    """
-
-    path: Path
-    provenance: Path
-    report: CandidateReport
-    result: CompileResult = field(repr=False)
-    remarks: tuple[str, ...] = ()
-
-    def __repr__(self) -> str:
-        """Return the module's path, sizes, time and accuracy on one line."""
-        report = self.report
-        facts = [str(self.path), report.verdict]
-        for memory, used in (("flash", report.flash_bytes), ("RAM", report.ram_bytes)):
-            if used is not None:
-                facts.append(f"{memory} {used:,} B")
-        if report.milliseconds is not None:
-            facts.append(f"{report.milliseconds:.3f} ms ({report.cycle_level})")
-        if report.accuracy is not None:
-            facts.append(f"accuracy {report.accuracy:.2%}")
-        return f"<CompiledModel {'; '.join(facts)}>"
-
-
-@dataclass(frozen=True)
 class CompileOutcome:
     """The result of a compilation, successful or not, with notes for the user.
 
-    `job_id` is set if a farm compiled the model.
+    `job_id` is set if a farm compiled the model. `board` and `model` are what the job was given.
     """
 
     result: CompileResult
     remarks: tuple[str, ...]
     order: CompileOrder | None = None
     job_id: str | None = None
+    board: DeviceProfile | None = None
+    model: UserFile | None = field(default=None, repr=False)
+
+    @property
+    def layer_names(self) -> dict[str, str]:
+        """The user's names for the layers of a model that was converted; see `Conversion`."""
+        return dict(self.model.layer_names) if isinstance(self.model, ModelFile) else {}
 
 
 @python_interface
@@ -107,7 +89,7 @@ def compile(
     example: object = None,
     farm: str | None = None,
     token: str | Path | Callable[[], str] | None = None,
-    progress: Progress | None = None,
+    progress: Progress | Literal[False] | None = None,
     sandbox: bool | None = None,
     **keywords: Unpack[Keywords],
 ) -> CompiledModel:
@@ -124,7 +106,8 @@ def compile(
         farm: The URL of a farm's HTTP API, or ``none`` for this machine. By default the farm that
             TINYMLAAS_API_URL names, and without it this machine.
         token: Yours for that farm, as `HttpClient` takes it; by default the environment's.
-        progress: Gets the stages of each candidate.
+        progress: Gets the stages of each candidate. By default they are shown in a notebook and on
+            a terminal; False shows nothing.
         sandbox: False runs parsers and compilers on this machine without the sandbox, which only
             Linux has; a malicious model can then run code with your rights. A farm keeps its own.
             By default there is one, unless TINYMLAAS_NO_SANDBOX is set.
@@ -138,18 +121,27 @@ def compile(
     client = open_farm_client(farm, token)
     if client is None:
         warn(farm_only_option_warnings(vars(given)), stacklevel=4)
-    if example is not None:
-        model = load_job_model(model, given, example)
-    answer = compile_anywhere(client, model, str(board), Path(directory), given, progress)
+    with open_progress(progress) as shown:
+        source = model if example is None else load_job_model(model, given, example)
+        answer = compile_anywhere(client, source, str(board), Path(directory), given, shown)
+        if answer.result.module is None or answer.order is None or answer.board is None:
+            raise _make_error(answer, given, str(board))
     notes = (Code.NO_SANDBOX(flag=sandbox_choice.FLAG),) * (client is None and is_disabled())
+    typed = find_typed_values(model, board, given.checked())
+    job = JobRecord(answer.result, answer.order, typed, answer.layer_names, client, answer.job_id)
+    return load_compiled_model(job, answer.board, (*notes, *answer.remarks))
+
+
+def _make_error(answer: CompileOutcome, options: Options, board: str) -> TinymlaasError:
+    """Return the error for a job that has no module, with the hints of the command line."""
+    from tinymlaas.client.reports.hints import next_steps
+
     result = answer.result
-    if result.module is None or result.chosen is None:
-        kind = Rejection if result.status is ResultStatus.REJECTED else Failure
-        raise kind(*result.reasons, *filter(Code.TRY_COMPRESSING.matches, result.notes))
-    path = Path(result.module)
-    beside = path.with_name(envelope_name(path.name))
-    remarks = (*notes, *answer.remarks)
-    return CompiledModel(path, beside, result.candidates[result.chosen], result, remarks)
+    kind = Rejection if result.status is ResultStatus.REJECTED else Failure
+    error = kind(*result.reasons, *filter(Code.TRY_COMPRESSING.matches, result.notes))
+    if answer.model is not None:
+        error.hints = tuple(next_steps(result, answer.model, options.checked(), board))
+    return error
 
 
 def open_farm_client(
@@ -227,7 +219,7 @@ def _compile_for_board(
         module = farm.module(status, farm.trust(), order)
         written = module_download.write(module, status, directory / module.filename, plan.output)
         path, remarks = written[0].module, written[1]
-        plan.save_board(path)
+        plan.write_records(path)
     if status.log is not None:
         remarks += (f"a build has failed; its log is {farm.url}/v1/jobs/{job.id}/log",)
     return plan.make_outcome(status, path, (*farm.remarks, *remarks), order, job.id)
@@ -267,7 +259,7 @@ def compile_here(
         order = client.order(job.id)
         path = job.fetch(directory).module if status.status is JobState.DONE else None
     if path is not None:
-        plan.save_board(path)
+        plan.write_records(path)
     return plan.make_outcome(status, path, client.remarks, order)
 
 
@@ -317,8 +309,9 @@ class _CompileSteps:
         )
         self.model = load_job_model(model, options)
 
-    def save_board(self, module: str) -> None:
+    def write_records(self, module: str) -> None:
         write_board_file(Path(module), self._board)
+        write_column_record(Path(module), self.options)
 
     def make_outcome(
         self,
@@ -333,7 +326,8 @@ class _CompileSteps:
             result = result.with_compared_samples(self.model.compared_samples)
         warnings = result.quantisation.warnings if result.quantisation else ()
         lines = (*result.notes, *warnings, *self._remarks, *remarks, *_renaming_note(self._name))
-        return CompileOutcome(result, tuple(dict.fromkeys(lines)), order, job_id)
+        notes = tuple(dict.fromkeys(lines))
+        return CompileOutcome(result, notes, order, job_id, self._board.profile, self.model)
 
 
 def _follow_farm_job(farm: HttpClient, job_id: str, progress: Progress) -> JobStatus:

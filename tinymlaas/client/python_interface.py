@@ -41,6 +41,9 @@ def python_interface(function: F) -> F:
         except TinymlaasError as error:
             error.reasons = spelt(error.reasons)
             error.args = ("; ".join(error.reasons),)
+            error.hints = spelt(error.hints)
+            for hint in error.hints:
+                error.add_note(hint)
             raise
         fields = getattr(result, "__dict__", {})
         changed = {name: spelt(fields[name]) for name in ("remarks", "notes") if fields.get(name)}

@@ -18,11 +18,13 @@ from tinymlaas.contract.report import (
     name_of,
 )
 from tinymlaas.contract.stream import StreamTime
+from tinymlaas.contract.timing import LayerProfile, ModuleProfile
 
 _SMALL_ERROR = 1e-3  # a share of the range; larger ones read better in percent
 _INT8_EXACT = "="
 _LISTED_REASONS = 3
 LAYER_COLUMNS = ("layer", "channels", "weights", "bits", "also")
+LAYER_PROFILE_COLUMNS = ("cycles", "share", "instr.", "MAC/cycle", "flash B", "RAM B")
 _UNITS = ((86_400, "days"), (3_600, "hours"), (60, "min"))
 
 
@@ -124,6 +126,18 @@ def layer_cells(layer: LayerChange) -> tuple[str, ...]:
         change(layer.weights_before, layer.weights),
         f"{layer.bits}{coded}" if layer.bits else "–",
         "; ".join(also),
+    )
+
+
+def layer_profile_cells(layer: LayerProfile, profile: ModuleProfile) -> tuple[str, ...]:
+    """Return the figures of one layer of `profile`, in the order of `LAYER_PROFILE_COLUMNS`."""
+    return (
+        format_in_millions(layer.cycles),
+        f"{layer.cycles / max(profile.cycles, 1):.0%}",
+        format_in_millions(layer.instructions),
+        f"{layer.macs_per_cycle:.2f}" if layer.macs else "–",
+        number(layer.flash_bytes),
+        number(layer.ram_bytes),
     )
 
 

@@ -37,12 +37,16 @@ class ReasonCode(StrEnum):
 
 
 class TinymlaasError(Exception):
-    """Base of all errors a user may see; `reasons` are single lines of plain English."""
+    """Base of all errors a user may see; `reasons` are single lines of plain English.
+
+    `hints` say what to try if `tinymlaas.compile` gives no module.
+    """
 
     exit_code = 1
     retryable = False
     reason_code: ReasonCode | None = None
     code = ""  # of those of its reasons that have none
+    hints: tuple[str, ...] = ()
 
     def __init_subclass__(cls) -> None:
         """Give each error of this module a code: its `reason_code`, or else its name."""
@@ -73,6 +77,11 @@ class Rejection(TinymlaasError):
     """The request cannot be served as it stands; the same request will fail again."""
 
     exit_code = 2
+
+    def _render_traceback_(self) -> list[str]:
+        """Return the lines that IPython shows in place of a traceback, which would not help."""
+        lines = [f"{type(self).__name__}: {reason}" for reason in self.reasons]
+        return [*lines, *(f"note: {hint}" for hint in self.hints)]
 
 
 class UsageError(Rejection):

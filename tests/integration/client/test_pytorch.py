@@ -277,3 +277,20 @@ def test_unsupported_torch_file_formats_are_named_in_the_error(net, torch):
     ):
         with pytest.raises(InvalidModel, match=said):
             check_format(data, "upload")
+
+
+@pytest.mark.parametrize("int8", [False, True])
+def test_layers_are_listed_under_the_names_of_the_users_modules(torch, int8, tmp_path):
+    nn = torch.nn
+    net = nn.Sequential()
+    net.add_module("stem", nn.Sequential(nn.Conv2d(1, 4, 3), nn.BatchNorm2d(4), nn.ReLU()))
+    net.add_module("pool", nn.MaxPool2d(2))
+    net.add_module("flat", nn.Flatten())
+    net.add_module("head", nn.Linear(36, 3))
+    x = torch.rand(32, 1, 8, 8)
+    options = {"int8": True, "calibration": x, "accept_loss": True} if int8 else {}
+    module = tinymlaas.compile(
+        net, "nucleo-f446re", tmp_path, example=x[:1], compiler="native", first=True, **options
+    )
+    _, *rows = module.summary().rpartition("\n\n")[2].splitlines()
+    assert [row.split()[0] for row in rows] == ["stem.0", "pool", "head"]

@@ -9,29 +9,19 @@ from rich.console import RenderableType
 from rich.table import Table
 from rich.text import Text
 
-from tinymlaas.client.report_text import format_in_millions, number
+from tinymlaas.client.report_text import LAYER_PROFILE_COLUMNS, layer_profile_cells
 from tinymlaas.contract.timing import ModuleProfile
-
-_HEADINGS = ("cycles", "share", "instr.", "MAC/cycle", "flash B", "RAM B")
 
 
 def layer_profile_table(profile: ModuleProfile) -> Iterator[RenderableType]:
     """Yield a table of each layer's cycles, flash and RAM, and a line with the total cycles."""
     table = Table(box=box.SIMPLE_HEAD, pad_edge=False, collapse_padding=True)
     table.add_column("layer", overflow="fold")
-    for heading in _HEADINGS:
+    for heading in LAYER_PROFILE_COLUMNS:
         table.add_column(heading, justify="right", no_wrap=True)
     whole = max(profile.cycles, 1)
     for layer in profile.layers:
-        table.add_row(
-            Text(layer.operator),
-            format_in_millions(layer.cycles),
-            f"{layer.cycles / whole:.0%}",
-            format_in_millions(layer.instructions),
-            f"{layer.macs_per_cycle:.2f}" if layer.macs else "–",
-            number(layer.flash_bytes),
-            number(layer.ram_bytes),
-        )
+        table.add_row(Text(layer.operator), *layer_profile_cells(layer, profile))
     yield table
     yield Text(
         f"{profile.cycles:,} cycles on {profile.board}, {profile.level}; "

@@ -44,6 +44,13 @@ def check_file(path: Path, keep: Iterable[Path | None] = ()) -> None:
         raise UsageError(f"cannot write {path}: it is an input; name another file")
 
 
+def check_report_path(path: Path, option: str) -> None:
+    """Reject a `path` for an HTML report that the user has given as `option`; see `check_file`."""
+    if path.suffix.lower() not in {".html", ".htm"}:
+        raise UsageError(f"{option} {path}: name a FILE.html; a browser prints it as PDF")
+    check_file(path)
+
+
 def write_file(path: Path, content: bytes) -> None:
     """Write a file completely or not at all, in a folder that is made if need be.
 

@@ -17,15 +17,24 @@ _ENDED_SHOWN = 10  # finished lines to keep; with the running ones they fit on 2
 
 
 @contextlib.contextmanager
-def open_spinner_display(console: Console) -> Iterator[Progress]:
-    """Yield a live progress display with spinners on `console`, which is erased at the end."""
+def open_spinner_display(console: Console, *, capture_output: bool = True) -> Iterator[Progress]:
+    """Yield a live progress display with spinners on `console`, which is erased at the end.
+
+    With `capture_output`, what the program prints meanwhile goes above it, on the same console.
+    """
     columns = (
         _Spinner(),
         TextColumn("{task.description}", markup=False),
         TextColumn("{task.fields[what]}", style="cyan", markup=False),
         TimeElapsedColumn(),
     )
-    with Bar(*columns, console=console, transient=True) as bar:
+    with Bar(
+        *columns,
+        console=console,
+        transient=True,
+        redirect_stdout=capture_output,
+        redirect_stderr=capture_output,
+    ) as bar:
         yield _SpinnerProgress(bar)
 
 

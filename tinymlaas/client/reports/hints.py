@@ -20,6 +20,7 @@ if TYPE_CHECKING:
     from tinymlaas.contract.job_status import JobStatus
     from tinymlaas.contract.model import ModelSummary
     from tinymlaas.contract.report import CandidateReport, CompileResult
+    from tinymlaas.models.user_files.excerpts import UserFile
 
 _TRY_INT8 = "add --int8 --calibration SAMPLES.npz"
 _FLOAT32_BYTES = 4  # a float32 tensor takes four times the bytes of an int8 tensor
@@ -47,7 +48,9 @@ def _fit_command_hint(model: Path) -> str:
     return Code.TRY_OTHER_BOARDS(command=command_line(["tinymlaas", "fit", path_text(model)]))
 
 
-def next_steps(result: CompileResult, model: Path, options: Options, board: str) -> Iterator[str]:
+def next_steps(
+    result: CompileResult, model: Path | UserFile, options: Options, board: str
+) -> Iterator[str]:
     """Yield hints on what to try when a compile gave no module. `options` must be checked."""
     from tinymlaas.contract.report import ResultStatus
 
@@ -81,13 +84,18 @@ def next_steps(result: CompileResult, model: Path, options: Options, board: str)
         yield Code.TRY_OTHER_BOARDS_AS_INT8()
         return
     try:
-        summary = LocalMachine().inspect(model, options).summary
+        machine = LocalMachine()
+        if isinstance(model, Path):
+            summary = machine.inspect(model, options).summary
+        else:
+            summary = machine.inspect_content(model.data or b"", model.name, options).summary
         device = catalog.get(board, Overrides.of(options))
     except TinymlaasError:  # what is wrong with either was already reported
         return
     if summary.dtype is DType.FLOAT32 and not summary.stays_float:
         yield _int8_size_hint(summary, device)
-    yield _fit_command_hint(model)
+    file = model if isinstance(model, Path) else getattr(model, "origin", None)
+    yield _fit_command_hint(file or Path("MODEL"))
 
 
 def _external_memory_hints(result: CompileResult, options: Options, board: str) -> Iterator[str]:

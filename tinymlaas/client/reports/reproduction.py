@@ -5,14 +5,28 @@ from __future__ import annotations
 import json
 import shlex
 from collections.abc import Mapping
+from os import PathLike
 from typing import Any
 
 from tinymlaas.contract.classes import as_json, names_json_bytes
 from tinymlaas.contract.messages import CompileOrder
-from tinymlaas.contract.options import OPTIONS, to_arguments
+from tinymlaas.contract.options import BOARD, FEATURES, FILES, OPTIONS, Options, to_arguments
 from tinymlaas.targets.profile_text import as_toml
 
 _MAX_INLINE_CLASSES_BYTES = 1000
+
+
+def find_typed_values(
+    model: object, board: str | PathLike[str], options: Options
+) -> dict[str, Any]:
+    """Return the files and the board as the user named them, which an order does not keep."""
+    named = (n for n, o in OPTIONS.items() if o.written in (*FILES, FEATURES))
+    files = {"model": model, "board": board} | {name: options[name] for name in named}
+    # --probe sets an order's `measure` too, but --measure itself needs a farm.
+    others = (*(n for n, o in OPTIONS.items() if o.group == BOARD), "measure")
+    return {
+        name: file for name, file in files.items() if isinstance(file, str | PathLike | None)
+    } | {name: options[name] for name in others}
 
 
 def reproduce_order(order: CompileOrder, typed: Mapping[str, Any]) -> tuple[str, dict[str, str]]:

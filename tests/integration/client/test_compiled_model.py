@@ -1,0 +1,204 @@
+"""What `tinymlaas.compile` returns, judged by scikit-learn and NumPy."""
+
+from __future__ import annotations
+
+import os
+import pickle
+import pty
+import subprocess
+import sys
+from collections.abc import Iterator
+from html.parser import HTMLParser
+from pathlib import Path
+
+import numpy as np
+import pytest
+from onnx import TensorProto, helper, numpy_helper
+
+import tinymlaas
+from tests.integration.cli.runner import Cli
+
+pytest.importorskip("skl2onnx", reason="skl2onnx (extra dev) is not installed")
+import pandas as pd
+from IPython.core.formatters import DisplayFormatter
+from sklearn import linear_model, tree
+
+X = np.random.default_rng(0).normal(size=(64, 3)).astype(np.float32)
+FRAME = pd.DataFrame(X, columns=["speed", "load", "heat"])
+REORDERED = FRAME[["heat", "speed", "load"]]
+WEIGHTS = np.array([[1.0, -1.0], [-2.0, 2.0], [0.5, -0.5]], np.float32)
+SCORES = X @ WEIGHTS
+CLEAR = np.abs(SCORES[:, 0]) > 0.2  # quantising changes none of these answers
+CLASSES = np.array(["up", "down"])
+MARKUP = "<script>$x$</script>"
+M4 = "nucleo-f446re"
+NATIVE = {"compiler": "native", "first": True}
+
+
+def make_network(weights: np.ndarray = WEIGHTS) -> bytes:
+    layers = [
+        helper.make_node("MatMul", ["x", "w"], ["hidden"], name=MARKUP),
+        helper.make_node("Softmax", ["hidden"], ["y"], name="head"),
+    ]
+    x, y = (
+        helper.make_tensor_value_info(name, TensorProto.FLOAT, [1, size])
+        for name, size in zip("xy", weights.shape, strict=True)
+    )
+    graph = helper.make_graph(layers, "g", [x], [y], [numpy_helper.from_array(weights, "w")])
+    opsets = [helper.make_opsetid("", 17)]
+    return helper.make_model(graph, opset_imports=opsets, ir_version=9).SerializeToString()
+
+
+@pytest.fixture(scope="module", autouse=True)
+def home(tmp_path_factory: pytest.TempPathFactory, caches: Path) -> Iterator[Cli]:
+    user = Cli(tmp_path_factory.mktemp("home"), caches)
+    with pytest.MonkeyPatch.context() as patch:
+        for name, value in user.environment.items():
+            patch.setenv(name, value)
+        yield user
+
+
+@pytest.fixture(scope="module")
+def network(home: Cli) -> tinymlaas.CompiledModel:
+    """An int8 classifier that has no names for its columns, calibrated on a table that has."""
+    options = {"int8": True, "calibration": FRAME, "classes": list(CLASSES), "accept_loss": True}
+    return tinymlaas.compile(make_network(), M4, home.home, name="net", **options, **NATIVE)
+
+
+class Elements(HTMLParser):
+    def __init__(self, html: str) -> None:
+        super().__init__()
+        self.tags, self.texts = set(), []
+        self.feed(html)
+
+    def handle_starttag(self, tag, attrs):
+        self.tags.add(tag)
+
+    def handle_data(self, data):
+        self.texts.append(data)
+
+
+def test_a_network_predicts_class_names_and_real_values(network):
+    expected = CLASSES[SCORES.argmax(1)]
+    assert network.predict(X[CLEAR]).tolist() == expected[CLEAR].tolist()
+    probabilities = np.exp(SCORES) / np.exp(SCORES).sum(1, keepdims=True)
+    assert network.predict(X, output="y") == pytest.approx(probabilities, abs=0.05)
+
+
+def test_one_sample_gets_one_answer_and_a_batch_of_one_an_array(network):
+    assert network.predict([3.0, 0.0, 0.0]) == "up"
+    assert network.predict(X[:1], output=0).shape == (1, 2)
+
+
+def test_a_table_is_read_in_the_order_of_the_one_at_compile_time(network, home):
+    expected = CLASSES[SCORES.argmax(1)][CLEAR]
+    with pytest.warns(UserWarning, match="in this order: speed, load, heat"):
+        assert network.predict(REORDERED[CLEAR]).tolist() == expected.tolist()
+    table = home.home / "reordered.csv"
+    REORDERED[CLEAR].assign(label=expected).to_csv(table, index=False)
+    ran = tinymlaas.run_samples(network.path, table)
+    assert ran.accuracy == 1
+    assert not any("x, y, z" in remark for remark in ran.remarks)
+
+
+def test_an_unknown_output_is_refused_with_the_known_ones(network):
+    with pytest.raises(tinymlaas.UsageError, match=r"no output 'z'.* one of y"):
+        network.predict(X, output="z")
+
+
+def test_a_module_displays_its_figures_and_the_users_layer_names_as_text(network):
+    shown, _ = DisplayFormatter().format(network)
+    page = Elements(shown["text/html"])
+    assert page.tags <= {"div", "p", "b", "bdi", "table", "thead", "tbody", "tr", "th", "td"}
+    for text in (" ".join(page.texts), shown["text/plain"]):
+        assert f"yes, on {M4}" in text
+        assert f"{network.report.cycles:,} cycles, modelled" in text
+        assert 'add data="FILE"' in text
+        assert text.index(MARKUP) < text.index("head")
+    assert "color" not in shown["text/html"], "the notebook's theme gives all colours"
+    assert shown["text/plain"] == network.summary()
+    assert DisplayFormatter().format([network])[0]["text/plain"] == f"[{network!r}]"
+
+
+def test_report_is_the_winners_figures_and_writes_the_html_page(network):
+    winner = network.result.candidates[network.result.chosen]
+    assert network.report == winner == network.report
+    assert network.report.model_dump() == winner.model_dump()
+    page = network.report()
+    assert page == network.path.with_suffix(".html")
+    assert {MARKUP, "Provenance"} <= set(Elements(page.read_text()).texts)
+    with pytest.raises(tinymlaas.UsageError, match=r"name a FILE\.html"):
+        network.report("report.pdf")
+
+
+def test_export_writes_what_the_command_writes(network, home, tmp_path):
+    ours = Path(network.export("arduino", tmp_path / "python", version="2.0.0").path)
+    home("export", network.path, "--as", "arduino", "--version", "2.0.0", "-o", tmp_path)
+    assert ours.read_bytes() == (tmp_path / ours.name).read_bytes()
+    with pytest.raises(tinymlaas.UsageError, match="no export format 'make'"):
+        network.export("make")
+
+
+@pytest.mark.wide("text")
+@pytest.mark.parametrize(
+    ("model", "y"),
+    [
+        (tree.DecisionTreeClassifier(), np.array(["ok", "worn"])[SCORES.argmax(1)]),
+        (tree.DecisionTreeClassifier(), np.array([-1, 7])[SCORES.argmax(1)]),
+        (tree.DecisionTreeClassifier(), SCORES[:, 0] > 0),
+        (linear_model.Ridge(), 1000 + 50 * SCORES[:, 0]),
+        (linear_model.Ridge(), 50 * SCORES),
+    ],
+    ids=["text", "numbers", "booleans", "regression", "two-targets"],
+)
+def test_predict_equals_the_estimators_even_after_the_file_is_gone(model, y, tmp_path):
+    module = tinymlaas.compile(model.fit(FRAME, y), "host", tmp_path, **NATIVE)
+    module.path.unlink()
+    expected, module = model.predict(FRAME), pickle.loads(pickle.dumps(module))
+    found = module.predict(REORDERED), module.predict(REORDERED.iloc[5])
+    assert found[0].shape == expected.shape
+    if expected.dtype.kind == "f":
+        assert found[0] == pytest.approx(expected, abs=1e-2)
+        assert found[1] == pytest.approx(expected[5], abs=1e-2)
+    else:
+        assert (found[0].tolist(), found[1]) == (expected.tolist(), expected[5])
+
+
+def test_a_model_that_is_too_large_is_rejected_with_next_steps(tmp_path):
+    large = make_network(np.random.default_rng(0).normal(size=(64, 32)).astype(np.float32))
+    with pytest.raises(tinymlaas.Rejection) as raised:
+        tinymlaas.compile(large, M4, tmp_path, flash_size="4k", **NATIVE)
+    cause, *_, int8, boards = raised.value._render_traceback_()
+    assert cause.startswith("Rejection: needs ")
+    assert 'calibration="SAMPLES.npz"' in int8
+    assert "'tinymlaas fit MODEL'" in boards
+    assert raised.value.__notes__ == list(raised.value.hints)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("on_terminal", "argument", "is_shown"),
+    [(True, "None", True), (True, "False", False), (False, "None", False)],
+)
+def test_progress_is_shown_only_on_a_terminal(on_terminal, argument, is_shown, cli):
+    (cli.home / "net.onnx").write_bytes(make_network())
+    call = f"tinymlaas.compile('net.onnx', 'host', compiler='native', progress={argument})"
+    read, write = pty.openpty() if on_terminal else os.pipe()
+    with subprocess.Popen(
+        [sys.executable, "-c", f"import tinymlaas; print({call})"],
+        cwd=cli.home,
+        env=cli.environment | {"TERM": "xterm"},
+        stdout=subprocess.PIPE,
+        stderr=write,
+    ) as program:
+        os.close(write)
+        shown = b""
+        try:
+            while part := os.read(read, 4096):
+                shown += part
+        except OSError:  # how a terminal says that its other end is closed
+            pass
+        os.close(read)
+        (line,) = program.stdout.readlines()
+    assert line.startswith(b"<CompiledModel net-host.zip; verified; ")
+    assert b"candidates" in shown if is_shown else shown == b""

@@ -1,0 +1,96 @@
+"""Lays out a compiled module for a notebook, as HTML and as plain text.
+
+The words are those of `tinymlaas compile --profile`, with options spelt for Python.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import dataclass
+from pathlib import Path
+
+from tinymlaas.client.report_text import LAYER_PROFILE_COLUMNS, layer_profile_cells
+from tinymlaas.client.reports import summary
+from tinymlaas.client.reports.layer_names import rename_layers
+from tinymlaas.client.reports.templating import Templates, sanitise
+from tinymlaas.client.running.profiles import profile_of
+from tinymlaas.contract.device import DeviceProfile
+from tinymlaas.contract.report import CompileResult
+from tinymlaas.contract.spelling import PYTHON
+from tinymlaas.contract.timing import ModuleProfile
+from tinymlaas.module.archive import Archive
+
+_MAX_LAYERS = 40
+_MAX_NAME_CHARS = 60
+_LABEL_COLUMNS = 12
+_NAME_COLUMNS = 2
+_HEADINGS = ("layer", "operator", *LAYER_PROFILE_COLUMNS)
+_TEMPLATES = Templates()
+
+
+@dataclass(frozen=True)
+class ModuleDisplay:
+    """The labelled `facts` of a module, and a table of its `layers`, without `omitted` others."""
+
+    file: str
+    verdict: str
+    facts: Sequence[tuple[str, str]]
+    layers: Sequence[Sequence[str]]
+    omitted: int
+
+    def to_html(self) -> str:
+        """Return an HTML fragment that takes its colours from the page, and has no script."""
+        values = {"headings": _HEADINGS, "name_columns": _NAME_COLUMNS, "footnote": self._footnote}
+        return _TEMPLATES.render_page("module.html", **vars(self), **values).decode()
+
+    def to_text(self) -> str:
+        """Return the same as lines of text."""
+        facts = (("module", self.file), *self.facts)
+        lines = [f"{label:<{_LABEL_COLUMNS}}{sanitise(text)}" for label, text in facts]
+        if self.layers:
+            rows = [_HEADINGS, *([*map(sanitise, row)] for row in self.layers)]
+            widths = [max(map(len, column)) for column in zip(*rows, strict=True)]
+            align = [str.ljust if at < _NAME_COLUMNS else str.rjust for at in range(len(widths))]
+            lines.append("")
+            for row in rows:
+                lines.append(
+                    "  ".join(f(*cell) for f, *cell in zip(align, row, widths, strict=True))
+                )
+        return "\n".join([*lines, self._footnote] if self.omitted else lines)
+
+    @property
+    def _footnote(self) -> str:
+        return f"and {self.omitted:,} faster layers; the report has all"
+
+
+def describe_module(
+    path: Path,
+    result: CompileResult,
+    remarks: Iterable[str],
+    board: DeviceProfile,
+    archive: Archive,
+    layer_names: Mapping[str, str],
+) -> ModuleDisplay:
+    """Return what is shown of the module at `path`, which is the winner of `result`."""
+    facts = [
+        (label, PYTHON(text)) for label, text in summary.brief(result, board, archive.manifest)
+    ]
+    facts += [("note", each) for each in summary.notes_to_show(remarks, details=False)]
+    profile = profile_of(archive, board)
+    layers = _list_slowest_layers(rename_layers(profile, result, layer_names)) if profile else []
+    omitted = len(profile.layers) - len(layers) if profile else 0
+    verdict = result.candidates[result.chosen or 0].verdict
+    return ModuleDisplay(str(path), verdict, facts, layers, omitted)
+
+
+def _list_slowest_layers(profile: ModuleProfile) -> list[tuple[str, ...]]:
+    """Return a row for each of the layers with the most cycles, in the model's order."""
+    by_cycles = sorted(enumerate(profile.layers), key=lambda each: -each[1].cycles)
+    return [
+        (_shorten(layer.name), layer.operator, *layer_profile_cells(layer, profile))
+        for _, layer in sorted(by_cycles[:_MAX_LAYERS], key=lambda each: each[0])
+    ]
+
+
+def _shorten(name: str) -> str:
+    return name if len(name) <= _MAX_NAME_CHARS else f"{name[: _MAX_NAME_CHARS - 1]}…"
