@@ -73,12 +73,15 @@ nav:
   - Home: index.md
   - Getting started:
       - quickstart.md
+      - notebooks.md
       - doctor.md
       - windows-macos.md
       - troubleshooting.md
   - Tutorials:
+      - tutorials/setup.md
       - tutorials/pytorch.md
       - tutorials/keras.md
+      - tutorials/firmware.md
       - tutorials/scikit-learn.md
       - motion.md
   - Guides:
@@ -137,11 +140,13 @@ nav:
       - Processes of a farm: reference/farm.md
       - Kubernetes: reference/kubernetes.md
       - Farm messages: reference/messages.md
+      - AMQP: reference/amqp.md
       - Codes of messages: reference/codes.md
       - Device image format: device-image-format.md
       - Metrics: reference/metrics.md
       - Model formats: reference/model-formats.md
       - Sample files: reference/sample-files.md
+      - Sensor logs and tables: reference/sensor-logs.md
       - Front ends and streams: reference/front-ends.md
       - Accelerators: reference/accelerators.md
       - Compilers: reference/compilers.md

@@ -56,15 +56,20 @@ def test_titled_code_block_is_saved_as_a_file_and_not_run(tmp_path: Path) -> Non
 
 @pytest.mark.slow
 @pytest.mark.parametrize(
-    ("name", "last_line"),
+    ("name", "board", "last_line"),
     [
-        ("pytorch", "an image of 6 is recognised as six"),
-        ("keras", "an image of 6 is recognised as six"),
-        ("scikit-learn", "window 6: upright row"),
+        ("pytorch", "Nucleo-F446RE", "an image of 6 is recognised as six"),
+        ("keras", "micro:bit", "an image of 6 is recognised as six"),
+        ("scikit-learn", None, "window 6: upright row"),
     ],
 )
-def test_a_tutorial_ends_in_firmware_that_prints_the_classes(name: str, last_line: str) -> None:
-    page = page_of(f"docs/tutorials/{name}.md")
+def test_a_tutorial_ends_in_firmware_that_prints_the_classes(
+    name: str, board: str | None, last_line: str
+) -> None:
+    page = page_of("docs/tutorials/setup.md") + page_of(f"docs/tutorials/{name}.md")
+    if board is not None:
+        common, *boards = page_of("docs/tutorials/firmware.md").split("\n### ")
+        page += common + next(each for each in boards if each.startswith(board))
     *_, firmware = steps(page)
     assert firmware.command.startswith("qemu-system-arm ")
     assert firmware.shown[-1] == last_line
@@ -84,6 +89,7 @@ def test_a_tutorial_ends_in_firmware_that_prints_the_classes(name: str, last_lin
         "docs/time-and-energy.md",
         "docs/linux.md",
         "docs/client.md",
+        "docs/notebooks.md",
         "docs/evidence.md",
         "docs/ethos-u.md",
         "docs/exports.md",
@@ -125,6 +131,18 @@ def test_a_newcomer_follows_the_readme_and_then_the_quickstart() -> None:
         for page in map(page_of, ("README.md", "docs/quickstart.md")):
             assert run(page, folder, environment_of(folder), SECONDS) == []
         firmware_compiles(folder, page_of("docs/quickstart.md"))
+        assert run_readme_firmware(folder) == "species 2\n"
+
+
+def run_readme_firmware(folder: Path) -> str:
+    """Run the README's C on this machine, with the sources that its Python has exported."""
+    (code,) = blocks(page_of("README.md"), "c")
+    includes = '#include <stdio.h>\n#include <string.h>\n#include "iris.h"\n'
+    (folder / "iris.c").write_text(f"{includes}int main(void) {{\n{code}}}\n")
+    sources = folder.glob("iris-cmake/src/*.c")
+    command = ["gcc", "-Wall", "-Werror", "-Iiris-cmake/include", "iris.c", *sources, "-lm"]
+    subprocess.run(command, cwd=folder, check=True, timeout=60)
+    return subprocess.check_output([folder / "a.out"], text=True, timeout=60)
 
 
 def firmware_compiles(folder: Path, page: str) -> None:
