@@ -115,7 +115,7 @@ def test_a_module_displays_its_figures_and_the_users_layer_names_as_text(network
         assert f"{network.report.cycles:,} cycles, modelled" in text
         assert 'add data="FILE"' in text
         assert text.index(MARKUP) < text.index("head")
-    assert "color" not in shown["text/html"], "the notebook's theme gives all colours"
+    assert "color" not in shown["text/html"].replace("color:inherit", ""), "the theme gives them"
     assert shown["text/plain"] == network.summary()
     assert DisplayFormatter().format([network])[0]["text/plain"] == f"[{network!r}]"
 

@@ -53,9 +53,8 @@ class ModuleDisplay:
             align = [str.ljust if at < _NAME_COLUMNS else str.rjust for at in range(len(widths))]
             lines.append("")
             for row in rows:
-                lines.append(
-                    "  ".join(f(*cell) for f, *cell in zip(align, row, widths, strict=True))
-                )
+                cells = zip(align, row, widths, strict=True)
+                lines.append("  ".join(pad(cell, width) for pad, cell, width in cells))
         return "\n".join([*lines, self._footnote] if self.omitted else lines)
 
     @property
