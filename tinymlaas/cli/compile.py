@@ -234,7 +234,7 @@ def _profile(output: Output, module: str, board: DeviceProfile) -> ModuleProfile
     archive = read_archive(Path(module).read_bytes())
     found = profile_of(archive, board)
     if found is None or record_of(archive.manifest.target.core).small:
-        why = "it needs a Cortex-M or RV32 board, a QEMU with plugins, and this machine's gcc"
+        why = "it needs a Cortex-M or RV32 board, and Unicorn or a QEMU with plugins and gcc"
         output.notices((f"no profile by layer: {why}",))
     elif not found.layers:
         compiler = archive.manifest.compiler.name

@@ -6,7 +6,7 @@ from tinymlaas.contract.accelerators import ETHOS_U
 from tinymlaas.contract.compiler import Estimate
 from tinymlaas.contract.device import CapabilityClass
 from tinymlaas.contract.errors import ToolchainError, ToolNotInstalled
-from tinymlaas.system import extras, tool_paths, zig
+from tinymlaas.system import tool_paths
 from tinymlaas.targets import simulator_choice as choice
 from tinymlaas.targets.core_record import CoreFamily
 from tinymlaas.targets.cores import record_of
@@ -46,10 +46,11 @@ def _choose_simulator(machine: Machine, target: CapabilityClass) -> Machine:
             return choice.in_unicorn(machine)
         way_on = f"unset {choice.VARIABLE} to use QEMU" if forced else install
         raise CannotSimulate(f"Unicorn cannot run {npu or target.core}: {way_on}")
-    if possible and not forced and not tool_paths.find_tool(machine.emulator):
+    if possible and not tool_paths.find_tool(machine.emulator):
         raise ToolNotInstalled(
             f"{machine.emulator} is not installed",
-            remedy=f"{install}, or without root: {extras.install_command(zig.EXTRA)}",
+            remedy=install,
+            alternatives=(choice.how_to_use_unicorn(),),
         )
     return machine
 

@@ -33,7 +33,8 @@ def test_doctor_gives_install_commands_and_errors_point_to_doctor(cli: Cli, tmp_
     folder = tmp_path / "bin"
     folder.mkdir()
     (folder / "bwrap").symlink_to(shutil.which("bwrap"))
-    ran = cli("doctor", "--json", PATH=str(folder), TINYMLAAS_TOOLCHAIN="gcc")
+    from_debian = {"TINYMLAAS_TOOLCHAIN": "gcc", "TINYMLAAS_SIMULATOR": "qemu"}
+    ran = cli("doctor", "--json", PATH=str(folder), **from_debian)
     assert (ran.status, ran.json["compiles"]) == (1, False)
     found = by_name(ran.json)
     assert found["sandbox"]["ok"]
@@ -41,6 +42,7 @@ def test_doctor_gives_install_commands_and_errors_point_to_doctor(cli: Cli, tmp_
     assert all("apt-get install " in each["remedy"] for each in tools)
     package = subprocess.check_output(["dpkg", "-S", "/usr/bin/arm-none-eabi-gcc"], text=True)
     assert package.partition(":")[0] in found["arm-none-eabi-gcc"]["remedy"].split()
+    assert "Unicorn" in found["qemu-system-arm"]["alternatives"][0]
 
     assert "apt-get install bubblewrap\n" in cli("doctor", PATH=str(tmp_path)).out
     failed = cli("inspect", ROOT / "examples/digits/digits.onnx", PATH=str(tmp_path))

@@ -21,6 +21,7 @@ from tinymlaas.settings.sandbox import configure_sandbox, find_disabling_variabl
 from tinymlaas.system import extras
 from tinymlaas.system import host as host_system
 from tinymlaas.system.sandbox_choice import WAY_ON
+from tinymlaas.targets import simulator_choice as choice
 from tinymlaas.targets.core_record import CoreFamily
 from tinymlaas.targets.cores import cores_in_families, record_of
 from tinymlaas.workers.compilers.built_in_table import BUILT_IN, FOR_ACCELERATORS
@@ -28,7 +29,7 @@ from tinymlaas.workers.compilers.built_in_table import BUILT_IN, FOR_ACCELERATOR
 Area = Literal["system", "sandbox", "toolchains", "simulators", "compilers", "farm"]
 _PROBE_SECONDS = 30.0
 # What the boards of `make laptop` need besides the sandbox and a compiler.
-_CORTEX_M = ("arm-none-eabi-gcc", "qemu-system-arm")
+_ARM_GCC, _ARM_QEMU = "arm-none-eabi-gcc", "qemu-system-arm"
 
 
 class Finding(Model):
@@ -98,10 +99,11 @@ def run_checks(test: FarmOptions = FarmOptions(), *, farm_only: bool = False) ->
     found = [] if farm_only else [*_check_this_machine()]
     works = {each.name for each in found if each.ok}
     has_compiler = any(each.ok and each.area == "compilers" for each in found)
+    simulates = not works.isdisjoint((_ARM_QEMU, choice.UNICORN))
     usable, farm = _check_farm(test) if named else (None, [])
     return Diagnosis(
         system=f"{platform.system()} {platform.machine()}, Python {platform.python_version()}",
-        compiles=has_compiler and works >= {"sandbox", *_CORTEX_M},
+        compiles=has_compiler and simulates and works >= {"sandbox", _ARM_GCC},
         farm=usable,
         findings=(*found, *farm),
         notes=() if farm_only else tuple(_notes()),
@@ -185,10 +187,17 @@ def _check_simulators() -> Iterator[Finding]:
     from tinymlaas.verify.simulators import mspdebug
 
     served: dict[tuple[str, str], list[Core]] = {}
+    replaceable: set[str] = set()
+    in_unicorn: list[Core] = []
     for core in Core:
         record = record_of(core)
         for machine in record.machines[:1]:
+            if machine.unicorn_cpu and choice.unicorn_replaces(machine.emulator):
+                in_unicorn.append(core)
+                continue
             served.setdefault((machine.emulator, machine.package), []).append(core)
+            if machine.unicorn_cpu:
+                replaceable.add(machine.emulator)
         if record.runner:
             served.setdefault((record.runner, record.tools.packages), []).append(core)
     served[avr_chips.SIMAVR, avr_chips.SIMAVR] = [*cores_in_families(CoreFamily.AVR)]
@@ -205,8 +214,15 @@ def _check_simulators() -> Iterator[Finding]:
             )
         return done.stdout.partition("\n")[0]
 
+    if in_unicorn:
+        yield _try_run("simulators", choice.UNICORN, ", ".join(in_unicorn), choice.unicorn_version)
     for (program, package), cores in served.items():
-        yield _try_run("simulators", program, ", ".join(cores), partial(version, program, package))
+        found = _try_run(
+            "simulators", program, ", ".join(cores), partial(version, program, package)
+        )
+        if program in replaceable and not found.ok:
+            found = found.model_copy(update={"alternatives": (choice.how_to_use_unicorn(),)})
+        yield found
 
 
 def _check_compilers() -> Iterator[Finding]:

@@ -1,1 +1,1 @@
-"""The cycle model: traces an inference in QEMU and adds up the cycles of its instructions."""
+"""The cycle model: traces an inference in a simulator and adds up its instructions' cycles."""

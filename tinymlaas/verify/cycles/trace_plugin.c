@@ -3,6 +3,7 @@
 #include <stdio.h>
 #include <stdlib.h>
 
+#define MAX_INSTRUCTIONS UINT64_C(3000000000)
 #include "tracer.h"
 
 /* QEMU's interface (docs/devel/tcg-plugins.rst). Distributions do not ship its header. */

@@ -15,15 +15,13 @@
 #include <stddef.h>
 #include <stdint.h>
 
-/* The file that includes this one defines these. */
+/* The file that includes this one defines these, and MAX_INSTRUCTIONS: a longer inference is not
+ * traced, as that could take it past the time limit. */
 static void *zeroed(size_t count, size_t size);
 static void write_text(const char *text);
 static void end_trace(void);
 
 enum { SIZES = 16, WIDTHS = 3, NARROWEST = 3, CODE_SHIFT = 5, ARENA_SHIFT = 5 };
-
-/* A longer inference is not traced, as that could take it past the time limit. */
-#define MOST_INSTRUCTIONS UINT64_C(3000000000)
 
 struct range {
   uint32_t begin, end;
@@ -184,7 +182,7 @@ static inline void trace_block(struct block *block) {
     state = WAITING, previous = NULL;
     return;
   }
-  if (within(caller, begin) || instructions > MOST_INSTRUCTIONS) {
+  if (within(caller, begin) || instructions > MAX_INSTRUCTIONS) {
     write_layer();
     if (within(caller, begin)) write_text("end\n");
     state = DONE;

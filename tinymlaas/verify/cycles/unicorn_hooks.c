@@ -3,6 +3,7 @@
  * They count instructions, run the tracer, and raise the faults that Unicorn lacks. They use no C
  * library, since zig would first have to build one: the script lends them what they need.
  */
+#define MAX_INSTRUCTIONS UINT64_C(400000000)
 #include "tracer.h"
 
 #ifdef _WIN32

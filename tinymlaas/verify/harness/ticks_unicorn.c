@@ -5,12 +5,9 @@
 
 void ticks_start(void) {}
 
+/* The count changes only between blocks of code, so its halves match. */
 struct ticks ticks_now(void) {
-  struct ticks now;
-  do {
-    now.coarse = COUNTER[1];
-    now.fine = COUNTER[0];
-  } while (now.coarse != COUNTER[1]); /* the lower half wrapped in between */
+  const struct ticks now = {COUNTER[0], COUNTER[1]};
   return now;
 }
 

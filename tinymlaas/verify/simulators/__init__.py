@@ -1,1 +1,1 @@
-"""Runs a module with the test harness in QEMU, simavr, mspdebug or a native process."""
+"""Runs a module with the test harness in QEMU, Unicorn, simavr, mspdebug or a native process."""

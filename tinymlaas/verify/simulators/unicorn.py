@@ -6,6 +6,7 @@ import json
 from pathlib import Path
 
 from tinymlaas.contract.device import CapabilityClass, Fpu
+from tinymlaas.contract.errors import ToolchainError
 from tinymlaas.system import tool_paths, tools
 from tinymlaas.targets.cores import record_of
 from tinymlaas.targets.machines import Machine
@@ -14,6 +15,7 @@ from tinymlaas.verify.cycles.trace import TRACE_FILE, Trace
 from tinymlaas.verify.run_job import INPUTS, OUTPUTS, RunFolder
 
 _SCRIPT = Path(__file__).with_name("unicorn_script.py")
+_OWN_ERROR = 70  # the exit status if Unicorn or the script has failed, and not the module
 _SETTINGS, _HOOKS = "unicorn.json", "hooks.dll"  # Windows needs the ending, others ignore it
 
 # Instructions as a mask and a value for their first four bytes, read as a little-endian number.
@@ -43,7 +45,12 @@ _RISCV_DOUBLE: _Patterns = (
 def run_program(
     bench: RunFolder, machine: Machine, program: Path, hooks: bytes, trace: Trace | None
 ) -> tools.CompletedTool:
-    """Run `program` on `machine` with the compiled `hooks`; runs in the sandbox."""
+    """Run `program` on `machine` with the compiled `hooks`; runs in the sandbox.
+
+    Raises:
+        ToolchainError: Unicorn cannot be loaded, or has failed.
+        RunFailed: the program did not end in time.
+    """
     target = bench.module.target
     thumb = bool(record_of(target.core).thumb)
     settings = {
@@ -61,11 +68,15 @@ def run_program(
         "word_aligned": [n for each in _THUMB_WORD_ALIGNED for n in each],
         "trace": trace.settings() if trace else (),
         "trace_file": TRACE_FILE,
+        "own_error": _OWN_ERROR,
     }
     (bench.folder / _SETTINGS).write_text(json.dumps(settings), encoding="utf-8")
     (bench.folder / _HOOKS).write_bytes(hooks)
     command = [tool_paths.python_executable(), "-I", "-S", str(_SCRIPT), _SETTINGS]
-    return bench.run_command(command, machine.name, simulated=True)
+    done = bench.run_command(command, machine.name, simulated=True)
+    if done.returncode == _OWN_ERROR:
+        raise ToolchainError(f"Unicorn has failed: {done.stderr.strip()[:200]}")
+    return done
 
 
 def _absent_instructions(target: CapabilityClass, *, thumb: bool) -> _Patterns:

@@ -7,6 +7,7 @@ Unicorn is only a core. This adds memory, a counter of instructions, semihosting
 the firmware's fault handler. The exit status and standard error are the firmware's.
 """
 
+# ruff: noqa: E402 - the settings say where Unicorn is
 from __future__ import annotations
 
 import contextlib
@@ -21,6 +22,15 @@ from typing import Any, BinaryIO
 with open(sys.argv[1], encoding="utf-8") as _file:
     SETTINGS = json.load(_file)
 sys.path.append(SETTINGS["packages"])
+
+
+def exit_for_own_error(kind: type[BaseException], error: BaseException, _: object) -> None:
+    """End with one line and the status that says that the firmware is not at fault."""
+    print(f"{kind.__name__}: {error}", file=sys.stderr, flush=True)
+    os._exit(SETTINGS["own_error"])
+
+
+sys.excepthook = exit_for_own_error
 
 import unicorn as uc
 from unicorn import arm_const as arm
