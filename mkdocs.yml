@@ -151,6 +151,8 @@ nav:
       - Accelerators: reference/accelerators.md
       - Compilers: reference/compilers.md
       - Plugin interface: reference/plugin-interface.md
+      - Verification: reference/verification.md
+      - Runs on a board: reference/board-runs.md
       - Board profiles: reference/board-profiles.md
       - Boards: reference/boards.md
       - Formats, targets and options: reference/combinations.md

@@ -237,7 +237,8 @@ VARIABLES = (
     Variable(
         "TINYMLAAS_SIMULATOR",
         "command line, scheduler, workers",
-        "`qemu` or `unicorn`: the simulator for Cortex-M and RV32",
+        "`qemu` or `unicorn`: the [simulator](verification.md#choose-the-simulator) for Cortex-M "
+        "and RV32",
         "QEMU if it is installed, else Unicorn",
     ),
     Variable(

@@ -91,6 +91,7 @@ def test_a_tutorial_ends_in_firmware_that_prints_the_classes(
         "docs/client.md",
         "docs/notebooks.md",
         "docs/evidence.md",
+        "docs/verified.md",
         "docs/ethos-u.md",
         "docs/exports.md",
         "docs/fpga.md",

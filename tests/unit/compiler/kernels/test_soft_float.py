@@ -1,4 +1,4 @@
-"""Float layers in integer arithmetic keep the error bound of docs/verified.md, against float64.
+"""Float layers in integer arithmetic keep the manual's error bound, against float64.
 
 The C is plain, so this machine runs it, with a trap for undefined behaviour.
 """
