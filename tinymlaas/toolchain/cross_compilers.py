@@ -26,6 +26,11 @@ _CLANG_TARGETS = {
     "EM_ARM": (("--target=arm-none-eabi", "-meabi", "gnu"), "arm-linux-musl"),
     "EM_RISCV": (("--target=riscv32-unknown-elf",), "riscv32-linux-musl"),
 }
+_CLANG_FLAGS = (
+    *("-nostdinc", "-fno-addrsig"),
+    "-fgnuc-version=8",  # the kernels ask for unrolling from this version on
+    *("-mllvm", "-pre-RA-sched=source"),  # for Armv6-M it would load all values first, and spill
+)
 _NOT_FOR_LLD = ("-nostartfiles", "-lm", "--no-warn-rwx-segments")
 _ONLY_FOR_GCC = re.compile(
     r"--specs=.*|--param=.*"
@@ -115,7 +120,7 @@ class ZigToolchain(Toolchain):
         options, musl = _CLANG_TARGETS[self.elf_machine[0]]
         folders = ("include", f"libc/include/{musl}", "libc/include/generic-musl")
         return [
-            *(program, "clang", *options, "-fno-addrsig", "-nostdinc"),
+            *(program, "clang", *options, *_CLANG_FLAGS),
             *(f"-isystem{Path(program).parent / 'lib' / folder}" for folder in folders),
             *(flag for flag in flags if not _ONLY_FOR_GCC.fullmatch(flag)),
         ]

@@ -2,6 +2,7 @@
 SECTIONS
 {
   /DISCARD/ : { *(.comment .note* .ARM.* .riscv.* .eh_frame* .gnu.* .dyn* .hash .interp) }
+  /DISCARD/ : { *(.rel*.dyn .rel*.plt) } /* empty, but LLD refuses to mix them with constants */
   . = BASE;
   .image : {
     *(.rodata .rodata.* .srodata .srodata.* .weights .weights.*)

@@ -12,6 +12,7 @@ from tinymlaas.models.arrays import Array
 from tinymlaas.module.archive import Archive
 from tinymlaas.module.archive_layout import header_path
 from tinymlaas.module.source_list import SOURCE_LIST_PATH
+from tinymlaas.system.host import is_linux
 from tinymlaas.toolchain.cross_compilers import toolchain_for
 from tinymlaas.toolchain.library_job import Recipe, make_library
 from tinymlaas.verify.run import RunResult, run_module
@@ -33,14 +34,14 @@ class HostLibrary:
 
     @staticmethod
     def of(archive: Archive) -> HostLibrary | None:
-        """Compile a module's sources for this machine in the sandbox; None unless all are plain C.
+        """Compile a module's sources in the sandbox; None unless all are plain C and this is Linux.
 
         Raises:
             Failure: they do not compile here.
         """
         files = {p: c for p, c in archive.members.items() if p.startswith(("src/", "include/"))}
         units = tuple(path.removeprefix("src/") for path in files if path.endswith(".c"))
-        if SOURCE_LIST_PATH in archive.members or not units:
+        if SOURCE_LIST_PATH in archive.members or not units or not is_linux():
             return None
         flags = (*toolchain_for(Core.HOST).cflags(_HOST), "-Iinclude", "-fno-strict-aliasing")
         recipe = Recipe(archive.manifest.name, Core.HOST, files, units, flags, {}, {}, False, ())
