@@ -13,6 +13,8 @@ from tests.integration.cli.runner import Cli
 from tests.integration.toolchain.test_own_toolchain import VERSION, toolchain
 from tests.unit.project.project import ROOT
 from tinymlaas.client.doctor import checks
+from tinymlaas.system import zig
+from tinymlaas.targets import simulator_choice
 
 
 def by_name(report: dict) -> dict[str, dict]:
@@ -47,6 +49,27 @@ def test_doctor_gives_install_commands_and_errors_point_to_doctor(cli: Cli, tmp_
     assert "apt-get install bubblewrap\n" in cli("doctor", PATH=str(tmp_path)).out
     failed = cli("inspect", ROOT / "examples/digits/digits.onnx", PATH=str(tmp_path))
     assert "tinymlaas doctor" in failed.err.splitlines()[-1]
+
+
+def test_doctor_finds_a_machine_with_only_zig_and_unicorn_ready(cli: Cli, tmp_path: Path) -> None:
+    (tmp_path / "bwrap").symlink_to(shutil.which("bwrap"))
+    ran = cli("doctor", "--json", PATH=str(tmp_path))
+    assert (ran.status, ran.json["compiles"]) == (0, True)
+    found = by_name(ran.json)
+    assert found["zig"]["detail"].startswith("zig (clang ")
+    assert {"cortex-m4", "rv32imc"} <= set(found["unicorn"]["serves"].split(", "))
+    helium = found["qemu-system-arm"]
+    assert (helium["ok"], helium["serves"]) == (False, "cortex-m55")
+
+
+def test_doctor_offers_the_pip_extra_for_missing_tools(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("PATH", "")
+    monkeypatch.setattr(zig, "find_program", lambda: None)
+    monkeypatch.setattr(simulator_choice, "unicorn_folder", lambda: None)
+    found = {each.name: each for each in (*checks._check_toolchains(), *checks._check_simulators())}
+    for tool in ("arm-none-eabi-gcc", "riscv64-unknown-elf-gcc", "qemu-system-arm"):
+        assert "[standalone]" in found[tool].alternatives[0]
+    assert not found["avr-gcc"].alternatives
 
 
 def test_a_toolchain_on_the_path_is_offered_and_a_chosen_one_is_shown(

@@ -15,10 +15,11 @@ from typing import Literal
 
 from tinymlaas import settings
 from tinymlaas.contract.base import Model
+from tinymlaas.contract.compiler_names import NATIVE
 from tinymlaas.contract.device import Core
 from tinymlaas.contract.errors import NotInstalled, TinymlaasError, ToolchainError, UsageError
 from tinymlaas.settings.sandbox import configure_sandbox, find_disabling_variable, has_job_runner
-from tinymlaas.system import extras
+from tinymlaas.system import extras, zig
 from tinymlaas.system import host as host_system
 from tinymlaas.system.sandbox_choice import WAY_ON
 from tinymlaas.targets import simulator_choice as choice
@@ -28,8 +29,6 @@ from tinymlaas.workers.compilers.built_in_table import BUILT_IN, FOR_ACCELERATOR
 
 Area = Literal["system", "sandbox", "toolchains", "simulators", "compilers", "farm"]
 _PROBE_SECONDS = 30.0
-# What the boards of `make laptop` need besides the sandbox and a compiler.
-_ARM_GCC, _ARM_QEMU = "arm-none-eabi-gcc", "qemu-system-arm"
 
 
 class Finding(Model):
@@ -97,17 +96,23 @@ def run_checks(test: FarmOptions = FarmOptions(), *, farm_only: bool = False) ->
             f"{settings.AMQP_VARIABLE} and the store's variables"
         )
     found = [] if farm_only else [*_check_this_machine()]
-    works = {each.name for each in found if each.ok}
-    has_compiler = any(each.ok and each.area == "compilers" for each in found)
-    simulates = not works.isdisjoint((_ARM_QEMU, choice.UNICORN))
     usable, farm = _check_farm(test) if named else (None, [])
     return Diagnosis(
         system=f"{platform.system()} {platform.machine()}, Python {platform.python_version()}",
-        compiles=has_compiler and simulates and works >= {"sandbox", _ARM_GCC},
+        compiles=_compiles_for_cortex_m(found),
         farm=usable,
         findings=(*found, *farm),
         notes=() if farm_only else tuple(_notes()),
     )
+
+
+def _compiles_for_cortex_m(found: list[Finding]) -> bool:
+    """Return whether the sandbox, a compiler, and the tools for the first Cortex-M core work."""
+    core = cores_in_families(CoreFamily.CORTEX_M)[0]
+    works = [each for each in found if each.ok]
+    areas = {each.area for each in works if each.area in ("sandbox", "compilers")}
+    areas |= {each.area for each in works if core in each.serves.split(", ")}
+    return areas == {"sandbox", "compilers", "toolchains", "simulators"}
 
 
 def _check_this_machine() -> Iterator[Finding]:
@@ -125,7 +130,7 @@ def _check_this_machine() -> Iterator[Finding]:
         return
     from tinymlaas.system import tool_paths
 
-    tool_paths.user_toolchain_folders()  # a wrong choice is one error, not one for each tool
+    tool_paths.variable_for_jobs()  # a wrong choice is one error, not one for each tool
     configure_sandbox()
     yield _try_run("sandbox", "sandbox", "every model", _check_sandbox)
     yield from _check_toolchains()
@@ -144,7 +149,7 @@ def _try_run(area: Area, name: str, serves: str, attempt: Callable[[], str]) -> 
         detail, remedy = str(error), None
     except OSError as error:  # a program for another system
         detail, remedy = f"{error.filename}: {error.strerror}", None
-    if remedy is not None and host_system.is_linux():
+    if remedy and host_system.is_linux() and remedy != extras.install_command(zig.EXTRA):
         remedy = ("" if os.geteuid() == 0 else "sudo ") + remedy.removeprefix("sudo ")
     return Finding(
         area=area,
@@ -176,8 +181,12 @@ def _check_toolchains() -> Iterator[Finding]:
         found = toolchain.toolchain_for(core)
         return f"{found.version()} in {Path(found.path(found.compiler)).parent}"
 
+    served: dict[str, list[Core]] = {}
     for each, cores in toolchain.cores_by_toolchain().items():
         name = each.program(each.compiler) + (f" for {cores[0]}" if each.compiler != "gcc" else "")
+        name = "zig" if isinstance(each, toolchain.ZigToolchain) else name
+        served.setdefault(name, []).extend(cores)
+    for name, cores in served.items():
         yield _try_run("toolchains", name, ", ".join(cores), partial(version, cores[0]))
 
 
@@ -291,10 +300,12 @@ def _check_farm(test: FarmOptions) -> tuple[bool, list[Finding]]:
 
 
 def _notes() -> Iterator[str]:
-    if not host_system.is_linux():
+    if not has_job_runner():
         return
     from tinymlaas.system import tool_paths
 
+    if replaced := [name for name in tool_paths.ZIG_CAN_REPLACE if tool_paths.uses_zig(name)]:
+        yield f"zig replaces {' and '.join(replaced)}, and builds only for the compiler {NATIVE}"
     for name in tool_paths.COMPILERS:
         if theirs := tool_paths.find_unused_toolchain(name):
             yield (
