@@ -19,7 +19,7 @@ from tests.integration.compiler.operators.simulate import CORES
 from tests.support import libraries
 from tests.unit.compiler.operators.running import Oracle
 from tinymlaas.contract.compiler import Compiled, CompileTask
-from tinymlaas.contract.device import CapabilityClass, Core
+from tinymlaas.contract.device import CapabilityClass, Core, FloatAbi, Fpu
 from tinymlaas.contract.errors import Rejection, UnsupportedModel
 from tinymlaas.models.summary import inspect
 from tinymlaas.sandbox import job_files
@@ -35,6 +35,7 @@ SUPPLIED = "with kernels of TVM"
 KERNELS = ("portable", "tvm")
 # The C for each of these has a plain form, which this machine can run.
 TARGETS = {**CORES, **{c.value: CapabilityClass(core=c) for c in (Core.AVR, Core.HOST)}}
+TARGETS["rv32f"] = CapabilityClass(core=Core.RV32IMAFC, fpu=Fpu.SINGLE, float_abi=FloatAbi.HARD)
 _SIMULATED = 0.02  # the share of cases that run on a Cortex-M4 or M55, with its own instructions
 _GUARD = 256
 

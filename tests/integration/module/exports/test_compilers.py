@@ -50,7 +50,7 @@ _LEVELS = ("-O0", "-Os", "-O2", "-O3")
 # Debugging and profiling take a register, which Arm's assembly kernels have few of.
 _FRAME_POINTER = ("-Og -fno-omit-frame-pointer",)
 _SHORT_OF_REGISTERS = ("rpi-pico", "mps2-an386", "mps3-an547", "arduino-mega2560")
-_HANGS = ("arduino-mega2560", "digits", "clang", "-O0")  # the cause is not known; see exports.md
+_HANGS = ("arduino-mega2560", "digits", "clang", "-O0")  # the cause is unknown; see toolchains.md
 _QUICK = {
     ("rpi-pico", "mixed", "gcc", "-Os"),
     ("rpi-pico", "real", "gcc", "-Os"),

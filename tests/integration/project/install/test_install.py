@@ -6,10 +6,12 @@ import json
 import os
 import shutil
 import subprocess
+import zipfile
 from pathlib import Path
 
 import pytest
 
+from benchmarks import mlperf
 from tests.integration.project.install.installed import Installed, build, project
 from tests.integration.project.install.pythons import NEWEST, OLDEST, python
 from tests.support.optional import optional
@@ -59,14 +61,61 @@ def test_digits_example_runs_after_installing_the_wheel(tmp_path: Path, version:
 def test_digits_example_runs_after_installing_from_a_repository(
     tmp_path: Path, version: str
 ) -> None:
-    sources = project(tmp_path / "project")
+    installed = Installed(tmp_path, python(version))
+    installed.install(f"tinymlaas[laptop] @ {repository_url(tmp_path / 'project')}")
+    assert origin(installed)["vcs_info"]["vcs"] == "git"
+    float_and_int8(installed)
+
+
+def repository_url(folder: Path) -> str:
+    sources = project(folder)
     identity = ("-c", "user.name=test", "-c", "user.email=test@example.org")
     for words in (("init", "-q"), ("add", "-A"), (*identity, "commit", "-q", "-m", "all")):
         subprocess.run(["git", *words], cwd=sources, check=True, env=clean())
-    installed = Installed(tmp_path, python(version))
-    installed.install(f"tinymlaas[laptop] @ git+{sources.as_uri()}")
-    assert origin(installed)["vcs_info"]["vcs"] == "git"
-    float_and_int8(installed)
+    return f"git+{sources.as_uri()}"
+
+
+def bare_machine(installed: Installed) -> list[str]:
+    """Return the command prefix for an ordinary user who can make no namespaces.
+
+    The system's only programs are Python and sh, and only the home folder and /tmp are writable.
+    """
+    python, home = os.path.realpath(installed.python), str(installed.home)
+    return [
+        *(shutil.which("bwrap"), "--unshare-user", "--disable-userns", "--uid", "1000"),
+        *("--ro-bind", "/", "/", "--dev", "/dev", "--tmpfs", "/tmp"),
+        *("--tmpfs", "/usr/bin", "--tmpfs", "/usr/local/bin"),
+        *(word for path in (python, installed.folder) for word in ("--ro-bind", path, path)),
+        *("--symlink", python, "/usr/bin/python3", "--bind", home, home),
+        *("--ro-bind", os.path.realpath("/bin/sh"), "/usr/bin/sh"),
+    ]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("source", ["wheel", "repository"])
+def test_the_extra_standalone_needs_no_system_package(tmp_path: Path, source: str) -> None:
+    sources = tmp_path / "project"
+    if source == "wheel":
+        url = build("wheel", project(sources), tmp_path / "wheel").as_uri()
+    else:
+        url = repository_url(sources)
+    installed = Installed(tmp_path)
+    installed.install(f"tinymlaas[standalone] @ {url}")
+
+    def run(*words: object) -> dict:
+        command = (*bare_machine(installed), installed.tinymlaas, *words, "--json")
+        return json.loads(installed.run(*map(str, command), TINYMLAAS_NO_SANDBOX="1"))
+
+    assert run("doctor")["compiles"]
+    models = [DIGITS / "digits.onnx", *mlperf.FOLDER.glob("kws_int8.tflite")]
+    for model in models:
+        result = run("compile", shutil.copy(model, installed.home), "--board", BOARD)
+        assert result["candidates"][result["chosen"]]["status"] == "verified"
+        assert run("verify", result["module"])["signer"]
+        with zipfile.ZipFile(installed.home / result["module"]) as archive:
+            manifest = json.loads(archive.read("manifest.json"))
+        assert manifest["compiler"]["toolchain"].startswith("zig ")
+        assert manifest["verification"]["simulator"].startswith("Unicorn ")
 
 
 @pytest.mark.slow
