@@ -150,6 +150,8 @@ nav:
       - Front ends and streams: reference/front-ends.md
       - Accelerators: reference/accelerators.md
       - Compilers: reference/compilers.md
+      - Toolchains: reference/toolchains.md
+      - Modules: reference/modules.md
       - Plugin interface: reference/plugin-interface.md
       - Verification: reference/verification.md
       - Runs on a board: reference/board-runs.md

@@ -277,7 +277,7 @@ VARIABLES = (
         "TINYMLAAS_TOOLCHAIN",
         "command line, workers",
         "`gcc` or `zig` to force one, or folders with "
-        "[toolchains](../doctor.md#your-own-toolchain) of your own, separated as in `PATH`",
+        "[toolchains](toolchains.md) of your own, separated as in `PATH`",
         "the system's gcc, else zig",
     ),
     Variable(
