@@ -1,7 +1,8 @@
 """Finds the anomaly score that 1% of a user's normal samples exceed with a module.
 
 A simulator has time for few samples, and only the highest scores decide. So the reference scores
-all samples, and the module itself then scores the highest again.
+all samples, and the module itself then scores the highest again. A chip with its own arithmetic
+may rank the samples differently, so it scores all of them, and they are fewer.
 """
 
 from __future__ import annotations
@@ -47,6 +48,8 @@ def compute_threshold(
     file: UserFile,
     run: Run | None,
     sensor: Sensor | None = None,
+    *,
+    own_arithmetic: bool = False,
 ) -> AnomalyThreshold:
     """Compute an autoencoder module's anomaly threshold from the normal samples in `file`.
 
@@ -59,7 +62,8 @@ def compute_threshold(
     summary, number = task.summary, find_reconstruction_output(task.summary)
     real, left_out = _normal_samples(model, file, sensor)
     runs = budget.user_count(task)
-    count = min(len(real), max(_SCORED_PER_RUN * runs, ENOUGH_SAMPLES), _MAX_SAMPLES_SCORED)
+    most = runs if own_arithmetic else _SCORED_PER_RUN * runs
+    count = min(len(real), max(most, ENOUGH_SAMPLES), _MAX_SAMPLES_SCORED)
     real = real[np.arange(count) * len(real) // count]  # from all over the file: it may be sorted
     samples = [[each] for each in quantised(real, summary.inputs[0])]
     vectors = reference_for_user_samples(model, samples).vectors
@@ -70,7 +74,8 @@ def compute_threshold(
         )
     scores = anomaly_scores(to_real_values(vectors.outputs[number], summary.outputs[number]), real)
     if run is not None:
-        highest = np.argsort(-scores, kind="stable")[: min(runs, count // _SCORED_PER_RUN + 2)]
+        rescored = count if own_arithmetic else min(runs, count // _SCORED_PER_RUN + 2)
+        highest = np.argsort(-scores, kind="stable")[:rescored]
         outputs = np.stack([each[number] for each in run([samples[at] for at in highest])])
         reconstructed = to_real_values(outputs, summary.outputs[number])
         scores[highest] = anomaly_scores(reconstructed, real[highest])

@@ -299,15 +299,20 @@ class Stages:
         library: Library,
         proof: Evidence,
     ) -> AnomalyThreshold:
-        task, found = self._task, proof.verification
-        simulated = found is not None and found.level is not Level.HOST and not proof.by_vendor
+        task, found, runner = self._task, proof.verification, self._compiler
+        simulated = found is not None and found.level is not Level.HOST
 
         def run(samples: list[list[Array]]) -> Sequence[Sequence[Array]]:
+            if proof.by_vendor and isinstance(runner, VendorRunner):
+                members = _archive_members(library, task)
+                given = (task.name, task.target, compiled.options, compiled, samples)
+                return run_on_chip(runner, members, *given, sequence=False)[0].outputs
             module = (library, task.name, task.target, compiled)
             return run_module(*module, samples, cache=self._cache, sequence=False).outputs
 
         self._announce("scoring the normal samples")
-        return compute_threshold(task, files, normal, run if simulated else None, self._job.sensor)
+        asked = (task, files, normal, run if simulated else None, self._job.sensor)
+        return compute_threshold(*asked, own_arithmetic=proof.own_arithmetic is not None)
 
     def _link(self, compiled: Compiled, library: Library) -> Footprint:
         self._announce("linking for the board")

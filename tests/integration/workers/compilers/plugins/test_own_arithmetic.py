@@ -147,6 +147,22 @@ def test_coarse_arithmetic_needs_the_users_consent(tmp_path: Path, caches: Path)
 
 
 @pytest.mark.slow
+def test_anomaly_threshold_is_that_of_the_chips_own_arithmetic(
+    tmp_path: Path, caches: Path
+) -> None:
+    user, weights = make_user(tmp_path, caches), np.eye(8, dtype="f4") * np.float32(0.99)
+    nodes, constants = [make_node("Gemm", ["x", "w", "b"], ["y"])], {"w": weights, "b": 0 * FIT[0]}
+    (tmp_path / "net.onnx").write_bytes(float_onnx(nodes, (1, 8), (1, 8), constants))
+    normal = np.random.default_rng(1).uniform(-3, 3, (400, 8)).astype("f4")
+    np.savez(tmp_path / "fit.npz", x=normal)
+    stated = only_candidate(compile_net(user, "--anomaly-score", "--json"))["anomaly_threshold"]
+    # The NPU's steps are 1/32 for these inputs, and 1/128 for these weights.
+    on_npu, in_float = np.rint(normal * 32) / 32 * 127 / 128, normal * 0.99
+    alarms = [(np.mean((y - normal) ** 2, 1) > stated["value"]).sum() for y in (on_npu, in_float)]
+    assert (stated["samples"], stated["by_module"], alarms[0]) == (400, True, 4)
+    assert alarms[1] != 4
+
+
 def test_max_loss_leaves_out_the_calibration_samples(evaluated) -> None:
     ran = compile_net(evaluated[0], "--data", "both.npz", "--max-loss", "5%", "--json")
     assert only_candidate(ran)["loss"]["samples"] == 400
