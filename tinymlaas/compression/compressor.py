@@ -260,6 +260,13 @@ class Compressor:
         model = self._writer.quantise(network, ranges | dict(self._ranges[self.base]))
         return self.estimator.sizes(network, model, options)
 
+    @cached_property
+    def _unvaried_chooser(self) -> Probe:
+        teacher = self._teacher.network
+        count = running.sample_budget(teacher, _FIT_WORK, 16, 1024)
+        own = running.take_rows(self._task.choosing, slice(count))
+        return Probe(teacher, self._theirs[: len(self._heads)], own)
+
     def _validation_samples(self, teacher: Network) -> Inputs:
         """Return the validation samples by which variants are compared, plus augmented copies."""
         count = running.sample_budget(teacher, _FIT_WORK, 16, 1024)
@@ -474,7 +481,9 @@ class Compressor:
         if request.goal.fastest:
             # Here the figure decides, and does not only rank. For a very sure classifier the
             # divergence overstates it, and no more accuracy can be lost than classes change.
-            changed = self._chooser.measure_disagreement(rounded, self._heads)
+            # Varied samples may be harder than any real one, but they are more.
+            probes = self._chooser, self._unvaried_chooser
+            changed = min(each.measure_disagreement(rounded, self._heads) for each in probes)
             labelled = self._task.checking.original_loss.measure is Measure.ACCURACY
             expected = min(expected, changed * (_LOST_PER_CHANGE if labelled else 1))
         form = Form(
