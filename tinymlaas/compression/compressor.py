@@ -184,6 +184,12 @@ class Compressor:
         return self._request.judge
 
     @property
+    def has_state(self) -> bool:
+        """Whether the module feeds some of the original's outputs back to its inputs."""
+        stream = self._request.module.summary.stream if self._request.module else None
+        return stream is not None and bool(stream.state)
+
+    @property
     def has_barriers(self) -> bool:
         """Whether some layers lie before an operator without a gradient."""
         return len(self._parts) > len(self._heads)

@@ -13,6 +13,7 @@ from tinymlaas.compression.compressor import Compressor
 from tinymlaas.compression.costs import Options, Sizes
 from tinymlaas.compression.network import Network
 from tinymlaas.compression.request import Watcher
+from tinymlaas.contract.codes import Code
 
 _WIDTHS = (4, 5, 6, 8, 10, 12, 14, *range(16, 48, 2), 48, 52, 56, 64, 72, 80, 96)
 _MAX_WORK = (
@@ -50,16 +51,24 @@ class StudentSearch:
     def create(compressor: Compressor, watcher: Watcher, notes: list[str]) -> StudentSearch | None:
         """Return the search, or None if the original is not of a kind that students can replace.
 
-        If only its ending is in the way, that is added to `notes`.
+        If its state, its inputs or its ending are in the way, that is added to `notes`.
         """
-        if compressor.student is not None or compressor.layout is None:
+        if compressor.student is not None:
+            return None
+        if (inputs := len(compressor.base.inputs)) > 1:
+            has = "keeps state" if compressor.has_state else f"has {inputs} inputs"
+            why = f"the model {has}; --student trains a smaller one of your own"
+            notes.append(Code.NO_NEW_NETWORK(why=why))
+            return None
+        if compressor.layout is None:
             return None
         generator = Generator(compressor.base, compressor.layout, streams=compressor.may_stream)
         if generator.barrier is not None:
-            notes.append(
-                f"no new network was tried: the model ends with {generator.barrier}, through which "
-                "none can be trained; export it without that operator"
+            why = (
+                f"the model ends with {generator.barrier}, through which none can be trained; "
+                "export it without that operator"
             )
+            notes.append(Code.NO_NEW_NETWORK(why=why))
             return None
         return StudentSearch(compressor, generator, watcher) if generator.can_replace else None
 

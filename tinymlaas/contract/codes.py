@@ -111,6 +111,7 @@ class Code(Enum):
         "the model is a new network, which learnt the original's answers from {samples:,} "
         "samples{how}; it may answer differently on inputs unlike these"
     )
+    NO_NEW_NETWORK = "no new network was tried: {why}"
     FEW_STUDENT_SAMPLES = (
         "{samples:,} samples are few for a new network: it loses less with {wanted:,} or more, "
         "besides those of --calibration that are set aside"

@@ -100,6 +100,7 @@ def test_stateful_module_loss_is_measured_over_a_whole_recording(cli: Cli) -> No
     asked += ("--meaning", "values")  # they happen to lie between 0 and 1, as scores would
     chosen = compressed(cli, model, *asked, "--calibration", "fit.npz", "--data", "check.npz")
     assert chosen["flash_bytes"] <= 14 << 10
+    assert any("no new network was tried: the model keeps state" in n for n in chosen["notes"])
     session, h, want = ort.InferenceSession(model), np.zeros((1, 16), np.float32), []
     for x in check:
         y, h = session.run(None, {"x": x[None], "h": h})

@@ -187,6 +187,16 @@ def test_ending_without_a_gradient_gives_a_note_and_no_student(tmp_path):
     assert re.match("no new network was tried: the model ends with .*SLICE", *notes)
 
 
+def test_model_with_two_inputs_gets_a_note_and_no_student(tmp_path):
+    n = Net(1, 3, 32)
+    n.inputs["z"] = (1, 3, 32)
+    model = n.model(n.dense(n("Flatten", n.conv(n("Add", "x", "z"), 2, 3, 3)), 4, 60))
+    asked = replace(request(model, max_loss=0.05), calibration=npz(x=X, z=X[::-1]), data=None)
+    compressor, notes = Compressor(asked, load_task(asked, tmp_path), Log()), []
+    assert StudentSearch.create(compressor, Log(), notes) is None
+    assert re.match("no new network was tried: the model has 2 inputs; --student", *notes)
+
+
 @pytest.mark.parametrize("ending", ["softmax", "sigmoid", "none"])
 def test_classifier_with_as_many_classes_as_steps_gets_a_student_that_pools(ending, tmp_path):
     original, _, layout = load(pooled(ending, steps=16, outputs=16), tmp_path)
