@@ -3,8 +3,9 @@
 Only the candidate that would win is run on the user's samples. If none meets the limits, the model
 is compressed, and the compressed variants are built one after the other, the most accurate first.
 The loss is measured only for the first that fits. Trying several on the same samples would select
-by those samples, and make the loss of the best look smaller than it is. Only a job that asks
-for the fastest module goes on to a slower variant, and its result then says so.
+by those samples, and make the loss of the best look smaller than it is. There are two exceptions,
+which the result names: a generated student that loses too much is followed by the pruned variants,
+and a job that asks for the fastest module goes on to a slower variant.
 """
 
 from __future__ import annotations
@@ -15,8 +16,8 @@ from tinymlaas.contract.codes import Message
 from tinymlaas.contract.compiler import CompilerDescription
 from tinymlaas.contract.compiler_names import PACKED, RACES
 from tinymlaas.contract.compressed_modules import Compression, VariantFigures
-from tinymlaas.contract.compression import Goal
-from tinymlaas.contract.device import CapabilityClass, DeviceProfile, MemoryKind
+from tinymlaas.contract.compression import Goal, Student
+from tinymlaas.contract.device import CapabilityClass, DeviceProfile, MemoryKind, Timing
 from tinymlaas.contract.digest import digest_of
 from tinymlaas.contract.errors import ReasonCode, Rejection
 from tinymlaas.contract.jobs import compressed_action_digest
@@ -149,7 +150,7 @@ class CompressionSteps:
 
     def _advance_step(self, plan: Plan, *, late: bool) -> list[WorkItem] | None:
         """Advance a ``--max-loss`` job by one step. Return its new tasks, or None if it is done."""
-        state, order, pools = _progress(plan), plan.order, self._shared.pools
+        state, order = _progress(plan), plan.order
         rows = [row for row in plan.table if row.report is not None]
         reports = plan.reports()
         chosen = rank(reports, order.objective, order.race).chosen
@@ -167,12 +168,21 @@ class CompressionSteps:
             state.last = state.forms.pop(0)
             return self._add_variant_candidates(plan, state.last)
         ends = late or (chosen is not None and state.asked > 0)
-        if not ends and (goal := _next_goal(plan, pools)) is not None:
+        return None if ends else self._continue_without_forms(plan)
+
+    def _continue_without_forms(self, plan: Plan) -> list[WorkItem] | None:
+        """Compress, or turn to the outclassed forms, or else measure the nearest miss."""
+        state, order, pools = _progress(plan), plan.order, self._shared.pools
+        if (goal := _next_goal(plan, pools)) is not None:
             state.asked, state.compressed = state.asked + 1, False
             student = order.student and generic_file(order.student, "student")
-            asked = Compressing(target=_target_class(plan), goal=goal, student=student)
+            target, timing = _target_class(plan), _timing_for_estimates(plan)
+            asked = Compressing(target=target, goal=goal, student=student, timing=timing)
             return [compression_work_item(order, pools.service_version(PREPARE_POOL), asked)]
-        return None if ends else self._measure_nearest_miss_loss(plan)
+        if state.outclassed:  # no student has met the limits
+            state.forms, state.outclassed = state.outclassed, []
+            return []
+        return self._measure_nearest_miss_loss(plan)
 
     def _measure_nearest_miss_loss(self, plan: Plan) -> list[WorkItem] | None:
         """If no compressed variant fits, return the task that measures the closest one's loss."""
@@ -242,7 +252,7 @@ class CompressionSteps:
             state = _progress(plan)
             state.compressed, state.forms, state.last = True, [*end.compression.forms], None
             made = (end.compression.plain, *(each.form for each in state.forms))
-            state.forms = _drop_outclassed_forms(state.forms, plan.order.race.limits.loss or 0.0)
+            _postpone_outclassed_forms(state, plan.order.race.limits.loss or 0.0)
             state.variants = tuple(
                 {e.name: VariantFigures.of(e) for e in made if e is not None}.values()
             )
@@ -265,26 +275,37 @@ def _has_front_end_or_state(order: CompileOrder) -> bool:
     return order.features is not None or order.streaming is not None
 
 
-def _drop_outclassed_forms(forms: list[CompressedForm], max_loss: float) -> list[CompressedForm]:
-    """Drop pruned forms that are expected to lose far more than the limit and than a student.
+def _postpone_outclassed_forms(state: LossProgress, max_loss: float) -> None:
+    """Set aside pruned forms that are expected to lose far more than the limit and than a student.
 
     If all students are larger than estimated, such a form would fit and end the job, where smaller
     students from another round would meet it.
     """
-    taught = (each.form.expected_loss for each in forms if each.form.student and each.form.fits)
+    taught = (e.form.expected_loss for e in state.forms if e.form.student and e.form.fits)
     most = _OUTCLASSED * max(max_loss, min(taught, default=float("inf")))
-    return [each for each in forms if each.form.student or each.form.expected_loss <= most]
+    kept = [each for each in state.forms if each.form.student or each.form.expected_loss <= most]
+    state.outclassed += [each for each in state.forms if each not in kept]
+    state.forms = kept
 
 
 def _may_try_more_forms(plan: Plan) -> bool:
-    """Return whether the job goes on; drop forms that lose more than one that has failed."""
+    """Return whether the job goes on; drop the forms that may not follow one that has failed."""
     state = _progress(plan)
-    judged = {each.compression.name for each in plan.reports() if each.compression and each.loss}
+    judged = {e.compression.name: e.compression for e in plan.reports() if e.compression and e.loss}
     if not judged:
+        return True
+    if not plan.order.wants_fastest and all(_is_generated(e.student) for e in judged.values()):
+        # Pruning gets the chance that it would have had without students.
+        pruned = [each for each in state.forms if not each.form.student]
+        state.forms, state.outclassed = pruned + state.outclassed, []
         return True
     least = min((each.expected_loss for each in state.variants if each.name in judged), default=0.0)
     state.forms = [each for each in state.forms if each.form.expected_loss < least]
     return plan.order.wants_fastest and bool(state.forms) and len(judged) < _MAX_JUDGED_FOR_FASTEST
+
+
+def _is_generated(student: Student | None) -> bool:
+    return student is not None and student.generated
 
 
 def _was_understood(order: CompileOrder, outcome: CompressionOutcome) -> bool:
@@ -302,6 +323,12 @@ def _target_class(plan: Plan) -> CapabilityClass:
     device = _progress(plan).device
     assert device is not None  # noqa: S101 - for the type checker: the job has raced
     return device.capability_class()
+
+
+def _timing_for_estimates(plan: Plan) -> Timing | None:
+    """Return the board's timing, unless the limit is on instructions, which include no waits."""
+    device = _progress(plan).device
+    return device.timing if device and plan.order.race.limits.instructions is None else None
 
 
 def _next_goal(plan: Plan, pools: KnownPools) -> Goal | None:

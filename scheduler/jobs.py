@@ -140,7 +140,7 @@ class LossProgress:
     `raced` is set once the uncompressed candidates have been compared. `asked` counts the
     compression rounds requested, and `compressed` says that the latest has ended. `forms` are the
     compressed models still to be built, and `last` is the one built last. `variants` are all that
-    the latest round has made.
+    the latest round has made. The `outclassed` forms are built only if no student meets the limits.
     """
 
     checking: CompressionOutcome | None = None
@@ -149,6 +149,7 @@ class LossProgress:
     asked: int = 0
     compressed: bool = False
     forms: list[CompressedForm] = field(default_factory=list)
+    outclassed: list[CompressedForm] = field(default_factory=list)
     last: CompressedForm | None = None
     variants: tuple[VariantFigures, ...] = ()
 

@@ -502,14 +502,15 @@ class Compressor:
             fits=sizes.within(costs.effective_limits(request.goal, request.target)),
             expected_loss=expected,
             layers=layers,
-            loss=self._measure_loss(model) if request.judge else None,
+            loss=self.measure_loss(model) if request.judge else None,
             student=self.student,
             feature_cycles=self.estimator.feature_cycles,
         )
         as_onnx = request.format is ModelFormat.ONNX
         return CompressedVariant(self._writer.convert_to_onnx(model) if as_onnx else model, form)
 
-    def _measure_loss(self, model: bytes) -> Loss:
+    def measure_loss(self, model: bytes) -> Loss:
+        """Return what the int8 TFLite `model` loses on the held-out samples, in an interpreter."""
         self._watcher.report_stage("measuring the loss")
         checking, summary = self._task.checking, summarise(model, ModelFormat.TFLITE)
         if (inspection := self._request.module) is not None:

@@ -22,7 +22,7 @@ from tinymlaas.compression.request import CompressedVariant, NullWatcher, Reques
 from tinymlaas.compression.students import TRIAL_SHARE, StudentSearch, Trial
 from tinymlaas.compression.task import Task, load_task
 from tinymlaas.contract.compiler_names import PACKED, RAM_LIMIT
-from tinymlaas.contract.compression import Form
+from tinymlaas.contract.compression import Form, Loss
 from tinymlaas.contract.errors import UnsupportedModel
 from tinymlaas.models.summary import InspectedModel
 
@@ -199,16 +199,21 @@ class _VariantSearch:
         """Return whether a student fits, and the `pruned` network is not worth its training.
 
         That is so only if it cannot fit, or would both lose too much and lose more than the
-        student. Its briefly trained variant is kept then.
+        student. Its briefly trained variant is kept then. As that is a forecast, the student must
+        also be known to meet the limits: a wrong one then cannot cost the user the module.
         """
-        taught = [e.form.expected_loss for e in self._found if e.form.fits and e.form.student]
+        taught = [each for each in self._found if each.form.fits and each.form.student]
         if not taught:
             return False
         if not plan.sizes.within(target := _tighten_limits(limits, *_SIZE_TARGETS[0])):
             return not plan.sizes.within(_tighten_limits(limits, _ABOVE, 0, _ABOVE))
         rival = self._train_pruned_briefly(pruned, plan, target.flash)
-        within_reach = _MAX_TRAINING_GAIN * max(self._allowed, min(taught))
+        least = min(each.form.expected_loss for each in taught)
+        within_reach = _MAX_TRAINING_GAIN * max(self._allowed, least)
         if rival is None or rival.form.expected_loss <= within_reach:
+            return False
+        losses = (each.form.loss or self._compressor.measure_loss(each.model) for each in taught)
+        if not all(map(self._is_acceptable, losses)):
             return False
         self._add_variant(rival)
         return True
@@ -457,10 +462,10 @@ class _VariantSearch:
 
     def _meets_all_limits(self, form: Form) -> bool:
         """Return whether a compressed variant fits, and its measured loss meets all limits."""
-        most, criteria = self._request.goal.max_loss, self._request.criteria
-        return (
-            form.fits and form.loss is not None and judging.is_acceptable(form.loss, most, criteria)
-        )
+        return form.fits and form.loss is not None and self._is_acceptable(form.loss)
+
+    def _is_acceptable(self, loss: Loss) -> bool:
+        return judging.is_acceptable(loss, self._request.goal.max_loss, self._request.criteria)
 
 
 def _plan_smaller(planner: Planner, above: Plan, target: Sizes, options: dict[str, str]) -> Plan:

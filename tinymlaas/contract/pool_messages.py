@@ -14,7 +14,7 @@ from tinymlaas.contract.coded_model import CodedModel, Sentences
 from tinymlaas.contract.compiler import CompilerDescription
 from tinymlaas.contract.compression import Form, Goal, Loss
 from tinymlaas.contract.coverage import SampleCheck
-from tinymlaas.contract.device import CapabilityClass
+from tinymlaas.contract.device import CapabilityClass, Timing
 from tinymlaas.contract.digest import Sha256
 from tinymlaas.contract.evaluation import Criteria, Evaluation
 from tinymlaas.contract.faults import Fault
@@ -67,12 +67,14 @@ class Compressing(Model):
 
     The original is also run on the evaluation samples: `data`, or else a part of the calibration
     samples. Without a goal it is only run. A `student` is trained, and compressed in its place.
+    With the board's `timing`, estimated cycles include the waits for its flash.
     """
 
     data: ModelFile | None = None
     target: CapabilityClass | None = None
     goal: Goal | None = None
     student: ModelFile | None = omittable(None)
+    timing: Timing | None = omittable(None)
 
 
 class CompressedForm(Model):

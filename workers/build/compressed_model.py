@@ -79,6 +79,7 @@ def compress_with_cache(
             classes=work.classes or (),
             criteria=work.criteria or Criteria(),
             sensor=work.sensor,
+            timing=asked.timing,
         )
         if asked.goal is None:
             bench.progress.stage("original", "running the samples")

@@ -28,6 +28,7 @@ from tinymlaas.compression.time_axis import TimeLayout, find_time_layout
 from tinymlaas.compression.variation import Augmentation
 from tinymlaas.contract.compression import MIN_STUDENT_SAMPLES
 from tinymlaas.contract.errors import UsageError
+from tinymlaas.contract.evaluation import Criteria, MetricLimit, MetricName
 from tinymlaas.contract.feature_keys import Features
 from tinymlaas.contract.jobs import Inspection
 from tinymlaas.contract.model import ModelFormat
@@ -402,6 +403,22 @@ def test_students_leave_all_variants_of_pruning_that_can_meet_the_loss(tmp_path,
     assert alone[0].form.expected_loss <= 0.1
     assert any(each.form.student for each in both)
     assert {each.model for each in alone} <= {each.model for each in both}
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("met", [True, False])
+def test_pruning_that_looks_hopeless_is_skipped_only_if_the_student_meets_the_limits(
+    met, tmp_path, monkeypatch
+):
+    monkeypatch.setattr(search, "_MAX_TRAINING_GAIN", 0)
+    wrong = np.where(np.arange(len(X)) % 4, LABELS, (LABELS + 1) % 4)
+    limit = MetricLimit(name=MetricName.ACCURACY, bound=0.5 if met else 0.9)
+    criteria = Criteria(limits=(limit,))
+    asked = replace(tight(max_loss=0.1), data=npz(x=X, labels=wrong), criteria=criteria)
+    log = Log()
+    forms = search_variants(replace(asked, judge=False), tmp_path, log).forms
+    assert any(each.form.student for each in forms)
+    assert any(line.startswith("distilling") for line in log) != met
 
 
 def test_fitting_int8_variant_ends_the_search_after_the_first_plan(tmp_path, monkeypatch):

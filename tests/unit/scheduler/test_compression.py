@@ -32,6 +32,7 @@ from tinymlaas.contract.pool_messages import (
     TaskStatus,
 )
 from tinymlaas.contract.report import CandidateStatus
+from tinymlaas.targets import catalog
 
 LAYER = LayerChange(layer="1", operator="Conv", channels_before=8, channels=4)
 FLASH = {"plain": 9000, "fine": 5200, "middle": 4800, "coarse": 4000}
@@ -213,22 +214,62 @@ def test_given_student_reaches_the_worker_and_one_that_ignores_it_is_named(teach
     assert any("too old" in each for each in farm.events[0].user_notes) != teaches
 
 
-def test_ruined_pruned_form_does_not_take_the_place_of_a_second_round_of_students() -> None:
-    class LargeStudent(Farm):
-        def end(self, worker: Worker, status: TaskStatus, **facts: Any) -> None:
-            if what(worker.task) == "compress":
-                more = {"student": Student(samples=2000, generated=True)}, {"expected_loss": 0.6}
-                forms = tuple(
-                    each.model_copy(update={"form": each.form.model_copy(update=changes)})
-                    for each, changes in zip(map(_form, ("fine", "coarse")), more, strict=True)
-                )
-                facts["compression"] = CompressionOutcome(checking="c" * 64, forms=forms)
-            return super().end(worker, status, **facts)
+@dataclass
+class StudentAndPruned(Farm):
+    """Its form `fine` is a student, and `coarse` is pruned and expected to lose `expected`."""
 
-    farm = LargeStudent()
+    expected: float = 0.6
+
+    def end(self, worker: Worker, status: TaskStatus, **facts: Any) -> None:
+        if what(worker.task) == "compress":
+            student = Student(samples=2000, generated=True)
+            more = {"student": student}, {"expected_loss": self.expected}
+            forms = tuple(
+                each.model_copy(update={"form": each.form.model_copy(update=changes)})
+                for each, changes in zip(map(_form, ("fine", "coarse")), more, strict=True)
+            )
+            facts["compression"] = CompressionOutcome(checking="c" * 64, forms=forms)
+        return super().end(worker, status, **facts)
+
+
+def test_ruined_pruned_form_is_built_only_after_a_second_round_of_students() -> None:
+    farm = StudentAndPruned()
     farm.submit(lossy("1", 5000))
+    end, candidates = ended(farm)
+    assert farm.steps[2:6] == ["compress", "build fine", "compress", "build coarse"]
+    assert candidates[end.result.chosen].compression.name == "coarse"
+
+
+@pytest.mark.parametrize("expected", [0.005, 0.6])
+def test_pruned_form_is_measured_if_a_generated_student_loses_too_much(expected: float) -> None:
+    farm = StudentAndPruned(losses={"fine": 0.05}, expected=expected)
+    farm.submit(lossy("1", 6000))
+    end, candidates = ended(farm)
+    assert farm.steps[-4:] == ["build fine", "measure fine", "build coarse", "measure coarse"]
+    assert candidates[end.result.chosen].compression.name == "coarse"
+    assert any("fine was tried first" in each for each in farm.events[0].user_notes)
+
+
+def test_student_is_the_nearest_miss_if_the_pruned_form_loses_more() -> None:
+    farm = StudentAndPruned(losses={"fine": 0.05, "coarse": 0.5})
+    farm.submit(lossy("1", 6000))
+    end, _ = ended(farm)
+    assert (end.state, farm.steps.count("compress")) == (JobState.REJECTED, 1)
+    assert "the nearest is cc fine" in end.reasons[0]
+
+
+@pytest.mark.parametrize("instructions", [None, 10**9])
+def test_compression_gets_the_boards_timing_unless_instructions_are_limited(
+    instructions: int | None,
+) -> None:
+    farm, board = Farm(), catalog.get("nucleo-l4r5zi")
+    race = {"limits": {"flash_bytes": 6000, "loss": 0.01, "instructions": instructions}}
+    samples = {"samples": Payload.of(b"samples", "a"), "only": True}
+    farm.submit(request("a", "1", calibration=samples, race=race, board=None, device=board))
     ended(farm)
-    assert farm.steps[2:5] == ["compress", "build fine", "compress"]
+    task = next(task for _, _, task in farm.started if what(task) == "compress")
+    assert board.timing.wait_states
+    assert task.work.compressing.timing == (None if instructions else board.timing)
 
 
 def test_rejection_for_size_suggests_max_loss() -> None:
