@@ -149,6 +149,8 @@ nav:
       - Sensor logs and tables: reference/sensor-logs.md
       - Front ends and streams: reference/front-ends.md
       - Accelerators: reference/accelerators.md
+      - Evaluation: reference/evaluation.md
+      - Compression: reference/compression.md
       - Compilers: reference/compilers.md
       - Toolchains: reference/toolchains.md
       - Modules: reference/modules.md
