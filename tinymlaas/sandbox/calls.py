@@ -44,7 +44,7 @@ from tinymlaas.sandbox.frames import (
 from tinymlaas.sandbox.namespace_rights import no_sandbox_error
 from tinymlaas.sandbox.plain import PlainProcesses
 from tinymlaas.sandbox.seccomp import Profile
-from tinymlaas.sandbox.step_limits import VARIABLE, Limits, WorkKind
+from tinymlaas.sandbox.step_limits import DEFAULTS, VARIABLE, Limits, WorkKind
 from tinymlaas.sandbox.zygotes import NoNesting, Settings, Zygotes, ZygoteSpec, start_standalone
 from tinymlaas.system import fork_server, guardian
 from tinymlaas.system.sandbox_choice import get_choice
@@ -149,6 +149,7 @@ class JobOptions(TypedDict):
     what: str  # the step's name for error messages
     log: NotRequired[Path]  # file for the job's output
     seconds: NotRequired[float | None]  # wall-clock limit, if less than the step's
+    files: NotRequired[int | None]  # bytes of files, in place of the step's default limit
     readable: NotRequired[Sequence[Path]]  # folders that are visible to the job
     preload: NotRequired[Sequence[str]]  # heavy modules; jobs with the same ones share a zygote
     imports: NotRequired[Sequence[str]]  # lighter ones, imported before the first such job
@@ -180,9 +181,7 @@ def call(  # type: ignore[misc]  # mypy does not match `*_Args` with `*args: Any
         function, returns = _import_name_and_return_type(function)
     step, what, log = job["step"], job["what"], job.get("log", Path(os.devnull))
     ours = settings()
-    limits = ours.limits[step]
-    if (seconds := job.get("seconds")) is not None:
-        limits = replace(limits, seconds=min(int(seconds) or 1, limits.seconds))
+    limits = _adjust_limits(ours.limits[step], job)
     program = b"" if ours.unsafe else seccomp.compile_filter(_PROFILES.get(step, Profile.TOOLS))
     order = JobRequest(function, limits, program, pickle.dumps(args, pickle.HIGHEST_PROTOCOL))
     base = ZygoteSpec(tuple(job.get("preload", ())), tuple(job.get("readable", ())))
@@ -217,6 +216,15 @@ def call(  # type: ignore[misc]  # mypy does not match `*_Args` with `*args: Any
     if answer is None:
         raise why or Failure(f"{what} was stopped: its sandbox was killed")
     return _decode_answer(answer, returns, what)
+
+
+def _adjust_limits(limits: Limits, job: JobOptions) -> Limits:
+    """Return the step's `limits` as `job` asks; a limit of files that the user has set stays."""
+    if (seconds := job.get("seconds")) is not None:
+        limits = replace(limits, seconds=min(int(seconds) or 1, limits.seconds))
+    if (files := job.get("files")) and limits.files == DEFAULTS[job["step"]].files:
+        limits = replace(limits, files=files)
+    return limits
 
 
 @functools.cache

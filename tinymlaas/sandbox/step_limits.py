@@ -1,4 +1,4 @@
-"""Defines the sandbox's resource limits for each kind of work; docs/security.md explains them."""
+"""Defines the sandbox's resource limits for each kind of work; see docs/reference/limits.md."""
 
 from __future__ import annotations
 
@@ -78,9 +78,8 @@ DEFAULTS: Mapping[WorkKind, Limits] = {
         memory=4 * _GIB, files=1 * _GIB, seconds=900, cpu=1200, processes=128, answer=512 * _MIB
     ),
     WorkKind.REFERENCE: Limits(memory=4 * _GIB, files=256 * _MIB, seconds=300, cpu=600),
-    # No file may be longer than `files`, and the K230's simulator has a sparse one of 2 GiB.
     WorkKind.SIMULATE: Limits(
-        memory=4 * _GIB, files=2 * _GIB, seconds=600, cpu=1200, processes=128
+        memory=4 * _GIB, files=512 * _MIB, seconds=600, cpu=1200, processes=128
     ),
 }
 

@@ -52,6 +52,8 @@ class CommandConfig(Model):
 class CommandCompiler:
     """An external compiler plugin: a program in its own folder, run in the sandbox."""
 
+    simulation_file_bytes: int | None = None  # if its simulator needs more than the step's limit
+
     def __init__(
         self, folder: Path, config: CommandConfig, compile_seconds: float | None = None
     ) -> None:
@@ -204,6 +206,7 @@ class CommandCompiler:
                 step=step,
                 what=what,
                 seconds=seconds,
+                files=self.simulation_file_bytes if step is WorkKind.SIMULATE else None,
                 readable=(self._folder,),
                 hears=plugin_progress.ProgressParser().feed,
             )

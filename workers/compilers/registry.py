@@ -112,7 +112,9 @@ def _load_installed(table: dict[str, BuiltInEntry]) -> tuple[dict[str, Compiler]
             if entry.without and extras.no_wheel_message(entry.requires):
                 unavailable[name] += f"; {entry.without}"
         elif entry.package:
-            compilers[name] = ShippedProgram(name, entry.module, entry.package)
+            compilers[name] = ShippedProgram(
+                name, entry.module, entry.package, entry.simulation_file_bytes
+            )
         else:
             compilers[name] = BuiltInCompiler(entry.module, entry.preload)
     return compilers, unavailable

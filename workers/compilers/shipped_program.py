@@ -19,7 +19,9 @@ class ShippedProgram(CommandCompiler):
     Its version is that of the vendor's `package`.
     """
 
-    def __init__(self, name: str, module: str, package: str) -> None:
+    def __init__(
+        self, name: str, module: str, package: str, simulation_file_bytes: int | None
+    ) -> None:
         spec = importlib.util.find_spec(module)
         assert spec is not None and spec.origin is not None  # noqa: S101, PT018 - it is our own
         # A plugin's environment is bare, so it would not see the user's site or PYTHONPATH.
@@ -28,6 +30,7 @@ class ShippedProgram(CommandCompiler):
         config = CommandConfig(name=name, version=version(package), command=command)
         super().__init__(Path(spec.origin).parent, config)
         self._module = module
+        self.simulation_file_bytes = simulation_file_bytes
 
     def _query_description(self) -> CompilerDescription:
         """Get the compiler's description in this process, without starting its program.

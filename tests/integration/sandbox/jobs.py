@@ -223,3 +223,8 @@ def table_hunger() -> None:
     for place in range(0, size, step):
         memory[place]
     time.sleep(60)
+
+
+def make_sparse_file(size: int) -> None:
+    with open("sparse", "wb") as file:
+        file.truncate(size)

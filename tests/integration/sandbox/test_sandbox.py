@@ -128,6 +128,15 @@ def test_sandbox_enforces_the_memory_limit(small: None) -> None:
         job("fill")
 
 
+def test_only_a_job_that_asks_for_it_may_have_a_larger_file_than_its_step(small: None) -> None:
+    large = {"step": WorkKind.SIMULATE}
+    with pytest.raises(CompilerCrashed, match="File too large"):
+        job("make_sparse_file", 2 << 30, **large)
+    job("make_sparse_file", 2 << 30, files=2 << 30, **large)
+    with pytest.raises(CompilerCrashed, match="File too large"):  # this step's limit is the user's
+        job("make_sparse_file", 2 << 30, files=2 << 30)
+
+
 def test_library_abort_in_the_sandbox_is_reported_with_its_cause(small: None) -> None:
     enough = r"more than 256 MiB of memory .*TINYMLAAS_SANDBOX_LIMITS=link\.memory=512MiB raises"
     with pytest.raises(CompilerCrashed, match=enough):
