@@ -1,4 +1,5 @@
-# `make test` on Linux; on Windows and macOS the client, with a module that Linux has made.
+# `make test` on Linux. On Windows and macOS: the client, with a module that Linux has made, and
+# compiling without a sandbox.
 name: test
 
 on:
@@ -76,3 +77,24 @@ jobs:
           cp tests/portable/test_http.py out/
           cd out
           pytest --noconftest --rootdir . test_http.py
+
+  standalone:
+    strategy:
+      fail-fast: false
+      matrix:
+        system: [windows-latest, macos-latest]
+    runs-on: ${{ matrix.system }}
+    timeout-minutes: 30
+    steps:
+      - uses: actions/checkout@3d3c42e5aac5ba805825da76410c181273ba90b1 # v7.0.1
+        with: {persist-credentials: false}
+      - uses: actions/setup-python@5fda3b95a4ea91299a34e894583c3862153e4b97 # v7.0.0
+        with: {python-version: "3.12"}
+      - run: pip install ".[standalone]" pytest
+      - name: Compile, verify, run and export without a sandbox
+        run: python tests/portable/local_tour.py examples/digits "out/Jörg's tour"
+      - name: Time limits, cancellation and crashes
+        run: |
+          cp tests/portable/test_plain_jobs.py out/
+          cd out
+          pytest --noconftest --rootdir . test_plain_jobs.py

@@ -51,7 +51,7 @@ class Windows:
             input=b"",
             capture_output=True,
             check=False,
-            timeout=900,
+            timeout=3600,
         )
 
 

@@ -177,8 +177,8 @@ class BuiltModule:
 
     def write(self, folder: Path) -> Path:
         """Write the C file and the weights into `folder`; return the C file."""
-        (folder / self.module.weights_file).write_text(emit_weights(self.module))
-        (folder / MODEL_FILE).write_text(self.source)
+        (folder / self.module.weights_file).write_text(emit_weights(self.module), newline="\n")
+        (folder / MODEL_FILE).write_text(self.source, newline="\n")
         return folder / MODEL_FILE
 
     def to_record(self, task: CompileTask, compiler: str, version: str) -> Compiled:

@@ -193,7 +193,7 @@ def call(  # type: ignore[misc]  # mypy does not match `*_Args` with `*args: Any
 
     if ours.plain:
         reuse = not base.preload and step not in _SINGLE_USE
-        with _plain.borrow((*base.preload, *modules), reuse=reuse) as process:
+        with _plain.borrow((*base.preload, *modules), base.readable, reuse=reuse) as process:
             process.send(order)
             if (answer := read_answer(process.receive)) is None:
                 raise Failure(f"{what} was stopped: its process was killed")

@@ -13,6 +13,7 @@ from collections.abc import Iterator, Mapping
 from pathlib import Path
 
 from tinymlaas.contract.errors import CompilerCrashed
+from tinymlaas.system.files import PLAIN
 
 Files = dict[str, bytes]
 
@@ -94,7 +95,7 @@ def _walk_files(folder: Path, most: int) -> Iterator[tuple[str, str]]:
 def _read_regular_file(place: str, path: str, most: int) -> bytes:
     # O_NONBLOCK: a pipe that was just put there would block us.
     try:
-        descriptor = os.open(place, os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK | os.O_CLOEXEC)
+        descriptor = os.open(place, os.O_RDONLY | PLAIN | getattr(os, "O_NONBLOCK", 0))
     except OSError as error:
         raise CompilerCrashed(f"{path} cannot be read: {error.strerror}") from None
     with os.fdopen(descriptor, "rb") as file:

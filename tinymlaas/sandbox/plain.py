@@ -12,9 +12,11 @@ import os
 import pickle
 import queue
 import subprocess
+import sys
 import threading
 import time
 from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass
 from pathlib import Path
 from typing import IO
 
@@ -28,19 +30,28 @@ _MAX_IDLE_PROCESSES = 4
 _MAX_KEPT_LOG_BYTES = 1 << 20  # a process whose log is longer is not used again
 _POLL_SECONDS = 0.05  # for the log; and Windows interrupts no wait for Ctrl-C
 _DYING_SECONDS = 5.0
+_PASSED_ON = ("LD_LIBRARY_PATH", "PYTHONDONTWRITEBYTECODE")  # a Python may need the first to start
+
+
+@dataclass(frozen=True)
+class JobContext:
+    """What jobs must have in common to share a process, since our modules cache what they find."""
+
+    environment: Mapping[str, str]
+    readable: tuple[Path, ...] = ()
 
 
 class PlainProcess:
     """A subprocess that runs one job at a time, and ends with all its descendants."""
 
-    def __init__(self, modules: Sequence[str], environment: Mapping[str, str]) -> None:
-        """Start a process that imports `modules`.
+    def __init__(self, modules: Sequence[str], context: JobContext) -> None:
+        """Start a process that imports `modules`, for jobs with this `context`.
 
         Raises:
             Failure: it cannot be started.
         """
         self.modules = set(modules)
-        self.environment = environment
+        self.context = context
         self._requests: queue.SimpleQueue[JobRequest | None] = queue.SimpleQueue()
         self._frames: queue.SimpleQueue[tuple[bytes, bytes]] = queue.SimpleQueue()
         self._frame: tuple[bytes, bytes] | None = None
@@ -123,7 +134,9 @@ class PlainProcess:
             try:
                 folder = cleanup.enter_context(guardian.scratch_folder("jobs"))
                 self._log = folder / "log"
-                process = self._process = _start_server(modules, self.environment, self._log)
+                process = self._process = _start_server(
+                    modules, self.context.environment, self._log
+                )
                 cleanup.enter_context(guardian.guard_process_group(process.pid))
                 self._pid = process.pid
             except OSError as error:
@@ -159,20 +172,28 @@ class PlainProcesses:
 
     def __init__(self) -> None:
         """Create an empty set."""
+        self._forget_processes()
+        if sys.platform != "win32":  # the user's own forks must not take or end our processes
+            os.register_at_fork(after_in_child=self._forget_processes)
+
+    def _forget_processes(self) -> None:
         self._lock = threading.Lock()
         self._idle: list[PlainProcess] = []
 
     def preload(self, modules: Sequence[str]) -> None:
         """Have a process import `modules` for later jobs, without waiting."""
-        self._put_back(self._take(modules))
+        self._put_back(self._take(modules, JobContext(_job_environment())))
 
     @contextlib.contextmanager
-    def borrow(self, modules: Sequence[str], *, reuse: bool) -> Iterator[PlainProcess]:
+    def borrow(
+        self, modules: Sequence[str], readable: tuple[Path, ...], *, reuse: bool
+    ) -> Iterator[PlainProcess]:
         """Yield a process for one job that needs `modules`; it is killed if the task is.
 
         Without `reuse` it is a new one, and ends with the job. After an exception it always ends.
         """
-        process = self._take(modules) if reuse else PlainProcess(modules, _job_environment())
+        context = JobContext(_job_environment(), readable)
+        process = self._take(modules, context) if reuse else PlainProcess(modules, context)
         try:
             with guardian.on_task_killed(process.kill):
                 yield process
@@ -193,17 +214,16 @@ class PlainProcesses:
         for process in idle:
             process.close()
 
-    def _take(self, modules: Sequence[str]) -> PlainProcess:
+    def _take(self, modules: Sequence[str], context: JobContext) -> PlainProcess:
         """Return the idle process that has the most of `modules` imported, or a new one."""
-        environment = _job_environment()
         with self._lock:
-            usable = [x for x in self._idle if x.is_usable and x.environment == environment]
+            usable = [x for x in self._idle if x.is_usable and x.context == context]
             if usable:
                 best = max(usable, key=lambda each: len(each.modules.intersection(modules)))
                 self._idle.remove(best)
                 best.modules.update(modules)
                 return best
-        return PlainProcess(modules, environment)
+        return PlainProcess(modules, context)
 
     def _put_back(self, process: PlainProcess) -> None:
         with self._lock:
@@ -215,9 +235,11 @@ class PlainProcesses:
 
 def _job_environment() -> dict[str, str]:
     """Return the variables of a sandbox job, so that results are the same, and the system's own."""
-    # Python may need LD_LIBRARY_PATH to start. Windows would read and write files in a code page.
-    ours = {name: os.environ[name] for name in ("LD_LIBRARY_PATH",) if name in os.environ}
-    return {**system_environment(), **sandbox_environment(), **ours, "PYTHONUTF8": "1"}
+    common = sandbox_environment()
+    del common["PYTHONDONTWRITEBYTECODE"]  # uv installs none, and every start would compile onnx
+    ours = {name: os.environ[name] for name in _PASSED_ON if name in os.environ}
+    # Windows would read and write files in a code page.
+    return {**system_environment(), **common, **ours, "PYTHONUTF8": "1"}
 
 
 def _start_server(

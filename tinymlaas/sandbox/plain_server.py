@@ -9,7 +9,6 @@ frames of each answer to stdout. What jobs print goes to stderr. A job that cras
 from __future__ import annotations
 
 import contextlib
-import faulthandler
 import gc
 import importlib
 import json
@@ -29,8 +28,10 @@ from tinymlaas.system import startup
 def main(modules: list[str]) -> None:
     """Import `modules`, then serve jobs in folders below the working folder."""
     requests, answers = _take_standard_streams()
-    if sys.platform == "win32":  # there it also stops the dialogue box for a crash
-        faulthandler.enable()
+    if sys.platform == "win32":  # else a crash, also of a tool, waits in a dialogue box
+        import msvcrt
+
+        msvcrt.SetErrorMode(msvcrt.SEM_FAILCRITICALERRORS | msvcrt.SEM_NOGPFAULTERRORBOX)
     with startup.pause_gc_for_imports():
         for name in modules:
             with contextlib.suppress(Exception):  # the job itself reports a missing module

@@ -11,13 +11,31 @@ import contextlib
 import os
 import secrets
 import sys
-from collections.abc import Iterator
+import time
+from collections.abc import Callable, Iterator
 from pathlib import Path
+from typing import TypeVar
 
 PRIVATE_FILE = 0o600
 PRIVATE_FOLDER = 0o700
 # Windows cannot refuse a link, and would translate line ends.
 PLAIN = getattr(os, "O_NOFOLLOW", 0) | getattr(os, "O_BINARY", 0)
+_BUSY_SECONDS, _RETRY_SECONDS = 5.0, 0.05
+_T = TypeVar("_T")
+
+
+def retry_while_open(attempt: Callable[[], _T]) -> _T:
+    """Return the result of `attempt`; on Windows, repeat it for a while if its file is in use.
+
+    There a file cannot be replaced while another process, such as a virus scanner, has it open,
+    nor opened while it is being replaced.
+    """
+    deadline = time.monotonic() + _BUSY_SECONDS
+    while sys.platform == "win32" and time.monotonic() < deadline:
+        with contextlib.suppress(PermissionError):
+            return attempt()
+        time.sleep(_RETRY_SECONDS)
+    return attempt()
 
 
 def sync_folder(folder: Path) -> None:
@@ -64,7 +82,7 @@ def temporary_file(folder: Path, data: bytes) -> Iterator[Path]:
 def replace(target: Path, data: bytes, scratch: Path) -> None:
     """Atomically replace the file `target` with `data`, using a temporary file in `scratch`."""
     with temporary_file(scratch, data) as source:
-        os.replace(source, target)
+        retry_while_open(lambda: os.replace(source, target))
     sync_folder(target.parent)
 
 
@@ -76,7 +94,8 @@ def create(target: Path, data: bytes, scratch: Path) -> bool:
     """
     with temporary_file(scratch, data) as source:
         try:
-            (os.rename if sys.platform == "win32" else os.link)(source, target)
+            move = os.rename if sys.platform == "win32" else os.link
+            retry_while_open(lambda: move(source, target))
         except FileExistsError:
             return False
     sync_folder(target.parent)
@@ -99,7 +118,7 @@ def read(path: Path, *, follow_links: bool = True) -> bytes:
     """
     if follow_links:
         return path.read_bytes()
-    with os.fdopen(os.open(path, os.O_RDONLY | PLAIN), "rb") as file:
+    with os.fdopen(retry_while_open(lambda: os.open(path, os.O_RDONLY | PLAIN)), "rb") as file:
         return file.read()
 
 

@@ -135,7 +135,8 @@ def _bin_folder(root: Path) -> Path:
 
 
 def _compilers_in(folder: Path) -> list[Path]:
-    return [folder / name for name in COMPILERS if os.path.isfile(folder / name)]
+    names = (f"{name}.exe" if os.name == "nt" else name for name in COMPILERS)
+    return [folder / name for name in names if os.path.isfile(folder / name)]
 
 
 def _is_below(path: Path, folders: tuple[Path, ...]) -> bool:

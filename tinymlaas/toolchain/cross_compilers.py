@@ -12,6 +12,7 @@ from tinymlaas.contract.compiler_names import NATIVE
 from tinymlaas.contract.device import CapabilityClass, Core
 from tinymlaas.contract.errors import ToolchainError, ToolNotInstalled
 from tinymlaas.system import extras, tool_paths, tools, zig
+from tinymlaas.system.host import require_linux
 from tinymlaas.targets.core_record import CoreFamily, CrossTools
 from tinymlaas.targets.cores import family_of, non_custom_cores, record_of
 from tinymlaas.toolchain import cflags
@@ -238,8 +239,11 @@ def check_installed(core: Core) -> None:
     """Check that the compiler and emulator for a Linux or WebAssembly core are installed.
 
     If one is missing, the ToolchainError names all Debian packages that are needed.
+    On other systems than Linux, NeedsLinux refuses all cores but Cortex-M and RV32.
     """
     record = record_of(core)
+    if record.family not in (CoreFamily.CORTEX_M, CoreFamily.RV32):  # what zig can build for
+        require_linux(f"compiling for {core}")
     if record.runner is None:
         return
     toolchain = _TOOLCHAINS[core]

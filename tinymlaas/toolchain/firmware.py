@@ -234,7 +234,7 @@ def link_image(
     command = ["-Wl,--gc-sections"]
     if script is not None:
         path = folder / "firmware.ld"
-        path.write_text(script, encoding="utf-8")
+        path.write_text(script, encoding="utf-8", newline="\n")
         command += ["-nostartfiles", "-T", path.name, "-Wl,--no-warn-rwx-segments"]
     elif target.core.hosted and "-static" not in extra:
         command += ["-pie", "-Wl,-z,now"]  # lazy binding would use the measured stack
@@ -267,7 +267,7 @@ def _link_with_lld(
 
     clang's driver would look for the vendor's linker. Otherwise this is like `link_image`.
     """
-    (folder / "firmware.ld").write_text(script, encoding="utf-8")
+    (folder / "firmware.ld").write_text(script, encoding="utf-8", newline="\n")
     command = [
         toolchain_for(module.target.core).path("ld.lld"),
         "--gc-sections",

@@ -76,7 +76,7 @@ def convert_to_softfp(
     cwd, copy = library.parent, library.with_name("softfp.a")
     names = {call: f"{name}_softfp_{call}" for call in sorted(calls)}
     (cwd / "softfp.c").write_text(
-        "".join(_ADAPTER % (call, own, call) for call, own in names.items())
+        "".join(_ADAPTER % (call, own, call) for call, own in names.items()), newline="\n"
     )
     if isinstance(toolchain, ZigToolchain):
         _archive_marked_objects(copy, names, toolchain, flags, cwd)
@@ -105,7 +105,7 @@ def mark_neutral(library: Path, toolchain: Toolchain, flags: tuple[str, ...], cw
 
 
 def _neutral_attributes(toolchain: Toolchain, flags: tuple[str, ...], cwd: Path) -> bytes:
-    (cwd / "float_abi.c").write_text(_MARK)
+    (cwd / "float_abi.c").write_text(_MARK, newline="\n")
     _run(toolchain.command("gcc", (*flags, "-c", "float_abi.c", "-o", "float_abi.o")), cwd)
     made = ElfObject((cwd / "float_abi.o").read_bytes())
     return made.section_content(made.find_section(_SECTION) or 0)

@@ -46,7 +46,9 @@ def compile_object(
     if done.returncode != 0:
         return done
     try:
-        listing.write_text(with_literal_sections(listing.read_text("latin-1")), "latin-1")
+        listing.write_text(
+            with_literal_sections(listing.read_text("latin-1")), "latin-1", newline="\n"
+        )
         assembler = ["-Xclangas" if word == "-Xclang" else word for word in clang]
         return tools.run([*assembler, "-w", "-c", f"{made}.s", "-o", made], cwd, timeout)
     finally:

@@ -14,6 +14,7 @@ from tinymlaas.contract.errors import CompilerCrashed
 from tinymlaas.sandbox import job_files
 from tinymlaas.sandbox.job_files import Files
 from tinymlaas.system import guardian
+from tinymlaas.system.host import system_environment
 from tinymlaas.system.inputs import read_at_most
 from tinymlaas.workers.compilers.interface import MAX_JSON_BYTES, RUN_FILE, TASK_FILE
 
@@ -116,6 +117,7 @@ def _minimal_environment() -> dict[str, str]:
     path = os.pathsep.join((str(Path(sys.executable).parent), os.environ.get("PATH", os.defpath)))
     here = str(Path.cwd())
     return {
+        **system_environment(),
         "PATH": path,
         "HOME": here,
         "TMPDIR": here,

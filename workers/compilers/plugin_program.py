@@ -40,7 +40,7 @@ def serve(
         given, out = map(Path, paths)
         with _report_unsupported(out):
             ran = run(RunTask.model_validate_json(given.read_bytes()), given.parent, out)
-        (out / "ran.json").write_text(ran.model_dump_json())
+        (out / "ran.json").write_text(ran.model_dump_json(), newline="\n")
         return
     description = describe()
     if verb == "describe":
@@ -56,7 +56,7 @@ def serve(
         if reasons:
             raise UnsupportedModel(*reasons)
         compiled = compile_model(task, Path(paths[0]).parent / task.model, out)
-    (out / "compiled.json").write_text(compiled.model_dump_json())
+    (out / "compiled.json").write_text(compiled.model_dump_json(), newline="\n")
 
 
 @contextmanager
@@ -64,7 +64,9 @@ def _report_unsupported(out: Path) -> Iterator[None]:
     try:
         yield
     except UnsupportedModel as error:
-        (out / "unsupported.json").write_text(Unsupported(reasons=error.reasons).model_dump_json())
+        (out / "unsupported.json").write_text(
+            Unsupported(reasons=error.reasons).model_dump_json(), newline="\n"
+        )
         sys.exit(_EXIT_UNSUPPORTED)
 
 

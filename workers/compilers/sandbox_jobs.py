@@ -49,7 +49,7 @@ def compile_folder(plugin: Any, folder: Path, out: Path) -> Compiled | Unsupport
     except UnsupportedModel as error:
         answer = Unsupported(reasons=error.reasons)
         name = UNSUPPORTED_FILE
-    (out / name).write_text(answer.model_dump_json(indent=1) + "\n")
+    (out / name).write_text(answer.model_dump_json(indent=1) + "\n", newline="\n")
     return answer
 
 

@@ -143,13 +143,17 @@ def _try_run(area: Area, name: str, serves: str, attempt: Callable[[], str]) -> 
     alternatives: tuple[str, ...] = ()
     try:
         return Finding(area=area, name=name, ok=True, detail=attempt(), serves=serves)
+    except host_system.NeedsLinux:
+        detail, remedy = "needs Linux", None
     except NotInstalled as error:
         detail, remedy, alternatives = error.lack, error.remedy, error.alternatives
     except TinymlaasError as error:
         detail, remedy = str(error), None
     except OSError as error:  # a program for another system
         detail, remedy = f"{error.filename}: {error.strerror}", None
-    if remedy and host_system.is_linux() and remedy != extras.install_command(zig.EXTRA):
+    if remedy and not host_system.is_linux():
+        remedy = None if remedy.startswith("apt-get") else remedy
+    elif remedy and remedy != extras.install_command(zig.EXTRA):
         remedy = ("" if os.geteuid() == 0 else "sudo ") + remedy.removeprefix("sudo ")
     return Finding(
         area=area,

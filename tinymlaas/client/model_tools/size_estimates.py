@@ -21,6 +21,7 @@ from tinymlaas.scheduler.candidates import (
     make_job,
 )
 from tinymlaas.scheduler.fitting import CandidateEstimate, fit
+from tinymlaas.system.sandbox_choice import bind_choice
 from tinymlaas.workers.build.size_estimate import checked_estimates
 from tinymlaas.workers.compilers.registry import Registry
 
@@ -72,7 +73,7 @@ class Estimator:
                     for questions, boards in zip(cores, groups, strict=True)
                     for each in self._requests_for_round(questions, boards, turn)
                 ]
-                list(pool.map(self._estimate_batch, _batch_by_compiler(due)))
+                list(pool.map(bind_choice(self._estimate_batch), _batch_by_compiler(due)))
         finally:
             pool.shutdown(wait=False, cancel_futures=True)  # Ctrl-C waits for nothing
         return [[each.answer for each in questions if each.answer] for questions in cores]

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import os
 from collections.abc import Iterable
 from pathlib import Path
@@ -84,11 +85,21 @@ def write_module(archive: bytes, envelope: bytes, path: Path) -> None:
     try:
         path.parent.mkdir(parents=True, exist_ok=True)
         with guardian.scratch_folder("delivery", path.parent) as folder:
-            parts = [(folder / "module", archive, path), (folder / "envelope", envelope, beside)]
-            for temporary, content, _ in parts:
-                temporary.write_bytes(content)
+            (folder / "module").write_bytes(archive)
+            (folder / "envelope").write_bytes(envelope)
+            if beside.is_file():  # a folder of that name is not ours to remove
+                _move(beside, folder / "former")
             beside.unlink(missing_ok=True)
-            for temporary, _, final in parts:
-                os.replace(temporary, final)
+            try:
+                _move(folder / "module", path)
+            except OSError:  # on Windows another program may have the old archive open
+                with contextlib.suppress(FileNotFoundError):
+                    _move(folder / "former", beside)
+                raise
+            _move(folder / "envelope", beside)
     except OSError as error:
         raise Failure(f"cannot write {path}: {error.strerror or error}") from None
+
+
+def _move(source: Path, target: Path) -> None:
+    files.retry_while_open(lambda: os.replace(source, target))

@@ -71,10 +71,22 @@ def _load_or_compile(
 
 def compile_plugin(command: list[str]) -> bytes:
     """Return the shared library that the compiler's `command` makes; runs in the sandbox."""
-    flags = ("-O2", "-ftree-vectorize", "-shared", "-fPIC", "-s", "-o", _LIBRARY)
-    done = tools.run([*command, *flags], Path.cwd(), _TIMEOUT)
+    program, *arguments = (*command, "-O2", "-ftree-vectorize")
+    if sys.platform == "win32" and arguments[0] == "cc":
+        # `zig cc` keeps a cache, which needs system calls that wine lacks.
+        headers = f"-isystem{Path(program).with_name('lib') / 'include'}"
+        flags = ("-nostdinc", headers, "-mno-stack-arg-probe", "-c", "-o", "trace.obj")
+        _run_compiler([program, "clang", *arguments[1:], *flags])
+        options = ("-lldmingw", "-dll", "-noentry", "-nodefaultlib", f"-out:{_LIBRARY}")
+        _run_compiler([program, "lld-link", *options, "trace.obj"])
+    else:
+        _run_compiler([program, *arguments, "-shared", "-fPIC", "-s", "-o", _LIBRARY])
+    return Path(_LIBRARY).read_bytes()
+
+
+def _run_compiler(command: list[str]) -> None:
+    done = tools.run(command, Path.cwd(), _TIMEOUT)
     if done.returncode != 0:
         name = Path(command[0]).stem
         advice = "" if name == "zig" else " (apt-get install libc6-dev)"
         raise ToolchainError(f"{name} cannot compile the cycle model{advice}: {done.stderr[:200]}")
-    return Path(_LIBRARY).read_bytes()

@@ -87,7 +87,9 @@ class Trace:
     def prepare(self) -> tuple[str, ...]:
         """Write the plugin and its input beside the program; return QEMU's arguments."""
         numbers = self.settings()
-        (self._folder / "trace.in").write_text(" ".join(f"{number:x}" for number in numbers))
+        (self._folder / "trace.in").write_text(
+            " ".join(f"{number:x}" for number in numbers), newline="\n"
+        )
         (self._folder / "trace.so").write_bytes(self._tracing.plugin)
         return "-plugin", "./trace.so"
 

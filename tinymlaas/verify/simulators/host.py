@@ -110,7 +110,7 @@ def time_interleaved(jobs: list[RunJob]) -> list[int]:
         Path(str(number)).mkdir()
         with contextlib.chdir(str(number)):
             bench, command = _prepare_run(job)
-            (bench.folder / STOPWATCH).write_text(str(_TURN_MICROSECONDS))
+            (bench.folder / STOPWATCH).write_text(str(_TURN_MICROSECONDS), newline="\n")
             programs.append((replace(bench, folder=bench.folder.resolve()), command))
     least = [1 << 62] * len(jobs)
     for _ in range(_ROUNDS):

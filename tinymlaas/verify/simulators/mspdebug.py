@@ -91,7 +91,7 @@ def run_in_mspdebug(job: RunJob) -> JobResult:
 
 
 def _simulate(bench: RunFolder, commands: Iterable[str]) -> str:
-    (bench.folder / "commands").write_text("\n".join((*_START, *commands, "")))
+    (bench.folder / "commands").write_text("\n".join((*_START, *commands, "")), newline="\n")
     printed = bench.folder / "mspdebug.txt"
     printed.unlink(missing_ok=True)
     command = [tools.require(SIMULATOR, SIMULATOR), "-q", "-n", "sim", "read commands"]

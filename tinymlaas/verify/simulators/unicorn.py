@@ -70,7 +70,7 @@ def run_program(
         "trace_file": TRACE_FILE,
         "own_error": _OWN_ERROR,
     }
-    (bench.folder / _SETTINGS).write_text(json.dumps(settings), encoding="utf-8")
+    (bench.folder / _SETTINGS).write_text(json.dumps(settings), encoding="utf-8", newline="\n")
     (bench.folder / _HOOKS).write_bytes(hooks)
     command = [tool_paths.python_executable(), "-I", "-S", str(_SCRIPT), _SETTINGS]
     done = bench.run_command(command, machine.name, simulated=True)

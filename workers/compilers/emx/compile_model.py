@@ -106,7 +106,7 @@ def compile_model(task: CompileTask, model: Path, out: Path) -> Compiled:
     )
     try:
         tensors = Compiler(options).shape_inference_report(proto)["tensors"]
-        (out / f"{name}.h").write_text(Compiler(options).compile(proto))
+        (out / f"{name}.h").write_text(Compiler(options).compile(proto), newline="\n")
     except CompilerError as error:
         raise UnsupportedModel(f"emx cannot compile it: {error}") from None
     arena = Arena(_ALIGNMENT)
@@ -116,8 +116,10 @@ def compile_model(task: CompileTask, model: Path, out: Path) -> Compiled:
         arena.alloc(size if size > _ON_THE_STACK else 0)
     arguments = ", ".join(f"(void *)(arena + {each.offset})" for each in (*inputs, *outputs))
     places = {"state": state, "start": start, "size": arena.size - start, "alignment": _ALIGNMENT}
-    (out / "model.c").write_text(_SOURCE.format(name=name, arguments=arguments, **places))
-    (out / "LICENSE.emx").write_text(package.read_text("licenses/LICENSE") or "")
+    (out / "model.c").write_text(
+        _SOURCE.format(name=name, arguments=arguments, **places), newline="\n"
+    )
+    (out / "LICENSE.emx").write_text(package.read_text("licenses/LICENSE") or "", newline="\n")
     return Compiled(
         compiler="emx",
         version=package.version,

@@ -66,8 +66,8 @@ def compile_model(task: CompileTask, model: Path, out: Path, version: str) -> Co
             program = HostProgram(ir.Module.parse(hal), entry, arena, inputs)
         if program.kernels:
             _export_kernel_symbols(target.objcopy, work / _OBJECT, out / _OBJECT, program)
-    (out / _SOURCE).write_text(program.source(weights))
-    (out / "NOTICE.iree").write_text(_NOTICE.format(version=version))
+    (out / _SOURCE).write_text(program.source(weights), newline="\n")
+    (out / "NOTICE.iree").write_text(_NOTICE.format(version=version), newline="\n")
     outputs = zip(task.summary.outputs, program.output_offsets, strict=True)
     return Compiled(
         compiler="iree",

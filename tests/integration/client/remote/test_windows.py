@@ -1,4 +1,4 @@
-"""The wheel of a checkout as Git for Windows makes it, in Windows' Python, against a real farm."""
+"""The wheel of a checkout as Git for Windows makes it, in Windows' Python, alone or with a farm."""
 
 from __future__ import annotations
 
@@ -13,6 +13,7 @@ from pathlib import Path
 
 import pytest
 
+from benchmarks import mlperf
 from tests.integration.cli.runner import Cli
 from tests.integration.client.remote.conftest import FLAGS, INT8, TOKEN
 from tests.integration.project.install.installed import build
@@ -20,6 +21,7 @@ from tests.portable import wine
 from tests.portable.tour import BOARD, MODULE, digests
 from tests.support.farm import RunningFarm
 from tests.unit.project.project import DIGITS, ROOT
+from tinymlaas.sandbox import WorkKind
 from tinymlaas.system import guardian
 
 pytestmark = pytest.mark.slow
@@ -28,10 +30,14 @@ pytestmark = pytest.mark.slow
 @pytest.fixture(scope="module")
 def windows() -> Iterator[wine.Windows]:
     with guardian.scratch_folder("wine") as folder, wine.windows(folder) as made:
-        settings = ("-c", "core.symlinks=false", "-c", "core.autocrlf=true")
-        subprocess.run(["git", "clone", "-q", *settings, ROOT, folder / "clone"], check=True)
-        made.install(str(build("wheel", folder / "clone", folder / "wheel")))
+        made.install(str(_build_wheel(folder)))
         yield made
+
+
+def _build_wheel(folder: Path) -> Path:
+    settings = ("-c", "core.symlinks=false", "-c", "core.autocrlf=true")
+    subprocess.run(["git", "clone", "-q", *settings, ROOT, folder / "clone"], check=True)
+    return build("wheel", folder / "clone", folder / "wheel")
 
 
 def tinymlaas(
@@ -49,6 +55,36 @@ def test_portable_tour_script_runs_on_windows(
     places = (ROOT / "tests/portable/tour.py", given, tmp_path / "Jörg's tour")
     ran = windows.python(*map(wine.path, places), cwd=tmp_path)
     assert b"this is win32" in ran.stdout, ran.stderr.decode("cp1252")
+
+
+@pytest.fixture(scope="module")
+def standalone() -> Iterator[wine.Windows]:
+    """Another Windows, since the tests of the client must pass without any extra."""
+    with guardian.scratch_folder("wine") as folder, wine.windows(folder) as made:
+        made.install(f"tinymlaas[standalone] @ {_build_wheel(folder).as_uri()}")
+        yield made
+
+
+def test_windows_compiles_and_verifies_without_a_sandbox(
+    standalone: wine.Windows, tmp_path: Path
+) -> None:
+    """The keyword spotter is included where MLPerf Tiny's models are."""
+    models = list(mlperf.FOLDER.glob("kws_int8.tflite"))
+    places = (ROOT / "tests/portable/local_tour.py", DIGITS, tmp_path / "Jörg's тур", *models)
+    patient = ",".join(f"{step}.seconds=30m" for step in WorkKind)  # wine crawls on a busy machine
+    ran = standalone.python(*map(wine.path, places), cwd=tmp_path, TINYMLAAS_SANDBOX_LIMITS=patient)
+    expected = b"%d modules are verified; this is win32" % (2 + len(models))
+    assert expected in ran.stdout, ran.stderr.decode("cp1252", "replace")
+    print(ran.stdout.decode("cp1252"))  # how long each command took
+
+
+def test_plain_jobs_are_limited_and_cancelled_on_windows(
+    standalone: wine.Windows, tmp_path: Path
+) -> None:
+    standalone.install("pytest")
+    shutil.copy(ROOT / "tests/portable/test_plain_jobs.py", tmp_path)
+    ran = standalone.python("-m", "pytest", "--basetemp", "temp", cwd=tmp_path)
+    assert ran.returncode == 0, ran.stdout.decode("cp1252", "replace")
 
 
 def test_farm_compile_on_windows_matches_linux(
