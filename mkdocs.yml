@@ -142,6 +142,8 @@ nav:
       - Farm messages: reference/messages.md
       - AMQP: reference/amqp.md
       - Codes of messages: reference/codes.md
+      - Limits: reference/limits.md
+      - Isolation and signatures: reference/security.md
       - Device image format: device-image-format.md
       - Metrics: reference/metrics.md
       - Model formats: reference/model-formats.md

@@ -118,7 +118,7 @@ VARIABLES = (
         "workers",
         "upper limit for the memory of every step in the sandbox, as in `4GiB`; it covers all "
         "processes and files of the step",
-        "[each step's own limit](../security.md#limits-of-a-job)",
+        "[each step's own limit](limits.md#limits-of-a-job)",
     ),
     Variable(
         "TINYMLAAS_KEYRING",
@@ -225,7 +225,7 @@ VARIABLES = (
         "TINYMLAAS_SANDBOX_LIMITS",
         "command line, workers",
         "limits of sandbox steps, as in `compile.memory=2GiB, simulate.seconds=900`",
-        "[the table](../security.md#limits-of-a-job)",
+        "[the table](limits.md#limits-of-a-job)",
     ),
     Variable(
         "TINYMLAAS_SIGNER",

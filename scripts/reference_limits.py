@@ -1,4 +1,4 @@
-"""Writes the tables of input limits in docs/security.md from the constants that enforce them."""
+"""Writes the tables of input limits in docs/reference/limits.md from the enforced constants."""
 
 from __future__ import annotations
 
@@ -35,7 +35,7 @@ from tinymlaas.web.api import application, bodies, body_limits, export_routes
 from tinymlaas.web.status import http
 from tinymlaas.webhooks import registry
 
-PAGE = Path(__file__).parents[1] / "docs" / "security.md"
+PAGE = Path(__file__).parents[1] / "docs" / "reference" / "limits.md"
 _GENERATED = re.compile(r"(<!-- limits: .*? -->\n).*?(<!-- end of limits -->)", re.DOTALL)
 
 Rows = dict[str, str]

@@ -1,4 +1,4 @@
-"""The limits that docs/security.md tells are those of the code."""
+"""The limits that docs/reference/limits.md tells are those of the code."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from tests.unit.project.project import ROOT
 from tinymlaas.models.model_limits import DEFAULT_LIMITS as MODEL
 from tinymlaas.sandbox.step_limits import DEFAULTS
 
-PAGE = (ROOT / "docs" / "security.md").read_text(encoding="utf-8")
+PAGE = (ROOT / "docs" / "reference" / "limits.md").read_text(encoding="utf-8")
 SIZES = {"MiB": 1 << 20, "GiB": 1 << 30}
 
 
