@@ -110,7 +110,7 @@ def _compiles_for_cortex_m(found: list[Finding]) -> bool:
     """Return whether the sandbox, a compiler, and the tools for the first Cortex-M core work."""
     core = cores_in_families(CoreFamily.CORTEX_M)[0]
     works = [each for each in found if each.ok]
-    areas = {each.area for each in works if each.area in ("sandbox", "compilers")}
+    areas: set[str] = {each.area for each in works if each.area in ("sandbox", "compilers")}
     areas |= {each.area for each in works if core in each.serves.split(", ")}
     return areas == {"sandbox", "compilers", "toolchains", "simulators"}
 
