@@ -11,7 +11,7 @@ from tinymlaas.targets import simulator_choice as choice
 from tinymlaas.targets.core_record import CoreFamily
 from tinymlaas.targets.cores import record_of
 from tinymlaas.targets.machines import Machine
-from tinymlaas.verify.avr_chips import SIMAVR, Chip, chips_for
+from tinymlaas.verify.avr_chips import Chip, chips_for
 
 
 class CannotSimulate(ToolchainError):
@@ -30,8 +30,6 @@ def machines_for(target: CapabilityClass) -> tuple[Machine | Chip, ...]:
     """
     record = record_of(target.core)
     if record.family is CoreFamily.AVR:
-        if not tool_paths.find_tool(SIMAVR) and choice.unicorn_replaces(SIMAVR):
-            raise CannotSimulate(f"Unicorn cannot run {target.core}: apt-get install {SIMAVR}")
         return chips_for(target.cpu)
     return tuple(_choose_simulator(machine, target) for machine in record.machines)
 

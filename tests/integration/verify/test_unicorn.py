@@ -29,6 +29,7 @@ from tinymlaas.module.archive_layout import header_path, library_path
 from tinymlaas.module.golden_vectors import decode_golden, split_samples
 from tinymlaas.module.source_digest import service_digest
 from tinymlaas.targets import simulator_choice as choice
+from tinymlaas.verify import avr_chips
 from tinymlaas.verify.machines import CannotSimulate, machines_for
 from tinymlaas.verify.run import RunFailed, run_module
 
@@ -267,7 +268,6 @@ def test_without_qemu_the_error_says_how_to_go_on(monkeypatch):
     for target, way_on in (
         (TARGETS["m55f"], "cortex-m55: apt-get install qemu-system-arm"),
         (with_npu, "ethos-u65-256: apt-get install qemu-system-arm"),
-        (TARGETS["avr5"], "avr: apt-get install simavr"),
     ):
         with pytest.raises(CannotSimulate, match=f"Unicorn cannot run {way_on}"):
             machines_for(target)
@@ -275,6 +275,14 @@ def test_without_qemu_the_error_says_how_to_go_on(monkeypatch):
     with pytest.raises(ToolNotInstalled, match="apt-get install qemu-system-arm") as caught:
         machines_for(M4F)
     assert "[standalone]" in caught.value.alternatives[0]
+
+
+def test_a_missing_simavr_is_an_error_although_unicorn_is_installed(monkeypatch):
+    """No digest says whether simavr is there, so a stored `built` would outlive its lack."""
+    monkeypatch.setenv("PATH", "")
+    monkeypatch.setattr("tinymlaas.verify.machines.chips_for", lambda _: avr_chips.simavr_path())
+    with pytest.raises(ToolNotInstalled, match="apt-get install simavr"):
+        machines_for(TARGETS["avr5"])
 
 
 @pytest.mark.slow
