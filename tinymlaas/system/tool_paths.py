@@ -200,8 +200,9 @@ def compilers_digest() -> str:
     """
     own = [each for folder in folders() if folder not in _SYSTEM for each in _compilers_in(folder)]
     facts = [f"{each.name}:{_file_digest(each, each.stat().st_mtime_ns)}" for each in own]
-    if zig.find_program() is not None:
-        facts += [f"{each}:zig {zig.package_version()}" for each in filter(uses_zig, COMPILERS)]
+    for each in filter(uses_zig, COMPILERS):
+        # A zig that is chosen but missing counts too: what it declines is stored.
+        facts.append(f"{each}:zig {zig.package_version() if zig.find_program() else 'missing'}")
     return hashlib.sha256(" ".join(facts).encode()).hexdigest() if facts else ""
 
 

@@ -48,7 +48,9 @@ def test_the_service_digest_changes_only_where_zig_is_used(monkeypatch) -> None:
     monkeypatch.setenv(VARIABLE, "zig")
     with_zig = service_digest()
     monkeypatch.setattr(zig, "package_version", lambda: "99")
-    assert len({usual, with_zig, service_digest()}) == 3
+    with_other_zig = service_digest()
+    monkeypatch.setattr(zig, "find_program", lambda: None)
+    assert len({usual, with_zig, with_other_zig, service_digest()}) == 4
 
 
 @pytest.mark.parametrize(
