@@ -36,7 +36,6 @@ def forced_simulator() -> str:
     return name
 
 
-@functools.cache
 def unicorn_folder() -> Path | None:
     """Return the folder that holds the package `unicorn`, without importing it; None if absent."""
     found = importlib.util.find_spec(UNICORN)

@@ -18,6 +18,7 @@ from benchmarks import mlperf
 from tests.integration.module.exports.kernel_models import RECIPES
 from tests.integration.toolchain import test_thorough
 from tests.integration.toolchain.test_run import integer_samples, number
+from tests.support.optional import needs
 from tests.unit.project.project import ROOT
 from tests.unit.toolchain.handmade import DENSE, INTEGER, LOOP, M4F, NAME, STACK, TARGETS, body
 from tinymlaas.contract.compiler import CompiledLayer
@@ -33,6 +34,7 @@ from tinymlaas.verify import avr_chips
 from tinymlaas.verify.machines import CannotSimulate, machines_for
 from tinymlaas.verify.run import RunFailed, run_module
 
+needs("unicorn", "standalone")
 DIGITS = ROOT / "examples/digits/digits_int8.tflite"
 SCRIPT = ROOT / "tinymlaas/verify/simulators/unicorn_script.py"
 MAX_JUMP_CYCLES = 10  # a mispredicted branch on an M7, and the pair that it breaks up
@@ -275,6 +277,14 @@ def test_without_qemu_the_error_says_how_to_go_on(monkeypatch):
     with pytest.raises(ToolNotInstalled, match="apt-get install qemu-system-arm") as caught:
         machines_for(M4F)
     assert "[standalone]" in caught.value.alternatives[0]
+
+
+def test_unicorn_is_found_once_it_is_installed_as_in_a_running_notebook(monkeypatch):
+    installed = choice.unicorn_folder()
+    with monkeypatch.context() as before:
+        before.setattr(sys, "path", [])
+        assert choice.unicorn_folder() is None
+    assert choice.unicorn_folder() == installed is not None
 
 
 def test_a_missing_simavr_is_an_error_although_unicorn_is_installed(monkeypatch):
