@@ -11,7 +11,7 @@ from tinymlaas.broker.topology import Names
 from tinymlaas.contract.errors import StoreError, TinymlaasError
 from tinymlaas.contract.faults import MAX_SUMMARY_CHARS, Cause, Fault, StoreFault
 from tinymlaas.contract.pool_messages import WorkerSeen, WorkerStanding
-from tinymlaas.module.source_digest import service_digest
+from tinymlaas.module.source_digest import service_sources_digest
 from tinymlaas.settings import FarmSettings
 
 _CONNECT_SECONDS = 3.0
@@ -21,8 +21,9 @@ def report_failed_start(farm: FarmSettings, pool: str, worker: str, error: Tinym
     """Send one last heartbeat with the fault behind `error`, if RabbitMQ can be reached soon."""
     if error.retryable or isinstance(error, BrokerError):
         return
+    service = service_sources_digest()  # without the tools: their choice may be what is wrong
     standing = WorkerStanding(
-        pool=pool, worker=worker, service=service_digest(), leaving=True, fault=_to_fault(error)
+        pool=pool, worker=worker, service=service, leaving=True, fault=_to_fault(error)
     )
     event = WorkerSeen(id=worker, source=f"tinymlaas/workers/{worker}", data=standing)
     with (
