@@ -236,7 +236,7 @@ VARIABLES = (
     ),
     Variable(
         "TINYMLAAS_SIMULATOR",
-        "command line, scheduler, workers",
+        "command line, workers",
         "`qemu` or `unicorn`: the [simulator](verification.md#choose-the-simulator) for Cortex-M "
         "and RV32",
         "QEMU if it is installed, else Unicorn",
