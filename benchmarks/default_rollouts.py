@@ -6,7 +6,7 @@ Each rollout runs for a simulated day through the device server's own membership
 judgement. Trained networks run on each device's inputs (`trained_world.py`), and the agent's C code
 compares their answers. It fails unless 95% of bad models are on no device after that day, 80% never
 reach more than a fifth of a fleet of 20 or more, and at most 2% of good ones are halted.
-The judgement was developed on seeds below 200,000.
+The judgement was developed on seeds below 400,000.
 """
 
 from __future__ import annotations
@@ -47,10 +47,12 @@ from tinymlaas.module.image import MEANINGS
 
 SIZES = (1, 5, 20, 500)
 KINDS = (*BAD, *[GOOD] * len(BAD))
-FIRST_SEED = 200_160
+FIRST_SEED = 737_040
 _EPOCH, _STEP_SECONDS, _POLL_SECONDS = 1.7e9, 15.0, 30.0
 _TRIAL_SUCCESSES, _TRIAL_ERRORS, _PAST_INFERENCES = 10, 3, 100
-_COMPARED = np.cumsum(1 << np.arange(1024) // 128)  # the inferences that a device compares
+GAPS = np.arange(1024) // 32 * 4
+"""The seconds for which the agent rests after each comparison."""
+_TICK_SECONDS = 10  # an idle agent reads its clock no more often
 _CODES = {meaning: code for code, meaning in MEANINGS.items()}
 # Without --meaning, an image cannot tell values from logits, and says nothing.
 _MEANINGS = {
@@ -94,7 +96,9 @@ class UpdatedDevice:
     """A device that has got the new model at the time `began`, and compares it as agents do."""
 
     def __init__(self, world: World, number: int, began: float, meaning: Meaning | None) -> None:
-        self.times = began + _COMPARED * world.period
+        rests = np.ceil(GAPS[:-1] / _TICK_SECONDS) * _TICK_SECONDS
+        inferences = np.maximum(np.ceil(rests / world.period), 1)
+        self.times = began + np.cumsum([1, *inferences]) * world.period
         self.times = self.times[: max(1, np.searchsorted(self.times, DAY))]
         inputs = world.inputs(number, self.times)
         self.former, self.new = world.former(inputs), world.new(inputs)
@@ -123,7 +127,7 @@ class UpdatedDevice:
         code = _CODES.get(self.meaning, 0)
         compare(self.sums, code, former, new, due - self.done, self.new.shape[1])
         self.done, sums = due, bytearray(self.sums.raw)
-        sums[14] = due < len(_COMPARED)
+        sums[14] = due < len(GAPS)
         state = decode_state(struct.pack("<20xI80x", 2) + sums)
         self.comparisons = tally.add_comparison(self.comparisons, state.comparison, 2, (now, now))
         running = {"version": 2, "newest": 2, "on_trial": due < self.trial}

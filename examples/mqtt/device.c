@@ -26,6 +26,7 @@ enum { SLOT_BYTES = 1 << 18, PAGE_BYTES = 4096, PIECE_HEAD_BYTES = 11, INFERENCE
 
 static _Alignas(64) uint8_t arena[1 << 16];
 static struct tinymlaas_agent agent;
+static struct tinymlaas_retained_reports retained_reports; /* on a chip, in RAM that survives sleep and resets */
 static uint8_t key[64];
 static uint32_t key_bytes;
 static char orders[256], reports[256];
@@ -122,6 +123,12 @@ static int64_t milliseconds(void)
     return (int64_t)now.tv_sec * 1000 + now.tv_nsec / 1000000;
 }
 
+static uint32_t uptime(void *context)
+{
+    (void)context;
+    return (uint32_t)(milliseconds() / 1000);
+}
+
 static void serve(struct mosquitto *client, uint32_t seconds)
 {
     for (int64_t inferred = 0, reported = 0;;) {
@@ -156,6 +163,8 @@ int main(int count, char **arguments)
         .write_bytes = 8,
         .erase = erase,
         .write = write_flash,
+        .seconds = uptime,
+        .retained_reports = &retained_reports,
         .hash = tinymlaas_hash,
         .keys = TINYMLAAS_KEYS,
         .verify_with = tinymlaas_verify,

@@ -97,11 +97,13 @@ static uint32_t random_number(void *context)
 
 static __noinit struct tinymlaas_retained retained;
 static __noinit struct tinymlaas_retained_comparison retained_comparison;
+static __noinit struct tinymlaas_retained_reports retained_reports;
 
 static struct tinymlaas_port port = {
     .random = random_number,
     .retained = &retained,
     .retained_comparison = &retained_comparison,
+    .retained_reports = &retained_reports,
     .seconds = seconds,
     .microseconds = microseconds,
     .hash = tinymlaas_hash,

@@ -10,7 +10,7 @@ import numpy as np
 import pytest
 from aiocoap import Code
 
-from benchmarks.default_rollouts import CompareRows
+from benchmarks.default_rollouts import GAPS, CompareRows
 from tests.unit.devices import images
 from tests.unit.devices.bench import SIGNER, Device
 from tests.unit.devices.test_agent_trial import with_tensor
@@ -49,11 +49,11 @@ def test_sums_are_those_of_both_modules_on_the_same_inputs(
     updater: ctypes.CDLL, net: Image, other: Image, arena: int
 ) -> None:
     device = updated(UpdaterDevice(updater, arena=arena), net, other)
-    ran = device.run(100)
+    ran = device.run(32)
     assert [answer for _, answer in ran] == [new_answer(data) for data, _ in ran]
     former, new = (np.array([of(data) for data, _ in ran]) for of in (former_answer, new_answer))
     found = device.comparison()
-    assert (found.version, found.former, found.compared, found.running) == (2, 1, 100, True)
+    assert (found.version, found.former, found.compared, found.running) == (2, 1, 32, True)
     expected = former.mean(), former.var(), new.mean(), new.var(), ((new - former) ** 2).mean()
     assert found.values[0] == pytest.approx(expected, rel=1e-4)
 
@@ -106,12 +106,34 @@ def test_firmware_can_bound_or_switch_off_the_comparison(
     assert bounded.comparison() is off.comparison() is None
 
 
-def test_comparisons_thin_out_and_end(updater: ctypes.CDLL, net: Image, other: Image) -> None:
-    device, counts = updated(UpdaterDevice(updater), net, other), []
-    for inferences in (128, 256, 512, 32_000):
-        device.run(inferences)
-        counts.append(device.comparison().compared)
-    assert (counts, device.comparison().running) == ([128, 256, 384, 1024], False)
+@pytest.mark.parametrize(
+    ("start", "period", "inferences", "compared"),
+    [
+        (0, 0.1, 9000, 136),
+        (2**32 - 400, 1, 900, 136),
+        (None, 1, 900, 136),
+        (1.7e9, 300, 200, 200),
+        (0, 4, GAPS.sum() // 4, 1024),
+    ],
+    ids=["fast", "clock wraps", "no clock", "slow", "to the end"],
+)
+def test_comparisons_are_spread_over_time_whatever_the_rate_of_inferences(
+    updater: ctypes.CDLL,
+    net: Image,
+    other: Image,
+    start: float | None,
+    period: float,
+    inferences: int,
+    compared: int,
+) -> None:
+    device = updated(UpdaterDevice(updater), net, other)
+    for number in range(inferences + 32 * (compared == 1024)):
+        if start is not None:
+            device.set_clock(start + number * period)
+        device.run(1)
+    found = device.comparison()
+    assert (found.compared, found.running) == (pytest.approx(compared, abs=3), compared < 1024)
+    assert period > 1 or np.searchsorted(GAPS.cumsum(), 900) == compared  # as the simulation has it
 
 
 @pytest.mark.parametrize(("retains", "compared"), [(False, 3), (True, 23)])
@@ -193,10 +215,10 @@ def test_device_that_sleeps_after_the_activation_still_compares(
     updater: ctypes.CDLL, net: Image, other: Image
 ) -> None:
     device = updated(UpdaterDevice(updater, retains=True), net, other)
-    for _ in range(20):
+    for _ in range(40):
         device.restart()
         device.run(1)
-    assert (device.comparison().compared, device.comparison().running) == (20, True)
+    assert (device.comparison().compared, device.comparison().running) == (40, True)
 
 
 def test_earlier_crash_of_the_former_module_does_not_prevent_the_comparison(

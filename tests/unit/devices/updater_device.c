@@ -13,6 +13,7 @@ struct device {
     struct tinymlaas_inference inference;
     struct tinymlaas_retained_comparison retained;
     struct tinymlaas_retained_reports reports;
+    uint32_t seconds;
     uint8_t keys[2][64];
     char name[128];
     _Alignas(16) uint8_t arena[1024];
@@ -32,6 +33,19 @@ static bool program(void *context, const uint8_t *at, const uint8_t *data, uint3
         ((uint8_t *)at)[i] &= data[i];
     }
     return true;
+}
+
+static uint32_t read_clock(void *context)
+{
+    return ((struct device *)context)->seconds;
+}
+
+/* The port has no clock until this is called. */
+void set_clock(struct device *device, uint32_t seconds)
+{
+    device->seconds = seconds;
+    device->port.context = device;
+    device->port.seconds = read_clock;
 }
 
 void restart(struct device *device)

@@ -53,6 +53,9 @@ class UpdaterDevice:
     def restart_with_arena(self, size: int) -> None:
         self._library.restart_with_arena(self._device, size)
 
+    def set_clock(self, seconds: float) -> None:
+        self._library.set_clock(self._device, ctypes.c_uint32(int(seconds)))
+
     def write(self, offset: int, piece: bytes, *, last: bool = False) -> int:
         return self.call("write", offset, piece, len(piece), last)
 

@@ -261,6 +261,7 @@ struct tinymlaas_agent {
     uint32_t former; /* the one version that it may return to, or 0 */
     uint32_t wanted; /* the version that should be running; it differs after damage */
     uint32_t fault_version, sequence;
+    uint32_t now, rests_until; /* seconds: at the last tick, and when the next comparison is due */
     const uint8_t *latest_record;
     const struct tinymlaas_key_list *key_list; /* in force, or none */
     uint32_t registered_at, pause, lifetime, told_lifetime, notified;

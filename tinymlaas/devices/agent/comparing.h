@@ -11,7 +11,7 @@
 
 #include "slots.h"
 
-enum { USUAL_COMPARISONS = 1024, COMPARISONS_A_GAP = 128, GAPS = 8, FIRST_REPORTED = 16 };
+enum { USUAL_COMPARISONS = 1024, COMPARISONS_A_GAP = 32, GAP_SECONDS = 4, FIRST_REPORTED = 16 };
 
 _Static_assert(sizeof(struct tinymlaas_comparison) == 196, "no compiler pads a comparison");
 
@@ -61,19 +61,22 @@ static void release_former(const struct tinymlaas_inference *inference)
     unlock(inference->agent);
 }
 
-/* Holds the former module's slot if this inference is one to compare. Successive inputs are alike, so the gaps
- * double as the count grows, from 1 to 128 and over again, unless the former module needs `every` input. */
+/* Holds the former module's slot if this inference is one to compare. Successive inputs are alike, so the time
+ * between two grows with the count, and 1,024 cover most of a day, unless the former module needs `every` input. */
 static bool hold_former(const struct tinymlaas_inference *inference, bool every)
 {
     struct tinymlaas_agent *agent = inference->agent;
-    uint32_t bits = every ? 0 : (uint32_t)agent->comparison.compared / COMPARISONS_A_GAP % GAPS;
+    uint32_t gap = (uint32_t)agent->comparison.compared / COMPARISONS_A_GAP * GAP_SECONDS;
     bool due;
 
     lock(agent);
     due = agent->comparing && agent->active == inference->slot &&
           agent->state != DOWNLOAD_STARTED && !has_compared_enough(agent) &&
-          (agent->counters.inferences & ((1u << bits) - 1)) == 0;
-    agent->holders[!inference->slot] = (uint8_t)(agent->holders[!inference->slot] + due);
+          (every || agent->rests_until - agent->now - 1 >= gap); /* the clock may wrap, or jump */
+    if (due) {
+        agent->holders[!inference->slot]++;
+        agent->rests_until = agent->now + gap;
+    }
     unlock(agent);
     return due;
 }

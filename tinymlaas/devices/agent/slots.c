@@ -332,6 +332,13 @@ static void find_unfinished(struct tinymlaas_agent *agent, uint32_t written)
         slots_count(&agent->package, (const uint8_t *)image, agent->received);
     }
 }
+/* Without a clock, each tick counts as a second. */
+APART static uint32_t read_clock(struct tinymlaas_agent *agent)
+{
+    const struct tinymlaas_port *port = agent->port;
+
+    return agent->now = port->seconds != 0 ? port->seconds(port->context) : agent->now + 1;
+}
 
 void slots_start(struct tinymlaas_agent *agent)
 {
@@ -350,7 +357,7 @@ void slots_start(struct tinymlaas_agent *agent)
     agent->flags = latest.marks & (ON_TRIAL | FORMER_ON_TRIAL | IDLE_ON_TRIAL);
     agent->wanted = latest.wanted != 0 || agent->active == SLOT_NONE ? latest.wanted : latest.floor;
     agent->result = agent->fault != 0 ? latest.result : RESULT_INITIAL;
-    agent->checked_at = port->check_seconds != 0 ? port->seconds(port->context) : 0;
+    agent->checked_at = read_clock(agent);
     if (agent->sequence == 0) {
         adopt_factory_image(agent);
         return;
@@ -680,6 +687,7 @@ static void follow_trial(struct tinymlaas_agent *agent)
 void slots_tick(struct tinymlaas_agent *agent)
 {
     const struct tinymlaas_port *port = agent->port;
+    uint32_t now = read_clock(agent);
     uint8_t verdict = agent->verdict;
 
     if (agent->trial) {
@@ -689,8 +697,8 @@ void slots_tick(struct tinymlaas_agent *agent)
             (void)blame(agent, TINYMLAAS_FAILED_SELFTEST, slots_image(agent, agent->receiving)->version);
             (void)save(agent);
         }
-    } else if (port->check_seconds != 0 && port->seconds(port->context) - agent->checked_at >= port->check_seconds) {
-        agent->checked_at = port->seconds(port->context);
+    } else if (port->check_seconds != 0 && now - agent->checked_at >= port->check_seconds) {
+        agent->checked_at = now;
         slots_check(agent);
     } else if ((agent->flags & ON_TRIAL) != 0) {
         follow_trial(agent);

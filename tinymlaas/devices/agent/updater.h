@@ -1,8 +1,8 @@
 /* Slots, verification, self-test and trial, for firmware that brings the bytes itself: by mcumgr, MQTT, hawkBit.
  *
  * Compile updater.c, slots.c, module.c and all that includes this header with -DTINYMLAAS_WITHOUT_LWM2M. Of the port
- * it uses flash, hash, verify, lock and what says which modules fit. One thread calls these functions; inferences
- * are as agent.h says. */
+ * it uses flash, hash, verify, lock and what says which modules fit; without `seconds`, each tick counts as one. One
+ * thread calls these functions; inferences are as agent.h says. */
 #ifndef TINYMLAAS_UPDATER_H
 #define TINYMLAAS_UPDATER_H
 
