@@ -111,15 +111,17 @@ def service_sources_digest() -> str:
     return source_digest(*BUILDING)
 
 
-def service_digest() -> str:
-    """Return a digest of tinymlaas's build code and of any C toolchains but the system's.
-
-    It also covers Unicorn, where that takes the place of QEMU.
+def identify_tools() -> str:
+    """Return what identifies the tools that replace the system's gcc and QEMU here, or "".
 
     Raises:
         UsageError: the user's choice of toolchains or of the simulator is wrong.
         ToolNotInstalled: the user has chosen Unicorn, which is missing.
     """
-    own = tool_paths.compilers_digest() + simulator_choice.describe_replacements()
-    sources = service_sources_digest()
+    return tool_paths.compilers_digest() + simulator_choice.describe_replacements()
+
+
+def service_digest() -> str:
+    """Return a digest of tinymlaas's build code and of `identify_tools`; raises as that does."""
+    own, sources = identify_tools(), service_sources_digest()
     return hashlib.sha256(f"{sources} {own}".encode()).hexdigest() if own else sources

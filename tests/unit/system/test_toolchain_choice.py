@@ -6,6 +6,8 @@ import os
 
 import pytest
 
+from tests.unit.project.project import DIGITS
+from tinymlaas import Client
 from tinymlaas.contract.device import Core
 from tinymlaas.contract.errors import ToolNotInstalled, UsageError
 from tinymlaas.module.source_digest import service_digest
@@ -84,3 +86,12 @@ def test_zig_declines_other_compilers_and_names_the_way_on(monkeypatch) -> None:
     monkeypatch.setenv("PATH", "")
     assert why_toolchain_declines("native", M4) is None
     assert "apt-get install gcc-arm-none-eabi" in why_toolchain_declines("tvm", M4)
+
+
+def test_a_local_client_refuses_to_build_once_the_toolchain_has_changed(monkeypatch, tmp_path):
+    """It would store zig's modules under the digest of gcc's."""
+    monkeypatch.setenv("TINYMLAAS_STORE", str(tmp_path))
+    with Client.local() as client:
+        monkeypatch.setenv(VARIABLE, "zig")
+        with pytest.raises(UsageError, match="has changed: create a new client"):
+            client.submit(DIGITS / "digits_int8.tflite", board="nucleo-f446re")

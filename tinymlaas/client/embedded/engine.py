@@ -38,7 +38,7 @@ from tinymlaas.contract.pool_messages import (
 )
 from tinymlaas.contract.progress import Progress, Silent
 from tinymlaas.models.user_files.excerpts import UserFile
-from tinymlaas.module.source_digest import service_digest
+from tinymlaas.module.source_digest import identify_tools, service_digest
 from tinymlaas.scheduler.admission import Policy
 from tinymlaas.scheduler.core import Core
 from tinymlaas.scheduler.effects import Effect
@@ -125,7 +125,7 @@ class InProcessFarm:
         self._receive = receive
         self._remark = remark
         self._display = BuildProgressReporter(progress)
-        self._service = service_digest()
+        self._service, self._tools = service_digest(), identify_tools()
         self._sources = {role: MemorySource(role.value) for role in QueueRole}
         self._workers = Workers(
             bind_choice(self._run_task),
@@ -161,11 +161,13 @@ class InProcessFarm:
         """Give the scheduler a request, or (`QueueRole.CONTROL`) a question or cancellation.
 
         Raises:
-            UsageError: the engine was closed.
+            UsageError: the engine was closed, or would build with other tools than its digest says.
             Failure: the scheduler has stopped because of a fault.
         """
         if self._closed:
             raise UsageError("this client is closed: create a new one")
+        if role is QueueRole.REQUESTS and identify_tools() != self._tools:
+            raise UsageError("the toolchain or the simulator has changed: create a new client")
         if self._loop.failed:
             raise Failure("the scheduler has stopped after an internal error: create a new client")
         with self._guard:
