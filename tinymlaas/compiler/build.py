@@ -171,7 +171,7 @@ class BuiltModule:
         facts = (self.source, self.cflags, self.optimises_for_size, self.arena_bytes, ends)
         digest = hashlib.sha256(repr(facts).encode())
         for each in self.module.constants():
-            form = (each.name, each.ctype, each.data.size, each.far, each.lined)
+            form = (each.name, each.ctype, each.data.size, each.far, each.lined, each.paired)
             digest.update(repr(form).encode() + each.data.tobytes())
         return digest.hexdigest()
 

@@ -52,9 +52,10 @@ def define_large(array: Constant) -> str:
     data = np.ascontiguousarray(array.data, array.data.dtype.newbyteorder("<")).reshape(-1)
     content = data.view(np.uint8)
     *starts, last = range(0, data.nbytes, _ROW_BYTES)
-    aligned = "NN_LINED " if array.lined else "_Alignas(4) " if data.itemsize < 4 else ""
+    alignment = 8 if array.paired else 4
+    aligned = f"_Alignas({alignment}) " if data.itemsize < alignment else ""
     lines = (
-        f"static const {aligned}union {{",
+        f"static const {'NN_LINED ' if array.lined else aligned}union {{",
         f"  struct {{ unsigned char rows[{len(starts)}][{_ROW_BYTES}], "
         f"last[{data.nbytes - last}]; }} bytes;",
         f"  {array.ctype} values[{data.size}];",

@@ -9,7 +9,9 @@ import pytest
 
 from tests.support.random_trees import Ensembles
 from tests.unit.compiler.operators.running import HOST, UNOPTIMISED, Module
+from tinymlaas.compiler.emit.large_arrays import define_large
 from tinymlaas.compiler.kernels.classical import tree_table
+from tinymlaas.compiler.kernels.common.code import define_c_array
 from tinymlaas.compiler.switches import parse
 from tinymlaas.contract.device import CapabilityClass, Core
 from tinymlaas.contract.model import ModelFormat
@@ -142,3 +144,12 @@ def test_rounded_votes_keep_the_first_of_the_classes_that_tie_in_a_leaf(tmp_path
     assert any(code.notes for code in built.module.codes)
     module, inputs = Module(built, tmp_path, CHECKED), np.unique(x)[:, None]
     assert [module.run([each[None]])[0][0] for each in inputs] == fitted.predict(inputs).tolist()
+
+
+def test_a_branch_of_two_words_lies_in_one_line_of_flash(monkeypatch):
+    monkeypatch.setattr(tree_table, "_LINK_BITS", (32,))
+    model = fix_shapes(Ensembles(1, 8).model.SerializeToString(), ModelFormat.ONNX, {}).model
+    built = build(model, "m_run", NO_FPU, parse({}), fmt=ModelFormat.ONNX)
+    branches = next(each for each in built.module.constants() if each.name.endswith("_branches"))
+    assert "_Alignas(8)" in define_c_array(branches)
+    assert "_Alignas(8)" in define_large(branches)

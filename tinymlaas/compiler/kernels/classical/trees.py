@@ -31,7 +31,12 @@ def tree_ensemble_kernel(layer: TreesLayer, prefix: str, machine: CoreTraits) ->
     return KernelCode(
         prefix,
         render_body(f"classical/{form.template}", **values),
-        tuple(Constant(f"{prefix}_{key}", data, far) for key, data in form.arrays.items()),
+        tuple(
+            Constant(
+                f"{prefix}_{key}", data, far, paired=data.shape[1:] == (2,) and data.itemsize == 4
+            )
+            for key, data in form.arrays.items()
+        ),
         scratch_bytes=form.scratch_bytes,
         alignment=8 if layer.labelled else 4,
         library=("nn_trees.h",),
