@@ -22,7 +22,7 @@ from tinymlaas.contract.tensors import DType
 from tinymlaas.graph import Tensor
 from tinymlaas.models.arrays import Array
 
-# Groups and dilations arrive as zeros among the weights. With fewer others, TVM's code is faster.
+# Groups and dilations arrive as blocks of zero weights. With fewer others, TVM's code is faster.
 _MIN_NONZERO = 0.3
 
 
@@ -70,9 +70,12 @@ def transpose_conv(context: Context) -> None:
     """Lower a float32 TRANSPOSE_CONV."""
     context, source, target, weights, (stride, _, padding) = read_transposed_conv(context)
     require_type(context.input(1), DType.FLOAT32)
-    if np.count_nonzero(weights) < _MIN_NONZERO * weights.size or min(padding[:2]) < 0:
+    if min(padding[:2]) < 0:
+        raise CannotLower("negative padding is not supported in a float32 transposed convolution")
+    if weights.any(axis=(1, 2)).mean() * weights.any(axis=(0, 3)).mean() < _MIN_NONZERO:
         raise CannotLower(
-            "groups and dilations are not supported in a float32 transposed convolution"
+            "most taps or pairs of channels have only zero weights, as with groups or dilations; "
+            "that is not supported in a float32 transposed convolution"
         )
     sizes = source[1:3], target[1:3], weights.shape[1:3], stride, padding[:2]
     y, x = (_Axis(*each) for each in zip(*sizes, strict=True))

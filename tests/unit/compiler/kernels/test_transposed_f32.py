@@ -8,6 +8,7 @@ import pytest
 from tests.unit.compiler.onnx_networks import Net
 from tests.unit.compiler.operators.running import HOST, UNOPTIMISED, Module
 from tinymlaas.compiler.switches import parse
+from tinymlaas.contract.errors import UnsupportedModel
 from tinymlaas.contract.model import ModelFormat
 from tinymlaas.models.onnx.ort import ort
 from tinymlaas.models.summary import inspect
@@ -35,3 +36,17 @@ def test_float_conv_transpose_needs_no_tvm_and_matches_onnxruntime(seed, tmp_pat
     wanted = ort.InferenceSession(model).run(None, {"x": x})
     for got, right in zip(Module(built, tmp_path, UNOPTIMISED).run([x]), wanted, strict=True):
         np.testing.assert_allclose(got, right, rtol=1e-5, atol=1e-5)
+
+
+def _build_conv_transpose(weights, **attributes):
+    n = Net(1, 4, 3, 3)
+    model = n.model(n("ConvTranspose", "x", weights.astype(np.float32), **attributes))
+    return build(inspect(model, "m.onnx").model, "m_run", HOST, parse({}), fmt=ModelFormat.ONNX)
+
+
+def test_pruned_conv_transpose_is_not_taken_for_one_in_groups():
+    rng = np.random.default_rng(0)
+    pruned = rng.normal(size=(4, 4, 3, 3)) * (rng.random((4, 4, 3, 3)) < 0.2)
+    assert _build_conv_transpose(pruned, strides=[2, 2]).program.steps
+    with pytest.raises(UnsupportedModel, match="as with groups or dilations"):
+        _build_conv_transpose(rng.normal(size=(4, 1, 3, 3)), group=4)
