@@ -168,3 +168,9 @@ def test_other_layers_allow_fused_multiply_add_where_faster_or_smaller(
     model = n.model(n("MatMul", "x", "x"))
     _, compiled = compile_for(model, CORES[core], tmp_path, defaults | options)
     assert ("-ffp-contract=off" in compiled.cflags) == forbidden
+
+
+def test_max_pool_without_an_fpu_orders_both_signs_infinity_and_nan(tmp_path):
+    n = Net(1, 3, 5, 4)
+    model = n.model(n("MaxPool", "x", kernel_shape=[3, 2], pads=[1, 0, 1, 1]))
+    assert "= nn_larger_rank(" in check(model, "rv32", {}, tmp_path, scales=(1.0, -1e30, 0.0))

@@ -1,4 +1,4 @@
-"""Float products with Helium, on a simulated Cortex-M55, against onnxruntime."""
+"""Floats with Helium, on a simulated Cortex-M55, against onnxruntime."""
 
 from __future__ import annotations
 
@@ -35,3 +35,28 @@ def test_helium_products_match_onnxruntime_and_pass_nan(depth, channels, tmp_pat
     for got in ran.outputs[1][:2]:
         assert np.isnan(got[0, :, 0, 0]).all()
     assert set(ran.outputs[2][1][0, :, 2, 2]) <= {-0.5, 0.25}
+
+
+@pytest.mark.wide("7")
+@pytest.mark.parametrize("channels", [7, 4, 16, 21, 35])
+def test_helium_depthwise_and_elementwise_floats_match_onnxruntime(channels, tmp_path):
+    n, (low, high) = Net(2, channels, 5, 3), np.float32([-0.5, 0.25])
+    padded = n.conv("x", channels, 1, 3, 3, group=channels, pads=[1, 1, 1, 1])
+    dilated = n.conv("x", channels, 1, 2, 2, group=channels, dilations=[2, 1], strides=[2, 1])
+    scaled = n("Mul", n("Sub", padded, n("Abs", "x")), n.weights(channels, 1, 1))
+    outputs = n("Clip", dilated, low, high), n("Relu", n("Add", scaled, "x")), n("Clip", "x", low)
+    model = n.model(*outputs, padded)
+    x = np.random.default_rng(channels).normal(size=(2, 2, channels, 5, 3)).astype(np.float32)
+    x[1, 0, -1, 0, 0] = np.nan
+    _, ran = simulate(
+        inspect(model, "m.onnx").model, CORES["m55"], tmp_path, [[each] for each in x]
+    )
+    text = (tmp_path / "out/model.c").read_text()
+    assert all(
+        sign in text for sign in ("vaddq_f32(sum0, vmulq", "vsubq_f32(vldr", "vabsq_f32(vldr")
+    )
+    wanted = ort.InferenceSession(model).run(None, {"x": x[0]})
+    for got, with_nan, right in zip(*ran.outputs, wanted, strict=True):
+        np.testing.assert_allclose(got, right, rtol=1e-5, atol=1e-5)
+        assert np.isnan(with_nan[0, -1, 0, 0])
+        assert not np.isnan(with_nan[:, :-1]).any()

@@ -57,12 +57,28 @@ def test_every_operator_matches_tflm_on_simulated_cores(
     target = TARGETS[core]
     drawn = [each for each in draw(case, _DRAWN) if core != "avr" or _ram(each) <= _AVR_BYTES]
     assert len(drawn) > _DRAWN // 2
-    model = merged(drawn[-_USED.get(core, _ELSEWHERE) :])
+    _compare_with_tflm(merged(drawn[-_USED.get(core, _ELSEWHERE) :]), target, tmp_path, _RUNS)
+
+
+@pytest.mark.parametrize(
+    "core", ["m55", *(pytest.param(core, marks=pytest.mark.slow) for core in ("m0+", "m4", "rv32"))]
+)
+def test_fast_svdf_matches_tflm_while_its_state_fills(core: str, tmp_path: Path) -> None:
+    def large_svdf(draw, model: Model) -> None:
+        test_state.svdf(draw, model, max_depth=70, max_memory=35)
+
+    _compare_with_tflm(merged(draw(large_svdf, 30)[-10:]), TARGETS[core], tmp_path, 36)
+    text = (tmp_path / "out/model.c").read_text()
+    assert "*start++" in text
+    assert core != "m55" or all(f"vmladavaq_s{bits}(sum" in text for bits in (8, 16))
+
+
+def _compare_with_tflm(model: Model, target: CapabilityClass, folder: Path, runs: int) -> None:
     data, rng = model.to_bytes(), np.random.default_rng(1)
     oracle = Oracle(data)
-    samples = [[values(rng, model.tensors[n]) for n in model.inputs] for _ in range(_RUNS)]
+    samples = [[values(rng, model.tensors[n]) for n in model.inputs] for _ in range(runs)]
     want = [oracle.run(sample, len(model.outputs)) for sample in samples]
-    _, ran = simulate(data, target, tmp_path, samples)
+    _, ran = simulate(data, target, folder, samples)
     for expected, got in zip(want, ran.outputs, strict=True):
         for a, b in zip(got, expected, strict=True):
             np.testing.assert_array_equal(a, b.reshape(a.shape))

@@ -15,11 +15,13 @@ from tests.unit.compiler.operators import networks
 from tests.unit.compiler.operators.options import (
     AddOptions,
     BatchMatMulOptions,
+    ConcatenationOptions,
     Conv2DOptions,
     FullyConnectedOptions,
     Pool2DOptions,
     ResizeBilinearOptions,
     SoftmaxOptions,
+    SVDFOptions,
     TransposeConvOptions,
 )
 from tests.unit.compiler.operators.schema import Model, T
@@ -112,6 +114,9 @@ def decoder() -> bytes:
     z = m.op("TRANSPOSE", (z, networks.int32(m, (0, 3, 1, 2))), T((1, 6, 12, 12), *kind))
     margins = networks.int32(m, ((0, 0), (1, 0), (1, 1), (0, 0)))
     m.outputs.append(m.op("PAD", (z, margins), T((1, 7, 14, 12), *kind)))
+    m.outputs.append(
+        m.op("CONCATENATION", (z, z), T((1, 6, 12, 24), *kind), ConcatenationOptions(3, 0))
+    )
     x = m.op("QUANTIZE", (x,), T((1, 10, 10, 12), "int16", kind[1] / 128, 0))
     y, z = (m.op(f"{n}_POOL_2D", (x,), m.tensors[x], overlapping) for n in ("MAX", "AVERAGE"))
     y = m.op("ADD", (y, m.op("MINIMUM", (x, z), m.tensors[x])), m.tensors[x], AddOptions(0))
@@ -128,7 +133,7 @@ def real() -> bytes:
     x = n("MaxPool", n("Add", y, x), kernel_shape=[2, 2], strides=[2, 2])
     x = n.dense(n("Flatten", x), 12, 72)
     x = n("LayerNormalization", n("Erf", x), n.weights(12), n.weights(12))
-    return n.model(n("Softmax", x), n("Tanh", x))
+    return n.model(n("Softmax", x), n("Tanh", x), n("Mul", n("Abs", x), x))
 
 
 def hybrid() -> bytes:
@@ -148,7 +153,7 @@ def hybrid() -> bytes:
 
 
 def sequences() -> bytes:
-    """An LSTM, attention to its steps, and the fast kernels of layers without weights."""
+    """An LSTM, attention to its steps, an SVDF, and the fast kernels of layers without weights."""
     m, kind, share = Model(), networks.KIND, ("int8", 1 / 256, -128)
     lstm(m, np.random.default_rng(0), 6, 35, -13, steps=23)
     x = m.outputs.pop()
@@ -159,6 +164,14 @@ def sequences() -> bytes:
     y = m.op("SQUARED_DIFFERENCE", (x, y), T((23, 35), "int8", 0.004, -128))
     y = m.op("DEQUANTIZE", (m.op("LOGISTIC", (y,), T((23, 35), *share)),), T((23, 35), "float32"))
     m.outputs.append(m.op("QUANTIZE", (y,), T((23, 35), "int8", 0.003, -128)))
+    inputs = (
+        x,
+        m.add(T((3, 35), "int8", 0.003, 0, _weights(3, 35))),
+        m.add(T((3, 12), "int16", 2.0**-13, 0, 50 * _weights(3, 12).astype(np.int16))),
+        m.add(T((3,), "int32", 2.0**-25, 0, np.arange(3))),
+        m.add(T((23, 36), "int16", 2.0**-12, 0, variable=True)),
+    )
+    m.outputs.append(m.op("SVDF", inputs, T((23, 3), "int8", 0.01, 5), SVDFOptions(1, 0)))
     return m.to_bytes()
 
 

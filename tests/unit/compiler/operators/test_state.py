@@ -35,10 +35,11 @@ KIND = ("int8", 0.05, -7)
 _RUNS = 8
 
 
-def svdf(draw: st.DrawFn, model: Model) -> None:
+def svdf(draw: st.DrawFn, model: Model, max_depth: int = 10, max_memory: int = 6) -> None:
     rng = np.random.default_rng(draw(seeds))
-    batch, depth, rank = draw(st.integers(1, 2)), draw(st.integers(1, 10)), draw(st.integers(1, 3))
-    units, memory = draw(st.integers(1, 5)), draw(st.integers(1, 6))
+    batch, depth, rank, units, memory = (
+        draw(st.integers(1, most)) for most in (2, max_depth, 3, 5, max_memory)
+    )
     filters = units * rank
     kind = draw(st.sampled_from(["int8", "int16"]))
     one, mid, out = draw(scales), 2.0 ** draw(st.floats(-12, -6)), draw(scales)

@@ -2,17 +2,27 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
+
 from tinymlaas.compiler.kernels.common import curves
 from tinymlaas.compiler.kernels.common.code import KernelCode, body_of
+from tinymlaas.compiler.kernels.common.rescale.requant import HELIUM
 from tinymlaas.compiler.kernels.common.templates import render_kernel
 from tinymlaas.compiler.kernels.product.float32 import CoreTraits
 from tinymlaas.compiler.layers.float32 import UNBOUNDED, ActivationF32Layer
+
+_MIN_VECTOR_SIZE = 8  # elements
 
 
 def activation_f32(layer: ActivationF32Layer, prefix: str, machine: CoreTraits) -> KernelCode:
     """Return the C of a float activation: its own loop, or a call of a shared function."""
     if layer.kind not in curves.KINDS or layer.bounds != UNBOUNDED:
-        return render_kernel("activation/activation_f32", layer, prefix, in_place=True)
+        vectors = (
+            machine.helium and layer.kind in ("abs", "clamp") and layer.size >= _MIN_VECTOR_SIZE
+        )
+        template = "activation/activation_f32"
+        code = render_kernel(template, layer, prefix, in_place=True, vectors=vectors)
+        return replace(code, includes=HELIUM) if vectors else code
     each = curves.curve_snippet(layer.kind, helium=machine.helium)
     call = body_of([f"{each.name}((const float *)in, (float *)out, {layer.size});"])
     library = curves.activation_headers(helium=machine.helium)

@@ -52,6 +52,15 @@ NN_INLINE float nn_of_bits(uint32_t bits) {
   return both.number;
 }
 
+/* For a maximum of floats without an FPU: -infinity has the rank 0, and every NaN ranks highest. */
+NN_INLINE uint32_t nn_flip_negative(uint32_t bits) { return bits ^ (0u - (bits >> 31)) >> 1; }
+NN_INLINE uint32_t nn_larger_rank(uint32_t largest, float value) {
+  const union { float number; uint32_t bits; } both = {value};
+  const uint32_t rank = nn_flip_negative(both.bits) - UINT32_C(0x807FFFFF);
+  return rank > largest ? rank : largest;
+}
+NN_INLINE float nn_of_rank(uint32_t rank) { return nn_of_bits(nn_flip_negative(rank + UINT32_C(0x807FFFFF))); }
+
 #if defined(NN_MEMX)
 /* avr-gcc 5 overwrites the other operand if it loads a float from __memx amid an expression. */
 static __attribute__((noinline, unused)) float nn_far(const NN_FLASH float *at) { return *at; }

@@ -8,18 +8,30 @@ typedef struct {
   int32_t input_zero, output_zero, low, high;
 } nn_transpose_conv;
 
-NN_INLINE int32_t nn_transpose_conv_sum(const nn_transpose_conv *p, const int8_t *image,
-                                            const int8_t *weights, int32_t oy, int32_t ox) {
+#if defined(__thumb__) && !defined(__thumb2__)
+NN_SHARED /* or too few of its eight registers are left for the loop */
+#else
+NN_INLINE
+#endif
+int32_t nn_transpose_conv_dot(const int8_t *w, const int8_t *x, int32_t count, int32_t zero) {
   int32_t sum = 0;
-  for (int32_t ky = 0; ky < p->window_h; ky++) {
-    const int32_t y = oy + p->pad_top - ky;
-    if (y < 0 || y % p->stride_h || y / p->stride_h >= p->in_h) continue;
-    for (int32_t kx = 0; kx < p->window_w; kx++) {
-      const int32_t x = ox + p->pad_left - kx;
-      if (x < 0 || x % p->stride_w || x / p->stride_w >= p->in_w) continue;
+  NN_UNROLL_4
+  while (count--) sum += w[count] * (x[count] - zero);
+  return sum;
+}
+
+/* `y` and `x` count from the padding's edge. Each step to an earlier input is `stride` taps on. */
+NN_INLINE int32_t nn_transpose_conv_sum(const nn_transpose_conv *p, const int8_t *image,
+                                        const int8_t *weights, uint32_t y, uint32_t x) {
+  int32_t sum = 0, row = (int32_t)(y / (uint32_t)p->stride_h);
+  for (int32_t ky = (int32_t)y - row * p->stride_h; ky < p->window_h && row >= 0; ky += p->stride_h, row--) {
+    if (row >= p->in_h) continue;
+    int32_t column = (int32_t)(x / (uint32_t)p->stride_w);
+    for (int32_t kx = (int32_t)x - column * p->stride_w; kx < p->window_w && column >= 0; kx += p->stride_w, column--) {
+      if (column >= p->in_w) continue;
       const int8_t *w = weights + (ky * p->window_w + kx) * p->in_c;
-      const int8_t *pixel = image + (y / p->stride_h * p->in_w + x / p->stride_w) * p->in_c;
-      for (int32_t ic = 0; ic < p->in_c; ic++) sum += w[ic] * (pixel[ic] - p->input_zero);
+      const int8_t *pixel = image + (row * p->in_w + column) * p->in_c;
+      sum += nn_transpose_conv_dot(w, pixel, p->in_c, p->input_zero);
     }
   }
   return sum;
@@ -30,12 +42,13 @@ static void nn_transpose_conv_s8(const nn_transpose_conv *p, const int8_t *weigh
                                  const int32_t *shift, const int8_t *input, int8_t *output) {
   const int32_t window = p->window_h * p->window_w * p->in_c;
   for (int32_t n = 0; n < p->batch; n++, input += p->in_h * p->in_w * p->in_c) {
-    for (int32_t place = 0; place < p->out_h * p->out_w; place++) {
-      for (int32_t oc = 0; oc < p->out_c; oc++) {
-        int32_t sum = bias[oc] + nn_transpose_conv_sum(p, input, weights + oc * window,
-                                                       place / p->out_w, place % p->out_w);
-        sum = nn_add(nn_requantize(sum, multiplier[oc], shift[oc]), p->output_zero);
-        *output++ = (int8_t)nn_clamp(sum, p->low, p->high);
+    for (int32_t y = p->pad_top; y < p->pad_top + p->out_h; y++) {
+      for (int32_t x = p->pad_left; x < p->pad_left + p->out_w; x++) {
+        for (int32_t oc = 0; oc < p->out_c; oc++) {
+          int32_t sum = nn_transpose_conv_sum(p, input, weights + oc * window, (uint32_t)y, (uint32_t)x);
+          sum = nn_add(nn_requantize(bias[oc] + sum, multiplier[oc], shift[oc]), p->output_zero);
+          *output++ = (int8_t)nn_clamp(sum, p->low, p->high);
+        }
       }
     }
   }

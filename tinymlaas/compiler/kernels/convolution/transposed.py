@@ -32,6 +32,7 @@ Inner = Callable[[ConvLayer | ConvS16Layer, str, int], KernelCode | None]
 _WORTH_RAM = 3200  # bytes of scratch
 _WORTH_CODE = 4096  # weights; with fewer, the zeros of shorter phases take less flash than kernels
 _MIN_FAST_CHANNELS = 4  # of a fast kernel
+_MAX_STEPS_PER_PIXEL = 2.5  # without SIMD, a fast kernel multiplies this much faster
 _TILES = tuple(product(range(1, 9), range(1, 33)))
 
 
@@ -97,6 +98,13 @@ def kernel(
         snippets=(types_snippet(), *(each for code in codes for each in code.snippets)),
         library=tuple(each for code in codes for each in code.library),
     )
+
+
+def is_mostly_border(layer: Transposed) -> bool:
+    """Return whether the image is so small that `kernel` would mostly multiply padding."""
+    rows, columns = (_stride_phases(layer, axis, apart=False)[0] for axis in (0, 1))
+    steps = round_up((rows.end - rows.begin) * (columns.end - columns.begin), 4)
+    return steps >= _MAX_STEPS_PER_PIXEL * layer.input_shape[1] * layer.input_shape[2]
 
 
 def _stride_phases(layer: Transposed, axis: int, *, apart: bool) -> list[Phases]:

@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
-from math import prod
+from math import ceil, prod
 
 from tinymlaas.compiler.kernels.common.code import KernelCode
 from tinymlaas.compiler.kernels.common.pack import pack_blocks
+from tinymlaas.compiler.kernels.common.rescale.requant import HELIUM
 from tinymlaas.compiler.kernels.common.templates import render_body
 from tinymlaas.compiler.kernels.product.float32 import (
     CoreTraits,
@@ -14,6 +15,7 @@ from tinymlaas.compiler.kernels.product.float32 import (
 from tinymlaas.compiler.layers.float32 import DepthwiseF32Layer
 
 _REGISTERS = 28  # for the weights, biases, inputs and sums; products and bounds take the others
+_LANES, _MAX_VECTORS = 4, 4  # of Helium; the sums leave half of its registers for operands
 _MIN_OUTPUT_PIXELS = 9  # with fewer output pixels, keeping the weights in registers does not pay
 
 
@@ -23,6 +25,8 @@ def depthwise_f32(layer: DepthwiseF32Layer, prefix: str, machine: CoreTraits) ->
     together = machine.tiled and channels == layer.input_shape[3]
     if together and not integer and (code := _weights_in_registers_kernel(layer, prefix, machine)):
         return code
+    if together and not integer and machine.helium and channels >= _LANES:
+        return _helium_kernel(layer, prefix, machine)
     most = 1 if not together else 4 if integer or machine.soft_float else 8
     width = next(n for n in range(most, 0, -1) if channels % n == 0)
     facts: dict[str, object] = {
@@ -39,6 +43,14 @@ def depthwise_f32(layer: DepthwiseF32Layer, prefix: str, machine: CoreTraits) ->
     )
     constants = weight_arrays(prefix, machine, weights, layer.bias, layer.scales, layer.zero_points)
     return KernelCode(prefix, source, constants, library=machine.library_headers)
+
+
+def _helium_kernel(layer: DepthwiseF32Layer, prefix: str, machine: CoreTraits) -> KernelCode:
+    channels = layer.output_shape[3]
+    width = ceil(channels / ceil(channels / (_MAX_VECTORS * _LANES)))  # blocks overlap least
+    source = render_body("depthwise/helium_f32", name=prefix, layer=layer, width=width)
+    constants = weight_arrays(prefix, machine, layer.weights, layer.bias)
+    return KernelCode(prefix, source, constants, includes=HELIUM, library=machine.library_headers)
 
 
 def _weights_in_registers_kernel(

@@ -14,6 +14,7 @@ from tinymlaas.compiler.strides import merge
 
 _LANES = 8
 _MIN_ROW_BYTES = 8  # gcc copies shorter ones without a call
+_MAX_SHORT_ROW = 16  # elements; up to here, a call costs more than copying them one by one
 _MAX_GATHERED_STEP = 1 << 13  # bytes: the offsets of eight have 16 bits
 
 
@@ -27,16 +28,19 @@ def is_strided(layer: MoveLayer) -> bool:
 
 def has_own_copy(layer: MoveLayer, isa: Isa) -> bool:
     """Return whether our own loops copy the rows of `layer` faster than the C library does."""
-    rows = (merge(r.counts, r.source_strides, r.target_strides)[0][-1:] for r in layer.regions)
-    long = all(sum(row) * layer.itemsize >= _MIN_ROW_BYTES for row in rows)
-    return isa.family is Family.MVE or (isa.rv32 and long)
+    rows = [sum(merge(r.counts, r.source_strides, r.target_strides)[0][-1:]) for r in layer.regions]
+    long = all(row * layer.itemsize >= _MIN_ROW_BYTES for row in rows)
+    short = all(1 < row <= _MAX_SHORT_ROW for row in rows)
+    # ARMv6-M has no unaligned loads, so gcc calls memcpy even for two bytes.
+    return isa.family is Family.MVE or (isa.rv32 and long) or (short and not isa.long_multiply)
 
 
 def move(layer: MoveLayer, isa: Isa, function: str) -> KernelCode:
     """Return the fast kernel of a layer that `is_strided` or `has_own_copy`."""
     if not is_strided(layer):
         helium = isa.family is Family.MVE
-        code = render_kernel("movement/move", layer, function, own_copy=True)
+        own_copy, short = helium or isa.rv32, 0 if helium else _MAX_SHORT_ROW
+        code = render_kernel("movement/move", layer, function, own_copy=own_copy, short=short)
         template = f"movement/fast_{'vectors' if helium else 'words'}"
         called = (name for name in ("tk_copy_bytes", "tk_fill_bytes") if name in code.source())
         copies = [render_shared(template, name) for name in called]

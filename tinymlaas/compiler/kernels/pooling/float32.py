@@ -28,4 +28,7 @@ def pool_f32(layer: PoolF32Layer, prefix: str, machine: CoreTraits) -> KernelCod
     elif machine.vfp and layer.kind == "average" and not layer.pairwise:
         most = _MAX_ACCUMULATORS
     lanes = max(n for n in range(1, most + 1) if layer.input_shape[3] % n == 0)
-    return render_kernel("pooling/pool_f32", layer, prefix, unrolled=unrolled, lanes=lanes)
+    soft_float = machine.soft_float
+    return render_kernel(
+        "pooling/pool_f32", layer, prefix, unrolled=unrolled, lanes=lanes, soft_float=soft_float
+    )

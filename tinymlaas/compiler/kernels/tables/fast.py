@@ -29,6 +29,7 @@ from tinymlaas.compiler.layers import (
     Layer,
     PoolLayer,
     PoolS16Layer,
+    TransposeConvLayer,
 )
 from tinymlaas.compiler.layers.tiers import Tier
 from tinymlaas.contract.device import CapabilityClass
@@ -62,7 +63,11 @@ def is_worth_fast_kernel(layer: Layer, target: CapabilityClass, times: int = 1) 
     if isinstance(layer, _Image):
         return _is_large_convolution(layer, family, times)
     if isinstance(layer, transposed.Transposed):
-        return times * layer.weights.size * prod(layer.input_shape[:3]) >= 2048
+        simd = family is Family.MVE or (
+            family is Family.DSP and isinstance(layer, TransposeConvLayer)
+        )
+        wasteful = not simd and transposed.is_mostly_border(layer)
+        return times * layer.weights.size * prod(layer.input_shape[:3]) >= 2048 and not wasteful
     if isinstance(layer, DenseLayer):
         return times * _count_macs(layer) >= 8192
     if isinstance(layer, PoolLayer | PoolS16Layer):

@@ -1,4 +1,4 @@
-"""Finds the fast kernels of layers without weights. They need no scratch."""
+"""Finds the fast kernels of layers that are no convolution, dense layer or pool."""
 
 from __future__ import annotations
 
@@ -26,11 +26,10 @@ _SCALES = (2.0**-60, 2.0**60)  # Helium takes subnormal numbers for zero
 
 
 def is_worth_fast_kernel(layer: layers.Layer, isa: Isa, times: int) -> bool:
-    """Return whether a layer without weights has a fast kernel, and if it is so many `times`
-    as large, gains by it.
-    """
-    moves = isinstance(layer, layers.MoveLayer) and (isa.family is Family.MVE or isa.rv32)
-    least = _MIN_OWN_COPY if moves else _MIN_SIZES.get(type(layer), _MIN_SIZE)
+    """Return whether `layer` has a fast kernel, and if it is so many `times` as large, gains."""
+    moves = isinstance(layer, layers.MoveLayer) and (isa.rv32 or movement.has_own_copy(layer, isa))
+    vectors = isinstance(layer, layers.SvdfLayer) and isa.family is Family.MVE
+    least = _MIN_OWN_COPY if moves or vectors else _MIN_SIZES.get(type(layer), _MIN_SIZE)
     return times * _count_elements(layer, isa) >= least
 
 
@@ -53,6 +52,8 @@ def _count_elements(layer: layers.Layer, isa: Isa) -> int:
             count = layer.rows * layer.size
         case layers.BilinearLayer():
             count = len(layer.rows) * len(layer.columns) * layer.input_shape[3]
+        case layers.SvdfLayer():
+            count = layer.batch * (layer.features.size + layer.times.size)
     return count
 
 
@@ -77,7 +78,17 @@ def kernel(layer: layers.Layer, isa: Isa, function: str) -> KernelCode | None:
             vectors, unroll = vectors and depth >= 4, next(n for n in _UNROLLS if depth % n == 0)
             template = "resize/bilinear_s8"
             code = render_kernel(template, layer, function, vectors=vectors, unroll=unroll)
+        case layers.SvdfLayer():
+            code = _svdf_kernel(layer, function, vectors=vectors)
         case layers.QuantizeLayer() if vectors:
             inverse = float(np.float32(1) / np.float32(layer.scale))
             code = render_kernel("quantisation/fast_quantize_f32", layer, function, inverse=inverse)
     return replace(code, includes=HELIUM) if code and vectors else code
+
+
+def _svdf_kernel(layer: layers.SvdfLayer, function: str, *, vectors: bool) -> KernelCode:
+    input_zero, state_zero, _ = layer.zero_points
+    starts = -input_zero * layer.features.sum(1, dtype=np.int64)
+    biases = layer.bias - state_zero * layer.times.reshape(len(layer.bias), -1).sum(1, np.int64)
+    arrays = {"starts": starts.astype(np.int32), "biases": biases.astype(np.int32)}
+    return render_kernel("recurrent/fast_svdf", layer, function, vectors=vectors, **arrays)

@@ -22,6 +22,7 @@ from tinymlaas.compiler.kernels.convolution.generic import (
 from tinymlaas.compiler.kernels.dense.generic import dense_s8
 from tinymlaas.compiler.kernels.depthwise.float32 import depthwise_f32
 from tinymlaas.compiler.kernels.depthwise.generic import depthwise_s8, depthwise_s16
+from tinymlaas.compiler.kernels.elementwise.float32 import binary_f32
 from tinymlaas.compiler.kernels.elementwise.generic import add_s8
 from tinymlaas.compiler.kernels.matmul.generic import matmul
 from tinymlaas.compiler.kernels.pooling.float32 import pool_f32
@@ -115,7 +116,7 @@ _WRITERS: dict[type, Callable[[Any, str], KernelCode]] = {
     HistoryLayer: partial(render_kernel, "movement/history"),
     layers.LstmLayer: partial(render_kernel, "recurrent/lstm_call"),
     layers.LutLayer: partial(render_kernel, "activation/table_s8", in_place=True),
-    layers.MoveLayer: partial(render_kernel, "movement/move", own_copy=False),
+    layers.MoveLayer: partial(render_kernel, "movement/move", own_copy=False, short=0),
     layers.ResizeNearestLayer: partial(render_kernel, "resize/nearest"),
     layers.QuantizeLayer: partial(render_kernel, "quantisation/quantize_f32"),
     layers.ReduceLayer: partial(render_kernel, "reduction/reduce"),
@@ -150,7 +151,6 @@ _WRITERS: dict[type, Callable[[Any, str], KernelCode]] = {
     selection.DetectionLayer: partial(_render_with_scratch, "selection/detection"),
     selection.NonMaxSuppressionLayer: partial(_render_with_scratch, "selection/suppression"),
     selection.TopKLayer: partial(render_kernel, "selection/top"),
-    f32.BinaryF32Layer: partial(render_kernel, "elementwise/binary_f32", in_place=True),
     f32.QuantizeRowsLayer: partial(render_kernel, "quantisation/quantize_rows_f32"),
     f32.ReduceF32Layer: partial(render_kernel, "reduction/reduce_f32"),
     f32.SoftmaxF32Layer: partial(render_kernel, "softmax/softmax_f32", in_place=True),
@@ -165,6 +165,7 @@ CMSIS_CALLS: dict[type, Callable[[Any, str], CmsisCall]] = {
 _TILED: dict[type, Callable[[Any, str, CoreTraits], KernelCode]] = {
     classical.TreesLayer: _trees_kernel,
     f32.ActivationF32Layer: activation_f32,
+    f32.BinaryF32Layer: binary_f32,
     f32.ConvF32Layer: conv_f32,
     f32.DepthwiseF32Layer: depthwise_f32,
     f32.PoolF32Layer: pool_f32,

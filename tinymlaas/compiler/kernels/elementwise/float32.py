@@ -1,0 +1,23 @@
+"""Writes the kernels of operations on two tensors of float32."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+from tinymlaas.compiler.kernels.common.code import KernelCode
+from tinymlaas.compiler.kernels.common.rescale.requant import HELIUM
+from tinymlaas.compiler.kernels.common.templates import render_kernel
+from tinymlaas.compiler.kernels.product.float32 import CoreTraits
+from tinymlaas.compiler.layers.float32 import BinaryF32Layer
+from tinymlaas.compiler.strides import merge
+
+_MIN_VECTOR_ROW = 8  # elements
+
+
+def binary_f32(layer: BinaryF32Layer, prefix: str, machine: CoreTraits) -> KernelCode:
+    """Return the kernel of `layer`; Helium adds, subtracts and multiplies along its last axis."""
+    counts, steps = merge(layer.shape, *layer.strides)
+    vectors = machine.helium and layer.kind in ("add", "sub", "mul")
+    vectors &= sum(counts[-1:]) >= _MIN_VECTOR_ROW and all(each[-1] in (0, 1) for each in steps)
+    code = render_kernel("elementwise/binary_f32", layer, prefix, in_place=True, vectors=vectors)
+    return replace(code, includes=HELIUM) if vectors else code
