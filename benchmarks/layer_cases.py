@@ -11,10 +11,12 @@ from functools import partial
 from typing import Any, NamedTuple
 
 import numpy as np
-from tflite_graph import RELU, Graph, Tensor, _table, _windows
+from ai_edge_litert import schema_py_generated as schema
+from tflite_graph import RELU, Array, Graph, Steps, Tensor, _table, _windows
 
 SHAPES = {"small": (4, 4, 8), "odd": (7, 9, 13), "large": (16, 16, 32)}
-DTYPES = ("int8", "int16", "float32")
+DTYPES = ("int8", "int16", "uint8", "float32")
+OF_POSITIVES = ("LOG", "POW", "RSQRT")
 
 
 class Written(NamedTuple):
@@ -83,6 +85,38 @@ class Layers(Graph):
         """Add a QUANTIZE or DEQUANTIZE to `dtype`."""
         self._dtype = dtype
         return self._add(name, [x.number], 1.3 * x.samples, None)
+
+    def unscaled(
+        self, name: str, inputs: list[Any], made: Any, dtype: str, options: Any = None
+    ) -> Tensor:
+        """Add an operator whose result is of `dtype` and has no scale."""
+        result = self.operator(name, inputs, made, options)
+        tensor = self._graph.tensors[result.number]
+        tensor.type, tensor.quantization = getattr(schema.TensorType, dtype.upper()), None
+        return result
+
+    def top(self, x: Tensor, count: int) -> Tensor:
+        """Add a TOPK_V2, and return its values."""
+        values = self.operator("TOPK_V2", [x, count], x.samples[..., :count], None, x.steps)
+        self._graph.operators[-1].outputs.append(self._tensor(values.shape, "int32"))
+        return values
+
+    def _weights(
+        self, shape: tuple[int, ...], axis: int | None, gain: float = 1
+    ) -> tuple[Array, int, Array]:
+        if self._dtype != "uint8":
+            return super()._weights(shape, axis, gain)
+        # As TensorFlow 1 does: one scale, and a zero point that is seldom 128.
+        real = self._random.normal(0, gain * (shape[axis or 0] / np.prod(shape)) ** 0.5, shape)
+        scale, zero = self._steps(real)
+        data = np.rint(real / scale + zero + 128).clip(0, 255)
+        return real, self._tensor(shape, "uint8", scale, zero + 128, data), np.full(1, scale)
+
+    def _activation(self, samples: Array, steps: Steps | None = None) -> Tensor:
+        tensor = super()._activation(samples, steps)
+        if self._dtype == "uint8":  # `steps` stay those of int8
+            self._graph.tensors[tensor.number].quantization.zeroPoint += 128
+        return tensor
 
     @property
     def dtype(self) -> str:
@@ -183,12 +217,12 @@ def _prelu(g: Layers, h: int, w: int, c: int) -> Written:
 
 
 def _function(name: str, steps: int, g: Layers, h: int, w: int, c: int) -> Written:
-    x = (g.positive_input if name in ("LOG", "RSQRT") else g.input)(1, h, w, c)
+    x = (g.positive_input if name in OF_POSITIVES else g.input)(1, h, w, c)
     unit = {"LOGISTIC": (1 / 256, -128), "TANH": (1 / 128, 0)}.get(name)
     unit = (2.0**-15, 0) if unit and g.dtype == "int16" else unit
     options = _table("LeakyReluOptions", alpha=0.1) if name == "LEAKY_RELU" else None
     y = g.operator(name, [x], 1.5 * x.samples, options, unit)
-    return Written(y, steps={"int8": 0, "int16": min(steps, 2)}.get(g.dtype, steps), compared=2)
+    return Written(y, steps={"float32": steps, "int16": min(steps, 2)}.get(g.dtype, 0), compared=2)
 
 
 def _softmax(g: Layers, h: int, w: int, c: int) -> Written:
@@ -203,6 +237,7 @@ def _convert(name: str, g: Layers, h: int, w: int, c: int) -> Written:
 def _move(name: str, g: Layers, h: int, w: int, c: int) -> Written:
     x = g.input(1, h, w, c)
     data, margins = x.samples, ((0, 0), (1, 1), (1, 1), (0, 0))
+    picked = [(n * n + 1) % w for n in range(2 * w)]
     inputs, made, options = {
         "CONCATENATION": ([x], np.tile(data, 2), _table("ConcatenationOptions", axis=3)),
         "PACK": ([x], np.stack([data] * 2, 2), _table("PackOptions", valuesCount=2, axis=1)),
@@ -216,14 +251,68 @@ def _move(name: str, g: Layers, h: int, w: int, c: int) -> Written:
         ),
         "TILE": ([[1, 1, 2, 1]], np.tile(data, (2, 1)), None),
         "TRANSPOSE": ([[0, 3, 1, 2]], data.transpose(0, 1, 4, 2, 3), None),
+        "BROADCAST_TO": ([[2, h, w, c]], data.repeat(2, 1), None),
+        "MIRROR_PAD": ([margins], np.pad(data, ((0, 0), *margins)), _table("MirrorPadOptions")),
+        "GATHER": ([picked], data[:, :, :, picked], _table("GatherOptions", axis=2)),
+        "GATHER_ND": ([[[0, n % h, n] for n in picked]], data[:, 0, 0, picked], None),
     }[name]
     return Written(g.operator(name, [x, *inputs], made, options, x.steps), steps=0)
+
+
+def _blocks(name: str, g: Layers, h: int, w: int, c: int) -> Written:
+    spread, other = (1, 2 * h, 2 * w, c), (1, h, w, 4 * c) if "DEPTH" in name else (4, h, w, c)
+    source, target = (spread, other) if name.startswith("SPACE") else (other, spread)
+    x, kind = g.input(*source), name.title().replace("_", "")
+    inputs = [x] if "DEPTH" in name else [x, [2, 2], [[0, 0]] * 2]
+    options = _table(f"{kind}Options", blockSize=2) if "DEPTH" in name else None
+    return Written(g.operator(name, inputs, x.samples.reshape(-1, *target), options, x.steps), 0, 0)
+
+
+def _extreme_of_channels(name: str, g: Layers, h: int, w: int, c: int) -> Written:
+    x = g.input(1, h, w, c)
+    if name.startswith("ARG"):
+        kind = f"{name.title().replace('_', '')}Options"
+        options = _table(kind, outputType=schema.TensorType.INT32)
+        return Written(g.unscaled(name, [x, 3], x.samples[..., 0], "int32", options), 0, 0, c)
+    y = g.operator(name, [x, [3]], x.samples[..., 0], _table("ReducerOptions"), x.steps)
+    return Written(y, 0, 0, c)
+
+
+def _top(g: Layers, h: int, w: int, c: int) -> Written:
+    return Written(g.top(g.input(1, h * w), 3), 0, 0, h * w / 3)
+
+
+def _select(g: Layers, h: int, w: int, c: int) -> Written:
+    a = g.input(1, h, w, c)
+    b = g.operator("REVERSE_V2", [a, [1]], a.samples, None, a.steps)
+    larger = g.unscaled("GREATER", [a, b], a.samples, "bool")
+    return Written(g.operator("SELECT_V2", [larger, a, b], a.samples, None, a.steps), 0, 0, 4)
+
+
+def _cast(g: Layers, h: int, w: int, c: int) -> Written:
+    x = g.input(1, h, w, c)
+    return Written(g.unscaled("CAST", [x], x.samples, "int32"), 0, g.dtype == "float32")
+
+
+def _normalise(name: str, g: Layers, h: int, w: int, c: int) -> Written:
+    x, steps = g.input(h, w + c), (1 / 16, 127) if name == "LOG_SOFTMAX" else (1 / 128, 0)
+    options = _table("L2NormOptions") if name == "L2_NORMALIZATION" else None
+    y = g.operator(name, [x], x.samples, options, steps)
+    return Written(y, 1, 12 if (name, g.dtype) == ("LOG_SOFTMAX", "float32") else 3)
+
+
+def _of_two_floats(name: str, steps: int, g: Layers, h: int, w: int, c: int) -> Written:
+    a, b = g.positive_input(1, h, w, c), g.positive_input(1, h, w, c)
+    return Written(g.operator(name, [a, b], a.samples), steps=steps)
 
 
 # The steps of a float function are those of a polynomial that is exact to a float's last bits.
 _FUNCTIONS = dict.fromkeys(("ABS", "LEAKY_RELU", "RELU", "RELU6"), 1) | {"HARD_SWISH": 4}
 _FUNCTIONS |= dict.fromkeys(("ELU", "EXP", "GELU", "LOG", "LOGISTIC", "RSQRT", "TANH"), 14)
 _MOVES = "CONCATENATION PACK PAD REVERSE_V2 SLICE STRIDED_SLICE TILE TRANSPOSE"
+_MOVES += " BROADCAST_TO MIRROR_PAD GATHER GATHER_ND"
+_BLOCKS = ("BATCH_TO_SPACE_ND", "DEPTH_TO_SPACE", "SPACE_TO_BATCH_ND", "SPACE_TO_DEPTH")
+_EXTREMES = ("ARG_MAX", "ARG_MIN", "REDUCE_MAX", "REDUCE_MIN")
 WRITERS: dict[str, Writer] = {
     "CONV_2D 1x1": partial(_conv, 1, 1),
     "CONV_2D 3x3": partial(_conv, 3, 1),
@@ -256,9 +345,18 @@ WRITERS: dict[str, Writer] = {
     "SOFTMAX": _softmax,
     **{name: partial(_convert, name) for name in ("QUANTIZE", "DEQUANTIZE")},
     **{name: partial(_move, name) for name in _MOVES.split()},
+    **{name: partial(_blocks, name) for name in _BLOCKS},
+    **{name: partial(_extreme_of_channels, name) for name in _EXTREMES},
+    "TOPK_V2": _top,
+    "SELECT_V2 by GREATER": _select,
+    "CAST": _cast,
+    **{name: partial(_normalise, name) for name in ("L2_NORMALIZATION", "LOG_SOFTMAX")},
+    "DIV": partial(_of_two_floats, "DIV", 7),
+    "POW": partial(_of_two_floats, "POW", 29),
 }
 """Each name begins with its operator's."""
-_ONLY = {"SVDF": ("int8",), "UNIDIRECTIONAL_SEQUENCE_LSTM": ("int8",), "DEQUANTIZE": DTYPES[:2]}
+_ONLY = {"SVDF": ("int8",), "UNIDIRECTIONAL_SEQUENCE_LSTM": ("int8",), "DEQUANTIZE": DTYPES[:3]}
+_ONLY |= dict.fromkeys(("DIV", "POW"), ("float32",))
 
 
 def dtypes_of(name: str) -> tuple[str, ...]:

@@ -1,11 +1,13 @@
-"""Sets the cycles of every operator beside a reasoned limit, and beside CMSIS-NN's.
+"""Sets the cycles of every operator beside a reasoned limit, and beside Arm's libraries.
 
     python benchmarks/layer_sweep.py [--cores m4,m55] [--types int8] [--shapes odd] [--only POOL]
 
 Each layer is a model of its own in a small, an odd and a large shape, compiled by `native` for
-`latency`, and checked against TFLM or LiteRT. Arm's kernels need TINYMLAAS_CMSIS_NN_ROOT.
+`latency`, and checked against TFLM or LiteRT. Arm's kernels of integers need
+TINYMLAAS_CMSIS_NN_ROOT, and those of floats --cmsis-dsp.
 The table ends with the layers that are furthest from their limit, and those that Arm's compute
-faster. The exit status is 1 if a result is wrong, or if Arm's kernel is faster.
+faster. The exit status is 1 if a result is wrong, or if CMSIS-NN's kernel is faster. CMSIS-DSP is
+only shown: it is built with -ffast-math, so it may reorder sums and drop a NaN, as we may not.
 
 The limit counts only the instructions without which no kernel can do: multiplying, scaling, and
 moving each tensor once. It has no loops, addresses or waits for flash, so twice the limit is good.
@@ -25,6 +27,7 @@ from itertools import product
 from math import prod
 from pathlib import Path
 
+import cmsis_dsp_layers
 import layer_cases
 import numpy as np
 from module_batch import Batches, Run
@@ -53,7 +56,7 @@ _HEAD = ("layer", "type", "shape", "core", "cycles", "limit", "times", "Arm's", 
 
 @dataclass(frozen=True)
 class Prices:
-    """The fewest cycles on one core; a tuple has those of int8, int16 and float32."""
+    """The fewest cycles on one core; a tuple has those of 8 bits, int16 and float32."""
 
     mac: tuple[float, float, float]
     step: tuple[float, float, float]
@@ -86,7 +89,7 @@ class Case:
 
     def limit(self, core: str) -> int:
         """Return the cycles that the layer needs at least."""
-        prices, n = PRICES[core], layer_cases.DTYPES.index(self.names[1])
+        prices, n = PRICES[core], {"int16": 1, "float32": 2}.get(self.names[1], 0)
         each = self.work.macs * prices.mac[n] + self.work.steps * prices.step[n]
         each += self.work.compared * prices.compare[n]
         moved = sum(array.nbytes for array in (*self.inputs, *self.expected))
@@ -102,7 +105,7 @@ class Case:
 
 @dataclass(frozen=True)
 class Row:
-    """One layer on one core. `arms` is None if CMSIS-NN has no kernel that gives its result."""
+    """One layer on one core. `arms` is None if Arm has no kernel that gives its result."""
 
     layer: str
     dtype: str
@@ -138,7 +141,7 @@ def make_cases(
             program = to_program(to_graph(data, ModelFormat.TFLITE, Switches()), Switches())
         except UnsupportedModel:
             continue
-        inputs = draw_inputs(program, random, positive=names[0] in ("LOG", "RSQRT"))
+        inputs = draw_inputs(program, random, positive=names[0] in layer_cases.OF_POSITIVES)
         for reference in (TflmReference, partial(open_reference, format=ModelFormat.TFLITE)):
             try:
                 opened = reference(data)
@@ -157,7 +160,8 @@ def draw_inputs(
     for value in (program.values[number] for number in program.inputs):
         dtype = np.dtype(value.dtype.value)
         most = 1 if dtype.kind == "f" else np.iinfo(dtype).max
-        drawn = random.uniform(0.05 if positive else -1, 1, prod(value.shape)) * most
+        least = 0.05 if positive or dtype.kind == "u" else -1
+        drawn = random.uniform(least, 1, prod(value.shape)) * most
         inputs.append(drawn.astype(dtype).reshape(value.shape))
     return inputs
 
@@ -168,7 +172,7 @@ def _build_with_arms_kernels(
     """Build as the compiler `cmsis-nn` does, but ask for the sizes of all buffers at once."""
     lowerings, switches = {batch_matmul.OPERATOR: batch_matmul.lower_matmul}, Switches()
     programs = {}
-    for case in (case for case in cases if case.names[1] != "float32"):
+    for case in (case for case in cases if case.names[1].startswith("int")):
         with suppress(UnsupportedModel):
             graph = to_graph(case.data, ModelFormat.TFLITE, switches)
             programs[case] = to_program(graph, switches, lowerings=lowerings)
@@ -181,21 +185,33 @@ def _build_with_arms_kernels(
             yield case, to_c(program, f"arm{number}_run", target, switches, own)
 
 
+def _build_with_cmsis_dsp(
+    cases: Sequence[Case], target: CapabilityClass
+) -> Iterator[tuple[Case, BuiltModule]]:
+    for number, case in enumerate(case for case in cases if case.names[1] == "float32"):
+        if code := cmsis_dsp_layers.write_kernel(case.names[0], case.program, f"dsp{number}"):
+            yield case, to_c(case.program, f"dsp{number}_run", target, Switches(), [code])
+
+
 def measure_arms(
-    cases: Sequence[Case], core: str, batches: Batches, tree: CmsisNnTree
+    cases: Sequence[Case], core: str, batches: Batches, tree: CmsisNnTree | None, dsp: Path | None
 ) -> dict[Case, int]:
-    """Return the cycles of the layers that CMSIS-NN computes, and computes right."""
+    """Return the cycles of the layers that CMSIS-NN or CMSIS-DSP computes, and computes right."""
     target = catalog.get(BOARDS[core]).capability_class()
-    built = dict(_build_with_arms_kernels(cases, target, tree))
+    built = dict(_build_with_arms_kernels(cases, target, tree)) if tree else {}
+    if dsp and (floats := dict(_build_with_cmsis_dsp(cases, target))):
+        includes = f"-I{dsp}/Include", f"-I{dsp}/PrivateInclude"
+        batches.add_library(cmsis_dsp_layers.list_sources(dsp), cmsis_dsp_layers.FLAGS + includes)
+        built |= floats
     runs = batches.run([(module, case.inputs) for case, module in built.items()])
     return {case: run.cycles for case, run in zip(built, runs, strict=True) if case.is_right(run)}
 
 
-def measure(cases: Sequence[Case], core: str, folder: Path) -> Iterator[Row]:
-    """Yield a row for each of the `cases` on `core`."""
+def measure(cases: Sequence[Case], core: str, folder: Path, dsp: Path | None) -> Iterator[Row]:
+    """Yield a row for each of the `cases` on `core`; `dsp` is CMSIS-DSP's tree."""
     board, tree = catalog.get(BOARDS[core]), configured_tree()
     target, batches = board.capability_class(), Batches(board, folder / core, tree)
-    arms = measure_arms(cases, core, batches, tree) if tree else {}
+    arms = measure_arms(cases, core, batches, tree, dsp)
     ours = [to_c(c.program, f"layer{n}_run", target, Switches()) for n, c in enumerate(cases)]
     runs = batches.run([(module, case.inputs) for module, case in zip(ours, cases, strict=True)])
     for case, run in zip(cases, runs, strict=True):
@@ -209,9 +225,11 @@ def summarise(rows: Sequence[Row]) -> Iterator[str]:
     worst = {(row.layer.split()[0], row.dtype): row for row in ranked}
     yield "\nfurthest from their limit:"
     yield from map(str, [row for row in reversed(ranked) if row in worst.values()][:_WORST])
-    if compared := [row for row in rows if row.arms]:
-        yield f"\nslower than Arm's: {sum(row.loses for row in rows)} of {len(compared)}"
-        yield from (str(row) for row in rows if row.loses)
+    for library, floats in (("CMSIS-NN", False), ("CMSIS-DSP", True)):
+        if compared := [row for row in rows if row.arms and (row.dtype == "float32") == floats]:
+            slower = [str(row) for row in compared if row.loses]
+            yield f"\nslower than {library}'s: {len(slower)} of {len(compared)}"
+            yield from slower
 
 
 def main() -> int:
@@ -224,12 +242,16 @@ def main() -> int:
         parser.add_argument(f"--{option}", default=",".join(names), help="default: %(default)s")
     parser.add_argument("--only", default="", help="parts of layers' names, with commas")
     parser.add_argument("--seed", type=int, default=1, help="default: %(default)s")
+    parser.add_argument("--cmsis-dsp", type=Path, metavar="DIR", help="CMSIS-DSP's source tree")
     parser.add_argument("--json", action="store_true", help="a JSON object a line")
     asked = parser.parse_args()
     chosen = {option: getattr(asked, option).split(",") for option in known}
     for option, names in known.items():
         if unknown := set(chosen[option]) - set(names):
             parser.error(f"--{option} has no {min(unknown)}: choose from {', '.join(names)}")
+    dsp = asked.cmsis_dsp and asked.cmsis_dsp.resolve()
+    if dsp and not (dsp / "Include" / "arm_math.h").is_file():
+        parser.error(f"{dsp} is not CMSIS-DSP's source tree: it has no Include/arm_math.h")
     layers = [n for n in layer_cases.WRITERS if any(part in n for part in asked.only.split(","))]
     cases = list(make_cases(layers, chosen["types"], chosen["shapes"], asked.seed))
     if not cases:
@@ -238,12 +260,12 @@ def main() -> int:
     if not asked.json:
         print(_LINE.format(*_HEAD).rstrip())
     with tempfile.TemporaryDirectory() as folder:
-        for row in (row for core in chosen["cores"] for row in measure(cases, core, Path(folder))):
+        for row in (r for core in chosen["cores"] for r in measure(cases, core, Path(folder), dsp)):
             rows.append(row)
             print(json.dumps(asdict(row)) if asked.json else row, flush=True)
     if not asked.json:
         print("\n".join(summarise(rows)))
-    return int(any(row.loses or not row.right for row in rows))
+    return int(any((row.loses and row.dtype != "float32") or not row.right for row in rows))
 
 
 if __name__ == "__main__":

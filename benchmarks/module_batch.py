@@ -7,7 +7,7 @@ this takes a fraction of one.
 from __future__ import annotations
 
 import subprocess
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from functools import cache
 from pathlib import Path
@@ -110,11 +110,18 @@ class Batches:
         self._gcc = [self._tools.path("gcc"), *flags]
         self._c = [*self._gcc, *cflags.LANGUAGE[".c"], "-c"]
         self._c += [f"-I{tree.root}/Include"] if tree else []
+        self._libraries: list[str] = []
         folder.mkdir(parents=True, exist_ok=True)
         if target.mve is not Mve.NONE:  # gcc takes longer for this header than for a module
             (folder / "helium.h").write_text("#include <arm_mve.h>\n")
             self._call(*self._c, "helium.h")
             self._c += ["-include", "helium.h"]
+
+    def add_library(self, sources: Iterable[Path], flags: Sequence[str]) -> None:
+        """Compile `sources` with further `flags`, for later modules to call."""
+        for source in sources:
+            self._libraries.append(f"{source.stem}.o")
+            self._call(*self._c, *flags, source, "-o", self._libraries[-1])
 
     def run(self, jobs: Sequence[Job]) -> Iterator[Run]:
         """Yield the result of each job, from as few programs as the machine's flash allows."""
@@ -174,7 +181,7 @@ class Batches:
         (self._folder / "driver.c").write_text(driver)
         (self._folder / "layout.ld").write_text(layout)
         link = ["-nostartfiles", "-Tlayout.ld", "-Wl,--gc-sections,--entry=start"]
-        files = ["driver.c", *objects, *self._compile_arms_sources(modules)]
+        files = ["driver.c", *objects, *self._libraries, *self._compile_arms_sources(modules)]
         self._call(*self._gcc, *files, *link, "-lm", "-o", "program.elf")
 
     def _call(self, *command: object) -> str:

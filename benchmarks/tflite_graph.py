@@ -248,7 +248,7 @@ class Graph:
         gain = max(np.mean(x.samples**2), 0.01) ** -0.5
         weights, number, scales = self._weights(shape, axis, gain)
         bias, scales = self._random.normal(0, 0.1, shape[axis or 0]), scales * x.steps[0]
-        dtype = {"int8": "int32", "int16": "int64"}.get(self._dtype, "float32")
+        dtype = {"float32": "float32", "int16": "int64"}.get(self._dtype, "int32")
         data = bias if dtype == "float32" else np.rint(bias / scales)
         added = self._tensor(bias.shape, dtype, scales, 0, data)
         return weights, bias, [x.number, number, added]

@@ -9,12 +9,15 @@ import sys
 import pytest
 
 from tests.unit.project.project import ROOT
-from tinymlaas.compiler.lower.table import OPERATORS
+from tinymlaas.compiler.lower.plain import COMPARISONS
+from tinymlaas.compiler.lower.table import FURTHER, OPERATORS
 from tinymlaas.contract.tensors import DType
 
 # These have no code, or are lowered to the same layer as PAD or SLICE.
 _NOT_SWEPT = {"ASSIGN_VARIABLE", "CALL_ONCE", "READ_VARIABLE", "VAR_HANDLE", "EXPAND_DIMS"}
 _NOT_SWEPT |= {"RESHAPE", "SQUEEZE", "PADV2", "SPLIT", "SPLIT_V", "UNPACK"}
+# GREATER and SELECT_V2 stand for these, which share their template.
+_NOT_SWEPT |= {*COMPARISONS, "SELECT"}
 
 
 def _sweep(*options: str) -> list[dict]:
@@ -33,8 +36,9 @@ def test_groups_pools_and_resizing_are_right_and_near_their_limits() -> None:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("core", ["m0+", "m4", "m55", "rv32"])
-def test_sweep_has_every_integer_operator_and_all_are_right(core: str) -> None:
-    rows = _sweep(f"--cores={core}", "--shapes=odd", "--types=int8,int16")
+def test_sweep_has_every_operator_and_number_type_and_all_are_right(core: str) -> None:
+    rows = _sweep(f"--cores={core}", "--shapes=odd")
     swept = {row["layer"].split()[0] for row in rows}
-    assert {*OPERATORS[DType.INT8], *OPERATORS[DType.INT16]} - swept == _NOT_SWEPT
+    assert {*OPERATORS[DType.INT8], *FURTHER[DType.INT8]} - swept == _NOT_SWEPT
+    assert {row["dtype"] for row in rows} == {"int8", "int16", "uint8", "float32"}
     assert [row for row in rows if not row["right"]] == []
