@@ -59,7 +59,6 @@ from tinymlaas.scheduler.work_items import (
     generic_file,
     quantisation_item,
 )
-from tinymlaas.targets.speed import with_sample_times
 
 _WEIGHT_SLACK = 1.25  # as for the board's own flash
 _ROUNDS = 2  # of compressing: another one follows if the estimates were too low
@@ -508,8 +507,7 @@ def _apply_measured_loss(plan: Plan, end: TaskEnd) -> None:
     facts: dict[str, object] = {"loss": found.loss, "accuracy": found.loss.accuracy}
     if row.compression is not None:
         facts["quantisation_error"] = found.max_error
-    report = report.with_samples(end.check)
-    report = report if row.board is None else with_sample_times(report, row.board)
+    report = row.add_samples(report, end.check)
     row.report = report.model_copy(update=facts | {"compression": row.compression})
     row.remarks = found.remarks
     order = plan.order

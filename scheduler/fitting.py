@@ -78,20 +78,24 @@ def apply_clock_requirement(board: BoardFit, profile: DeviceProfile, hertz: int 
     return board.model_copy(update={"verdict": Verdict.NO, "reasons": (*board.reasons, reason)})
 
 
-def apply_time_limit(board: BoardFit, priced: ModuleProfile | None, seconds: float) -> BoardFit:
+def apply_time_limit(
+    board: BoardFit, priced: ModuleProfile | None, seconds: float, worst_factor: float = 1.0
+) -> BoardFit:
     """Update the verdict of a board with enough memory by a limit of `seconds` per inference.
 
     `priced` has the modelled time of a module that was built for another board with the same core.
     The board's own module may be slower if it has less memory, or faster with another compiler. So
-    the verdict is at worst UNLIKELY, never NO.
+    the verdict is at worst UNLIKELY, never NO. The board gets that time, which is the mean; the
+    limit is held against the worst case, which is `worst_factor` times as long.
     """
     if priced is None or priced.milliseconds is None:
         unknown = {"verdict": Verdict.UNLIKELY, "reasons": ("its time is not known",)}
         return board.model_copy(update=unknown)
-    took, most = priced.milliseconds, 1e3 * seconds
-    found: dict[str, object] = {"milliseconds": took, "time_level": Level.ESTIMATED}
+    took, most = worst_factor * priced.milliseconds, 1e3 * seconds
+    found: dict[str, object] = {"milliseconds": priced.milliseconds, "time_level": Level.ESTIMATED}
     if took > most * (1 + ESTIMATE_ERROR):
-        reason = f"takes {took:.4g} ms of {most:g} ms (estimated)"
+        case = " in the worst case" if worst_factor > 1 else ""
+        reason = f"takes {took:.4g} ms of {most:g} ms{case} (estimated)"
         found |= {"verdict": Verdict.UNLIKELY, "reasons": (reason,)}
     elif took > most * (1 - ESTIMATE_ERROR):
         found["verdict"] = Verdict.TIGHT

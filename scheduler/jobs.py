@@ -10,6 +10,7 @@ from enum import IntEnum
 
 from tinymlaas.contract.board_times import BoardTime, TimingOutcome
 from tinymlaas.contract.compressed_modules import Compression, VariantFigures
+from tinymlaas.contract.coverage import SampleCheck
 from tinymlaas.contract.delivery import AckToken, Reply
 from tinymlaas.contract.device import DeviceProfile
 from tinymlaas.contract.evaluation import Evaluation
@@ -114,6 +115,14 @@ class CandidateRow:
     evaluation: Evaluation | None = None
     after: CandidateRow | None = None
     variants: tuple[VariantEstimate, ...] = ()
+    _traced: dict[str, object] | None = None  # what a report loses when it gets its time
+
+    def add_samples(self, report: CandidateReport, check: SampleCheck) -> CandidateReport:
+        """Return this row's `report` with a later `check`, and the time of that check's samples."""
+        report = report.with_samples(check)
+        if self.board is None or not check.samples or not (self._traced or {}).get("work"):
+            return report
+        return with_estimated_time(report.model_copy(update=self._traced), self.board)
 
     def record(self, report: CandidateReport) -> None:
         """Record a candidate's report, adding its time on the board and its
@@ -125,6 +134,7 @@ class CandidateRow:
             named = self.compression.model_copy(update={"layers": (), "variants": ()})
             report = report.model_copy(update={"quantised": True, "compression": named})
         if self.board is not None:
+            self._traced = {"work": report.work, "long_steps": report.long_steps}
             report = with_estimated_time(report, self.board)
         if self.hops_per_second is not None:
             report = with_cpu_load(report, self.hops_per_second)

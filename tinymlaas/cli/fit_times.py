@@ -46,21 +46,21 @@ def add_times(
     judged = {}
     for board in able:
         profile = profiles[board.board]
-        module, slowest = modules[core_group_key(profile)] or (None, 1.0)
+        module, mean, worst = modules[core_group_key(profile)] or (None, 1.0, 1.0)
         priced = None if module is None else profile_of(module, profile)
         if priced is not None and priced.milliseconds is not None:
-            priced = priced.model_copy(update={"milliseconds": slowest * priced.milliseconds})
-        judged[board.board] = apply_time_limit(board, priced, options["max_time"])
+            priced = priced.model_copy(update={"milliseconds": mean * priced.milliseconds})
+        judged[board.board] = apply_time_limit(board, priced, options["max_time"], worst / mean)
     return [judged.get(board.board, board) for board in boards]
 
 
 def _compile(
     model: Path, options: Options, board: DeviceProfile, progress: Progress
-) -> tuple[Archive, float] | None:
+) -> tuple[Archive, float, float] | None:
     """Compile the model for `board`, preferring the native compiler because it is quick.
 
-    Return the module, and its worst time over that of the one input whose trace it holds. Return
-    None if no compiler succeeds.
+    Return the module, and its mean and its worst time over that of the one input whose trace it
+    holds. Return None if no compiler succeeds.
     """
     for compiler in (NATIVE, "auto") if options.compiler == "auto" else (options.compiler,):
         plain = replace(options, compiler=compiler, first=True, max_time=None, clock=None)
@@ -74,6 +74,8 @@ def _compile(
             result = done.result
             if result.module is not None and result.chosen is not None:
                 module = read_archive(Path(result.module).read_bytes())
-                worst, one = result.candidates[result.chosen].worst_case, profile_of(module, board)
-                return module, worst.cycles / max(one.cycles, 1) if worst and one else 1.0
+                report, one = result.candidates[result.chosen], profile_of(module, board)
+                if not (report.worst_case and report.cycles and one and one.cycles):
+                    return module, 1.0, 1.0
+                return module, report.cycles / one.cycles, report.worst_case.cycles / one.cycles
     return None

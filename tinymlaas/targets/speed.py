@@ -12,7 +12,14 @@ from tinymlaas.contract.device import DeviceProfile, Timing
 from tinymlaas.contract.manifest import Level
 from tinymlaas.contract.report import CandidateReport
 from tinymlaas.contract.stream import StreamTime
-from tinymlaas.contract.timing import CACHE_BYTES, LINE_BYTES, FlashReads, Work, WorstCase
+from tinymlaas.contract.timing import (
+    CACHE_BYTES,
+    LINE_BYTES,
+    FlashReads,
+    SampleWork,
+    Work,
+    WorstCase,
+)
 
 _NO_WAITING = Timing()
 
@@ -32,25 +39,31 @@ def with_estimated_time(report: CandidateReport, board: DeviceProfile) -> Candid
             "work": None,
             "long_steps": (),
             "longest_step_cycles": max(steps, default=None),
+            "worst_case": None,
             "cycle_level": report.work.level,
             **_describe_cycles(count, board),
         }
     )
-    return with_sample_times(report, board)
+    if report.sample_work is not None:
+        report = _with_sample_times(report, report.sample_work, board)
+    return with_cpu_load(report, report.real_time.hops_per_second) if report.real_time else report
 
 
-def with_sample_times(report: CandidateReport, board: DeviceProfile) -> CandidateReport:
-    """Give a report the mean and the worst time of its `sample_work`, if it has any."""
-    if (work := report.sample_work) is None:
-        return report
+def _with_sample_times(
+    report: CandidateReport, work: SampleWork, board: DeviceProfile
+) -> CandidateReport:
+    """Replace the time of a report's first sample by the mean and the worst of all samples."""
     mean = round(work.mean_factor * estimate_cycles(work.total, board))
     slowest = max(estimate_cycles(each, board, work.total) for each in work.slowest)
     cycles = max(mean, round(work.worst_factor * slowest))
     took = cycles_to_milliseconds(cycles, board)
     worst = WorstCase(cycles=cycles, milliseconds=took, samples=work.samples, given=work.given)
     facts = {"sample_work": None, "worst_case": worst, **_describe_cycles(mean, board)}
-    report = report.model_copy(update=facts)
-    return with_cpu_load(report, report.real_time.hops_per_second) if report.real_time else report
+    if report.longest_step_cycles is not None:
+        # Only the first sample is traced by steps. All that the slowest adds may fall into one.
+        added = max(cycles - (report.cycles or 0), 0)
+        facts["longest_step_cycles"] = report.longest_step_cycles + added
+    return report.model_copy(update=facts)
 
 
 def _describe_cycles(count: int, board: DeviceProfile) -> dict[str, object]:

@@ -384,7 +384,9 @@ class Stages:
 
         def trace(samples: Sequence[Sample]) -> SampleWork | None:
             module = (library, self._task.name, target, compiled)
-            return run_module(*module, samples, cache=self._cache, trace_all=True).sample_work
+            slow = FAST_REGION in self._task.options
+            ran = run_module(*module, samples, cache=self._cache, slow_arena=slow, trace_all=True)
+            return ran.sample_work
 
         timed = reference.samples, ran.costs, trace if files.summary.trees else None
         varied = measure_sample_work(work.total if work else None, *timed, given=False)

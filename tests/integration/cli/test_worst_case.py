@@ -2,9 +2,19 @@
 
 from __future__ import annotations
 
+import re
+
 import numpy as np
 import pytest
 from onnx import TensorProto, helper
+
+from tinymlaas.cli.fit_times import add_times
+from tinymlaas.contract.fit import Verdict
+from tinymlaas.contract.options import Options
+from tinymlaas.contract.progress import Silent
+from tinymlaas.contract.report import CompileResult
+from tinymlaas.scheduler.fitting import fit_from_result
+from tinymlaas.targets import catalog
 
 DEPTH = 60
 
@@ -58,3 +68,35 @@ def test_result_states_the_mean_and_the_slowest_of_the_users_samples(board, cli)
     assert "ms in the worst case" in " ".join((refused.out + refused.err).split())
     accepted = compile_with([0, 1, 2], "--max-time", limit)
     assert "the slowest of 3 of your samples" in " ".join(accepted.out.split())
+
+
+@pytest.mark.slow
+def test_mean_of_the_samples_includes_the_waits_for_a_slow_arena(cli):
+    (cli.home / "ladder.onnx").write_bytes(ladder())
+    np.savez(cli.home / "data.npz", x=np.zeros((4, 1, 1), np.float32))
+    profile = cli("boards", "show", "nucleo-h743zi", "--toml").out
+    profile = re.sub(r"(?m)^data_cache_bytes = .*", "data_cache_bytes = 0", profile)
+    (cli.home / "slow.toml").write_text(re.sub(r"(ram_wait_states =) \d+", r"\1 200", profile))
+    order = ("compile", "ladder.onnx", "--board", "slow.toml", "--compiler", "native", "--json")
+    options = [f"--option={each}" for each in ("objective=latency", "memories=two", "fast-ram=0")]
+    (given,) = cli(*order, *options, "--data", "data.npz").json["candidates"]
+    assert given["cycles"] > 200  # without the waits, one branch takes about 50
+
+
+@pytest.mark.slow
+def test_fit_states_the_mean_and_holds_a_time_limit_against_the_worst_case(cli):
+    (cli.home / "ladder.onnx").write_bytes(ladder())
+    order = ("ladder.onnx", "--board", "nucleo-l4r5zi", "--compiler", "native", "--json")
+    compiled = cli("compile", *order, "--first").json
+    report = compiled["candidates"][compiled["chosen"]]
+    mean, worst = report["milliseconds"], report["worst_case"]["milliseconds"]
+    assert worst > 1.5 * mean
+    profile = catalog.get("nucleo-l4r5zi")
+    fits = fit_from_result(profile, CompileResult.model_validate(compiled))
+    options = Options(compiler="native", max_time=f"{1200 * mean:.2f}us").checked()
+    (board,) = add_times(
+        cli.home / "ladder.onnx", options, [fits], {profile.name: profile}, Silent()
+    )
+    assert board.milliseconds == pytest.approx(mean, rel=0.02)
+    assert board.verdict is Verdict.UNLIKELY
+    assert "in the worst case" in board.reasons[0]

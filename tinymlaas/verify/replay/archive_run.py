@@ -10,6 +10,7 @@ from itertools import pairwise
 from pathlib import Path
 
 from tinymlaas.contract.accelerators import GPU
+from tinymlaas.contract.compiler_names import FAST_REGION
 from tinymlaas.contract.errors import UsageError, VerificationError
 from tinymlaas.contract.heads import LOGIT_PATH, Head
 from tinymlaas.contract.image_front_end import ImageFrontEnd
@@ -121,6 +122,7 @@ def run_archive(
         thorough=thorough,
         resets=resets,
         arena=arena,
+        slow_arena=FAST_REGION in manifest.compiler.options,
         trace_all=trace_all,
     )
 

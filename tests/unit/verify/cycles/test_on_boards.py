@@ -5,6 +5,7 @@ import json
 import pytest
 
 from tests.unit.scheduler.test_choice import VERIFIED, report
+from tinymlaas.contract.coverage import SampleCheck
 from tinymlaas.contract.device import Timing
 from tinymlaas.contract.errors import ReasonCode
 from tinymlaas.contract.messages import (
@@ -19,6 +20,7 @@ from tinymlaas.contract.race import Limits
 from tinymlaas.contract.report import Objective
 from tinymlaas.contract.timing import CACHE_BYTES, FlashReads, Work
 from tinymlaas.contract.wire import MalformedMessage, parse
+from tinymlaas.scheduler.jobs import CandidateRow
 from tinymlaas.scheduler.race_rules import broken_limits, make_compile_result, rank
 from tinymlaas.targets import catalog, speed
 from tinymlaas.verify.board.protocol import BatchTiming
@@ -217,3 +219,19 @@ def test_a_time_limit_is_held_against_the_slowest_sample():
 def test_a_time_that_hardly_varies_has_no_worst_case():
     first = Work(cycles=1300, instructions=1000)
     assert measure_sample_work(first, [[]] * 2, [1001, 1030], None, given=True) is None
+
+
+def test_longest_step_allows_for_the_slowest_sample():
+    varied = measure_sample_work(Work(cycles=1200), [[]] * 2, [1200, 4800], None, given=True)
+    facts = {"work": Work(cycles=1200), "long_steps": (Work(cycles=700),), "sample_work": varied}
+    timed = speed.with_estimated_time(report(VERIFIED, 1, 50, 40).model_copy(update=facts), BOARD)
+    assert timed.longest_step_cycles == 700 + 3600
+
+
+def test_steady_samples_of_the_user_replace_the_mean_of_generated_ones():
+    varied = measure_sample_work(Work(cycles=1200), [[]] * 2, [1200, 4800], None, given=False)
+    row, facts = CandidateRow(board=BOARD), {"work": Work(cycles=1200), "sample_work": varied}
+    row.record(report(VERIFIED, 1, 50, 40).model_copy(update=facts))
+    assert (row.report.cycles, row.report.worst_case.cycles) == (3000, 4800)
+    checked = row.add_samples(row.report, SampleCheck(samples=5))
+    assert (checked.cycles, checked.worst_case) == (1200, None)
