@@ -7,7 +7,7 @@ import pytest
 
 from tests.unit.compiler.kernels import firmware, windows
 from tinymlaas.compiler.kernels.tables.fast import is_worth_fast_kernel, small_layer_factor
-from tinymlaas.compiler.layers import ConvLayer, DepthwiseLayer
+from tinymlaas.compiler.layers import ConvLayer, DepthwiseLayer, TransposeConvLayer
 
 
 def _separable(steps, channels):
@@ -41,3 +41,14 @@ def test_small_layers_beside_large_ones_keep_their_compact_kernels():
 
 def test_the_layers_of_a_loop_count_for_each_turn():
     assert _count_fast(_separable(12, 32), turns=10) == 2
+
+
+@pytest.mark.parametrize(
+    ("board", "side", "fast"), [("m0plus", 2, 0), ("m0plus", 6, 1), ("m4", 2, 1)]
+)
+def test_without_simd_a_tiny_image_is_transposed_without_its_padding(board, side, fast):
+    weights, shapes = np.ones((8, 4, 4, 8), np.int8), [(1, n, n, 8) for n in (side, 2 * side)]
+    numbers = windows.scaled(np.random.default_rng(0), weights, 8)
+    assert (
+        _count_fast([TransposeConvLayer(*shapes, weights, *numbers, (2, 2), (1, 1))], board) == fast
+    )

@@ -63,9 +63,8 @@ def is_worth_fast_kernel(layer: Layer, target: CapabilityClass, times: int = 1) 
     if isinstance(layer, _Image):
         return _is_large_convolution(layer, family, times)
     if isinstance(layer, transposed.Transposed):
-        simd = family is Family.MVE or (
-            family is Family.DSP and isinstance(layer, TransposeConvLayer)
-        )
+        dual_mac = family is Family.DSP or isa_of(target).mac16
+        simd = family is Family.MVE or (dual_mac and isinstance(layer, TransposeConvLayer))
         wasteful = not simd and transposed.is_mostly_border(layer)
         return times * layer.weights.size * prod(layer.input_shape[:3]) >= 2048 and not wasteful
     if isinstance(layer, DenseLayer):
