@@ -426,7 +426,8 @@ def run_samples(
     piecewise = BatchRunner(
         manifest, ends, run, beside, sequence, progress or Silent(), on_board is not None
     )
-    given = Path(data) if isinstance(data, str | PathLike) else pack_samples(data, "data")
+    pack = partial(pack_samples, name="data", known=ends.column_order)
+    given = Path(data) if isinstance(data, str | PathLike) else pack(data)
     outcome = piecewise.run_on_data(given, limit)
     loaded, ran, expected, hits = outcome.loaded, outcome.ran, outcome.expected, None
     judged, read = pick_peaks(manifest, ends, loaded, ran.outputs)

@@ -101,6 +101,21 @@ def test_a_table_is_read_in_the_order_of_the_one_at_compile_time(network, home):
     assert not any("x, y, z" in remark for remark in ran.remarks)
 
 
+def test_a_renamed_column_is_refused_unless_it_stands_in_its_place(network):
+    renamed = FRAME[CLEAR].rename(columns={"heat": "temp"})
+    assert network.predict(renamed).tolist() == CLASSES[SCORES.argmax(1)][CLEAR].tolist()
+    for order in (["temp", "speed", "load"], ["load", "temp", "speed"]):
+        with pytest.raises(tinymlaas.UsageError, match="no column of numbers 'heat'"):
+            network.predict(renamed[order])
+
+
+def test_a_table_that_is_packed_as_an_array_is_put_in_order_too(network):
+    counts = pd.DataFrame({"heat": [0, 0], "speed": [2, 0], "load": [0, 2]}, dtype=np.int16)
+    assert network.predict(counts).tolist() == ["up", "down"]
+    one_hot = np.eye(2)[SCORES.argmax(1)][CLEAR]
+    assert tinymlaas.run_samples(network.path, (REORDERED[CLEAR], one_hot)).accuracy == 1
+
+
 def test_an_unknown_output_is_refused_with_the_known_ones(network):
     with pytest.raises(tinymlaas.UsageError, match=r"no output 'z'.* one of y"):
         network.predict(X, output="z")

@@ -62,7 +62,8 @@ def predict(
     sequence = sequence or archive.manifest.is_streaming
     cache = from_environment().toolchain_cache
     run = partial(archive_run.run_archive, archive, cache=cache, sequence=sequence, runners=runners)
-    file = Path(given) if isinstance(given, str | PathLike) else pack_samples(given, _SAMPLES)
+    pack = partial(pack_samples, name=_SAMPLES, known=ends.column_order)
+    file = Path(given) if isinstance(given, str | PathLike) else pack(given)
     done = BatchRunner(archive.manifest, ends, run, None, sequence, Silent()).run_on_data(
         file, None
     )

@@ -180,6 +180,14 @@ class ModelTensors:
         return ColumnSelection(step, self.rate, columns, known_headings=self.known_headings)
 
     @property
+    def column_order(self) -> tuple[str, ...]:
+        """The headings in whose order the model takes a table of samples, if they are known."""
+        is_log = self.step or self.rate or self.front_end  # its axes may have been sorted
+        if is_log or (self.sensor and self.sensor.columns):
+            return ()
+        return column_names.find_wanted(self.inputs) or self.known_headings
+
+    @property
     def outputs(self) -> tuple[TensorSpec, ...]:
         """All of the model's outputs; empty while the model is not yet known."""
         return () if self.output is None else (self.output, *self.further_outputs)

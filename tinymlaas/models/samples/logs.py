@@ -98,17 +98,20 @@ def assign_column_roles(
     if not signal.width and (data := _find_named_columns(names, signal.named, name)):
         others = [at for at in everything if at not in data]
         return ColumnRoles(data, _find_label_column(names, others, sure=False), [], by_name=True)
-    order = _find_known_order(names, signal.known_headings)
-    if order == list(everything):
-        return _guess_roles(table, size, signal, name)
-    moved = replace(table, columns=tuple(names[at] for at in order), values=table.values[:, order])
-    found = _guess_roles(moved, size, signal, name)
+    order = find_known_order(names, signal.known_headings)
+    is_moved = order != list(everything)
+    if is_moved:
+        in_order = tuple(names[at] for at in order)
+        table = replace(table, columns=in_order, values=table.values[:, order])
+    found = _guess_roles(table, size, signal, name)
+    taken = [table.columns[at] for at in sorted(found.data)]
+    check_known_places(taken, signal.known_headings, name)
     label = None if found.label is None else order[found.label]
     data, times = ([order[at] for at in each] for each in (found.data, found.times))
-    return ColumnRoles(data, label, times, by_name=True)
+    return ColumnRoles(data, label, times, by_name=is_moved)
 
 
-def _find_known_order(names: Sequence[str], known: Sequence[str]) -> list[int]:
+def find_known_order(names: Sequence[str], known: Sequence[str]) -> list[int]:
     """Return the columns' positions, with those that have `known` headings in that order."""
     exact = {heading: at for at, heading in enumerate(known)}
     loose = {to_key(heading): at for at, heading in enumerate(known)}
@@ -118,6 +121,27 @@ def _find_known_order(names: Sequence[str], known: Sequence[str]) -> list[int]:
         return list(ranks)
     in_order = iter(sorted(found, key=ranks.__getitem__))
     return [at if rank < 0 else next(in_order) for at, rank in ranks.items()]
+
+
+def check_known_places(taken: Sequence[str], known: Sequence[str], name: str) -> None:
+    """Refuse the columns `taken` if a new heading keeps one of the `known` from its place.
+
+    Raises:
+        UnfitLog: it does.
+    """
+    keys = [*map(to_key, taken)]
+    present, all_known = set(keys), set(map(to_key, known))
+    expected = [
+        x for x in known if to_key(x) in present or not (is_label(x) or headings.is_time(x))
+    ]
+    if present <= all_known or len(expected) != len(keys):
+        return
+    if any(key in all_known and key != to_key(x) for key, x in zip(keys, expected, strict=True)):
+        lacking = name_list([repr(x[:40]) for x in expected if to_key(x) not in present])
+        raise UnfitLog(
+            f"{name}: has no column of numbers {lacking}, with which the module was compiled: "
+            "rename one, or give --columns the headings in the model's order"
+        )
 
 
 def _guess_roles(table: Table, size: int | None, signal: ColumnSelection, name: str) -> ColumnRoles:

@@ -8,14 +8,14 @@ from __future__ import annotations
 
 import csv
 import io
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from typing import Any
 
 import numpy as np
 
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.models.arrays import Array
-from tinymlaas.models.samples import headings, naming
+from tinymlaas.models.samples import headings, logs, naming
 from tinymlaas.models.samples.array_layout import batch_slices
 from tinymlaas.models.samples.subsampling import stratified_rows
 from tinymlaas.models.samples.tables import MAX_TEXT_BYTES, is_number
@@ -29,11 +29,14 @@ _CELL_WEIGHT = 32  # a cell as text takes the memory of so many numbers
 Column = tuple[str, Array]
 
 
-def pack_samples(source: Any, name: str, rows: int | None = None) -> UserFile:
+def pack_samples(
+    source: Any, name: str, rows: int | None = None, *, known: Sequence[str] = ()
+) -> UserFile:
     """Return a file called `name`, plus its suffix, with the samples `source`.
 
     They are a file's bytes, an array, arrays by name, a DataFrame, or a pair ``(x, y)`` of samples
     and their truth. See `encode_npz` for `rows`; a DataFrame keeps all, as it may be a recording.
+    One that is packed as an array loses its headings, so it is put in the order of `known` first.
 
     Raises:
         UsageError: they are none of these, or `x` and `y` differ in length.
@@ -47,6 +50,10 @@ def pack_samples(source: Any, name: str, rows: int | None = None) -> UserFile:
         _check_lengths(samples, truth)
     if has_headings(samples) and (truth is None or truth.size == len(truth)):
         return UserFile.of(_encode_table(samples, truth), f"{name}.csv")
+    if known and (names := list_headings(samples)):
+        order = logs.find_known_order(names, known)
+        logs.check_known_places([names[at] for at in order], known, name)
+        samples = to_array(samples, name)[:, order]
     arrays = dict(samples) if isinstance(samples, Mapping) else {naming.ANONYMOUS: samples}
     if truth is not None:
         arrays[_name_truth(list(map(str, arrays)))] = truth
@@ -100,18 +107,22 @@ def to_array(given: Any, name: str) -> Array:
 
 def has_headings(source: Any) -> bool:
     """Return whether `source` is a DataFrame that is to be read by the names of its columns."""
-    if not hasattr(type(source), "columns") or not hasattr(source, "dtypes"):
+    if not (names := _list_text_headings(source)):
         return False
-    names = [name for name in source.columns if isinstance(name, str)]
     # These types mark quantised values and a sensor's raw counts, and text would lose them.
     raw = {str(kind).lower() for kind in source.dtypes} in ({"int8"}, {"int16"})
-    return bool(names) and not (raw and all(_is_reading(name) for name in names))
+    return not (raw and all(_is_reading(name) for name in names))
 
 
 def list_headings(source: Any) -> tuple[str, ...]:
-    """Return the headings that `pack_samples` gives a DataFrame's columns; none for the rest."""
+    """Return a DataFrame's headings as `pack_samples` writes them; none if no column has a name."""
     frame = source[0] if isinstance(source, tuple) and len(source) == 2 else source
-    return tuple(map(_to_heading, frame.columns)) if has_headings(frame) else ()
+    return tuple(map(_to_heading, frame.columns)) if _list_text_headings(frame) else ()
+
+
+def _list_text_headings(source: Any) -> list[str]:
+    is_frame = hasattr(type(source), "columns") and hasattr(source, "dtypes")
+    return [name for name in source.columns if isinstance(name, str)] if is_frame else []
 
 
 def _is_reading(heading: str) -> bool:
