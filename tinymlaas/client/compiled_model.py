@@ -200,12 +200,13 @@ class CompiledModel:
 
     # IPython calls these two: https://ipython.readthedocs.io/en/stable/config/integrating.html
 
-    def _repr_html_(self) -> str:
-        return self._describe().to_html()
+    def _repr_html_(self) -> str | None:
+        # One that an earlier version has pickled has no content.
+        return None if self._content is None else self._describe().to_html()
 
     def _repr_pretty_(self, printer: Any, cycle: bool) -> None:
         is_in_container = len(printer.stack) > 1
-        printer.text(repr(self) if is_in_container else self.summary())
+        printer.text(repr(self) if is_in_container or self._content is None else self.summary())
 
     def _describe(self) -> ModuleDisplay:
         from tinymlaas.client.reports.module_display import describe_module

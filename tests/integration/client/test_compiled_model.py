@@ -135,6 +135,11 @@ def test_a_module_displays_its_figures_and_the_users_layer_names_as_text(network
     assert DisplayFormatter().format([network])[0]["text/plain"] == f"[{network!r}]"
 
 
+def test_a_compiled_model_without_its_module_displays_one_line(network):
+    bare = tinymlaas.CompiledModel(network.path, network.provenance, network.report, network.result)
+    assert DisplayFormatter().format(bare)[0] == {"text/plain": repr(network)}
+
+
 def test_report_is_the_winners_figures_and_writes_the_html_page(network):
     winner = network.result.candidates[network.result.chosen]
     assert network.report == winner == network.report
