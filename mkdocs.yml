@@ -156,6 +156,8 @@ nav:
       - Compilers: reference/compilers.md
       - Toolchains: reference/toolchains.md
       - Modules: reference/modules.md
+      - Memory and trees in native: reference/native.md
+      - Timing model: reference/timing-model.md
       - Plugin interface: reference/plugin-interface.md
       - Verification: reference/verification.md
       - Runs on a board: reference/board-runs.md
