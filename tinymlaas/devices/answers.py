@@ -2,7 +2,7 @@
 
 Devices run both modules and send counts and sums, so the world cannot differ between the two. What
 is left to chance is which inputs a few sites happen to see, so limits are wider for few devices and
-few inferences. docs/adr/0086-two-modules-are-compared-on-the-same-inputs.md has the reasons.
+few inferences. ADRs 0086 and 0098 have the reasons.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ import numpy as np
 from tinymlaas.contract.evaluation import Meaning, TaskName
 from tinymlaas.contract.field import AnswerComparison, Moments, Signal
 from tinymlaas.devices.tally import pool_moments
-from tinymlaas.evaluate.significance import poisson_test
+from tinymlaas.evaluate.significance import correlation_test_less, poisson_test, variance_ratio_test
 from tinymlaas.evaluate.tasks import TASKS, DeviceCheck
 
 MIN_PAIRS = 32
@@ -27,20 +27,23 @@ _MAX_AWAITED_PAIRS = 256
 # Inputs in quick succession show one situation, so a device's count only as this many, and one
 # more for each such time.
 _FIRST_SITUATIONS, _SITUATION_SECONDS = 3, 30.0
-_SITUATIONS_FOR_A_SPREAD = 20  # after so many, a difference of values needs twice its limit
+_FULL_WATCH_SECONDS = 43_200.0  # a site that was compared for so long has shown its inputs
 _MIN_PAIRS_TO_HALT, _MIN_FAILED = 8, 3
 _MIN_RARER = 8  # sure answers outside the commonest class, or a deaf module would look right
 _SITUATIONS_OF_A_STEADY_SCORE, _SITUATIONS_OF_RARE_ALARMS = 15, 200
 _MIN_CHANGED_SITUATIONS = 8  # two good models may differ for minutes on one odd input
-_LEVEL = 0.005  # of each test of a share
+_LEVEL = 0.005  # of each test
+_LOOKS = 10  # values are tested anew at each report, in effect once for each doubling to 1,024
 _MIN_GAINED = 0.04  # share of the sure answers that a class must win before that counts
 _SPREAD_FACTOR, _GROSS_SPREAD_FACTOR, _GROSS_DISTANCE = 4.0, 10.0, 4.0
 _SCORE_FACTOR, _MIN_SCORE = 30.0, 0.03
 _NO_MEANING = "its {} differ, but its image has no --meaning"
 _MIN_CORRELATION = 0.6
 # However long a steady site is watched, the model's spread may be this share of the mean, or so
-# many steps of a quantised output.
-_HIDDEN_SHARE, _HIDDEN_STEPS = 0.1, 32
+# many steps of a quantised output. Floats near zero give no such scale, so until several sites
+# show one, they are taken to be standardised.
+_HIDDEN_SHARE, _HIDDEN_STEPS, _STANDARD_SPREAD, _MIN_SITES_FOR_A_SCALE = 0.1, 32, 1.0, 3
+_STEADY_SHARE = 0.2  # of that spread, by which two good models may vary apart on a steady site
 _OUTLIERS = 0.1  # share of devices, those with the largest values, whose sensors may be broken
 
 
@@ -63,7 +66,7 @@ _YARDSTICKS = {
     DeviceCheck.SCORES: _Yardstick(0.5, 0.05),
     DeviceCheck.RANGE: _Yardstick(0.25),
 }
-_VALUE_OR_ANOMALY_SCORE = _Yardstick(0.25, rank=True)
+_VALUE_OR_ANOMALY_SCORE = _Yardstick(0.25, rank=True, steady=True)
 _TASK_OF_MEANING = {
     Meaning.PROBABILITIES: TaskName.MULTI_CLASS,
     Meaning.LOGITS: TaskName.MULTI_CLASS,
@@ -113,16 +116,20 @@ def judge_answers(
     meaning: Meaning | None,
     limits: Mapping[Signal, float],
     min_failed: int = 1,
+    *,
+    fleet: float = math.inf,
+    classes: Sequence[int] = (),
 ) -> AnswerVerdict | None:
     """Judge the devices' comparisons; return None if none of them has or will have any.
 
     `task` and `meaning` are those of the first output, as far as the image states them.
-    Errors count only once `min_failed` devices have them.
+    Errors count only once `min_failed` devices have them. The rollout has `fleet` devices, and
+    those that compare have counted the new module's `classes` over all its inferences.
     """
     useful = [each for each in comparisons if not each.is_fruitless]
     if not useful:
         return None
-    pool = _Pool(useful)
+    pool = _Pool(useful, fleet, classes)
     found = _check_task(pool, task, meaning, limits)
     differences = [*pool.compare_failures(limits, min_failed), *found.differences]
     worst = max(differences, key=lambda each: each.proven, default=None)
@@ -144,7 +151,7 @@ def _check_task(
         return _Findings((), (), needs_more=bool(limits.keys() & {Signal.CLASSES, Signal.VALUES}))
     is_one_score = meaning is Meaning.SCORE and pool.elements == 1
     if is_one_score and task in (None, TaskName.BINARY):
-        return _check_single_score(pool, limits)
+        return _check_single_score(pool, limits, may_be_anomaly_score=task is None)
     task = task or (_TASK_OF_MEANING.get(meaning) if meaning else None)
     if task is None:
         unknown = _check_logits_or_values if pool.elements > 1 else _check_value_or_anomaly_score
@@ -157,7 +164,9 @@ def _check_task(
     return pool.compare_values(_YARDSTICKS[check], limits)
 
 
-def _check_single_score(pool: _Pool, limits: Mapping[Signal, float]) -> _Findings:
+def _check_single_score(
+    pool: _Pool, limits: Mapping[Signal, float], *, may_be_anomaly_score: bool
+) -> _Findings:
     """Check a number that may be the probability of a class, or an anomaly score."""
     (row,) = pool.values
     as_anomaly_score = pool.compare_values(_YARDSTICKS[DeviceCheck.ANOMALY_SCORE], limits)
@@ -170,10 +179,10 @@ def _check_single_score(pool: _Pool, limits: Mapping[Signal, float]) -> _Finding
         # A few false alarms of one model make a high mean too, but with a still higher spread.
         is_steady = high**2 > max(row.former_variance, row.variance)
         needed = _SITUATIONS_OF_A_STEADY_SCORE if is_steady else _SITUATIONS_OF_RARE_ALARMS
-        is_gone = pool.situations >= needed and high > _SCORE_FACTOR * low * pool.margin_for_chance
+        is_gone = pool.situations >= needed and pool.is_proven(high / (_SCORE_FACTOR * low + 1e-30))
         gone = Difference(Signal.VALUES, _describe_values(row, ""), is_gone)
         return classes._replace(differences=[*classes.differences, gone])
-    if classes.missing and as_anomaly_score.signals:
+    if classes.missing and as_anomaly_score.signals and may_be_anomaly_score:
         if not (as_anomaly_score.differences or as_anomaly_score.missing):
             return as_anomaly_score._replace(differences=classes.differences, needs_more=True)
         advice = "; if it is an anomaly score, make its image with --meaning anomaly"
@@ -206,29 +215,34 @@ def _check_logits_or_values(pool: _Pool, limits: Mapping[Signal, float]) -> _Fin
         return _Findings((), (), _NO_MEANING.format(what))
     if not (classes.signals and values.signals):
         return _Findings((), ())
+    if classes.missing:
+        return values
     return values._replace(signals=(*classes.signals, *values.signals))
 
 
 class _Pool:
     """The comparisons of several devices, each weighted by the situations that it has seen."""
 
-    def __init__(self, comparisons: Sequence[AnswerComparison]) -> None:
-        self._all = comparisons
+    def __init__(
+        self, comparisons: Sequence[AnswerComparison], fleet: float, classes: Sequence[int]
+    ) -> None:
+        self._all, self._classes = comparisons, classes
         self.inputs = sum(each.compared for each in comparisons)
         self.elements = max(each.elements for each in comparisons)
         self._answering = [c for c in comparisons if c.compared and c.elements == self.elements]
         self._situations = [*map(_count_situations, self._answering)]
         self.situations = sum(self._situations)
         self._weights = np.divide(self._situations, [each.compared for each in self._answering])
-        # One site may see mostly those inputs on which two good models differ.
-        self._site_margin = 1 + 0.5 / max(len(self._answering), 1)
+        # One site may see mostly those inputs on which two good models differ. As with any sample
+        # of a finite population, that doubt ends once the whole fleet has been seen.
+        seen = sum(min(_measure_seconds(c) / _FULL_WATCH_SECONDS, 1) for c in self._answering)
+        self._site_margin = 1 + 0.5 * max(1 - seen / fleet, 0) / max(len(self._answering), 1)
         self.values = [self._pool_row(row) for row in range(min(self.elements, 4))]
 
-    @property
-    def margin_for_chance(self) -> float:
-        """By what factor values must exceed a limit: a few situations show little of a spread."""
+    def is_proven(self, excess: float) -> bool:
+        """Return whether chance cannot explain a ratio of spreads that is `excess` limits."""
         enough = self.inputs >= _MIN_PAIRS_TO_HALT
-        return 1 + _SITUATIONS_FOR_A_SPREAD / self.situations if enough else math.inf
+        return enough and variance_ratio_test(excess * excess, self.situations) < _LEVEL / _LOOKS
 
     def _pool_row(self, row: int) -> Moments:
         rows = [*zip((c.values[row] for c in self._answering), self._situations, strict=True)]
@@ -274,11 +288,13 @@ class _Pool:
                 )
                 found += _test_share(Signal.RATES, has - same, sure, allowed, words)
         signals = tuple(each for each in (Signal.CLASSES, Signal.RATES) if each in limits)
-        rarer = np.sum([each.former_classes for each in self._answering], axis=0)
         # A model that is hardly ever sure is judged by all its answers alone.
-        if signals and rarer.sum() - rarer.max() < _MIN_RARER and sure > total / 10:
+        is_sure = sure > total / 10
+        sure_classes = np.sum([each.former_classes for each in self._answering], axis=0)
+        counts = sure_classes if is_sure else self._classes
+        if signals and sum(counts) and sum(counts) - max(counts) < _MIN_RARER:
             missing = f"nearly all of {self.inputs:,} inputs had one class"
-            return _Findings(signals, found, missing, needs_more=True)
+            return _Findings(signals, found, missing, needs_more=is_sure)
         return _Findings(signals, found)
 
     def compare_values(self, yardstick: _Yardstick, limits: Mapping[Signal, float]) -> _Findings:
@@ -317,22 +333,34 @@ class _Pool:
             distance = math.sqrt(row.squared_difference) / unit
             stretch = max(spreads) / max(min(spreads), 1e-30) / factor * (max(spreads) > least)
             noticeable = min(limit, 1) / 2
-            allowed = limit * (2 if yardstick.rank and _are_correlated(row) else 1)
+            p_unlike = self._test_ranking(row) if yardstick.rank else 0.0
+            allowed = limit * (2 if p_unlike > 0.5 else 1)
             if distance > allowed or (distance > noticeable and stretch > 1):
                 hidden = self._estimate_hidden_spread(row) if yardstick.steady else 0.0
                 # After a few situations, the true spread may be a good part of the mean.
-                unseen = abs(row.former_mean) / self.situations
-                certain = _measure_distance(row, max(unit, unseen), hidden) / allowed
+                unseen = max(abs(row.former_mean) / self.situations, _STEADY_SHARE * hidden)
+                certain = _measure_distance(row, max(unit, unseen), hidden) / limit
+                certain /= 1 if p_unlike < _LEVEL else 2
                 if _measure_distance(row, unit, hidden) > noticeable:
                     certain = max(certain, stretch)
                 words = _describe_values(row, self._name_row(number))
-                found.append(Difference(Signal.VALUES, words, certain > self.margin_for_chance))
+                found.append(Difference(Signal.VALUES, words, self.is_proven(certain)))
         return found
 
     def _estimate_hidden_spread(self, row: Moments) -> float:
         """Return a spread that the model may have without its showing on so few sites."""
-        on_one = max(_HIDDEN_SHARE * abs(row.former_mean), _HIDDEN_STEPS * self._step())
-        return on_one / math.sqrt(len(self._answering))
+        sites = len(self._answering)
+        of_floats = _STANDARD_SPREAD if sites < _MIN_SITES_FOR_A_SCALE else 0.0
+        least = _HIDDEN_STEPS * self._step() or of_floats
+        return max(_HIDDEN_SHARE * abs(row.former_mean), least) / math.sqrt(sites)
+
+    def _test_ranking(self, row: Moments) -> float:
+        """Return the p-value that the two modules do not rank their inputs alike."""
+        varying = row.squared_difference - (row.mean - row.former_mean) ** 2
+        covariance = (row.variance + row.former_variance - varying) / 2
+        spreads = math.sqrt(row.variance * row.former_variance)
+        correlation = covariance / spreads if spreads else -1.0  # a constant ranks nothing
+        return correlation_test_less(correlation, _MIN_CORRELATION, self.situations)
 
     def _name_row(self, number: int) -> str:
         if self.elements > 4:
@@ -350,15 +378,13 @@ def _measure_distance(row: Moments, unit: float, hidden: float) -> float:
     return math.hypot(varying / unit, offset / max(unit, hidden))
 
 
-def _are_correlated(row: Moments) -> bool:
-    varying = row.squared_difference - (row.mean - row.former_mean) ** 2
-    covariance = (row.variance + row.former_variance - varying) / 2
-    return covariance > _MIN_CORRELATION * math.sqrt(row.variance * row.former_variance)
+def _measure_seconds(comparison: AnswerComparison) -> float:
+    return max(comparison.until - comparison.since, 0)
 
 
 def _count_situations(comparison: AnswerComparison) -> int:
-    seconds = max(comparison.until - comparison.since, 0)
-    return min(comparison.compared, _FIRST_SITUATIONS + int(seconds / _SITUATION_SECONDS))
+    later = int(_measure_seconds(comparison) / _SITUATION_SECONDS)
+    return min(comparison.compared, _FIRST_SITUATIONS + later)
 
 
 def _describe_values(row: Moments, which: str) -> str:

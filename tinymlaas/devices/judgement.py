@@ -12,6 +12,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Mapping, Sequence
+from itertools import zip_longest
 from typing import NamedTuple
 
 from tinymlaas.contract.field import (
@@ -120,10 +121,8 @@ class Evaluator:
     def compare_with_former_module(self, gates: Gates) -> HaltReason | None:
         """Return a finding if the devices prove that the module is worse than the former one."""
         limits, min_failed = self._active_signal_limits(gates), self._order.min_failed
-        answers, stragglers = None, self._members.find_stragglers()
-        if pairs := [c for name, c in self._members.comparisons.items() if name not in stragglers]:
-            image = self._order.images[0]
-            answers = judge_answers(pairs, image.task, image.meaning, limits, min_failed)
+        stragglers = self._members.find_stragglers()
+        answers = self._judge_answers(limits, stragglers)
         comparison = ControlGroupComparison(*self._counter_snapshots(stragglers))
         counted = self._limits_for_counters(limits, gates, comparison)
         found = list(comparison.differences(counted, min_failed))
@@ -164,6 +163,25 @@ class Evaluator:
             values=Signal.VALUES in signals,
         )
         return finding and finding._replace(why=f"it is worse than the former version: {why}")
+
+    def _judge_answers(
+        self, limits: Mapping[Signal, float], stragglers: set[str]
+    ) -> AnswerVerdict | None:
+        members, order = self._members, self._order
+        pairs = {name: each for name, each in members.comparisons.items() if name not in stragglers}
+        if not pairs:
+            return None
+        counters = (row.after for name in pairs if (row := members.progress.get(name)))
+        histograms = (each.classes for each in counters if each)
+        return judge_answers(
+            [*pairs.values()],
+            order.images[0].task,
+            order.images[0].meaning,
+            limits,
+            order.min_failed,
+            fleet=max(len(members.progress), len(pairs)),
+            classes=[*map(sum, zip_longest(*histograms, fillvalue=0))],
+        )
 
     def _limits_for_counters(
         self, limits: Mapping[Signal, float], gates: Gates, comparison: ControlGroupComparison

@@ -257,6 +257,10 @@ def test_many_inputs_in_a_few_seconds_do_not_prove_a_moderate_difference(
         (20, 0, lambda was: was + 0.6, 1, False),
         (20, 0, lambda was: 20.6 + (was - 20) * 1.3, 3, False),
         (0, 0.05, lambda was: was + 0.6, 1, False),
+        (0, 0, lambda was: was + 0.4, 1, False),
+        (0, 0, lambda was: was * 1.5 - 0.3, 2, False),
+        (0, 0, lambda was: was + 0.4, 3, True),
+        (0, 0, lambda was: was * 0, 1, True),
         (20, 0, lambda was: was + 0.6, 50, True),
         (20, 0, lambda was: was + 3, 1, True),
         (20, 0, lambda was: 0 * was + 20.6, 1, True),
@@ -268,6 +272,52 @@ def test_small_offset_on_a_few_steady_sites_proves_nothing(
     former = mean + 0.2 * NOISE[0].reshape(-1)
     pairs = [of_values(former, new(former), step=step)] * devices
     assert judge_answers(pairs, *VALUES, LIMITS).difference.proven == proven
+
+
+@pytest.mark.parametrize(
+    ("fleet", "seconds", "differs"), [(20, DAY, False), (1, 3600, False), (1, DAY, True)]
+)
+def test_limits_are_not_widened_for_sites_once_the_whole_fleet_was_watched(
+    fleet: int, seconds: int, differs: bool
+) -> None:
+    former = 10 * NOISE[0].reshape(-1)
+    pairs = [of_values(former, former + 8 * NOISE[1].reshape(-1), until=seconds)]
+    found = judge_answers(pairs, *VALUES, LIMITS, fleet=fleet).difference
+    assert bool(found and found.proven) == differs
+
+
+@pytest.mark.parametrize(("seconds", "proven"), [(600, False), (DAY, True)])
+def test_anomaly_scores_count_as_ranking_alike_until_that_is_disproved(
+    seconds: int, proven: bool
+) -> None:
+    former = 10 + NOISE[0].reshape(-1)
+    new = 15.5 + 0.4 * NOISE[0].reshape(-1) + NOISE[1].reshape(-1)
+    pairs = [of_values(former, new, until=seconds)]
+    found = judge_answers(pairs, TaskName.ANOMALY, Meaning.SCORE, LIMITS)
+    assert found.difference.proven == proven
+
+
+@pytest.mark.parametrize(
+    ("kind", "is_sure", "said"),
+    [
+        ((None, Meaning.PROBABILITIES), True, "one class"),
+        ((None, Meaning.PROBABILITIES), False, "one class"),
+        ((TaskName.BINARY, Meaning.SCORE), True, "one class"),
+        (UNKNOWN, True, "values"),
+    ],
+)
+def test_classes_are_not_called_no_worse_if_all_answers_had_one(
+    kind: tuple, is_sure: bool, said: str
+) -> None:
+    answers = SCORE if kind[0] else FORECAST + np.array([0, 9])
+    pair = of_values(answers, answers)
+    if not is_sure:
+        pair = pair.model_copy(
+            update=dict.fromkeys(("former_classes", "classes", "kept"), (0,) * 16)
+        )
+    found = judge_answers([pair], *kind, LIMITS, classes=(0, 200))
+    assert (found.missing or ", ".join(found.signals)).endswith(said)
+    assert found.missing or found.signals == ("values",)
 
 
 def test_group_waits_while_boxes_are_out_of_range_but_that_may_be_chance() -> None:
