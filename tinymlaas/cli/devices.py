@@ -27,7 +27,7 @@ app = typer.Typer(
     help="Manage devices that are updated over the air.", no_args_is_help=True, add_completion=False
 )
 
-Names = Annotated[list[str], typer.Argument(metavar="NAME…", help="LwM2M endpoint names.")]
+Names = Annotated[list[str], typer.Argument(metavar="NAME…", help="The devices' endpoint names.")]
 LabelOption = Annotated[
     list[str] | None,
     typer.Option(
@@ -137,7 +137,7 @@ def add(
         str | None, typer.Option(metavar="TEXT", help="Its PSK identity, if that is not its name.")
     ] = None,
 ) -> None:
-    """Give devices a pre-shared key for DTLS, and print it."""
+    """Give devices a pre-shared key for DTLS or reports, unless they have one, and print it."""
     output = Output(as_json)
     with open_fleet(output) as fleet:
         added = fleet.add(names, _parse_labels(label), key, identity=identity)

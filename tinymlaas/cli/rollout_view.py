@@ -12,7 +12,7 @@ if TYPE_CHECKING:
     from tinymlaas.contract.fleet import RolloutStatus, RolloutSummary
 
 _TITLES = ("version", "devices", "inferences", "errors", "saturated", "mean", "longest", "resets")
-_WHEN_GOING_BACK = {"waiting": "not updated", "updating": "going back"}
+_WHEN_GOING_BACK = {"waiting": "not updated", "updating": "going back", "done": "not back"}
 _TOTALS = "totals for each version, also from outside the comparison:"
 
 
@@ -48,7 +48,11 @@ def state_lines(found: RolloutSummary) -> list[str]:
             lines.append(f"next        tinymlaas rollout approve {name}")
         elif detail.evidence is not None and detail.evidence.waiting:
             lines.append(f"next        wait, or go on without it: tinymlaas rollout resume {name}")
-        elif detail.hold == "halted" and not (found.going_back or detail.replaced):
+        elif detail.hold == "halted" and found.going_back:
+            lines.append(
+                "next        roll out the model that they should run: tinymlaas rollout start MODEL"
+            )
+        elif detail.hold == "halted" and not detail.replaced:
             advice = f"to go on anyway: tinymlaas rollout resume {name}"
             if not detail.firmware:
                 advice = f"to undo it: tinymlaas rollout back {name}; {advice}"
@@ -89,9 +93,7 @@ def show_details(output: Output, found: RolloutStatus) -> None:
         if detail.evidence is not None:
             output.line(f"evidence    {detail.evidence.summary}")
     if found.going_back:
-        output.line(
-            f"{'rolled back' if found.has_gone_back else 'going back':<12}{found.going_back}"
-        )
+        output.line(f"{found.rollback_label:<12}{found.going_back}")
     for reason, count in found.reasons.items():
         names = found.examples.get(reason, ())
         more = f" and {count - len(names):,} more" if count > len(names) else ""

@@ -638,6 +638,14 @@ class RolloutSummary(Model):
         return self.state is RolloutState.BACK and not (self.detail and self.detail.unreachable)
 
     @property
+    def rollback_label(self) -> str:
+        """How far a rollback has come, as the words that stand before its reason."""
+        if self.has_gone_back:
+            return "rolled back"
+        is_stuck = self.state is RolloutState.STOPPED and self.has_ended
+        return "withdrawn" if is_stuck else "going back"
+
+    @property
     def has_ended(self) -> bool:
         """Whether the rollout is idle until it gets a command or a device comes back online."""
         detail = self.detail or RolloutDetail()

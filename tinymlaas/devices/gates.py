@@ -157,7 +157,8 @@ class Gatekeeper:
     def continue_rollback(self, now: float, free: Callable[[str], bool]) -> list[str]:
         """Continue the rollback, and return the devices for which it starts now."""
         members = self._members
-        stuck = sum(bool(members.progress[name].reason) for name in members.at[Step.DONE])
+        not_back = members.at[Step.DONE] - members.overtaken
+        stuck = sum(bool(members.progress[name].reason) for name in not_back)
         running = members.having.keys() - members.away - members.at[Step.BACK] or members.updating
         held = (Hold.HALTED, f"{stuck:,} of its devices cannot roll back") if stuck else None
         self._set_state(State.STOPPED if running else State.BACK, now, held)

@@ -146,7 +146,9 @@ class RelayedUpdate(Update):
         with self._ordering(order):
             while self._runs_new():
                 state = device.report and device.report.state
-                if not former or (state and not state.has_former):
+                if not former:
+                    raise Failed("it had no module before, and keeps this one")
+                if state and not state.has_former:
                     raise Failed("it keeps no previous module: roll out the previous model again")
                 if state and state.fault and state.fault_version == former:
                     raise Failed("its previous module failed its self-test")

@@ -97,7 +97,9 @@ def test_images_that_no_device_can_take_are_refused(fleet: Fleet) -> None:
 def test_devices_are_added_with_keys_labelled_and_removed(fleet: Fleet) -> None:
     first = fleet.add(["p2"]).devices["p2"]
     assert (len(first.key), first.labels) == (32, {"site": "Tromsø Nord"})
+    assert not any("unchanged" in each for each in fleet.remarks)
     again = fleet.add(["p2"], {"site": ""}).devices["p2"]
+    assert fleet.remarks[-1] == "p2 had a key already, which is unchanged: --key replaces it"
     assert (again.key, again.labels) == (first.key, {})
     assert first.key not in fleet.devices().model_dump_json() + repr(first)
     assert fleet.add(["p2"], key="AB:" * 15 + "AB").devices["p2"].key == "ab" * 16

@@ -50,7 +50,7 @@ def test_rollout_shows_rolled_back_only_once_its_devices_are(capsys: Capture) ->
     rollout.apply_command(Command.BACK, world.now)
     world.run(10)
     said = shown(rollout, capsys)
-    assert said.startswith("stopped     5 not updated, 2 going back, 1 done\nnext ")
+    assert said.startswith("stopped     5 not updated, 2 going back, 1 not back\nnext ")
     assert ("going back  its owner" in said, "rolled back" in said) == (True, False)
     world.run()
     assert (rollout.state, "rolled back" in shown(rollout, capsys)) == ("back", False)
@@ -59,6 +59,27 @@ def test_rollout_shows_rolled_back_only_once_its_devices_are(capsys: Capture) ->
     said = shown(rollout, capsys)
     assert said.startswith("back        5 not updated, 3 back\ndevices ")
     assert "rolled back its owner asked for it" in said
+
+
+def test_device_that_cannot_go_back_is_named_until_a_newer_rollout_takes_it(
+    capsys: Capture,
+) -> None:
+    world = World(2)
+    rollout = world.start()
+    world.run()
+    rollout.apply_command(Command.BACK, world.now)
+    world.run(10)
+    rollout.on_update_ended("d0", world.now, "it had no module before")
+    world.run()
+    assert shown(rollout, capsys).splitlines()[:3] == [
+        "stopped     1 not back, 1 back",
+        "reason      1 of its devices cannot roll back",
+        "next        roll out the model that they should run: tinymlaas rollout start MODEL",
+    ]
+    assert "withdrawn   its owner asked for it\nd0: it had no module" in shown(rollout, capsys)
+    world.start()
+    world.run()
+    assert (rollout.state, "cannot roll back" in shown(rollout, capsys)) == ("back", False)
 
 
 @pytest.mark.parametrize(("on_failure", "state"), [("back", "stopped"), ("pause", "paused")])

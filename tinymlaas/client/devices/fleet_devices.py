@@ -158,9 +158,12 @@ class Devices:
             lambda name, old: key or old.key or made[name],
             {} if identity is None else dict.fromkeys(names, identity),
         )
-        for name, each in found.items():
-            if new_keys_only and each.key != made[name]:
-                found[name] = each.model_copy(update={"key": ""})
+        kept = [name for name, each in found.items() if each.key != made[name]]
+        if new_keys_only:
+            found |= {name: found[name].model_copy(update={"key": ""}) for name in kept}
+        elif kept:
+            which = kept[0] if len(kept) == 1 else f"{len(kept):,} of the devices"
+            self.remarks.append(f"{which} had a key already, which is unchanged: --key replaces it")
         return Enrolment(devices=found)
 
     def import_keys(
