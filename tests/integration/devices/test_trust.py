@@ -196,7 +196,8 @@ def test_old_rollout_is_evicted_from_memory_but_serves_a_late_device(
             site.end(site.start(images.signed(net, site.signer, version), to=["name=sim-1"]))
         site.until(lambda: site.metric("tinymlaas_rollouts_in_memory") == 3)
         site.restart()
-        assert site.metric("tinymlaas_rollouts_in_memory") == 3
+        # For a day after it is done, it is loaded to see whether devices still compare.
+        site.until(lambda: site.metric("tinymlaas_rollouts_in_memory") == 3)
         with site.devices(simulator, 1, first=2):
             site.until(lambda: site.fleet.status(first).devices.done == 2)
             assert (site.versions(), site.metric("tinymlaas_rollouts_in_memory")) == ({1, 4}, 4)

@@ -100,11 +100,14 @@ def test_zephyr_module_updates_and_reports_without_lwm2m(net: Image, tmp_path: P
             for count in itertools.count():
                 firmware.ask("infer", data=bytes([7, count % 256, 0, 0]))
                 report = decode_report(firmware.ask("report", data=key)[1])
-                if (report.state.version, report.state.phase) == (version, 0):
+                # Inferences may come before the supervising thread has started the comparison.
+                compared = report.state.comparison.compared if report.state.comparison else 0
+                is_compared = version == 1 or compared >= 3
+                if (report.state.version, report.state.phase, is_compared) == (version, 0, True):
                     break
                 assert time.monotonic() < deadline
         assert (report.name, report.is_signed_by(key.hex())) == ("pump", True)
-        assert (report.state.comparison.compared >= 3, firmware.has_news) == (True, True)
+        assert firmware.has_news
     assert b"tinymlaas_resource_read" not in program.read_bytes()
 
 
