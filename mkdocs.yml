@@ -144,6 +144,8 @@ nav:
       - Codes of messages: reference/codes.md
       - Limits: reference/limits.md
       - Isolation and signatures: reference/security.md
+      - Rules of rollouts: reference/rollouts.md
+      - The agent's port: reference/agent-port.md
       - Device image format: device-image-format.md
       - Metrics: reference/metrics.md
       - Model formats: reference/model-formats.md
