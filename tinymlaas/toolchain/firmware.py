@@ -30,7 +30,7 @@ _LIBRARY = "lib/lib{name}.a"
 ARENA_SYMBOL = "tinymlaas_arena"
 _LINK_TIMEOUT = 300.0
 # In the words of GNU ld and of LLD.
-UNDEFINED = re.compile(r"undefined (?:reference to [`']|(?:hidden )?symbol: )([^'\s]+)")
+UNDEFINED = re.compile(r"undefined (?:reference to [`']|(?:hidden )?symbol: )([^'\r\n]+)")
 _OVERFLOW = (
     "overflowed by",
     "will not fit in region",

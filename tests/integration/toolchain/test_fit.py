@@ -172,6 +172,12 @@ def test_a_module_with_a_heap_does_not_link(tmp_path, cache):
         link(library, NAME, M4F, cache=cache)
 
 
+def test_link_error_names_a_missing_cpp_function_in_full(cache):
+    library = body("y[0] = _Z5otherii(x[0], 1);", "int _Z5otherii(int, int);").build(M4F)
+    with pytest.raises(CompilerCrashed, match=r"the module needs other\(int, int\), which"):
+        link(library, NAME, M4F, cache=cache)
+
+
 def test_link_error_names_the_missing_function(tmp_path, cache):
     library = body("y[0] = other(x[0]);", "int other(int);").build(HOST)
     with pytest.raises(CompilerCrashed, match="the module needs other, which no library for host"):
