@@ -132,42 +132,49 @@ nav:
       - figures.md
       - glossary.md
   - Reference:
-      - Commands: reference/cli.md
-      - Options of a job: reference/options.md
-      - Python: reference/python.md
-      - Environment variables: reference/environment.md
-      - HTTP routes: reference/http.md
-      - Processes of a farm: reference/farm.md
-      - Kubernetes: reference/kubernetes.md
-      - Farm messages: reference/messages.md
-      - AMQP: reference/amqp.md
-      - Codes of messages: reference/codes.md
-      - Limits: reference/limits.md
-      - Isolation and signatures: reference/security.md
-      - Rules of rollouts: reference/rollouts.md
-      - The agent's port: reference/agent-port.md
-      - Device image format: device-image-format.md
-      - Metrics: reference/metrics.md
-      - Model formats: reference/model-formats.md
-      - Sample files: reference/sample-files.md
-      - Sensor logs and tables: reference/sensor-logs.md
-      - Front ends and streams: reference/front-ends.md
-      - Accelerators: reference/accelerators.md
-      - Evaluation: reference/evaluation.md
-      - Compression: reference/compression.md
-      - Compilers: reference/compilers.md
-      - Toolchains: reference/toolchains.md
-      - Modules: reference/modules.md
-      - Memory and trees in native: reference/native.md
-      - Timing model: reference/timing-model.md
-      - Plugin interface: reference/plugin-interface.md
-      - Verification: reference/verification.md
-      - Runs on a board: reference/board-runs.md
-      - Board profiles: reference/board-profiles.md
-      - Boards: reference/boards.md
-      - Formats, targets and options: reference/combinations.md
-      - Operators: reference/operators.md
-      - ONNX node tests: reference/onnx-node-tests.md
+      - Interfaces:
+          - Commands: reference/cli.md
+          - Options of a job: reference/options.md
+          - Python: reference/python.md
+          - Environment variables: reference/environment.md
+          - Codes of messages: reference/codes.md
+      - Inputs:
+          - Model formats: reference/model-formats.md
+          - Sample files: reference/sample-files.md
+          - Sensor logs and tables: reference/sensor-logs.md
+          - Front ends and streams: reference/front-ends.md
+          - Board profiles: reference/board-profiles.md
+      - What is supported:
+          - Boards: reference/boards.md
+          - Accelerators: reference/accelerators.md
+          - Formats, targets and options: reference/combinations.md
+          - Operators: reference/operators.md
+          - ONNX node tests: reference/onnx-node-tests.md
+          - Limits: reference/limits.md
+      - Compilers:
+          - Compilers: reference/compilers.md
+          - Memory and trees in native: reference/native.md
+          - Toolchains: reference/toolchains.md
+          - Timing model: reference/timing-model.md
+          - Plugin interface: reference/plugin-interface.md
+          - Modules: reference/modules.md
+      - Accuracy and checks:
+          - Evaluation: reference/evaluation.md
+          - Compression: reference/compression.md
+          - Verification: reference/verification.md
+          - Runs on a board: reference/board-runs.md
+          - Isolation and signatures: reference/security.md
+      - Farms:
+          - HTTP routes: reference/http.md
+          - AMQP: reference/amqp.md
+          - Farm messages: reference/messages.md
+          - Processes of a farm: reference/farm.md
+          - Metrics: reference/metrics.md
+          - Kubernetes: reference/kubernetes.md
+      - Devices:
+          - Rules of rollouts: reference/rollouts.md
+          - The agent's port: reference/agent-port.md
+          - Device image format: device-image-format.md
       - Changelog: changelog.md
   - Operations:
       - farm.md
