@@ -128,6 +128,16 @@ def test_plain_job_and_its_tools_end_with_a_killed_script_that_runs_once(tmp_pat
             assert process.communicate()[0].split() == [b"begun"]
 
 
+def test_idle_plain_process_ends_with_the_program_without_a_warning() -> None:
+    code = (
+        "from tinymlaas import sandbox\n"
+        "sandbox.configure(sandbox.Settings(unsafe=True, plain=True))\n"
+        "sandbox.call('os:getpid', returns=int, step='link', what='')\n"
+    )
+    command = [sys.executable, "-W", "always::ResourceWarning", "-c", code]
+    assert subprocess.run(command, capture_output=True, check=True).stderr == b""
+
+
 def test_choice_of_no_sandbox_reaches_only_threads_that_are_given_it() -> None:
     with ThreadPoolExecutor(1) as thread:
         assert thread.submit(bind_choice(sandbox.sandbox_kind)).result() == "none"

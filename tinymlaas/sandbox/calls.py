@@ -68,7 +68,6 @@ _on_stop: list[Callable[[WorkKind, str], None]] = []
 _zygotes = Zygotes()
 atexit.register(_zygotes.close)
 _plain = PlainProcesses()
-atexit.register(_plain.close)
 
 
 def configure(settings: Settings) -> None:

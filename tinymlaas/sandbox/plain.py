@@ -6,6 +6,7 @@ limits of time, answer and log, but has none of memory, processes or files.
 
 from __future__ import annotations
 
+import atexit
 import contextlib
 import json
 import os
@@ -172,6 +173,7 @@ class PlainProcesses:
 
     def __init__(self) -> None:
         """Create an empty set."""
+        self._closes_at_exit = False
         self._forget_processes()
         if sys.platform != "win32":  # the user's own forks must not take or end our processes
             os.register_at_fork(after_in_child=self._forget_processes)
@@ -227,6 +229,10 @@ class PlainProcesses:
 
     def _put_back(self, process: PlainProcess) -> None:
         with self._lock:
+            if not self._closes_at_exit:
+                # Handlers run in reverse, and this must precede the one of `tempfile`'s folders.
+                atexit.register(self.close)
+                self._closes_at_exit = True
             self._idle.append(process)
             oldest = self._idle.pop(0) if len(self._idle) > _MAX_IDLE_PROCESSES else None
         if oldest is not None:
