@@ -136,6 +136,15 @@ def test_comparisons_are_spread_over_time_whatever_the_rate_of_inferences(
     assert period > 1 or np.searchsorted(GAPS.cumsum(), 900) == compared  # as the simulation has it
 
 
+def test_comparisons_go_on_if_the_port_has_kept_the_templates_clock_that_reads_zero(
+    updater: ctypes.CDLL, net: Image, other: Image
+) -> None:
+    device = updated(UpdaterDevice(updater), net, other)
+    device.set_clock(0)
+    device.run(900)
+    assert device.comparison().compared == pytest.approx(136, abs=3)
+
+
 @pytest.mark.parametrize(("retains", "compared"), [(False, 3), (True, 23)])
 def test_comparison_goes_on_after_a_reset(
     updater: ctypes.CDLL, net: Image, other: Image, retains: bool, compared: int

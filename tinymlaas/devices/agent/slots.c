@@ -332,12 +332,16 @@ static void find_unfinished(struct tinymlaas_agent *agent, uint32_t written)
         slots_count(&agent->package, (const uint8_t *)image, agent->received);
     }
 }
-/* Without a clock, each tick counts as a second. */
+
+/* Without a clock, each tick counts as a second. Comparisons count so too while the clock reads 0: firmware without
+ * LwM2M may never have filled in the one of the port's template. */
 APART static uint32_t read_clock(struct tinymlaas_agent *agent)
 {
     const struct tinymlaas_port *port = agent->port;
+    uint32_t seconds = port->seconds != 0 ? port->seconds(port->context) : agent->now + 1;
 
-    return agent->now = port->seconds != 0 ? port->seconds(port->context) : agent->now + 1;
+    agent->now = seconds != 0 ? seconds : agent->now + 1;
+    return seconds;
 }
 
 void slots_start(struct tinymlaas_agent *agent)
