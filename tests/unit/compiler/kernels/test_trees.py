@@ -6,6 +6,7 @@ import re
 
 import numpy as np
 import pytest
+from onnx import TensorProto, helper
 
 from tests.support.random_trees import Ensembles
 from tests.unit.compiler.operators.running import HOST, UNOPTIMISED, Module
@@ -144,6 +145,60 @@ def test_rounded_votes_keep_the_first_of_the_classes_that_tie_in_a_leaf(tmp_path
     assert any(code.notes for code in built.module.codes)
     module, inputs = Module(built, tmp_path, CHECKED), np.unique(x)[:, None]
     assert [module.run([each[None]])[0][0] for each in inputs] == fitted.predict(inputs).tolist()
+
+
+def build_stumps(votes, nan_left=0):
+    """Build a regressor whose tree n adds `votes[n]` if feature n is at most -1, and else 0."""
+    trees = np.arange(len(votes))
+    node = helper.make_node(
+        "TreeEnsembleRegressor",
+        ["x"],
+        ["y"],
+        domain="ai.onnx.ml",
+        n_targets=1,
+        nodes_treeids=trees.repeat(3),
+        nodes_featureids=trees.repeat(3),
+        nodes_nodeids=[0, 1, 2] * len(trees),
+        nodes_modes=["BRANCH_LEQ", "LEAF", "LEAF"] * len(trees),
+        nodes_values=[-1.0, 0.0, 0.0] * len(trees),
+        nodes_truenodeids=[1, 0, 0] * len(trees),
+        nodes_falsenodeids=[2, 0, 0] * len(trees),
+        nodes_missing_value_tracks_true=[nan_left, 0, 0] * len(trees),
+        target_treeids=trees.repeat(2),
+        target_nodeids=[1, 2] * len(trees),
+        target_ids=[0, 0] * len(trees),
+        target_weights=[float(each) for vote in votes for each in (vote, 0)],
+    )
+    x = helper.make_tensor_value_info("x", TensorProto.FLOAT, [1, len(trees)])
+    y = helper.make_tensor_value_info("y", TensorProto.FLOAT, [1, 1])
+    opsets = [helper.make_opsetid("", 18), helper.make_opsetid("ai.onnx.ml", 3)]
+    graph = helper.make_graph([node], "stumps", [x], [y])
+    model = helper.make_model(graph, opset_imports=opsets, ir_version=10).SerializeToString()
+    static = fix_shapes(model, ModelFormat.ONNX, {}).model
+    return build(static, "m_run", NO_FPU, parse({}), fmt=ModelFormat.ONNX)
+
+
+@pytest.mark.parametrize("extremes", [(), (1e-40, 3e38, 3e38)], ids=["normal", "extreme"])
+def test_votes_add_up_to_the_bit_without_an_fpu(extremes, tmp_path):
+    # These cancel, carry, fall half way between two floats, and vanish beside one another.
+    sizes = [m * 2.0**e for m in (1, 1 + 2**-23, 1.5, 2 - 2**-23) for e in (0, -1, -24, -25, -26)]
+    rng = np.random.default_rng(0)
+    votes = rng.permutation(np.float32([*sizes, *np.negative(sizes), *extremes]))
+    built = build_stumps(votes)
+    assert ("= nn_add_vote(" in built.source) == (not extremes)
+    module = Module(built, tmp_path, CHECKED)
+    for chosen in rng.random((2000, len(votes))) < 0.08:
+        with np.errstate(over="ignore"):
+            wanted = np.cumsum(votes * chosen)[-1] + np.float32(0)
+        assert module.run([np.float32([-1.0 * chosen])])[0].tobytes() == wanted.tobytes()
+
+
+@pytest.mark.parametrize("nan_left", [0, 1])
+def test_the_nans_next_to_the_infinities_go_to_the_side_of_missing_values(nan_left, tmp_path):
+    module = Module(build_stumps([1], nan_left), tmp_path, CHECKED)
+    bits = np.uint32([0xFF800000, 0x7F800000, 0xFF800001, 0xFFFFFFFF, 0x7F800001, 0x7FFFFFFF])
+    found = [module.run([x])[0].item() for x in bits.view(np.float32).reshape(-1, 1, 1)]
+    assert found == [1, 0, *[nan_left] * 4]
 
 
 def test_a_branch_of_two_words_lies_in_one_line_of_flash(monkeypatch):

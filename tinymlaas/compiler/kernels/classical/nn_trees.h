@@ -12,12 +12,14 @@ NN_INLINE int nn_is_nan(int32_t bits) { return (bits & INT32_MAX) > INT32_C(0x7F
 /* An integer that is ordered as the float with these bits is. Both zeros give 0. */
 NN_INLINE int32_t nn_key(int32_t bits) { return bits < 0 ? INT32_MIN - bits : bits; }
 
-/* Likewise in fewer instructions, but -0 comes before 0, and NaN gives `missing`. */
+/* Likewise, but -0 comes before 0, and NaN is on the side of `missing`: all keys move away from
+   that side, so that the NaNs at the other end wrap around to it. */
 NN_ALWAYS_INLINE int32_t nn_order(int32_t bits, int32_t missing) {
-  return (uint32_t)bits << 1 > UINT32_C(0xFF000000) ? missing : bits ^ (int32_t)((uint32_t)(bits >> 31) >> 1);
+  const uint32_t key = (uint32_t)bits ^ (uint32_t)(bits >> 31) >> 1;
+  return (int32_t)(missing < 0 ? key + UINT32_C(0x7FFFFF) : key - UINT32_C(0x7FFFFF));
 }
 
-/* Likewise for thresholds that are not negative, which all negative numbers are below as they are. */
+/* For thresholds that are not negative, which all negative numbers are below as they are. */
 NN_ALWAYS_INLINE int32_t nn_order_positive(int32_t bits, int32_t missing) {
   return (missing < 0 ? bits > INT32_C(0x7F800000) : (uint32_t)bits > UINT32_C(0xFF800000)) ? missing : bits;
 }
@@ -33,6 +35,28 @@ NN_INLINE float nn_share_to_float(uint32_t share) {
 NN_INLINE float nn_real(int32_t bits) {
   const union { int32_t bits; float number; } both = {bits};
   return both.number;
+}
+
+/* Returns sum + vote to the bit, faster than the C library does without an FPU. Neither they nor
+   the result may be subnormal, infinite or NaN, and `sum` may not be -0. */
+NN_ALWAYS_INLINE float nn_add_vote(float sum, float vote) {
+  const union { float number; uint32_t bits; } first = {sum}, second = {vote};
+  uint32_t greater = first.bits, lesser = second.bits;
+  if (greater << 1 < lesser << 1) greater = second.bits, lesser = first.bits;
+  const uint32_t apart = (greater << 1 >> 24) - (lesser << 1 >> 24);
+  if (apart > 25 || !(lesser << 1)) return nn_of_bits(greater);
+  /* Significands have seven more bits, of which the lowest is set if any below it was. */
+  const uint32_t whole = (lesser << 8 | UINT32_C(0x80000000)) >> 1;
+  uint32_t total = (greater << 8 | UINT32_C(0x80000000)) >> 1, part = whole >> apart;
+  uint32_t head = greater >> 23; /* the sign and the exponent */
+  if (part << apart != whole) part |= 1;
+  if ((greater ^ lesser) >> 31) {
+    if (!(total -= part)) return 0.0f;
+    for (; !(total >> 30); head--) total <<= 1;
+  } else if ((total += part) >> 31) {
+    total = total >> 1 | (total & 1), head++;
+  }
+  return nn_of_bits(((head - 1) << 23) + ((total + 63 + (total >> 7 & 1)) >> 7));
 }
 
 /* A position in a stream of bits, which has four more bytes after its last field. */

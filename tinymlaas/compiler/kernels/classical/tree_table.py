@@ -21,12 +21,15 @@ from tinymlaas.compiler.kernels.classical.tree_leaves import LeafCoding, choose_
 from tinymlaas.compiler.kernels.product.float32 import CoreTraits
 from tinymlaas.compiler.layers.classical import TreesLayer
 from tinymlaas.models.arrays import Array
-from tinymlaas.models.trees import Branch, Leaf, Tree
+from tinymlaas.models.trees import Branch, Ensemble, Leaf, Tree
 
 _LINK_BITS = (16, 32, 64)
 _CODE_BYTES, _SMALL_CODE_BYTES = 450, 1300
 # Converting a feature to its key beforehand costs as much as converting it at this many branches.
 _VISITS_PER_KEY = 2
+_NANS_PER_SIGN = 0x7FFFFF
+# No sum of votes of these magnitudes is subnormal or infinite.
+_MIN_VOTE, _MAX_VOTE = 2.0**-100, 2.0**100
 
 
 def build_ensemble_table(layer: TreesLayer, machine: CoreTraits) -> TreeCode:
@@ -53,15 +56,19 @@ def _build_table(
     most = max(*map(len, trees), *(1 + max(each.values()) for each in numbered[: len(counts)]))
     child_bits = 1 + (most - 1).bit_length()
     bits = next(each for each in _LINK_BITS if feature_bits + 2 * child_bits <= each)
+    moved = has_sets or any(branch.threshold < 0 for tree in trees for branch in tree)
     keys, links, sets = list[int](), list[int](), list[int]()
     for tree, leaves in zip(trees, numbered, strict=True):
         places = {branch: at for at, branch in enumerate(tree)}
-        for branch, key in zip(tree, _order_keys(each.threshold for each in tree), strict=True):
+        thresholds = _order_keys(each.threshold + 0.0 for each in tree)  # 0 for both zeros
+        for branch, key in zip(tree, thresholds, strict=True):
             feature = 2 * branch.feature + branch.missing_left if len(sides) > 1 else branch.feature
-            keys.append(key if branch.members is None else len(sets))
-            if branch.members is not None:  # -1 is the key of -0
-                members = [*_order_keys(branch.members), *([-1] if 0 in branch.members else [])]
-                sets += (feature, len(members), *members)
+            offset = moved * (_NANS_PER_SIGN if branch.missing_left else -_NANS_PER_SIGN)
+            keys.append(key + offset if branch.members is None else len(sets))
+            if branch.members is not None:
+                zeros = (0.0, -0.0) if 0 in branch.members else ()
+                members = _order_keys((*filter(None, branch.members), *zeros))
+                sets += (feature, len(members), *(member + offset for member in members))
                 feature = (1 << feature_bits) - 1
             left, right = (
                 (~leaves[each] if isinstance(each, Leaf) else places[each]) % (1 << child_bits)
@@ -81,12 +88,21 @@ def _build_table(
     values = {
         **{"link_bits": bits, "child_bits": child_bits, "feature_bits": feature_bits},
         **{"sides": sides, "has_sets": has_sets, "key_count": key_count, "shared_leaves": shared},
-        "order": "nn_order" if has_sets or min(keys) < 0 else "nn_order_positive",
+        "order": "nn_order" if moved else "nn_order_positive",
+        "adds_in_integers": _adds_in_integers(ensemble, machine),
         **{"coding": coding, "machine": machine, "arrays": arrays},
     }
     scratch = 4 * (key_count + (len(trees) if coding.kind == "row" else 0))
     code_bytes = _SMALL_CODE_BYTES if machine.small else _CODE_BYTES
     return TreeCode("tree_table", values, arrays, scratch, code_bytes, coding.rounding_error)
+
+
+def _adds_in_integers(ensemble: Ensemble, machine: CoreTraits) -> bool:
+    """Return whether ``nn_add_vote`` in nn_trees.h can add the exact votes, and is the faster."""
+    if not machine.soft_float or machine.small or ensemble.counts_absence:
+        return False
+    weights = (abs(weight) for leaf in ensemble.leaves for _, weight in leaf.votes)
+    return all(not each or _MIN_VOTE <= each <= _MAX_VOTE for each in weights)
 
 
 def _list_branches(tree: Tree) -> list[Branch]:
@@ -119,8 +135,8 @@ def _number_leaves(
 
 
 def _order_keys(values: Iterable[float]) -> list[int]:
-    """Return the keys of floats as ``nn_order`` in nn_trees.h makes them, but 0 for both zeros."""
-    bits = to_bits(value + 0.0 for value in values)
+    """Return the keys of floats as ``nn_order`` in nn_trees.h makes them before it moves them."""
+    bits = to_bits(values)
     keys: list[int] = (bits ^ (bits >> 31 & 0x7FFFFFFF)).tolist()
     return keys
 
