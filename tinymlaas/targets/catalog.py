@@ -530,14 +530,15 @@ def _describe_ambiguity(text: str, boards: Iterable[str]) -> str:
 
 
 def _suggest_board_names(wanted: str, known: Iterable[Board]) -> list[str]:
-    """Suggest up to three board names that contain `wanted` or are spelled similarly."""
+    """Suggest up to three board names that contain `wanted` or have a similar name or title."""
     usual_last = sorted(known, key=lambda b: not b.profile.name.startswith(board_names.YIELDING))
     named = {
         normalise(n): b.profile.name for b in usual_last for n in (b.profile.mcu, b.profile.name)
     }
     holding = [name for plain, name in named.items() if len(wanted) > 2 and wanted in plain]
+    spelt = {normalise(b.profile.title): b.profile.name for b in usual_last} | named
     like = [
-        named[each]
-        for each in difflib.get_close_matches(wanted, named, n=3, cutoff=_MIN_SIMILARITY)
+        spelt[each]
+        for each in difflib.get_close_matches(wanted, spelt, n=6, cutoff=_MIN_SIMILARITY)
     ]
     return list(dict.fromkeys([*holding, *like]))[:3]

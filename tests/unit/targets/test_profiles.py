@@ -114,6 +114,11 @@ def test_an_unknown_name_suggests_the_nearest() -> None:
     assert "tinymlaas boards" in error.value.reasons[0]
 
 
+def test_a_misspelt_title_suggests_its_board_first() -> None:
+    with pytest.raises(UnknownBoard, match="did you mean rpi-pico or"):
+        catalog.get("raspbery-pico")
+
+
 def test_dissimilar_board_name_gets_no_suggestion() -> None:
     with pytest.raises(UnknownBoard) as error:
         catalog.get("xxxxxxxxxxxxxxx")
