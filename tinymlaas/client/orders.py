@@ -288,7 +288,7 @@ def _board_order_fields(options: Options) -> dict[str, Any]:
 
 def _race_order_fields(options: Options) -> dict[str, Any]:
     """Return an order's objective, and the weights and limits for choosing among candidates."""
-    race = Race.model_validate(options.race or {})
+    race = Race.model_validate({} if options.race is None else options.race)
     given = {o.limit: options[name] for name, o in OPTIONS.items() if o.limit}
     limits = dict(race.limits) | {name: most for name, most in given.items() if most is not None}
     limits["metrics"] = options.criteria().limits or race.limits.metrics
@@ -328,7 +328,6 @@ def _pack_samples_for_farm(
         file = _load_input_file(source, what)
     else:
         file = _load_input_file(_samples_for_local_job(source, what, whole, judged, options), what)
-        file = file if file.name.endswith(".csv") else replace(file, name="")
     check_file(file.data or b"", file.name or what, need_labels=judged)
     return file
 
@@ -366,7 +365,7 @@ def _samples_for_local_job(
             classes=classes,
             training=what != _DATA,
         )
-    return pack_samples(source, what, most)
+    return pack_samples(source, what.removesuffix(" file"), most)
 
 
 def _check_size(path: Path, what: str) -> None:

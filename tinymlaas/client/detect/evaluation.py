@@ -167,7 +167,9 @@ def _to_paths_and_files(recordings: Samples) -> list[Path | UserFile]:
         pair or isinstance(recordings, str | PathLike | Mapping) or hasattr(recordings, "shape")
     )
     return [
-        Path(each) if isinstance(each, str | PathLike) else pack_samples(each, f"recording{number}")
+        Path(each)
+        if isinstance(each, str | PathLike)
+        else pack_samples(each, f"recording{number}", suffix=True)
         for number, each in enumerate([recordings] if single else recordings, 1)
     ]
 

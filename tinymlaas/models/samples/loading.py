@@ -504,27 +504,32 @@ def _checked_layout(
     head: ArrayHeader, array: str, spec: TensorSpec, specs: Sequence[TensorSpec], name: str
 ) -> Layout:
     """Return how samples lie in an input's array, after checking its type and shape."""
-    numbers.check_numeric(head.dtype, spec, spec.name, name)
+    numbers.check_numeric(head.dtype, spec, array, name)
     if head.shape and head.shape[0] == 0:
         return Layout(0, head.shape[1:])
     try:
         return layout_of(head.shape, spec.shape)
     except LayoutMismatch as error:
-        problem = (
-            f"{name}: a sample of '{spec.name}' has shape {head.shape[1:]}, "
-            f"the input {format_shape(spec.shape)}"
-        )
-        if error.order is None and prod(head.shape[:-1]) == spec.size:  # MATLAB's order
-            line = 'np.savez("samples.npz", x=np.moveaxis(x, -1, 0), labels=classes)'
-            raise UsageError(f"{problem}; if samples lie along the last axis, {line}") from None
-        if error.order is None:
+        problem = f"{name}: {_describe_mismatch(head.shape, spec, alone=len(specs) == 1)}"
+        if error.order is not None:
             raise UsageError(
-                f"{problem}; {naming.savez_hint(specs)} takes one sample per row"
+                f"{problem}: its axes fit in more than one order; if {reorder_code(error.order)} "
+                "is the right one, give that"
             ) from None
-        line = f'np.savez("samples.npz", x={reorder_code(error.order)}, labels=classes)'
-        raise UsageError(
-            f"{problem}: its axes fit in more than one order; if {line} is the right one, save that"
-        ) from None
+        if prod(head.shape[:-1]) == spec.size:  # MATLAB's order
+            moved = "x.T" if len(head.shape) == 2 else "np.moveaxis(x, -1, 0)"
+            problem += f"; if samples lie along the last axis, give {moved}"
+            raise UsageError(problem) from None
+        raise UsageError(f"{problem}; give one sample per row") from None
+
+
+def _describe_mismatch(shape: tuple[int, ...], spec: TensorSpec, *, alone: bool) -> str:
+    """Say that an array of this `shape` holds no samples for `spec`, which may be `alone`."""
+    if alone and len(shape) in (1, 2) and spec.size in spec.shape:  # rows, for a vector
+        values = "1 value" if shape[-1] == 1 else f"{shape[-1]:,} values"
+        return f"a sample has {values}, but the model takes {spec.size:,}"
+    of_input = "" if column_names.split_name(spec) else f" of '{spec.name}'"
+    return f"a sample{of_input} has shape {shape[1:]}, the input {format_shape(spec.shape)}"
 
 
 def _read_answers(

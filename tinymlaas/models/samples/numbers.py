@@ -25,7 +25,7 @@ def check_numeric(kind: np.dtype[Any], spec: TensorSpec, array: str, name: str) 
     if kind.kind not in "biuf":
         raise UsageError(
             f"{name}: array '{array}' is {kind}, the input is {spec.dtype}; "
-            'np.savez("samples.npz", x=x.astype("float32"), labels=classes) saves it as numbers'
+            'x.astype("float32") turns it into numbers'
         )
 
 

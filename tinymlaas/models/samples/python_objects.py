@@ -30,13 +30,19 @@ Column = tuple[str, Array]
 
 
 def pack_samples(
-    source: Any, name: str, rows: int | None = None, *, known: Sequence[str] = ()
+    source: Any,
+    name: str,
+    rows: int | None = None,
+    *,
+    known: Sequence[str] = (),
+    suffix: bool = False,
 ) -> UserFile:
-    """Return a file called `name`, plus its suffix, with the samples `source`.
+    """Return a file with the samples `source`; messages call it `name`, as the user has no file.
 
     They are a file's bytes, an array, arrays by name, a DataFrame, or a pair ``(x, y)`` of samples
     and their truth. See `encode_npz` for `rows`; a DataFrame keeps all, as it may be a recording.
     One that is packed as an array loses its headings, so it is put in the order of `known` first.
+    With `suffix`, the name ends in that of the format.
 
     Raises:
         UsageError: they are none of these, or `x` and `y` differ in length.
@@ -49,7 +55,7 @@ def pack_samples(
     if truth is not None:
         _check_lengths(samples, truth)
     if has_headings(samples) and (truth is None or truth.size == len(truth)):
-        return UserFile.of(_encode_table(samples, truth), f"{name}.csv")
+        return UserFile.of(_encode_table(samples, truth), name + ".csv" * suffix)
     if known and (names := list_headings(samples)):
         order = logs.find_known_order(names, known)
         logs.check_known_places([names[at] for at in order], known, name)
@@ -57,7 +63,7 @@ def pack_samples(
     arrays = dict(samples) if isinstance(samples, Mapping) else {naming.ANONYMOUS: samples}
     if truth is not None:
         arrays[_name_truth(list(map(str, arrays)))] = truth
-    return UserFile.of(encode_npz(arrays, rows), f"{name}.npz")
+    return UserFile.of(encode_npz(arrays, rows), name + ".npz" * suffix)
 
 
 def encode_npz(arrays: Any, rows: int | None = None) -> bytes:

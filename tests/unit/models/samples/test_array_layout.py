@@ -49,7 +49,7 @@ def test_only_fitting_axis_order_is_used_and_reported() -> None:
     ("wanted", "saved", "words"),
     [
         ((1, 3, 4, 4), (4, 4, 3), r"\(4, 4, 3\), the input 1×3×4×4: .*x\.transpose\(0, 3, 1, 2\)"),
-        ((3, 6), (2, 9), r"\(2, 9\), the input 3×6; np\.savez"),
+        ((3, 6), (2, 9), r"\(2, 9\), the input 3×6; give one sample per row"),
         ((3, 6), (17,), r"\(17,\), the input 3×6"),
         ((4, 4, 3), (16, 4), r"\(16, 4\), the input 4×4×3"),
         ((3, 4, 4), (16, 3), r"\(16, 3\), the input 3×4×4"),
@@ -63,7 +63,7 @@ def test_ambiguous_or_unfit_layout_is_refused_with_both_shapes(
 
 
 def test_samples_along_the_last_axis_get_a_moveaxis_hint() -> None:
-    with pytest.raises(UsageError, match=r"along the last axis, .*x=np\.moveaxis\(x, -1, 0\)"):
+    with pytest.raises(UsageError, match=r"along the last axis, give np\.moveaxis\(x, -1, 0\)"):
         read(npz(x=np.moveaxis(counted(8, 8), 0, -1)), spec(1, 8, 8))
 
 

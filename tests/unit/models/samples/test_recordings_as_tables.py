@@ -70,7 +70,7 @@ def test_a_stream_is_calibrated_with_the_windows_of_a_recording(shape: tuple[int
         steps = window[0].T if shape[1] == 3 else window[0]
         np.testing.assert_array_equal(steps, SIGNAL[start : start + 16])
     assert found.labels.tolist() == [0, 0, 1, 1, 1]
-    with pytest.raises(UsageError, match="takes one sample per row"):
+    with pytest.raises(UsageError, match="give one sample per row"):
         load_calibration(table, "a.csv", [_spec(*shape)], _spec(1, 2))
 
 

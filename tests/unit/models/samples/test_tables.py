@@ -136,7 +136,7 @@ def test_without_a_header_all_columns_are_the_sample() -> None:
     found = read(plain.encode(), spec(4), name="d.csv")
     np.testing.assert_array_equal(values(found), NUMBERS.astype(np.float32))
     assert found.labels is None
-    with pytest.raises(UsageError, match=r"has shape \(5,\), the input 4"):
+    with pytest.raises(UsageError, match="a sample has 5 values, but the model takes 4"):
         read(text(header=False).encode(), spec(4), name="d.csv")
 
 
