@@ -59,6 +59,11 @@ class TinymlaasError(Exception):
         self.reasons = with_default_code(lines, self.code) if self.code else lines
         super().__init__("; ".join(self.reasons))
 
+    def _render_traceback_(self) -> list[str]:
+        """Return the lines that IPython shows in place of a traceback, which would not help."""
+        lines = [f"{type(self).__name__}: {reason}" for reason in self.reasons]
+        return [*lines, *(f"note: {hint}" for hint in self.hints)]
+
 
 def _truncate_reason(line: str) -> str:
     return line if len(line) <= _MAX_REASON_CHARS else line[: _MAX_REASON_CHARS - 1] + "…"
@@ -77,11 +82,6 @@ class Rejection(TinymlaasError):
     """The request cannot be served as it stands; the same request will fail again."""
 
     exit_code = 2
-
-    def _render_traceback_(self) -> list[str]:
-        """Return the lines that IPython shows in place of a traceback, which would not help."""
-        lines = [f"{type(self).__name__}: {reason}" for reason in self.reasons]
-        return [*lines, *(f"note: {hint}" for hint in self.hints)]
 
 
 class UsageError(Rejection):
@@ -135,22 +135,34 @@ class ToolchainError(Failure):
 class NotInstalled(Failure):
     """A required tool or library is missing. `remedy` is the command that installs it, if any.
 
-    `alternatives` are ways to do without it, and follow as further reasons.
+    `alternatives` are ways to do without it, and follow as further reasons. `reasons` replace that
+    wording, to put first a way that needs no root.
     """
 
     reason_code = ReasonCode.NOT_INSTALLED
 
     def __init__(
-        self, *lacks: str, remedy: str | None = None, alternatives: tuple[str, ...] = ()
+        self,
+        *lacks: str,
+        remedy: str | None = None,
+        alternatives: tuple[str, ...] = (),
+        reasons: tuple[str, ...] = (),
     ) -> None:
         """Combine the missing things and the `remedy` command into one error message."""
         self.lack, self.remedy = one_line("; ".join(lacks)), remedy
         self.alternatives = alternatives
-        super().__init__(f"{self.lack}: {remedy}" if remedy else self.lack, *alternatives)
+        first = f"{self.lack}: {remedy}" if remedy else self.lack
+        super().__init__(*(reasons or (first, *alternatives)))
 
 
 class ToolNotInstalled(NotInstalled, ToolchainError):
     """A cross toolchain or simulator is missing."""
+
+    @classmethod
+    def with_way_around(cls, lack: str, way: str, remedy: str | None) -> ToolNotInstalled:
+        """Return the error for a tool that `remedy` installs as root, and `way` does without."""
+        reasons = (f"{lack}: {way}", f"or, as root: {remedy}")
+        return cls(lack, remedy=remedy, alternatives=(f"or {way}",), reasons=reasons)
 
 
 class StoreError(Failure):

@@ -11,11 +11,7 @@ from tinymlaas.contract.errors import NotInstalled
 from tinymlaas.system.sandbox_choice import WAY_ON
 
 CONTAINER_PROFILE = Path(__file__).with_name("container_seccomp.json")
-_ALTERNATIVES = (
-    "or compile on a farm: set TINYMLAAS_API_TOKEN, and give 'tinymlaas compile' the option "
-    "--farm URL",
-    f"or, {WAY_ON}",
-)
+_USE_FARM = "or compile on a farm: set TINYMLAAS_API_TOKEN, and add --farm URL"
 _CONTAINER_OPTIONS = (
     f"copy {CONTAINER_PROFILE} to the host, and start the container with --security-opt "
     f"seccomp={CONTAINER_PROFILE.name} --security-opt apparmor=unconfined (on Kubernetes: "
@@ -41,9 +37,13 @@ class Obstacle:
 
 
 def no_sandbox_error(reason: str = "", remedy: str | None = None) -> NotInstalled:
-    """Return the error for a machine without a sandbox, which also names the other ways on."""
+    """Return the error for a machine without a sandbox, with first the ways on without root."""
     lack = f"there is no sandbox: {reason}" if reason else "there is no sandbox"
-    return NotInstalled(lack, remedy=remedy, alternatives=_ALTERNATIVES)
+    repair = ": ".join(filter(None, ("or make the sandbox work", reason, remedy)))
+    reasons = (f"there is no sandbox: {WAY_ON}", _USE_FARM, repair)
+    return NotInstalled(
+        lack, remedy=remedy, alternatives=(_USE_FARM, f"or, {WAY_ON}"), reasons=reasons
+    )
 
 
 def diagnose_obstacle(root: Path = Path("/")) -> Obstacle:

@@ -73,8 +73,8 @@ def unicorn_version() -> str:
 def how_to_use_unicorn() -> str:
     """Return the alternative to installing a QEMU that Unicorn can replace."""
     if unicorn_folder() is None:
-        return f"or, without root, a simulator from PyPI: {extras.install_command(zig.EXTRA)}"
-    return f"or use Unicorn, which is installed: unset {VARIABLE}"
+        return f"take a simulator from PyPI, without root: {extras.install_command(zig.EXTRA)}"
+    return f"use Unicorn, which is installed: unset {VARIABLE}"
 
 
 def describe_replacements() -> str:

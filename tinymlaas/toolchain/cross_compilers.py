@@ -58,8 +58,8 @@ class Toolchain(CrossTools):
         except ToolNotInstalled as error:
             if self.program(name) not in tool_paths.ZIG_CAN_REPLACE:
                 raise
-            ways = (_how_to_use_zig(),)
-            raise ToolNotInstalled(error.lack, remedy=error.remedy, alternatives=ways) from None
+            way = _how_to_use_zig()
+            raise ToolNotInstalled.with_way_around(error.lack, way, error.remedy) from None
         if name == "g++" and Path(found).parent != (own := Path(self.path("gcc")).parent):
             raise ToolchainError(f"{own} has {self.prefix}gcc, but no {self.prefix}g++ for C++")
         return found
@@ -174,8 +174,8 @@ def _require_zig() -> str:
 
 def _how_to_use_zig() -> str:
     if zig.find_program() is None:
-        return f"or, without root, a compiler from PyPI: {extras.install_command(zig.EXTRA)}"
-    return f"or use zig, which is installed: remove {tool_paths.GCC} from {tool_paths.VARIABLE}"
+        return f"take a compiler from PyPI, without root: {extras.install_command(zig.EXTRA)}"
+    return f"use zig, which is installed: remove {tool_paths.GCC} from {tool_paths.VARIABLE}"
 
 
 @functools.cache

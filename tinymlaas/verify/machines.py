@@ -45,11 +45,8 @@ def _choose_simulator(machine: Machine, target: CapabilityClass) -> Machine:
         way_on = f"unset {choice.VARIABLE} to use QEMU" if forced else install
         raise CannotSimulate(f"Unicorn cannot run {npu or target.core}: {way_on}")
     if possible and not tool_paths.find_tool(machine.emulator):
-        raise ToolNotInstalled(
-            f"{machine.emulator} is not installed",
-            remedy=install,
-            alternatives=(choice.how_to_use_unicorn(),),
-        )
+        lack = f"{machine.emulator} is not installed"
+        raise ToolNotInstalled.with_way_around(lack, choice.how_to_use_unicorn(), install)
     return machine
 
 

@@ -248,7 +248,9 @@ def test_missing_sandbox_blocks_jobs_and_reports_the_reason(
     fresh = calls.Zygotes()
     monkeypatch.setattr(calls, "_zygotes", fresh)
     monkeypatch.setenv("PATH", f"{tmp_path}:{os.environ['PATH']}")
-    with pytest.raises(Failure, match="there is no sandbox: bwrap: No permissions"):
+    with pytest.raises(
+        Failure, match=r"there is no sandbox: .*--no-sandbox.*bwrap: No permissions"
+    ):
         job("nap", 0.0)
     monkeypatch.setenv("PATH", "/nonexistent")
     with pytest.raises(Failure, match="apt-get install bubblewrap"):
