@@ -72,6 +72,14 @@ def test_doctor_offers_the_pip_extra_for_missing_tools(monkeypatch: pytest.Monke
     assert not found["avr-gcc"].alternatives
 
 
+def test_doctor_offers_no_extra_for_a_compiler_that_needs_linux(monkeypatch) -> None:
+    monkeypatch.setattr(checks.host_system, "is_linux", lambda: False)
+    for name in ("tflm", "iree", "fpga"):
+        found = checks._missing_compiler_finding(name, "")
+        assert (found.detail.partition(";")[0], found.remedy) == ("needs Linux", None)
+    assert "[models]" in checks._missing_compiler_finding("native", "").remedy
+
+
 def test_a_toolchain_on_the_path_is_offered_and_a_chosen_one_is_shown(
     cli: Cli, tmp_path: Path
 ) -> None:

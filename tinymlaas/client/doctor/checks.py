@@ -234,7 +234,8 @@ def _check_simulators() -> Iterator[Finding]:
             "simulators", program, ", ".join(cores), partial(version, program, package)
         )
         if program in replaceable and not found.ok:
-            found = found.model_copy(update={"alternatives": (choice.how_to_use_unicorn(),)})
+            ways = (f"or {choice.how_to_use_unicorn()}",)
+            found = found.model_copy(update={"alternatives": ways})
         yield found
 
 
@@ -269,7 +270,9 @@ def _check_compilers() -> Iterator[Finding]:
 def _missing_compiler_finding(name: str, reason: str) -> Finding:
     entry = (BUILT_IN | FOR_ACCELERATORS).get(name)
     remedy = None
-    if entry is not None and not extras.no_wheel_message(entry.requires):
+    if entry is not None and entry.extra != "models" and not host_system.is_linux():
+        reason = "; ".join(filter(None, ("needs Linux", entry.without)))  # so no extra would help
+    elif entry is not None and not extras.no_wheel_message(entry.requires):
         reason = "; ".join(filter(None, (f"{entry.requires} is not installed", entry.without)))
         remedy = extras.install_command(entry.extra)
     return Finding(area="compilers", name=name, ok=False, detail=reason, remedy=remedy)
