@@ -135,7 +135,7 @@ def format_change(metric: Metric, evaluation: Evaluation) -> str:
     if metric.noise is not None:
         noise = percent(metric.noise.value)
         return f"{what} is {now} of its range, and {noise} of its usual variation"
-    samples = f"on {metric.samples:,} samples"
+    samples = "on 1 sample" if metric.samples == 1 else f"on {metric.samples:,} samples"
     if metric.original is None:
         return f"{what} is {now} {samples}, judged by the original's answers"
     verb = "falls" if metric.module.value < metric.original.value else "rises"

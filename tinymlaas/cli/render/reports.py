@@ -307,7 +307,7 @@ def compare_times(
 def run_report_table(report: RunReport, outputs: Sequence[TensorSpec]) -> Table:
     """Return the table of `tinymlaas run`: accuracy, cost per inference, and the first outputs."""
     table = label_value_table("")
-    files, ran = report.files, f"{report.samples} samples"
+    files, ran = report.files, "1 sample" if report.samples == 1 else f"{report.samples} samples"
     if files:
         ran = "1 file" if len(files) == 1 else f"{len(files):,} files"
         ran += f" in {report.samples:,} hops" if report.samples > len(files) else ""
