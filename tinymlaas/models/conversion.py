@@ -48,7 +48,7 @@ class Conversion:
     A converter that has compared `model` with its framework says so with `export_mark.add_mark`.
     `meanings` are those of outputs, by name, that the framework knows; see the option `meanings`.
     `layer_names` are the user's names for ONNX nodes, by a node's name and by its kind and index,
-    as in ``Conv 0``; the key "" stands for all nodes. They stay on the user's machine.
+    as in ``Conv 0``; the key "" stands for all others. They stay on the user's machine.
     """
 
     model: bytes

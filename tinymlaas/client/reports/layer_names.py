@@ -24,13 +24,13 @@ def rename_layers(
     chosen = result.candidates[result.chosen or 0]
     if chosen.compression is not None:  # another network, whose operators have other numbers
         return profile
-    names = own
+    names, usual = own, own.get("")
     if chosen.quantised:
-        origins = result.quantisation.origins if result.quantisation else None
-        names = {operator: own.get(node, node) for operator, node in (origins or {}).items()}
+        nodes = (result.quantisation.origins if result.quantisation else None) or {}
+        names = {operator: own.get(node, usual or node) for operator, node in nodes.items()}
 
     def rename(layer: LayerProfile) -> LayerProfile:
-        found = (own.get("") or names.get(each) for each in layer.operator.split(_THROUGH))
+        found = (names.get(each, usual) for each in layer.operator.split(_THROUGH))
         name = _THROUGH.join(dict.fromkeys(filter(None, found)))
         return layer.model_copy(update={"name": name or layer.name})
 

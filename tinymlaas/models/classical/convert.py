@@ -19,7 +19,7 @@ from tinymlaas.contract.sensor import Sensor
 from tinymlaas.contract.tensors import TensorSpec
 from tinymlaas.models import class_names, classical_libraries, column_names
 from tinymlaas.models.arrays import Array
-from tinymlaas.models.classical import probes, sklearn_export, tree_estimators
+from tinymlaas.models.classical import probes, sklearn_export, step_names, tree_estimators
 from tinymlaas.models.classical.comparison import Comparison, Prediction
 from tinymlaas.models.classical.predictions import Predictor, find_columns
 from tinymlaas.models.classical.tree_model import (
@@ -172,7 +172,8 @@ def _convert_and_compare(model: Any, samples: UserSamples) -> Conversion:
     )
     meanings = tuple(export.meanings.items())
     marked = add_mark(data, _name_libraries(model), inputs)
-    return Conversion(marked, own, meanings, (("", type(model).__name__),))
+    steps = step_names.name_layers(model, found.model)
+    return Conversion(marked, own, meanings, (("", type(model).__name__), *steps))
 
 
 def _name_libraries(model: Any) -> str:

@@ -1,0 +1,35 @@
+"""Finds which step of a scikit-learn pipeline each node of its ONNX model comes from."""
+
+from __future__ import annotations
+
+import re
+from typing import Any
+
+from tinymlaas.models.classical.sklearn_export import walk_estimators
+
+# What skl2onnx 1.20 calls the result of a transformer and of a ColumnTransformer, after our prefix.
+_TRANSFORMED, _JOINED = r"sklearn_variable\d*", r"sklearn_transformed_column\d*"
+
+
+def name_layers(model: Any, converted: bytes) -> list[tuple[str, str]]:
+    """Return a pipeline's `Conversion.layer_names`; none if its steps cannot be told apart."""
+    import onnx
+
+    steps = list(getattr(model, "steps", ()))
+    ends = [_find_result_pattern(step) for _, step in steps[:-1]]
+    if not steps or None in ends:
+        return []
+    found, at = [], 0
+    for index, node in enumerate(onnx.load_from_string(converted).graph.node):
+        kind, name = ".".join(filter(None, (node.domain, node.op_type))), steps[at][0]
+        found += [(key, name) for key in (f"{kind} {index}", node.name) if key]
+        if at < len(ends) and re.fullmatch(str(ends[at]), node.output[0]):
+            at += 1
+    return found if at == len(ends) else []
+
+
+def _find_result_pattern(step: Any) -> str | None:
+    """Return the pattern of the name of a step's result; None if its parts have such names too."""
+    if hasattr(step, "transformers_"):
+        return _JOINED
+    return _TRANSFORMED if len(list(walk_estimators(step))) == 1 else None
