@@ -6,8 +6,9 @@ import contextlib
 import threading
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, field, replace
+from os import PathLike
 from pathlib import Path
-from typing import TYPE_CHECKING, Literal, Unpack
+from typing import TYPE_CHECKING, Unpack
 
 from tinymlaas.client.client import Client
 from tinymlaas.client.compiled_model import CompiledModel, JobRecord, load_compiled_model
@@ -89,7 +90,7 @@ def compile(
     example: object = None,
     farm: str | None = None,
     token: str | Path | Callable[[], str] | None = None,
-    progress: Progress | Literal[False] | None = None,
+    progress: Progress | bool | None = None,
     sandbox: bool | None = None,
     **keywords: Unpack[Keywords],
 ) -> CompiledModel:
@@ -117,7 +118,9 @@ def compile(
         Rejection: model, board or an argument is not acceptable, or no module fits.
         Failure: something broke on this machine or on the farm.
     """
+    _check_argument_types(directory, farm, progress)
     given = Options(None, None, **unalias(keywords))
+    checked = given.checked()
     client = open_farm_client(farm, token)
     if client is None:
         warn(farm_only_option_warnings(vars(given)), stacklevel=4)
@@ -127,9 +130,21 @@ def compile(
         if answer.result.module is None or answer.order is None or answer.board is None:
             raise _make_error(answer, given, str(board))
     notes = (Code.NO_SANDBOX(flag=sandbox_choice.FLAG),) * (client is None and is_disabled())
-    typed = find_typed_values(model, board, given.checked())
+    typed = find_typed_values(model, board, checked, example)
     job = JobRecord(answer.result, answer.order, typed, answer.layer_names, client, answer.job_id)
     return load_compiled_model(job, answer.board, (*notes, *answer.remarks))
+
+
+def _check_argument_types(directory: object, farm: object, progress: object) -> None:
+    def refuse(name: str, value: object, wanted: str) -> UsageError:
+        return UsageError(f"`{name}` is {wanted}, not of the type {type(value).__name__}")
+
+    if not isinstance(directory, str | PathLike):
+        raise refuse("directory", directory, "a path (samples go into `data`)")
+    if not isinstance(farm, str | None):
+        raise refuse("farm", farm, "a URL")
+    if not isinstance(progress, bool | None) and not hasattr(progress, "stage"):
+        raise refuse("progress", progress, "False or a Progress")
 
 
 def _make_error(answer: CompileOutcome, options: Options, board: str) -> TinymlaasError:

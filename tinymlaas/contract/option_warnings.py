@@ -35,7 +35,8 @@ def check_job(given: Mapping[str, Any]) -> Iterator[str]:
             yield no_effect_warning("--activations", reason)
         if _is_enabled(given.get("accept_loss")):
             yield no_effect_warning("--accept-loss", reason)
-    if given.get("classes_encoding") and not (given.get("classes") or given.get("labels")):
+    has_names = _is_given(given.get("classes")) or _is_given(given.get("labels"))
+    if _is_given(given.get("classes_encoding")) and not has_names:
         yield no_effect_warning("--labels-encoding", "without a file of class names in --labels")
     yield from check_percent("--max-error ", given.get("max_error"), refused_from=float("inf"))
     yield from check_percent("--max-loss ", given.get("max_loss"))
@@ -50,7 +51,7 @@ def farm_only_option_warnings(given: Mapping[str, Any]) -> Iterator[str]:
     reason = "on this machine: it is for jobs on a farm"
     if str(given.get("priority")) not in ("None", str(OPTIONS["priority"].default)):
         yield no_effect_warning("--priority", reason)
-    if given.get("labels") and not is_class_name_list(given["labels"]):
+    if _is_given(given.get("labels")) and not is_class_name_list(given["labels"]):
         yield no_effect_warning("--label", reason)
 
 
@@ -101,6 +102,10 @@ def _try_parse_fraction(value: object) -> float | None:
         return parse_share(str(value).replace(",", "."))
     except ValueError:
         return None
+
+
+def _is_given(value: object) -> bool:
+    return hasattr(value, "shape") or bool(value)  # an array has no truth value
 
 
 def _is_enabled(value: object) -> bool:

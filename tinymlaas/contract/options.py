@@ -194,9 +194,28 @@ def is_class_name_list(labels: object) -> bool:
     return bool(given) and not any(isinstance(v, tuple) or is_pair(str(v)) for v in given)
 
 
+def _holds_truth(labels: Any, samples: Samples) -> bool:
+    """Return whether `labels` are the true answers for `samples`, as a framework's labels are."""
+    if isinstance(labels, list) and tuple(getattr(samples, "shape", ()))[:1] == (len(labels),):
+        values = labels
+    elif len(getattr(labels, "shape", ())) == 1 and hasattr(labels, "tolist"):
+        values = labels.tolist()
+    else:
+        return len(getattr(labels, "shape", ())) > 1
+    # Names of classes seldom repeat.
+    repeats = 2 * len(set(map(str, values))) <= len(values)
+    return repeats or any(isinstance(each, float) for each in values)
+
+
 def is_pair(text: str) -> bool:
     """Return whether `text` is a ``NAME=VALUE`` pair; class names such as ``<=50K`` are not."""
     return re.match(r"[^=,<>[]*=", text) is not None
+
+
+def _parse_name(value: object) -> str:
+    if not isinstance(value, str):
+        raise ValueError("write a text, such as keywords")
+    return value
 
 
 def _parse_hop(value: object) -> int:
@@ -385,6 +404,8 @@ class Option:
 
     def parse(self, value: object) -> Any:
         """Return `value` as `read` checks it, or the default for None."""
+        if self.written not in FILES and getattr(value, "ndim", None) == 1:
+            value = getattr(value, "tolist", lambda: value)()  # such as a DataFrame's `columns`
         return self.default if value is None else self.read(value)
 
 
@@ -402,7 +423,7 @@ class Options:
     device: DeviceProfile | None = None
     name: str | None = _option(
         None, "Prefix of the module's symbols; default: the file's name.",
-        "NAME", None, affects="build", label="Module name",
+        "NAME", None, _parse_name, affects="build", label="Module name",
     )
     compiler: str = _option(
         "auto", "auto, all, NAME or NAME/KERNELS.", "NAME", read=_parse_choice, affects="build"
@@ -620,6 +641,11 @@ class Options:
         Raises:
             UsageError: one is malformed, or needs another.
         """
+        if _holds_truth(self.labels, self.calibration if self.data is None else self.data):
+            raise UsageError(
+                "`labels` are a job's tags: give samples with their labels as data=(X, y), and the "
+                "names of classes as `classes`"
+            )
         if self.classes is None and is_class_name_list(self.labels):
             return replace(self, labels=None, classes=self.labels).checked(spelt)
         found = {

@@ -6,16 +6,15 @@ import contextlib
 import sys
 import threading
 from collections.abc import Iterator
-from typing import Literal
 
 from tinymlaas.client.progress.condensed import CondensedProgress
 from tinymlaas.contract.progress import Progress, Silent
 
 
 @contextlib.contextmanager
-def open_progress(wanted: Progress | Literal[False] | None) -> Iterator[Progress]:
-    """Yield the caller's `wanted` progress; for None, a display if somebody is watching."""
-    if wanted is not None:
+def open_progress(wanted: Progress | bool | None) -> Iterator[Progress]:
+    """Yield the caller's `wanted` progress; for None or True, a display if somebody watches."""
+    if wanted is not None and wanted is not True:
         yield Silent() if wanted is False else wanted
         return
     display = _choose_display()

@@ -96,6 +96,7 @@ def render_report(
         device=board,
         board=board.name if board else order.board,
         command=command,
+        objects=[name for name, value in (typed or {}).items() if value is ...],
         files=files,
         **candidate_table_values(result),
         **facts,

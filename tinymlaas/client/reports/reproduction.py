@@ -1,4 +1,4 @@
-"""Writes the ``tinymlaas compile`` command that repeats an order, from the table of options."""
+"""Writes the command, or the call in Python, that repeats an order, from the table of options."""
 
 from __future__ import annotations
 
@@ -17,23 +17,33 @@ _MAX_INLINE_CLASSES_BYTES = 1000
 
 
 def find_typed_values(
-    model: object, board: str | PathLike[str], options: Options
+    model: object, board: str | PathLike[str], options: Options, example: object = None
 ) -> dict[str, Any]:
-    """Return the files and the board as the user named them, which an order does not keep."""
+    """Return the files and the board as the user named them, which an order does not keep.
+
+    A model, samples or an example that were objects in memory are marked with ``...``.
+    """
     named = (n for n, o in OPTIONS.items() if o.written in (*FILES, FEATURES))
     files = {"model": model, "board": board} | {name: options[name] for name in named}
     # --probe sets an order's `measure` too, but --measure itself needs a farm.
     others = (*(n for n, o in OPTIONS.items() if o.group == BOARD), "measure")
-    return {
-        name: file for name, file in files.items() if isinstance(file, str | PathLike | None)
-    } | {name: options[name] for name in others}
+    typed = {
+        name: file if isinstance(file, str | PathLike | None) else ...
+        for name, file in files.items()
+    }
+    if typed["features"] is ...:  # the order has them
+        del typed["features"]
+    if example is not None:
+        typed["example"] = ...
+    return typed | {name: options[name] for name in others}
 
 
 def reproduce_order(order: CompileOrder, typed: Mapping[str, Any]) -> tuple[str, dict[str, str]]:
     """Return the command that repeats `order`, and the files that the user must save for it.
 
     `typed` has what the user gave and an order does not keep, such as the paths of files. It holds
-    values by the names of options, and of ``model`` and ``board``.
+    values by the names of options, and of ``model`` and ``board``. If one was an object in
+    memory, no command can name it, and a call of `tinymlaas.compile` is returned.
     """
     values = _option_values(order) | dict(typed)
     files: dict[str, str] = {}
@@ -47,10 +57,35 @@ def reproduce_order(order: CompileOrder, typed: Mapping[str, Any]) -> tuple[str,
     if order.classes and names_json_bytes(order.classes) > _MAX_INLINE_CLASSES_BYTES:
         values["classes"] = "classes.json"
         files["classes.json"] = as_json(order.classes)
+    if any(each is ... for each in typed.values()):
+        return _write_call(values), files
     model, board = str(values.pop("model")), values.pop("board")
     model = f"./{model}" if model.startswith("-") else model
     words = ("tinymlaas", "compile", model, "--board", board, *to_arguments(values))
     return shlex.join(words), files
+
+
+def _write_call(values: Mapping[str, Any]) -> str:
+    """Return a call of `tinymlaas.compile`, in which each object is a variable of its own name."""
+
+    def write(name: str) -> str:
+        value = values[name]
+        if value is ...:
+            return name
+        if value is True:
+            return "True"
+        if name == "classes" and not isinstance(value, str):
+            return repr(list(value))
+        texts = OPTIONS[name].write(value) if name in OPTIONS else [str(value)]
+        return repr(texts[0] if len(texts) == 1 else texts)
+
+    keywords = (
+        f"{name}={write(name)}"
+        for name, value in values.items()
+        if value is ... or (name in OPTIONS and any(to_arguments({name: value})))
+        if name != "model"
+    )
+    return f"tinymlaas.compile({', '.join((write('model'), write('board'), *keywords))})"
 
 
 def _option_values(order: CompileOrder) -> dict[str, Any]:
