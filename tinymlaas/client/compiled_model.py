@@ -24,6 +24,13 @@ if TYPE_CHECKING:
     from tinymlaas.client.outputs.exporting import Export
     from tinymlaas.client.reports.module_display import ModuleDisplay
 
+_ESTIMATOR_METHODS = {
+    "predict_proba": 'call predict(X, output="probabilities")',
+    "decision_function": "call predict(X, output=…) with the name or number of the scores' output",
+    "transform": "call predict(X)",
+    "score": "compile with data=(X, y), and read report.accuracy or summary()",
+}
+
 
 @dataclass(frozen=True)
 class JobRecord:
@@ -83,6 +90,23 @@ class ModuleReport(CandidateReport):
         return isinstance(other, CandidateReport) and dict(self) == dict(other)
 
     __hash__ = CandidateReport.__hash__
+
+    def __repr__(self) -> str:
+        """Return the main figures on one line, and how to get the others."""
+        ways = "report() writes the HTML page, report.model_dump() has all figures"
+        return f"<ModuleReport {'; '.join((*_list_main_figures(self), ways))}>"
+
+
+def _list_main_figures(report: CandidateReport) -> list[str]:
+    facts = [report.verdict]
+    for memory, used in (("flash", report.flash_bytes), ("RAM", report.ram_bytes)):
+        if used is not None:
+            facts.append(f"{memory} {used:,} B")
+    if report.milliseconds is not None:
+        facts.append(f"{report.milliseconds:.3f} ms ({report.cycle_level})")
+    if report.accuracy is not None:
+        facts.append(f"accuracy {report.accuracy:.2%}")
+    return facts
 
 
 @dataclass(frozen=True)
@@ -187,16 +211,14 @@ class CompiledModel:
 
     def __repr__(self) -> str:
         """Return the module's path, sizes, time and accuracy on one line."""
-        report = self.report
-        facts = [str(self.path), report.verdict]
-        for memory, used in (("flash", report.flash_bytes), ("RAM", report.ram_bytes)):
-            if used is not None:
-                facts.append(f"{memory} {used:,} B")
-        if report.milliseconds is not None:
-            facts.append(f"{report.milliseconds:.3f} ms ({report.cycle_level})")
-        if report.accuracy is not None:
-            facts.append(f"accuracy {report.accuracy:.2%}")
-        return f"<CompiledModel {'; '.join(facts)}>"
+        return f"<CompiledModel {'; '.join((str(self.path), *_list_main_figures(self.report)))}>"
+
+    if not TYPE_CHECKING:  # or type checkers would take any attribute
+
+        def __getattr__(self, name: str) -> Any:
+            """Refuse an unknown attribute; for a method of scikit-learn, say what does its work."""
+            advice = f": {_ESTIMATOR_METHODS[name]}" if name in _ESTIMATOR_METHODS else ""
+            raise AttributeError(f"'CompiledModel' object has no attribute {name!r}{advice}")
 
     # IPython calls these two: https://ipython.readthedocs.io/en/stable/config/integrating.html
 

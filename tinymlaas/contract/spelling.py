@@ -21,17 +21,28 @@ _WORDS = "native|cmsis-nn|tvm|auto|all|latency|flash|ram|none"
 _VALUE = rf"[^\s;()'\"`]*[\d=/][^\s;()'\"`]*|[A-Z]{{2,}}[\w.]*|(?:{_WORDS})\b"
 _TOKEN = re.compile(
     r"(?P<command>['`]tinymlaas [^'`]*['`])"  # a command to type stays a command
+    r"|(?<![\w'\"/-])--export (?P<system>[a-z][a-z0-9-]*)"
     rf"|(?<![\w'\"/-])(?P<flag>--[a-z][a-z0-9-]*)(?![\w=])(?: (?!--)(?P<value>{_VALUE}))?"
     r"(?P<more> (?=--[a-z]))?"
 )
+# What a program gives in place of the files that hints ask for.
+_OBJECTS = {
+    ("data", "FILE"): "(X, y)",
+    ("data", "OTHERS.npz"): "(X_test, y_test)",
+    ("calibration", "SAMPLES.npz"): "X_train",
+}
 
 
 @dataclass(frozen=True)
 class OptionSyntax:
-    """The syntax of options in one interface: its `quote` for strings, and its word for `true`."""
+    """The syntax of options in one interface: its `quote` for strings, and its word for `true`.
+
+    One that `has_objects` takes samples in memory, and returns a module with the method `export`.
+    """
 
     quote: str
     true: str
+    has_objects: bool = False
 
     def __call__(self, message: str, parameters: Collection[str] = ()) -> str:
         """Return `message` with the flags of a job's options, and of `parameters`, rewritten.
@@ -42,8 +53,9 @@ class OptionSyntax:
         return with_text(message, text)
 
     def _rewrite_option(self, found: re.Match[str], parameters: Collection[str]) -> str:
-        if found["command"]:
-            return found[0]
+        if not found["flag"]:
+            is_method = found["system"] and self.has_objects
+            return f'module.export("{found["system"]}")' if is_method else found[0]
         own = found["flag"][2:].replace("-", "_")
         if own == "no_sandbox" and "sandbox" in parameters:
             return found[0].replace(found["flag"], "sandbox=False")
@@ -58,9 +70,10 @@ class OptionSyntax:
         if not value:
             return f"`{name}`{separator}"
         quote = "" if re.fullmatch(r"\d+(\.\d+)?", value) else self.quote
-        return f"{name}={quote}{value}{quote}{given.removeprefix(value)}{separator}"
+        written = (self.has_objects and _OBJECTS.get((name, value))) or f"{quote}{value}{quote}"
+        return f"{name}={written}{given.removeprefix(value)}{separator}"
 
 
-PYTHON = OptionSyntax('"', "True")
+PYTHON = OptionSyntax('"', "True", has_objects=True)
 TOML = OptionSyntax('"', "true")
 HTTP = OptionSyntax("", "true")

@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+import html
 import os
 import pickle
 import pty
+import re
 import subprocess
 import sys
 from collections.abc import Iterator
@@ -17,11 +19,12 @@ from onnx import TensorProto, helper, numpy_helper
 
 import tinymlaas
 from tests.integration.cli.runner import Cli
+from tinymlaas.sandbox.namespace_rights import no_sandbox_error
 
 pytest.importorskip("skl2onnx", reason="skl2onnx (extra dev) is not installed")
 import pandas as pd
 from IPython.core.formatters import DisplayFormatter
-from sklearn import linear_model, tree
+from sklearn import compose, linear_model, pipeline, preprocessing, tree
 
 X = np.random.default_rng(0).normal(size=(64, 3)).astype(np.float32)
 FRAME = pd.DataFrame(X, columns=["speed", "load", "heat"])
@@ -66,10 +69,10 @@ def network(home: Cli) -> tinymlaas.CompiledModel:
 
 
 class Elements(HTMLParser):
-    def __init__(self, html: str) -> None:
+    def __init__(self, page: str) -> None:
         super().__init__()
         self.tags, self.texts = set(), []
-        self.feed(html)
+        self.feed(page)
 
     def handle_starttag(self, tag, attrs):
         self.tags.add(tag)
@@ -116,6 +119,55 @@ def test_a_table_that_is_packed_as_an_array_is_put_in_order_too(network):
     assert tinymlaas.run_samples(network.path, (REORDERED[CLEAR], one_hot)).accuracy == 1
 
 
+@pytest.mark.parametrize(
+    ("samples", "message"),
+    [
+        ([[1.0, 2.0]], "a sample has 2 values, but the model takes 3; give one sample per row"),
+        ([1.0, 2.0], "a sample has 2 values, but the model takes 3; give one sample per row"),
+        (X.T, r"a sample has 64 values, but the model takes 3; .* give x\.T"),
+    ],
+)
+def test_samples_of_another_shape_are_refused_without_naming_a_file(network, samples, message):
+    with pytest.raises(tinymlaas.UsageError, match=f"^samples: {message}$"):
+        network.predict(samples)
+
+
+@pytest.mark.parametrize(
+    ("wrong", "advice"),
+    [
+        ({"data": X, "labels": SCORES.argmax(1)}, r"data=\(X, y\)"),
+        ({"data": FRAME, "labels": pd.Series(SCORES[:, 0])}, r"data=\(X, y\)"),
+        ({"data": X, "labels": SCORES.argmax(1).tolist()}, r"data=\(X, y\)"),
+        ({"name": CLASSES}, "write a text"),
+        ({"race": FRAME}, "Race"),
+        ({"classes_encoding": CLASSES, "classes": CLASSES}, "encoding"),
+        ({"directory": X}, "samples go into `data`"),
+        ({"farm": True}, "is a URL"),
+        ({"progress": X}, "False or a Progress"),
+    ],
+)
+def test_an_argument_of_a_wrong_type_is_refused_with_advice(wrong, advice, tmp_path):
+    with pytest.raises(tinymlaas.UsageError, match=advice):
+        tinymlaas.compile(make_network(), M4, **{"directory": tmp_path} | wrong)
+
+
+def test_options_take_arrays_in_place_of_lists():
+    options = tinymlaas.Options(columns=FRAME.columns, labels=CLASSES).checked()
+    assert (options.columns, options.classes) == (("speed", "load", "heat"), ("up", "down"))
+
+
+def test_predict_proba_points_to_the_argument_of_predict(network):
+    with pytest.raises(AttributeError, match='output="probabilities"'):
+        network.predict_proba(X)
+
+
+def test_a_missing_sandbox_is_shown_without_a_traceback_and_with_no_root_first():
+    first, farm, root = no_sandbox_error(remedy="apt-get install bubblewrap")._render_traceback_()
+    assert "--no-sandbox" in first
+    assert "--farm URL" in farm
+    assert root.endswith(": apt-get install bubblewrap")
+
+
 def test_an_unknown_output_is_refused_with_the_known_ones(network):
     with pytest.raises(tinymlaas.UsageError, match=r"no output 'z'.* one of y"):
         network.predict(X, output="z")
@@ -128,7 +180,7 @@ def test_a_module_displays_its_figures_and_the_users_layer_names_as_text(network
     for text in (" ".join(page.texts), shown["text/plain"]):
         assert f"yes, on {M4}" in text
         assert f"{network.report.cycles:,} cycles, modelled" in text
-        assert 'add data="FILE"' in text
+        assert "add data=(X, y)" in text
         assert text.index(MARKUP) < text.index("head")
     assert "color" not in shown["text/html"].replace("color:inherit", ""), "the theme gives them"
     assert shown["text/plain"] == network.summary()
@@ -144,6 +196,7 @@ def test_report_is_the_winners_figures_and_writes_the_html_page(network):
     winner = network.result.candidates[network.result.chosen]
     assert network.report == winner == network.report
     assert network.report.model_dump() == winner.model_dump()
+    assert len(DisplayFormatter().format(network.report)[0]["text/plain"]) < 200
     page = network.report()
     assert page == network.path.with_suffix(".html")
     assert {MARKUP, "Provenance"} <= set(Elements(page.read_text()).texts)
@@ -151,10 +204,35 @@ def test_report_is_the_winners_figures_and_writes_the_html_page(network):
         network.report("report.pdf")
 
 
+def test_the_report_of_objects_has_a_call_that_gives_the_same_module(network, home, monkeypatch):
+    page = network.report().read_text()
+    assert f"on {network.report.coverage.inputs} inputs" in page
+    call = html.unescape(re.findall("<pre>(.*)", page.partition('id="reproduce"')[2])[0])
+    (again := home.home / "again").mkdir()
+    monkeypatch.chdir(again)
+    module = eval(call, {"tinymlaas": tinymlaas, "model": make_network(), "calibration": FRAME})
+    assert module.path.read_bytes() == network.path.read_bytes()
+
+
+@pytest.mark.wide("scaler")
+@pytest.mark.parametrize("by_column", [False, True], ids=["scaler", "columns"])
+def test_the_layers_of_a_pipeline_have_the_names_of_its_steps(by_column, tmp_path):
+    scale = preprocessing.StandardScaler()
+    if by_column:
+        scale = compose.make_column_transformer((scale, ["speed", "load"]), remainder="passthrough")
+    steps = pipeline.Pipeline([("scale", scale), ("fit", linear_model.Ridge())])
+    module = tinymlaas.compile(steps.fit(FRAME, SCORES[:, 0]), M4, tmp_path, **NATIVE)
+    rows = [line.split() for line in module.summary().partition("\nlayer ")[2].splitlines()[1:]]
+    names = {operator: name for name, operator, *_ in rows}
+    assert (names["Sub"], names["MatMul"]) == ("scale", "fit")
+
+
 def test_export_writes_what_the_command_writes(network, home, tmp_path):
     ours = Path(network.export("arduino", tmp_path / "python", version="2.0.0").path)
     home("export", network.path, "--as", "arduino", "--version", "2.0.0", "-o", tmp_path)
     assert ours.read_bytes() == (tmp_path / ours.name).read_bytes()
+    readme = Path(network.export("cmake", tmp_path).path, "README.md").read_text()
+    assert "and clang may give much slower code than gcc did" in readme
     with pytest.raises(tinymlaas.UsageError, match="no export format 'make'"):
         network.export("make")
 
@@ -190,7 +268,7 @@ def test_a_model_that_is_too_large_is_rejected_with_next_steps(tmp_path):
         tinymlaas.compile(large, M4, tmp_path, flash_size="4k", **NATIVE)
     cause, *_, int8, boards = raised.value._render_traceback_()
     assert cause.startswith("Rejection: needs ")
-    assert 'calibration="SAMPLES.npz"' in int8
+    assert "calibration=X_train" in int8
     assert "'tinymlaas fit MODEL'" in boards
     assert raised.value.__notes__ == list(raised.value.hints)
 

@@ -18,11 +18,12 @@ from tinymlaas.contract.spelling import HTTP, PYTHON, TOML
     [
         (
             suggest_compressing(),
-            'compressed it may fit: add max_loss="1%", calibration="SAMPLES.npz", '
-            'data="OTHERS.npz"',
+            'compressed it may fit: add max_loss="1%", calibration=X_train, data=(X_test, y_test)',
         ),
         ("add --int8 --calibration", "add quantised_only=True, `calibration`"),
         ("--stream 4: too long (--time-axis sets it)", "stream=4: too long (`time_axis` sets it)"),
+        ("add --data FILE with labels", "add data=(X, y) with labels"),
+        ("for its tools (--export esp-idf)", 'for its tools (module.export("esp-idf"))'),
         ("--labels has 3 names", "`classes` has 3 names"),
         ("use --compiler native, or --shape x=1,2.", 'use compiler="native", or shapes="x=1,2".'),
         ("see 'tinymlaas compile M --first', --probe or --gdb 1 --yes", None),
@@ -37,6 +38,7 @@ def test_messages_spell_options_for_http_and_toml():
     message = "add --accept-loss --max-ram 64k"
     assert HTTP(message) == "add accept_loss=true, max_ram=64k"
     assert TOML(message) == 'add accept_loss=true, max_ram="64k"'
+    assert TOML("--data FILE, --export cmake") == 'data="FILE", --export cmake'
 
 
 def test_function_parameter_name_takes_precedence_over_job_option():
