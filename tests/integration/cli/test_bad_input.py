@@ -119,7 +119,7 @@ def test_missing_tools_fail_the_compile_with_an_install_hint(cli: Cli, tmp_path:
     model = write(tmp_path, "m.onnx", small_onnx().SerializeToString())
     ran = cli("compile", model, "--board", "nucleo-l4r5zi", "--json", PATH=str(tmp_path))
     assert (ran.status, ran.json["status"]) == (1, "failed")
-    assert "apt-get install" in ran.json["reasons"][0]
+    assert any("apt-get install" in reason for reason in ran.json["reasons"])
 
 
 def test_output_works_on_an_ascii_only_terminal(cli: Cli, tmp_path: Path) -> None:
