@@ -101,6 +101,7 @@ def test_a_tutorial_ends_in_firmware_that_prints_the_classes(
         "docs/http.md",
         "docs/observability.md",
         "docs/security.md",
+        "docs/device-keys.md",
     ],
 )
 def test_doc_page_commands_produce_the_documented_output(name: str) -> None:
@@ -200,6 +201,19 @@ def test_a_fleet_is_updated_as_the_page_says() -> None:
         command = [sys.executable, "-c", *blocks(page, "python")]
         said = subprocess.check_output(command, cwd=folder, env=environment_of(folder), text=True)
         assert said.splitlines()[-1] == "9"
+
+
+@pytest.mark.slow
+def test_a_tenant_is_removed_as_the_page_says() -> None:
+    before = """```console
+$ tinymlaas farm up --private --state farm --pool native --tenant acme --tenant lab
+$ . farm/lab.env
+$ tinymlaas devices add pump-1
+```
+"""
+    with guardian.scratch_folder("test-pages") as folder:
+        for page in (before, page_of("docs/tenants.md")):
+            assert run(page, folder, environment_of(folder), SECONDS) == []
 
 
 @pytest.mark.slow
