@@ -70,7 +70,7 @@ channels:
     description: >-
       The reply queue that a request or question names: an exclusive one with a random name, or a
       durable one of the tenant. A queue-state has the id of its question.
-    bindings: {amqp: {is: queue}}
+    bindings: {amqp: {is: queue, queue: {}}}
     messages:
       queue-state: {$ref: '#/components/messages/queue-state'}
       job-state: {$ref: '#/components/messages/job-state'}
