@@ -16,7 +16,7 @@ from tinymlaas.contract.codes import Message
 from tinymlaas.contract.compiler import CompilerDescription
 from tinymlaas.contract.compiler_names import PACKED, RACES
 from tinymlaas.contract.compressed_modules import Compression, VariantFigures
-from tinymlaas.contract.compression import Goal, Student
+from tinymlaas.contract.compression import Form, Goal, Student
 from tinymlaas.contract.device import CapabilityClass, DeviceProfile, MemoryKind, Timing
 from tinymlaas.contract.digest import digest_of
 from tinymlaas.contract.errors import ReasonCode, Rejection
@@ -165,6 +165,7 @@ class CompressionSteps:
             return None
         if state.forms:
             state.last = state.forms.pop(0)
+            _record_variants(state, state.last.form)  # it may come from an earlier round
             return self._add_variant_candidates(plan, state.last)
         ends = late or (chosen is not None and state.asked > 0)
         return None if ends else self._continue_without_forms(plan)
@@ -252,9 +253,8 @@ class CompressionSteps:
             state.compressed, state.forms, state.last = True, [*end.compression.forms], None
             made = (end.compression.plain, *(each.form for each in state.forms))
             _postpone_outclassed_forms(state, plan.order.race.limits.loss or 0.0)
-            state.variants = tuple(
-                {e.name: VariantFigures.of(e) for e in made if e is not None}.values()
-            )
+            state.variants = ()
+            _record_variants(state, *(each for each in made if each is not None))
             plan.notes = tuple(dict.fromkeys((*plan.notes, *end.compression.notes)))
         else:
             _progress(plan).compressed, _progress(plan).last = True, None
@@ -272,6 +272,12 @@ def _progress(plan: Plan) -> LossProgress:
 def _has_front_end_or_state(order: CompileOrder) -> bool:
     """Return whether the module does more than run the network: features, a window or state."""
     return order.features is not None or order.streaming is not None
+
+
+def _record_variants(state: LossProgress, *forms: Form) -> None:
+    """Add `forms` to the variants that reports show; each replaces one of the same name."""
+    figures = (*state.variants, *map(VariantFigures.of, forms))
+    state.variants = tuple({each.name: each for each in figures}.values())
 
 
 def _postpone_outclassed_forms(state: LossProgress, max_loss: float) -> None:

@@ -219,6 +219,7 @@ class StudentAndPruned(Farm):
     """Its form `fine` is a student, and `coarse` is pruned and expected to lose `expected`."""
 
     expected: float = 0.6
+    prunes_once: bool = False
 
     def end(self, worker: Worker, status: TaskStatus, **facts: Any) -> None:
         if what(worker.task) == "compress":
@@ -228,6 +229,8 @@ class StudentAndPruned(Farm):
                 each.model_copy(update={"form": each.form.model_copy(update=changes)})
                 for each, changes in zip(map(_form, ("fine", "coarse")), more, strict=True)
             )
+            if self.prunes_once and self.steps.count("compress") > 1:
+                forms = forms[:1]
             facts["compression"] = CompressionOutcome(checking="c" * 64, forms=forms)
         return super().end(worker, status, **facts)
 
@@ -238,6 +241,15 @@ def test_ruined_pruned_form_is_built_only_after_a_second_round_of_students() -> 
     end, candidates = ended(farm)
     assert farm.steps[2:6] == ["compress", "build fine", "compress", "build coarse"]
     assert candidates[end.result.chosen].compression.name == "coarse"
+
+
+def test_form_of_an_earlier_round_is_among_the_variants_of_its_module() -> None:
+    farm = StudentAndPruned(prunes_once=True)
+    farm.submit(lossy("1", 5000))
+    end, candidates = ended(farm)
+    made = candidates[end.result.chosen].compression
+    assert made.name == "coarse"
+    assert [(e.name, e.expected_loss) for e in made.variants] == [("fine", 0), ("coarse", 0.6)]
 
 
 @pytest.mark.parametrize("expected", [0.005, 0.6])
