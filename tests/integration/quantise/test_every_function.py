@@ -11,6 +11,7 @@ from tests.unit.compiler.stream import running as streams
 from tests.unit.models.samples.files import npz
 from tinymlaas.compiler.layers.float32 import FloatLayer
 from tinymlaas.compiler.switches import parse
+from tinymlaas.contract.evaluation import Criteria
 from tinymlaas.contract.model import ModelFormat
 from tinymlaas.graph.convert import convert_and_check
 from tinymlaas.graph.operators import OPERATORS
@@ -38,7 +39,9 @@ def test_elementwise_function_is_imported_quantised_and_streamed(function, tmp_p
         module = Module(build(data, "m_run", HOST, parse({}), fmt=fmt), tmp_path / fmt, UNOPTIMISED)
         np.testing.assert_allclose(module.run([samples[0]])[0], want, atol=1e-5)
 
-    done = quantise(Request(onnx.model, "m.onnx", npz(x=samples), "x.npz"), Path())
+    # The output looks like a segmentation with near ties, which would get mixed precision.
+    plain = Criteria(accept_loss=True)
+    done = quantise(Request(onnx.model, "m.onnx", npz(x=samples), "x.npz", criteria=plain), Path())
     assert done.report.errors[0].sqnr_db > 25
     steps = build(done.model, "m_run", HOST, parse({})).program.steps
     assert not any(isinstance(step.layer, FloatLayer) for step in steps)
