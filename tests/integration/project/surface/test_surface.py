@@ -98,6 +98,7 @@ def test_api_comparison_finds_breaking_changes_but_ignores_moves(tmp_path: Path)
     assert status == 1
     signs = (
         "export :: --",
+        "harness :: --as",
         "quantised_only",
         "--quantised-only",
         "--int8",
