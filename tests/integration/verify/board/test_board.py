@@ -271,8 +271,11 @@ def test_cli_verifies_the_digits_module_on_a_board(
     assert found["verification"]["numerics"]["max_rel_error"] < 1e-4
     check, took = found["model_check"], found["verification"]["milliseconds"]
     chosen = done.json["candidates"][done.json["chosen"]]
-    assert check["modelled_milliseconds"] == chosen["milliseconds"]
-    assert check["error"] == pytest.approx(chosen["milliseconds"] / took - 1, abs=1e-3)
+    # The board times the first sample, and a compile states the mean of all: soft floats differ.
+    first = profiles.profile_of(archive, catalog.get(board)).milliseconds
+    assert check["modelled_milliseconds"] == first
+    assert first == pytest.approx(chosen["milliseconds"], rel=0.1)
+    assert check["error"] == pytest.approx(first / took - 1, abs=1e-3)
     quiet = cli("verify", path, "--serial", "tcp://127.0.0.1:1")
     assert (quiet.status, len(quiet.lines)) == (1, 1)
     assert cli("verify", path, "--rerun", "--serial", "x").status == 2
