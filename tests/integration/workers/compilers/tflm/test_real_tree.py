@@ -42,8 +42,8 @@ CASES = (
 )
 
 
-def arm_gets_wrong(part: Model) -> bool:
-    """Faults of Arm's kernels, which have nothing to do with the arena.
+def hits_cmsis_nn_bug(part: Model) -> bool:
+    """Return whether the layer meets a known bug of Arm's kernels, whatever the arena.
 
     Without a bias, arm_convolve_s8 (4ab83cc) reads one for the later groups from address 0.
     arm_nn_lstm_step_s8 (99f736a) does not saturate what it adds to a cell of a scale below 2^-15.
@@ -51,8 +51,8 @@ def arm_gets_wrong(part: Model) -> bool:
     return in_groups(part) or any(each.variable and each.scale < 2**-15 for each in part.tensors)
 
 
-def near_zero(rng: np.random.Generator, tensor: T) -> np.ndarray:
-    """Input within one step of zero, which cannot saturate the state of a drawn SVDF.
+def input_near_zero_point(rng: np.random.Generator, tensor: T) -> np.ndarray:
+    """Return int8 input within 1 of the zero point, too small to saturate a drawn SVDF's state.
 
     TFLM's kernels/cmsis_nn/svdf.cc (90b983c) clamps an int8 state to int16's range, so it wraps.
     """
@@ -66,7 +66,7 @@ def test_arena_has_room_for_cmsis_nn_buffers(board, tmp_path, cache, monkeypatch
     """Each kind of layer is alone, so that no other's buffers make room for its own."""
     monkeypatch.setenv(source_tree.VARIABLE, TREE)
     for case in CASES:
-        model = merged([part for part in drawn(case) if not arm_gets_wrong(part)][-3:])
+        model = merged([part for part in drawn(case) if not hits_cmsis_nn_bug(part)][-3:])
         data, rng = model.to_bytes(), np.random.default_rng(0)
         task = CompileTask(
             name=NAME,
@@ -80,7 +80,7 @@ def test_arena_has_room_for_cmsis_nn_buffers(board, tmp_path, cache, monkeypatch
         compiled = plugin.compile(task, data, out)
         assert any(source.startswith("cmsis_nn/Source/") for source in compiled.sources)
         library = build_library(job_files.read(out), compiled, NAME, task.target, cache=cache)
-        draw_input = near_zero if case is state.svdf else values
+        draw_input = input_near_zero_point if case is state.svdf else values
         sample = [draw_input(rng, model.tensors[n]) for n in model.inputs]
         (got,) = run_module(library, NAME, task.target, compiled, [sample], cache=cache).outputs
         assert_equal(got, Oracle(data).run(sample, len(got)), case.__name__)
