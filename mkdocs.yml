@@ -158,6 +158,7 @@ nav:
           - Timing model: reference/timing-model.md
           - Plugin interface: reference/plugin-interface.md
           - Modules: reference/modules.md
+          - Formats: reference/formats.md
       - Accuracy and checks:
           - Evaluation: reference/evaluation.md
           - Compression: reference/compression.md

@@ -23,7 +23,10 @@ SECONDS = BeforeValidator(lambda value: parse_seconds(value) if isinstance(value
 
 
 class Model(BaseModel):
-    """A frozen pydantic model that refuses unknown fields, so that misspelt names are errors."""
+    """A frozen pydantic model that refuses unknown fields, so that misspelt names are errors.
+
+    Readers of what another version may have written ignore them: see `wire.parse_stored`.
+    """
 
     # Validators are built on first use: no command uses all models.
     model_config = ConfigDict(

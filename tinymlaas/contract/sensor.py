@@ -10,6 +10,7 @@ from pydantic import Field, ValidationError
 from tinymlaas.contract.base import Model, omittable
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.stream import Rate
+from tinymlaas.contract.wire import parse_stored
 
 SENSOR_PATH = "verify/sensor.json"
 """Where a module stores its `Sensor`. Older versions would refuse it as a manifest field."""
@@ -40,6 +41,6 @@ def read_module_sensor(members: Mapping[str, bytes]) -> Sensor | None:
     if SENSOR_PATH not in members:
         return None
     try:
-        return Sensor.model_validate_json(members[SENSOR_PATH], extra="ignore")
+        return parse_stored(members[SENSOR_PATH], Sensor)
     except ValidationError:
         raise UsageError(f"the module's {SENSOR_PATH} is damaged") from None

@@ -11,6 +11,7 @@ from tinymlaas.contract.base import WHOLE, Model, omittable
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.features import AnyFrontEnd, GivenFeatures
 from tinymlaas.contract.tensors import DType, TensorSpec
+from tinymlaas.contract.wire import parse_stored
 
 MAX_STATES = 100
 MAX_SMOOTHED = 32  # hops, unless firmware says otherwise
@@ -194,7 +195,7 @@ def read_module_detector(members: Mapping[str, bytes]) -> HeaderDetector | None:
     if DETECTOR_PATH not in members:
         return None
     try:
-        return HeaderDetector.model_validate_json(members[DETECTOR_PATH], extra="ignore")
+        return parse_stored(members[DETECTOR_PATH], HeaderDetector)
     except ValidationError:
         raise UsageError(f"the module's {DETECTOR_PATH} is damaged") from None
 

@@ -2,10 +2,15 @@
 
 from __future__ import annotations
 
-from typing import Any
+from typing import Any, TypeVar
+
+from pydantic import BaseModel, ValidationError
 
 from tinymlaas.contract.errors import VerificationError
+from tinymlaas.contract.must_understand import check_understood, needs_upgrade
 from tinymlaas.contract.wire import parse_unambiguous_json
+
+M = TypeVar("M", bound=BaseModel)
 
 
 def loads(data: bytes, what: str) -> Any:
@@ -22,3 +27,28 @@ def loads(data: bytes, what: str) -> Any:
         raise VerificationError(f"{what} is malformed: it is nested too deeply") from None
     except ValueError as error:
         raise VerificationError(f"{what} is malformed: {error}") from None
+
+
+def parse(data: bytes, kind: type[M], what: str) -> M:
+    """Parse a signed document, such as a member of a module's archive; see `validate`."""
+    return validate(loads(data, what), kind, what)
+
+
+def validate(value: object, kind: type[M], what: str) -> M:
+    """Return a document that `loads` has read as the model `kind`.
+
+    Unknown fields are ignored, unless the writer has listed them in `must_understand`.
+
+    Raises:
+        VerificationError: it is malformed, or requires a field that this version does not know.
+    """
+    try:
+        parsed = kind.model_validate(value, extra="ignore")
+        check_understood(parsed, value)
+    except ValidationError as error:
+        first = error.errors(include_url=False, include_input=False)[0]
+        place = ".".join(str(part) for part in first["loc"])
+        where = ascii(place[:100])[1:-1] or "the whole"  # a field's name may hold anything
+        verdict = "cannot be read" if needs_upgrade(error) else "is malformed"
+        raise VerificationError(f"{what} {verdict}: {where}: {first['msg']}") from None
+    return parsed

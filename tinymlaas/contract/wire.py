@@ -11,6 +11,7 @@ from typing import Any, NamedTuple, NoReturn, TypeVar
 
 from pydantic import ValidationError
 
+from tinymlaas.contract import must_understand
 from tinymlaas.contract.base import Model
 from tinymlaas.contract.errors import Rejection, one_line
 
@@ -68,7 +69,7 @@ def parse(data: bytes, kind: type[M], limit: int = MAX_BYTES, *, known: bool = T
 
     Types are strict (a number is not accepted in a string), and keys may not repeat. Unknown fields
     are refused in requests, as the sender would get less than it asked for. With `known=False` they
-    are ignored: messages between parts of the farm may be of a newer version.
+    are treated as in `parse_stored`: messages between parts of the farm may be of a newer version.
 
     Raises:
         MalformedMessage: `data` is not a valid message of this kind.
@@ -84,18 +85,25 @@ def parse(data: bytes, kind: type[M], limit: int = MAX_BYTES, *, known: bool = T
 def validate_checked_json(data: bytes, kind: type[M], *, known: bool = True) -> M:
     """Validate JSON as the model `kind` like `parse`, after `loads` has checked its syntax."""
     try:
-        return kind.model_validate_json(data, strict=True, extra=None if known else "ignore")
+        if known:
+            return kind.model_validate_json(data, strict=True)
+        return parse_stored(data, kind, strict=True)
     except ValidationError as error:
         raise MalformedMessage(format_error(error)) from None
 
 
-def parse_stored(data: bytes, kind: type[M]) -> M:
-    """Parse data that this or another version has stored. Unknown fields are ignored.
+def parse_stored(data: bytes, kind: type[M], *, strict: bool | None = None) -> M:
+    """Parse data that this or another version has stored; `strict` is pydantic's, about types.
+
+    Unknown fields are ignored, unless the writer has listed them in `must_understand`.
 
     Raises:
         ValidationError: the data is damaged, or of a version with another format.
     """
-    return kind.model_validate_json(data, extra="ignore")
+    parsed = kind.model_validate_json(data, strict=strict, extra="ignore")
+    if must_understand.KEY.encode() in data:  # rare, so most data is parsed only once
+        must_understand.check_understood(parsed, json.loads(data))
+    return parsed
 
 
 def is_damaged(data: bytes) -> bool:

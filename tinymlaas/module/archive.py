@@ -10,8 +10,6 @@ import json
 from collections.abc import Mapping
 from dataclasses import dataclass
 
-from pydantic import ValidationError
-
 from tinymlaas.contract import strict_json
 from tinymlaas.contract.digest import sha256
 from tinymlaas.contract.errors import Failure, VerificationError
@@ -118,7 +116,8 @@ def decode_manifest(data: bytes) -> ModuleManifest:
     """Return the manifest in manifest.json's bytes.
 
     Raises:
-        VerificationError: it is malformed, too large, or of a newer format.
+        VerificationError: it is malformed, too large, of a newer format, or requires a newer
+            version.
     """
     if len(data) > MAX_MANIFEST_BYTES:
         raise VerificationError(f"{MANIFEST_PATH} is larger than {MAX_MANIFEST_BYTES} bytes")
@@ -129,9 +128,4 @@ def decode_manifest(data: bytes) -> ModuleManifest:
             f"the module has format {version}, this tinymlaas reads up to {MODULE_FORMAT}: upgrade "
             "tinymlaas"
         )
-    try:
-        return ModuleManifest.model_validate(value)
-    except ValidationError as error:
-        first = error.errors(include_url=False, include_input=False)[0]
-        where = printable(".".join(str(part) for part in first["loc"])) or "the whole"
-        raise VerificationError(f"{MANIFEST_PATH} is malformed: {where}: {first['msg']}") from None
+    return strict_json.validate(value, ModuleManifest, MANIFEST_PATH)

@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from math import prod
 from typing import Annotated
 
-from pydantic import Field, ValidationError
+from pydantic import Field
 
 from tinymlaas.contract import strict_json
 from tinymlaas.contract.base import Model
@@ -85,11 +85,7 @@ def read_golden_files(members: Mapping[str, bytes]) -> GoldenFiles:
     data = members.get(GOLDEN_INDEX)
     if data is None:
         raise VerificationError(f"the archive has no {GOLDEN_INDEX}: it cannot be run again")
-    try:
-        index = GoldenIndex.model_validate(strict_json.loads(data, GOLDEN_INDEX))
-    except ValidationError as error:
-        reason = error.errors(include_url=False, include_input=False)[0]["msg"]
-        raise VerificationError(f"{GOLDEN_INDEX} is malformed: {reason}") from None
+    index = strict_json.parse(data, GoldenIndex, GOLDEN_INDEX)
     outputs = index.outputs if PROVEN_FILE.format(0) in members else ()
     proven = (
         each.model_copy(update={"file": PROVEN_FILE.format(i)}) for i, each in enumerate(outputs)

@@ -11,7 +11,7 @@ import re
 from typing import Annotated
 from urllib.parse import quote
 
-from pydantic import BaseModel, ConfigDict, Field, ValidationError
+from pydantic import BaseModel, BeforeValidator, ConfigDict, Field
 from pydantic.alias_generators import to_camel
 
 from tinymlaas.contract import strict_json
@@ -115,7 +115,10 @@ class BuildDefinition(_InTotoModel):
     """SLSA's buildDefinition of build type `BUILD_TYPE`."""
 
     build_type: str = BUILD_TYPE
-    external_parameters: ExternalParameters
+    # Validated on its own, so that it stays strict inside a statement that may grow.
+    external_parameters: Annotated[
+        ExternalParameters, BeforeValidator(ExternalParameters.model_validate)
+    ]
     internal_parameters: InternalParameters
     resolved_dependencies: tuple[ResourceDescriptor, ...]
 
@@ -297,12 +300,7 @@ def decode_statement(payload: bytes) -> Statement:
         raise VerificationError(f"{what} is malformed: it is not a JSON object")
     _expect(value.get("_type"), STATEMENT_TYPE, "the signed statement's type")
     _expect(value.get("predicateType"), PREDICATE_TYPE, "the signed statement's predicate type")
-    try:
-        statement = Statement.model_validate(value)
-    except ValidationError as error:
-        first = error.errors(include_url=False, include_input=False)[0]
-        where = printable(".".join(str(part) for part in first["loc"]))
-        raise VerificationError(f"{what} is malformed: {where}: {first['msg']}") from None
+    statement = strict_json.validate(value, Statement, what)
     _expect(statement.predicate.build_definition.build_type, BUILD_TYPE, "the build type")
     return statement
 

@@ -129,8 +129,9 @@ def modules_keys(more: list[str]) -> set[str]:
     return set(json.loads(encode_manifest(modules.manifest()))) | set(more)
 
 
-def test_newer_fields_are_not_silently_dropped() -> None:
+def test_a_required_newer_field_is_not_dropped() -> None:
     value = json.loads(encode_manifest(modules.manifest())) | {"surprise": 1}
+    value["must_understand"] = ["surprise"]
     with pytest.raises(VerificationError, match="surprise"):
         decode_manifest(json.dumps(value).encode())
     assert value["format"] == MODULE_FORMAT

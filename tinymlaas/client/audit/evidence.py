@@ -20,6 +20,7 @@ from tinymlaas.contract.errors import Rejection, UsageError, VerificationError
 from tinymlaas.contract.manifest import Verification
 from tinymlaas.contract.progress import Progress
 from tinymlaas.contract.rebuild import RebuildReport
+from tinymlaas.contract.wire import parse_stored
 from tinymlaas.module import stored_zip
 from tinymlaas.module.sbom import SBOM_PATH
 from tinymlaas.settings import from_environment
@@ -148,7 +149,7 @@ def verify(path: Path, key: Path | None) -> Evidence:
     keys = [e.key for e in trust.trusted if e.refusal is None and LOCAL_BUILDER in e.builders]
     index, signer = dsse.verify_envelope(members.pop(SIGNATURE), EVIDENCE_TYPE, keys)
     try:
-        evidence = Evidence.model_validate_json(index)
+        evidence = parse_stored(index, Evidence)
     except ValidationError:
         raise VerificationError(
             f"{path.name} was made by a newer tinymlaas: upgrade tinymlaas"

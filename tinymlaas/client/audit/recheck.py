@@ -18,6 +18,7 @@ from tinymlaas.contract.manifest import Level, ModuleManifest
 from tinymlaas.contract.own_arithmetic import OWN_ARITHMETIC_PATH
 from tinymlaas.contract.progress import Progress, Silent
 from tinymlaas.contract.tensors import TensorSpec
+from tinymlaas.contract.wire import parse_stored
 from tinymlaas.models.class_names import PLACE
 from tinymlaas.module.archive import Archive, read_archive
 from tinymlaas.module.golden_vectors import decode_golden, split_samples
@@ -139,7 +140,7 @@ def _read_source_model(manifest: ModuleManifest, store: ObjectStore) -> bytes | 
     outputs = tuple(each.spec for each in manifest.outputs)
     for info in store.list(f"models/{keys.checked_digest(manifest.model_digest)}/"):
         with contextlib.suppress(ObjectNotFound, ValueError):
-            found = Inspection.model_validate_json(store.get(info.key))
+            found = parse_stored(store.get(info.key), Inspection)
             # Of several signatures with the same tensors, none is known to be the module's.
             if (found.summary.inputs, found.summary.outputs) == (inputs, outputs):
                 digests += [found.static_digest] if found.signature is None else []

@@ -17,6 +17,7 @@ from tinymlaas.client.python_interface import with_cli_flags
 from tinymlaas.contract.errors import Failure, Rejection, UsageError
 from tinymlaas.contract.messages import JobState
 from tinymlaas.contract.progress import Progress, Silent
+from tinymlaas.contract.wire import parse_stored
 from tinymlaas.evaluate.mistakes import warn_of_chance
 from tinymlaas.evaluate.text import headline
 from tinymlaas.system import guardian
@@ -89,7 +90,7 @@ def check(
 
 def _baseline_from_report(path: Path) -> _Baseline:
     try:
-        report = CheckReport.model_validate_json(read_text(path, "baseline"))
+        report = parse_stored(read_text(path, "baseline").encode(), CheckReport)
     except ValidationError:
         raise UsageError(f"{path} is not the output of 'tinymlaas check --json'") from None
     return _Baseline(path.name, {(row.model, row.board): row.now for row in report.rows})

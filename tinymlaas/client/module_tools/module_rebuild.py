@@ -29,6 +29,7 @@ from tinymlaas.contract.rebuild import Difference, RebuildReport
 from tinymlaas.contract.report import CandidateStatus
 from tinymlaas.contract.sensor import read_module_sensor
 from tinymlaas.contract.stream import HeaderDetector, read_module_detector
+from tinymlaas.contract.wire import parse_stored
 from tinymlaas.models.model_limits import DEFAULT_LIMITS
 from tinymlaas.models.user_files.excerpts import UserFile
 from tinymlaas.module.archive import Archive, read_archive
@@ -211,7 +212,7 @@ def _anomaly_score(
     if asked.normal_samples is None:
         return None
     try:
-        known = AnomalyThreshold.model_validate_json(archive.members.get(THRESHOLD_PATH, b""))
+        known = parse_stored(archive.members.get(THRESHOLD_PATH, b""), AnomalyThreshold)
     except ValidationError:
         raise UsageError(f"the module's {THRESHOLD_PATH} is missing or damaged") from None
     known = known.model_copy(update={"output": find_reconstruction_output(summary)})

@@ -18,6 +18,7 @@ from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.messages import CompileOrder
 from tinymlaas.contract.names import module_name
 from tinymlaas.contract.text import path_text
+from tinymlaas.contract.wire import parse_stored
 from tinymlaas.settings import from_environment
 from tinymlaas.system import files
 
@@ -82,7 +83,7 @@ class OutputGuard:
     def _previous_model_path(self) -> Path | None:
         """Return the model that the existing output file was compiled from, if that is known."""
         try:
-            written = _WrittenModuleRecord.model_validate_json(files.read(self._record_path()))
+            written = parse_stored(files.read(self._record_path()), _WrittenModuleRecord)
             unchanged = sha256(self._module.read_bytes()) == written.archive
         except (OSError, ValidationError, UnicodeEncodeError):
             return None

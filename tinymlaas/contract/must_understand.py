@@ -1,0 +1,54 @@
+"""Lets a writer name the fields that a reader may not ignore; see docs/reference/formats.md.
+
+Readers of stored data skip unknown fields. Any object may list in `must_understand` those of its
+fields without which it would be misread, as `crit` does in a JSON Web Signature (RFC 7515, 4.1.11).
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from pydantic import BaseModel, ValidationError
+from pydantic_core import InitErrorDetails, PydanticCustomError
+
+KEY = "must_understand"
+_ERROR_TYPE = "needs_upgrade"
+
+_Place = tuple[str | int, ...]
+
+
+def check_understood(parsed: BaseModel, value: object) -> None:
+    """Check that `parsed`, which was read from the JSON `value`, has all fields that it requires.
+
+    Raises:
+        ValidationError: it lacks one; `needs_upgrade` recognises this error.
+    """
+    for place in _find_unknown(parsed, value, ()):
+        reason = "a newer version has marked this field as required: upgrade tinymlaas"
+        fault = InitErrorDetails(
+            type=PydanticCustomError(_ERROR_TYPE, reason), loc=place, input=None
+        )
+        raise ValidationError.from_exception_data(type(parsed).__name__, [fault])
+
+
+def needs_upgrade(error: ValidationError) -> bool:
+    """Return whether the data is sound, and only requires a field that this version lacks."""
+    return error.errors(include_url=False, include_input=False)[0]["type"] == _ERROR_TYPE
+
+
+def _find_unknown(parsed: object, value: object, place: _Place) -> Iterator[_Place]:
+    """Yield where `value` requires a field that `parsed` lacks. Unknown objects are not entered."""
+    if isinstance(parsed, BaseModel) and isinstance(value, dict):
+        fields = type(parsed).model_fields
+        known = {field.alias or name: getattr(parsed, name) for name, field in fields.items()}
+        required = value.get(KEY) or []
+        for name in map(str, required if isinstance(required, list) else [required]):
+            if name not in known:
+                yield (*place, name)
+        parsed = known
+    if isinstance(parsed, dict) and isinstance(value, dict):
+        for name, inner in value.items():
+            yield from _find_unknown(parsed.get(name), inner, (*place, name))
+    elif isinstance(parsed, tuple | list) and isinstance(value, list):
+        for index, (item, inner) in enumerate(zip(parsed, value, strict=False)):
+            yield from _find_unknown(item, inner, (*place, index))
