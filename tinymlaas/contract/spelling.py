@@ -12,13 +12,18 @@ from collections.abc import Collection
 from dataclasses import dataclass
 
 from tinymlaas.contract.codes import with_text
+from tinymlaas.contract.evaluation import Meaning
 from tinymlaas.contract.options import OPTIONS, flag
 
 _NAMES = {flag(name): name for name in OPTIONS}
-# The word after a flag is its value if it cannot be a word of the sentence: it has a digit, = or /,
-# is a placeholder in capitals, or is one of the few values that are plain words.
-_WORDS = "native|cmsis-nn|tvm|auto|all|latency|flash|ram|none"
-_VALUE = rf"[^\s;()'\"`]*[\d=/][^\s;()'\"`]*|[A-Z]{{2,}}[\w.]*|(?:{_WORDS})\b"
+# The word after a flag is its value if it cannot be a word of the sentence: it is quoted, has a
+# digit, =, / or _, is a placeholder in capitals, or is one of the values that are plain words.
+_COMPILERS = "native|cmsis-nn|tvm|tflm|emx|iree|ethos-u|gpu|fpga|nncase|xmos"
+_WORDS = "|".join((_COMPILERS, "auto|all|latency|flash|ram|none|anomaly", *Meaning))
+_QUOTED = r"\"[^\"]*\"|'[^']*'"
+_VALUE = rf"{_QUOTED}|[^\s;()'\"`]*[\d=/_][^\s;()'\"`]*|[A-Z]{{2,}}[\w.]*|(?:{_WORDS})\b"
+# So is any word in a message that begins like ``--signature encode: there is none``.
+_SUBJECT = re.compile(r"^(--[a-z-]+) ([^\s'\"]+): ")
 _TOKEN = re.compile(
     r"(?P<command>['`]tinymlaas [^'`]*['`])"  # a command to type stays a command
     r"|(?<![\w'\"/-])--export (?P<system>[a-z][a-z0-9-]*)"
@@ -49,7 +54,10 @@ class OptionSyntax:
 
         Other flags stay, since only the command line has them.
         """
-        text = _TOKEN.sub(lambda found: self._rewrite_option(found, parameters), message)
+        text = str(message)
+        if (subject := _SUBJECT.match(text)) and subject[1] in _NAMES:
+            text = f'{subject[1]} "{subject[2]}": {text[subject.end() :]}'
+        text = _TOKEN.sub(lambda found: self._rewrite_option(found, parameters), text)
         return with_text(message, text)
 
     def _rewrite_option(self, found: re.Match[str], parameters: Collection[str]) -> str:
@@ -69,9 +77,14 @@ class OptionSyntax:
         value = given.rstrip(".,:")
         if not value:
             return f"`{name}`{separator}"
+        rest = given.removeprefix(value)
+        if re.fullmatch(_QUOTED, value):
+            value = value[1:-1]
         quote = "" if re.fullmatch(r"\d+(\.\d+)?", value) else self.quote
+        if " " in value:  # or the reader cannot see where it ends
+            quote = '"'
         written = (self.has_objects and _OBJECTS.get((name, value))) or f"{quote}{value}{quote}"
-        return f"{name}={written}{given.removeprefix(value)}{separator}"
+        return f"{name}={written}{rest}{separator}"
 
 
 PYTHON = OptionSyntax('"', "True", has_objects=True)

@@ -5,11 +5,13 @@ from unittest.mock import Mock
 import pytest
 
 import tinymlaas
+from tests.unit.project.project import ROOT
 from tinymlaas.client.gate.config import ModelEntry
 from tinymlaas.client.orders import make_farm_order
 from tinymlaas.client.python_interface import with_cli_flags
 from tinymlaas.contract.compressed_modules import suggest_compressing
 from tinymlaas.contract.errors import UsageError
+from tinymlaas.contract.evaluation import Meaning
 from tinymlaas.contract.spelling import HTTP, PYTHON, TOML
 
 
@@ -26,12 +28,38 @@ from tinymlaas.contract.spelling import HTTP, PYTHON, TOML
         ("for its tools (--export esp-idf)", 'for its tools (module.export("esp-idf"))'),
         ("--labels has 3 names", "`classes` has 3 names"),
         ("use --compiler native, or --shape x=1,2.", 'use compiler="native", or shapes="x=1,2".'),
+        ("give --meaning logits", 'give meanings="logits"'),
+        ("--meaning says otherwise", "`meanings` says otherwise"),
+        ('give --columns "a b,c", or --first', 'give columns="a b,c", or first=True'),
+        ("give --columns the headings", "give `columns` the headings"),
+        ("choose with --signature serving_default.", 'choose with signature="serving_default".'),
+        ("--signature encode: there is none", 'signature="encode": there is none'),
+        ("--name 'a b': write letters", 'name="a b": write letters'),
+        ("needs --compiler tflm or emx", 'needs compiler="tflm" or emx'),
+        ("--gdb local: no answer", None),
         ("see 'tinymlaas compile M --first', --probe or --gdb 1 --yes", None),
         ("no input '--data' in a--data or dir/--data", None),
     ],
 )
 def test_messages_spell_options_as_python_keywords(message, python):
     assert PYTHON(message) == (python or message)
+
+
+@pytest.mark.parametrize("meaning", Meaning)
+def test_every_meaning_is_spelt_as_a_value(meaning):
+    assert PYTHON(f"--meaning {meaning} settles it") == f'meanings="{meaning}" settles it'
+
+
+@pytest.mark.parametrize(
+    "name",
+    sorted(
+        file.parent.name.replace("_", "-")
+        for file in ROOT.glob("workers/compilers/*/*.py")
+        if file.stem in ("plugin", "__main__")
+    ),
+)
+def test_every_compiler_is_spelt_as_a_value(name):
+    assert PYTHON(f"use --compiler {name}") == f'use compiler="{name}"'
 
 
 def test_messages_spell_options_for_http_and_toml():
