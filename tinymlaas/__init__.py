@@ -10,9 +10,9 @@ from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
     from tinymlaas.broker.errors import BrokerBlocked, BrokerError, BrokerUnavailable
-    from tinymlaas.client.client import Client, Job
+    from tinymlaas.client.client import Client
     from tinymlaas.client.compilation import compile
-    from tinymlaas.client.compiled_model import CompiledModel
+    from tinymlaas.client.compiled_model import CompiledModel, load
     from tinymlaas.client.detect.evaluation import evaluate_detector
     from tinymlaas.client.errors import (
         FarmBusy,
@@ -31,6 +31,7 @@ if TYPE_CHECKING:
     from tinymlaas.client.features.training_files import write_features
     from tinymlaas.client.fleet import Fleet
     from tinymlaas.client.http.client import HttpClient
+    from tinymlaas.client.job_client import Job, JobClient
     from tinymlaas.client.modules import run_samples
     from tinymlaas.client.outputs.exporting import Export
     from tinymlaas.contract.activations import Activations
@@ -74,8 +75,8 @@ if TYPE_CHECKING:
 __version__ = "0.3.0"
 
 __all__ = [
-    "compile", "run_samples", "evaluate_detector", "Client", "HttpClient", "Job", "Fleet",
-    "Progress",
+    "compile", "load", "run_samples", "evaluate_detector", "Client", "HttpClient", "JobClient",
+    "Job", "Fleet", "Progress",
     # What is asked for
     "Options", "Objective", "Activations", "Race", "Limits", "DeviceProfile", "RolloutPlan",
     # Features
@@ -98,7 +99,8 @@ _MODULES = (
     *(f"contract.{name}" for name in ("errors", "codes", "options", "progress", "report", "race")),
     *(f"contract.{name}" for name in ("device", "messages", "job_status", "fleet", "detection")),
     *("storage.port", "broker.errors"),
-    *(f"client.{name}" for name in ("errors", "client", "compilation", "http.client")),
+    *(f"client.{name}" for name in ("errors", "client", "compiled_model", "compilation")),
+    "client.http.client",
     *("client.fleet", "client.modules", "client.detect.evaluation", "client.outputs.exporting"),
 )
 _OF_FEATURES = (

@@ -33,8 +33,8 @@ from tinymlaas.system.inputs import read_input
 
 if TYPE_CHECKING:
     from tinymlaas.client import Client
-    from tinymlaas.client.client import JobClient
     from tinymlaas.client.http.client import HttpClient
+    from tinymlaas.client.job_client import JobClient
     from tinymlaas.contract.device import DeviceProfile
     from tinymlaas.contract.job_status import JobStatus
 
@@ -66,7 +66,6 @@ def submit(
     as_json: JsonOption = False,
 ) -> None:
     """Submit a model to a farm; print the job's id without waiting."""
-    from tinymlaas.client import Client
     from tinymlaas.client.python_interface import with_cli_flags
     from tinymlaas.models.samples.zipped_folders import is_folder_or_zipped
 
@@ -84,8 +83,7 @@ def submit(
         if wait:
             _follow_job(output, client, job.id, quiet=as_json, details=details)
             return
-        if isinstance(client, Client):  # the HTTP API has checked it
-            client.check(job.id)
+        client.check(job.id)
         if as_json:
             from tinymlaas.contract.job_status import Submitted
 

@@ -2,7 +2,7 @@
 
 from typing import TYPE_CHECKING
 
-from tinymlaas.client.client import Client, Job
+from tinymlaas.client.client import Client
 from tinymlaas.client.errors import (
     FarmBusy,
     FarmUnavailable,
@@ -15,6 +15,7 @@ from tinymlaas.client.errors import (
     UnknownJob,
     UnknownRollout,
 )
+from tinymlaas.client.job_client import Job
 from tinymlaas.contract.job_status import FetchedModule, JobStatus
 
 if TYPE_CHECKING:

@@ -6,12 +6,13 @@ import contextlib
 import time
 import uuid
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from dataclasses import dataclass, field, replace
+from dataclasses import replace
 from datetime import UTC, datetime
 from pathlib import Path
-from typing import TYPE_CHECKING, Protocol, Unpack
+from typing import TYPE_CHECKING, Unpack
 
 from tinymlaas.client.errors import NoScheduler, NotFinished, Refused
+from tinymlaas.client.job_client import PATIENCE_SECONDS, Job, JobClient
 from tinymlaas.client.jobs import job_lists, job_replay, module_download
 from tinymlaas.client.jobs.access import SOURCE, Farm, JobAccess
 from tinymlaas.client.jobs.events import EventKey, is_refusal
@@ -58,61 +59,11 @@ if TYPE_CHECKING:
     from tinymlaas.client.fleet import Fleet
     from tinymlaas.client.pins import Pins
 
-PATIENCE_SECONDS = 30.0
 _ANSWER_SECONDS = 5.0
 _SOON_SECONDS = 0.5
 
 
-class JobClient(Protocol):
-    """The methods that a `Job` needs from the client that submitted it; see `Client`."""
-
-    def status(self, job_id: str) -> JobStatus:
-        """Return a compile job's current status."""
-
-    def watch(self, job_id: str, timeout: float | None = None) -> Iterator[JobStatus]:
-        """Yield a compile job's status whenever it changes, until the job has ended."""
-
-    def result(self, job_id: str, timeout: float | None = None) -> JobStatus:
-        """Wait for a compile job to end, and return its final status."""
-
-    def cancel(self, job_id: str) -> JobStatus:
-        """Cancel a compile job, and return its final status."""
-
-    def fetch(
-        self, job_id: str, directory: Path | str, key: Path | bytes | None = None
-    ) -> FetchedModule:
-        """Download a job's compiled module into `directory`."""
-
-
-@dataclass(frozen=True)
-class Job:
-    """A handle on a submitted compile job, with the client's methods for that job."""
-
-    id: str
-    client: JobClient = field(repr=False, compare=False)
-
-    def status(self) -> JobStatus:
-        """Return this job's current status; see `Client.status`."""
-        return self.client.status(self.id)
-
-    def watch(self, timeout: float | None = None) -> Iterator[JobStatus]:
-        """Yield this job's status whenever it changes; see `Client.watch`."""
-        return self.client.watch(self.id, timeout)
-
-    def result(self, timeout: float | None = None) -> JobStatus:
-        """Wait for this job to end, and return its final status; see `Client.result`."""
-        return self.client.result(self.id, timeout)
-
-    def cancel(self) -> JobStatus:
-        """Cancel this job; see `Client.cancel`."""
-        return self.client.cancel(self.id)
-
-    def fetch(self, directory: Path | str, key: Path | bytes | None = None) -> FetchedModule:
-        """Download this job's compiled module into `directory`; see `Client.fetch`."""
-        return self.client.fetch(self.id, directory, key)
-
-
-class Client:
+class Client(JobClient):
     """Submits and follows one tenant's compile jobs on a farm. Thread-safe; reconnects by itself.
 
     Every method may raise `BrokerUnavailable` or `StoreUnavailable` (`error.retryable`) if RabbitMQ
@@ -174,10 +125,7 @@ class Client:
         self._farm = farm
         self._access = JobAccess(farm)
 
-    def __enter__(self) -> Client:
-        return self
-
-    def __exit__(self, kind: type[BaseException] | None, *_: object) -> None:
+    def __exit__(self, kind: type[BaseException] | None = None, *_: object) -> None:
         self._access.connection.close(wait=kind is None or issubclass(kind, Exception))
 
     def close(self) -> None:

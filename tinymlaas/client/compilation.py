@@ -11,7 +11,12 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Unpack
 
 from tinymlaas.client.client import Client
-from tinymlaas.client.compiled_model import CompiledModel, JobRecord, load_compiled_model
+from tinymlaas.client.compiled_model import (
+    CompiledModel,
+    JobRecord,
+    load_compiled_model,
+    to_compile_result,
+)
 from tinymlaas.client.errors import FarmUnavailable
 from tinymlaas.client.inputs.model_files import ModelFile
 from tinymlaas.client.jobs import module_download
@@ -38,7 +43,6 @@ from tinymlaas.contract.report import (
     ResultStatus,
     name_of,
 )
-from tinymlaas.contract.text import path_text
 from tinymlaas.models.user_files.excerpts import UserFile
 from tinymlaas.settings import Settings, api_url, from_environment
 from tinymlaas.settings.sandbox import has_job_runner, is_disabled, require_job_runner
@@ -56,7 +60,6 @@ HERE = "none"
 _FARM_OUTAGE_SECONDS = 120.0  # for which a farm may be away while it has our job, as for a restart
 _CANCEL_SECONDS = 2.0
 _FARM = "farm"
-_STATUS = {JobState.DONE: ResultStatus.DONE, JobState.REJECTED: ResultStatus.REJECTED}
 
 
 @dataclass(frozen=True)
@@ -336,7 +339,7 @@ class _CompileSteps:
         order: CompileOrder | None,
         job_id: str | None = None,
     ) -> CompileOutcome:
-        result = _to_compile_result(status, module, self._file)
+        result = to_compile_result(status, module, self._file)
         if isinstance(self.model, ModelFile):
             result = result.with_compared_samples(self.model.compared_samples)
         warnings = result.quantisation.warnings if result.quantisation else ()
@@ -401,23 +404,6 @@ def _cancel_farm_job(farm: HttpClient, job_id: str) -> None:
     telling = threading.Thread(target=tell, name="cancel", daemon=True)
     telling.start()
     telling.join(_CANCEL_SECONDS)
-
-
-def _to_compile_result(status: JobStatus, module: str | None, model: Path | None) -> CompileResult:
-    """Convert a job's final status to a `CompileResult`; `module` is the written file's path."""
-    quantisation = status.quantisation
-    if quantisation is not None and model is not None:
-        quantisation = quantisation.model_copy(update={"model": path_text(model.name)})
-    return CompileResult(
-        status=_STATUS.get(status.status, ResultStatus.FAILED),
-        reasons=status.reasons,
-        module=module,
-        action_digest=status.action_digest,
-        chosen=status.chosen,
-        candidates=status.candidates,
-        quantisation=quantisation,
-        notes=status.notes,
-    )
 
 
 def _renaming_note(name: str) -> tuple[str, ...]:

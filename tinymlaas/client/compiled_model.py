@@ -1,35 +1,49 @@
-"""`CompiledModel`, which `tinymlaas.compile` returns: it displays, runs and exports a module."""
+"""`CompiledModel` displays, runs and exports a module; `tinymlaas.compile` and `load` return it."""
 
 from __future__ import annotations
 
 from dataclasses import dataclass, field
+from os import PathLike
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, Protocol, runtime_checkable
 
 from pydantic import PrivateAttr
 
 from tinymlaas.client.outputs.column_record import read_column_record
 from tinymlaas.client.outputs.delivery import check_report_path, write_file
+from tinymlaas.client.outputs.task_record import read_task_record
 from tinymlaas.client.python_interface import python_interface, warn
 from tinymlaas.contract.device import DeviceProfile
 from tinymlaas.contract.errors import UsageError
-from tinymlaas.contract.messages import CompileOrder
-from tinymlaas.contract.report import CandidateReport, CompileResult
+from tinymlaas.contract.evaluation import TaskName
+from tinymlaas.contract.job_status import FetchedModule, JobStatus
+from tinymlaas.contract.messages import CompileOrder, JobState
+from tinymlaas.contract.report import CandidateReport, CompileResult, ResultStatus
+from tinymlaas.contract.text import path_text
 from tinymlaas.module.archive import Archive, read_archive
 from tinymlaas.signing.provenance import envelope_name
-from tinymlaas.system.sandbox_choice import get_choice, use_sandbox
+from tinymlaas.system.sandbox_choice import get_choice, takes_choice, use_sandbox
+from tinymlaas.targets.speed import with_estimated_time
 
 if TYPE_CHECKING:
-    from tinymlaas.client.http.client import HttpClient
     from tinymlaas.client.outputs.exporting import Export
     from tinymlaas.client.reports.module_display import ModuleDisplay
 
+_STATUS = {JobState.DONE: ResultStatus.DONE, JobState.REJECTED: ResultStatus.REJECTED}
 _ESTIMATOR_METHODS = {
     "predict_proba": 'call predict(X, output="probabilities")',
     "decision_function": "call predict(X, output=…) with the name or number of the scores' output",
     "transform": "call predict(X)",
     "score": "compile with data=(X, y), and read report.accuracy or summary()",
 }
+
+
+@runtime_checkable
+class ReportingFarm(Protocol):
+    """A client of a farm that renders the reports of its jobs."""
+
+    def report(self, job_id: str) -> bytes:
+        """Return a finished job's report, a page of HTML."""
 
 
 @dataclass(frozen=True)
@@ -43,11 +57,11 @@ class JobRecord:
     order: CompileOrder
     typed: dict[str, Any]
     layer_names: dict[str, str]
-    farm: HttpClient | None = None
+    farm: ReportingFarm | None = None
     job_id: str | None = None
 
-    def render_report(self) -> bytes:
-        """Return the job's report as an HTML page."""
+    def render_report(self, archive: Archive | None = None) -> bytes:
+        """Return the job's report as an HTML page; the local store may lack its `archive`."""
         from tinymlaas.client.reports.page import render_report
         from tinymlaas.settings import from_environment
         from tinymlaas.storage.directory import DirectoryStore
@@ -57,7 +71,7 @@ class JobRecord:
             return self.farm.report(self.job_id)
         store = DirectoryStore(from_environment().store)
         return render_report(
-            self.result, self.order, store, LOCAL_POOL, self.typed, self.layer_names
+            self.result, self.order, store, LOCAL_POOL, self.typed, self.layer_names, archive
         )
 
     def __reduce__(self) -> tuple[Any, ...]:
@@ -68,21 +82,30 @@ class JobRecord:
 class ModuleReport(CandidateReport):
     """The `CandidateReport` of a compiled module. Calling it writes the job's HTML report."""
 
-    _job: JobRecord = PrivateAttr()
+    _job: JobRecord | None = PrivateAttr()
     _module: Path = PrivateAttr()
+    _archive: Archive = PrivateAttr()
 
     @classmethod
-    def _of_job(cls, chosen: CandidateReport, job: JobRecord, module: Path) -> ModuleReport:
+    def _of_job(
+        cls, chosen: CandidateReport, job: JobRecord | None, module: Path, archive: Archive
+    ) -> ModuleReport:
         made = cls.model_construct(chosen.model_fields_set, **dict(chosen))
-        made._job, made._module = job, module
+        made._job, made._module, made._archive = job, module, archive
         return made
 
     @python_interface
     def __call__(self, file: Path | str | None = None) -> Path:
         """Write the HTML report into `file`, by default beside the module; return its path."""
+        if self._job is None:
+            raise UsageError(
+                "the report is about a job, and a module's file does not hold that: get the module "
+                "from tinymlaas.compile or from a job's `load`, or print its summary()"
+            )
         path = self._module.with_suffix(".html") if file is None else Path(file)
         check_report_path(path, "file")
-        write_file(path, self._job.render_report())
+        # One that an earlier version has pickled has no archive.
+        write_file(path, self._job.render_report(getattr(self, "_archive", None)))
         return path
 
     def __eq__(self, other: object) -> bool:
@@ -114,11 +137,13 @@ class _Content:
     """A module as it was compiled. Its file may be replaced, as when a cell is run again."""
 
     archive: Archive = field(repr=False)
-    board: DeviceProfile
+    board: DeviceProfile | None
     folder: Path
     headings: tuple[str, ...]
     layer_names: dict[str, str]
     sandbox: bool | None
+    task: TaskName | None = None
+    has_job: bool = True
 
 
 @dataclass(frozen=True)
@@ -167,7 +192,9 @@ class CompiledModel:
                 output=output,
                 sequence=sequence,
                 headings=content.headings,
-                task=next((each.outputs[0].task for each in evaluations if each.outputs), None),
+                task=next(
+                    (each.outputs[0].task for each in evaluations if each.outputs), content.task
+                ),
             )
         warn(remarks, stacklevel=3)
         return answers
@@ -241,26 +268,124 @@ class CompiledModel:
             content.board,
             content.archive,
             content.layer_names,
+            has_job=content.has_job,
         )
 
     def _require_content(self) -> _Content:
         if self._content is None:
-            raise UsageError("this object does not hold its module: get one from tinymlaas.compile")
+            raise UsageError("this object does not hold its module: get one from tinymlaas.load")
         return self._content
+
+
+@python_interface
+@takes_choice
+def load(
+    path: Path | str,
+    *,
+    key: Path | str | None = None,
+    board: str | None = None,
+    sandbox: bool | None = None,
+) -> CompiledModel:
+    """Check the signature of the module at `path`, and return it as `compile` did.
+
+    Its figures are those in the file, so it lacks the job's accuracy, other candidates and report.
+
+    Args:
+        path: The module's archive, with its provenance beside it.
+        key: The file of the public key to trust. By default the keyring that TINYMLAAS_KEYRING
+            names, or else your own keys and those of the farms that you have used.
+        board: The board whose time is shown; by default the one that it was compiled for.
+        sandbox: As for `compile`; it holds for the module's `predict` and `export`.
+
+    Raises:
+        UsageError: the file is missing or is no module, or `board` has another core.
+        VerificationError: no trusted key has signed the module, or it was changed.
+    """
+    from tinymlaas.client.modules import verify
+    from tinymlaas.client.running.profiles import board_of
+
+    for name, value in (("path", path), ("key", key or "")):
+        if not isinstance(value, str | PathLike):
+            raise UsageError(f"`{name}` is a file's path, not of the type {type(value).__name__}")
+    file = Path(path)
+    checked = verify(file, None if key is None else Path(key))
+    archive = checked.archive
+    profile = board_of(archive, file, None if board is None else str(board))
+    report = checked.report()
+    result = CompileResult(
+        status=ResultStatus.DONE,
+        module=str(file),
+        action_digest=report.action_digest,
+        chosen=0,
+        candidates=(report if profile is None else with_estimated_time(report, profile),),
+    )
+    remarks = checked.remarks
+    if profile is None:
+        remarks += ("the module's board is not known, so neither is its time: give --board",)
+    return _hold_module(archive, result, profile, remarks, None)
 
 
 def load_compiled_model(
     job: JobRecord, board: DeviceProfile, remarks: tuple[str, ...]
 ) -> CompiledModel:
     """Return the module that `job` has just written, after its signature was verified."""
-    result = job.result
+    archive = read_archive(Path(job.result.module or "").read_bytes())
+    return _hold_module(archive, job.result, board, remarks, job)
+
+
+def load_fetched_module(
+    fetched: FetchedModule, status: JobStatus, order: CompileOrder | None, client: object
+) -> CompiledModel:
+    """Return the module that `client` has just fetched and verified, with its job's figures."""
+    from tinymlaas.client.running.profiles import board_of
+
+    path, result = Path(fetched.module), to_compile_result(status, fetched.module, None)
+    archive = read_archive(path.read_bytes())
+    farm = client if isinstance(client, ReportingFarm) else None
+    job = None if order is None else JobRecord(result, order, {}, {}, farm, status.job_id)
+    board = (order and order.device) or board_of(archive, path)
+    warnings = result.quantisation.warnings if result.quantisation else ()
+    remarks = tuple(dict.fromkeys((*result.notes, *warnings)))
+    return _hold_module(archive, result, board, remarks, job)
+
+
+def _hold_module(
+    archive: Archive,
+    result: CompileResult,
+    board: DeviceProfile | None,
+    remarks: tuple[str, ...],
+    job: JobRecord | None,
+) -> CompiledModel:
     assert result.module is not None and result.chosen is not None  # noqa: S101, PT018 - the caller has asked
     path = Path(result.module)
-    archive = read_archive(path.read_bytes())
-    headings = read_column_record(archive, path)
+    task = read_task_record(archive, path)
     content = _Content(
-        archive, board, path.parent.absolute(), headings, job.layer_names, get_choice()
+        archive=archive,
+        board=board,
+        folder=path.parent.absolute(),
+        headings=read_column_record(archive, path),
+        layer_names=job.layer_names if job else {},
+        sandbox=get_choice(),
+        task=task.task if task else None,
+        has_job=job is not None,
     )
-    report = ModuleReport._of_job(result.candidates[result.chosen], job, path.absolute())
+    report = ModuleReport._of_job(result.candidates[result.chosen], job, path.absolute(), archive)
     beside = path.with_name(envelope_name(path.name))
     return CompiledModel(path, beside, report, result, remarks, _content=content)
+
+
+def to_compile_result(status: JobStatus, module: str | None, model: Path | None) -> CompileResult:
+    """Convert a job's final status to a `CompileResult`; `module` is the written file's path."""
+    quantisation = status.quantisation
+    if quantisation is not None and model is not None:
+        quantisation = quantisation.model_copy(update={"model": path_text(model.name)})
+    return CompileResult(
+        status=_STATUS.get(status.status, ResultStatus.FAILED),
+        reasons=status.reasons,
+        module=module,
+        action_digest=status.action_digest,
+        chosen=status.chosen,
+        candidates=status.candidates,
+        quantisation=quantisation,
+        notes=status.notes,
+    )

@@ -24,8 +24,9 @@ from tinymlaas.contract.evaluation import Evaluation, MetricName
 from tinymlaas.contract.export_check import ExportCheck
 from tinymlaas.contract.manifest import Verification
 from tinymlaas.contract.options import Options, Samples
+from tinymlaas.contract.own_arithmetic import read_own_arithmetic
 from tinymlaas.contract.progress import Progress, Silent
-from tinymlaas.contract.report import FileRun, RunReport
+from tinymlaas.contract.report import CandidateReport, FileRun, RunReport
 from tinymlaas.contract.stream import Detector
 from tinymlaas.contract.tensors import TensorSpec
 from tinymlaas.contract.wire import parse_stored
@@ -38,6 +39,8 @@ from tinymlaas.models.samples.labels import class_warning, predictions
 from tinymlaas.models.samples.python_objects import pack_samples
 from tinymlaas.module.archive import Archive
 from tinymlaas.module.archive_layout import write_to_new_folder
+from tinymlaas.module.figures import report_module
+from tinymlaas.module.image_layers import read_cycle_counts
 from tinymlaas.module.stored_zip import MAX_ARCHIVE_BYTES
 from tinymlaas.settings import Settings, from_environment
 from tinymlaas.settings.sandbox import configure_sandbox, is_disabled
@@ -96,6 +99,17 @@ class CheckedModule:
         """How the model was compared with its framework; None if the module does not record it."""
         coverage = _read_coverage(self.archive)
         return coverage.export if coverage else None
+
+    def report(self) -> CandidateReport:
+        """Return the module's sizes, work and errors, as its build has reported them."""
+        archive = self.archive
+        report = report_module(
+            archive.manifest,
+            read_cycle_counts(archive),
+            _read_coverage(archive),
+            read_own_arithmetic(archive.members),
+        )
+        return report.model_copy(update={"module_digest": archive.digest})
 
 
 @dataclass(frozen=True)

@@ -15,11 +15,10 @@ from tinymlaas.contract.compiler import Estimate
 from tinymlaas.contract.digest import sha256
 from tinymlaas.contract.errors import DoesNotFit, Failure, Rejection, VerificationError
 from tinymlaas.contract.jobs import CandidateJob, Outcome
-from tinymlaas.contract.manifest import Footprint, Level
 from tinymlaas.contract.progress import Progress
 from tinymlaas.contract.report import CandidateReport, CandidateStatus
-from tinymlaas.contract.stand_in import OTHER_CORE
 from tinymlaas.models.user_files.excerpts import UserFile
+from tinymlaas.module.figures import footprint_fields, report_module
 from tinymlaas.signing import dsse
 from tinymlaas.signing.keys import PublicKey, Signer
 from tinymlaas.signing.provenance import (
@@ -279,7 +278,7 @@ def _size_report(
     from tinymlaas.toolchain.footprint import ModuleDoesNotFit
     from tinymlaas.workers.build.vendor_chip import ChipTooSmall, find_chip
 
-    numbers = _footprint_fields(error.footprint) if isinstance(error, ModuleDoesNotFit) else {}
+    numbers = footprint_fields(error.footprint) if isinstance(error, ModuleDoesNotFit) else {}
     if isinstance(error, ChipTooSmall):
         compiled = error.compiled
         numbers = {"chip": find_chip(job.task, compiled, None), "own_memory": compiled.own_memory}
@@ -296,42 +295,17 @@ def _estimate_fields(estimate: Estimate | None) -> dict[str, object]:
 
 
 def _make_report(job: CandidateJob, product: BuiltModule, digest: str) -> CandidateReport:
-    found = product.manifest.verification
-    reasons = (Message(product.remark, "candidate-note"),) if product.remark else ()
-    on_host = found is not None and found.level is Level.HOST  # not measured on the module itself
-    unproven = found is None or on_host or found.machine == OTHER_CORE or product.own_arithmetic
-    status = CandidateStatus.BUILT if unproven else CandidateStatus.VERIFIED
-    numbers = {**_footprint_fields(product.manifest.footprint), "module_digest": digest}
-    numbers |= {"chip": product.manifest.chip, "own_memory": product.own_memory}
-    numbers |= {"anomaly_threshold": product.threshold, "own_arithmetic": product.own_arithmetic}
-    if found is not None:
-        numbers |= {
-            "instructions": found.instructions,
-            "work": product.work and product.work.total,
-            "long_steps": product.work.long_steps if product.work else (),
+    report = report_module(product.manifest, product.work, product.coverage, product.own_arithmetic)
+    return report.model_copy(
+        update={
+            "compiler": job.compiler,
+            "kernels": job.task.kernels,
+            "options": job.task.options,
+            "reasons": (Message(product.remark, "candidate-note"),) if product.remark else (),
+            "module_digest": digest,
+            "sandbox": sandbox.sandbox_kind(),
+            "own_memory": product.own_memory,
+            "anomaly_threshold": product.threshold,
             "sample_work": product.sample_work,
-            "max_abs_error": found.numerics.max_abs_error,
-            "max_rel_error": found.numerics.max_rel_error,
-            "bit_exact": found.numerics.bit_exact,
-            "machine": found.machine,
-            "level": found.level,
-            "coverage": product.coverage,
         }
-    if on_host and not job.task.target.accelerator:  # the sizes would leave out the interpreter
-        numbers |= {"flash_bytes": None, "ram_bytes": None, "sections": (), "regions": ()}
-    return _basic_report(job, status, reasons).model_copy(update=numbers)
-
-
-def _footprint_fields(footprint: Footprint) -> dict[str, object]:
-    ran = footprint.stack_bytes is not None and footprint.level is Level.LINKED
-    return {
-        "flash_bytes": footprint.flash_bytes,
-        "ram_bytes": footprint.ram_bytes,
-        "stack_bytes": footprint.stack_bytes,
-        "arena_bytes": footprint.arena_bytes,
-        "sections": footprint.sections,
-        "regions": footprint.regions,
-        # Only a run measures the stack. For a run on the host see `_make_report`.
-        "level": Level.SIMULATED if ran else footprint.level,
-        "size_level": footprint.level,
-    }
+    )

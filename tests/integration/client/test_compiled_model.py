@@ -7,6 +7,7 @@ import os
 import pickle
 import pty
 import re
+import shutil
 import subprocess
 import sys
 from collections.abc import Iterator
@@ -20,6 +21,7 @@ from onnx import TensorProto, helper, numpy_helper
 import tinymlaas
 from tests.integration.cli.runner import Cli
 from tinymlaas.sandbox.namespace_rights import no_sandbox_error
+from tinymlaas.signing.keys import LocalSigner
 
 pytest.importorskip("skl2onnx", reason="skl2onnx (extra dev) is not installed")
 import pandas as pd
@@ -235,6 +237,80 @@ def test_export_writes_what_the_command_writes(network, home, tmp_path):
     assert "and clang may give much slower code than gcc did" in readme
     with pytest.raises(tinymlaas.UsageError, match="no export format 'make'"):
         network.export("make")
+
+
+def copy_module(module: tinymlaas.CompiledModel, folder: Path) -> Path:
+    for file in module.path.parent.glob(f"{module.path.name}*"):
+        shutil.copy(file, folder)
+    return folder / module.path.name
+
+
+def test_a_loaded_module_displays_predicts_and_exports_as_it_did(network, tmp_path, monkeypatch):
+    monkeypatch.setenv("TINYMLAAS_STORE", str(tmp_path / "empty"))
+    loaded = tinymlaas.load(str(copy_module(network, tmp_path)))
+
+    with pytest.warns(UserWarning, match="in this order: speed, load, heat"):
+        answers = loaded.predict(REORDERED[CLEAR])
+    assert answers.tolist() == CLASSES[SCORES.argmax(1)][CLEAR].tolist()
+    same = {"flash_bytes", "ram_bytes", "regions", "status", "bit_exact", "module_digest"}
+    assert loaded.report.model_dump(include=same) == network.report.model_dump(include=same)
+    assert loaded.report.cycles == pytest.approx(network.report.cycles, rel=0.05)
+    shown, _ = DisplayFormatter().format(pickle.loads(pickle.dumps(loaded)))
+    assert f"yes, on {M4}" in shown["text/html"]
+    assert "verified bit for bit" in shown["text/plain"]
+    assert "not measured" not in shown["text/plain"], "only its job knows"
+    exports = loaded.export("arduino"), network.export("arduino", tmp_path / "before")
+    assert Path(exports[0].path).read_bytes() == Path(exports[1].path).read_bytes()
+    with pytest.raises(tinymlaas.UsageError, match="the report is about a job"):
+        loaded.report()
+
+
+def test_load_takes_the_time_from_the_board_that_is_given(network):
+    slower = tinymlaas.load(network.path, board="nucleo-f401re")
+    assert "at 84 MHz" in slower.summary()
+    assert slower.report.milliseconds > network.report.milliseconds
+    with pytest.raises(tinymlaas.UsageError, match="rpi-pico has a cortex-m0"):
+        tinymlaas.load(network.path, board="rpi-pico")
+
+
+def test_load_refuses_a_module_that_no_trusted_key_has_signed(network, home, tmp_path, monkeypatch):
+    path, key = copy_module(network, tmp_path), home.home / ".config/tinymlaas/development.pub"
+    monkeypatch.setenv("TINYMLAAS_KEYS", str(tmp_path / "no-keys"))
+    with pytest.raises(tinymlaas.Rejection, match="`key`"):
+        tinymlaas.load(path)
+    (tmp_path / "other.pub").write_bytes(LocalSigner.generate().public_key.pem)
+    with pytest.raises(tinymlaas.VerificationError, match="signed"):
+        tinymlaas.load(path, key=tmp_path / "other.pub")
+    assert tinymlaas.load(path, key=str(key)).report.checked
+
+    path.write_bytes(path.read_bytes().replace(b"net_invoke", b"net_invokE", 1))
+    with pytest.raises(tinymlaas.VerificationError, match="differs"):
+        tinymlaas.load(path, key=key)
+    path.with_name(network.provenance.name).unlink()
+    with pytest.raises(tinymlaas.VerificationError, match="not signed"):
+        tinymlaas.load(path, key=key)
+
+
+@pytest.mark.parametrize(
+    ("given", "message"),
+    [(b"PK", "`path` is a file's path"), ("absent.zip", "absent.zip"), (__file__, "not a module")],
+    ids=["bytes", "absent", "other"],
+)
+def test_load_refuses_what_is_no_module(given, message):
+    with pytest.raises(tinymlaas.UsageError, match=message):
+        tinymlaas.load(given)
+
+
+def test_a_job_gives_the_same_object_as_compile(network, tmp_path):
+    options = {"int8": True, "calibration": FRAME, "classes": list(CLASSES), "accept_loss": True}
+    with tinymlaas.Client.local() as client:
+        module = client.submit(make_network(), M4, name="net", **options, **NATIVE).load(tmp_path)
+        with pytest.raises(tinymlaas.NoModule, match="rejected"):
+            client.submit(b"no model", M4).load(tmp_path)
+    assert module.report.cycles == network.report.cycles
+    assert module.result.quantisation.activations == "int8"
+    assert module.predict(X[CLEAR]).tolist() == CLASSES[SCORES.argmax(1)][CLEAR].tolist()
+    assert MARKUP in Elements(module.report().read_text()).texts
 
 
 @pytest.mark.wide("text")

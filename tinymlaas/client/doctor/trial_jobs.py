@@ -10,10 +10,11 @@ from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, replace
 from enum import Enum
 
-from tinymlaas.client.client import Client, Job
+from tinymlaas.client.client import Client
 from tinymlaas.client.doctor import sample_model
 from tinymlaas.client.errors import FarmBusy, NotFinished
 from tinymlaas.client.http.client import HttpClient
+from tinymlaas.client.job_client import Job, JobClient
 from tinymlaas.client.jobs.module_download import Module, load
 from tinymlaas.client.jobs.timeouts import run_within
 from tinymlaas.client.python_interface import with_cli_flags
@@ -68,7 +69,7 @@ class Farm:
     `load` downloads a job's module and verifies it.
     """
 
-    client: Client | HttpClient
+    client: JobClient
     load: Callable[[JobStatus], Module]
     pools: tuple[str, ...]
     answer: str
@@ -194,8 +195,7 @@ class _PoolTester:
         Raises:
             Failure: time is up, or the job waits for the farm's operator; it is cancelled then.
         """
-        if isinstance(self._client, Client):  # the HTTP API has checked it
-            self._client.check(job.id)
+        self._client.check(job.id)
         while True:
             try:
                 status = job.status()

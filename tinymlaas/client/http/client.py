@@ -15,10 +15,10 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Unpack
 from urllib.parse import urlencode
 
-from tinymlaas.client.client import PATIENCE_SECONDS, Job
 from tinymlaas.client.errors import NoModule, Refused, UnknownJob
 from tinymlaas.client.http.events import follow
 from tinymlaas.client.http.requests import Body, Errors, Requests, multipart
+from tinymlaas.client.job_client import PATIENCE_SECONDS, Job, JobClient
 from tinymlaas.client.jobs import module_download
 from tinymlaas.client.jobs.access import checked_job_id
 from tinymlaas.client.jobs.trace_context import current_traceparent, is_valid_traceparent
@@ -56,7 +56,7 @@ _MAX_DEADLINE_SECONDS = 999_999  # that the API takes as a duration
 _APART = {"tenant", "model", "calibration", "data", "student", "deadline", "reply"}
 
 
-class HttpClient:
+class HttpClient(JobClient):
     """Submits and follows a tenant's compile jobs over HTTP, like `Client`. Thread-safe.
 
     Each method may raise `FarmUnavailable` (`error.retryable`), and `UsageError` for a wrong token.
@@ -83,12 +83,6 @@ class HttpClient:
         self._requests = Requests(url, token, patience)
         self._remarks: list[str] = []
         self._tenant: str | None = None
-
-    def __enter__(self) -> HttpClient:
-        return self
-
-    def __exit__(self, *_: object) -> None:
-        self.close()
 
     def close(self) -> None:
         """Do nothing, because the HTTP client keeps no connection open. Jobs keep running."""
@@ -183,6 +177,9 @@ class HttpClient:
         )
         self._tenant = self._requests.parse(answer, JobStatus).tenant
         return Job(job_id, self), order
+
+    def check(self, job_id: str) -> None:
+        """Do nothing, because over HTTP `submit` returns only when the farm has checked the job."""
 
     def status(self, job_id: str) -> JobStatus:
         """Return a compile job's current status; see `Client.status`."""

@@ -66,16 +66,23 @@ def describe_module(
     path: Path,
     result: CompileResult,
     remarks: Iterable[str],
-    board: DeviceProfile,
+    board: DeviceProfile | None,
     archive: Archive,
     layer_names: Mapping[str, str],
+    *,
+    has_job: bool,
 ) -> ModuleDisplay:
-    """Return what is shown of the module at `path`, which is the winner of `result`."""
+    """Return what is shown of the module at `path`, which is the winner of `result`.
+
+    Only one that `has_job` knows whether its accuracy was measured.
+    """
     facts = [
-        (label, PYTHON(text)) for label, text in summary.brief(result, board, archive.manifest)
+        (label, PYTHON(text))
+        for label, text in summary.brief(result, board, archive.manifest)
+        if has_job or label != "accuracy"
     ]
     facts += [("note", each) for each in summary.notes_to_show(remarks, details=False)]
-    profile = profile_of(archive, board)
+    profile = board and profile_of(archive, board)
     layers = _list_slowest_layers(rename_layers(profile, result, layer_names)) if profile else []
     omitted = len(profile.layers) - len(layers) if profile else 0
     verdict = result.candidates[result.chosen or 0].verdict

@@ -23,7 +23,7 @@ from tinymlaas.contract.messages import CompileOrder
 from tinymlaas.contract.report import CompileResult
 from tinymlaas.contract.tensors import TensorSpec
 from tinymlaas.models import class_names
-from tinymlaas.module.archive import read_archive
+from tinymlaas.module.archive import Archive, read_archive
 from tinymlaas.module.source_digest import service_digest
 from tinymlaas.signing import dsse
 from tinymlaas.storage import keys
@@ -43,11 +43,13 @@ def render_report(
     pool: str | None = None,
     typed: Mapping[str, Any] | None = None,
     layer_names: Mapping[str, str] | None = None,
+    archive: Archive | None = None,
 ) -> bytes:
     """Render a compile job's HTML report. Anything that `store` has lost is shown as missing.
 
     `pool` is the one that has measured the accuracy; by default the chosen compiler's. For `typed`
-    see `reproduce_order`, and for `layer_names` `rename_layers`.
+    see `reproduce_order`, and for `layer_names` `rename_layers`. The module's `archive` is by
+    default the store's.
 
     Raises:
         StoreError: the store cannot be read.
@@ -59,7 +61,7 @@ def render_report(
     outputs: Sequence[TensorSpec] = ()
     if chosen is not None and (digest := chosen.module_digest) is not None:
         with contextlib.suppress(ObjectNotFound):
-            archive = read_archive(store.get(keys.module_archive(digest)))
+            archive = archive or read_archive(store.get(keys.module_archive(digest)))
             facts["manifest"] = archive.manifest
             if profile := board and profile_of(archive, board):
                 facts["profile"] = rename_layers(profile, result, layer_names or {})

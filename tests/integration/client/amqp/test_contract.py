@@ -44,6 +44,14 @@ def client(
     configure_sandbox()
 
 
+def test_a_job_loads_its_module_and_writes_its_report(client: Client, tmp_path: Path) -> None:
+    job = submit(client, "loaded", 100)
+    module = job.load(tmp_path / "out", timeout=SECONDS)
+    assert module.result.candidates == job.status().candidates
+    assert "loaded" in module.summary()
+    assert module.report.module_digest in module.report().read_text()
+
+
 def test_a_model_goes_in_and_a_verified_module_comes_out(client: Client, tmp_path: Path) -> None:
     job = submit(client, "whole", 100)
     seen = list(job.watch(SECONDS))

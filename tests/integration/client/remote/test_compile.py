@@ -153,6 +153,13 @@ def test_python_api_compiles_on_a_farm_over_http(url: str, home: Path, given: Pa
     assert made.path.read_bytes() == (given / MODULE).read_bytes()
     with HttpClient(url, TOKEN) as farm:
         assert farm.submit(INT8, BOARD, job_id="mine", **asked).result().status == "done"
+        module = farm.load("mine", home / "loaded")
+        assert (module.report.ram_bytes, module.report.cycles) == (
+            made.report.ram_bytes,
+            made.report.cycles,
+        )
+        assert module.report().read_bytes() == farm.report("mine")
+        assert tinymlaas.load(module.path).report.module_digest == made.report.module_digest
         with pytest.raises(Refused, match="different request"):
             farm.submit(INT8, "rpi-pico", job_id="mine", **asked)
         with pytest.raises(UnknownJob):

@@ -1,0 +1,63 @@
+"""Turns what a module's archive says of its size, speed and errors into a candidate's report."""
+
+from __future__ import annotations
+
+from tinymlaas.contract.coverage import Coverage
+from tinymlaas.contract.manifest import Footprint, Level, ModuleManifest
+from tinymlaas.contract.own_arithmetic import OwnArithmetic
+from tinymlaas.contract.report import CandidateReport, CandidateStatus
+from tinymlaas.contract.stand_in import OTHER_CORE
+from tinymlaas.contract.timing import ModuleWork
+
+
+def report_module(
+    manifest: ModuleManifest,
+    work: ModuleWork | None,
+    coverage: Coverage | None,
+    own_arithmetic: OwnArithmetic | None,
+) -> CandidateReport:
+    """Return the report of a built module, without what only its job or its board knows."""
+    found = manifest.verification
+    on_host = found is not None and found.level is Level.HOST  # not measured on the module itself
+    unproven = found is None or on_host or found.machine == OTHER_CORE or own_arithmetic
+    report = CandidateReport(
+        compiler=manifest.compiler.name,
+        kernels=manifest.compiler.kernels,
+        options=manifest.compiler.options,
+        status=CandidateStatus.BUILT if unproven else CandidateStatus.VERIFIED,
+        action_digest=manifest.action_digest,
+        chip=manifest.chip,
+        own_arithmetic=own_arithmetic,
+    )
+    numbers = footprint_fields(manifest.footprint)
+    if found is not None:
+        numbers |= {
+            "instructions": found.instructions,
+            "work": work and work.total,
+            "long_steps": work.long_steps if work else (),
+            "max_abs_error": found.numerics.max_abs_error,
+            "max_rel_error": found.numerics.max_rel_error,
+            "bit_exact": found.numerics.bit_exact,
+            "machine": found.machine,
+            "level": found.level,
+            "coverage": coverage,
+        }
+    if on_host and not manifest.target.accelerator:  # the sizes would leave out the interpreter
+        numbers |= {"flash_bytes": None, "ram_bytes": None, "sections": (), "regions": ()}
+    return report.model_copy(update=numbers)
+
+
+def footprint_fields(footprint: Footprint) -> dict[str, object]:
+    """Return the fields of a `CandidateReport` that a linked module's sizes give."""
+    ran = footprint.stack_bytes is not None and footprint.level is Level.LINKED
+    return {
+        "flash_bytes": footprint.flash_bytes,
+        "ram_bytes": footprint.ram_bytes,
+        "stack_bytes": footprint.stack_bytes,
+        "arena_bytes": footprint.arena_bytes,
+        "sections": footprint.sections,
+        "regions": footprint.regions,
+        # Only a run measures the stack. For a run on the host see `report_module`.
+        "level": Level.SIMULATED if ran else footprint.level,
+        "size_level": footprint.level,
+    }
