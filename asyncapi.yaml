@@ -170,7 +170,9 @@ components:
         A queue whose name begins with reply., amq.gen- or tenant.<the sender's name>. (the last
         are private even if they are durable). A request or question may name it by the AMQP
         property reply_to instead, which may also be amq.rabbitmq.reply-to (direct reply-to). The
-        answer has the AMQP property correlation_id of the message that it answers.
+        answer has the AMQP property correlation_id of the message that it answers. A request whose
+        AMQP property expiration passes before a scheduler accepts it is answered only here, by a
+        `failed` with `retryafter`.
   messages:
     compile:
       name: tinymlaas.compile.request.v1

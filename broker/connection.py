@@ -10,10 +10,12 @@ from collections.abc import Iterator, Sequence
 from typing import Any
 
 from tinymlaas.broker.errors import BrokerError, wrap_errors
+from tinymlaas.broker.properties import decode_properties
 
 HEARTBEAT_SECONDS = 10  # the broker closes a connection that is silent for two intervals
 DEATH_HEADER = "x-death"  # RabbitMQ adds it to each message that it dead-letters
 _DEATH_FIELD = bytes([len(DEATH_HEADER)]) + DEATH_HEADER.encode()
+_CONTENT_HEADER = struct.Struct(">4xQ")  # class, weight, and the size of the body
 _SOCKET_SECONDS = 10.0
 _SMALL_FRAMES = 3  # method, header, and a body of at most 128 KiB
 _BLOCKED_SECONDS = 30.0
@@ -68,7 +70,7 @@ def parse_url_parameters(url: str, name: str) -> Any:
 
 @functools.cache
 def connection_class() -> Any:
-    """Return pika's connection, changed to drop message properties that it cannot decode.
+    """Return pika's connection, changed to drop each header that it cannot decode.
 
     Senders can set values that RabbitMQ accepts but pika cannot decode, such as a time in the year
     60,000. Pika would close the connection at each delivery of such a message. Whether a message
@@ -87,8 +89,12 @@ def connection_class() -> Any:
 
         def _read_frame(self) -> Any:
             end, found = self._decode_frame()
-            if isinstance(found, frame.Header) and _DEATH_FIELD in self._frame_buffer[:end]:
-                found.properties.headers = {DEATH_HEADER: None} | (found.properties.headers or {})
+            is_header = isinstance(found, frame.Header)
+            if is_header and (count := self._frame_buffer.count(_DEATH_FIELD, 0, end)):
+                headers = found.properties.headers or {}
+                # Of two fields with one name pika takes the last, which the sender has written.
+                record = headers.get(DEATH_HEADER) if count == 1 else None
+                found.properties.headers = headers | {DEATH_HEADER: record}
             return end, found
 
         def _decode_frame(self) -> Any:
@@ -98,9 +104,11 @@ def connection_class() -> Any:
                 kind, channel, size = struct.unpack_from(">BHL", self._frame_buffer)
                 if kind != spec.FRAME_HEADER:
                     raise
-                (body,) = struct.unpack_from(">Q", self._frame_buffer, spec.FRAME_HEADER_SIZE + 4)
-                end = spec.FRAME_HEADER_SIZE + size + spec.FRAME_END_SIZE
-                return end, frame.Header(channel, body, spec.BasicProperties())
+                start, end = spec.FRAME_HEADER_SIZE, spec.FRAME_HEADER_SIZE + size
+                (body,) = _CONTENT_HEADER.unpack_from(self._frame_buffer, start)
+                encoded = bytes(self._frame_buffer[start + _CONTENT_HEADER.size : end])
+                header = frame.Header(channel, body, decode_properties(encoded))
+                return end + spec.FRAME_END_SIZE, header
 
     return Connection
 

@@ -6,7 +6,7 @@ import logging
 import queue
 import threading
 from collections.abc import Callable, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import partial
 from typing import Any
 
@@ -17,6 +17,7 @@ from tinymlaas.contract.delivery import AckToken, Delivery
 
 _BACKLOG_BYTES = 16 * 1024 * 1024
 _BACKLOG_SECONDS = 3.0  # shorter than a heartbeat
+_FIRST_VERSION_WITH_OWN_DEATHS = 4
 _log = logging.getLogger(__name__)
 
 
@@ -28,7 +29,8 @@ class Subscription:
     `queue` is only its name in tokens.
 
     `sources` are the exchanges that clients publish to for this queue. If they are given, messages
-    that took another way are marked as `Delivery.forwarded`.
+    that took another way are marked as `Delivery.forwarded`. With `dead_letters`, the queue has
+    messages that were sent there, and have died in another queue since.
     """
 
     queue: str
@@ -36,6 +38,7 @@ class Subscription:
     exchange: str | None = None
     key: str = ""
     sources: tuple[str, ...] = ()
+    dead_letters: bool = False
 
 
 class Consumer(Reconnector):
@@ -66,7 +69,6 @@ class Consumer(Reconnector):
         self._begin: Callable[[], None] = lambda: None
         self._end: Callable[[], None] = lambda: None
         self._subscriptions = tuple(subscriptions)
-        self._sources = {each.queue: each.sources for each in subscriptions}
         self._lock = lock
         self._try: LockAttempt | None = None
         self._inbox: queue.SimpleQueue[Delivery | None] = queue.SimpleQueue()
@@ -135,6 +137,12 @@ class Consumer(Reconnector):
         """
         self.call_on_io_thread(partial(self._settle, token, "basic_nack", requeue=False))
 
+    def deliver_again(self, delivery: Delivery) -> None:
+        """Pass `delivery` to `deliver` once more, on the thread for that. This never blocks."""
+        with self._room:
+            self._backlog += len(delivery.body)
+        self._inbox.put(delivery)
+
     def _settle(self, token: AckToken, verb: str, **how: bool) -> None:
         if token.epoch == self.epoch and self._channel is not None and self._channel.is_open:
             getattr(self._channel, verb)(token.tag, **how)
@@ -202,19 +210,26 @@ class Consumer(Reconnector):
         headers = properties.headers or {}
         # On a first delivery the client has set this header, so it may hold anything.
         counted = headers.get("x-delivery-count", 0)
-        sources = self._sources.get(source)
-        self._wait_for_buffer_space(len(body))
-        self._inbox.put(
-            Delivery(
-                AckToken(source, self.epoch, method.delivery_tag),
-                body,
-                properties.reply_to,
-                _decode_name(method.routing_key),
-                _valid_correlation_id(properties.correlation_id),
-                max(counted if isinstance(counted, int) else 0, 1) if method.redelivered else 0,
-                _is_forwarded(method.exchange, headers, sources) if sources else False,
-            )
+        wanted = next(each for each in self._subscriptions if each.queue == source)
+        delivery = Delivery(
+            AckToken(source, self.epoch, method.delivery_tag),
+            body,
+            properties.reply_to,
+            _decode_name(method.routing_key),
+            _decode_correlation_id(properties.correlation_id),
+            max(counted if isinstance(counted, int) else 0, 1) if method.redelivered else 0,
+            bool(wanted.sources) and _is_forwarded(method.exchange, headers, wanted.sources),
+            expires=properties.expiration is not None,
         )
+        if wanted.dead_letters:
+            delivery = _as_first_sent(delivery, headers, wanted.sources, self._broker_version())
+        self._wait_for_buffer_space(len(body))
+        self._inbox.put(delivery)
+
+    def _broker_version(self) -> int:
+        """Return the major version of the RabbitMQ node, or 0 if it names none."""
+        major = str(self._connection.server_properties.get("version")).partition(".")[0]
+        return int(major) if major.isdecimal() else 0
 
     def _wait_for_buffer_space(self, size: int) -> None:
         """Wait until the buffer of undelivered messages has room, which slows RabbitMQ down.
@@ -269,9 +284,26 @@ def _is_forwarded(exchange: str, headers: Mapping[str, object], sources: Sequenc
     return exchange != "" and (exchange not in sources or DEATH_HEADER in headers)
 
 
-def _valid_correlation_id(sent: object) -> str | None:
-    """Return the correlation id that a client set, if it is a text that can be sent back."""
-    return sent if isinstance(sent, str) and len(sent.encode(errors="replace")) < 256 else None
+def _as_first_sent(
+    letter: Delivery, headers: Mapping[str, object], sources: Sequence[str], version: int
+) -> Delivery:
+    """Return a dead letter with its sender's routing key, if it has expired.
+
+    RabbitMQ records that key in the header x-death. Before `version` 4 it keeps a record that the
+    sender has written there itself, so the key proves nothing (rabbitmq-server pull 11339).
+    """
+    match headers.get(DEATH_HEADER):
+        case [{"reason": "expired", "exchange": exchange, "routing-keys": [str(key), *_]}, *others]:
+            checked = version >= _FIRST_VERSION_WITH_OWN_DEATHS and exchange in sources
+            return replace(
+                letter, routing_key=key, forwarded=bool(others) or not checked, expired=True
+            )
+    return letter
+
+
+def _decode_correlation_id(sent: str | bytes | None) -> str | None:
+    """Return a correlation id as text. `Publisher` sends a binary one back as it came."""
+    return sent.decode(errors="surrogateescape") if isinstance(sent, bytes) else sent
 
 
 def _decode_name(name: str | bytes) -> str:

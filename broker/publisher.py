@@ -198,12 +198,13 @@ class Publisher(Reconnector):
         if mandatory:
             self._sent[self._tag] = message.id
             self._on_the_way.add(message.id)
+        correlation = message.correlation_id
         properties = pika.BasicProperties(
             content_type=message.content_type,
             delivery_mode=2 if message.lasting else 1,
             message_id=message.id,
             reply_to=message.reply_to,
-            correlation_id=message.correlation_id,
+            correlation_id=correlation and correlation.encode(errors="surrogateescape"),
             headers=dict(message.headers) or None,
         )
         self._channel.basic_publish(

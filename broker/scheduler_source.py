@@ -2,24 +2,30 @@
 
 from __future__ import annotations
 
+import re
 import threading
 from collections import OrderedDict
 from collections.abc import Callable, Sequence
+from dataclasses import replace
 
 from tinymlaas.broker.consumer import Consumer, Subscription
 from tinymlaas.broker.farm_publisher import Observe, ignore_publish_outcome, observing
 from tinymlaas.broker.link import Reconnector
 from tinymlaas.broker.publisher import Message, Publisher
-from tinymlaas.broker.topology import Names
-from tinymlaas.contract.delivery import AckToken, Delivery
+from tinymlaas.broker.topology import COMPILE_KEY, Names
+from tinymlaas.contract.delivery import DIRECT_REPLY_TO, AckToken, Delivery
+from tinymlaas.contract.patterns import TENANT
 
 REQUESTS_AT_ONCE = 60_000  # unacknowledged at a time; further ones wait in the queue
 _CONTROL = 200
+_EXPIRED = 200
+_COPIES_AT_ONCE, _COPY_SECONDS = 32, 5.0  # the publisher also has results and tasks to send
 _OUTCOMES = 500
 _HEARTBEATS = 500
 # Recent bodies are kept to publish dead letters with their reason, but none larger than a request
 # may be: tenants can send as many as the broker takes.
 _BODIES, _BODIES_BYTES, _LETTER_BYTES = 256, 32 * 1024 * 1024, 1024 * 1024
+_REQUEST_KEY = re.compile(rf"{COMPILE_KEY}\.{TENANT}")
 
 
 class SchedulerSource:
@@ -48,6 +54,7 @@ class SchedulerSource:
         self._bodies: OrderedDict[AckToken, Delivery] = OrderedDict()
         self._bytes = 0  # of their bodies
         self._guard = threading.Lock()
+        self._copies = threading.Semaphore(_COPIES_AT_ONCE)
         of_clients = (self._names.requests,)
         subscriptions = [
             Subscription(self._names.control_queue, _CONTROL, sources=of_clients),
@@ -64,7 +71,10 @@ class SchedulerSource:
         # On a connection of their own: while the store is slow, requests wait, and heartbeats,
         # results and cancellations must not wait behind them.
         wanted = Subscription(self._names.compile_queue, requests_at_once, sources=of_clients)
-        self._requests = Consumer(url, "scheduler requests", [wanted], beside=self._control)
+        dead = Subscription(
+            self._names.expired_queue, _EXPIRED, sources=of_clients, dead_letters=True
+        )
+        self._requests = Consumer(url, "scheduler requests", [wanted, dead], beside=self._control)
 
     @property
     def links(self) -> dict[str, Reconnector]:
@@ -90,8 +100,14 @@ class SchedulerSource:
                 self._track_delivery(delivery)
             deliver(delivery)
 
+        def take_request(delivery: Delivery) -> None:
+            if delivery.token.source == self._names.expired_queue and not delivery.expired:
+                self._requests.ack(delivery.token)
+            elif not (delivery.expires and self._replace_by_lasting_copy(delivery)):
+                remembered(delivery)
+
         self._control.start(remembered, active, self._requests.disconnect_if_companion_lost)
-        self._requests.start(remembered)
+        self._requests.start(take_request)
 
     def stop(self) -> None:
         """Stop deliveries. Messages can be acknowledged until `close`."""
@@ -114,6 +130,9 @@ class SchedulerSource:
         If its body is no longer known, as it is old or large, or it cannot be published, the broker
         makes it a dead letter without the reason.
         """
+        if token.source == self._names.expired_queue:  # it is among the dead letters already
+            self.ack(token)
+            return
         delivery = self._pop_delivery(token)
         if delivery is None:
             self._consumer_for_token(token).reject(token)
@@ -129,6 +148,37 @@ class SchedulerSource:
 
         self._publisher.publish(letter, observing(self._observe, "dead_letter", confirmed))
 
+    def _replace_by_lasting_copy(self, request: Delivery) -> bool:
+        """Begin to queue a request again without its expiration; return False if that cannot be.
+
+        It stays unacknowledged until its job ends, and so would expire when the scheduler stops.
+        Without a copy it is delivered as it is, and is then answered as expired.
+        """
+        key, reply = request.routing_key or "", request.reply_to
+        if request.forwarded or not _REQUEST_KEY.fullmatch(key):  # a copy would vouch for its key
+            return False
+        if reply == DIRECT_REPLY_TO.rstrip("."):  # RabbitMQ would close our channel
+            return False
+        if len(request.body) > _LETTER_BYTES or not self._copies.acquire(timeout=_COPY_SECONDS):
+            return False
+
+        def confirmed(error: Exception | None) -> None:
+            self._copies.release()
+            if error is None:
+                self._requests.ack(request.token)
+            else:
+                self._requests.deliver_again(replace(request, expires=False))
+
+        copy = Message(
+            self._names.requests,
+            key,
+            request.body,
+            reply_to=reply,
+            correlation_id=request.correlation_id,
+        )
+        self._publisher.publish(copy, confirmed)
+        return True
+
     def _track_delivery(self, delivery: Delivery) -> None:
         with self._guard:
             self._bodies[delivery.token] = delivery
@@ -143,4 +193,5 @@ class SchedulerSource:
         return delivery
 
     def _consumer_for_token(self, token: AckToken) -> Consumer:
-        return self._requests if token.source == self._names.compile_queue else self._control
+        of_requests = token.source in (self._names.compile_queue, self._names.expired_queue)
+        return self._requests if of_requests else self._control

@@ -112,6 +112,11 @@ class Names:
         return f"{self.prefix}compile.requests"
 
     @property
+    def expired_queue(self) -> str:
+        """Queue of copies of the dead compile requests, so that expired ones are answered."""
+        return f"{self.prefix}compile.expired"
+
+    @property
     def control_queue(self) -> str:
         """Queue of job cancellations and status queries."""
         return f"{self.prefix}compile.control"
@@ -188,6 +193,12 @@ def topology(pools: Iterable[str], names: Names | None = None) -> Topology:
             _work_args(names.compile_queue, names, REQUEST_DELIVERIES, single=True),
         ),
         Queue(
+            names.expired_queue,
+            "dead compile requests, until the senders of expired ones are told",
+            # If it refused a letter, RabbitMQ would hold up the later ones.
+            dead_queue_args() | {"x-overflow": "drop-head"},
+        ),
+        Queue(
             names.control_queue,
             "cancellations and status questions",
             _work_args(names.control_queue, names, REQUEST_DELIVERIES, single=True),
@@ -226,6 +237,7 @@ def topology(pools: Iterable[str], names: Names | None = None) -> Topology:
         Binding(names.workers_exchange, names.outcome_queue, sender_routing_key("*", OUTCOME_KEY)),
         Binding(names.workers_exchange, names.heartbeat_queue, sender_routing_key("*", SEEN_KEY)),
         Binding(names.dead_exchange, names.dead_letters, "#"),
+        Binding(names.dead_exchange, names.expired_queue, names.compile_queue),
     )
     return Topology(exchanges, queues, bindings)
 

@@ -4,10 +4,12 @@ from __future__ import annotations
 
 import json
 import re
+import uuid
 from typing import Any
 
 from pydantic import TypeAdapter, ValidationError
 
+from tinymlaas.contract.codes import Code
 from tinymlaas.contract.delivery import (
     DIRECT_REPLY_TO,
     TENANT_QUEUES,
@@ -16,7 +18,9 @@ from tinymlaas.contract.delivery import (
     tenant_queue_prefix,
 )
 from tinymlaas.contract.digest import sha256
+from tinymlaas.contract.errors import InvalidBoard, UnknownBoard, UsageError
 from tinymlaas.contract.messages import (
+    CompileOrder,
     CompileRequested,
     JobEnd,
     JobEnded,
@@ -25,12 +29,15 @@ from tinymlaas.contract.messages import (
     ReplyQueue,
     TenantName,
 )
+from tinymlaas.contract.patterns import BOARD
 from tinymlaas.contract.wire import MalformedMessage, loads, parse
 from tinymlaas.scheduler.jobs import FarmJob
 from tinymlaas.scheduler.ports import Clock
+from tinymlaas.targets import catalog
 
 _UNKNOWN = "unknown"
 _MAX_ID_CHARS = 200
+_EXPIRED_RETRY_SECONDS = 1
 _REPLY: TypeAdapter[str] = TypeAdapter(ReplyQueue)
 # A process id and a key, both in base64 (`rabbit_direct_reply_to:compute_key_and_suffix_v2/1`).
 _DIRECT_REPLY = re.compile(re.escape(DIRECT_REPLY_TO) + r"[A-Za-z0-9+/=]{16,}\.[A-Za-z0-9+/=]{16,}")
@@ -75,12 +82,14 @@ def read_request(delivery: Delivery, clock: Clock) -> tuple[FarmJob, tuple[bytes
     """Return the job that a message asks for, and the files inside the message.
 
     Raises:
-        MalformedMessage: the message is not a valid request, or names another tenant than its
-            sender.
+        MalformedMessage: the message is not a valid request, names another tenant than its
+            sender, or has expired.
     """
+    if delivery.expired:
+        raise MalformedMessage(Code.REQUEST_EXPIRED())
     message = parse(delivery.body, CompileRequested)
     check_sender(delivery, message.data.tenant, "compile")
-    order = message.data.by_reference()
+    order = _with_resolved_board(message.data.by_reference())
     encoded = order.asked("reply")
     whole = not (order.deadline or order.device or order.labels is not None)  # the mark omits these
     mark = sha256(encoded)[:32] if whole else order.mark()
@@ -112,11 +121,30 @@ def read_request(delivery: Delivery, clock: Clock) -> tuple[FarmJob, tuple[bytes
     return job, tuple(inline)
 
 
+def _with_resolved_board(order: CompileOrder) -> CompileOrder:
+    """Return the order with its board's own name, or with the profile that is made for it.
+
+    Released clients read no other spelling in a job's record.
+
+    Raises:
+        MalformedMessage: the text means no board.
+    """
+    if order.board is None or re.fullmatch(BOARD, order.board):
+        return order
+    try:
+        found = catalog.find_by_name(order.board)
+    except (UnknownBoard, InvalidBoard, UsageError) as error:
+        raise MalformedMessage(*error.reasons) from None
+    if found.made:
+        return order.model_copy(update={"board": None, "device": found.profile})
+    return order.model_copy(update={"board": found.profile.name})
+
+
 def make_refusal(delivery: Delivery, reasons: tuple[str, ...]) -> tuple[Reply, JobEnded] | None:
     """Return the reply queue and the refusal for a malformed message, or None if no queue is named.
 
     Fields that can still be read are used if they are valid. `subject` repeats the id exactly as it
-    was sent.
+    was sent. A message that has expired is answered as by a busy farm: it may be sent again.
     """
     try:
         value = loads(delivery.body)
@@ -133,16 +161,19 @@ def make_refusal(delivery: Delivery, reasons: tuple[str, ...]) -> tuple[Reply, J
     end = JobEnd(
         tenant=_if_valid(_TENANT, data.get("tenant")) or _UNKNOWN,
         job_id=_if_valid(_JOB, whole.get("id")) or _UNKNOWN,
-        state=JobState.REJECTED,
+        state=JobState.FAILED if delivery.expired else JobState.REJECTED,
         reasons=reasons,
     )
     sent = whole.get("id")
     subject = str(sent).encode(errors="replace").decode() if isinstance(sent, str | int) else ""
+    # Receivers drop events whose id they know, and the next try may expire too.
+    suffix = f"-{uuid.uuid4().hex[:12]}" if delivery.expired else ""
     return reply, JobEnded(
-        id=f"refusal-{end.job_id}",
+        id=f"refusal-{end.job_id}{suffix}",
         source="tinymlaas/scheduler",
         subject=subject[:_MAX_ID_CHARS] or None,
         data=end,
+        retryafter=_EXPIRED_RETRY_SECONDS if delivery.expired else None,
     )
 
 

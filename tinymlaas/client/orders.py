@@ -277,9 +277,11 @@ def _board_order_fields(options: Options) -> dict[str, Any]:
     is_name = re.fullmatch(BOARD, options.board) is not None
     try:
         found = catalog.find(options.board, given)
-    except (UnknownBoard, InvalidBoard):
+    except (UnknownBoard, InvalidBoard) as error:
         if given.given_fields() or file_of(options.board):
             raise
+        if not is_name:
+            raise UsageError(*error.reasons) from None
         return {}  # the farm may know it
     if found.made or file_of(options.board):
         return {"board": None, "device": found.profile}

@@ -100,6 +100,10 @@ class Code(Enum):
     RATE_NOT_CHECKED = "the rate was not checked{against}, since {why}"
     COLUMNS_NOT_READ = "these columns were not read: {columns}"
     # Reasons
+    REQUEST_EXPIRED = (
+        "the request's AMQP expiration passed before a scheduler accepted it: send it again, with "
+        "a longer expiration or none"
+    )
     ESTIMATED_TOO_LARGE = "needs {needed} {memory} of {available} (estimated)"
     NO_CODE_GENERATOR = "no code generator for {core} (it has {known})"
     NO_SAMPLES_TO_JUDGE = (

@@ -45,6 +45,9 @@ class Delivery:
     broker checks the `routing_key` (`broker.topology.sender_routing_key`); it is None for a local
     message. `earlier` counts its previous, unacknowledged deliveries. A `forwarded` message came
     through another exchange or queue, so the broker has not checked its routing key.
+
+    A message that `expires` has the AMQP property ``expiration``. One that has `expired` is a dead
+    letter; its `routing_key` is the one that it was sent with.
     """
 
     token: AckToken
@@ -54,6 +57,8 @@ class Delivery:
     correlation_id: str | None = None
     earlier: int = 0
     forwarded: bool = False
+    expires: bool = False
+    expired: bool = False
 
     @property
     def sender(self) -> str | None:

@@ -37,7 +37,6 @@ from tinymlaas.contract.digest import Sha256, sha256
 from tinymlaas.contract.evaluation import EVERY_OUTPUT, Criteria, Meaning, Meanings
 from tinymlaas.contract.features import GivenFeatures
 from tinymlaas.contract.patterns import (
-    BOARD,
     COMPILER_CHOICE,
     JOB_ID,
     LABEL,
@@ -58,13 +57,13 @@ from tinymlaas.contract.wire_options import ORDER_OPTIONS, OrderOptions
 MAX_INLINE = 48 * 1024 - 1  # bytes of a file inside a message; larger ones are uploaded
 MAX_FILE_BYTES = 64 * 1024 * 1024  # limit for uploaded files
 _INLINE_CHARACTERS = 4 * (MAX_INLINE // 3 + 1)
+_MAX_BOARD_CHARS = 64
 LOWEST, HIGHEST = 0, 9
 
 TenantName = Annotated[str, Field(pattern=rf"^{TENANT}$")]
 JobId = Annotated[str, Field(pattern=rf"^{JOB_ID}$")]
 Traceparent = Annotated[str, Field(pattern=r"^00-[0-9a-f]{32}-[0-9a-f]{16}-[0-9a-f]{2}$")]
 Priority = Annotated[int, Field(ge=LOWEST, le=HIGHEST), WHOLE]
-BoardName = Annotated[str, Field(pattern=rf"^{BOARD}$")]
 CompilerChoice = Annotated[str, Field(pattern=rf"^{COMPILER_CHOICE}$")]
 # Only queues made for replies. With another name, the farm would publish into its own queues.
 _REPLY_QUEUES = (
@@ -95,6 +94,20 @@ def _parse_rfc3339_time(value: object) -> object:
     raise ValueError("must be an RFC 3339 date and time with its offset")
 
 
+def _check_board_name(board: str) -> str:
+    if len(board) > _MAX_BOARD_CHARS:
+        raise ValueError(f"a board's name has at most {_MAX_BOARD_CHARS} characters")
+    if board.lower().endswith(".toml"):
+        raise ValueError("board must be a name: send your own profile as JSON in the field device")
+    return board
+
+
+_WORDS = r"[^./\\\x00-\x1f\x7f]+"  # one dot or slash may join them, as in Teensy 4.1
+BoardName = Annotated[
+    str,
+    Field(pattern=rf"^[A-Za-z0-9]([./]?{_WORDS}([./]{_WORDS})*)?\.?$"),
+    AfterValidator(_check_board_name),
+]
 DeadlineSeconds = Annotated[float, Field(gt=0, le=36_500 * 86_400)]
 Deadline = Annotated[AwareDatetime, BeforeValidator(_parse_rfc3339_time)]
 
@@ -288,7 +301,8 @@ class Calibration(Model):
 class CompileOrder(OrderOptions):
     """What a client wants compiled, and for which device.
 
-    - Give either `board`, a name, or `device`, a whole profile.
+    - Give either `board`, a name or part number as the command line takes it, or `device`, a whole
+      profile. Older schedulers take only small letters, digits and hyphens as `board`.
     - `name` is the prefix of the module's symbols.
     - `compiler` is ``auto``, the name of a compiler, or a compiler and kernels as ``name/kernels``.
     - `race` sets limits and weights, if `objective` alone is not enough.
@@ -653,10 +667,10 @@ class JobEnded(ExtendedEvent):
 
     `notecodes` are the codes of the notes, as a JSON array like `codes` in a string.
 
-    With `retryafter` the farm is busy: the state is `failed`, but no job was made and nothing is
-    stored. Send the same request again after that many seconds. A job that is `failed` or
-    `quarantined` runs again if its request is sent again, and its new end has another `id`;
-    `sendings` names the requests that such an end answers.
+    With `retryafter` the farm is busy, or the request has expired: the state is `failed`, but no
+    job was made and nothing is stored. Send the same request again after that many seconds. A job
+    that is `failed` or `quarantined` runs again if its request is sent again, and its new end has
+    another `id`; `sendings` names the requests that such an end answers.
     """
 
     TYPE: ClassVar[str] = "tinymlaas.job.result.v1"

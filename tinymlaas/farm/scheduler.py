@@ -78,6 +78,7 @@ def message_kinds_by_queue(names: Names) -> dict[str, QueueRole]:
     """Return the kind of messages in each queue."""
     return {
         names.compile_queue: QueueRole.REQUESTS,
+        names.expired_queue: QueueRole.REQUESTS,
         names.control_queue: QueueRole.CONTROL,
         names.outcome_queue: QueueRole.WORKERS,
         names.heartbeat_queue: QueueRole.WORKERS,

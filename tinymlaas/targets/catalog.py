@@ -135,6 +135,19 @@ def find(name_or_path: str, given: Overrides = overrides.NONE) -> Board:
     return replace(found, profile=profile, shipped=False, made=True)
 
 
+def find_by_name(text: str, given: Overrides = overrides.NONE) -> Board:
+    """Return the board that `find` takes `text` for, but read no file: for a farm's clients.
+
+    Raises:
+        UnknownBoard: there is none.
+    """
+    if profile_files.file_of(text):
+        raise UnknownBoard(
+            "board must be a name: send your own profile as JSON in the field device"
+        )
+    return find(text, given)
+
+
 def override_profile(profile: DeviceProfile, given: Overrides) -> tuple[DeviceProfile, list[str]]:
     """Apply the user's clock and memory overrides to a board `profile`; return it with remarks.
 

@@ -41,7 +41,9 @@ def test_backlogged_consumer_waits_once_per_event_loop_turn(
     loop = Loop()
     link._connection = SimpleNamespace(ioloop=loop)
     method = SimpleNamespace(delivery_tag=1, routing_key="", redelivered=False)
-    properties: Any = SimpleNamespace(headers=None, reply_to=None, correlation_id=None)
+    properties: Any = SimpleNamespace(
+        headers=None, reply_to=None, correlation_id=None, expiration=None
+    )
     taken: list[Delivery] = []
     all_taken, taking = threading.Event(), threading.Event()
 

@@ -132,6 +132,8 @@ def test_a_sender_cannot_make_its_message_look_redelivered(redelivered: bool, ea
     """A redelivered request passes the limits, as it may have been accepted before."""
     consumer = Consumer("amqp://localhost", "test", [Subscription("q", 1)])
     method = SimpleNamespace(delivery_tag=1, routing_key="k", redelivered=redelivered)
-    sent = SimpleNamespace(headers={"x-delivery-count": 3}, reply_to=None, correlation_id=None)
+    sent = SimpleNamespace(
+        headers={"x-delivery-count": 3}, reply_to=None, correlation_id=None, expiration=None
+    )
     consumer._on_message("q", None, method, sent, b"")
     assert consumer._inbox.get().earlier == earlier

@@ -6,13 +6,14 @@ import struct
 from types import SimpleNamespace
 from typing import Any
 
+import pika
 import pytest
 
 from tinymlaas.broker.connection import connection_class
 from tinymlaas.broker.consumer import Consumer, Subscription
 from tinymlaas.broker.inspection import DeadLetters
 
-_HEADERS, _REPLY_TO = 1 << 13, 1 << 9
+_CONTENT_TYPE, _HEADERS, _REPLY_TO = 1 << 15, 1 << 13, 1 << 9
 
 
 def header_frame(flags: int, properties: bytes) -> bytes:
@@ -53,20 +54,32 @@ def table(value: bytes) -> bytes:
         b"?",
     ],
 )
-def test_undecodable_headers_are_ignored(value: bytes) -> None:
-    data = header_frame(_HEADERS | _REPLY_TO, table(value) + b"\x08reply.me")
+def test_an_undecodable_header_costs_only_itself(
+    value: bytes, caplog: pytest.LogCaptureFixture
+) -> None:
+    fields = b"\x01at\1" + table(value)[4:] + b"\x01zS\0\0\0\2ok"
+    headers = struct.pack(">I", len(fields)) + fields
+    flags = _CONTENT_TYPE | _HEADERS | _REPLY_TO
+    data = header_frame(flags, b"\x04text" + headers + b"\x08reply.me")
     consumed, frame = read(data + b"what follows")
     assert consumed == len(data)
     assert frame.body_size == 5
-    assert not frame.properties.headers
+    assert (frame.properties.content_type, frame.properties.reply_to) == ("text", "reply.me")
+    after = {} if value == b"?" else {"z": "ok"}  # the length of an unknown type is not known
+    assert frame.properties.headers == {"a": True} | after
+    assert [record.headers for record in caplog.records] == [["x"]]
+
+
+def test_a_second_x_death_header_is_not_believed() -> None:
+    twice = b"\x07x-deathA\0\0\0\0" * 2
+    _, frame = read(header_frame(_HEADERS, struct.pack(">I", len(twice)) + twice))
+    assert frame.properties.headers == {"x-death": None}
 
 
 def test_non_text_routing_key_is_decoded_as_text() -> None:
     link = Consumer("amqp://localhost", "test", [Subscription("q", 1)])
     method = SimpleNamespace(delivery_tag=1, routing_key=b"compile.\xff", redelivered=False)
-    link._on_message(
-        "q", None, method, SimpleNamespace(headers=None, reply_to=None, correlation_id=None), b"x"
-    )
+    link._on_message("q", None, method, pika.BasicProperties(), b"x")
     delivery = link._inbox.get(timeout=60)
     assert delivery is not None
     assert delivery.sender == "\ufffd", "nobody is called so"

@@ -11,7 +11,6 @@ from tests.unit.targets.test_parts import KIB, MHZ, sizes
 from tinymlaas.contract.errors import InvalidBoard, UnknownBoard
 from tinymlaas.targets import catalog
 from tinymlaas.targets.overrides import Overrides
-from tinymlaas.web.api.catalog_routes import resolve_board
 
 
 @pytest.fixture(autouse=True)
@@ -242,5 +241,5 @@ def test_the_http_api_reads_none_of_the_server_s_files(tmp_path: Path) -> None:
     for text in (path, f"{path}:a", config(tmp_path, NRF)):
         assert catalog.find(text).made
         with pytest.raises(UnknownBoard, match="must be a name"):
-            resolve_board(text)
-    assert resolve_board("STM32G474RE").made
+            catalog.find_by_name(text)
+    assert catalog.find_by_name("STM32G474RE").made

@@ -11,7 +11,6 @@ import pytest
 from tinymlaas.contract.errors import InvalidBoard, UnknownBoard
 from tinymlaas.targets import catalog
 from tinymlaas.targets.overrides import Overrides
-from tinymlaas.web.api.catalog_routes import resolve_board
 
 KIB = 1024
 H7 = """
@@ -80,7 +79,7 @@ def test_chip_that_a_map_does_not_show_is_asked_for(tmp_path: Path) -> None:
     with pytest.raises(InvalidBoard, match="only for a 32-bit"):
         catalog.find(f"{file}:arduino-uno")
     with pytest.raises(UnknownBoard, match="must be a name"):  # a farm reads none of its own files
-        resolve_board(f"{file}:nrf5340dk")
+        catalog.find_by_name(f"{file}:nrf5340dk")
 
 
 @pytest.mark.parametrize(

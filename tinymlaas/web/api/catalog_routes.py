@@ -17,8 +17,7 @@ from tinymlaas.module.exports.systems import SYSTEMS
 from tinymlaas.settings import KEYRING_VARIABLE
 from tinymlaas.targets import catalog
 from tinymlaas.targets.catalog import BoardList
-from tinymlaas.targets.overrides import NONE, Overrides
-from tinymlaas.targets.profile_files import file_of
+from tinymlaas.targets.overrides import Overrides
 from tinymlaas.web.api.errors import HttpError
 from tinymlaas.web.api.grant import Grant
 from tinymlaas.web.api.routing import Call, as_json, make_router, media_type_arguments, respond
@@ -62,19 +61,6 @@ class _BoardQuery(Model):
     ram_size: str = _text_field("The job's `ram_size`, such as 128k.")
 
 
-def resolve_board(text: str, given: Overrides = NONE) -> catalog.Board:
-    """Return the board that the command line would take `text` for.
-
-    Raises:
-        UnknownBoard: there is none.
-    """
-    if file_of(text):  # the catalogue would read that file on this machine
-        raise UnknownBoard(
-            "board must be a name: send your own profile as JSON in the field device"
-        )
-    return catalog.find(text, given)
-
-
 @router.get("/v1/boards", response_model=FoundBoards)
 def list_boards(call: Call, query: Annotated[_BoardQuery, Query()]) -> Response:
     """List the boards that the farm knows by name, or the one that a job's `board` would mean.
@@ -85,7 +71,7 @@ def list_boards(call: Call, query: Annotated[_BoardQuery, Query()]) -> Response:
         return as_json(FoundBoards(boards=tuple(catalog.all_boards())))
     given = Overrides.of(Options(**query.model_dump(exclude_defaults=True)))
     try:
-        found = resolve_board(query.board, given)
+        found = catalog.find_by_name(query.board, given)
     except (UnknownBoard, InvalidBoard) as error:
         return as_json(FoundBoards(boards=(), notes=respell(error.reasons, call.headers)))
     return as_json(FoundBoards(boards=(found.profile,), notes=respell(found.remarks, call.headers)))
@@ -95,7 +81,7 @@ def list_boards(call: Call, query: Annotated[_BoardQuery, Query()]) -> Response:
 def get_board(name: str) -> Response:
     """Show a board's profile."""
     try:
-        return as_json(resolve_board(name).profile)
+        return as_json(catalog.find_by_name(name).profile)
     except UnknownBoard as error:
         raise HttpError(HTTPStatus.NOT_FOUND, *error.reasons) from None
 

@@ -40,9 +40,10 @@ from tinymlaas.contract.patterns import JOB_ID
 from tinymlaas.contract.queue_messages import MAX_LISTED, JobList
 from tinymlaas.contract.usage import Usage
 from tinymlaas.storage.job_history import CURSOR
+from tinymlaas.targets import catalog
 from tinymlaas.targets.overrides import Overrides
 from tinymlaas.web.api.bodies import File
-from tinymlaas.web.api.catalog_routes import LINES, resolve_board
+from tinymlaas.web.api.catalog_routes import LINES
 from tinymlaas.web.api.errors import HttpError
 from tinymlaas.web.api.routing import (
     EVENTS,
@@ -183,7 +184,7 @@ def submit_job(call: Call, order: NewJob, query: Annotated[_Waiting, Query()]) -
 def _board_name_or_profile(text: str, options: Options) -> tuple[str | None, DeviceProfile | None]:
     """Return the name of a board, or the profile that is made for a part number or a core."""
     try:
-        found = resolve_board(text, Overrides.of(options))
+        found = catalog.find_by_name(text, Overrides.of(options))
     except UnknownBoard as error:
         raise UsageError(*error.reasons) from None
     return (None, found.profile) if found.made else (found.profile.name, None)

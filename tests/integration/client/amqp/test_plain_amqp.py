@@ -11,6 +11,7 @@ import json
 import secrets
 import time
 from collections.abc import Iterator
+from datetime import datetime
 from typing import Any
 
 import boto3
@@ -252,3 +253,23 @@ def test_a_full_queue_neither_holds_back_the_reply_nor_floods_other_listeners(
     service.send("requests", json.dumps(request("full", model())).encode(), reply_to=service.reply)
     assert service.hear("job-ended")["data"]["state"] == "done"
     assert [len(list(drained(service, each))) for each in queues] == [0, 1]
+
+
+class Milliseconds(datetime):
+    """A header of the type timestamp with `Date.now()` in it, which pika cannot decode."""
+
+    def utctimetuple(self) -> Any:
+        return (1970, 1, 1, 0, 0, 1_800_000_000_000, 0, 1, 0)
+
+
+def test_request_with_an_expiration_and_an_undecodable_header_is_answered(service: Service) -> None:
+    service.send(
+        "requests",
+        json.dumps(request("plain-expiring", model())).encode(),
+        reply_to=service.reply,
+        correlation_id=b"\xff binary",
+        expiration="600000",
+        headers={"sent-at": Milliseconds(1970, 1, 1)},
+    )
+    assert service.hear("job-ended")["data"]["state"] == "done"
+    assert service.correlation == b"\xff binary"
