@@ -6,6 +6,7 @@ same key for every model, whatever other parts of the library the model needs.
 
 from __future__ import annotations
 
+import logging
 import posixpath
 import re
 from collections.abc import Sequence
@@ -27,6 +28,7 @@ _JOBS = 2
 _NAMED = re.compile(rb'include(?:_next)?[\s\\(]{0,80}["<]([^">\n]{1,400})[">]')
 _BY_MACRO = re.compile(rb"#[ \t]{0,80}include[ \t]{1,80}(\w+)")
 _DEFINED = re.compile(rb"#[ \t]{0,80}define[ \t]{1,80}(\w+)")
+_log = logging.getLogger(__name__)
 
 
 @dataclass(frozen=True)
@@ -82,15 +84,20 @@ class KernelLibrary:
         self, sources: Sequence[str], target: CapabilityClass, cache: Path | None
     ) -> list[bytes]:
         """Return the objects of `sources`: prebuilt, from `cache`, or compiled in the sandbox."""
-        get_object = bind_choice(lambda s: _load_or_compile(self.plan_compile(s, target), cache))
+
+        def get_object(number: int) -> bytes:
+            place = f"{number + 1} of {len(sources)}"
+            return _load_or_compile(self.plan_compile(sources[number], target), cache, place)
+
         with ThreadPoolExecutor(max_workers=_JOBS) as pool:
-            return list(pool.map(get_object, sources))
+            return list(pool.map(bind_choice(get_object), range(len(sources))))
 
 
-def _load_or_compile(wanted: Compilation, cache: Path | None) -> bytes:
+def _load_or_compile(wanted: Compilation, cache: Path | None, place: str) -> bytes:
     key = wanted.cache_key
     if found := object_cache.load(object_cache.PREBUILT, key) or object_cache.load(cache, key):
         return found
+    _log.debug("compiling kernel source %s: %s", place, posixpath.basename(wanted.source))
     made = sandbox.call(
         make_object,
         wanted.core,

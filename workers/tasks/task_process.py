@@ -8,9 +8,11 @@ sandbox.
 from __future__ import annotations
 
 import contextlib
+import logging
 import multiprocessing
 import os
 import signal
+import sys
 import tempfile
 import threading
 import time
@@ -25,12 +27,14 @@ from tinymlaas.contract.pool_messages import MAX_TAIL, PoolTask, TaskEnd, TaskSt
 from tinymlaas.contract.progress import Silent
 from tinymlaas.system import fork_server, guardian
 from tinymlaas.system.fork_server import last_log_line, launch
+from tinymlaas.toolchain import kernel_objects
 from tinymlaas.workers.build.candidate import BuildTools
 from tinymlaas.workers.tasks.execution import execute_task
 from tinymlaas.workers.tasks.observations import EventKind, TaskEvent, instrument_context
 from tinymlaas.workers.tasks.task_end import make_end
 
 POLL_SECONDS = 0.1
+REPEAT_SECONDS = 5.0  # progress may be lost, and a scheduler that takes over has heard none
 _LOG_BYTES = 1024 * 1024
 _context = multiprocessing.get_context("forkserver")
 
@@ -83,18 +87,28 @@ def _task_process_main(
         os.dup2(sink.fileno(), 1)
         os.dup2(sink.fileno(), 2)
     fork_server.redirect_process_logs(log)
+    _log_kernel_objects()
     sandbox.configure(contained)
     reporter = _Reporter(pipe)
     bench = replace(instrument_context(opener.open(), reporter.send_to_parent), progress=reporter)
     pipe.send(execute_task(PoolTask.model_validate_json(task), worker, bench))
 
 
+def _log_kernel_objects() -> None:
+    """Name each source of a kernel library in the task's log: a first build takes minutes."""
+    logger = logging.getLogger(kernel_objects.__name__)
+    logger.addHandler(logging.StreamHandler(sys.stderr))
+    logger.setLevel(logging.DEBUG)
+    logger.propagate = False
+
+
 @dataclass(frozen=True)
 class Monitor:
     """The callbacks by which a worker monitors and cancels a task that is running.
 
-    `on_stage` gets each stage, and the log's tail every `tail_seconds` if it has grown. The task
-    goes on while `wanted()` is true. `note` gets the observations.
+    `on_stage` gets each stage, and the log's tail every `tail_seconds` if it has grown, and
+    the same again every few seconds. The task goes on while `wanted()` is true. `note` gets the
+    observations.
     """
 
     on_stage: Callable[[str, str | None], None]
@@ -190,7 +204,7 @@ class _ProgressTracker:
         self._stage = "starting"
         self._size = 0
         self._next = 0.0
-        self._since = time.monotonic()
+        self._since = self._reported = time.monotonic()
 
     def begin_stage(self, what: str) -> None:
         self.end_stage()
@@ -209,10 +223,12 @@ class _ProgressTracker:
             return
         self._next = now + self._watch.tail_seconds
         with contextlib.suppress(OSError):
-            if self._log.stat().st_size != self._size:
+            due = time.monotonic() - self._reported >= REPEAT_SECONDS
+            if due or self._log.stat().st_size != self._size:
                 self._report_stage_and_log()
 
     def _report_stage_and_log(self) -> None:
+        self._reported = time.monotonic()
         tail = _read_log_tail(self._log, MAX_TAIL)
         with contextlib.suppress(OSError):
             self._size = self._log.stat().st_size

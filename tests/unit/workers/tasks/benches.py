@@ -50,6 +50,15 @@ class Behaviours:
     def _chatters(self) -> None:
         raise UnsupportedModel(*(["x" * 2000] * 4600))
 
+    def _kernels(self) -> None:
+        from tinymlaas.targets import catalog
+        from tinymlaas.toolchain.kernel_objects import KernelLibrary
+
+        files = {"k/a.c": b"int a;", "k/b.c": b"int b;"}
+        target = catalog.get("host").capability_class()
+        KernelLibrary(files, (), ()).get_objects([*files], target, None)
+        raise UnsupportedModel("only its kernels")
+
     def _later(self) -> None:
         raise RetryableFailure("come again")
 

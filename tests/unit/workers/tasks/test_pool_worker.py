@@ -153,6 +153,26 @@ def test_task_killed_while_sending_its_result_is_reported_as_killed(tmp_path: Pa
     assert (end.status, end.reasons) == (TaskStatus.FAILED, ("the task was killed by SIGKILL",))
 
 
+def test_the_log_names_each_kernel_source_that_is_compiled(bench: Bench) -> None:
+    log = bench.store.get(keys.blob(bench.do("kernels").log)).decode()
+    assert sorted(log.splitlines()[1:]) == [
+        "compiling kernel source 1 of 2: a.c",
+        "compiling kernel source 2 of 2: b.c",
+    ]
+
+
+def test_a_quiet_task_repeats_its_progress(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    now, told = [0.0], []
+    monkeypatch.setattr(task_process, "time", SimpleNamespace(monotonic=lambda: now[0]))
+    (tmp_path / "log").write_text("begun")
+    watch = Monitor(lambda *report: told.append((now[0], *report)), lambda: True, lambda: None)
+    tracker = task_process._ProgressTracker(tmp_path / "log", watch)
+    tracker.begin_stage("compiling")
+    for now[0] in range(12):
+        tracker.poll_log(now[0])
+    assert told == [(second, "compiling", "begun") for second in (0, 5, 10)]
+
+
 def test_oversized_task_result_is_a_failure(bench: Bench) -> None:
     end = bench.do("chatters")
     assert bench.outbox.ends == [end], "what the scheduler can read"
