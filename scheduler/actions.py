@@ -7,7 +7,7 @@ time an action is sent, that is a new *task*.
 from __future__ import annotations
 
 from collections import Counter, OrderedDict
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable
 
 from tinymlaas.contract.digest import sha256
 from tinymlaas.contract.load import PoolLoad
@@ -24,9 +24,10 @@ from tinymlaas.contract.pool_messages import (
     WorkerStanding,
 )
 from tinymlaas.scheduler.admission import Policy
-from tinymlaas.scheduler.effects import Effect, JobKey, KillTask, PollWorkers, SendTask
+from tinymlaas.scheduler.effects import Effect, KillTask, PollWorkers, SendTask
 from tinymlaas.scheduler.jobs import CurrentJobs, FarmJob
-from tinymlaas.scheduler.pools import Action, Pool
+from tinymlaas.scheduler.lanes import LONG_TURN_SECONDS, Lane
+from tinymlaas.scheduler.pools import Action, LiveWorker, Pool
 from tinymlaas.scheduler.suspect_tasks import SuspectTasks
 from tinymlaas.scheduler.telemetry import JobObserver, Meter, TraceContexts
 from tinymlaas.scheduler.work_items import WorkItem
@@ -126,28 +127,25 @@ class Actions:
             self.pools[name] = Pool(name, self._policy)
         return self.pools[name]
 
-    def add_waiting_job(self, job: FarmJob, needs: Iterable[WorkItem]) -> None:
+    def add_waiting_job(self, job: FarmJob, needs: Iterable[WorkItem], now: float) -> None:
         """Make `job` wait for the work items `needs`.
 
         Work that another job also needs is shared.
         """
-        groups: dict[str, list[str]] = {}
         for need in needs:
             action = self._actions.get(need.action)
             if action is None:
-                action = self._actions[need.action] = Action(need)
+                action = self._actions[need.action] = Action(need, idle_since=now)
             else:
                 self.merged += 1
                 self._meter.count_shared_task(job.tenant)
             action.waiters[job.key] = job
             self._trail.on_task_requested(job, need)
             if action.sent is None and action.retry_at is None:
-                groups.setdefault(action.need.pool, []).append(need.action)
-        for name, group in groups.items():
-            pool = self.pool(name)
-            whole = pool.groups.setdefault(job.key, [])
-            whole += group
-            pool.queue.push(job.tenant, job.priority, job.key, len(whole))
+                self._lane_of(action).add(job, need.action)
+
+    def _lane_of(self, action: Action) -> Lane:
+        return self.pool(action.need.pool).lane_of(action.need)
 
     def detach(self, job: FarmJob, actions: Iterable[str]) -> None:
         """Stop `job` from waiting for `actions`.
@@ -159,9 +157,7 @@ class Actions:
             if action is None or action.waiters.pop(job.key, None) is None:
                 continue
             self._trail.on_task_abandoned(job, digest)
-            pool = self.pool(action.need.pool)
-            if pool.groups.pop(job.key, None) is not None:
-                pool.queue.discard(job.tenant, job.priority, job.key)
+            self._lane_of(action).discard(job)
             if action.waiters:
                 self._requeue(action)  # perhaps it was queued only in this job's group
             elif action.sent is None:
@@ -173,14 +169,11 @@ class Actions:
         """Make sure that an unsent work item is in its pool's queue, under one of the jobs that
         need it.
         """
-        digest, pool = action.need.action, self.pool(action.need.pool)
-        if action.sent is not None or action.retry_at is not None or digest in pool.ready:
+        digest, lane = action.need.action, self._lane_of(action)
+        if action.sent is not None or action.retry_at is not None or digest in lane.ready:
             return
-        if any(digest in pool.groups.get(key, ()) for key in action.waiters):
-            return
-        job = next(iter(action.waiters.values()))
-        pool.groups.setdefault(job.key, []).append(digest)
-        pool.queue.push(job.tenant, job.priority, job.key, len(pool.groups[job.key]))
+        if not any(digest in lane.groups.get(key, ()) for key in action.waiters):
+            lane.add(next(iter(action.waiters.values())), digest)
 
     def _kill(self, action: Action) -> None:
         action.killed = True
@@ -281,10 +274,17 @@ class Actions:
         if action.sent is None and action.retry_at is None:  # an earlier scheduler has sent it
             action.sent, action.task_id = now, task_id
             self.pool(action.need.pool).out.add(action.need.action)
+        self._record_wait(action, now)
         if (
             action.killed and not action.waiters
         ):  # this worker has not received the message to give it up
             self._kill(action)
+
+    def _record_wait(self, action: Action, began: float) -> None:
+        """End the action's wait for a worker, if it was waiting."""
+        if action.idle_since is not None:
+            waited, action.idle_since = max(0.0, began - action.idle_since), None
+            self._meter.record_task_wait(action.need.pool, action.need.kind, waited)
 
     def on_task_end(self, end: TaskEnd, now: float) -> Action | None:
         """Process the end of a task.
@@ -305,8 +305,10 @@ class Actions:
         if older and (misdelivered or status in _NO_END):  # the latest task's result is to come
             return None
         pool.out.discard(digest)
+        if status is TaskStatus.DONE:
+            self._record_wait(action, now - end.seconds)  # its progress may be lost, or late
         if status is TaskStatus.DONE and end.seconds > 0:
-            pool.record_task_duration(end.seconds)
+            pool.record_task_duration(action.need, end.seconds)
         again = status is TaskStatus.RETRY and action.tries <= self._policy.retries
         if not action.waiters:
             self._remove_action(digest)
@@ -330,7 +332,12 @@ class Actions:
         """
         workers = self.pool(action.need.pool).workers
         patient = action.misdelivered < _MISDELIVERIES + workers.count()
-        return patient and bool(workers.other_capable_workers(action.need, worker))
+        return patient and bool(self._other_capable_workers(action, worker))
+
+    def _other_capable_workers(self, action: Action, worker: str) -> list[LiveWorker]:
+        """Return the workers besides `worker` that can do `action`, and may soon be free."""
+        others = self.pool(action.need.pool).workers.other_capable_workers(action.need, worker)
+        return [each for each in others if not self.is_long(each.action)]
 
     def _resend_to_another_worker(self, action: Action, worker: str, now: float) -> None:
         """Resend a task that `worker` cannot do because its pool runs two versions during an
@@ -340,7 +347,7 @@ class Actions:
         `worker` would therefore reach the other version next, time after time.
         """
         workers = self.pool(action.need.pool).workers
-        others = workers.other_capable_workers(action.need, worker)
+        others = self._other_capable_workers(action, worker)
         action.sent, action.killed = None, False
         action.begun.pop(worker, None)
         action.tries -= 1
@@ -404,6 +411,9 @@ class Actions:
                     self._actions[digest].seen = now
             elif pool.workers.count_idle():
                 lost += [self._resend_lost_task(pool, digest, now) for digest in [*pool.out]]
+        for action in self._actions.values():
+            if action.idle_since is None and not self.is_running(action):
+                action.idle_since = now  # its worker has died, or it is to be tried again
         judged = []
         for action in self._suspects.ready_for_decision(self.pools.values()):
             with self._current.mark_in_progress(*action.waiters):
@@ -465,26 +475,54 @@ class Actions:
         for pool in self.pools.values():
             window = max(pool.workers.count(), 1) * self._policy.per_worker
             while len(pool.out) < window:
-                action = self._pop_next_action(pool, now)
-                if action is None:
+                lanes = self._open_lanes(pool, now)
+                found = (self._pop_next_action(pool, lane, now) for lane in lanes)
+                if (action := next(filter(None, found), None)) is None:
                     break
                 with self._current.mark_in_progress(*action.waiters):
                     self._send(pool, action, now)
 
-    def _pop_next_action(self, pool: Pool, now: float) -> Action | None:
-        while True:
-            while pool.ready:
-                action = self._actions.get(pool.ready.popleft())
-                if action is None or action.sent is not None or action.retry_at is not None:
-                    continue
-                if (task := pool.workers.task_id_for_action(action.need.action)) is not None:
-                    self._mark_running(action, task, now)  # an earlier scheduler has sent it
-                    continue
+    def _open_lanes(self, pool: Pool, now: float) -> tuple[Lane, ...]:
+        """Return the lanes from which `pool` may be sent a task now, the preferred one first."""
+        running = pool.long.has_waiting() and any(map(self.is_long, pool.out))
+        if running or not pool.long.has_waiting():
+            pool.long_passed_over = None
+        elif pool.long_passed_over is None:
+            pool.long_passed_over = now
+        if not pool.long.has_waiting() or not self._has_room_for_long_task(pool):
+            return (pool.short,)
+        since = pool.long_passed_over
+        due = since is not None and now - since >= LONG_TURN_SECONDS
+        return (pool.long, pool.short) if due else (pool.short, pool.long)
+
+    def _has_room_for_long_task(self, pool: Pool) -> bool:
+        """Return whether another long task would leave a worker for short ones.
+
+        A pool's only worker has to take both. An unknown task, which an earlier scheduler has sent,
+        may be long.
+        """
+        if pool.workers.count() < 2:
+            return True
+        workers = pool.workers.confirmed_workers()
+        tasks = [each.action for each in workers if each.action is not None]
+        taken = [each for each in tasks if each not in self._actions or self.is_long(each)]
+        taken += [each for each in pool.out if self.is_long(each) and each not in taken]
+        return len(workers) - len(taken) >= 2
+
+    def is_long(self, digest: str | None) -> bool:
+        """Return whether `digest` is that of a pending action of the long lane."""
+        action = self._actions.get(digest or "")
+        return action is not None and action.need.is_long
+
+    def _pop_next_action(self, pool: Pool, lane: Lane, now: float) -> Action | None:
+        while (digest := lane.pop()) is not None:
+            action = self._actions.get(digest)
+            if action is None or action.sent is not None or action.retry_at is not None:
+                continue
+            if (task := pool.workers.task_id_for_action(digest)) is None:
                 return action
-            key = pool.queue.pop()
-            if key is None:
-                return None
-            pool.ready.extend(pool.groups.pop(key, ()))
+            self._mark_running(action, task, now)  # an earlier scheduler has sent it
+        return None
 
     def _send(self, pool: Pool, action: Action, now: float) -> None:
         self._sendings += 1
@@ -495,6 +533,8 @@ class Actions:
         action.begun = {}
         action.patience = 1 if action.is_crash_suspect else DEATHS
         pool.out.add(action.need.action)
+        if action.need.is_long:
+            pool.long_passed_over = None
         sent = self._trail.on_task_sent(action)
         message = task_message(action, self._policy.build_seconds, sent)
         self._effects.append(SendTask(pool.name, message))
@@ -512,13 +552,36 @@ class Actions:
         """Return the pending work item with the digest `digest`, or None."""
         return self._actions.get(digest)
 
+    def wanted_by(self, job: FarmJob) -> list[Action]:
+        """Return the pending work items that `job` waits for."""
+        wants = sorted(job.plan.wants) if job.plan else ()
+        return [self._actions[digest] for digest in wants if digest in self._actions]
+
+    def sent_to(self, pool: Pool) -> list[Action]:
+        """Return the pending work items that have been sent to `pool`."""
+        return [self._actions[digest] for digest in pool.out if digest in self._actions]
+
+    def is_running(self, action: Action) -> bool:
+        """Return whether a live worker is working on `action`."""
+        return self.pool(action.need.pool).is_running(action)
+
+    def oldest_requests(self) -> dict[str, float]:
+        """Return for each pool when the oldest job came that waits for a worker. O(actions)."""
+        found: dict[str, float] = {}
+        for action in self._actions.values():
+            if action.waiters and not self.is_running(action):
+                first, pool = next(iter(action.waiters.values())).received, action.need.pool
+                found[pool] = min(first, found.get(pool, first))
+        return found
+
     def current_pool_loads(self, now: float) -> dict[str, PoolLoad]:
         """Return the load of each pool. Takes O(actions)."""
         waiting = Counter(a.need.pool for a in self._actions.values() if a.sent is None)
         oldest: dict[str, float] = {}
         for action in self._actions.values():
-            pool = action.need.pool
-            oldest[pool] = max(oldest.get(pool, 0.0), action.idle_seconds(now))
+            if action.idle_since is not None:
+                pool = action.need.pool
+                oldest[pool] = max(oldest.get(pool, 0.0), now - action.idle_since)
         return {
             name: PoolLoad(
                 pool.workers.count(),
@@ -530,18 +593,7 @@ class Actions:
             for name, pool in self.pools.items()
         }
 
-    def count_jobs_ahead(self, job: FarmJob, pool: Pool) -> int:
-        """Return how many jobs of the same tenant are before `job` in the queue of `pool`."""
-        return _position_of_key(pool.queue.keys_of(job.tenant), job.key)
-
 
 def _backoff_seconds(tries: int, longest: float) -> float:
     """Return a pause that doubles with each try. There may be thousands, too many for a float."""
     return min(_FIRST_RETRY_SECONDS * 2.0 ** min(tries, 16), longest)
-
-
-def _position_of_key(keys: Iterator[JobKey], key: JobKey) -> int:
-    for position, each in enumerate(keys):
-        if each == key:
-            return position
-    return 0

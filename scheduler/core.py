@@ -124,6 +124,7 @@ class Core:
         self.ended: Counter[JobState] = Counter()
         self._current = CurrentJobs()
         self._active_since = 0.0
+        self._last_tick = clock.seconds()
         self.finished_jobs = FinishedJobs()
         self.faults = Faults(keys or NoKeyring(), policy.worker_seconds)
         self.away = Unreachable()  # set before each `tick`
@@ -423,10 +424,12 @@ class Core:
     def on_heartbeat(self, standing: WorkerStanding) -> None:
         """Process a worker's heartbeat."""
         workers, now = self.actions.pool(standing.pool).workers, self._clock.seconds()
-        if standing.board is None:
-            news = self.known.on_heartbeat(standing)
-        else:
+        if standing.board is not None:
             news = self._board_pools.on_heartbeat(standing, now)
+        elif self.actions.is_long(standing.action) and workers.count() > 1:
+            news = None  # it may drain for minutes: new tasks need the version of the others
+        else:
+            news = self.known.on_heartbeat(standing)
         if news is not None:
             self._emit(StorePool(news))
         if not standing.leaving and workers.last_heartbeat_time(standing.worker) is None:
@@ -438,7 +441,11 @@ class Core:
         """Process a task's progress, and publish it for all jobs that wait for the task."""
         action = self.actions.on_task_progress(standing, self._clock.seconds())
         for key in self._current.iterate_marking_current(list(action.waiters) if action else ()):
-            plan_of(self._jobs[key]).progress = standing
+            progress = plan_of(self._jobs[key]).progress
+            if progress.get(standing.action) == standing:  # repeated, in case it was lost
+                continue
+            progress.pop(standing.action, None)
+            progress[standing.action] = standing
             self._status.publish_change(self._jobs[key])
             self._builds.on_build_started(self._jobs[key])
 
@@ -449,7 +456,7 @@ class Core:
         end = self.faults.retry_if_signer_untrusted(check_outcome_matches_task(end))
         wanted = self.actions.get(end.action)
         action = self.actions.on_task_end(end, self._clock.seconds())
-        self._meter.task_ended(end, wanted.need.work.kind if wanted else infer_kind(end))
+        self._meter.task_ended(end, wanted.need.kind if wanted else infer_kind(end))
         if action is None:
             again = end.status in (TaskStatus.RETRY, TaskStatus.SUSPECT, TaskStatus.STALE)
             self._events["retried" if again else "unwanted"] += 1
@@ -508,10 +515,20 @@ class Core:
                     self._ending.end_with_state(job, JobState.FAILED, (reason,))
         for end in self.actions.tick(now, cut_off=self.away.broker is not None):
             self.on_task_ended(end)
+        self._count_waiting_time(now)
         self._builds.tick()
         self._planner.park_jobs_without_workers()
         self._planner.plan_waiting_jobs()
         self.actions.kill_unwanted(now, self._all_planned)
+
+    def _count_waiting_time(self, now: float) -> None:
+        """Add the time since the last tick to each job that needs a worker, and has none."""
+        for job in self._turns.planned_jobs():
+            wanted = self.actions.wanted_by(job)
+            idle = bool(wanted) and not any(map(self.actions.is_running, wanted))
+            if idle or job.step is Phase.WAITING_FOR_POOL:
+                job.waited_seconds += now - max(self._last_tick, job.since)
+        self._last_tick = now
 
     def _all_planned(self) -> bool:
         """Return whether all jobs that can be planned now have asked for their builds."""

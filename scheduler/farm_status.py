@@ -22,7 +22,6 @@ from tinymlaas.scheduler.actions import SOURCE
 from tinymlaas.scheduler.core import Core
 from tinymlaas.scheduler.job_status import progress_of, short_wait_reason
 from tinymlaas.scheduler.jobs import FarmJob, Phase
-from tinymlaas.scheduler.pools import Pool
 
 
 def farm_overview(
@@ -51,24 +50,19 @@ def farm_overview(
 
 
 def _pool_queue_statuses(core: Core) -> Iterator[PoolQueue]:
+    oldest, seconds = core.actions.oldest_requests(), core.unfinished.clock_seconds()
+    missing = core.known.missing_kernels()
     for name, now in sorted(core.current_pool_loads().items()):
-        pool = core.actions.pool(name)
         yield PoolQueue(
             pool=name,
             workers=now.workers,
             busy=now.busy,
             sent=now.running,
             waiting=now.waiting,
-            seconds=pool.average,
-            oldest_seconds=_oldest_waiting_job_age(core, pool),
+            seconds=core.actions.pool(name).average,
+            oldest_seconds=max(0.0, seconds - oldest[name]) if name in oldest else None,
+            missing_kernels=missing.get(name, {}),
         )
-
-
-def _oldest_waiting_job_age(core: Core, pool: Pool) -> float | None:
-    """Return the age of the oldest job that waits for `pool`."""
-    waiting = map(core.unfinished.get, pool.groups)
-    received = min((job.received for job in waiting if job is not None), default=None)
-    return None if received is None else max(0.0, core.unfinished.clock_seconds() - received)
 
 
 def _select_jobs(core: Core, of: str | None, most: int, wanted: JobFilter | None) -> list[FarmJob]:
@@ -99,8 +93,7 @@ def _matching_jobs(jobs: Iterator[FarmJob], wanted: JobFilter | None) -> Iterato
 
 
 def _job_sort_key(job: FarmJob) -> tuple[bool, bool, float]:
-    progress = job.plan.progress if job.plan else None
-    return progress is None, job.step is not Phase.BUILDING, job.received
+    return not (job.plan and job.plan.progress), job.step is not Phase.BUILDING, job.received
 
 
 def _job_summary_line(core: Core, job: FarmJob) -> JobLine:

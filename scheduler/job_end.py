@@ -250,6 +250,8 @@ class JobFinisher:
         stage = job.before_end = job.state
         if stage is not JobState.QUEUED:
             self.record_stage_duration(job, stage)
+        elif not job.replans:
+            job.waited_seconds = self._clock.seconds() - job.received
         job.since = self._clock.seconds()
         self._turns.withdraw(job)
         self.drop_plan(job)
@@ -299,6 +301,7 @@ class JobFinisher:
         seconds = self._clock.seconds() - job.received
         self.record_stage_duration(job, "publishing")
         self._meter.record_finished_job(job.tenant, state, seconds)
+        self._meter.record_total_wait(job.tenant, job.waited_seconds)
         self._finished_jobs.mark_published(key)
         for token in job.tokens:
             self._effects.append(Ack(token))

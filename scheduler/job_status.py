@@ -16,18 +16,22 @@ from tinymlaas.contract.messages import (
     JobStanding,
     JobState,
 )
+from tinymlaas.contract.pool_messages import TaskStanding
 from tinymlaas.contract.report import CandidateStatus, candidate_name, name_of
 from tinymlaas.scheduler.actions import SOURCE, Actions
 from tinymlaas.scheduler.effects import Effect, JobKey, PublishStatus
+from tinymlaas.scheduler.estimates import estimate_seconds
 from tinymlaas.scheduler.fair_queue import FairQueue, PlanningQueue
 from tinymlaas.scheduler.jobs import CandidateRow, FarmJob, Phase, Plan, public_state, read_order
-from tinymlaas.scheduler.pools import KnownPools, Pool
+from tinymlaas.scheduler.pools import Action, KnownPools, Pool
 from tinymlaas.scheduler.ports import Clock
 from tinymlaas.scheduler.work_items import candidate_of
 
+_PROGRESS_FIELDS = {"stage", "percent", "line", "tail"}
+
 
 def current_job_status(
-    job: FarmJob, queue: FairQueue[JobKey], actions: Actions, known: KnownPools
+    job: FarmJob, queue: FairQueue[JobKey], actions: Actions, known: KnownPools, now: float
 ) -> JobStanding:
     """Return the status of `job`. Takes O(waiting jobs of the tenant)."""
     plan = job.plan
@@ -46,13 +50,13 @@ def current_job_status(
     elif plan is not None and job.step is Phase.WAITING_FOR_POOL:
         waits += _describe_missing_pools(plan, known)
     elif plan is not None and plan.wants:
-        names = {a.need.pool for digest in plan.wants if (a := actions.get(digest))}
-        pools = [actions.pool(name) for name in sorted(names)]
-        position = max(actions.count_jobs_ahead(job, pool) for pool in pools) if pools else None
-        waits += [_describe_pool_wait(job, pool, actions) for pool in pools]
-        estimates = [_estimate_wait_seconds(job, pool, actions) for pool in pools]
-        guesses = [each for each in estimates if each is not None]
-        estimate = max(guesses) if len(guesses) == len(estimates) and guesses else None
+        wanted = actions.wanted_by(job)
+        lanes = {actions.pool(each.need.pool).lane_of(each.need) for each in wanted}
+        position = max((lane.count_jobs_ahead(job) for lane in lanes), default=None)
+        for name in sorted({each.need.pool for each in wanted}):
+            own = [each for each in wanted if each.need.pool == name]
+            waits.append(_describe_pool_wait(job, own, actions.pool(name), actions))
+        estimate = estimate_seconds(job, actions, now)
     progress = progress_of(job)
     return JobStanding(
         tenant=job.tenant,
@@ -82,7 +86,7 @@ def _describe_missing_pools(plan: Plan, known: KnownPools) -> list[str]:
 def missed_deadline_message(job: FarmJob, actions: Actions, known: KnownPools) -> str:
     """Return the message for a job that missed its deadline, with what it was waiting for."""
     plan, waits = job.plan, list[str]()
-    wanted = [a for digest in (plan.wants if plan else ()) if (a := actions.get(digest))]
+    wanted = actions.wanted_by(job)
     if job.held_up is not None:
         waits = [job.held_up]
     elif job.step is Phase.QUEUED:
@@ -101,26 +105,37 @@ def job_details(job: FarmJob, actions: Actions, now: float) -> JobDetails:
     """Return the details for one job's status: order, age, candidates and the log's last lines."""
     plan = job.plan
     order = plan.order if plan else read_order(job.order)
-    progress = plan.progress if plan else None
+    progress = _latest_progress(plan) if plan else None
     return JobDetails(
         order=order,
         seconds=max(0.0, now - job.received),
         candidates=tuple(_candidate_statuses(plan, actions)) if plan else (),
-        tail=progress.tail if progress and plan and progress.action in plan.wants else None,
+        tail=progress.tail if progress else None,
     )
 
 
 def _candidate_statuses(plan: Plan, actions: Actions) -> Iterator[CandidateStanding]:
-    judging = {id(each) for places in (plan.judging or {}).values() for each in places}
+    judging = {id(row): action for action, rows in (plan.judging or {}).items() for row in rows}
     for place in plan.table:
         report = place.report
         if report is not None:
             status = report.status if report.applicable else CandidateStatus.SKIPPED
             yield CandidateStanding(name=name_of(report), status=status, report=report)
         elif place.need is not None:
-            action = actions.get(place.need.action)
-            running = id(place) in judging or (action is not None and bool(action.begun))
-            yield CandidateStanding(name=_candidate_name_for_row(place), running=running)
+            digest = judging.get(id(place), place.need.action)
+            action = actions.get(digest)
+            begun = action is not None and bool(action.begun)
+            progress = plan.progress.get(digest) if begun else None
+            facts = progress.model_dump(include=_PROGRESS_FIELDS) if progress else {}
+            name = _candidate_name_for_row(place)
+            yield CandidateStanding(name=name, running=begun or id(place) in judging, **facts)
+
+
+def _latest_progress(plan: Plan) -> TaskStanding | None:
+    """Return the most recent report of the job's tasks that have not ended."""
+    return next(
+        (each for each in reversed(plan.progress.values()) if each.action in plan.wants), None
+    )
 
 
 def short_wait_reason(job: FarmJob, actions: Actions) -> str:
@@ -147,8 +162,9 @@ def progress_of(job: FarmJob) -> dict[str, Any]:
     if job.step is Phase.BUILDING:
         found["candidates_done"] = sum(each.report is not None for each in plan.places.values())
         found["candidates_total"] = len(plan.places)
-    progress = None if job.held_up else plan.progress  # clients show it in place of `waits_for`
-    if progress is not None and progress.action in plan.wants:
+    # Clients show it in place of `waits_for`.
+    progress = None if job.held_up else _latest_progress(plan)
+    if progress is not None:
         found |= {"pool": progress.pool, "candidate": _candidate_name(plan, progress.action)}
         found |= {"stage": progress.stage, "percent": progress.percent, "line": progress.line}
     return found
@@ -184,41 +200,26 @@ def _describe_jobs_ahead(count: int) -> str:
     return f"{count:,} {'jobs' if count > 1 else 'job'} of the tenant ahead of it"
 
 
-def _count_running_tasks(job: FarmJob, pool: Pool, actions: Actions) -> int:
-    wants = job.plan.wants if job.plan else set()
-    return sum(
-        1 for digest in wants & pool.out if (a := actions.get(digest)) and a.sent is not None
-    )
-
-
-def _describe_pool_wait(job: FarmJob, pool: Pool, actions: Actions) -> str:
+def _describe_pool_wait(job: FarmJob, own: list[Action], pool: Pool, actions: Actions) -> str:
+    """Say why `job` waits for `pool`, in which it needs the actions `own`."""
     workers = pool.workers.count()
-    running = _count_running_tasks(job, pool, actions)
-    wants = job.plan.wants if job.plan else set()
-    judged = [a for d in wants if (a := actions.get(d)) and a.suspected is not None]
-    if judged:
+    if any(each.suspected is not None for each in own):
         return f"pool {pool.name}, which is checking whether this job kills its workers"
     if not workers and job.plan and job.plan.board_wait and job.plan.board_wait.need:
         return f"pool {pool.name}, which has no working board now"
     if not workers:
         return f"pool {pool.name}, which has no workers now"
-    if running:
+    if any(each.sent is not None for each in own):
         return f"pool {pool.name}, which is working on it"
-    busy = "whose worker is" if workers == 1 else f"whose {workers} workers are"
-    tenants = pool.queue.tenant_count()
+    lane = pool.lane_of(own[0].need)
+    busy = "whose worker is busy" if workers == 1 else f"whose {workers} workers are busy"
+    if workers > 1 and lane is pool.long:
+        busy = f"which compresses and trains on {workers - 1} of its {workers} workers"
+    elif workers == 1 and any(map(actions.is_long, pool.out)):
+        busy = "whose only worker is compressing or training a model"
+    tenants = lane.queue.tenant_count()
     turns = f", {tenants} tenants take turns" if tenants > 1 else ""
-    ahead = _describe_jobs_ahead(actions.count_jobs_ahead(job, pool))
-    return f"pool {pool.name}, {busy} busy; {ahead}{turns}"
-
-
-def _estimate_wait_seconds(job: FarmJob, pool: Pool, actions: Actions) -> float | None:
-    workers = pool.workers.count()
-    if not workers or pool.average is None:
-        return None
-    before = 0
-    if not _count_running_tasks(job, pool, actions):
-        before = (actions.count_jobs_ahead(job, pool) + 1) * max(1, pool.queue.tenant_count())
-    return round(pool.average * (1 + before / workers), 1)
+    return f"pool {pool.name}, {busy}; {_describe_jobs_ahead(lane.count_jobs_ahead(job))}{turns}"
 
 
 class StatusMessages:
@@ -252,7 +253,7 @@ class StatusMessages:
         known: KnownPools,
     ) -> None:
         """Send a job's status to the client that asked for it."""
-        standing = current_job_status(job, queue, actions, known)
+        standing = current_job_status(job, queue, actions, known, self._clock.seconds())
         if name.details and job.order:
             details = job_details(job, actions, self._clock.seconds())
             standing = standing.model_copy(update={"details": details})

@@ -194,6 +194,7 @@ class Plan:
     `not_installed` says the same of those that this machine or farm lacks.
     `needless` maps the name of each skipped variant to the reason why it was not built.
     `compared_samples` counts the user's samples on which Keras agreed with the converted model.
+    `progress` has the last report of each action that has begun, the most recent one last.
     """
 
     order: CompileOrder
@@ -210,7 +211,7 @@ class Plan:
     log: str | None = None
     last_words: bytes | None = None
     core: str = ""
-    progress: TaskStanding | None = None
+    progress: dict[str, TaskStanding] = field(default_factory=dict)
     absent: dict[str, str] = field(default_factory=dict)
     not_installed: dict[str, str] = field(default_factory=dict)
     needless: dict[str, str] = field(default_factory=dict)
@@ -296,6 +297,7 @@ class FarmJob:
     sent: float | None = None  # the time of its first request, by the client's clock
     correlation_id: str | None = None  # of its first request
     build_seconds: float = 0.0  # its share of the time of workers
+    waited_seconds: float = 0.0  # for its turn, and for workers while none worked for it
 
     @property
     def key(self) -> JobKey:

@@ -215,7 +215,8 @@ class Planner:
         job.step = Phase.CHECKING
         job.since = shared.clock.seconds()
         if not job.replans:
-            shared.meter.record_queue_time(job.tenant, job.since - job.received)
+            job.waited_seconds = job.since - job.received
+            shared.meter.record_queue_time(job.tenant, job.waited_seconds)
         job.plan = Plan(read_order(job.order))
         shared.turns.mark_planned(job)
         shared.turns.on_store_read_started(job.key)

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from collections import deque
 from collections.abc import Sequence
 from dataclasses import dataclass, field
 
@@ -15,12 +14,13 @@ from tinymlaas.contract.pool_messages import (
     PoolDescription,
     TaskStanding,
     WorkerStanding,
+    missing_kernels,
 )
 from tinymlaas.scheduler.admission import Policy
 from tinymlaas.scheduler.effects import JobKey
-from tinymlaas.scheduler.fair_queue import FairQueue
 from tinymlaas.scheduler.former_names import required_pools, served_under_former_names
 from tinymlaas.scheduler.jobs import FarmJob
+from tinymlaas.scheduler.lanes import Lane, moving_average
 from tinymlaas.scheduler.work_items import WorkItem
 from tinymlaas.scheduler.worker_deaths import DEATHS, can_blame
 
@@ -63,6 +63,7 @@ class LiveWorkers:
         """Start with no workers. One counts as gone after `worker_seconds` of silence."""
         self._limit = worker_seconds
         self._workers: dict[str, LiveWorker] = {}
+        self._last_join = 0.0
 
     def on_heartbeat(self, standing: WorkerStanding, now: float) -> None:
         """Process a heartbeat."""
@@ -70,6 +71,8 @@ class LiveWorkers:
             self._workers.pop(standing.worker, None)
             return
         known, task = self._workers.get(standing.worker), standing.task_id or ""
+        if known is None:
+            self._last_join = now
         since = known.since if known is not None and known.task == task else now
         about = standing.description
         compiler = None if about is None else (about.version, about.build)
@@ -106,6 +109,13 @@ class LiveWorkers:
     def count(self) -> int:
         """Return the number of workers."""
         return len(self._workers)
+
+    def confirmed_workers(self) -> list[LiveWorker]:
+        """Return the workers that have sent a heartbeat since the newest one joined.
+
+        The newest may replace any other, which is dead but not yet known to be.
+        """
+        return [worker for worker in self._workers.values() if worker.seen >= self._last_join]
 
     def count_idle(self) -> int:
         """Return the number of workers without a task."""
@@ -213,15 +223,16 @@ class KnownPools:
         description = self._descriptions.get(pool)
         return description.service if description is not None else self._own
 
+    def missing_kernels(self) -> dict[str, dict[str, str]]:
+        """Return for each pool the kernel libraries that it cannot build with, and why."""
+        return {name: missing_kernels(it.description) for name, it in self._descriptions.items()}
+
     def all_compilers(self) -> tuple[CompilerDescription, ...]:
         """Return the descriptions of all known compilers: the same tuple until any pool changes."""
         if self._described is None:
             found = [pool.description for pool in self._descriptions.values()]
             self._described = tuple(each for each in found if each is not None)
         return self._described
-
-
-_SMOOTHING = 0.2  # weight of the latest task in a pool's average duration
 
 
 @dataclass(slots=True, eq=False)
@@ -263,32 +274,37 @@ class Action:
         """Whether so many workers have died on this work item that it is probably the cause."""
         return can_blame(self.died)
 
-    def idle_seconds(self, now: float) -> float:
-        """Return for how many seconds no worker has been working on the action."""
-        if self.begun:
-            self.idle_since = None
-        elif self.idle_since is None:
-            self.idle_since = now
-        return 0.0 if self.idle_since is None else now - self.idle_since
-
 
 class Pool:
-    """One worker pool: its live workers and its fair queue of work, grouped by job.
+    """One worker pool: its live workers, and its two lanes of waiting work.
 
-    `out` holds the work items that have been sent to it.
+    `out` holds the work items that have been sent to it. `average` is the time of a task, and
+    `averages` that of each kind. `long_passed_over` is the time since which long work has waited
+    while none was running.
     """
 
     def __init__(self, name: str, policy: Policy) -> None:
         """Create the worker pool `name`, with no workers and no queued work."""
         self.name = name
         self.workers = LiveWorkers(policy.worker_seconds)
-        self.queue: FairQueue[JobKey] = FairQueue(policy.weight)
-        self.groups: dict[JobKey, list[str]] = {}
-        self.ready: deque[str] = deque()  # the rest of a group of which some were sent
+        self.short, self.long = Lane(policy), Lane(policy)
         self.out: set[str] = set()
         self.average: float | None = None
+        self.averages: dict[str, float] = {}
+        self.long_passed_over: float | None = None
 
-    def record_task_duration(self, seconds: float) -> None:
-        """Add a task's duration to the pool's moving average."""
-        before = seconds if self.average is None else self.average
-        self.average = before + _SMOOTHING * (seconds - before)
+    def lane_of(self, need: WorkItem) -> Lane:
+        """Return the lane in which `need` waits."""
+        return self.long if need.is_long else self.short
+
+    def is_running(self, action: Action) -> bool:
+        """Return whether a live worker has begun the present task of `action`."""
+        heard = map(self.workers.last_heartbeat_time, action.begun)
+        return action.sent is not None and any(each is not None for each in heard)
+
+    def record_task_duration(self, need: WorkItem, seconds: float) -> None:
+        """Add a task's duration to the moving averages."""
+        lane = self.lane_of(need)
+        lane.average = moving_average(lane.average, seconds)
+        self.average = moving_average(self.average, seconds)
+        self.averages[need.kind] = moving_average(self.averages.get(need.kind), seconds)

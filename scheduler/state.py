@@ -45,7 +45,7 @@ class SharedState:
         """Move `job` to `step`, and add the tasks `needs` to those that it waits for."""
         self.move_to_phase(job, step)
         plan_of(job).wants |= {need.action for need in needs}
-        self.actions.add_waiting_job(job, needs)
+        self.actions.add_waiting_job(job, needs, self.clock.seconds())
         self.park_if_no_workers(job)
         self.status.publish_change(job)
 

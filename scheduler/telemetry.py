@@ -32,6 +32,14 @@ class Meter(Protocol):
         """Record how long a job waited for its turn."""
         return None
 
+    def record_total_wait(self, tenant: str, seconds: float) -> None:
+        """Record how long a finished job waited, for its turn and for workers."""
+        return None
+
+    def record_task_wait(self, pool: str, kind: str, seconds: float) -> None:
+        """Record how long a task waited until a worker began it."""
+        return None
+
     def record_stage_duration(self, stage: str, seconds: float) -> None:
         """Record how long a job was in a stage: ``planning``, ``compiling`` or ``publishing``."""
         return None
@@ -71,6 +79,8 @@ class NullMeter(Meter):
 def infer_kind(end: TaskEnd) -> str:
     """Infer from a task's result what kind of work it did, for a task that no job waits for."""
     if end.pool == PREPARE_POOL:
+        if end.compression is not None:
+            return "compress" if end.compression.forms else "evaluate"
         return "quantise" if end.quantisation is not None else "inspect"
     if end.board_times is not None:
         return "measure"

@@ -39,6 +39,21 @@ class WorkItem:
     service: str
     abilities: Abilities = field(default_factory=lambda: NONE, compare=False)
 
+    @property
+    def kind(self) -> str:
+        """The kind of work. Tasks of one kind and pool take a similar time."""
+        work = self.work
+        if not isinstance(work, QuantiseTask) or work.compressing is None:
+            return work.kind
+        if (goal := work.compressing.goal) is None:
+            return "evaluate"
+        return "train" if goal.fastest or work.compressing.student else "compress"
+
+    @property
+    def is_long(self) -> bool:
+        """Whether the work usually takes minutes, and so goes into its pool's long lane."""
+        return self.kind in ("compress", "train")
+
 
 def inspection_hash(order: CompileOrder, service: str) -> str:
     """Return the digest of everything besides the model that an inspection depends on."""

@@ -564,13 +564,18 @@ class CandidateStanding(Model):
 
     `status` is None until it is finished, and `running` is true while it is being built or
     measured. Once it is finished, `report` has its figures; why it won or lost is only known when
-    the job has ended.
+    the job has ended. While it runs, `stage`, `percent`, the log's last `line` and its `tail` are
+    the progress of its task.
     """
 
     name: str
     status: CandidateStatus | None = None
     running: bool = False
     report: CandidateReport | None = omittable(None)
+    stage: str | None = omittable(None)
+    percent: int | None = omittable(None)
+    line: str | None = omittable(None)
+    tail: str | None = omittable(None)
 
 
 class JobDetails(Model):
@@ -590,11 +595,11 @@ class JobStanding(CodedModel):
     """The status of an unfinished job.
 
     `position` is the number of jobs before it. `waits_for` says in words what it waits for.
-    `estimate_seconds` is a guess from earlier builds, or None. `stage`, `percent` and `line` are
-    the latest progress of any work for the job, done by `pool` for `candidate`. `candidate` is None
-    if that work is for all candidates. While candidates are built, `candidates_done` of
-    `candidates_total` are finished. `details` are only sent if asked for. `labels` are those of the
-    job's order.
+    `estimate_seconds` is a guess of when its present tasks end, from earlier ones of their kind, or
+    None. `stage`, `percent` and `line` are the latest progress of any work for the job, done by
+    `pool` for `candidate`. `candidate` is None if that work is for all candidates. While candidates
+    are built, `candidates_done` of `candidates_total` are finished. `details` are only sent if
+    asked for. `labels` are those of the job's order.
     """
 
     tenant: TenantName
@@ -618,15 +623,20 @@ class JobStanding(CodedModel):
 class JobChanged(ExtendedEvent):
     """The status of a job, sent after a change or as an answer. It may be lost.
 
-    `additions` is JSON with the job's `labels` and its candidates' reports, which older readers
-    would refuse in `data`.
+    `additions` is JSON with the job's `labels` and its candidates' reports and progress, which
+    older readers would refuse in `data`.
     """
 
     TYPE: ClassVar[str] = "tinymlaas.job.state.v1"
     NEWER: ClassVar[Fields] = {
         "labels": True,
         "codes": True,
-        "details": {"candidates": {EACH: {"report": True}}, "order": _NEWER_IN_ANSWERED_ORDER},
+        "details": {
+            "candidates": {
+                EACH: dict.fromkeys(("report", "stage", "percent", "line", "tail"), True)
+            },
+            "order": _NEWER_IN_ANSWERED_ORDER,
+        },
     }
     type: Literal["tinymlaas.job.state.v1"] = "tinymlaas.job.state.v1"
     data: JobStanding

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from enum import StrEnum
 from typing import Annotated, ClassVar, Literal
 
@@ -12,6 +13,7 @@ from tinymlaas.contract.base import Model, omittable
 from tinymlaas.contract.board_times import BoardOffer, BoardTimes, MeasureTask
 from tinymlaas.contract.coded_model import CodedModel, Sentences
 from tinymlaas.contract.compiler import CompilerDescription
+from tinymlaas.contract.compiler_names import NATIVE
 from tinymlaas.contract.compression import Form, Goal, Loss
 from tinymlaas.contract.coverage import SampleCheck
 from tinymlaas.contract.device import CapabilityClass, Timing
@@ -395,6 +397,25 @@ class WorkerSeen(ExtendedEvent):
     }
     type: Literal["tinymlaas.pool.hello.v1"] = "tinymlaas.pool.hello.v1"
     data: WorkerStanding
+
+
+def missing_kernels(description: CompilerDescription | None) -> dict[str, str]:
+    """Return the kernel libraries that a pool cannot build with, each with the reason.
+
+    Those of `native` do not count: it builds without them.
+    """
+    return {} if description is None or description.name == NATIVE else description.unavailable
+
+
+def describe_missing_kernels(missing: Mapping[str, str]) -> list[str]:
+    """Return a sentence for each reason why a pool cannot build with some kernel libraries."""
+    by_reason: dict[str, list[str]] = {}
+    for kernels, reason in missing.items():
+        by_reason.setdefault(reason, []).append(kernels)
+    return [
+        f"cannot build with the kernels {' and '.join(names)}: {reason}"
+        for reason, names in by_reason.items()
+    ]
 
 
 class RollCall(Model):

@@ -7,9 +7,18 @@ from typing import Annotated, ClassVar, Literal
 
 from pydantic import AwareDatetime, ConfigDict, Field
 
+from tinymlaas.contract.additions import EACH, Fields
 from tinymlaas.contract.base import Model, omittable
 from tinymlaas.contract.compiler import CompilerDescription
-from tinymlaas.contract.messages import Event, JobEnded, JobId, JobState, ReplyQueue, TenantName
+from tinymlaas.contract.messages import (
+    Event,
+    ExtendedEvent,
+    JobEnded,
+    JobId,
+    JobState,
+    ReplyQueue,
+    TenantName,
+)
 from tinymlaas.contract.pool_messages import PoolName
 from tinymlaas.contract.report import name_of
 
@@ -54,7 +63,8 @@ class PoolQueue(Model):
 
     `sent` counts tasks that run or are on their way to a worker, and `waiting` the jobs that wait
     for the pool. `seconds` is the average time of a task, and `oldest_seconds` the age of the
-    oldest waiting job.
+    oldest waiting job. `missing_kernels` maps the kernel libraries that the pool cannot build with
+    to the reason, such as a source tree that it lacks.
     """
 
     pool: PoolName
@@ -64,6 +74,7 @@ class PoolQueue(Model):
     waiting: Count = 0
     seconds: float | None = None
     oldest_seconds: float | None = None
+    missing_kernels: dict[str, str] = omittable({})
 
 
 class QueueOverview(Model):
@@ -140,11 +151,12 @@ class FarmView(QueueOverview):
     ended: tuple[EndLine, ...] = ()
 
 
-class QueueStatusReply(Event):
+class QueueStatusReply(ExtendedEvent):
     """The scheduler's reply to a query for the queue; its `id` is that of the query."""
 
     model_config = ConfigDict(title="QueueTold")  # generated clients are named after the title
     TYPE: ClassVar[str] = "tinymlaas.queue.state.v1"
+    NEWER: ClassVar[Fields] = {"pools": {EACH: {"missing_kernels": True}}}
     type: Literal["tinymlaas.queue.state.v1"] = "tinymlaas.queue.state.v1"
     data: FarmView
 

@@ -86,6 +86,11 @@ class FarmMember(ServerProcess):
         if status != 200:
             raise NotReady(text.strip() if status else "starting")
 
+    def limitations(self) -> list[str]:
+        """Return what a ready process cannot do: the lines of its ``/readyz`` after the first."""
+        status, text = self.fetch_page("/readyz")
+        return text.splitlines()[1:] if status == 200 else []
+
     def terminate(self) -> None:
         """Send SIGTERM to the farm process without waiting for it to exit."""
         if self.pid is not None:

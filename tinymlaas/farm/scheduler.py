@@ -173,6 +173,7 @@ class _CoreWithMetrics(Core):
         """Run the scheduler's periodic checks, then update the metrics and log new faults."""
         super().tick()
         self.metrics.set_gauges(self.unfinished.cached_counts(), self.current_pool_loads())
+        self.metrics.set_missing_kernels(self.known.missing_kernels())
         # A scheduler that has lost the lock still holds its former jobs, and hears no more of them.
         met = self.faults.current_faults() if self.away.broker is None else ()
         present = frozenset({*met, *((None, f) for f in self.checks.faults())})

@@ -64,6 +64,7 @@ METRICS_PREFIX = "TINYMLAAS_METRICS_"
 _POLL_SECONDS = 0.1
 _PATIENCE_SECONDS = 10.0
 _MAX_WORKERS = 64
+_DEFAULT_WORKERS = {PREPARE_POOL: 2}  # so that one is left for new models while one trains
 TOKEN_FILE = "status-token"  # noqa: S105 - a file's name
 _TOKEN_BYTES = 24
 # The variables that a client needs.
@@ -117,7 +118,8 @@ def parse_listen(text: str) -> tuple[str, int]:
 def parse_workers(pools: Sequence[str]) -> dict[str, int]:
     """Return the number of workers for each pool from ``NAME`` and ``NAME=N``.
 
-    The pools `native` and `prepare` are always included.
+    The pools `native` and `prepare` are always included. Without a number, `prepare` has two
+    workers and every other pool one.
 
     Raises:
         UsageError: one is malformed, or there is no such compiler.
@@ -132,8 +134,9 @@ def parse_workers(pools: Sequence[str]) -> dict[str, int]:
             raise UsageError(f"--pool {text}: write NAME or NAME=N, N being 1 to {_MAX_WORKERS}")
         if pool != PREPARE_POOL:
             registry.load_single_compiler(pool, own.compilers)
-        wanted[pool] = int(number or 1)
-    return {pool: wanted.get(pool, 1) for pool in with_built_in_pools(wanted)}
+        wanted[pool] = int(number or _DEFAULT_WORKERS.get(pool, 1))
+    every = with_built_in_pools(wanted)
+    return {pool: wanted.get(pool, _DEFAULT_WORKERS.get(pool, 1)) for pool in every}
 
 
 def parse_tenants(names: Sequence[str]) -> tuple[str, ...]:
@@ -373,6 +376,8 @@ class _Farm:
             self.say(f"devices of {tenant} register at {host}, port {port + 1} (DTLS)")
         if self.wanted.print_tokens:
             self._print_tokens()
+        for line in self._describe_limitations():
+            self.say(line)
         self.say(f"ready: . {self.wanted.state.absolute() / ENV_FILE}   (Ctrl-C drains)")
         try:
             while not stop.wait(1.0):
@@ -387,6 +392,18 @@ class _Farm:
             if self._hurry.is_set() and self.private is not None:
                 self.private.kill()
         self.say("stopped; unfinished jobs continue when the farm is started again")
+
+    def _describe_limitations(self) -> Iterator[str]:
+        """Yield a line for each thing that a pool cannot do although its workers are ready."""
+        workers = {member.name: member for member in self.workers}
+        for pool in sorted(self.wanted.workers):
+            for limitation in workers[f"worker {pool}"].limitations():
+                yield f"pool {pool} {limitation}"
+        if self.wanted.workers.get(PREPARE_POOL) == 1:
+            yield (
+                f"pool {PREPARE_POOL} has one worker, so new models wait while it trains: "
+                f"use --pool {PREPARE_POOL}=2"
+            )
 
     def _print_tokens(self) -> None:
         """Print the farm's access tokens, since the files in a container are hard to reach."""

@@ -18,7 +18,7 @@ from tinymlaas import sandbox
 from tinymlaas.contract.codes import Code
 from tinymlaas.contract.errors import NotInstalled, TinymlaasError, UsageError
 from tinymlaas.contract.faults import Cause, Fault, StoreFault
-from tinymlaas.contract.pool_messages import PREPARE_POOL
+from tinymlaas.contract.pool_messages import PREPARE_POOL, describe_missing_kernels, missing_kernels
 from tinymlaas.contract.quantities import parse_seconds
 from tinymlaas.farm import board_worker
 from tinymlaas.farm.connections import Services, StartupInterrupted
@@ -128,6 +128,9 @@ class _CompilingWorker(WorkerProcess):
         _set_up_sandbox(environment.contained)
         self._compiler = _open_pool_compiler(pool, environment)
         self._described = self._compiler.describe() if self._compiler else None
+        self._limitations = describe_missing_kernels(missing_kernels(self._described))
+        for limitation in self._limitations:
+            _log.warning(f"pool {pool} {limitation}")
         self._signer = _create_own_signer(pool, environment)
         self._socket = self._signer.ensure_running() if self._signer else environment.own.signer
         self._connect(bucket_rights(pool))

@@ -79,6 +79,7 @@ class WorkerProcess(ABC):
         self._paused = False
         self._idle = True
         self._checks = SelfChecks()
+        self._limitations: list[str] = []  # what the worker cannot do although it is ready
         self._version = service_digest()
         self._metrics = WorkerMetrics(self._version, pool)
         self._metrics.export_loop_age(self._seconds_since_last_loop)
@@ -293,4 +294,5 @@ class WorkerProcess(ABC):
         waits = [each for each in (awaited, self._reason_to_pause()) if each]
         waits += [each.waiting_status_text(self._pool_name) for each in self._checks.faults()]
         waiting = "".join(f"; waiting for {each}" for each in waits)
-        return Health(True, ("idle" if self._idle else "busy") + waiting)
+        state = "idle" if self._idle else "busy"
+        return Health(True, "\n".join([state + waiting, *self._limitations]))

@@ -273,3 +273,13 @@ def test_metric_names_are_defined_in_one_place() -> None:
                for p in (ROOT / folder).rglob("*.py")]  # fmt: skip
     holders = [p for p in sources if '"tinymlaas_job' in p.read_text()]
     assert holders == [ROOT / Path("tinymlaas/observability/metrics/table.py")]
+
+
+def test_missing_kernels_are_exported_with_their_variable_until_they_are_there() -> None:
+    metrics, name = scheduler(), "tinymlaas_pool_missing_kernels"
+    missing = {"reference": "no source tree: set TINYMLAAS_TFLM_ROOT", "cmsis-nn": "it is too old"}
+    metrics.set_missing_kernels({"tflm": missing, "tvm": {}})
+    series = {(name, "reference", "tflm", "TINYMLAAS_TFLM_ROOT"), (name, "cmsis-nn", "tflm", "")}
+    assert {key for key, value in values(metrics).items() if key[0] == name and value} == series
+    metrics.set_missing_kernels({"tflm": {}})
+    assert not any(values(metrics)[each] for each in series)

@@ -95,7 +95,7 @@ def test_no_job_is_lost_or_ends_twice(jobs, mishaps, seed, inspected) -> None:
     assert len(world.core.actions) == 0
     assert world.core._turns.is_idle()
     assert all(not pool.out for pool in world.core.actions.pools.values())
-    assert all(not pool.groups for pool in world.core.actions.pools.values())
+    assert not any(p.short.groups or p.long.groups for p in world.core.actions.pools.values())
 
 
 def _mishap(world: World, messages, kind: str, which: int) -> None:

@@ -8,6 +8,7 @@ import jsonschema
 import pytest
 
 from tests.unit.contract.test_asyncapi import payload
+from tests.unit.scheduler.facts import compiler
 from tests.unit.scheduler.world import World, request
 from tinymlaas.contract.delivery import AckToken, Delivery, Reply
 from tinymlaas.contract.messages import JobChanged, JobName, JobStanding, JobState
@@ -128,6 +129,18 @@ def test_job_details_are_included_only_on_request() -> None:
     assert details.tail == "begun\nat work"
     (candidate,) = details.candidates
     assert (candidate.status, candidate.running) == (None, True)
+
+
+def test_missing_kernels_are_sent_in_a_field_that_older_clients_ignore() -> None:
+    lack = {"arm": "no source tree: set TINYMLAAS_CMSIS_NN_ROOT"}
+    world = World(
+        pools={"cc": 1, "native": 1},
+        described=lambda name: compiler(name).model_copy(update={"unavailable": lack}),
+    )
+    pools = {each.pool: each.missing_kernels for each in asked(world).data.pools}
+    assert pools == {"cc": lack, "native": {}, "prepare": {}}
+    ((_, body),) = world.answers
+    assert not any("missing_kernels" in each for each in json.loads(body)["data"]["pools"])
 
 
 def test_candidate_report_is_sent_in_a_field_that_older_clients_ignore() -> None:

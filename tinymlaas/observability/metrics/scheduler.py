@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections import Counter as Count
 from collections.abc import Callable, Iterable, Mapping
 
@@ -18,11 +19,13 @@ PUBLISHES = ("task", "result", "reply", "dead_letter")
 STAGES = ("planning", "compiling", "publishing")
 _UNFINISHED = (JobState.QUEUED, JobState.PLANNING, JobState.COMPILING)
 _COMPILED = tuple(each.value for each in CandidateStatus if each is not CandidateStatus.SKIPPED)
+_PREPARED = ("inspect", "quantise", "compress", "train")
 _DONE = ("done", "refused", "failed")
 _WORKED = (
     TaskStatus.DONE,
     TaskStatus.FAILED,
 )  # the others did no whole task
+_VARIABLE = re.compile(r"TINYMLAAS_[A-Z0-9_]+")
 
 ClassOf = Callable[[str], str]
 
@@ -43,6 +46,8 @@ class SchedulerMetrics(FarmMetrics):
         self._busy = self.counter(table.REQUESTS_BUSY)
         self._ended = self.counter(table.JOBS_ENDED)
         self._wait = self.histogram(table.JOB_WAIT_SECONDS)
+        self._total_wait = self.histogram(table.JOB_TOTAL_WAIT_SECONDS)
+        self._task_wait = self.histogram(table.TASK_WAIT_SECONDS)
         self._job = self.histogram(table.JOB_SECONDS)
         self._stage = self.histogram(table.JOB_STAGE_SECONDS)
         self._prepare = self.histogram(table.PREPARE_SECONDS)
@@ -56,6 +61,8 @@ class SchedulerMetrics(FarmMetrics):
         self._tasks = self.gauge(table.POOL_TASKS)
         self._oldest_task = self.gauge(table.OLDEST_TASK_SECONDS)
         self._workers = self.gauge(table.POOL_WORKERS)
+        self._missing = self.gauge(table.POOL_MISSING_KERNELS)
+        self._missing_labels: set[tuple[str, str, str]] = set()
         self._failed = self.counter(table.CANDIDATES_FAILED)
         self._webhooks = self.counter(table.WEBHOOK_ATTEMPTS)
         for outcome in ("delivered", "retried", "abandoned"):
@@ -78,14 +85,7 @@ class SchedulerMetrics(FarmMetrics):
         first sample.
         """
         for pool in pools:
-            self._retries.labels(pool)
-            self._quarantines.labels(pool)
-            if pool != PREPARE_POOL:
-                self._failed.labels(pool)
-                for outcome in _COMPILED:
-                    self._compile.labels(pool, outcome)
-                for outcome in _DONE:
-                    self._judge.labels(pool, outcome)
+            self._init_pool_labels(pool)
         for found_by in ("scheduler", "worker"):
             self._hits.labels(found_by)
         for code in ("200", "401", "500"):
@@ -99,10 +99,23 @@ class SchedulerMetrics(FarmMetrics):
             self._accepted.labels(name)
             self._busy.labels(name)
             self._wait.labels(name)
+            self._total_wait.labels(name)
             self._seen |= {(state.value, name) for state in _UNFINISHED}
             for state in JobState:
                 if state not in _UNFINISHED:
                     self._ended.labels(state.value, name)
+
+    def _init_pool_labels(self, pool: str) -> None:
+        self._retries.labels(pool)
+        self._quarantines.labels(pool)
+        for kind in _PREPARED if pool == PREPARE_POOL else ("build",):
+            self._task_wait.labels(pool, kind)
+        if pool != PREPARE_POOL:
+            self._failed.labels(pool)
+            for outcome in _COMPILED:
+                self._compile.labels(pool, outcome)
+            for outcome in _DONE:
+                self._judge.labels(pool, outcome)
 
     def count_accepted_job(self, tenant: str) -> None:
         """Count an accepted job under its tenant's class."""
@@ -119,6 +132,14 @@ class SchedulerMetrics(FarmMetrics):
     def record_queue_time(self, tenant: str, seconds: float) -> None:
         """Record how long a job was queued before it was planned."""
         self._wait.labels(self._class(tenant)).observe(seconds)
+
+    def record_total_wait(self, tenant: str, seconds: float) -> None:
+        """Record how long a finished job waited, for its turn and for workers."""
+        self._total_wait.labels(self._class(tenant)).observe(seconds)
+
+    def record_task_wait(self, pool: str, kind: str, seconds: float) -> None:
+        """Record how long a task waited until a worker began it."""
+        self._task_wait.labels(pool, kind).observe(seconds)
 
     def record_stage_duration(self, stage: str, seconds: float) -> None:
         """Record how long a job spent planning, compiling or publishing."""
@@ -180,6 +201,17 @@ class SchedulerMetrics(FarmMetrics):
             self._tasks.labels(name, "waiting").set(pool.waiting)
             self._tasks.labels(name, "running").set(pool.running)
             self._oldest_task.labels(name).set(pool.oldest)
+
+    def set_missing_kernels(self, pools: Mapping[str, Mapping[str, str]]) -> None:
+        """Export the kernel libraries that each pool cannot build with, given with the reasons."""
+        now = {
+            (pool, kernels, next(iter(_VARIABLE.findall(reason)), ""))
+            for pool, missing in pools.items()
+            for kernels, reason in missing.items()
+        }
+        self._missing_labels |= now
+        for labels in self._missing_labels:
+            self._missing.labels(*labels).set(labels in now)
 
     def board_timing(self, pool: str, outcome: TimingOutcome) -> None:
         """Count the outcome of a job's request to be timed on a real board."""

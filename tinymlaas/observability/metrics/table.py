@@ -169,6 +169,20 @@ JOB_WAIT_SECONDS = _time_metric(
     SCHEDULER,
     "tenant_class",
 )
+JOB_TOTAL_WAIT_SECONDS = _time_metric(
+    "tinymlaas_job_total_wait_seconds",
+    "Time that a finished job waited: for its turn, and for any worker while none worked for it.",
+    SCHEDULER,
+    "tenant_class",
+)
+TASK_WAIT_SECONDS = Metric(
+    "tinymlaas_task_wait_seconds",
+    Kind.HISTOGRAM,
+    "Time from when a job needs a task until a worker begins it.",
+    SCHEDULER,
+    ("pool", "kind"),
+    (1, 5, 30, 60, 180, 600, 1800),
+)
 JOB_SECONDS = _time_metric(
     "tinymlaas_job_seconds",
     "Time from request to published result.",
@@ -184,7 +198,7 @@ JOB_STAGE_SECONDS = _time_metric(
 )
 PREPARE_SECONDS = _time_metric(
     "tinymlaas_prepare_seconds",
-    "Time to inspect or quantise a model.",
+    "Time to inspect, quantise, evaluate, compress or train a model.",
     SCHEDULER,
     "kind",
     "outcome",
@@ -237,6 +251,14 @@ OLDEST_TASK_SECONDS = _gauge(
 )
 POOL_WORKERS = _gauge(
     "tinymlaas_pool_workers", "Live workers, busy or idle.", SCHEDULER, "pool", "state"
+)
+POOL_MISSING_KERNELS = _gauge(
+    "tinymlaas_pool_missing_kernels",
+    "1 while a pool cannot build with a kernel library; `variable` is the one to set, if any.",
+    SCHEDULER,
+    "pool",
+    "kernels",
+    "variable",
 )
 PAGE_REQUESTS = _counter(
     "tinymlaas_page_requests",

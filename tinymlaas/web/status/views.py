@@ -9,6 +9,7 @@ from tinymlaas.client.reports.result_views import candidate_table_values
 from tinymlaas.client.reports.templating import format_clock_time
 from tinymlaas.contract.job_status import finished_job_status
 from tinymlaas.contract.messages import JobChanged, JobEnded, JobState
+from tinymlaas.contract.pool_messages import describe_missing_kernels
 from tinymlaas.contract.queue_messages import FarmView
 from tinymlaas.contract.report import CompileResult, ResultStatus
 
@@ -32,7 +33,12 @@ def overview_values(view: FarmView) -> dict[str, Any]:
         "busy": sum(pool.busy for pool in view.pools),
         "done": sum(each.state is JobState.DONE for each in view.ended),
     }
-    return {"view": view, "counts": counts}
+    limitations = [
+        f"Pool {pool.pool} {each}"
+        for pool in view.pools
+        for each in describe_missing_kernels(pool.missing_kernels)
+    ]
+    return {"view": view, "counts": counts, "limitations": limitations}
 
 
 def unfinished_job_values(event: JobChanged) -> dict[str, Any]:
@@ -40,6 +46,9 @@ def unfinished_job_values(event: JobChanged) -> dict[str, Any]:
     standing, details = event.data, event.data.details
     order = details.order if details else None
     device = order.device.name if order and order.device else None
+    candidates = details.candidates if details else ()
+    logs = [(each.name, _last_log_lines(each.tail)) for each in candidates if each.tail]
+    latest = _last_log_lines(details.tail if details else None) or _last_log_lines(standing.line)
     return _empty_job_values() | {
         "standing": standing,
         "state": standing.state,
@@ -47,7 +56,8 @@ def unfinished_job_values(event: JobChanged) -> dict[str, Any]:
         "order": order,
         "board": (order.board or device) if order else None,
         "reasons": standing.reasons,
-        "log": _last_log_lines(details.tail if details else None) or _last_log_lines(standing.line),
+        "build_logs": logs,
+        "log": () if any(lines == latest for _, lines in logs) else latest,
         "trace": _trace_id(event.traceparent),
         "known_for": report_text.format_duration(details.seconds) if details else None,
     }
@@ -82,7 +92,7 @@ def finished_job_values(record: JobEnded, tail: str | None) -> dict[str, Any]:
 def _empty_job_values() -> dict[str, Any]:
     names = ("standing", "known_for", "action", "ended_at", "downloads", "judged", "changes")
     return dict.fromkeys((*names, "evaluation")) | dict.fromkeys(
-        ("rows", "why", "fits", "log", "notes"), ()
+        ("rows", "why", "fits", "log", "build_logs", "notes"), ()
     )
 
 

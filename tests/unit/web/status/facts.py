@@ -122,6 +122,10 @@ def standing(job_id: str = "job-0") -> JobStanding:
             candidates=(
                 CandidateStanding(name=EVIL, status=CandidateStatus.REJECTED),
                 CandidateStanding(name="tvm flash", running=True),
+                CandidateStanding(name="tflm", running=True, stage=EVIL, tail=f"{EVIL}\n12 of 80"),
+                CandidateStanding(
+                    name="native", running=True, stage="packing", percent=95, tail="z"
+                ),
             ),
             tail=f"step 1\n{EVIL}\n\tstep 2\r",
         ),

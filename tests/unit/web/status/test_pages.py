@@ -17,7 +17,7 @@ from tinymlaas.client import report_text
 from tinymlaas.contract.digest import sha256
 from tinymlaas.contract.fleet import DeviceFacts, DeviceList, DeviceStatus
 from tinymlaas.contract.messages import JobState
-from tinymlaas.contract.queue_messages import QueueStatusReply
+from tinymlaas.contract.queue_messages import PoolQueue, QueueStatusReply
 from tinymlaas.contract.report import CompileResult, ResultStatus
 from tinymlaas.storage import keys
 from tinymlaas.storage.fleet_store import FleetStore
@@ -90,6 +90,16 @@ def test_overview_page_summarises_jobs_and_workers() -> None:
     assert 'href="/tenants/acme"' in page
 
 
+def test_overview_names_a_pool_that_lacks_a_source_tree() -> None:
+    farm = Farm()
+    lacking = PoolQueue(pool="tflm", workers=1, missing_kernels=dict.fromkeys("ab", f"set {EVIL}"))
+    farm.view = farm.view.model_copy(update={"pools": (*farm.view.pools, lacking)})
+    page = farm.page("/")
+    assert "Pool tflm cannot build with the kernels a and b: set <script>" in text_of(page)
+    assert "<script>alert" not in page
+    assert page.count("cannot build") == 1
+
+
 def test_lists_are_capped_and_say_how_much_is_left_out() -> None:
     farm = Farm()
     farm.view = view(jobs=100, ended=100, queued=49_000)
@@ -130,6 +140,9 @@ def test_unfinished_job_page_shows_progress() -> None:
         "tvm flash ◐ running",
         "step 1",
         "step 2",
+        "native ◐ running packing 95 %",
+        "Logs of running builds tflm",
+        "12 of 80 native z",
     ):
         assert said in told, said
     farm.standings["job-0"] = standing().model_copy(update={"stage": "linking", "percent": 30})
