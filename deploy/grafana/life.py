@@ -9,15 +9,18 @@ _PREPARE = Row(
     (
         Panel(
             "life.wait",
-            "Time in the queue",
-            "From the request to the start of planning.",
-            quantiles("tinymlaas_job_wait_seconds", ""),
+            "Time spent waiting",
+            "In all, for a turn and for any worker; and of that, until planning starts.",
+            (
+                *quantiles("tinymlaas_job_total_wait_seconds", ""),
+                Query(quantiles("tinymlaas_job_wait_seconds", "")[1].expr, "for a turn, 95 %"),
+            ),
             unit="s",
             width=6,
         ),
         Panel(
             "life.prepared",
-            "Inspected and quantised",
+            "Models prepared",
             "Refused models are malformed or not supported.",
             (rate("tinymlaas_prepare_seconds_count", "", "kind, outcome"),),
             unit="ops",
@@ -26,7 +29,7 @@ _PREPARE = Row(
         ),
         Panel(
             "life.prepare",
-            "Time to inspect or quantise",
+            "Time to prepare a model",
             "A worker's time.",
             quantiles("tinymlaas_prepare_seconds", "", "kind"),
             unit="s",

@@ -29,9 +29,14 @@ _NOW = Row(
         ),
         Panel(
             "farm.oldest",
-            "Oldest queued job",
-            "Waiting time of the oldest queued job.",
-            (Query('max(state_class:tinymlaas_oldest_job_seconds:active{state="queued"})'),),
+            "Longest wait",
+            "Of the oldest queued job, or of the oldest task that no worker has started.",
+            (
+                Query(
+                    'max(state_class:tinymlaas_oldest_job_seconds:active{state="queued"}'
+                    " or pool:tinymlaas_oldest_task_seconds:active)"
+                ),
+            ),
             unit="s",
             show=Show.NUMBER,
             warn=300,

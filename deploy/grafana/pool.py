@@ -34,6 +34,14 @@ _WORK = Row(
             bad=1800,
         ),
         Panel(
+            "pool.wait",
+            "Wait for a worker (95 %)",
+            "By kind of task. The kinds compress and train never get the last of several workers.",
+            quantiles("tinymlaas_task_wait_seconds", _OF, "kind")[1:],
+            unit="s",
+            warn=60,
+        ),
+        Panel(
             "pool.busy",
             "Time busy",
             "Share of time that the workers spend on tasks.",

@@ -147,7 +147,14 @@ _SERVICES = Row(
             "slo.faults",
             "Faults that need the operator",
             "Waiting does not cure these; the scheduler's /readyz and the logs say more.",
-            (Query("max by (part, cause) (tinymlaas_fault)", "{{part}}: {{cause}}"),),
+            (
+                Query("max by (part, cause) (tinymlaas_fault)", "{{part}}: {{cause}}"),
+                Query(
+                    "max by (pool, kernels, variable) (tinymlaas_pool_missing_kernels"
+                    " and on (job, instance) tinymlaas_scheduler_active == 1)",
+                    "{{pool}}: no kernels {{kernels}} {{variable}}",
+                ),
+            ),
             bad=0.5,
             width=24,
         ),

@@ -32,9 +32,9 @@ _WAITING = Row(
         ),
         Panel(
             "tenants.wait",
-            "Time in the queue",
-            "For jobs that have been started.",
-            quantiles("tinymlaas_job_wait_seconds", _OF, "tenant_class"),
+            "Time spent waiting",
+            "For a turn and for any worker, of jobs that have ended.",
+            quantiles("tinymlaas_job_total_wait_seconds", _OF, "tenant_class"),
             unit="s",
             warn=60,
         ),

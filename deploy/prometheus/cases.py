@@ -54,7 +54,7 @@ def _jobs(bad: str, good: str) -> dict[str, str]:
 
 def _waits(slow: str, all_: str) -> dict[str, str]:
     """Return a histogram of waits: its bucket at the objective's bound, and its total count."""
-    name = 'tinymlaas_job_wait_seconds_%s{tenant_class="gold"%s}'
+    name = 'tinymlaas_job_total_wait_seconds_%s{tenant_class="gold"%s}'
     return {name % ("count", ""): all_, name % ("bucket", ', le="60.0"'): slow}
 
 

@@ -41,9 +41,9 @@ _STAGES = {
         None,
     ),
     "wait": (
-        "sum(rate(tinymlaas_job_wait_seconds_count[5m]))",
+        "sum(rate(tinymlaas_job_total_wait_seconds_count[5m]))",
         None,
-        _quantile("tinymlaas_job_wait_seconds"),
+        _quantile("tinymlaas_job_total_wait_seconds"),
     ),
     "plan": (
         'sum(rate(tinymlaas_job_stage_seconds_count{stage="planning"}[5m]))',

@@ -54,10 +54,10 @@ JOBS = Slo(
 )
 WAIT = Slo(
     "wait",
-    f"Jobs start within {WAIT_SECONDS} s",
+    f"Jobs wait at most {WAIT_SECONDS} s for their turn and for workers",
     0.95,
-    "sum(rate(tinymlaas_job_wait_seconds_count[WINDOW])) - "
-    f'sum(rate(tinymlaas_job_wait_seconds_bucket{{le="{WAIT_SECONDS}.0"}}[WINDOW]))',
-    "sum(rate(tinymlaas_job_wait_seconds_count[WINDOW]))",
+    "sum(rate(tinymlaas_job_total_wait_seconds_count[WINDOW])) - "
+    f'sum(rate(tinymlaas_job_total_wait_seconds_bucket{{le="{WAIT_SECONDS}.0"}}[WINDOW]))',
+    "sum(rate(tinymlaas_job_total_wait_seconds_count[WINDOW]))",
 )
 SLOS = (JOBS, WAIT)

@@ -26,11 +26,11 @@ groups:
     labels:
       stage: request
   - record: stage:tinymlaas_stage:rate5m
-    expr: sum(rate(tinymlaas_job_wait_seconds_count[5m]))
+    expr: sum(rate(tinymlaas_job_total_wait_seconds_count[5m]))
     labels:
       stage: wait
   - record: stage:tinymlaas_stage_seconds:p95_5m
-    expr: histogram_quantile(0.95, sum by (le) (rate(tinymlaas_job_wait_seconds_bucket[5m])))
+    expr: histogram_quantile(0.95, sum by (le) (rate(tinymlaas_job_total_wait_seconds_bucket[5m])))
     labels:
       stage: wait
   - record: stage:tinymlaas_stage:rate5m
@@ -191,58 +191,58 @@ groups:
       slo: wait
   - record: slo:tinymlaas_errors:ratio_rate5m
     expr: |-
-      (sum(rate(tinymlaas_job_wait_seconds_count[5m])) - sum(rate(tinymlaas_job_wait_seconds_bucket{le="60.0"}[5m])))
+      (sum(rate(tinymlaas_job_total_wait_seconds_count[5m])) - sum(rate(tinymlaas_job_total_wait_seconds_bucket{le="60.0"}[5m])))
       /
-      (sum(rate(tinymlaas_job_wait_seconds_count[5m])))
+      (sum(rate(tinymlaas_job_total_wait_seconds_count[5m])))
     labels:
       slo: wait
   - record: slo:tinymlaas_errors:ratio_rate30m
     expr: |-
-      (sum(rate(tinymlaas_job_wait_seconds_count[30m])) - sum(rate(tinymlaas_job_wait_seconds_bucket{le="60.0"}[30m])))
+      (sum(rate(tinymlaas_job_total_wait_seconds_count[30m])) - sum(rate(tinymlaas_job_total_wait_seconds_bucket{le="60.0"}[30m])))
       /
-      (sum(rate(tinymlaas_job_wait_seconds_count[30m])))
+      (sum(rate(tinymlaas_job_total_wait_seconds_count[30m])))
     labels:
       slo: wait
   - record: slo:tinymlaas_errors:ratio_rate1h
     expr: |-
-      (sum(rate(tinymlaas_job_wait_seconds_count[1h])) - sum(rate(tinymlaas_job_wait_seconds_bucket{le="60.0"}[1h])))
+      (sum(rate(tinymlaas_job_total_wait_seconds_count[1h])) - sum(rate(tinymlaas_job_total_wait_seconds_bucket{le="60.0"}[1h])))
       /
-      (sum(rate(tinymlaas_job_wait_seconds_count[1h])))
+      (sum(rate(tinymlaas_job_total_wait_seconds_count[1h])))
     labels:
       slo: wait
   - record: slo:tinymlaas_errors:ratio_rate2h
     expr: |-
-      (sum(rate(tinymlaas_job_wait_seconds_count[2h])) - sum(rate(tinymlaas_job_wait_seconds_bucket{le="60.0"}[2h])))
+      (sum(rate(tinymlaas_job_total_wait_seconds_count[2h])) - sum(rate(tinymlaas_job_total_wait_seconds_bucket{le="60.0"}[2h])))
       /
-      (sum(rate(tinymlaas_job_wait_seconds_count[2h])))
+      (sum(rate(tinymlaas_job_total_wait_seconds_count[2h])))
     labels:
       slo: wait
   - record: slo:tinymlaas_errors:ratio_rate6h
     expr: |-
-      (sum(rate(tinymlaas_job_wait_seconds_count[6h])) - sum(rate(tinymlaas_job_wait_seconds_bucket{le="60.0"}[6h])))
+      (sum(rate(tinymlaas_job_total_wait_seconds_count[6h])) - sum(rate(tinymlaas_job_total_wait_seconds_bucket{le="60.0"}[6h])))
       /
-      (sum(rate(tinymlaas_job_wait_seconds_count[6h])))
+      (sum(rate(tinymlaas_job_total_wait_seconds_count[6h])))
     labels:
       slo: wait
   - record: slo:tinymlaas_errors:ratio_rate1d
     expr: |-
-      (sum(rate(tinymlaas_job_wait_seconds_count[1d])) - sum(rate(tinymlaas_job_wait_seconds_bucket{le="60.0"}[1d])))
+      (sum(rate(tinymlaas_job_total_wait_seconds_count[1d])) - sum(rate(tinymlaas_job_total_wait_seconds_bucket{le="60.0"}[1d])))
       /
-      (sum(rate(tinymlaas_job_wait_seconds_count[1d])))
+      (sum(rate(tinymlaas_job_total_wait_seconds_count[1d])))
     labels:
       slo: wait
   - record: slo:tinymlaas_errors:ratio_rate3d
     expr: |-
-      (sum(rate(tinymlaas_job_wait_seconds_count[3d])) - sum(rate(tinymlaas_job_wait_seconds_bucket{le="60.0"}[3d])))
+      (sum(rate(tinymlaas_job_total_wait_seconds_count[3d])) - sum(rate(tinymlaas_job_total_wait_seconds_bucket{le="60.0"}[3d])))
       /
-      (sum(rate(tinymlaas_job_wait_seconds_count[3d])))
+      (sum(rate(tinymlaas_job_total_wait_seconds_count[3d])))
     labels:
       slo: wait
   - record: slo:tinymlaas_errors:ratio_rate30d
     expr: |-
-      (sum(rate(tinymlaas_job_wait_seconds_count[30d])) - sum(rate(tinymlaas_job_wait_seconds_bucket{le="60.0"}[30d])))
+      (sum(rate(tinymlaas_job_total_wait_seconds_count[30d])) - sum(rate(tinymlaas_job_total_wait_seconds_bucket{le="60.0"}[30d])))
       /
-      (sum(rate(tinymlaas_job_wait_seconds_count[30d])))
+      (sum(rate(tinymlaas_job_total_wait_seconds_count[30d])))
     labels:
       slo: wait
   - record: slo:tinymlaas_error_budget:remaining30d

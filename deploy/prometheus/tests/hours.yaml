@@ -81,9 +81,9 @@ tests:
 - name: TinymlaasWaitBudgetBurnsSlowly fires
   interval: 30m
   input_series:
-  - series: tinymlaas_job_wait_seconds_count{tenant_class="gold"}
+  - series: tinymlaas_job_total_wait_seconds_count{tenant_class="gold"}
     values: 0+5x99
-  - series: tinymlaas_job_wait_seconds_bucket{tenant_class="gold", le="60.0"}
+  - series: tinymlaas_job_total_wait_seconds_bucket{tenant_class="gold", le="60.0"}
     values: 0+4x99
   alert_rule_test:
   - eval_time: 1800m
@@ -94,15 +94,15 @@ tests:
         slo: wait
       exp_annotations:
         summary: The error budget of 'wait' is running out
-        description: 'Jobs start within 60 s: 95% within 30d. At this rate, it is used up before the month ends.'
+        description: 'Jobs wait at most 60 s for their turn and for workers: 95% within 30d. At this rate, it is used up before the month ends.'
         runbook_url: https://docs.example.com/tinymlaas/observability.html#tinymlaaswaitbudgetburnsslowly
         dashboard_url: https://grafana.example.com/d/tinymlaas-reliability?viewPanel=2
 - name: TinymlaasWaitBudgetBurnsSlowly is silent
   interval: 30m
   input_series:
-  - series: tinymlaas_job_wait_seconds_count{tenant_class="gold"}
+  - series: tinymlaas_job_total_wait_seconds_count{tenant_class="gold"}
     values: 0+25x99
-  - series: tinymlaas_job_wait_seconds_bucket{tenant_class="gold", le="60.0"}
+  - series: tinymlaas_job_total_wait_seconds_bucket{tenant_class="gold", le="60.0"}
     values: 0+24x99
   alert_rule_test:
   - eval_time: 1800m

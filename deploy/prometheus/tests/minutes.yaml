@@ -385,7 +385,7 @@ tests:
         summary: A task has killed workers of pool tvm
         description: Its jobs are quarantined. Replay them when the cause is fixed.
         runbook_url: https://docs.example.com/tinymlaas/observability.html#tinymlaasquarantine
-        dashboard_url: https://grafana.example.com/d/tinymlaas-pool?viewPanel=13&var-pool=tvm
+        dashboard_url: https://grafana.example.com/d/tinymlaas-pool?viewPanel=14&var-pool=tvm
 - name: TinymlaasSigningFails fires
   interval: 1m
   input_series:
@@ -490,7 +490,7 @@ tests:
         summary: Compiler tvm fails often
         description: More than a tenth of the candidates of tvm failed within an hour.
         runbook_url: https://docs.example.com/tinymlaas/observability.html#tinymlaascompilerfails
-        dashboard_url: https://grafana.example.com/d/tinymlaas-pool?viewPanel=8&var-pool=tvm
+        dashboard_url: https://grafana.example.com/d/tinymlaas-pool?viewPanel=9&var-pool=tvm
 - name: TinymlaasCompilerFails is silent
   interval: 1m
   input_series:
@@ -529,7 +529,7 @@ tests:
         summary: Jobs have gone without a board of pool lab
         description: They asked to be measured, found no working board, and ended with modelled times.
         runbook_url: https://docs.example.com/tinymlaas/observability.html#tinymlaasboardsaway
-        dashboard_url: https://grafana.example.com/d/tinymlaas-pool?viewPanel=16&var-pool=lab
+        dashboard_url: https://grafana.example.com/d/tinymlaas-pool?viewPanel=17&var-pool=lab
 - name: TinymlaasBoardsAway is silent
   interval: 1m
   input_series:
@@ -570,7 +570,7 @@ tests:
         summary: Tasks of pool tvm are retried often
         description: Workers of pool tvm cannot reach the store, the signer or RabbitMQ.
         runbook_url: https://docs.example.com/tinymlaas/observability.html#tinymlaastasksretried
-        dashboard_url: https://grafana.example.com/d/tinymlaas-pool?viewPanel=12&var-pool=tvm
+        dashboard_url: https://grafana.example.com/d/tinymlaas-pool?viewPanel=13&var-pool=tvm
 - name: TinymlaasTasksRetried is silent
   interval: 1m
   input_series:
@@ -600,7 +600,7 @@ tests:
         summary: 'Step compile of pool tvm is stopped: memory'
         description: More than five sandbox jobs were stopped for this reason within an hour.
         runbook_url: https://docs.example.com/tinymlaas/observability.html#tinymlaassandboxstops
-        dashboard_url: https://grafana.example.com/d/tinymlaas-pool?viewPanel=14&var-pool=tvm
+        dashboard_url: https://grafana.example.com/d/tinymlaas-pool?viewPanel=15&var-pool=tvm
 - name: TinymlaasSandboxStops is silent
   interval: 1m
   input_series:
@@ -915,9 +915,9 @@ tests:
 - name: TinymlaasWaitBudgetBurnsFast fires
   interval: 1m
   input_series:
-  - series: tinymlaas_job_wait_seconds_count{tenant_class="gold"}
+  - series: tinymlaas_job_total_wait_seconds_count{tenant_class="gold"}
     values: 0+5x20
-  - series: tinymlaas_job_wait_seconds_bucket{tenant_class="gold", le="60.0"}
+  - series: tinymlaas_job_total_wait_seconds_bucket{tenant_class="gold", le="60.0"}
     values: 0+1x20
   alert_rule_test:
   - eval_time: 12m
@@ -928,15 +928,15 @@ tests:
         slo: wait
       exp_annotations:
         summary: The error budget of 'wait' is burning fast
-        description: 'Jobs start within 60 s: 95% within 30d. At this rate, a month''s budget lasts only days.'
+        description: 'Jobs wait at most 60 s for their turn and for workers: 95% within 30d. At this rate, a month''s budget lasts only days.'
         runbook_url: https://docs.example.com/tinymlaas/observability.html#tinymlaaswaitbudgetburnsfast
         dashboard_url: https://grafana.example.com/d/tinymlaas-reliability?viewPanel=2
 - name: TinymlaasWaitBudgetBurnsFast is silent
   interval: 1m
   input_series:
-  - series: tinymlaas_job_wait_seconds_count{tenant_class="gold"}
+  - series: tinymlaas_job_total_wait_seconds_count{tenant_class="gold"}
     values: 0+5x20
-  - series: tinymlaas_job_wait_seconds_bucket{tenant_class="gold", le="60.0"}
+  - series: tinymlaas_job_total_wait_seconds_bucket{tenant_class="gold", le="60.0"}
     values: 0+4x20
   alert_rule_test:
   - eval_time: 12m

@@ -120,7 +120,7 @@ spec:
         summary: A task has killed workers of pool {{ $labels.pool }}
         description: Its jobs are quarantined. Replay them when the cause is fixed.
         runbook_url: https://docs.example.com/tinymlaas/observability.html#tinymlaasquarantine
-        dashboard_url: https://grafana.example.com/d/tinymlaas-pool?viewPanel=13&var-pool={{ $labels.pool
+        dashboard_url: https://grafana.example.com/d/tinymlaas-pool?viewPanel=14&var-pool={{ $labels.pool
           }}
     - alert: TinymlaasCompilerFails
       expr: 'compiler:tinymlaas_compile_errors:ratio1h > 0.1
@@ -135,7 +135,7 @@ spec:
         summary: Compiler {{ $labels.compiler }} fails often
         description: More than a tenth of the candidates of {{ $labels.compiler }} failed within an hour.
         runbook_url: https://docs.example.com/tinymlaas/observability.html#tinymlaascompilerfails
-        dashboard_url: https://grafana.example.com/d/tinymlaas-pool?viewPanel=8&var-pool={{ $labels.compiler
+        dashboard_url: https://grafana.example.com/d/tinymlaas-pool?viewPanel=9&var-pool={{ $labels.compiler
           }}
     - alert: TinymlaasCacheCollapse
       expr: 'farm:tinymlaas_cache_hits:ratio1h < 0.5 * farm:tinymlaas_cache_hits:ratio1d
@@ -161,7 +161,7 @@ spec:
         summary: Jobs have gone without a board of pool {{ $labels.pool }}
         description: They asked to be measured, found no working board, and ended with modelled times.
         runbook_url: https://docs.example.com/tinymlaas/observability.html#tinymlaasboardsaway
-        dashboard_url: https://grafana.example.com/d/tinymlaas-pool?viewPanel=16&var-pool={{ $labels.pool
+        dashboard_url: https://grafana.example.com/d/tinymlaas-pool?viewPanel=17&var-pool={{ $labels.pool
           }}
     - alert: TinymlaasTasksRetried
       expr: sum by (pool) (increase(tinymlaas_retries_total[30m])) > 20
@@ -172,7 +172,7 @@ spec:
         summary: Tasks of pool {{ $labels.pool }} are retried often
         description: Workers of pool {{ $labels.pool }} cannot reach the store, the signer or RabbitMQ.
         runbook_url: https://docs.example.com/tinymlaas/observability.html#tinymlaastasksretried
-        dashboard_url: https://grafana.example.com/d/tinymlaas-pool?viewPanel=12&var-pool={{ $labels.pool
+        dashboard_url: https://grafana.example.com/d/tinymlaas-pool?viewPanel=13&var-pool={{ $labels.pool
           }}
     - alert: TinymlaasSandboxStops
       expr: sum by (pool, step, reason) (increase(tinymlaas_sandbox_stops_total{reason=~"memory|time|cpu|processes|threads|answer|sandbox"}[1h]))
@@ -184,7 +184,7 @@ spec:
         summary: 'Step {{ $labels.step }} of pool {{ $labels.pool }} is stopped: {{ $labels.reason }}'
         description: More than five sandbox jobs were stopped for this reason within an hour.
         runbook_url: https://docs.example.com/tinymlaas/observability.html#tinymlaassandboxstops
-        dashboard_url: https://grafana.example.com/d/tinymlaas-pool?viewPanel=14&var-pool={{ $labels.pool
+        dashboard_url: https://grafana.example.com/d/tinymlaas-pool?viewPanel=15&var-pool={{ $labels.pool
           }}
     - alert: TinymlaasSigningFails
       expr: sum by (pool) (increase(tinymlaas_signatures_total{outcome="failed"}[15m])) > 0
@@ -356,30 +356,30 @@ spec:
         dashboard_url: https://grafana.example.com/d/tinymlaas-reliability?viewPanel=2
     - alert: TinymlaasWaitBudgetBurnsFast
       expr: "(slo:tinymlaas_errors:ratio_rate1h{slo=\"wait\"} > 0.72 and slo:tinymlaas_errors:ratio_rate5m{slo=\"\
-        wait\"} > 0.72\n  and on () sum(increase(tinymlaas_job_wait_seconds_count[1h])) >= 10)\nor\n(slo:tinymlaas_errors:ratio_rate6h{slo=\"\
-        wait\"} > 0.3 and slo:tinymlaas_errors:ratio_rate30m{slo=\"wait\"} > 0.3\n  and on () sum(increase(tinymlaas_job_wait_seconds_count[6h]))\
-        \ >= 10)"
+        wait\"} > 0.72\n  and on () sum(increase(tinymlaas_job_total_wait_seconds_count[1h])) >= 10)\n\
+        or\n(slo:tinymlaas_errors:ratio_rate6h{slo=\"wait\"} > 0.3 and slo:tinymlaas_errors:ratio_rate30m{slo=\"\
+        wait\"} > 0.3\n  and on () sum(increase(tinymlaas_job_total_wait_seconds_count[6h])) >= 10)"
       for: 2m
       labels:
         severity: critical
       annotations:
         summary: The error budget of 'wait' is burning fast
-        description: 'Jobs start within 60 s: 95% within 30d. At this rate, a month''s budget lasts only
-          days.'
+        description: 'Jobs wait at most 60 s for their turn and for workers: 95% within 30d. At this rate,
+          a month''s budget lasts only days.'
         runbook_url: https://docs.example.com/tinymlaas/observability.html#tinymlaaswaitbudgetburnsfast
         dashboard_url: https://grafana.example.com/d/tinymlaas-reliability?viewPanel=2
     - alert: TinymlaasWaitBudgetBurnsSlowly
       expr: "(slo:tinymlaas_errors:ratio_rate1d{slo=\"wait\"} > 0.15 and slo:tinymlaas_errors:ratio_rate2h{slo=\"\
-        wait\"} > 0.15\n  and on () sum(increase(tinymlaas_job_wait_seconds_count[1d])) >= 10)\nor\n(slo:tinymlaas_errors:ratio_rate3d{slo=\"\
-        wait\"} > 0.05 and slo:tinymlaas_errors:ratio_rate6h{slo=\"wait\"} > 0.05\n  and on () sum(increase(tinymlaas_job_wait_seconds_count[3d]))\
-        \ >= 10)"
+        wait\"} > 0.15\n  and on () sum(increase(tinymlaas_job_total_wait_seconds_count[1d])) >= 10)\n\
+        or\n(slo:tinymlaas_errors:ratio_rate3d{slo=\"wait\"} > 0.05 and slo:tinymlaas_errors:ratio_rate6h{slo=\"\
+        wait\"} > 0.05\n  and on () sum(increase(tinymlaas_job_total_wait_seconds_count[3d])) >= 10)"
       for: 15m
       labels:
         severity: warning
       annotations:
         summary: The error budget of 'wait' is running out
-        description: 'Jobs start within 60 s: 95% within 30d. At this rate, it is used up before the month
-          ends.'
+        description: 'Jobs wait at most 60 s for their turn and for workers: 95% within 30d. At this rate,
+          it is used up before the month ends.'
         runbook_url: https://docs.example.com/tinymlaas/observability.html#tinymlaaswaitbudgetburnsslowly
         dashboard_url: https://grafana.example.com/d/tinymlaas-reliability?viewPanel=2
 ---
@@ -419,11 +419,11 @@ spec:
       labels:
         stage: request
     - record: stage:tinymlaas_stage:rate5m
-      expr: sum(rate(tinymlaas_job_wait_seconds_count[5m]))
+      expr: sum(rate(tinymlaas_job_total_wait_seconds_count[5m]))
       labels:
         stage: wait
     - record: stage:tinymlaas_stage_seconds:p95_5m
-      expr: histogram_quantile(0.95, sum by (le) (rate(tinymlaas_job_wait_seconds_bucket[5m])))
+      expr: histogram_quantile(0.95, sum by (le) (rate(tinymlaas_job_total_wait_seconds_bucket[5m])))
       labels:
         stage: wait
     - record: stage:tinymlaas_stage:rate5m
@@ -595,67 +595,67 @@ spec:
       labels:
         slo: wait
     - record: slo:tinymlaas_errors:ratio_rate5m
-      expr: '(sum(rate(tinymlaas_job_wait_seconds_count[5m])) - sum(rate(tinymlaas_job_wait_seconds_bucket{le="60.0"}[5m])))
+      expr: '(sum(rate(tinymlaas_job_total_wait_seconds_count[5m])) - sum(rate(tinymlaas_job_total_wait_seconds_bucket{le="60.0"}[5m])))
 
         /
 
-        (sum(rate(tinymlaas_job_wait_seconds_count[5m])))'
+        (sum(rate(tinymlaas_job_total_wait_seconds_count[5m])))'
       labels:
         slo: wait
     - record: slo:tinymlaas_errors:ratio_rate30m
-      expr: '(sum(rate(tinymlaas_job_wait_seconds_count[30m])) - sum(rate(tinymlaas_job_wait_seconds_bucket{le="60.0"}[30m])))
+      expr: '(sum(rate(tinymlaas_job_total_wait_seconds_count[30m])) - sum(rate(tinymlaas_job_total_wait_seconds_bucket{le="60.0"}[30m])))
 
         /
 
-        (sum(rate(tinymlaas_job_wait_seconds_count[30m])))'
+        (sum(rate(tinymlaas_job_total_wait_seconds_count[30m])))'
       labels:
         slo: wait
     - record: slo:tinymlaas_errors:ratio_rate1h
-      expr: '(sum(rate(tinymlaas_job_wait_seconds_count[1h])) - sum(rate(tinymlaas_job_wait_seconds_bucket{le="60.0"}[1h])))
+      expr: '(sum(rate(tinymlaas_job_total_wait_seconds_count[1h])) - sum(rate(tinymlaas_job_total_wait_seconds_bucket{le="60.0"}[1h])))
 
         /
 
-        (sum(rate(tinymlaas_job_wait_seconds_count[1h])))'
+        (sum(rate(tinymlaas_job_total_wait_seconds_count[1h])))'
       labels:
         slo: wait
     - record: slo:tinymlaas_errors:ratio_rate2h
-      expr: '(sum(rate(tinymlaas_job_wait_seconds_count[2h])) - sum(rate(tinymlaas_job_wait_seconds_bucket{le="60.0"}[2h])))
+      expr: '(sum(rate(tinymlaas_job_total_wait_seconds_count[2h])) - sum(rate(tinymlaas_job_total_wait_seconds_bucket{le="60.0"}[2h])))
 
         /
 
-        (sum(rate(tinymlaas_job_wait_seconds_count[2h])))'
+        (sum(rate(tinymlaas_job_total_wait_seconds_count[2h])))'
       labels:
         slo: wait
     - record: slo:tinymlaas_errors:ratio_rate6h
-      expr: '(sum(rate(tinymlaas_job_wait_seconds_count[6h])) - sum(rate(tinymlaas_job_wait_seconds_bucket{le="60.0"}[6h])))
+      expr: '(sum(rate(tinymlaas_job_total_wait_seconds_count[6h])) - sum(rate(tinymlaas_job_total_wait_seconds_bucket{le="60.0"}[6h])))
 
         /
 
-        (sum(rate(tinymlaas_job_wait_seconds_count[6h])))'
+        (sum(rate(tinymlaas_job_total_wait_seconds_count[6h])))'
       labels:
         slo: wait
     - record: slo:tinymlaas_errors:ratio_rate1d
-      expr: '(sum(rate(tinymlaas_job_wait_seconds_count[1d])) - sum(rate(tinymlaas_job_wait_seconds_bucket{le="60.0"}[1d])))
+      expr: '(sum(rate(tinymlaas_job_total_wait_seconds_count[1d])) - sum(rate(tinymlaas_job_total_wait_seconds_bucket{le="60.0"}[1d])))
 
         /
 
-        (sum(rate(tinymlaas_job_wait_seconds_count[1d])))'
+        (sum(rate(tinymlaas_job_total_wait_seconds_count[1d])))'
       labels:
         slo: wait
     - record: slo:tinymlaas_errors:ratio_rate3d
-      expr: '(sum(rate(tinymlaas_job_wait_seconds_count[3d])) - sum(rate(tinymlaas_job_wait_seconds_bucket{le="60.0"}[3d])))
+      expr: '(sum(rate(tinymlaas_job_total_wait_seconds_count[3d])) - sum(rate(tinymlaas_job_total_wait_seconds_bucket{le="60.0"}[3d])))
 
         /
 
-        (sum(rate(tinymlaas_job_wait_seconds_count[3d])))'
+        (sum(rate(tinymlaas_job_total_wait_seconds_count[3d])))'
       labels:
         slo: wait
     - record: slo:tinymlaas_errors:ratio_rate30d
-      expr: '(sum(rate(tinymlaas_job_wait_seconds_count[30d])) - sum(rate(tinymlaas_job_wait_seconds_bucket{le="60.0"}[30d])))
+      expr: '(sum(rate(tinymlaas_job_total_wait_seconds_count[30d])) - sum(rate(tinymlaas_job_total_wait_seconds_bucket{le="60.0"}[30d])))
 
         /
 
-        (sum(rate(tinymlaas_job_wait_seconds_count[30d])))'
+        (sum(rate(tinymlaas_job_total_wait_seconds_count[30d])))'
       labels:
         slo: wait
     - record: slo:tinymlaas_error_budget:remaining30d
