@@ -102,6 +102,12 @@ patches:
   - target: {kind: RabbitmqCluster}
     patch: {spec: {{ set (pick $v.rabbitmq "resources") "persistence" (omit $v.rabbitmq "resources") | toJson }}}
 
+{{- /* Keep a number that kubectl has set, as for the other pools; 1 is the default of Kubernetes. */}}
+{{- $scaled := lookup "apps/v1" "Deployment" .namespace "worker-prepare" | dig "spec" "replicas" 1 | int }}
+{{- if and (ne $scaled 1) (not $v.components.keda) }}
+  - target: {kind: Deployment, name: worker-prepare}
+    patch: {spec: {replicas: {{ $scaled }}}}
+{{- end }}
 {{- include "tinymlaas.workload" (list "scheduler" "scheduler" $v.scheduler) }}
 {{- include "tinymlaas.workload" (list "worker-.*" "worker" $v.workers) }}
 {{- range $pool, $own := $v.pools }}{{ include "tinymlaas.workload" (list (print "worker-" $pool) "worker" $own) }}{{ end }}
@@ -132,6 +138,8 @@ patches:
   # Otherwise its node could never be drained.
   - target: {kind: PodDisruptionBudget, name: scheduler}
     patch: {spec: {minAvailable: 0}}
+  - target: {kind: PodDisruptionBudget, name: worker-prepare}
+    patch: {spec: {maxUnavailable: 100%}}
 {{- end }}
 
   - target: {kind: HTTPRoute}

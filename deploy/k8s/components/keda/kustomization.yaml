@@ -6,3 +6,11 @@ kind: Component
 resources:
   - authentication.yaml
   - scaled.yaml
+patches:
+  # Its trigger on the queue starts the second worker as soon as the first has a task.
+  - target: {kind: Deployment, name: worker-prepare}
+    patch: |
+      apiVersion: apps/v1
+      kind: Deployment
+      metadata: {name: worker-prepare}
+      spec: {replicas: null}

@@ -29,7 +29,11 @@ patches:
         annotations:
           checkov.io/skip15: CKV_K8S_15=Images are loaded into the node, and no registry has them.
           checkov.io/skip43: CKV_K8S_43=Images that were never pushed have no digest.
-  - target: {kind: PodDisruptionBudget}
+  # The only node can be drained.
+  - target: {kind: PodDisruptionBudget, name: worker-prepare}
+    patch: |-
+      - {op: replace, path: /spec/maxUnavailable, value: 100%}
+  - target: {kind: PodDisruptionBudget, labelSelector: tinymlaas.dev/pool!=prepare}
     patch: |-
       $patch: delete
       apiVersion: policy/v1

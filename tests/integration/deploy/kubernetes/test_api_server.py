@@ -78,11 +78,12 @@ def test_helm_installs_upgrades_and_rolls_back(tmp_path, chart):
         def ask(name, *arguments):
             return output(name, "-n", "farm", *arguments, KUBECONFIG=config)
 
-        def replicas():
-            found = json.loads(ask("kubectl", "get", "deployment/worker-tvm", "-o", "json"))
+        def replicas(pool="tvm"):
+            found = json.loads(ask("kubectl", "get", f"deployment/worker-{pool}", "-o", "json"))
             return found["spec"]["replicas"]
 
         ask("helm", "install", "farm", chart, "--create-namespace")
+        assert replicas("prepare") == 2
         ask(
             "helm",
             "upgrade",
@@ -100,3 +101,6 @@ def test_helm_installs_upgrades_and_rolls_back(tmp_path, chart):
         ask("kubectl", "scale", "deployment/worker-tvm", "--replicas", "4")
         ask("helm", "rollback", "farm")
         assert replicas() == 4
+        ask("kubectl", "scale", "deployment/worker-prepare", "--replicas", "6")
+        ask("helm", "upgrade", "farm", chart)
+        assert replicas("prepare") == 6

@@ -61,7 +61,7 @@ def test_chart_with_overlay_settings_renders_the_same_as_the_overlay(chart, name
     ours, theirs = by_title(made.objects), by_title(unhashed(overlay.objects))
     if name in ("dev", "outside"):  # the overlay deletes the budgets, the chart lets them allow all
         assert ours["PodDisruptionBudget/scheduler"]["spec"]["minAvailable"] == 0
-        ours = {k: v for k, v in ours.items() if v["kind"] != "PodDisruptionBudget"}
+        ours = {k: v for k, v in ours.items() if v["kind"] != "PodDisruptionBudget" or k in theirs}
     assert sorted(ours) == sorted(theirs)
     for key, each in ours.items():
         assert yaml.safe_dump(each) == yaml.safe_dump(theirs[key]), key

@@ -3,6 +3,8 @@ kind: Deployment
 metadata:
   name: worker
 spec:
+  # Compression and training never get the last of several workers, which is left for new models.
+  replicas: 2
   template:
     spec:
       containers:
