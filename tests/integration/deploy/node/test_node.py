@@ -18,6 +18,7 @@ from pathlib import Path
 
 import pytest
 
+from benchmarks.lanes import is_training, queue_trainings, time_new_model
 from tests.integration.deploy.node import registry, tenants
 from tests.integration.deploy.node.farm import Farm, Version, get, installed
 from tests.integration.deploy.node.node import TOOLS, Node, opened
@@ -180,6 +181,14 @@ def check_every_pool(farm: Farm) -> None:
     assert all(pool in logs for pool in ("native", "tvm", "prepare"))
 
 
+def pass_a_training(farm: Farm, jobs: Jobs) -> None:
+    (training,) = queue_trainings(jobs.client, farm.folder, 1)
+    seconds = time_new_model(jobs.client, farm.folder)
+    assert is_training(training)
+    training.cancel()
+    farm.say(f"a new model was built in {seconds:.0f} s, while a training went on")
+
+
 def delete_a_busy_worker(farm: Farm, jobs: Jobs) -> None:
     jobs.submit("native", "tvm", "native", "native", "native")
     worker = farm.pod_that_is("busy", "worker-native")
@@ -243,6 +252,7 @@ def test_jobs_finish_while_pods_are_deleted_and_a_key_is_rotated(node, current, 
         check_every_pool(farm)
         sign_in_as_a_service_account(farm)
         jobs = Jobs(farm)
+        pass_a_training(farm, jobs)
         delete_a_busy_worker(farm, jobs)
         delete_the_active_scheduler(farm, jobs)
         delete_the_broker(farm, jobs)
@@ -274,6 +284,7 @@ def upgrade(farm: Farm, current: Version) -> None:
         for container in pod["spec"]["containers"]
     }
     assert running <= set(current.images.values())
+    assert farm.node.get("deployment/worker-prepare -n tinymlaas")["status"]["readyReplicas"] == 2
     farm.say(f"all {len(jobs.signers)} jobs have finished and are verified")
 
 
