@@ -9,7 +9,7 @@ import time
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from pathlib import Path
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any, Protocol
 
 from tinymlaas.client.devices import firmware_file, fleet_history, fleet_keys, fleet_reports
 from tinymlaas.client.devices.fleet_devices import Devices
@@ -36,15 +36,16 @@ from tinymlaas.contract.fleet import (
 from tinymlaas.contract.patterns import ROLLOUT
 from tinymlaas.contract.report import Objective
 from tinymlaas.module import image
+from tinymlaas.module.image import Image
 from tinymlaas.signing import image_signature, key_list
+from tinymlaas.signing.keys import Signer
 from tinymlaas.storage.fleet_store import FleetStore, parse_number
 from tinymlaas.storage.paged_document import BadDocument
 from tinymlaas.storage.port import ObjectNotFound
 
 if TYPE_CHECKING:
-    from tinymlaas.client.devices.fleet_images import ImageMaker
-    from tinymlaas.client.orders import Source
-from tinymlaas.contract.options import Samples
+    from tinymlaas.client.devices.fleet_preflight import RolloutSource
+from tinymlaas.contract.options import ModelSource, Samples
 
 _LOOK_SECONDS = 0.25
 _MAX_DEVICE_KINDS = 200  # of hardware, and of firmwares, in one order
@@ -52,6 +53,37 @@ _SHOWN = 3
 _VERSIONS = 1 << 32
 _SPARE_VERSIONS = 1 << 20  # kept free, however high a version a device reports
 _MAX_KEY_LISTS = 1000
+
+
+class ImageSource(Protocol):
+    """Compiles, compares and signs a rollout's images; a client provides it."""
+
+    def make(
+        self,
+        model: ModelSource,
+        devices: Iterable[DeviceFacts],
+        arguments: Mapping[str, Any],
+        say: Callable[[str], None],
+        meaning: str | None = None,
+    ) -> list[Image]:
+        """Return one unsigned image for each hardware class of `devices`."""
+
+    def compare_with_running(
+        self,
+        fleet: RolloutSource,
+        made: Iterable[Image],
+        devices: Iterable[DeviceFacts],
+        plan: RolloutPlan,
+        data: Samples | None,
+        calibration: Samples | None = None,
+    ) -> None:
+        """Compare new images with the running module on `data`, or else on `calibration`."""
+
+    def sign(self, made: Iterable[Image], version: int, signers: Iterable[Signer]) -> list[bytes]:
+        """Encode the images with this version number, signed once by each signer."""
+
+    def check_keys(self, files: Iterable[bytes], fleet_keys: Callable[[], FleetKeys]) -> None:
+        """Refuse images that a revoked key has signed."""
 
 
 class Fleet(Devices):
@@ -62,7 +94,7 @@ class Fleet(Devices):
     """
 
     def __init__(
-        self, store: FleetStore, maker: ImageMaker | None = None, remarks: list[str] | None = None
+        self, store: FleetStore, maker: ImageSource | None = None, remarks: list[str] | None = None
     ) -> None:
         """Use the fleet's `store`, without reading it yet; `maker` compiles and signs images."""
         super().__init__(store, remarks)
@@ -70,7 +102,7 @@ class Fleet(Devices):
 
     def start(
         self,
-        model: Source,
+        model: ModelSource,
         plan: RolloutPlan | None = None,
         *,
         compiler: str = "auto",

@@ -15,7 +15,7 @@ from tinymlaas.compression.request import CompressedVariant, Request, Result, Wa
 from tinymlaas.contract.compression import Form
 from tinymlaas.contract.errors import one_line
 from tinymlaas.contract.progress import Progress
-from tinymlaas.quantise.from_keras import is_keras
+from tinymlaas.quantise.source_model import is_keras
 
 WHO = "compress"
 _STAGE, _WARNING, _FORM = b"compress: ", b"early warning: ", b"best so far: "

@@ -28,22 +28,16 @@ from tinymlaas.models.user_names import pair_names
 from tinymlaas.quantise import libraries
 from tinymlaas.quantise.fixed_inputs import check_input_names, input_spec
 from tinymlaas.quantise.keras_state import RecurrentState
-from tinymlaas.quantise.source_model import NEAR, ModelInterface
+from tinymlaas.quantise.source_model import HDF5_MAGIC, NEAR, ModelInterface
 from tinymlaas.quantise.tensorflow_converter import convert
 
 _MEMBERS = {"metadata.json", "config.json", "model.weights.h5"}
-_HDF5 = b"\x89HDF\r\n\x1a\n"
 _ZIP_LIMITS = ZipLimits(unpacked_bytes=4 * DEFAULT_LIMITS.file_bytes)
 _LAMBDAS = ("Lambda", "__lambda__")
 _KERAS_OWN = ("keras", "tf_keras", "builtins")
 _KERAS_UNEXPORTED = ("Functional", "Sequential", "TFOpLambda", "SlicingOpLambda")
 _NO_CODE = f"Python code in a file is not run; {EXPORT_ADVICE}"
 _OTHER_FLOATS = ("float16", "bfloat16", "float64", "mixed_float16", "mixed_bfloat16")
-
-
-def is_keras(data: bytes) -> bool:
-    """Return whether `data` is a ZIP or HDF5 file; no other supported format is."""
-    return data.startswith((b"PK\x03\x04", _HDF5))
 
 
 class KerasModel:
@@ -61,7 +55,7 @@ class KerasModel:
         reject_custom_code(config, name)
         self._tf = libraries.import_tensorflow()
         keras, self.reference = _import_matching_keras(data)
-        path = scratch / ("model.h5" if data.startswith(_HDF5) else "model.keras")
+        path = scratch / ("model.h5" if data.startswith(HDF5_MAGIC) else "model.keras")
         path.write_bytes(data)
         try:
             self._original = keras.saving.load_model(path, compile=False, safe_mode=True)
@@ -208,7 +202,7 @@ def check_keras_file(data: bytes, name: str) -> Any:
     """
     if len(data) > DEFAULT_LIMITS.file_bytes:
         raise InvalidModel(f"{name}: is larger than {DEFAULT_LIMITS.file_bytes >> 20} MiB")
-    kind = "HDF5" if data.startswith(_HDF5) else ".keras"
+    kind = "HDF5" if data.startswith(HDF5_MAGIC) else ".keras"
     try:
         if kind == "HDF5":
             text = _read_hdf5_attribute(data, "model_config")
@@ -274,7 +268,7 @@ def _read_hdf5_attribute(data: bytes, name: str) -> str | None:
 
 def _read_keras_version(data: bytes) -> str | None:
     """Return the version of the Keras that saved a checked file; None if it does not say."""
-    if data.startswith(_HDF5):
+    if data.startswith(HDF5_MAGIC):
         return _read_hdf5_attribute(data, "keras_version")
     try:
         return str(json.loads(open_zip(data, _ZIP_LIMITS).read("metadata.json"))["keras_version"])

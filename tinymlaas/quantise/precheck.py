@@ -25,8 +25,7 @@ from tinymlaas.models.user_files.excerpts import (
     try_read,
 )
 from tinymlaas.quantise.calibration import MAX_SAMPLES, load_calibration
-from tinymlaas.quantise.from_keras import is_keras
-from tinymlaas.quantise.source_model import read_float_model
+from tinymlaas.quantise.source_model import is_keras, read_float_model
 
 
 @dataclass(frozen=True)

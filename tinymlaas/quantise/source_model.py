@@ -57,8 +57,14 @@ class ModelInterface:
         return replace(self, classes=class_names.UserClassNames.from_names(given, self.classes))
 
 
+HDF5_MAGIC = b"\x89HDF\r\n\x1a\n"
 _INTEGERS = (DType.INT8, DType.UINT8, DType.INT16)
 _ON_INTEGERS = ("QUANTIZE", "QuantizeLinear", "DequantizeLinear", "QLinearConv", "QLinearMatMul")
+
+
+def is_keras(data: bytes) -> bool:
+    """Return whether `data` is a ZIP or HDF5 file; no other supported format is."""
+    return data.startswith((b"PK\x03\x04", HDF5_MAGIC))
 
 
 def is_quantised(summary: ModelSummary) -> bool:
