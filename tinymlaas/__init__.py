@@ -96,19 +96,37 @@ __all__ = [
 
 # Searched in this order, so that a name loads little more than it needs.
 _MODULES = (
-    *(f"contract.{name}" for name in ("errors", "codes", "options", "progress", "report", "race")),
-    *(f"contract.{name}" for name in ("device", "messages", "job_status", "fleet", "detection")),
-    *("storage.port", "broker.errors"),
-    *(f"client.{name}" for name in ("errors", "client", "compiled_model", "compilation")),
-    "client.http.client",
-    *("client.fleet", "client.modules", "client.detect.evaluation", "client.outputs.exporting"),
+    "tinymlaas.contract.errors",
+    "tinymlaas.contract.codes",
+    "tinymlaas.contract.options",
+    "tinymlaas.contract.progress",
+    "tinymlaas.contract.report",
+    "tinymlaas.contract.race",
+    "tinymlaas.contract.device",
+    "tinymlaas.contract.messages",
+    "tinymlaas.contract.job_status",
+    "tinymlaas.contract.fleet",
+    "tinymlaas.contract.detection",
+    "tinymlaas.storage.port",
+    "tinymlaas.broker.errors",
+    "tinymlaas.client.errors",
+    "tinymlaas.client.client",
+    "tinymlaas.client.compiled_model",
+    "tinymlaas.client.compilation",
+    "tinymlaas.client.http.client",
+    "tinymlaas.client.fleet",
+    "tinymlaas.client.modules",
+    "tinymlaas.client.detect.evaluation",
+    "tinymlaas.client.outputs.exporting",
 )
 _OF_FEATURES = (
     *("Features", "ImageFeatures", "read_features", "compute_features", "read_wav"),
     *("check_features", "FeatureCheck", "write_features", "WrittenFeatures"),
 )
-_FEATURE_MODULES = tuple(
-    f"client.features.{name}" for name in ("extraction", "comparison", "training_files")
+_FEATURE_MODULES = (
+    "tinymlaas.client.features.extraction",
+    "tinymlaas.client.features.comparison",
+    "tinymlaas.client.features.training_files",
 )
 
 
@@ -118,7 +136,7 @@ def __getattr__(name: str) -> object:
 
     modules = _FEATURE_MODULES if name in _OF_FEATURES else _MODULES
     for module in modules if name in __all__ else ():
-        if name in (names := vars(import_module(f"{__name__}.{module}"))):
+        if name in (names := vars(import_module(module))):
             return names[name]
     raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
 

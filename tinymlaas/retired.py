@@ -89,24 +89,26 @@ _MODULES: dict[str, Callable[[], _Names]] = {
 
 
 def _moved_names(module: str, *names: str) -> Callable[[], _Names]:
-    return lambda: {name: getattr(import_module(f"tinymlaas.{module}"), name) for name in names}
+    return lambda: {name: getattr(import_module(module), name) for name in names}
 
 
 _MODULES |= {
     f"tinymlaas.{name}": names
     for name, names in {
         **dict.fromkeys(("boards", "workers.models", "workers.quantise", "workers.verify"), dict),
-        "boards.catalog": _moved_names("targets.catalog", "get"),
-        "client.compiling": _moved_names("client.compilation", "compile_here"),
+        "boards.catalog": _moved_names("tinymlaas.targets.catalog", "get"),
+        "client.compiling": _moved_names("tinymlaas.client.compilation", "compile_here"),
         "client.words": _words,
-        "workers.models.ort": _moved_names("models.onnx.ort", "ort"),
-        "workers.models.reference": _moved_names("models.reference", "open_reference"),
-        "workers.models.tflite_summary": _moved_names("models.tflite.summary", "summarise_tflite"),
-        "workers.quantise.measure": _moved_names("models.quantising", "quantised"),
-        "workers.samples": _moved_names("models.samples", "accuracy"),
-        "workers.verify.quantising": _moved_names("models.quantising", "quantised"),
+        "workers.models.ort": _moved_names("tinymlaas.models.onnx.ort", "ort"),
+        "workers.models.reference": _moved_names("tinymlaas.models.reference", "open_reference"),
+        "workers.models.tflite_summary": _moved_names(
+            "tinymlaas.models.tflite.summary", "summarise_tflite"
+        ),
+        "workers.quantise.measure": _moved_names("tinymlaas.models.quantising", "quantised"),
+        "workers.samples": _moved_names("tinymlaas.models.samples", "accuracy"),
+        "workers.verify.quantising": _moved_names("tinymlaas.models.quantising", "quantised"),
         "workers.verify.tflm_host": _moved_names(
-            "models.tflite.tflm_host", "available", "load", "name", "run"
+            "tinymlaas.models.tflite.tflm_host", "available", "load", "name", "run"
         ),
     }.items()
 }

@@ -47,6 +47,11 @@ def become_windows() -> None:
 
 if __name__ == "__main__":
     become_windows()
-    for door in ("__main__", "client.http.client", "client.http.fleet", "client.reports.page"):
-        importlib.import_module(f"tinymlaas.{door}")
+    for door in (
+        "tinymlaas.__main__",
+        "tinymlaas.client.http.client",
+        "tinymlaas.client.http.fleet",
+        "tinymlaas.client.reports.page",
+    ):
+        importlib.import_module(door)
     runpy.run_path(str(Path(__file__).with_name("tour.py")), run_name="__main__")
