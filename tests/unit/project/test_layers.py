@@ -24,6 +24,9 @@ VIOLATIONS = [
     ("layers", "scheduler", "import tinymlaas.workers"),
     ("layers", "workers", "import tinymlaas.scheduler"),
     ("layers", "workers", "import tinymlaas.cli"),
+    ("core", "workers/build", "import tinymlaas.workers.compilers.ethos_u"),
+    ("core", "tinymlaas/verify", "import tinymlaas.storage.fleet_store"),
+    ("core", "workers/tasks", "import tinymlaas.storage.s3"),
     ("compiler", "tinymlaas/compiler/passes", "import tinymlaas.compiler.emit"),
     ("kernels", "tinymlaas/compiler/kernels/dense", "import tinymlaas.compiler.kernels.pooling"),
     ("scheduler", "scheduler", "import onnx"),
@@ -102,7 +105,7 @@ def test_compilers_may_not_import_one_another(project: Path) -> None:
     other.mkdir()
     (other / "__init__.py").write_text("import tinymlaas.workers.compilers.tvm\n")
     settings = project / ".importlinter"
-    listed = "    tinymlaas.workers.compilers.tvm\n"
+    listed = "type = independence\nmodules =\n"
     settings.write_text(
         settings.read_text().replace(listed, listed + "    tinymlaas.workers.compilers.other\n")
     )
