@@ -24,19 +24,21 @@ _HEAD = """\
 
 They are all backend node tests of the ONNX package ({package}) whose inputs are static float32.
 Each goes through the whole pipeline on `host`: inspect, compile with `native`, link, run.
+A test is first compiled without TVM, and with TVM's layers only if that is refused.
 The outputs are compared with onnxruntime on golden inputs, and with what the test expects.
 No test may give wrong numbers and none may crash.
 A model that is not supported is rejected with the reason given here.
 `make test` compares one test in 240 with this page, and `make test-all` one in eight.
 
-**{passed} of {total} pass ({share:.0%}), {rejected} are rejected, {wrong} are wrong.**
+**Of {total} tests, {alone} pass without TVM and {passed} with it.**
+{rejected} are rejected, and {wrong} are wrong.
 
 ## By operator
 
 Each test is listed under the operator it is named for.
 
-| operator | pass | of | why others are rejected |
-| --- | ---: | ---: | --- |
+| operator | pass without TVM | with TVM | of | why others need TVM or are rejected |
+| --- | ---: | ---: | ---: | --- |
 """
 
 
@@ -75,7 +77,7 @@ def render(results: list[Result]) -> str:
         package=f"onnx {onnx.__version__}",
         passed=counts[PASSED],
         total=len(results),
-        share=counts[PASSED] / len(results),
+        alone=count_without_tvm(results),
         rejected=counts[REJECTED],
         wrong=wrong,
     )
@@ -85,15 +87,22 @@ def render(results: list[Result]) -> str:
         groups[topic(result, known)].append(result)
     for name in sorted(groups, key=str.lower):
         group = groups[name]
-        reasons = sorted({escape(r.reason) for r in group if r.reason})
-        passed = sum(r.status == PASSED for r in group)
-        text += f"| {name} | {passed} | {len(group)} | {'<br>'.join(reasons)} |\n"
+        reasons = sorted({escape(r.reason or r.needs_tvm) for r in group} - {""})
+        alone, passed = count_without_tvm(group), sum(r.status == PASSED for r in group)
+        text += f"| {name} | {alone} | {passed} | {len(group)} | {'<br>'.join(reasons)} |\n"
     text += "\n## By test\n\n| test | result |\n| --- | --- |\n"
     return text + "".join(f"| {r.name} | {outcome(r)} |\n" for r in results)
 
 
+def count_without_tvm(results: list[Result]) -> int:
+    """Return how many of `results` passed with our own kernels alone."""
+    return sum(each.status == PASSED and not each.needs_tvm for each in results)
+
+
 def outcome(result: Result) -> str:
     """Return the second column of a test's row."""
+    if result.needs_tvm:
+        return f"{PASSED} with TVM"
     return f"{result.status}: {escape(result.reason)}" if result.reason else result.status
 
 

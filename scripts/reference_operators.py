@@ -6,8 +6,10 @@ from collections import defaultdict
 from collections.abc import Sequence
 
 from tinymlaas.contract.compiler import CompilerDescription
+from tinymlaas.contract.compiler_names import NATIVE
 from tinymlaas.contract.model import ModelFormat
 from tinymlaas.contract.tensors import DType
+from tinymlaas.workers.compilers.native.plugin import operators_without_tvm
 from tinymlaas.workers.compilers.registry import discover
 
 _TITLES = {ModelFormat.TFLITE: "TFLite", ModelFormat.ONNX: "ONNX"}
@@ -23,6 +25,9 @@ A module of such a type that differs in one bit is a failure.
 All other types are compared with the reference within a tolerance.
 So are models that TensorFlow Lite Micro cannot run, as where float32 is quantised to uint8.
 
+*Italic* types need TVM (the extra `tvm`), which compiles them into the module of `native`.
+So do [some forms of other operators](compilers.md#operators-without-a-kernel).
+
 A compiler may refuse some options of an operator.
 It then says so before it compiles anything, and names the operator's place in the model.
 The [node tests](onnx-node-tests.md) show which ONNX operators are proven.
@@ -32,15 +37,17 @@ Cells = dict[str, dict[str, list[str]]]
 
 
 def cells(compilers: Sequence[CompilerDescription], format: ModelFormat) -> Cells:
-    """Return operator → compiler → element types, bold where exactness is promised."""
+    """Return operator → compiler → element types, bold if exact and italic if they need TVM."""
     found: Cells = defaultdict(lambda: defaultdict(list))
     order = list(DType)
     for compiler in compilers:
         supports = [support for support in compiler.operators if support.format == format]
         for support in sorted(supports, key=lambda each: order.index(each.dtype)):
             shown = f"**{support.dtype}**" if support.exact else str(support.dtype)
+            own = operators_without_tvm(format, support.dtype)
             for operator in support.operators:
-                found[operator][compiler.name].append(shown)
+                needs_tvm = compiler.name == NATIVE and operator not in own
+                found[operator][compiler.name].append(f"*{shown}*" if needs_tvm else shown)
     return found
 
 

@@ -10,7 +10,7 @@ from collections.abc import Mapping
 
 from tinymlaas.compiler.build import assemble as to_c
 from tinymlaas.compiler.layers.steps import Program
-from tinymlaas.compiler.lower.lowering import lower
+from tinymlaas.compiler.lower.lowering import find_refused_operators, lower
 from tinymlaas.compiler.lower.table import Lowering
 from tinymlaas.compiler.passes.front_end import prepend_feature_extraction
 from tinymlaas.compiler.passes.fusion import drop_unread
@@ -20,11 +20,19 @@ from tinymlaas.compiler.passes.table import optimise
 from tinymlaas.compiler.switches import Switches
 from tinymlaas.contract.model import ModelFormat, ModelSummary
 from tinymlaas.graph import Graph, from_tflite
+from tinymlaas.graph.from_onnx.decompositions.table import DECOMPOSITIONS
 from tinymlaas.graph.from_onnx.reading import OnnxModel
 from tinymlaas.graph.loops import unroll_loops
 from tinymlaas.graph.while_loops import whiles_to_loops
 
-__all__ = ["unroll_while_loops", "add_stream_and_features", "to_c", "to_graph", "to_program"]
+__all__ = [
+    "unroll_while_loops",
+    "add_stream_and_features",
+    "to_c",
+    "to_decomposed_graph",
+    "to_graph",
+    "to_program",
+]
 
 
 def to_graph(data: bytes, fmt: ModelFormat, switches: Switches) -> Graph:
@@ -37,6 +45,27 @@ def to_graph(data: bytes, fmt: ModelFormat, switches: Switches) -> Graph:
     if fmt is ModelFormat.ONNX:
         return OnnxModel(data).read(integers=switches.integer_onnx, stepwise=switches.stepwise)
     return from_tflite.read(data)
+
+
+def to_decomposed_graph(data: bytes, switches: Switches) -> Graph:
+    """Read the ONNX file `data` into a graph, with simpler nodes for those that have no kernel.
+
+    Only lowering shows which nodes are refused, and their parts may be refused in turn. So the file
+    is read again until no further node has a decomposition.
+
+    Raises:
+        UnsupportedModel: the model has tensors that a graph cannot represent.
+    """
+    decomposed: set[tuple[int, str]] = set()
+    while True:
+        model = OnnxModel(data, decomposed)
+        graph = model.read(integers=switches.integer_onnx, stepwise=switches.stepwise)
+        graph = graph.subgraph(graph.outputs)
+        origins = find_refused_operators(graph, fold=switches.is_on("constant-folding"))
+        refused = {(each.place, each.part) for each in origins if each.part in DECOMPOSITIONS}
+        if refused <= decomposed:
+            return graph
+        decomposed |= refused
 
 
 def unroll_while_loops(graph: Graph) -> Graph:

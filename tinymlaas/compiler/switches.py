@@ -40,7 +40,8 @@ class Switches:
     `ram` is the job's limit for arena, data and stack. Firmware can run a module that is
     `in_steps` one layer or strip at a time. `fast_ram` is the number of bytes that the module may
     use in a second, faster memory. If `fma` is None, the faster way for the core is taken.
-    The body of a loop runs `turns` times in an inference.
+    The body of a loop runs `turns` times in an inference. With `decompose`, an ONNX operator that
+    has no kernel is computed by simpler ones.
     """
 
     objective: Literal["latency", "flash"] = "latency"
@@ -49,6 +50,7 @@ class Switches:
     winograd: bool = False
     fma: bool | None = None
     integer_onnx: bool = True
+    decompose: bool = True
     stepwise: bool = False
     packed: bool = False
     ram: int | None = None
@@ -95,6 +97,7 @@ def parse(options: Mapping[str, str]) -> Switches:
         winograd=options.get("convolution") == "winograd",
         fma={"on": True, "off": False}.get(options.get("fma", "auto")),
         integer_onnx=options.get("integer-onnx") != "off",
+        decompose=options.get("decompose") != "off",
         stepwise="stepwise" in options,
         packed=options.get("packing") == "huffman",
         ram=int(options[RAM_LIMIT]) if RAM_LIMIT in options else None,

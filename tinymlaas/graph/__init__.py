@@ -141,12 +141,15 @@ class Origin:
         label: Its type, as the file names it. It is empty if the origin is unknown.
         name: Its name, if the file gives it one.
         turn: The loop iteration, if the operator was made by unrolling a loop.
+        part: The type of the ONNX node that was read. It differs from `label` if the file's node
+            was decomposed.
     """
 
     place: int = 0
     label: str = ""
     name: str = ""
     turn: LoopIteration | None = field(default=None, compare=False)
+    part: str = field(default="", compare=False)
 
     def __str__(self) -> str:
         if not self.label:

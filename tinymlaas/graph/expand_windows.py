@@ -18,8 +18,8 @@ from tinymlaas.graph import Graph, Operator, Shape, Tensor, constant, indices
 from tinymlaas.graph.expand_lookups import compute_in_float
 from tinymlaas.graph.float_run import MIN_FLOAT32
 from tinymlaas.graph.operators import SAME, VALID
+from tinymlaas.graph.resampling import ResizeAxis, SamplingSettings, weight_matrix
 from tinymlaas.models.arrays import Array
-from tinymlaas.models.onnx.operators.resampling import ResizeAxis, SamplingSettings, weight_matrix
 
 # Each row is a TFLite resize operator, the option that is set on it (if any), and the attributes
 # with which ONNX's Resize samples in the same way.

@@ -138,6 +138,8 @@ OPERATORS: dict[str, Traits] = {
     "SQRT": _unary_traits(np.sqrt, "Sqrt", ()),
     "SQUARE": _unary_traits(np.square, types=()),
     "TANH": replace(_unary_traits(np.tanh, "Tanh"), fixed_scale=_fixed_scale(_UNIT)),
+    # Without a `function` these are not quantised: a rounding error would move a whole step.
+    **{name.upper(): Traits(elementwise=True, onnx=name) for name in ("Ceil", "Floor", "Round")},
     # Unary element-wise functions that have options.
     "GELU": Traits(elementwise=True),
     "LEAKY_RELU": Traits(_INTEGERS, elementwise=True),
@@ -193,12 +195,22 @@ _OWN: dict[str, Traits] = {
     "ERF": _unary_traits(_erf, "Erf", ()),
     "RECIPROCAL": _unary_traits(np.reciprocal, "Reciprocal", ()),
     "SOFTSIGN": _unary_traits(lambda x: x / (1 + abs(x)), "Softsign", ()),
-    "MISH": Traits(elementwise=True, onnx="Mish"),  # MISH and SOFTPLUS have no float kernel
-    "SOFTPLUS": Traits(elementwise=True, onnx="Softplus"),
+    "MISH": _unary_traits(lambda x: x * np.tanh(np.logaddexp(0, x)), "Mish", ()),
+    "SOFTPLUS": _unary_traits(lambda x: np.logaddexp(0, x), "Softplus", ()),
+    "ACOS": _unary_traits(np.arccos, "Acos", ()),
+    "ACOSH": _unary_traits(np.arccosh, "Acosh", ()),
+    "ASIN": _unary_traits(np.arcsin, "Asin", ()),
+    "ASINH": _unary_traits(np.arcsinh, "Asinh", ()),
+    "ATAN": _unary_traits(np.arctan, "Atan", ()),
+    "ATANH": _unary_traits(np.arctanh, "Atanh", ()),
+    "COSH": _unary_traits(np.cosh, "Cosh", ()),
+    "SINH": _unary_traits(np.sinh, "Sinh", ()),
+    "TAN": _unary_traits(np.tan, "Tan", ()),
     "CLIP": Traits(elementwise=True),  # clamps to the options low and high
     "HARD_SIGMOID": Traits(elementwise=True),  # x × alpha + beta, clamped to 0 … 1
     "SCALED_ELU": Traits(elementwise=True),  # ELU times gamma, and below 0 also times alpha
     "IS_NAN": Traits(onnx="IsNaN", elementwise=True),
+    "FMOD": Traits(elementwise=True),  # the remainder of floats, with the sign of the dividend
     # Operators on int8.
     "LOOKUP": Traits(elementwise=True),  # a lookup table for the inputs −128 … 127
     "RELABEL": Traits(),  # keeps the integers, and changes or removes their quantisation

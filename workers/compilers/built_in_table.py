@@ -48,7 +48,7 @@ def _import_tvm() -> None:
 def _preload_for_tvm() -> None:
     import tvm  # noqa: F401
 
-    import tinymlaas.models.onnx.operators.table
+    import tinymlaas.workers.compilers.tvm.onnx_rewrites
     import tinymlaas.workers.compilers.tvm.onnx_to_relax
     import tinymlaas.workers.compilers.tvm.supplied_steps  # noqa: F401
 

@@ -14,13 +14,18 @@ from tinymlaas.compiler.switches import parse
 from tinymlaas.contract.evaluation import Criteria
 from tinymlaas.contract.model import ModelFormat
 from tinymlaas.graph.convert import convert_and_check
+from tinymlaas.graph.from_onnx.table import NOT_IN_TFLITE
 from tinymlaas.graph.operators import OPERATORS
 from tinymlaas.models.reference import OnnxReference, TfliteReference
 from tinymlaas.models.summary import inspect
 from tinymlaas.workers.build.quantised_model import Request, quantise
 from tinymlaas.workers.compilers.native.compile_model import build
 
-FUNCTIONS = [each.onnx for each in OPERATORS.values() if each.function and each.onnx]
+FUNCTIONS = [
+    each.onnx
+    for each in OPERATORS.values()
+    if each.function and each.onnx and each.onnx not in NOT_IN_TFLITE
+]
 STEPS, HOP = 32, 2
 
 
@@ -33,7 +38,7 @@ def test_elementwise_function_is_imported_quantised_and_streamed(function, tmp_p
     samples = rng.normal(size=(20, 1, 3, STEPS)).astype(np.float32)
     (want,) = OnnxReference(onnx.model).run([samples[0]])
     files = {ModelFormat.ONNX: onnx.model}
-    if function != "Erf":  # TFLite has no such operator: a conversion only approximates it
+    if function not in ("Erf", "Mish", "Softplus"):  # a conversion only approximates these
         files[ModelFormat.TFLITE] = convert_and_check(onnx.model, onnx.summary)[0]
     for fmt, data in files.items():
         module = Module(build(data, "m_run", HOST, parse({}), fmt=fmt), tmp_path / fmt, UNOPTIMISED)

@@ -48,6 +48,10 @@ class Net:
             "BatchNormalization", x, *self.weights(3, channels), 1 + self.rng.random(channels)
         )
 
+    def needing_tvm(self, x: str, *shape: int) -> str:
+        """Add a ScatterND that sums, which only TVM compiles; `x` has `shape`."""
+        return self("ScatterND", x, [[0]], self.weights(1, *shape[1:]), reduction="add")
+
     def model(self, *outputs: str, **more) -> bytes:
         return build(self.nodes, self.inputs, outputs, self.constants, **more)
 

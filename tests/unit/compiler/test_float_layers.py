@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import subprocess
 import sys
+from itertools import groupby
 from pathlib import Path
 
 import numpy as np
@@ -111,11 +112,11 @@ sys.exit("tvm" in sys.modules)
 def test_tvm_supplies_missing_operators_between_native_layers(tmp_path):
     n = Net(1, 1, 5, 5)
     x = n.conv("x", 4, 1, 3, 3)
-    y = n.conv(n("Sinh", n("Mul", n("Atan", x), 2.0)), 4, 4, 1, 1)
-    y = n.conv(n("Add", y, x), 6, 2, 2, 2, group=2)  # read, and then refused
-    y = n.dense(n("Flatten", y), 3, 24)
+    y = n.conv(n("Hardmax", n("Mul", n.needing_tvm(x, 1, 4, 3, 3), 2.0)), 4, 4, 1, 1)
+    y = n("LogSoftmax", n("Add", y, x))  # read, and then refused
+    y = n.dense(n("Flatten", y), 3, 36)
     found = layers(checked(n.model(y, n("ArgMax", y, axis=1)), tmp_path))
-    assert [name for name in found if name != "Move"] == [
+    assert [name for name, _ in groupby(found) if name != "Move"] == [
         *["ConvF32", "ExternalCall"] * 2,
         "ConvF32",
         "MinMax",

@@ -116,3 +116,27 @@ def test_scatter_at_irregular_places_is_left_to_tvm() -> None:
     model = n.model(n("ScatterND", n.dense("x", 2, 2), [[0], [1], [4]], n.weights(3, 2)))
     with pytest.raises(UnsupportedModel, match="indices must be those of a slice"):
         lower(OnnxModel(model).read())
+
+
+_RARE = {
+    **{"Acosh": np.arccosh, "Asinh": np.arcsinh, "Atanh": np.arctanh},
+    **{"Ceil": np.ceil, "Floor": np.floor, "Round": np.rint},
+    "Softplus": lambda x: np.logaddexp(0, x),
+    "Mish": lambda x: x * np.tanh(np.logaddexp(0, x)),
+}
+
+
+def test_functions_that_small_c_libraries_lack_are_close_to_exact(tmp_path: Path) -> None:
+    near_one = 1 + np.outer([-1, 1], np.geomspace(1e-7, 1, 500)).ravel()
+    halves = np.append(np.arange(0, 9, 0.5), [0.49999997, 2**23 - 0.5, 2**23 + 1, 2**31, 3e38])
+    x = np.concatenate([curves(3000)[1], near_one, -near_one, halves, -halves]).astype(np.float32)
+    n = Net(len(x))
+    built = generate(
+        n.model(*(n(name, "x") for name in _RARE), opset=18), ModelFormat.ONNX, HOST, "m"
+    )
+    assert set(layers(built)) == {"ActivationF32"}
+    for (name, exact), got in zip(_RARE.items(), Module(built, tmp_path).run([x]), strict=True):
+        with np.errstate(all="ignore"):
+            wanted = exact(x.astype(np.float64)).astype(np.float32)
+        whole = name in ("Ceil", "Floor", "Round")
+        np.testing.assert_allclose(got, wanted, 0 if whole else 6e-7, 1e-35, err_msg=name)

@@ -61,6 +61,15 @@ class ConvolutionF32(FloatLayer):
     int8_weights: bool = False
 
 
+def _has_long_sum_of_one_sign(layer: ConvolutionF32) -> bool:
+    if layer.in_order or layer.scales is not None or layer.weights[:1].size <= SHORT_SUM:
+        return False
+    rows = layer.weights.reshape(len(layer.weights), -1)
+    positive, negative = (rows > 0).sum(axis=1), (rows < 0).sum(axis=1)
+    one_sign = np.minimum(positive, negative) == 0
+    return bool((one_sign & (positive + negative > SHORT_SUM)).any())
+
+
 @dataclass(frozen=True, eq=False)
 class ConvF32Layer(ConvolutionF32):
     """CONV_2D, and FULLY_CONNECTED as images of one pixel: `weights` are OHWI."""
@@ -71,12 +80,16 @@ class ConvF32Layer(ConvolutionF32):
 
         With mixed signs the running sum stays small, and so do its rounding errors.
         """
-        if self.in_order or self.scales is not None or self.weights[:1].size <= SHORT_SUM:
-            return False
-        rows = self.weights.reshape(len(self.weights), -1)
-        positive, negative = (rows > 0).sum(axis=1), (rows < 0).sum(axis=1)
-        one_sign = np.minimum(positive, negative) == 0
-        return bool((one_sign & (positive + negative > SHORT_SUM)).any())
+        return _has_long_sum_of_one_sign(self)
+
+
+class GroupedConvF32Layer(ConvolutionF32):
+    """CONV_2D in groups: `weights` are OHWI, where I counts the input channels of one group."""
+
+    @property
+    def pairwise(self) -> bool:
+        """Whether the layer needs pairwise summation; see `ConvF32Layer`."""
+        return _has_long_sum_of_one_sign(self)
 
 
 class DepthwiseF32Layer(ConvolutionF32):

@@ -14,6 +14,9 @@ from tinymlaas.models.arrays import Array
 _erfc = np.vectorize(math.erfc, otypes=[float])
 _FUNCTIONS: dict[str, Callable[..., Array]] = {
     **{name.lower(): each.function for name, each in OPERATORS.items() if each.function},
+    "ceil": np.ceil,
+    "floor": np.floor,
+    "round": np.rint,
     # Those with parameters.
     "affine": lambda x, slope, offset: x * slope + offset,
     "clamp": lambda x: x,

@@ -38,6 +38,7 @@ _CONVOLUTIONS = (
     layers.ConvS16Layer,
     layers.DepthwiseS16Layer,
     f32.ConvF32Layer,
+    f32.GroupedConvF32Layer,
     f32.DepthwiseF32Layer,
 )
 

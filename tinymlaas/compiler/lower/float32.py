@@ -13,6 +13,7 @@ from tinymlaas.compiler.layers.float32 import (
     ConvF32Layer,
     ConvolutionF32,
     DepthwiseF32Layer,
+    GroupedConvF32Layer,
     PoolF32Layer,
     QuantizeRowsLayer,
     ReduceF32Layer,
@@ -37,13 +38,14 @@ from tinymlaas.contract.tensors import DType
 
 def _conv(context: Context) -> None:
     source, target, weights, axis = convolution_and_dense.conv_shapes_and_weights(context)
-    if not axis and weights.shape[3] != source[3]:
-        raise CannotLower("groups are not supported in a float32 convolution")
+    grouped = not axis and weights.shape[3] != source[3]
+    if grouped and weights.dtype == np.int8:
+        raise CannotLower("groups are not supported in a float32 convolution with int8 weights")
     steps = stride_dilation_padding(context, source, target, weights.shape[1:3])
     bias, affine = context.bias(2, target[3], DType.FLOAT32), context.input(1).affine
     # TFLite has one CONV_2D for weights with a scale for each channel, and one for the others.
     each = not axis and affine is not None and len(set(affine.scales)) > 1
-    kind = DepthwiseF32Layer if axis else ConvF32Layer
+    kind = DepthwiseF32Layer if axis else GroupedConvF32Layer if grouped else ConvF32Layer
     layer = kind(source, target, weights, bias, context.bounds(), *steps, in_turn=each)
     _add_weighted(context, layer, axis=axis, asymmetric=each or bool(axis))
 

@@ -15,7 +15,10 @@ from tinymlaas.graph.operators import CLAMPS, OPERATORS
 
 _IN_INTEGERS = {"ABS": lookup_tables.abs_table, "RSQRT": lookup_tables.rsqrt_table}
 OF_INT8 = (*_IN_INTEGERS, "ELU", "EXP", "GELU", "LOG")
-OF_FLOATS = (*(name for name, each in OPERATORS.items() if each.function), "GELU", "LEAKY_RELU")
+OF_FLOATS = (
+    *(name for name, each in OPERATORS.items() if each.function),
+    *("CEIL", "FLOOR", "GELU", "LEAKY_RELU", "ROUND"),
+)
 
 
 def lower_float_function(context: Context) -> None:

@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
+from contextlib import suppress
 from dataclasses import replace
 from functools import partial
 
@@ -17,7 +18,7 @@ from tinymlaas.compiler.lower.table import BY_TYPE, LOWERINGS, Lowering
 from tinymlaas.compiler.lower.tensor_checks import MALFORMED, CannotLower
 from tinymlaas.compiler.lower.variables import Variables
 from tinymlaas.contract.errors import UnsupportedModel
-from tinymlaas.graph import ABSENT, Graph
+from tinymlaas.graph import ABSENT, Graph, Origin
 from tinymlaas.graph.operators import traits
 
 
@@ -49,8 +50,20 @@ def lower(
     return _build_program(graph, fold, foreign, more or {})
 
 
+def find_refused_operators(graph: Graph, *, fold: bool = True) -> list[Origin]:
+    """Return the origins of the operators of `graph` that cannot be lowered."""
+    refused: list[Origin] = []
+    with suppress(UnsupportedModel):
+        _build_program(unsigned.convert_uint8_to_int8(graph), fold, None, {}, refused.append)
+    return refused
+
+
 def _build_program(
-    graph: Graph, fold: bool, foreign: Mapping[int, str] | None, more: Mapping[str, Lowering]
+    graph: Graph,
+    fold: bool,
+    foreign: Mapping[int, str] | None,
+    more: Mapping[str, Lowering],
+    on_refusal: Callable[[Origin], None] = lambda _: None,
 ) -> Program:
     graph = graph.with_tensors({x: replace(x) for x in graph.tensors()})  # folding gives them data
     numbering, variables = TensorNumbering(graph), Variables.from_graph(graph)
@@ -65,6 +78,7 @@ def _build_program(
             steps += _fold_constant_steps(context) if fold else context.steps
         elif foreign is None or not operator.outputs:
             reasons.append(f"operator {place} ({context.operator_label}): {reason}")
+            on_refusal(operator.origin)
         else:
             steps.append(_delegated_operator_step(context, reason))
     if reasons:

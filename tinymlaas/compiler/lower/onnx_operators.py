@@ -5,10 +5,10 @@ from __future__ import annotations
 from collections.abc import Collection
 
 from tinymlaas.compiler.lower import float32, own_operators
-from tinymlaas.compiler.lower.table import MOVES, OPERATORS
+from tinymlaas.compiler.lower.table import FURTHER, MOVES, OPERATORS
 from tinymlaas.contract.tensors import DType
+from tinymlaas.graph.from_onnx.decompositions.table import DECOMPOSITIONS, FOR_KERNELS, QLINEAR
 from tinymlaas.graph.from_onnx.table import FOLDED, READERS, TABULATED
-from tinymlaas.models.onnx import qlinear
 
 
 def onnx_names_for(operators: Collection[str]) -> set[str]:
@@ -18,7 +18,7 @@ def onnx_names_for(operators: Collection[str]) -> set[str]:
 
 _MOVES = {*FOLDED, *onnx_names_for(MOVES)}
 _QUANTISED = {
-    *(*FOLDED, *TABULATED, *qlinear.REWRITES),
+    *(*FOLDED, *TABULATED, *QLINEAR),
     *onnx_names_for((*OPERATORS[DType.INT8], *own_operators.OF_INT8)),
 }
 
@@ -34,8 +34,24 @@ There an operator between DequantizeLinear and QuantizeLinear has the type of th
 """
 FLOAT_OPERATORS = tuple(sorted(onnx_names_for((*float32.LOWERINGS, *own_operators.OF_FLOATS))))
 """Those that compute floats."""
-FURTHER_ONNX: dict[DType, tuple[str, ...]] = {
-    **dict.fromkeys((DType.INT8, DType.UINT8, DType.INT32, DType.INT64), ("TopK",)),
-    DType.FLOAT32: tuple(sorted(onnx_names_for(own_operators.FURTHER))),
-}
-"""Those that have C kernels only."""
+USUALLY_DECOMPOSED = frozenset(
+    (
+        *DECOMPOSITIONS.keys() - READERS.keys() - FOR_KERNELS.keys(),
+        "LogSoftmax",
+        "LpNormalization",
+        "Resize",
+    )
+)
+"""Those that have no float kernel in any form, and are decomposed unless TVM supplies them."""
+
+
+def onnx_operators(dtype: DType) -> set[str]:
+    """Return all ONNX operators that we compute on `dtype`, by kernels or by decompositions."""
+    if dtype is DType.FLOAT16:
+        return set()
+    own = {*INTEGER_OPERATORS.get(dtype, ()), *_MOVES, "Size"}
+    own |= onnx_names_for((*FURTHER[dtype], *own_operators.OF_ANY_TYPE))
+    if dtype in (DType.FLOAT32, DType.INT8, DType.UINT8):  # dequantised, if there is no other way
+        further = onnx_names_for((*FURTHER[DType.FLOAT32], *own_operators.FURTHER))
+        own |= {*FLOAT_OPERATORS, *further, *DECOMPOSITIONS, "Mod"}
+    return own

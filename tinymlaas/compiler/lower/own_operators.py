@@ -168,6 +168,7 @@ LOWERINGS: dict[str, Callable[[Context], None]] = {
     **dict.fromkeys(_FUNCTIONS, _lower_float_activation),
     "BANDS": _lower_filter_bank,
     "DISTANCES": _lower_point_distances,
+    "FMOD": plain.float_remainder,
     "FOREIGN": _reject_foreign_operator,
     "FOURIER": lambda context: context.add(FourierLayer(**context.operator.options)),
     "GENERAL_POOL_2D": _lower_padded_average_pool,
@@ -186,5 +187,6 @@ LOWERINGS: dict[str, Callable[[Context], None]] = {
 }
 OF_INT8 = ("RESAMPLE", "SCATTER")
 OF_FLOATS = (*_FUNCTIONS, "FOURIER", "RECURRENT", "SCATTER")
-FURTHER = ("SCATTER_AT", "SUPPRESSION", "SVM", "TOP_K", "TREES")
+OF_ANY_TYPE = ("SCATTER", "TOP_K")
+FURTHER = ("IS_NAN", "SCATTER_AT", "SUPPRESSION", "SVM", "TOP_K", "TREES")
 """Operators whose layers have C kernels only: neither Arm's library nor a GPU computes them."""

@@ -85,6 +85,12 @@ def is_nan(context: Context) -> None:
     _add_elementwise_layer(context, "is_nan")
 
 
+def float_remainder(context: Context) -> None:
+    """Lower FMOD."""
+    _require_input_types(context, DType.FLOAT32)
+    _add_elementwise_layer(context, "fmod")
+
+
 def power(context: Context) -> None:
     """Lower POW of floats. A square, as in variances and distances, needs no library call."""
     context.check_arity(2)

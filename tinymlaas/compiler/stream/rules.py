@@ -280,6 +280,7 @@ _RULES: dict[type, _Rule] = {
     f32.ActivationF32Layer: _elementwise_rule,
     f32.BinaryF32Layer: _binary,
     f32.ConvF32Layer: _conv_or_pool_rule,
+    f32.GroupedConvF32Layer: _conv_or_pool_rule,
     f32.DepthwiseF32Layer: _conv_or_pool_rule,
     f32.PoolF32Layer: _conv_or_pool_rule,
     f32.ReduceF32Layer: _reduce,

@@ -9,6 +9,6 @@ result through float arithmetic. Here the result is that of TensorFlow Lite Micr
 scales, which is within one quantisation step of ONNX's.
 
 The graph may contain operators that TFLite lacks and our compiler has kernels for. A caller that
-needs only TFLite operators uses `reading.translate`. Then `rewrites` and `places` decompose
-composite nodes before they are read, and `graph.expansion` replaces our own operators afterwards.
+needs only TFLite operators uses `reading.translate`, in which `graph.expansion` replaces our own
+operators. For both, `decompositions` rewrites composite nodes in simpler ones before they are read.
 """

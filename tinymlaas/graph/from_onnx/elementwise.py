@@ -226,9 +226,13 @@ def power(graph: Graph, x: Tensor, exponent: Tensor) -> Tensor:
 
 
 def modulo(graph: Graph, x: Tensor, divisor: Tensor, fmod: int = 0) -> Tensor:
-    """Add ONNX's Mod, whose result has the sign of `divisor`. Raise `Refusal` for `fmod`."""
+    """Add ONNX's Mod, whose result has the sign of `divisor`, or with `fmod` that of `x`."""
+    if fmod and x.dtype == FLOAT:
+        return graph.add("FMOD", x, divisor)
     if fmod:
-        raise Refusal("fmod is not supported: only the remainder with the divisor's sign is")
+        raise Refusal(
+            "fmod of integers is not supported: only the remainder with the divisor's sign is"
+        )
     return graph.add("FLOOR_MOD", x, divisor)
 
 

@@ -6,45 +6,50 @@ then report all such nodes at once, or hand them to another compiler.
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 
 from tinymlaas.contract.errors import UnsupportedModel
 from tinymlaas.graph import Graph, Origin, TensorSource, indices
-from tinymlaas.graph.from_onnx import compositions
-from tinymlaas.graph.from_onnx.table import READERS
+from tinymlaas.graph.from_onnx.decompositions.table import (
+    FOR_KERNELS,
+    FOR_TFLITE,
+    for_missing_kernels,
+)
+from tinymlaas.graph.from_onnx.table import NOT_IN_TFLITE, NOT_QUANTISED, READERS
 from tinymlaas.graph.from_onnx.values import Refusal, StoredValue, Values, identity_order
 from tinymlaas.graph.operators import traits
 from tinymlaas.models.library_output import first_line
-from tinymlaas.models.onnx import qlinear, suppression
-from tinymlaas.models.onnx.graph_walk import Rewrite, Rewriter, outer_refs
+from tinymlaas.models.onnx.graph_walk import Rewriter, outer_refs
 from tinymlaas.models.onnx.node_evaluation import NOT_FOLDED, evaluate
 from tinymlaas.models.onnx.node_fields import Node, operator_name
-from tinymlaas.models.onnx.operators.convolution import conv_transpose
 
 _OLDEST_OPSET = 13  # model inspection upgrades older models before they get here
 _RECURRENT = ("GRU", "LSTM")
 # The errors that a reader may raise on unusual attributes or inputs which ONNX's checker accepts
 # and the reader has no explicit check for.
 _MALFORMED = (ValueError, LookupError, TypeError, ArithmeticError, AttributeError)
-_REWRITES: dict[str, Rewrite] = {
-    **compositions.REWRITES,
-    **qlinear.REWRITES,
-    "ConvTranspose": conv_transpose,
-    suppression.SUPPRESSION: suppression.keep_nms_node,
-}
 
 
 class OnnxModel:
     """An ONNX model with its constants folded and its shapes inferred."""
 
-    def __init__(self, data: bytes) -> None:
+    def __init__(self, data: bytes, refused: Collection[tuple[int, str]] | None = None) -> None:
         """Parse the ONNX file `data`.
+
+        If `refused` is given, those nodes are decomposed into simpler ones, and so are all nodes
+        that have no reader. Each is the `place` and the `part` of an operator's `Origin`.
 
         Raises:
             UnsupportedModel: the file cannot be read, its opset is too old, or a shape is only
                 known at run time.
         """
-        self.walk = Rewriter(data, _REWRITES)
+        self._failures: dict[int, str] = {}
+        rewrites = (
+            FOR_KERNELS
+            if refused is None
+            else for_missing_kernels(READERS, refused, self._failures)
+        )
+        self.walk = Rewriter(data, rewrites)
         if self.walk.opset < _OLDEST_OPSET:
             raise UnsupportedModel(f"opset {self.walk.opset} is older than {_OLDEST_OPSET}")
 
@@ -68,7 +73,7 @@ class OnnxModel:
         """
         used_in_subgraphs = [name for node in self.walk.nodes for name in outer_refs(node)]
         values = Values(self.walk, [*self.walk.outputs, *used_in_subgraphs], integers=integers)
-        return _build_graph(values, foreign or {}, stepwise=stepwise)
+        return _build_graph(values, {**self._failures, **(foreign or {})}, stepwise=stepwise)
 
 
 def translate(data: bytes, *, quantising: bool = True) -> Graph:
@@ -82,21 +87,19 @@ def translate(data: bytes, *, quantising: bool = True) -> Graph:
         UnsupportedModel: some operators cannot be translated. Each distinct reason is given once,
             with the first operator that it applies to.
     """
-    # Imported here because it loads the onnx package, which would slow down a compiler that is
-    # only asked to describe itself.
-    from tinymlaas.graph.from_onnx.rewrites import REWRITES
-
     if not quantising:
-        return _translate_walk(Rewriter(data, REWRITES), "converted", "form in TFLite")
-    kept = {name: rewrite for name, rewrite in REWRITES.items() if name not in _RECURRENT}
-    walk = Rewriter(data, kept)
+        return _translate_walk(
+            Rewriter(data, FOR_TFLITE, for_tflite=True), "converted", "form in TFLite"
+        )
+    kept = {name: rewrite for name, rewrite in FOR_TFLITE.items() if name not in _RECURRENT}
+    walk = Rewriter(data, kept, for_tflite=True)
     try:
         return _translate_walk(walk, "quantised", "integer form")
     except UnsupportedModel:
         if not any(node.op_type in _RECURRENT for node in walk.nodes):
             raise
     # A recurrent layer with non-standard gates cannot become a LOOP, but it can be unrolled.
-    return _translate_walk(Rewriter(data, REWRITES), "quantised", "integer form")
+    return _translate_walk(Rewriter(data, FOR_TFLITE, for_tflite=True), "quantised", "integer form")
 
 
 def _translate_walk(walk: Rewriter, done: str, form: str) -> Graph:
@@ -107,10 +110,11 @@ def _translate_walk(walk: Rewriter, done: str, form: str) -> Graph:
     from tinymlaas.graph.expansion import expand_to_tflite  # also loads the onnx package
 
     _prune_and_fold(walk)
+    lacking = NOT_QUANTISED if done == "quantised" else NOT_IN_TFLITE
     faults = [
-        (_node_origin(walk, index), f"{operator_name(node)} has no {form}")
+        (_node_origin(walk, index, node), f"{operator_name(node)} has no {form}")
         for index, node in zip(walk.origins, walk.nodes, strict=True)
-        if operator_name(node) not in READERS
+        if operator_name(node) not in READERS or operator_name(node) in lacking
     ]
     if not faults:
         graph = _build_graph(Values(walk, walk.outputs, for_tflite=True), {})
@@ -158,9 +162,9 @@ def _reads_only_constants(walk: Rewriter, node: Node) -> bool:
     return all(walk.constant(name) is not None for name in node.input if name)
 
 
-def _node_origin(walk: Rewriter, index: int) -> Origin:
+def _node_origin(walk: Rewriter, index: int, part: Node) -> Origin:
     node = walk.model.graph.node[index]
-    return Origin(index, operator_name(node), node.name)
+    return Origin(index, operator_name(node), node.name, part=operator_name(part))
 
 
 def _build_graph(values: Values, foreign: Mapping[int, str], *, stepwise: bool = False) -> Graph:
@@ -177,7 +181,7 @@ def _build_graph(values: Values, foreign: Mapping[int, str], *, stepwise: bool =
         # the weights of the nodes that follow it.
         nodes = sorted(zip(walk.origins, walk.nodes, strict=True), key=lambda n: computes(n[1]))
         for index, node in nodes:
-            graph.origin, first = _node_origin(walk, index), len(graph.operators)
+            graph.origin, first = _node_origin(walk, index, node), len(graph.operators)
             name = next(filter(None, node.output), name)
             _translate_node(values, node, foreign.get(index))
             if stepwise and node.op_type == "QuantizeLinear":

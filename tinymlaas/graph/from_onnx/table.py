@@ -71,8 +71,8 @@ ELEMENTWISE: dict[str, Row] = {
 TABULATED = frozenset(
     (
         *(each.onnx for each in OPERATORS.values() if each.onnx and each.function),
-        *("Celu", "Clip", "Div", "Elu", "Gelu", "HardSigmoid", "LeakyRelu", "Mish", "Pow"),
-        *("Selu", "Shrink", "Softplus", "ThresholdedRelu"),
+        *("Celu", "Clip", "Div", "Elu", "Gelu", "HardSigmoid", "LeakyRelu", "Pow"),
+        *("Ceil", "Floor", "Round", "Selu", "Shrink", "ThresholdedRelu"),
     )
 )
 """Nodes that usually become a table between DequantizeLinear and QuantizeLinear."""
@@ -136,3 +136,7 @@ READERS: dict[str, Row] = {
 }
 FOLDED = ("Constant", "ConstantOfShape", "Shape")
 """Operators that are always computed at compile time, since all shapes are known."""
+NOT_IN_TFLITE = ("Acos", "Acosh", "Asin", "Asinh", "Atan", "Atanh", "Cosh", "Sinh", "Tan")
+"""Functions that are read only for our compiler: TFLite has nothing to express them with."""
+NOT_QUANTISED = (*NOT_IN_TFLITE, "Ceil", "Floor", "Round")
+"""Functions that the quantiser refuses."""

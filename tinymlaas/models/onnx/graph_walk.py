@@ -12,6 +12,7 @@ from tinymlaas.contract.errors import UnsupportedModel
 from tinymlaas.models.arrays import Array
 from tinymlaas.models.onnx.node_evaluation import NOT_FOLDED, evaluate
 from tinymlaas.models.onnx.node_fields import Node, operator_name
+from tinymlaas.models.onnx.operator_sets import OPSET
 from tinymlaas.models.onnx.stand_ins import shape_inference_stand_in
 
 if TYPE_CHECKING:
@@ -20,6 +21,7 @@ if TYPE_CHECKING:
 # Adds nodes or constants in place of a node. If it adds nothing, the node is kept.
 Rewrite = Callable[["onnx.NodeProto", "Rewriter"], None]
 
+_STANDARD = ("", "ai.onnx")
 # Shape inference only needs small constants. Larger ones, such as weights, are not passed to it.
 _SHAPE_VALUES = 1024
 # The largest constant that is computed here. The device computes larger ones.
@@ -32,9 +34,16 @@ class Rewriter:
     """Rebuilds an ONNX graph node by node, folding constants and applying rewrites.
 
     It holds the new nodes and constants, and the type of every tensor.
+
+    Attributes:
+        for_tflite: Whether the graph is to become TFLite's operators, usually to be quantised.
+            Some rewrites then choose a form that suits integers.
+        index: The index, in the file, of the node that is being added.
     """
 
-    def __init__(self, data: bytes, rewrites: Mapping[str, Rewrite]) -> None:
+    def __init__(
+        self, data: bytes, rewrites: Mapping[str, Rewrite], *, for_tflite: bool = False
+    ) -> None:
         """Rebuild the ONNX model in `data`, replacing operators by their `rewrites`.
 
         Raises:
@@ -43,7 +52,7 @@ class Rewriter:
         import onnx
         from onnx.inliner import inline_local_functions
 
-        self._rewrites = rewrites
+        self._rewrites, self.for_tflite, self.index = rewrites, for_tflite, 0
         self._arrays: dict[str, Array] = {}
         self.types: dict[str, onnx.TypeProto] = {}
         try:
@@ -64,12 +73,15 @@ class Rewriter:
                 raise UnsupportedModel(f"input {name} has no elements")
         self.types |= self.inputs
         self.opsets = list(model.opset_import)
-        self.opset = max((o.version for o in self.opsets if o.domain in ("", "ai.onnx")), default=1)
+        if all(each.domain not in _STANDARD for each in self.opsets):  # as of ONNX-ML alone
+            self.opsets.append(onnx.helper.make_opsetid("", OPSET))
+        self.opset = max(each.version for each in self.opsets if each.domain in _STANDARD)
         taken = {*self.types, *(name for node in model.graph.node for name in node.output)}
         self._names = (name for n in count(1) if (name := f"tinymlaas_{n}") not in taken)
         self.nodes: list[onnx.NodeProto] = []
         self.origins: list[int] = []  # for each of them, the index of the file's node
         for index, node in enumerate(model.graph.node):
+            self.index = index
             self.add(node)
             self.origins += [index] * (len(self.nodes) - len(self.origins))
 
@@ -156,16 +168,19 @@ class Rewriter:
         try:
             if self._try_fold(node):
                 return
-            before = len(self.nodes), len(self._arrays)
-            if name in self._rewrites:
-                self._rewrites[name](node, self)
-            if before == (len(self.nodes), len(self._arrays)):
+            if name not in self._rewrites or not self.try_rewrite(self._rewrites[name], node):
                 self.keep_node(node)
         except UnsupportedModel:
             raise
         except Exception as error:
             text = " ".join(str(error).split())[:200]
             raise UnsupportedModel(f"{name}: {type(error).__name__}: {text}") from error
+
+    def try_rewrite(self, rewrite: Rewrite, node: onnx.NodeProto) -> bool:
+        """Apply `rewrite` to `node`; return whether it added nodes or results in its place."""
+        before = len(self.nodes)
+        rewrite(node, self)
+        return len(self.nodes) > before or any(name in self._arrays for name in node.output)
 
     def keep_node(self, node: onnx.NodeProto, like: onnx.NodeProto | None = None) -> None:
         """Add an ONNX node unchanged. Its output types are inferred from `like`, if given.

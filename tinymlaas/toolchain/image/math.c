@@ -53,3 +53,18 @@ float tanhf(float x)
     result = size > 9.1f ? 1.0f : 1.0f - 2.0f / (expf(2.0f * size) + 1.0f);
     return x < 0.0f ? -result : x != x ? x : result;
 }
+
+float logf(float x)
+{
+    int tiny = x < 0x1p-126f;
+    uint32_t word = (union bits){.number = tiny ? x * 0x1p32f : x}.word + (0x3f800000 - 0x3f3504f3); /* 1 / sqrt(2) */
+    float exponent = (float)((int32_t)(word >> 23) - 127 - (tiny ? 32 : 0));
+    float f = (union bits){.word = (word & 0x7fffff) + 0x3f3504f3}.number - 1, s = f / (2 + f), z = s * s;
+    float beyond = z * (2.0f / 3 + z * (2.0f / 5 + z * (2.0f / 7 + z * (2.0f / 9))));
+
+    if (!(x > 0) || x == __builtin_inff()) {
+        return x == 0 ? -__builtin_inff() : x < 0 ? __builtin_nanf("") : x;
+    }
+    /* 2 s = f - s f, so that the largest term is exact */
+    return exponent * -2.12194440e-4f - s * (f - beyond) + f + exponent * 0.693359375f;
+}

@@ -234,21 +234,6 @@ double log1p(double x)
     return sum == 1 || sum == INFINITE ? x : log(sum) * (x / (sum - 1));
 }
 
-float logf(float x)
-{
-    bool tiny = x < 0x1p-126f;
-    uint32_t word = (union narrow){tiny ? x * 0x1p32f : x}.word + (0x3f800000 - 0x3f3504f3); /* 1 / sqrt(2) */
-    float exponent = (float)((int32_t)(word >> 23) - 127 - (tiny ? 32 : 0));
-    float f = (union narrow){.word = (word & 0x7fffff) + 0x3f3504f3}.number - 1, s = f / (2 + f), z = s * s;
-    float beyond = z * (2.0f / 3 + z * (2.0f / 5 + z * (2.0f / 7 + z * (2.0f / 9))));
-
-    if (!(x > 0) || x == __builtin_inff()) {
-        return x == 0 ? -__builtin_inff() : x < 0 ? __builtin_nanf("") : x;
-    }
-    /* 2 s = f - s f, so that the largest term is exact */
-    return exponent * -2.12194440e-4f - s * (f - beyond) + f + exponent * 0.693359375f;
-}
-
 double pow(double x, double y)
 {
     bool whole = y == rint(y), odd = whole && y * 0.5 != rint(y * 0.5);

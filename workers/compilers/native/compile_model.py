@@ -3,7 +3,13 @@
 from __future__ import annotations
 
 from tinymlaas.compiler.build import BuiltModule
-from tinymlaas.compiler.pipeline import add_stream_and_features, to_c, to_graph, to_program
+from tinymlaas.compiler.pipeline import (
+    add_stream_and_features,
+    to_c,
+    to_decomposed_graph,
+    to_graph,
+    to_program,
+)
 from tinymlaas.compiler.switches import Switches
 from tinymlaas.contract.device import CapabilityClass
 from tinymlaas.contract.errors import UnsupportedModel
@@ -29,14 +35,16 @@ def build(
         InvalidModel: the file is damaged.
         UnsupportedModel: operators or options that are not supported, one reason each.
     """
-    graph = to_graph(data, fmt, switches)
     try:
-        program = to_program(graph, switches, summary)
+        program = to_program(to_graph(data, fmt, switches), switches, summary)
     except UnsupportedModel:
         from tinymlaas.workers.compilers.native.with_tvm import lower_if_fully_native
 
+        if fmt is ModelFormat.ONNX and switches.decompose:
+            program = to_program(to_decomposed_graph(data, switches), switches, summary)
         # The model still compiles if nothing reads the results of the operators that we lack.
-        if (needed := lower_if_fully_native(data, fmt, switches)) is None:
+        elif needed := lower_if_fully_native(data, fmt, switches):
+            program = add_stream_and_features(needed, summary)
+        else:
             raise
-        program = add_stream_and_features(needed, summary)
     return to_c(program, entry, target, switches, tapped=tapped)

@@ -8,7 +8,11 @@ from importlib.util import find_spec
 from pathlib import Path
 
 from tinymlaas import __version__
-from tinymlaas.compiler.lower.onnx_operators import FURTHER_ONNX, INTEGER_OPERATORS
+from tinymlaas.compiler.lower.onnx_operators import (
+    INTEGER_OPERATORS,
+    USUALLY_DECOMPOSED,
+    onnx_operators,
+)
 from tinymlaas.compiler.lower.table import OPERATORS
 from tinymlaas.compiler.supported import exact_tflite_operators, tflite_operators
 from tinymlaas.compiler.switches import OPTIONS, compile_task_options, parse
@@ -59,6 +63,14 @@ _WINOGRAD = ConditionalVariant(
     dtypes=(DType.INT8, DType.UINT8),
     least_macs=1_000_000,
 )
+# TVM fuses what our decompositions compute in several layers, so either may win. Without
+# decompositions our kernels refuse the model, and the spare kernels of TVM take their place.
+_UNDECOMPOSED = ConditionalVariant(
+    options={"decompose": "off"},
+    cores=tuple(each.name for each in RECORDS),
+    operators=tuple(sorted(USUALLY_DECOMPOSED & supported_operators.ONNX)),
+    dtypes=(DType.FLOAT32, DType.INT8, DType.UINT8),
+)
 
 
 def imports() -> None:
@@ -71,17 +83,19 @@ def imports() -> None:
 
 def describe() -> CompilerDescription:
     """Describe the native compiler. Its operators include those for which it relies on TVM."""
+    has_tvm = find_spec("tvm") is not None
     return CompilerDescription(
         name=NAME,
         version=__version__,
         cores=tuple(core for core in Core if not why_cannot_link(core)),
         operators=_supported_operators(),
         kernels=(PORTABLE, WITH_TVM),
-        unavailable={} if find_spec("tvm") else {WITH_TVM: _NO_TVM},
+        unavailable={} if has_tvm else {WITH_TVM: _NO_TVM},
         options={
             **OPTIONS,
             "fma": ("auto", "on", "off"),
             "integer-onnx": ("on", "off"),
+            "decompose": ("on", "off"),
             "weights": ("flash", "ram"),
             "library": ("own", "esp-nn"),
             MULTIPLIER: ("software", "hardware"),
@@ -90,7 +104,7 @@ def describe() -> CompilerDescription:
             UNALIGNED: ("on", "off"),
         },
         variants=({"objective": "latency"}, {"objective": "flash"}),
-        conditional_variants=(_GENERIC, _WINOGRAD),
+        conditional_variants=(_GENERIC, _WINOGRAD, *[_UNDECOMPOSED] * has_tvm),
         estimates=True,
         taps=True,
         abilities=Abilities(
@@ -119,13 +133,15 @@ def _supported_operators() -> tuple[OperatorSupport, ...]:
     )
 
 
+def operators_without_tvm(fmt: ModelFormat, dtype: DType) -> set[str]:
+    """Return the operators on `dtype` that our own kernels compute."""
+    return onnx_operators(dtype) if fmt is ModelFormat.ONNX else tflite_operators(dtype)
+
+
 def _support_for(fmt: ModelFormat, dtype: DType) -> Iterator[OperatorSupport]:
     """Yield the operators that match TFLite Micro bit for bit, then the other supported ones."""
-    if fmt is ModelFormat.ONNX:
-        own, exact = {*INTEGER_OPERATORS.get(dtype, ()), *FURTHER_ONNX.get(dtype, ())}, set[str]()
-    else:
-        own, exact = tflite_operators(dtype), exact_tflite_operators(dtype)
-    others = (own | supported_operators.names_for(fmt, dtype)) - exact
+    exact = exact_tflite_operators(dtype) if fmt is ModelFormat.TFLITE else set()
+    others = (operators_without_tvm(fmt, dtype) | supported_operators.names_for(fmt, dtype)) - exact
     yield OperatorSupport(format=fmt, dtype=dtype, operators=tuple(sorted(exact)), exact=True)
     yield OperatorSupport(format=fmt, dtype=dtype, operators=tuple(sorted(others)))
 

@@ -58,7 +58,7 @@ class OnnxParts:
 
     def compile_part(self, data: bytes, supplier: TvmPartCompiler) -> Program:
         """Compile an ONNX model or subgraph with TVM; on failure, name the operators at fault."""
-        from tinymlaas.models.onnx.operators.table import REWRITES
+        from tinymlaas.workers.compilers.tvm.onnx_rewrites import REWRITES
         from tinymlaas.workers.compilers.tvm.onnx_to_relax import import_onnx
 
         def attempt(inputs: Collection[str], outputs: Sequence[str]) -> Program:

@@ -1,7 +1,7 @@
 """Lists the operators that the tvm compiler supports, without importing TVM, ONNX or TFLite.
 
 `test_supported_operators.py` compares these lists with the tables of TVM's importers
-and with `onnx_operators.table`.
+and with `onnx_rewrites`.
 """
 
 from __future__ import annotations
@@ -75,7 +75,7 @@ _TFLITE_BOOL = """
     STRIDED_SLICE TILE TRANSPOSE UNPACK
 """
 
-# Operators that `onnx_operators.table` replaces, or that only occur on constants.
+# Operators that `onnx_rewrites` replaces, or that only occur on constants.
 _ONNX_REWRITTEN = """
     Celu CenterCropPad ConvInteger DFT GRU If LSTM Loop LpNormalization QLinearConv QLinearMatMul
     RNN RotaryEmbedding STFT Scan Swish ai.onnx.ml.Binarizer

@@ -26,12 +26,16 @@ _RTOL, _ATOL = 1e-3, 1e-7
 
 @dataclass(frozen=True)
 class Result:
-    """How one case ended; `reason` is empty for `passed`."""
+    """How one case ended; `reason` is empty for `passed`.
+
+    If it passed only with TVM's layers, `needs_tvm` is why our own kernels refused it.
+    """
 
     name: str
     operators: tuple[str, ...]
     status: str
     reason: str = ""
+    needs_tvm: str = ""
 
 
 class Driver:
@@ -44,17 +48,23 @@ class Driver:
         self._settings = Settings(folder / "store", cache, folder / "keys", ())
 
     def run(self, case: NodeCase) -> Result:
-        """Compile the case's model, verify it, and run it on the case's own vectors."""
+        """Compile the case's model, verify it, and run it on the case's own vectors.
+
+        TVM is allowed only after our own kernels have refused the model.
+        """
         operators = tuple(sorted(set(case.operators)))
         with tempfile.TemporaryDirectory(dir=self._folder) as scratch:
-            status, reason = self._judge(case, Path(scratch))
-        return Result(case.name, operators, status, reason)
+            status, reason = self._judge(case, Path(scratch), "native/portable")
+            if status != REJECTED:
+                return Result(case.name, operators, status, reason)
+            status, with_tvm = self._judge(case, Path(scratch), "native")
+        return Result(case.name, operators, status, with_tvm, reason if status == PASSED else "")
 
-    def _judge(self, case: NodeCase, scratch: Path) -> tuple[str, str]:
+    def _judge(self, case: NodeCase, scratch: Path, compiler: str) -> tuple[str, str]:
         model = scratch / f"{case.name}.onnx"
         model.write_bytes(case.model)
         try:
-            asked = Options(compiler="native", options={"objective": "latency"})
+            asked = Options(compiler=compiler, options={"objective": "latency"})
             done = compile_here(model, self._board, scratch, asked, settings=self._settings)
         except Rejection as error:
             return REJECTED, error.reasons[0]

@@ -50,8 +50,8 @@ def test_docs_list_every_onnx_node_case_and_most_pass(
     cases: list[NodeCase], documented: dict[str, str]
 ) -> None:
     assert documented.keys() == {case.name for case in cases}
-    passed = sum(row == PASSED for row in documented.values())
-    assert passed >= 0.6 * len(cases)
+    without_tvm = sum(row == PASSED for row in documented.values())
+    assert without_tvm >= 0.85 * len(cases)
 
 
 def _sample(cases: list[NodeCase], documented: dict[str, str]) -> list[NodeCase]:

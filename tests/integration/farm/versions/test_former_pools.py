@@ -10,7 +10,12 @@ import pytest
 
 from tests.integration.cli.runner import Cli
 from tests.integration.farm.versions.released import released
-from tests.integration.workers.compilers.test_vendor_attribution import BOARD, FLOAT, INT8, sine
+from tests.integration.workers.compilers.test_vendor_attribution import (
+    BOARD,
+    FLOAT,
+    INT8,
+    mixed_model,
+)
 from tests.support.farm import RunningFarm, farm, stop
 from tests.unit.project.project import ROOT
 from tinymlaas.signing.own_keyring import add_folder_keys
@@ -56,14 +61,14 @@ def test_farm_compiles_everything_at_every_upgrade_step(cli: Cli, tmp_path: Path
         stop([first])
         running.await_ready()
         assert made("a", INT8, "cmsis-nn/portable") == ("cmsis-nn/portable", "cmsis-nn")
-        assert made("b", sine(tmp_path), "tvm") == ("tvm/generated", "tvm")
+        assert made("b", mixed_model(tmp_path), "tvm") == ("tvm/generated", "tvm")
         _add_native(running)
         upgrade("cmsis-nn")
         assert made("c", INT8, "cmsis-nn/portable") == ("native/portable", "native")
         upgrade("tvm")
         assert made("e", INT8, "auto") == ("native/portable", "native")
         assert made("f", FLOAT, "native") == ("native/portable", "native")
-        assert made("g", sine(tmp_path), "native") == ("native/tvm", "native")
+        assert made("g", mixed_model(tmp_path), "native") == ("native/tvm", "native")
         lines = cli("affected", "--compiler", "native", **user).out.splitlines()
     former = [line for line in lines if "recorded as" in line]
     assert "but none of its code is in it" in next(each for each in former if " a for " in each)

@@ -55,11 +55,11 @@ def records(cli: Cli, ran: Ran) -> tuple[dict, dict[str, str], str]:
     return used, bill, b64decode(envelope["payload"]).decode()
 
 
-def sine(folder: Path) -> Path:
-    """A model with a layer of ours, and a hyperbolic sine, for which we have no kernel."""
+def mixed_model(folder: Path) -> Path:
+    """A model with a layer of ours, and one for which we have no kernel."""
     n = Net(1, 4)
-    (folder / "sine.onnx").write_bytes(n.model(n("Sinh", n.dense("x", 4, 4))))
-    return folder / "sine.onnx"
+    (folder / "mixed.onnx").write_bytes(n.model(n.needing_tvm(n.dense("x", 4, 4), 1, 4)))
+    return folder / "mixed.onnx"
 
 
 @pytest.mark.wide("tvm", "cmsis-nn")
@@ -106,7 +106,7 @@ def test_tvm_and_native_are_both_candidates_for_the_digits_model(cli: Cli) -> No
 
 
 def test_native_module_with_tvm_layers_names_both_compilers(cli: Cli, tmp_path: Path) -> None:
-    asked = ("compile", sine(tmp_path), "--board", BOARD, "--compiler", "native", "--json")
+    asked = ("compile", mixed_model(tmp_path), "--board", BOARD, "--compiler", "native", "--json")
     ran, version = cli(*asked, "--option", "objective=latency"), metadata.version("apache-tvm")
     used, bill, provenance = records(cli, ran)
     assert {(c["compiler"], c["kernels"]) for c in ran.json["candidates"]} == {("native", "tvm")}
@@ -122,6 +122,6 @@ def test_native_module_with_tvm_layers_names_both_compilers(cli: Cli, tmp_path: 
 def test_native_module_with_tvm_layers_needs_tvm_and_is_reproducible(
     cli: Cli, tmp_path: Path
 ) -> None:
-    asked = ("compile", sine(tmp_path), "--board", BOARD, "--compiler", "native", "--json")
+    asked = ("compile", mixed_model(tmp_path), "--board", BOARD, "--compiler", "native", "--json")
     assert not made_by(cli(*asked, **without("tvm", tmp_path)))
     assert cli("rebuild", cli(*asked).json["module"], "--json").json["identical"]

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from dataclasses import replace
+from itertools import groupby
 
 import numpy as np
 import onnx
@@ -212,16 +213,13 @@ def test_weights_that_int8_cannot_hold_are_computed_in_float(tmp_path):
 
 def test_an_operator_without_a_layer_is_named_and_tvm_supplies_it(tmp_path):
     n = Net(1, 1, 5, 5)
-    model = quantised(n.model(n.conv(n("Atan", n.conv("x", 4, 1, 3, 3)), 2, 4, 3, 3)))
+    model = quantised(n.model(n.conv(n("LRN", n.conv("x", 4, 1, 3, 3), size=3), 2, 4, 3, 3)))
     assert not integer_model(model)
-    with pytest.raises(UnsupportedModel, match=r"^operator \d+ \(Atan\): not supported$"):
-        build(model, "m_run", HOST, parse({}), fmt=ONNX)
+    with pytest.raises(UnsupportedModel, match=r"^operator \d+ \(LRN\): not supported$"):
+        build(model, "m_run", HOST, parse({"decompose": "off"}), fmt=ONNX)
     built, x = generate(model, ONNX, HOST, "m"), samples(model, 1)
-    assert [each for each in layers(built) if each in ("Conv", "ExternalCall")] == [
-        "Conv",
-        "ExternalCall",
-        "Conv",
-    ]
+    kinds = [each for each, _ in groupby(layers(built)) if each in ("Conv", "ExternalCall")]
+    assert kinds == ["Conv", "ExternalCall", "Conv"]
     np.testing.assert_allclose(
         Module(built, tmp_path).run(x), open_reference(model, ONNX).run(x), atol=0.02
     )

@@ -11,9 +11,9 @@ from tests.integration.workers.compilers.tvm.onnx_models import reference
 from tests.support.random_trees import Ensembles
 from tinymlaas.contract.errors import InvalidModel, UnsupportedModel
 from tinymlaas.contract.model import ModelFormat, TreeSummary
+from tinymlaas.graph.from_onnx.decompositions.trees import REWRITES
 from tinymlaas.models import missing_values
 from tinymlaas.models.onnx.graph_walk import Rewriter
-from tinymlaas.models.onnx.operators.trees import REWRITES
 from tinymlaas.models.onnx.tree_reading import read_ensemble
 from tinymlaas.models.reference import OnnxReference
 from tinymlaas.models.summary import fix_shapes, inspect

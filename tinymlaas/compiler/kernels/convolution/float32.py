@@ -21,7 +21,7 @@ from tinymlaas.compiler.kernels.product.float32 import (
     split_channels,
     weight_arrays,
 )
-from tinymlaas.compiler.layers.float32 import ConvF32Layer
+from tinymlaas.compiler.layers.float32 import ConvF32Layer, GroupedConvF32Layer
 
 # Of an indirect product: shallower pixels are faster to copy, and its pointers lie on the stack.
 _MIN_DEPTH, _MAX_POINTERS = 8, 9
@@ -51,26 +51,35 @@ def _split_into_assembly_tiles(
     return [(0, fives, replace(tile, pixels=5)), (fives, pixels, tile)]
 
 
-def conv_f32(layer: ConvF32Layer, prefix: str, machine: CoreTraits) -> KernelCode:
+def conv_f32(
+    layer: ConvF32Layer | GroupedConvF32Layer, prefix: str, machine: CoreTraits
+) -> KernelCode:
     """Return the C of a float convolution, computed as a matrix product over its input windows.
 
-    Windows are read in place, through pointers, or from a copy in scratch.
+    Windows are read in place, through pointers, or from a copy in scratch. Those of a group
+    are always copied, which puts the group's channels next to each other.
     """
     if (
         machine.scalar_arm
+        and isinstance(layer, ConvF32Layer)
         and not layer.int8_weights
         and (code := sliding.kernel(layer, prefix, machine))
     ):
         return code
-    channels, taps, integer = len(layer.weights), layer.weights[0].size, layer.scales is not None
+    groups = layer.input_shape[3] // layer.weights.shape[3]
+    channels, taps, integer = (
+        len(layer.weights) // groups,
+        layer.weights[0].size,
+        layer.scales is not None,
+    )
     window = layer.weights.shape[1:3]
     points = window == layer.stride == (1, 1)
-    direct = not any(layer.padding) and (points or window == layer.input_shape[1:3])
+    direct = groups == 1 and not any(layer.padding) and (points or window == layer.input_shape[1:3])
     images, pixels = layer.output_shape[0], prod(layer.output_shape[1:3])
     if direct and not integer:
         images, pixels = 1, images * pixels
     depth = layer.input_shape[3]
-    rows, compacts = layer.weights.reshape(channels, taps), not (machine.tiled or integer)
+    rows, compacts = layer.weights.reshape(-1, taps), not (machine.tiled or integer)
     pairwise = layer.pairwise
     # Scaling the sum instead of each weight may change the last bit.
     may_scale = (compacts or layer.int8_weights) and not (pairwise or layer.in_order)
@@ -78,8 +87,10 @@ def conv_f32(layer: ConvF32Layer, prefix: str, machine: CoreTraits) -> KernelCod
     rows, scales = int8 or (rows, layer.scales)
     half = compacts and not int8 and compact.fits_float16(rows)
     itemsize = 1 if int8 else 2 if half else 4
-    sparse = compact.encode_sparse(rows, itemsize) if compacts and not pairwise else None
-    pointed_to = depth >= _MIN_DEPTH and prod(window) <= _MAX_POINTERS
+    sparse = (
+        compact.encode_sparse(rows, itemsize) if compacts and groups == 1 and not pairwise else None
+    )
+    pointed_to = groups == 1 and depth >= _MIN_DEPTH and prod(window) <= _MAX_POINTERS
     indirect = pointed_to and not (direct or integer or sparse or pairwise)
     tile = choose_tile(machine, pixels, depth if indirect else taps, integer=integer)
     if pairwise:
@@ -115,8 +126,10 @@ def conv_f32(layer: ConvF32Layer, prefix: str, machine: CoreTraits) -> KernelCod
         "indirect": indirect,
         "images": images,
         "taps": taps,
+        "groups": groups,
     }
-    weights = sparse[0] if sparse else pack_blocks(rows, tile.channels)
+    blocks = (pack_blocks(group, tile.channels) for group in np.split(rows, groups))
+    weights = sparse[0] if sparse else np.concatenate(list(blocks))
     weights = compact.to_float16_bits(weights) if half else weights
     constants = weight_arrays(prefix, machine, weights, layer.bias, scales, layer.zero_points)
     if sparse:

@@ -167,6 +167,7 @@ _TILED: dict[type, Callable[[Any, str, CoreTraits], KernelCode]] = {
     f32.ActivationF32Layer: activation_f32,
     f32.BinaryF32Layer: binary_f32,
     f32.ConvF32Layer: conv_f32,
+    f32.GroupedConvF32Layer: conv_f32,
     f32.DepthwiseF32Layer: depthwise_f32,
     f32.PoolF32Layer: pool_f32,
     f32.RecurrentF32Layer: recurrent_f32,

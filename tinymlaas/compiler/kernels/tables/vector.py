@@ -23,7 +23,12 @@ from tinymlaas.compiler.layers import (
     PoolLayer,
     TransposeConvLayer,
 )
-from tinymlaas.compiler.layers.float32 import ConvF32Layer, PoolF32Layer, QuantizeRowsLayer
+from tinymlaas.compiler.layers.float32 import (
+    ConvF32Layer,
+    GroupedConvF32Layer,
+    PoolF32Layer,
+    QuantizeRowsLayer,
+)
 from tinymlaas.compiler.layers.steps import Program
 from tinymlaas.compiler.switches import Switches
 from tinymlaas.contract.device import CapabilityClass, Core
@@ -87,6 +92,8 @@ def vector_kernel(
 def _conv_or_dense_kernel(
     layer: Weighted, vectors: SimdSet, function: str, *, fused: bool = True
 ) -> KernelCode | None:
+    if isinstance(layer, GroupedConvF32Layer):
+        return None
     if isinstance(layer, ConvF32Layer) and (layer.pairwise or layer.int8_weights):
         return None
     kernel = None

@@ -90,3 +90,18 @@ uint32_t __mspabi_fixful(uint32_t a) {
 }
 
 uint32_t __mspabi_fixfli(uint32_t a) { return a & SIGN ? -__mspabi_fixful(a) : __mspabi_fixful(a); }
+
+/* The root's bits, one by one: each step doubles the remainder, and subtracts from it if it can. */
+float sqrtf(float x) {
+  union { float number; uint32_t bits; } both = {x};
+  if (!magnitude(both.bits) || both.bits == INFINITE) return x;
+  if (both.bits > INFINITE) return both.bits = NO_NUMBER, both.number;
+  int exponent;
+  uint32_t rest = unpack(both.bits, &exponent) >> 5, root = 0;
+  if (!(exponent & 1)) rest += rest, exponent--;
+  for (uint32_t bit = LEADING >> 5; bit; bit >>= 1, rest += rest) {
+    if (rest >= root + root + bit) rest -= root + root + bit, root += bit;
+  }
+  both.bits = pack(root << 5 | (rest != 0), (exponent + 127) / 2);
+  return both.number;
+}

@@ -1,5 +1,5 @@
-/* A minimal math.h for modules. Only expf and tanhf are defined here: a module that calls another
- * function is linked by its user, with the vendor's C library. */
+/* A minimal math.h for modules. Only expf, logf, sqrtf and tanhf are defined here: a module that
+ * calls another function is linked by its user, with the vendor's C library. */
 #ifndef TINYMLAAS_MATH_H
 #define TINYMLAAS_MATH_H
 #define INFINITY __builtin_inff()

@@ -6,8 +6,8 @@ import pytest
 
 from tinymlaas.contract.model import ModelFormat
 from tinymlaas.contract.tensors import DType
-from tinymlaas.models.onnx.operators.table import REWRITES
 from tinymlaas.workers.compilers.tvm import supported_operators
+from tinymlaas.workers.compilers.tvm.onnx_rewrites import REWRITES
 
 
 def test_onnx_operators_are_converted_rewritten_or_folded():

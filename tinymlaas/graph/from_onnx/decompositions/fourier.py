@@ -5,15 +5,15 @@ from __future__ import annotations
 import numpy as np
 
 from tinymlaas.contract.errors import UnsupportedModel
-from tinymlaas.models.arrays import Array
-from tinymlaas.models.onnx.graph_walk import Rewriter
-from tinymlaas.models.onnx.node_fields import Node, attributes, input_at
-from tinymlaas.models.onnx.operators.graph_pieces import (
+from tinymlaas.graph.from_onnx.decompositions.graph_pieces import (
     add_ints,
     reshape,
     stack,
     unstack,
 )
+from tinymlaas.models.arrays import Array
+from tinymlaas.models.onnx.graph_walk import Rewriter
+from tinymlaas.models.onnx.node_fields import Node, attributes, input_at
 
 _AXIS_INPUT_OPSET = 20
 

@@ -4,10 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
-import onnx
-from onnx.helper import make_graph, make_model, make_value_info
-from onnx.inliner import inline_selected_functions
-
 from tinymlaas.contract.errors import UnsupportedModel
 from tinymlaas.models.onnx.graph_walk import Rewriter
 from tinymlaas.models.onnx.node_fields import Node, attributes, count_used_outputs
@@ -37,7 +33,7 @@ def expand_by_definition(node: Node, walk: Rewriter) -> None:
 
 
 def attention(node: Node, walk: Rewriter) -> None:
-    """Replace Attention by its definition. TVM's converter is for com.microsoft's operator.
+    """Replace Attention by its definition.
 
     ONNX and onnxruntime disagree on the content of the fourth output after mask and soft cap.
     """
@@ -50,8 +46,12 @@ def attention(node: Node, walk: Rewriter) -> None:
     expand_by_definition(node, walk)
 
 
-def _inline_function(node: Node, walk: Rewriter) -> list[onnx.NodeProto]:
+def _inline_function(node: Node, walk: Rewriter) -> list[Node]:
     """Return the nodes that ONNX's inliner puts in place of this one."""
+    import onnx
+    from onnx.helper import make_graph, make_model, make_value_info
+    from onnx.inliner import inline_selected_functions
+
     inputs = [make_value_info(name, walk.types[name]) for name in dict.fromkeys(node.input) if name]
     outputs = [make_value_info(name, onnx.TypeProto()) for name in node.output if name]
     graph = make_graph([node], "one", inputs, outputs)

@@ -12,10 +12,15 @@ from typing import NamedTuple
 import numpy as np
 
 from tinymlaas.contract.errors import UnsupportedModel
+from tinymlaas.graph.from_onnx.decompositions.graph_pieces import (
+    add_float,
+    add_ints,
+    reduce,
+    reshape,
+)
 from tinymlaas.models.arrays import Array
 from tinymlaas.models.onnx.graph_walk import Rewrite, Rewriter
 from tinymlaas.models.onnx.node_fields import Node
-from tinymlaas.models.onnx.operators.graph_pieces import add_float, add_ints, reduce, reshape
 from tinymlaas.models.onnx.tree_reading import MAX_DEPTH, read_ensemble
 from tinymlaas.models.onnx.trees import OPERATORS
 from tinymlaas.models.trees import Ensemble, Leaf, Tree

@@ -1,9 +1,4 @@
-"""Rewrites ONNX operators that read or write at given indices in terms of Gather.
-
-These rewrites run on the ONNX nodes, before they are read, when the graph must have only TFLite
-operators. A rewrite that adds no nodes leaves the original in place. The formulas are those of the
-ONNX operator documentation.
-"""
+"""Rewrites ONNX operators that read or write at given indices in terms of Gather."""
 
 from __future__ import annotations
 
@@ -13,17 +8,16 @@ from math import prod
 import numpy as np
 
 from tinymlaas.graph import FLOAT
+from tinymlaas.graph.from_onnx.decompositions.graph_pieces import (
+    add_ints,
+    reduce,
+    reshape,
+    set_output,
+)
 from tinymlaas.models.arrays import Array
 from tinymlaas.models.onnx.graph_walk import Rewriter
 from tinymlaas.models.onnx.node_evaluation import evaluate
 from tinymlaas.models.onnx.node_fields import Node, attributes, input_at
-from tinymlaas.models.onnx.operators.graph_pieces import add_ints, reduce, reshape
-from tinymlaas.models.reference import OnnxReference
-
-
-def set_output(node: Node, walk: Rewriter, result: str) -> None:
-    """Make `result` the first output of `node`, by adding an Identity with that output's name."""
-    walk.add_op("Identity", result, outputs=node.output[:1])
 
 
 def _wrap_indices(walk: Rewriter, at: str, sizes: int | Sequence[int]) -> str:
@@ -32,20 +26,18 @@ def _wrap_indices(walk: Rewriter, at: str, sizes: int | Sequence[int]) -> str:
 
 
 def gather_elements(node: Node, walk: Rewriter) -> None:
-    """Rewrite GatherElements with run-time indices as a Gather from the flattened input."""
-    x, at = node.input
-    if walk.constant(at) is None:
-        set_output(node, walk, _add_gather_elements(walk, x, at, attributes(node).get("axis", 0)))
+    """Rewrite GatherElements with run-time indices as a Gather from the flattened input.
 
-
-def gather_elements_clamped(node: Node, walk: Rewriter) -> None:
-    """Rewrite as `gather_elements` does, but an index out of range reads the nearest element."""
+    In our compiler, an index out of range reads the nearest element.
+    """
     (x, at), axis = node.input, attributes(node).get("axis", 0)
-    if walk.constant(at) is None:
+    if walk.constant(at) is not None:
+        return
+    if not walk.for_tflite:
         size = walk.shape(x)[axis]
         least, most = (walk.const(np.array(each, np.int64)) for each in (-size, size - 1))
-        inside = walk.add_op("Min", walk.add_op("Max", walk.cast(at, np.int64), least), most)
-        set_output(node, walk, _add_gather_elements(walk, x, inside, axis))
+        at = walk.add_op("Min", walk.add_op("Max", walk.cast(at, np.int64), least), most)
+    set_output(node, walk, _add_gather_elements(walk, x, at, axis))
 
 
 def _add_gather_elements(walk: Rewriter, x: str, at: str, axis: int) -> str:
@@ -155,72 +147,3 @@ def _add_concat_and_gather(
     walk.add_op(
         "Gather", walk.add_op("Concat", *flat, axis=0), walk.const(places), outputs=node.output
     )
-
-
-def grid_sample(node: Node, walk: Rewriter) -> None:
-    """Rewrite GridSample with a constant grid as a weighted sum of each point's neighbours."""
-    if (grid := walk.constant(node.input[1])) is None:
-        return
-    batch, channels, *sizes = walk.shape(node.input[0])
-    points = grid.reshape(-1, len(sizes))
-    places = np.repeat(np.arange(batch), len(points) // batch)[:, None]
-    weights: Array = np.ones(places.shape, FLOAT)
-    for size, along in zip(sizes, points.T[::-1], strict=True):
-        at, shares = _grid_sample_taps(node, walk, size, along)
-        places = (places[:, :, None] * size + at[:, None]).reshape(len(points), -1)
-        weights = (weights[:, :, None] * shares[:, None]).reshape(len(points), -1)
-    last = walk.add_op(
-        "Transpose", reshape(walk, node.input[0], [batch, channels, -1]), perm=[0, 2, 1]
-    )
-    taken = walk.add_op("Gather", reshape(walk, last, [-1, channels]), walk.const(places))
-    terms = walk.add_op("Mul", taken, walk.const(weights[:, :, None]))
-    sums = reshape(walk, walk.add_op("ReduceSum", terms, add_ints(walk, 1)), [batch, -1, channels])
-    shape = add_ints(walk, batch, channels, *grid.shape[1:-1])
-    walk.add_op(
-        "Reshape", walk.add_op("Transpose", sums, perm=[0, 2, 1]), shape, outputs=node.output
-    )
-
-
-def _grid_sample_taps(node: Node, walk: Rewriter, size: int, along: Array) -> tuple[Array, Array]:
-    """Return the input indices and the weights with which GridSample interpolates one axis.
-
-    `along` holds the grid coordinates on an axis of length `size`. Both results have the shape
-    (points, taps). They are measured by running the node in onnxruntime on a unit impulse at each
-    index, which covers every interpolation and padding mode.
-    """
-    from onnx import TypeProto, helper, numpy_helper
-
-    inputs = {
-        node.input[0]: np.repeat(np.eye(size, dtype=FLOAT)[None, :, None], 3, axis=2),
-        node.input[1]: np.stack([along, 0 * along], axis=1)[None, None].astype(FLOAT),
-    }
-    result = helper.make_value_info(node.output[0], TypeProto())
-    tensors = [numpy_helper.from_array(value, name) for name, value in inputs.items()]
-    graph = helper.make_graph([node], "taps", [], [result], tensors)
-    model = helper.make_model(graph, opset_imports=walk.opsets, ir_version=walk.model.ir_version)
-    weights = OnnxReference(model.SerializeToString()).run([])[0][0, :, 0].T
-    count = max(np.count_nonzero(weights, axis=1).max(), 1)
-    places = np.argsort(-np.abs(weights), axis=1, kind="stable")[:, :count]
-    return places, np.take_along_axis(weights, places, axis=1)
-
-
-def deform_conv(node: Node, walk: Rewriter) -> None:
-    """Rewrite DeformConv with constant offsets as a GridSample and a pointwise convolution."""
-    x, kernel, attrs = node.input[0], node.input[1], attributes(node)
-    if (offsets := walk.constant(node.input[2])) is None:
-        return
-    (batch, channels, *sizes), (count, _, *extent) = walk.shape(x), walk.shape(kernel)
-    rank, groups, shape = len(sizes), batch * attrs.get("offset_group", 1), offsets.shape[2:]
-    strides, dilations = (attrs.get(key, [1] * rank) for key in ("strides", "dilations"))
-    taps, starts = (np.indices(each).reshape(rank, -1).T for each in (extent, shape))
-    undeformed = (
-        (taps * dilations)[:, None] + starts * strides - attrs.get("pads", [0] * rank)[:rank]
-    )
-    points = undeformed + offsets.reshape(groups, len(taps), rank, -1).swapaxes(2, 3)
-    grid = walk.const(((2 * points + 1) / sizes - 1)[..., ::-1].astype(FLOAT))
-    taken = walk.add_op("GridSample", reshape(walk, x, [groups, -1, *sizes]), grid)
-    if input_at(node, 4):
-        taken = walk.add_op("Mul", taken, reshape(walk, node.input[4], [groups, 1, len(taps), -1]))
-    columns = reshape(walk, taken, [batch, channels * len(taps), *shape])
-    flat, bias = reshape(walk, kernel, [count, -1, *[1] * rank]), filter(None, node.input[3:4])
-    walk.add_op("Conv", columns, flat, *bias, outputs=node.output, group=attrs.get("group", 1))

@@ -7,6 +7,7 @@ from collections.abc import Sequence
 import numpy as np
 
 from tinymlaas.models.onnx.graph_walk import Rewriter
+from tinymlaas.models.onnx.node_fields import Node
 
 _SPLIT_INPUT_OPSET = 13
 _REDUCE_INPUT_OPSET = 18
@@ -62,3 +63,28 @@ def reduce(walk: Rewriter, op_type: str, x: str, axes: Sequence[int]) -> str:
     if walk.opset < _REDUCE_INPUT_OPSET:
         return walk.add_op(op_type, x, axes=list(axes), keepdims=1)
     return walk.add_op(op_type, x, add_ints(walk, *axes), keepdims=1)
+
+
+def set_output(node: Node, walk: Rewriter, result: str) -> None:
+    """Make `result` the first output of `node`, by adding an Identity with that output's name."""
+    walk.add_op("Identity", result, outputs=node.output[:1])
+
+
+def is_constant(walk: Rewriter, name: str) -> bool:
+    """Return whether `name` is a constant, or is dequantised from one."""
+    if walk.constant(name) is not None:
+        return True
+    writer = next((each for each in reversed(walk.nodes) if name in each.output), None)
+    if writer is None or writer.op_type != "DequantizeLinear":
+        return False
+    return all(walk.constant(x) is not None for x in writer.input if x)
+
+
+def per_channel_view(walk: Rewriter, name: str, x: str) -> str:
+    """Reshape `name`, which has a value for each channel of `x`, to broadcast with `x`."""
+    return reshape(walk, name, [*walk.shape(name), *[1] * (len(walk.shape(x)) - 2)])
+
+
+def add_scalar_like(walk: Rewriter, x: str, value: float) -> str:
+    """Add a scalar constant with the element type of `x`; return its name."""
+    return walk.const(np.array(value, walk.dtype(x)))

@@ -3,16 +3,18 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from typing import TYPE_CHECKING
 
 import numpy as np
-import onnx
-from onnx import numpy_helper
 
 from tinymlaas.contract.errors import UnsupportedModel
+from tinymlaas.graph.from_onnx.decompositions.graph_pieces import stack, unstack
+from tinymlaas.graph.from_onnx.decompositions.onnx_definitions import rename_values
 from tinymlaas.models.onnx.graph_walk import Rewriter
 from tinymlaas.models.onnx.node_fields import Node, attributes, input_at
-from tinymlaas.models.onnx.operators.graph_pieces import stack, unstack
-from tinymlaas.models.onnx.operators.onnx_definitions import rename_values
+
+if TYPE_CHECKING:
+    import onnx
 
 _SCAN_OPSET = 9
 
@@ -87,11 +89,13 @@ def _constant_condition(walk: Rewriter, condition: str) -> bool:
 
 def _inline_subgraph(walk: Rewriter, body: onnx.GraphProto, arguments: Sequence[str]) -> list[str]:
     """Add the nodes of a subgraph applied to `arguments`; return the names of its outputs."""
+    import onnx
+
     names: dict[str, str] = {
         value.name: argument for value, argument in zip(body.input, arguments, strict=True)
     }
     for tensor in body.initializer:
-        names[tensor.name] = walk.const(numpy_helper.to_array(tensor))
+        names[tensor.name] = walk.const(onnx.numpy_helper.to_array(tensor))
     for node in body.node:
         copy = onnx.NodeProto()
         copy.CopyFrom(node)

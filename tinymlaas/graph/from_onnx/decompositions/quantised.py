@@ -3,30 +3,13 @@
 from __future__ import annotations
 
 import numpy as np
-from onnx.helper import tensor_dtype_to_np_dtype
 
 from tinymlaas.contract.errors import UnsupportedModel
+from tinymlaas.graph.from_onnx.decompositions.graph_pieces import add_float, add_ints, reshape
 from tinymlaas.models.onnx.graph_walk import Rewriter
 from tinymlaas.models.onnx.node_fields import Node, attributes, input_at
-from tinymlaas.models.onnx.operators.graph_pieces import add_float, add_ints, reshape
 
 _STEPS = 255
-
-
-def conv_integer(node: Node, walk: Rewriter) -> None:
-    """Replace ConvInteger(x, w, xz, wz) by an int32 convolution of values minus zero points."""
-    operands = []
-    for index in (0, 1):
-        value = walk.cast(node.input[index], np.int32)
-        if zero := input_at(node, 2 + index):
-            if walk.shape(zero):  # one for each output channel, which is the first axis
-                zero = reshape(walk, zero, [-1] + [1] * (len(walk.shape(value)) - 1))
-            value = walk.add_op("Sub", value, walk.cast(zero, np.int32))
-        operands.append(value)
-    # ONNX has no Conv for integers, but TVM's importer supports it.
-    walk.keep_node(
-        walk.make_node("Conv", *operands, outputs=node.output, **attributes(node)), like=node
-    )
 
 
 def dynamic_quantize_linear(node: Node, walk: Rewriter) -> None:
@@ -56,6 +39,8 @@ def quantize_linear(node: Node, walk: Rewriter) -> None:
     """Replace a blocked QuantizeLinear: repeat each scale over its block, then compute
     saturate(round(x / scale) + zero_point) for each element.
     """
+    from onnx.helper import tensor_dtype_to_np_dtype
+
     attrs = attributes(node)
     x, scale, zero = node.input[0], node.input[1], input_at(node, 2)
     if walk.constant(scale) is None and scale not in walk.inputs:

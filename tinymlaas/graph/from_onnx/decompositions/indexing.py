@@ -1,64 +1,22 @@
-"""Rewrites of operators that take indices, and of Compress and CumSum."""
+"""Decompositions of operators that choose, mask or accumulate elements by their position."""
 
 from __future__ import annotations
 
 import numpy as np
-from numpy.typing import ArrayLike
 
 from tinymlaas.contract.errors import UnsupportedModel
+from tinymlaas.graph.from_onnx.decompositions.graph_pieces import (
+    add_scalar_like,
+    is_constant,
+    reshape,
+    set_output,
+)
 from tinymlaas.models.onnx.graph_walk import Rewriter
-from tinymlaas.models.onnx.node_fields import Node, attributes
-from tinymlaas.models.onnx.operators.graph_pieces import reshape
+from tinymlaas.models.onnx.node_evaluation import evaluate
+from tinymlaas.models.onnx.node_fields import Node, attributes, input_at
 
 _MAX_CUMSUM = 256
 """The longest axis for CumSum, whose matrix has this number of elements squared."""
-# Operators whose results are elements of these inputs, and how many in a row are followed.
-_PICKED_FROM, _MAX_DEPTH = {"Gather": (0,), "Where": (1, 2)}, 3
-
-
-def clamp_axis_indices(node: Node, walk: Rewriter) -> None:
-    """Clamp the indices of Gather, GatherElements and ScatterElements to their axis."""
-    size = walk.shape(node.input[0])[attributes(node).get("axis", 0)]
-    clamp_indices(node, walk, 1, -size, size - 1)
-
-
-def clamp_nd_indices(node: Node, walk: Rewriter) -> None:
-    """Clamp each coordinate of the indices of GatherND and ScatterND to its axis."""
-    axes = walk.shape(node.input[0])[attributes(node).get("batch_dims", 0) :]
-    sizes = np.array(axes[: walk.shape(node.input[1])[-1]])
-    clamp_indices(node, walk, 1, -sizes, sizes - 1)
-
-
-def clamp_indices(
-    node: Node, walk: Rewriter, position: int, low: ArrayLike, high: ArrayLike
-) -> None:
-    """Clamp an ONNX node's indices, since TVM's code does not check array bounds.
-
-    Raises:
-        UnsupportedModel: they are constants outside these limits.
-    """
-    name = node.input[position]
-    if _is_known_in_range(walk, name, low, high, _MAX_DEPTH):
-        return
-    if walk.constant(name) is not None:
-        raise UnsupportedModel(f"{node.op_type}: a constant index lies outside its tensor")
-    for operation, bound in (("Max", low), ("Min", high)):
-        name = walk.add_op(operation, name, walk.const(np.array(bound, walk.dtype(name))))
-    inputs = [*node.input[:position], name, *node.input[position + 1 :]]
-    walk.keep_node(walk.make_node(node.op_type, *inputs, outputs=node.output, **attributes(node)))
-
-
-def _is_known_in_range(
-    walk: Rewriter, name: str, low: ArrayLike, high: ArrayLike, depth: int
-) -> bool:
-    """Return whether an index tensor only ever selects among constants in `low`..`high`."""
-    if (known := walk.constant(name)) is not None:
-        return bool(((known >= low) & (known <= high)).all())
-    maker = next((each for each in reversed(walk.nodes) if name in each.output), None)
-    if not depth or np.ndim(low) or maker is None or maker.op_type not in _PICKED_FROM:
-        return False
-    sources = (maker.input[position] for position in _PICKED_FROM[maker.op_type])
-    return all(_is_known_in_range(walk, source, low, high, depth - 1) for source in sources)
 
 
 def one_hot(node: Node, walk: Rewriter) -> None:
@@ -118,3 +76,41 @@ def cumsum(node: Node, walk: Rewriter) -> None:
     rows = reshape(walk, last, [int(np.prod(shape)) // shape[axis], shape[axis]])
     sums = reshape(walk, walk.add_op("MatMul", rows, ones), walk.shape(last))
     walk.add_op("Transpose", sums, outputs=node.output, perm=back)
+
+
+def trilu(node: Node, walk: Rewriter) -> None:
+    """Rewrite Trilu with a constant diagonal as a choice by a constant mask."""
+    ones = np.ones(walk.shape(node.input[0])[-2:], walk.dtype(node.input[0]))
+    mask = evaluate(node, [ones, *map(walk.constant, node.input[1:])], walk.opsets)
+    if mask is None:
+        return
+    x = node.input[0]
+    if walk.for_tflite:
+        set_output(node, walk, walk.add_op("Mul", x, walk.const(mask[0])))
+    else:  # a product would turn a masked infinity into NaN
+        kept = walk.const(mask[0].astype(np.bool_))
+        walk.add_op("Where", kept, x, add_scalar_like(walk, x, 0), outputs=node.output)
+
+
+def pad(node: Node, walk: Rewriter) -> None:
+    """Rewrite a Pad with a run-time fill value as a zero Pad and a Where that inserts the value."""
+    if input_at(node, 2) and not is_constant(walk, node.input[2]):
+        ones = walk.const(np.ones(walk.shape(node.input[0]), np.float32))
+        padded, inside = (
+            walk.add_op("Pad", x, node.input[1], "", *node.input[3:], **attributes(node))
+            for x in (node.input[0], ones)
+        )
+        set_output(
+            node, walk, walk.add_op("Where", walk.cast(inside, np.bool_), padded, node.input[2])
+        )
+
+
+def hardmax(node: Node, walk: Rewriter) -> None:
+    """Rewrite Hardmax as a comparison of each position with the ArgMax."""
+    x, axis = node.input[0], attributes(node).get("axis", -1)
+    along = [1] * len(walk.shape(x))
+    along[axis] = -1
+    numbers = walk.const(np.arange(walk.shape(x)[axis]).reshape(along))
+    walk.cast(
+        walk.add_op("Equal", walk.add_op("ArgMax", x, axis=axis), numbers), np.float32, node.output
+    )

@@ -7,10 +7,11 @@ from dataclasses import fields
 import numpy as np
 
 from tinymlaas.contract.errors import UnsupportedModel
+from tinymlaas.graph import resampling
+from tinymlaas.graph.from_onnx.decompositions.graph_pieces import add_ints
 from tinymlaas.models.arrays import Array
 from tinymlaas.models.onnx.graph_walk import Rewriter
 from tinymlaas.models.onnx.node_fields import Node, attributes, input_at
-from tinymlaas.models.onnx.operators import resampling
 
 _MAX_TAPS = 4
 """With more neighbours than this, a product with the weight matrix is shorter code."""
@@ -116,3 +117,32 @@ def _apply_axis_matrix(walk: Rewriter, x: str, axis: int, matrix: Array, bias: A
     if bias.any():
         result = walk.add_op("Add", result, walk.const(bias.reshape(wide)))
     return result
+
+
+def interpolation_matrices(node: Node, walk: Rewriter) -> tuple[Array, Array] | None:
+    """Return the interpolation matrices for the height and for the width.
+
+    Each has the shape (output size, input size). Return None if the node crops, changes the batch
+    or channel axis, or its input is neither 1-D nor 2-D.
+    """
+    axes, sampling, shape = changed_axes(node, walk), read_sampling(node), walk.shape(node.input[0])
+    crops = sampling.coordinate_transformation_mode == "tf_crop_and_resize"
+    if crops or len(shape) not in (3, 4) or min(axes, default=0) < 2:
+        return None
+    per_axis = [
+        resampling.weight_matrix(axes[axis], sampling) if axis in axes else np.eye(shape[axis])
+        for axis in range(2, len(shape))
+    ]
+    return (per_axis[0] if len(per_axis) == 2 else np.eye(1)), per_axis[-1]
+
+
+def explicit_aligned_sizes(node: Node, walk: Rewriter) -> None:
+    """Give a Resize that aligns corners its output sizes in place of scales.
+
+    onnxruntime, which the result is compared with, aligns whole numbers of elements.
+    """
+    given = attributes(node)
+    if given.get("coordinate_transformation_mode") == "align_corners" and not input_at(node, 3):
+        shape = walk.infer_shape(node)
+        sizes = add_ints(walk, *(shape[axis] for axis in given.get("axes", range(len(shape)))))
+        walk.add_op("Resize", node.input[0], "", "", sizes, outputs=node.output, **given)

@@ -14,16 +14,16 @@ from typing import Any
 import numpy as np
 
 from tinymlaas.contract.errors import UnsupportedModel
-from tinymlaas.models.arrays import Array
-from tinymlaas.models.onnx.graph_walk import Rewriter
-from tinymlaas.models.onnx.node_fields import Node, attributes, input_at
-from tinymlaas.models.onnx.operators.graph_pieces import (
+from tinymlaas.graph.from_onnx.decompositions.graph_pieces import (
     add_float,
     reshape,
     split,
     stack,
     unstack,
 )
+from tinymlaas.models.arrays import Array
+from tinymlaas.models.onnx.graph_walk import Rewriter
+from tinymlaas.models.onnx.node_fields import Node, attributes, input_at
 
 _USUAL = {"RNN": ["Tanh"], "GRU": ["Sigmoid", "Tanh"], "LSTM": ["Sigmoid", "Tanh", "Tanh"]}
 # The activations, with the parameters that each takes.

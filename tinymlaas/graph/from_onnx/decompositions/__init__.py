@@ -1,0 +1,7 @@
+"""Rewrites ONNX operators in terms of simpler ones, for the compiler, the quantiser and TVM.
+
+`table` lists one rule for each operator. `models.onnx.graph_walk` calls a rule with a node, when
+all shapes are known. The rule adds simpler nodes, or nothing to keep the node, and raises
+`UnsupportedModel` if no correct code is possible. Formulas are those of the ONNX operator
+documentation.
+"""

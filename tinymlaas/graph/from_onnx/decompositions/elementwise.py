@@ -1,0 +1,89 @@
+"""Decompositions of operators that work element by element."""
+
+from __future__ import annotations
+
+import numpy as np
+
+from tinymlaas.contract.errors import UnsupportedModel
+from tinymlaas.graph.from_onnx.decompositions.graph_pieces import (
+    add_float,
+    add_scalar_like,
+    reshape,
+    set_output,
+)
+from tinymlaas.models.onnx.graph_walk import Rewriter
+from tinymlaas.models.onnx.node_fields import Node, attributes, input_at
+
+
+def dropout(node: Node, walk: Rewriter) -> None:
+    """Replace Dropout by the identity, and its mask by ones (ONNX Dropout-13)."""
+    if input_at(node, 2):
+        training = walk.constant(node.input[2])
+        ratio = 0.5 if not node.input[1] else walk.constant(node.input[1])
+        if training is None or (bool(training) and ratio != 0):
+            raise UnsupportedModel("Dropout: in training mode its output is random")
+    x = node.input[0]
+    walk.add_op("Identity", x, outputs=node.output[:1])
+    if len(node.output) > 1 and node.output[1]:
+        walk.const(np.ones(walk.shape(x), dtype=np.bool_), node.output[1])
+
+
+def binarizer(node: Node, walk: Rewriter) -> None:
+    """Replace ai.onnx.ml.Binarizer by a comparison: 1 above the threshold, else 0."""
+    dtype = walk.dtype(node.input[0])
+    threshold = np.array(attributes(node).get("threshold", 0.0), dtype=dtype)
+    above = walk.add_op("Greater", node.input[0], walk.const(threshold))
+    walk.cast(above, dtype, node.output)
+
+
+def mean(node: Node, walk: Rewriter) -> None:
+    """Rewrite Mean as Sum and Div."""
+    set_output(
+        node,
+        walk,
+        walk.add_op("Div", walk.add_op("Sum", *node.input), add_float(walk, len(node.input))),
+    )
+
+
+def compare_or_equal(node: Node, walk: Rewriter) -> None:
+    """Keep GreaterOrEqual or LessOrEqual, giving it the output type that ONNX fails to infer."""
+    walk.keep_node(node, like=walk.make_node("Greater", *node.input, outputs=node.output))
+
+
+def isinf(node: Node, walk: Rewriter) -> None:
+    """Rewrite IsInf as a comparison with the infinity of the signs that it detects."""
+    x, given = node.input[0], attributes(node)
+    negative, positive = given.get("detect_negative", 1), given.get("detect_positive", 1)
+    if not negative and not positive:
+        walk.const(np.zeros(walk.shape(x), dtype=np.bool_), node.output[0])
+        return
+    infinity = add_scalar_like(walk, x, np.inf if positive else -np.inf)
+    compared = walk.add_op("Abs", x) if negative and positive else x
+    walk.add_op("Equal", compared, infinity, outputs=node.output)
+
+
+def sign(node: Node, walk: Rewriter) -> None:
+    """Rewrite Sign as two comparisons. NaN stays NaN, as in onnxruntime."""
+    x, op = node.input[0], walk.add_op
+    zero, one, minus = (add_scalar_like(walk, x, value) for value in (0, 1, -1))
+    otherwise = x
+    if walk.for_tflite:  # selecting x itself would force its coarse int8 scale on the result
+        otherwise = op("Mul", x, zero) if walk.dtype(x).kind == "f" else zero
+    below = op("Where", op("Less", x, zero), minus, otherwise)
+    set_output(node, walk, op("Where", op("Greater", x, zero), one, below))
+
+
+def clip(node: Node, walk: Rewriter) -> None:
+    """Rewrite Clip as comparisons, for bounds that are computed. A NaN is no bound."""
+    x = node.input[0]
+    for position, beyond in ((1, "Less"), (2, "Greater")):
+        if bound := input_at(node, position):
+            bound = reshape(walk, bound, [])
+            x = walk.add_op("Where", walk.add_op(beyond, x, bound), bound, x)
+    set_output(node, walk, x)
+
+
+def optional_element(node: Node, walk: Rewriter) -> None:
+    """Rewrite OptionalGetElement of a tensor, which is that tensor."""
+    if walk.types[node.input[0]].HasField("tensor_type"):
+        set_output(node, walk, node.input[0])

@@ -1,0 +1,194 @@
+"""The rewrites of ONNX nodes for TVM: shared decompositions, and workarounds for its importer."""
+
+from __future__ import annotations
+
+import numpy as np
+from numpy.typing import ArrayLike
+
+from tinymlaas.contract.errors import UnsupportedModel
+from tinymlaas.graph.from_onnx.decompositions import windows
+from tinymlaas.graph.from_onnx.decompositions.graph_pieces import (
+    add_ints,
+    reshape,
+)
+from tinymlaas.graph.from_onnx.decompositions.onnx_definitions import expand_by_definition
+from tinymlaas.graph.from_onnx.decompositions.table import DECOMPOSITIONS, QLINEAR, TREES
+from tinymlaas.models.onnx.graph_walk import Rewrite, Rewriter
+from tinymlaas.models.onnx.node_evaluation import RANDOM
+from tinymlaas.models.onnx.node_fields import Node, attributes, input_at
+
+# Operators whose results are elements of these inputs, and how many in a row are followed.
+_PICKED_FROM, _MAX_DEPTH = {"Gather": (0,), "Where": (1, 2)}, 3
+
+
+def as_reshape(node: Node, walk: Rewriter) -> None:
+    """Replace Flatten, Reshape, Squeeze and Unsqueeze by a Reshape to their known result.
+
+    TVM's importer does not support all their forms (axes as a scalar, allowzero).
+    """
+    shape = walk.infer_shape(node)
+    if 0 not in shape:
+        walk.keep_node(
+            walk.make_node("Reshape", node.input[0], add_ints(walk, *shape), outputs=node.output)
+        )
+
+
+def slice_(node: Node, walk: Rewriter) -> None:
+    """Clamp an ONNX Slice's too negative start, for which TVM would select no element."""
+    starts = walk.constant(node.input[1])
+    if starts is None:
+        return
+    axes = walk.constant(node.input[3]) if input_at(node, 3) else np.arange(starts.size)
+    if axes is None:
+        return
+    first = -np.array(walk.shape(node.input[0]), starts.dtype)[axes]
+    if (starts < first).any():
+        inputs = (node.input[0], walk.const(np.maximum(starts, first)), *node.input[2:])
+        walk.keep_node(walk.make_node("Slice", *inputs, outputs=node.output))
+
+
+def split(node: Node, walk: Rewriter) -> None:
+    """Remove the parts without elements from a Split, since TVM's importer refuses them."""
+    x, axis = node.input[0], attributes(node).get("axis", 0)
+    shapes = {name: walk.infer_shape(node, name) for name in node.output}
+    kept = {name: shape[axis] for name, shape in shapes.items() if 0 not in shape}
+    if len(kept) == len(shapes):
+        return
+    for name in sorted(shapes.keys() - kept.keys()):
+        walk.const(np.zeros(shapes[name], walk.dtype(x)), name)
+    if len(kept) == 1:
+        walk.add_op("Identity", x, outputs=kept)
+    else:
+        walk.add_op("Split", x, add_ints(walk, *kept.values()), outputs=kept, axis=axis)
+
+
+def sign(node: Node, walk: Rewriter) -> None:
+    """Let Sign pass NaN on, for which TVM's gives 0."""
+    (x,) = node.input
+    if walk.dtype(x).kind == "f":
+        walk.keep_node(plain := walk.make_node("Sign", x))
+        walk.add_op("Where", walk.add_op("IsNaN", x), x, plain.output[0], outputs=node.output)
+
+
+def thresholded_relu(node: Node, walk: Rewriter) -> None:
+    """Replace ThresholdedRelu by Where, since TVM's version gives NaN for NaN and −∞."""
+    (x,) = node.input
+    alpha = attributes(node).get("alpha", 1.0)
+    least, zero = (walk.const(np.array(each, walk.dtype(x))) for each in (alpha, 0))
+    walk.add_op("Where", walk.add_op("Greater", x, least), x, zero, outputs=node.output)
+
+
+def pow_(node: Node, walk: Rewriter) -> None:
+    """Compute Pow of mixed or integer types in floats, and cast back to the type of the base."""
+    base, exponent = (walk.dtype(name) for name in node.input)
+    if base == exponent == np.float32:
+        return
+    real = np.float32 if base == np.float32 else np.float64  # float32 does not hold int32
+    power = walk.make_node("Pow", *(walk.cast(name, real) for name in node.input))
+    walk.keep_node(power)
+    walk.cast(power.output[0], base, node.output)
+
+
+def clamp_axis_indices(node: Node, walk: Rewriter) -> None:
+    """Clamp the indices of Gather, GatherElements and ScatterElements to their axis."""
+    size = walk.shape(node.input[0])[attributes(node).get("axis", 0)]
+    clamp_indices(node, walk, 1, -size, size - 1)
+
+
+def clamp_nd_indices(node: Node, walk: Rewriter) -> None:
+    """Clamp each coordinate of the indices of GatherND and ScatterND to its axis."""
+    axes = walk.shape(node.input[0])[attributes(node).get("batch_dims", 0) :]
+    sizes = np.array(axes[: walk.shape(node.input[1])[-1]])
+    clamp_indices(node, walk, 1, -sizes, sizes - 1)
+
+
+def clamp_indices(
+    node: Node, walk: Rewriter, position: int, low: ArrayLike, high: ArrayLike
+) -> None:
+    """Clamp an ONNX node's indices, since TVM's code does not check array bounds.
+
+    Raises:
+        UnsupportedModel: they are constants outside these limits.
+    """
+    name = node.input[position]
+    if _is_known_in_range(walk, name, low, high, _MAX_DEPTH):
+        return
+    if walk.constant(name) is not None:
+        raise UnsupportedModel(f"{node.op_type}: a constant index lies outside its tensor")
+    for operation, bound in (("Max", low), ("Min", high)):
+        name = walk.add_op(operation, name, walk.const(np.array(bound, walk.dtype(name))))
+    inputs = [*node.input[:position], name, *node.input[position + 1 :]]
+    walk.keep_node(walk.make_node(node.op_type, *inputs, outputs=node.output, **attributes(node)))
+
+
+def _is_known_in_range(
+    walk: Rewriter, name: str, low: ArrayLike, high: ArrayLike, depth: int
+) -> bool:
+    """Return whether an index tensor only ever selects among constants in `low`..`high`."""
+    if (known := walk.constant(name)) is not None:
+        return bool(((known >= low) & (known <= high)).all())
+    maker = next((each for each in reversed(walk.nodes) if name in each.output), None)
+    if not depth or np.ndim(low) or maker is None or maker.op_type not in _PICKED_FROM:
+        return False
+    sources = (maker.input[position] for position in _PICKED_FROM[maker.op_type])
+    return all(_is_known_in_range(walk, source, low, high, depth - 1) for source in sources)
+
+
+def roi_align(node: Node, walk: Rewriter) -> None:
+    """Keep an ONNX RoiAlign, but reject mode "max", which TVM computes differently."""
+    if attributes(node).get("mode", "avg") == "max":
+        raise UnsupportedModel("RoiAlign: mode max is computed wrongly by TVM's importer")
+    clamp_indices(node, walk, 2, 0, walk.shape(node.input[0])[0] - 1)
+
+
+def conv_integer(node: Node, walk: Rewriter) -> None:
+    """Replace ConvInteger(x, w, xz, wz) by an int32 convolution of values minus zero points."""
+    operands = []
+    for index in (0, 1):
+        value = walk.cast(node.input[index], np.int32)
+        if zero := input_at(node, 2 + index):
+            if walk.shape(zero):  # one for each output channel, which is the first axis
+                zero = reshape(walk, zero, [-1] + [1] * (len(walk.shape(value)) - 1))
+            value = walk.add_op("Sub", value, walk.cast(zero, np.int32))
+        operands.append(value)
+    # ONNX has no Conv for integers, but TVM's importer supports it.
+    walk.keep_node(
+        walk.make_node("Conv", *operands, outputs=node.output, **attributes(node)), like=node
+    )
+
+
+def _reject_random(node: Node, walk: Rewriter) -> None:
+    raise UnsupportedModel(f"{node.op_type}: random output cannot be verified or reproduced")
+
+
+def _batch_normalization(node: Node, walk: Rewriter) -> None:
+    if attributes(node).get("training_mode"):
+        DECOMPOSITIONS[node.op_type](node, walk)
+
+
+# TVM's importer lacks these, or gets some of their forms wrong, or loses precision in them.
+_DECOMPOSED = (
+    *("Attention", "ai.onnx.ml.Binarizer", "CenterCropPad", "Compress", "CumSum", "DFT"),
+    *("DequantizeLinear", "Dropout", "DynamicQuantizeLinear", "GRU", "GroupNormalization", "If"),
+    *("InstanceNormalization", "IsInf", "LSTM", "LayerNormalization", "Loop", "LpNormalization"),
+    *("MeanVarianceNormalization", "OneHot", "QuantizeLinear", "RMSNormalization", "RNN"),
+    *("Resize", "RotaryEmbedding", "STFT", "Scan", "Swish", *QLINEAR, *TREES),
+)
+REWRITES: dict[str, Rewrite] = {
+    **{name: DECOMPOSITIONS[name] for name in _DECOMPOSED},
+    **dict.fromkeys(("AveragePool", "LpPool", "MaxPool"), windows.explicit_pool_pads),
+    **dict.fromkeys(("Flatten", "Reshape", "Squeeze", "Unsqueeze"), as_reshape),
+    **dict.fromkeys(("Gather", "GatherElements", "ScatterElements"), clamp_axis_indices),
+    **dict.fromkeys(("GatherND", "ScatterND"), clamp_nd_indices),
+    **dict.fromkeys(RANDOM, _reject_random),
+    "BatchNormalization": _batch_normalization,
+    "Celu": expand_by_definition,
+    "ConvInteger": conv_integer,
+    "ConvTranspose": windows.explicit_transposed_pads,
+    "Pow": pow_,
+    "RoiAlign": roi_align,
+    "Sign": sign,
+    "Slice": slice_,
+    "Split": split,
+    "ThresholdedRelu": thresholded_relu,
+}
