@@ -142,7 +142,8 @@ def _requests() -> Rows:
             f"{_size(bodies.MAX_CONTENT_TYPE_CHARS)}"
         ),
         "HTTP body as JSON": (
-            f"{_size(bodies.MAX_JSON_BYTES)}, with {body_limits.MAX_JSON_ITEMS:,} commas and "
+            f"{_size(bodies.MAX_JSON_BYTES)} besides its files, "
+            f"with {body_limits.MAX_JSON_ITEMS:,} commas and "
             "opening brackets"
         ),
         "HTTP body as a form": (

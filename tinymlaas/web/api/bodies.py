@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import base64
 import contextlib
 import functools
 import io
@@ -14,7 +13,7 @@ from concurrent.futures import Future
 from http import HTTPStatus
 from typing import Annotated, Any, BinaryIO, get_args, get_origin
 
-from pydantic import BeforeValidator, Field, PrivateAttr, WithJsonSchema
+from pydantic import BeforeValidator, Field, PrivateAttr, ValidationError, WithJsonSchema
 from python_multipart.exceptions import FormParserError
 from starlette.datastructures import FormData, UploadFile
 from starlette.formparsers import MultiPartException, MultiPartParser
@@ -31,17 +30,17 @@ from tinymlaas.contract.text import decode_leniently, parse_encoding_name
 from tinymlaas.models.user_files.excerpts import UserFile
 from tinymlaas.web.api import body_limits
 from tinymlaas.web.api.errors import JSON, HttpError
+from tinymlaas.web.api.json_files import JsonFiles, decode_base64
 from tinymlaas.web.api.upload_space import Reservation, UploadSpace
 from tinymlaas.web.status.http import Busy
 
 FORM = "multipart/form-data"
 MAX_BODY_BYTES = 200 << 20  # of a form, which has up to three files of 64 MiB, and of all at a time
-MAX_JSON_BYTES = 8 << 20  # parsed, it may take many times that
+MAX_JSON_BYTES = 8 << 20  # without its large files; parsed, it may take many times that
 MAX_FIELD_BYTES = 64 << 10  # of a form's field, unless it is sent as a file
 MAX_FORM_FIELDS = 256  # a repeatable option takes one for each use
 MAX_FORM_FILES = 40
 MAX_CONTENT_TYPE_CHARS = 1024  # its parameters take quadratic time to parse
-_WHITESPACE = dict.fromkeys(code for code in range(0x3001) if chr(code).isspace())
 _MAX_FILENAME_CHARS = 255
 _SURROGATE = re.compile(rb"\\u[dD][89a-fA-F]|\xed[\xa0-\xbf]|\0")  # the last may be UTF-16
 _BASE64 = r"^\s*(([A-Za-z0-9+/]\s*){4})*(([A-Za-z0-9+/]\s*){2}(=|[A-Za-z0-9+/])\s*=\s*)?$"
@@ -51,13 +50,7 @@ _UPLOAD_SECONDS = 900.0
 
 
 def _decode_base64(value: object) -> object:
-    """Decode base64, also with the line breaks that the command `base64` writes."""
-    if not isinstance(value, str):
-        return value
-    try:
-        return base64.b64decode(value.translate(_WHITESPACE), validate=True)
-    except ValueError:
-        raise ValueError("a file's content must be base64") from None
+    return decode_base64(value) if isinstance(value, str) else value
 
 
 class File(Model):
@@ -75,8 +68,13 @@ class File(Model):
     def from_form_part(part: UploadFile) -> File:
         """Wrap an uploaded form file, leaving its content in the parser's temporary file."""
         file = File(filename=(part.filename or "")[-_MAX_FILENAME_CHARS:], content=b"")
-        file._spooled = part.file
-        return file
+        return file.with_stream(part.file)
+
+    def with_stream(self, stream: BinaryIO) -> File:
+        """Take the content from the temporary file `stream`, and return this file."""
+        stream.seek(0)
+        self._spooled = stream
+        return self
 
     def as_stream(self) -> BinaryIO:
         """Return the uploaded file's content as a stream that can be read once."""
@@ -160,7 +158,7 @@ class BodyReader:
                 HTTPStatus.UNSUPPORTED_MEDIA_TYPE, f"send {FORM} (curl -F) or {JSON} (curl --json)"
             )
         announced = int(request.headers.get("content-length", 0))
-        _check_size(announced, media)
+        _check_size(announced)
         silence: asyncio.Timeout | None = None
 
         def interrupt() -> None:
@@ -183,7 +181,7 @@ class BodyReader:
                     silence = None
                 if piece is None:
                     return
-                _check_size(claim.size + len(piece), media)
+                _check_size(claim.size + len(piece))
                 await self._space.grow(claim, len(piece))
                 yield piece
             raise Busy
@@ -193,12 +191,11 @@ class BodyReader:
                 yield await _parse_body_fields(request, media, pieces(claim), kind, files)
 
 
-def _check_size(size: int, media: str) -> None:
-    most = MAX_JSON_BYTES if media == JSON else MAX_BODY_BYTES
-    if size > most:
-        hint = f"send larger files as {FORM}" if media == JSON else "the limit for a file is 64 MiB"
+def _check_size(size: int) -> None:
+    if size > MAX_BODY_BYTES:
         raise HttpError(
-            HTTPStatus.REQUEST_ENTITY_TOO_LARGE, f"the body has more than {most >> 20} MiB: {hint}"
+            HTTPStatus.REQUEST_ENTITY_TOO_LARGE,
+            f"the body has more than {MAX_BODY_BYTES >> 20} MiB: the limit for a file is 64 MiB",
         )
 
 
@@ -213,7 +210,7 @@ async def _parse_body_fields(
         async with asyncio.timeout(_UPLOAD_SECONDS):
             named = file_fields(kind)
             if media == JSON:
-                fields = _parse_json(b"".join([piece async for piece in pieces]), "the body")
+                fields = await _read_json(pieces, named, files)
             else:
                 form = await _parse_form(request, pieces)
                 files.push_async_callback(form.close)
@@ -232,6 +229,38 @@ async def _parse_body_fields(
         raise RetryableFailure(
             f"the scheduler cannot keep the upload in its TMPDIR: {error.strerror}"
         ) from None
+
+
+async def _read_json(
+    pieces: AsyncGenerator[bytes], named: frozenset[str], opened: contextlib.AsyncExitStack
+) -> Any:
+    """Parse a JSON body. In a large one, the fields `named` keep their content on disk."""
+    body = JsonFiles(opened, MAX_JSON_BYTES)
+    too_large = HttpError(
+        HTTPStatus.REQUEST_ENTITY_TOO_LARGE,
+        f"the body has more than {MAX_JSON_BYTES >> 20} MiB besides its {MAX_FORM_FILES} largest "
+        f"files, or is not UTF-8: send it as {FORM}",
+    )
+    async for piece in pieces:
+        body.add(piece)
+        if len(body.text) > MAX_JSON_BYTES or len(body.files) > MAX_FORM_FILES:
+            raise too_large
+    fields = _parse_json(bytes(body.text), "the body")
+
+    def attach(value: Any) -> Any:
+        match value:
+            case {"content": str(key)} if key in body.files:
+                stream = body.files.pop(key)
+                with contextlib.suppress(ValidationError):  # the route says what is wrong
+                    return File.model_validate(value).with_stream(stream)
+        return value
+
+    for name in named & fields.keys() if isinstance(fields, dict) else ():
+        value = fields[name]
+        fields[name] = [*map(attach, value)] if isinstance(value, list) else attach(value)
+    if body.files:
+        raise too_large
+    return fields
 
 
 async def _parse_form(request: Request, pieces: AsyncGenerator[bytes]) -> FormData:
