@@ -79,6 +79,7 @@ from tinymlaas.contract.webhooks import (
     WebhookEvent,
     WebhookList,
 )
+from tinymlaas.signing.keyring import Keyring
 
 FOLDER = Path(__file__).parents[1] / "tinymlaas" / "contract" / "schemas"
 SCHEMAS: dict[str, type[Model]] = {
@@ -121,6 +122,7 @@ SCHEMAS: dict[str, type[Model]] = {
     "image-report": ImageReport,
     "inspection": Inspection,
     "job-status": JobStatus,
+    "keyring": Keyring,
     "keys-report": KeysReport,
     "model-summary": ModelSummary,
     "module-manifest": ModuleManifest,

@@ -84,7 +84,8 @@ class KeyStatus(StrEnum):
 class KeyEntry(Model):
     """One key, and the builders it may sign for.
 
-    `not_after` is the end of an active key's validity, None for no end.
+    `fingerprint` is the SHA-256 of `public_key` (PEM) in DER. Unless it is revoked, a key is valid
+    from `not_before` until `overlap_end` or `not_after`, whichever is set and comes first.
     """
 
     fingerprint: _Sha256
@@ -143,6 +144,9 @@ class Keyring(Model):
 
     `threshold` is how many distinct keys must have signed a module. Two keyrings are versions of
     the same one if they have the same root.
+
+    The file keyring.json is a DSSE envelope of the type application/vnd.tinymlaas.keyring.v1+json,
+    signed by `root`, with this JSON as its payload.
     """
 
     format: Literal[1] = 1

@@ -2,16 +2,18 @@
 //
 //     npm install
 //     . farm/env
-//     node publish.js digits.onnx nucleo-l4r5zi digits.zip farm/keys/builder-*.pub
+//     node publish.js digits.onnx nucleo-l4r5zi digits.zip farm/keys/keyring.json
 //
+// In the place of the keyring, the files builder-*.pub of the keys to trust may be given.
 // Ends with 0 for a module, 2 if the request was rejected (stderr says why), 1 for anything else.
 
-import { createHash, createPublicKey, randomUUID, verify } from 'node:crypto';
+import { createPublicKey, randomUUID } from 'node:crypto';
 import { readFile, writeFile } from 'node:fs/promises';
 import { basename } from 'node:path';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { GetObjectCommand, PutObjectCommand, S3Client } from '@aws-sdk/client-s3';
 import amqp from 'amqplib';
+import { fingerprint, opened, readKeyring, sha256 } from './keyring.js';
 
 const INLINE = 48 * 1024 - 1; // bytes that may travel inside the message; larger files are uploaded
 const env = process.env;
@@ -26,8 +28,6 @@ const s3 = new S3Client({
   requestChecksumCalculation: 'WHEN_REQUIRED', // servers other than AWS know no others
   responseChecksumValidation: 'WHEN_REQUIRED',
 });
-
-const sha256 = (data) => createHash('sha256').update(data).digest('hex');
 
 // The model as a request names it: inline, or by the place where it was uploaded.
 async function payload(data) {
@@ -92,29 +92,33 @@ async function askUntilAnswered(request) {
 const get = async (key) =>
   Buffer.from(await (await s3.send(new GetObjectCommand({ Bucket, Key: inBucket(key) }))).Body.transformToByteArray());
 
-// Return the module at `key`, if one of the keys in the files `trusted` has signed it.
-async function verified(key, trusted) {
+// Read it for each module, so that a rotation or a revocation takes effect.
+async function readTrust(files) {
+  if (!files[0].endsWith('.pub')) return readKeyring(await readFile(files[0], 'utf8'), files[1]);
+  const keys = files.map(async (file) => ({
+    publicKey: createPublicKey(await readFile(file)),
+    builders: [basename(file, '.pub').replace('builder-', 'urn:tinymlaas:builder:') + ':v1'],
+  }));
+  return { keys: await Promise.all(keys), threshold: 1 };
+}
+
+// Return the module at `key`, if enough of the trusted `keys` have signed it.
+async function verified(key, { keys, threshold }) {
   const module = await get(key);
-  for (const file of trusted) {
-    const publicKey = createPublicKey(await readFile(file));
-    const fingerprint = sha256(publicKey.export({ type: 'spki', format: 'der' }));
-    const at = key.replace(/[^/]*$/, `provenance/${fingerprint}.intoto.jsonl`);
+  let signers = 0;
+  for (const { publicKey, builders } of keys) {
     let envelope;
     try {
-      envelope = JSON.parse(await get(at));
+      envelope = JSON.parse(await get(key.replace(/[^/]*$/, `provenance/${fingerprint(publicKey)}.intoto.jsonl`)));
     } catch (error) {
       // This key has not signed it; AWS says AccessDenied to whoever may not list.
       if (['NoSuchKey', 'AccessDenied'].includes(error.name)) continue;
       throw error;
     }
-    const statement = Buffer.from(envelope.payload, 'base64');
-    const head = `DSSEv1 ${envelope.payloadType.length} ${envelope.payloadType} ${statement.length} `;
-    const signature = Buffer.from(envelope.signatures[0].sig, 'base64');
-    if (!verify('sha256', Buffer.concat([Buffer.from(head), statement]), publicKey, signature)) break;
-    const says = JSON.parse(statement);
-    const builder = basename(file, '.pub').replace('builder-', 'urn:tinymlaas:builder:') + ':v1';
+    const says = opened(envelope, 'application/vnd.in-toto+json', publicKey);
+    if (!says) break;
     const named = says.subject.some(({ digest }) => digest.sha256 === sha256(module));
-    if (named && says.predicate.runDetails.builder.id === builder) return module;
+    if (named && builders.includes(says.predicate.runDetails.builder.id) && ++signers >= threshold) return module;
   }
   throw new Error('the module is not signed by a trusted key');
 }
@@ -129,14 +133,14 @@ async function main(modelFile, board, out, ...trusted) {
     console.error([`${end.state}:`, ...end.reasons].join('\n  '));
     return end.state === 'rejected' ? 2 : 1;
   }
-  const module = await verified(end.result.module, trusted);
+  const module = await verified(end.result.module, await readTrust(trusted));
   await writeFile(out, module);
   console.log(`verified: ${out}, ${module.length} bytes`);
   return 0;
 }
 
 if (process.argv.length < 6) {
-  console.error('usage: node publish.js MODEL BOARD OUT.zip KEY.pub…');
+  console.error('usage: node publish.js MODEL BOARD OUT.zip (keyring.json [ROOT] | KEY.pub…)');
   process.exit(1);
 }
 if (!env.TINYMLAAS_AMQP_URL || !Bucket) {

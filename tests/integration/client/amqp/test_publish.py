@@ -13,10 +13,13 @@ import shutil
 import subprocess
 import sys
 import tempfile
+import time
 import zipfile
 from collections.abc import Callable, Sequence
 from pathlib import Path
+from typing import Any
 
+import jsonschema
 import onnx
 import pytest
 from typer.testing import CliRunner
@@ -28,6 +31,7 @@ from tests.support.waiting import until
 from tests.unit.project.project import ROOT
 from tinymlaas.broker.connection import connect
 from tinymlaas.cli.app import app
+from tinymlaas.signing.keys import load_public_key
 
 EXAMPLES = ROOT / "examples" / "publish"
 GO_PACKAGES = ("rabbitmq/amqp091-go", "minio/minio-go")
@@ -190,6 +194,57 @@ def test_example_client_discards_a_module_altered_in_the_bucket(
     assert result.returncode == 1, f"{changed}\n{result.stdout}{result.stderr}"
     assert "the module is not signed by a trusted key" in result.stderr
     assert not out.exists()
+
+
+@pytest.mark.slow
+def test_javascript_follows_the_keyring_as_verify_does(place: Place, tmp_path: Path) -> None:
+    """A copy of the keys is changed, so the farm goes on signing with the old key."""
+    file, out, keys = tmp_path / "model.onnx", tmp_path / "module.zip", tmp_path / "keys"
+    file.write_bytes(model())
+    ring = keys / "keyring.json"
+    schema = json.loads((ROOT / "tinymlaas/contract/schemas/keyring.schema.json").read_text())
+
+    def tinymlaas(*arguments: str) -> int:
+        env = {"TINYMLAAS_KEYS": str(keys), "TINYMLAAS_KEYRING": None}
+        return CliRunner().invoke(app, arguments, env=env).exit_code
+
+    def payload() -> dict[str, Any]:
+        return json.loads(base64.b64decode(json.loads(ring.read_text())["payload"]))
+
+    def run(*more: str) -> subprocess.CompletedProcess[str]:
+        return publish(javascript, place, str(file), FAST, str(out), str(ring), *more)
+
+    def start_again() -> None:
+        shutil.rmtree(keys, ignore_errors=True)
+        shutil.copytree(place.running.environment["TINYMLAAS_KEYS"], keys)
+
+    start_again()
+    job = run().stdout.split()[2]
+    assert tinymlaas("fetch", job, "-o", str(tmp_path / "fetched")) == 0
+    (module,) = (tmp_path / "fetched").glob("*.zip")
+    (old,) = (k["fingerprint"] for k in payload()["keys"] if "stub" in k["builders"][0])
+    for change, accepted in {
+        "rotate --builder stub --overlap 30d": True,
+        "rotate --builder stub --overlap 1s": False,
+        f"revoke {old} --reason lost": False,
+        "threshold 2": False,
+    }.items():
+        start_again()
+        assert tinymlaas("keys", "new", "--builder", "other") == 0
+        assert tinymlaas("keys", *change.split()) == 0
+        jsonschema.validate(payload(), schema)
+        time.sleep(1)
+        assert (tinymlaas("verify", str(module), "--keyring", str(ring)) == 0) == accepted, change
+        ran = run()
+        assert ("not signed by a trusted key" not in ran.stderr) == accepted, change
+        assert (ran.returncode == 0) == accepted, ran.stderr
+
+    start_again()
+    assert run(load_public_key(payload()["root"].encode()).fingerprint).returncode == 0
+    assert "another root" in run(old).stderr
+    changed = base64.b64encode(json.dumps(payload() | {"version": 99}).encode()).decode()
+    ring.write_text(json.dumps(json.loads(ring.read_text()) | {"payload": changed}))
+    assert "not signed by its root" in run().stderr
 
 
 def changed_in_bucket(place: Place, ending: str) -> list[str]:
