@@ -228,6 +228,13 @@ VARIABLES = (
         "[the table](limits.md#limits-of-a-job)",
     ),
     Variable(
+        "TINYMLAAS_SEAWEEDFS_MASTER",
+        "command line",
+        "URL of SeaweedFS's master, which `store erase` asks to "
+        "[remove the deleted bytes](../tenants.md#what-the-server-keeps)",
+        "they stay",
+    ),
+    Variable(
         "TINYMLAAS_SIGNER",
         "workers, clients",
         "socket of a signer that runs elsewhere (`python -m tinymlaas.signer --pool NAME --socket "

@@ -29,15 +29,22 @@ _BATCH = 1000
 T = TypeVar("T")
 
 
-def back_up(store: ObjectStore, name: str, folder: Path) -> CopyReport:
+def back_up(
+    store: ObjectStore, name: str, folder: Path, *, allow_empty: bool = False
+) -> CopyReport:
     """Copy all objects of the store `name` into a new `folder`, leaving out damaged ones.
 
     Raises:
-        UsageError: `folder` is not empty.
+        UsageError: `folder` is not empty, or the store is, without `allow_empty`.
         StoreError: the store cannot be read, or the folder cannot be written.
     """
     if folder.exists() and (not folder.is_dir() or any(folder.iterdir())):
         raise UsageError(f"{folder} is not an empty folder: give each backup a new one")
+    if not allow_empty and next(iter(store.list()), None) is None:
+        raise UsageError(
+            f"the store {name} is empty, so there is nothing to back up: for a farm, start it and "
+            "load its operator.env; if this is the right store, add --allow-empty"
+        )
     documents = [info.key for info in store.list() if not _is_content(info.key)]
     backup = _Backup(store, DirectoryStore(folder))
     backup.copy(documents)

@@ -10,10 +10,11 @@ tenant's files and records lead to.
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass, replace
 from datetime import datetime, timedelta
 
+from tinymlaas.contract.errors import StoreError
 from tinymlaas.storage import keys
 from tinymlaas.storage.keys import Key
 from tinymlaas.storage.port import ObjectInfo
@@ -80,6 +81,22 @@ def erase(store: S3Store, shown: ErasurePlan, now: datetime) -> ErasurePlan:
     for prefix in keys.tenant_prefixes(shown.tenant):
         store.delete_prefix(prefix)
     return replace(current, shared=shared)
+
+
+def find_remains(store: S3Store, erased: ErasurePlan) -> Iterator[str]:
+    """Yield a sentence on the versions that the bucket still has of what was `erased`."""
+    prefixes, shared = keys.tenant_prefixes(erased.tenant), {i.key.path for i in erased.shared}
+    try:
+        versions = store.earlier_versions()
+        sizes = [size for path, size in versions if path.startswith(prefixes) or path in shared]
+    except StoreError as error:
+        yield f"any earlier versions of these objects, which could not be counted: {error}"
+        return
+    if sizes:
+        yield (
+            f"{len(sizes):,} earlier versions of these objects, {sum(sizes):,} B: delete them, or "
+            "have a lifecycle rule expire noncurrent versions"
+        )
 
 
 def _reachable_digests(

@@ -14,6 +14,7 @@ from tinymlaas.storage.keys import Key
 from tinymlaas.storage.port import ObjectDamaged, ObjectNotFound, ObjectStore
 
 M = TypeVar("M", bound=Model)
+_ORIGINAL, _SAMPLES = "original_digest", "sample_digests"
 
 
 def read_finished(
@@ -49,13 +50,26 @@ def read_finished(
     return found
 
 
-def write_derived_record(store: ObjectStore, key: Key, record: Model, original: str) -> None:
+def write_derived_record(
+    store: ObjectStore, key: Key, record: Model, original: str, samples: Iterable[str] = ()
+) -> None:
     """Store the `record` of what was made from the model with the digest `original`.
 
-    That digest is added for `storage.retention`; readers ignore it.
+    That digest, and those of the `samples` and other files that were used, are added for
+    `storage.retention`; readers ignore them.
 
     Raises:
         StoreError: the store cannot be written.
     """
-    document = json.loads(record.model_dump_json()) | {"original_digest": original}
+    document = json.loads(record.model_dump_json()) | {_ORIGINAL: original}
+    document |= {_SAMPLES: used} if (used := sorted(samples)) else {}
     store.put_if_absent(key, json.dumps(document, separators=(",", ":")).encode())
+
+
+def read_input_digests(data: bytes) -> set[str]:
+    """Return the digests that `write_derived_record` has added to a record, if it has any."""
+    try:
+        document = json.loads(data)
+        return {document[_ORIGINAL], *document.get(_SAMPLES, ())}
+    except (ValueError, KeyError, TypeError):
+        return set()

@@ -42,7 +42,7 @@ _FLEET_IMAGE = re.compile(rf"{keys.FLEETS}([^/]+)/images/")
 # The magic and the model's digest, at their offsets in docs/device-image-format.md.
 _IMAGE_HEADER = re.compile(rb".{64}TMLI.{104}(.{32})", re.DOTALL)
 
-ImageModels = dict[Key, str | None]  # the model of each image that has been read
+ImageModels = dict[Key, str | None]  # the model of each image or module that has been read
 
 
 class PinStore:
@@ -125,7 +125,7 @@ def find_pinned(
     """Return the files of modules and the job records in `listed` that pins or rollouts keep.
 
     A tenant can keep only the modules that it has got. Calls that share `images` read each
-    image once.
+    image and provenance once.
 
     Raises:
         StoreError: the store cannot be read.
@@ -150,27 +150,25 @@ def find_pinned(
             modules[copy].append(key)
     for copy, files in modules.items():
         wanted = digests.get(_owner_of(store, copy) or "")
-        if wanted and (copy.digest in wanted or read_model_digest(store, files) in wanted):
+        if wanted and copy.digest not in wanted and files[0] not in images:
+            images[files[0]] = read_model_digest(store, files)
+        if wanted and (copy.digest in wanted or images[files[0]] in wanted):
             found.update(files)
     return {key for key in found if key in listed}
 
 
 def find_pinned_now(store: ObjectStore, files: Collection[Key], images: ImageModels) -> set[Key]:
-    """Return those `files` of one module that are kept by the pins and rollouts stored right now.
+    """Return those `files` of modules that are kept by the pins and rollouts stored right now.
 
     Raises:
         StoreError: the store cannot be read.
     """
     copies = set(filter(None, map(keys.module_of, files)))
-    digests = {copy.digest for copy in copies}
-    model = read_model_digest(store, files)
-    if model is not None and re.fullmatch("[0-9a-f]{64}", model):
-        digests.add(model)
-    listed = set(files)
+    listed = dict.fromkeys(files)
     for tenant in filter(None, {_owner_of(store, copy) for copy in copies}):
         # Images first: a rollout that is deleted leaves its pin before its images go.
-        prefixes = [f"{keys.FLEETS}{tenant}/images/", *(keys.pins(tenant) + d for d in digests)]
-        listed.update(info.key for prefix in prefixes for info in store.list(prefix))
+        for prefix in (f"{keys.FLEETS}{tenant}/images/", keys.pins(tenant)):
+            listed |= dict.fromkeys(info.key for info in store.list(prefix))
     return find_pinned(store, listed, images)
 
 

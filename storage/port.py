@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from datetime import datetime
 from typing import Protocol, runtime_checkable
@@ -123,6 +123,15 @@ class StreamingStore(ObjectStore, Protocol):
         Raises:
             ObjectNotFound: there is none.
         """
+        ...
+
+
+@runtime_checkable
+class BatchStore(ObjectStore, Protocol):
+    """An object store that deletes many objects in one request."""
+
+    def delete_all(self, keys: Sequence[Key]) -> None:
+        """Remove those of the objects that exist, in any order."""
         ...
 
 

@@ -3,7 +3,8 @@
 An object is kept if it is recent, or if a kept object contains its digest: an outcome refers to its
 module, a provenance to its model, a manifest to its compiler's inputs. Any 64 hexadecimal digits
 count as a reference, in any document, so later additions to the layout are safe too. All objects
-stored under a referenced digest are kept, so a module keeps its provenance.
+stored under a referenced digest are kept, so a module keeps its provenance. Nothing refers to the
+result of a quantisation or training; it is kept, with its samples, as long as a model that it made.
 
 Some objects are kept regardless of age: the descriptions of pools, without which no job is planned
 for a pool that has no worker; fleets, because a device may come online again after years; pinned
@@ -17,13 +18,15 @@ import base64
 import json
 import re
 from collections import defaultdict
-from collections.abc import Collection, Iterable
+from collections.abc import Collection, Iterable, Iterator
 from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
+from itertools import groupby
 
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.patterns import LOCAL_TENANT
 from tinymlaas.storage import keys as layout
+from tinymlaas.storage.finished_work import read_input_digests
 from tinymlaas.storage.keys import (
     DELIVERIES,
     FLEETS,
@@ -36,11 +39,13 @@ from tinymlaas.storage.keys import (
     parse_segment_key,
 )
 from tinymlaas.storage.pins import ImageModels, find_pinned, find_pinned_now
-from tinymlaas.storage.port import AgedStore, ObjectNotFound
+from tinymlaas.storage.port import AgedStore, BatchStore, ObjectNotFound
 
 MIN_RETENTION = timedelta(hours=1)  # longer than any job uses an object that it has found
 _DIGEST = re.compile(rb"(?<![0-9a-f])[0-9a-f]{64}(?![0-9a-f])")
 _MODULES, _QUANTISATIONS = "modules/", "quantisations/"
+# Objects that are checked and then deleted together. A pin or a write in between comes too late.
+_BATCH = 250
 _RUNNING = timedelta(hours=6)  # the job of a younger upload may not have ended
 _UPLOAD = re.compile(rf"{TENANTS}[^/]+/blobs/")
 
@@ -105,6 +110,7 @@ def _keys_to_keep(
     references.follow_pinned(find_pinned(store, ages, images))
     running = (key for key in recent if _UPLOAD.match(key.path) and now - ages[key] < _RUNNING)
     references.follow(_find_derived_objects(store, ages, references.needed, running))
+    references.follow_origins(key for key in ages if key.path.startswith(_QUANTISATIONS))
     return references.needed | recent | {key for key in permanent if not _is_webhook_delivery(key)}
 
 
@@ -129,6 +135,19 @@ class _ReferenceCollector:
         """Add `roots` and what they refer to, but no object of another tenant than the root's."""
         for key in roots:
             self._visit({key}, layout.tenant_of(key) or LOCAL_TENANT)
+
+    def follow_origins(self, results: Iterable[Key]) -> None:
+        """Add those `results` of quantisations and trainings that made a model which is needed."""
+        made = {
+            key: set(map(layout.blob, _read_made_digests(self._store, key)))
+            for key in results
+            if key not in self._visited[None]
+        }
+        for tenant, visited in self._visited.items():
+            # A training also needs the original's outputs, which another result has made.
+            while found := {key for key in made.keys() - visited if made[key] & visited}:
+                self._visit(found, tenant)
+                visited.update(found)
 
     def _visit(self, roots: set[Key], tenant: str | None) -> None:
         visited, todo = self._visited[tenant], list(roots)
@@ -167,6 +186,15 @@ def _find_derived_objects(
     envelopes = (key for key in listed if key.path.startswith(_MODULES) and layout.signer_of(key))
     expired = (key for key in envelopes if key not in needed)
     return found | {key for key in expired if digests_in(store, key, signed=True) & models}
+
+
+def _read_made_digests(store: AgedStore, result: Key) -> set[str]:
+    """Return the digests in the result of a quantisation or training, but not of its inputs."""
+    try:
+        data = store.get(result)
+    except ObjectNotFound:
+        return set()
+    return {each.decode() for each in _DIGEST.findall(data)} - read_input_digests(data)
 
 
 def _is_webhook_delivery(key: Key) -> bool:
@@ -225,30 +253,50 @@ def _remove_all(
     No new job can find a removed outcome. A job that found one just before has ended by then, and
     still needs its module. A module that is pinned or rolled out even later is kept too.
     """
-    gone = [key for key in keys if not _deletion_order(key) and _expire(store, key, limit)]
-    content = list(filter(_deletion_order, keys))
-    if not content:
-        return gone
-    ages = {info.key: written for info, written in store.list_dated()}
-    needed, late = _keys_to_keep(store, ages, limit, now, images), _ReferenceCollector(store, ages)
-    # Each module's files go together, so that its pins are looked up once, just before.
-    for digest, files in _group_by_module(key for key in content if key not in needed):
-        if digest is not None:
-            late.follow_pinned(find_pinned_now(store, late.under[digest.encode()], images))
-        gone += [key for key in files if key not in late.needed and _expire(store, key, limit)]
-    return gone
+    records = (key for key in keys if not _deletion_order(key))
+    gone = {key for batch in _still_old(store, records, limit) for key in _delete(store, batch)}
+    if content := set(filter(_deletion_order, keys)):
+        ages = {info.key: written for info, written in store.list_dated()}
+        content -= _keys_to_keep(store, ages, limit, now, images)
+        late = _ReferenceCollector(store, ages)
+        for batch in _still_old(store, filter(module_of, content), limit):
+            late.follow_pinned(find_pinned_now(store, batch, images))
+            gone.update(_delete(store, [key for key in batch if key not in late.needed]))
+        files = (key for key in content - late.needed if not module_of(key))
+        for batch in _still_old(store, files, limit):
+            gone.update(_delete(store, batch))
+    return [key for key in keys if key in gone]
 
 
-def _group_by_module(keys: Iterable[Key]) -> list[tuple[str | None, list[Key]]]:
-    """Group keys by their module's digest; the group of all other keys comes last."""
-    groups: dict[str | None, list[Key]] = defaultdict(list)
-    for key in keys:
-        copy = module_of(key)
-        groups[copy.digest if copy else None].append(key)
-    return sorted(groups.items(), key=lambda group: group[0] is None)
+def _still_old(store: AgedStore, keys: Iterable[Key], limit: datetime) -> Iterator[list[Key]]:
+    """Yield in batches those `keys` that were not rewritten, by a listing that has just got there.
+
+    The files of a module are in one batch. Tenants' copies go first: only they can be pinned.
+    """
+    wanted, size = set(keys), _BATCH if isinstance(store, BatchStore) else 1
+    for folder in sorted({key.path.partition("/")[0] for key in wanted}, reverse=True):
+        batch: list[Key] = []
+        waited = 0
+        listed = ((info.key, written) for info, written in store.list_dated(f"{folder}/"))
+        for _, group in groupby(listed, lambda pair: module_of(pair[0]) or pair[0]):
+            for key, written in group:
+                if key in wanted and _retention_timestamp(key, written) < limit:
+                    batch.append(key)
+                waited += bool(batch)
+            if waited >= size:
+                yield batch
+                batch, waited = [], 0
+        if batch:
+            yield batch
 
 
-def _expire(store: AgedStore, key: Key, limit: datetime) -> bool:
-    """Delete an expired object from the store, unless it was rewritten since it was listed."""
-    written = store.last_modified(key)
-    return written is not None and _retention_timestamp(key, written) < limit and store.delete(key)
+def _delete(store: AgedStore, keys: list[Key]) -> list[Key]:
+    """Delete the documents among `keys`, then the content that they may refer to; return them."""
+    for is_content in (False, True):
+        part = [key for key in keys if (key.sha256 is not None) == is_content]
+        if isinstance(store, BatchStore):
+            store.delete_all(part)
+        else:
+            for key in part:
+                store.delete(key)
+    return keys

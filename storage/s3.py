@@ -13,9 +13,10 @@ import hashlib
 import itertools
 import logging
 import os
+import re
 import secrets
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from datetime import datetime
 from typing import TYPE_CHECKING, Any, BinaryIO
@@ -48,6 +49,7 @@ _CONFLICT_TRIES = 8
 _CONFLICT_SECONDS = 0.05
 _READ_TRIES = 3
 _FIRST_PAGE_KEYS, _MAX_PAGE_KEYS = 16, 1000
+_PLAIN_PATH = re.compile("[!-~]+")  # the XML of a batch cannot hold every name
 _WRITER = "writer"
 _HIDDEN = (
     "S3 answered HTTP 403 for %s, which is treated as missing. If the object exists, this "
@@ -216,16 +218,15 @@ class S3Store:
 
         Their writers were killed, and the uploaded parts take up space without being visible.
         """
-        pages = self.client.get_paginator("list_multipart_uploads")
-        count = 0
         with translate_errors("tidy", f"the bucket {self.bucket}"):
-            for page in pages.paginate(Bucket=self.bucket, Prefix=self.prefix):
-                for upload in page.get("Uploads", ()):
-                    if upload["Initiated"] < before and self._is_valid_key_path(upload["Key"]):
-                        place = {"Bucket": self.bucket, "Key": upload["Key"]}
-                        self._abort(place, upload["UploadId"])
-                        count += 1
-        return count
+            old = [
+                upload
+                for upload in self._unfinished_uploads("")
+                if upload["Initiated"] < before and self._is_valid_key_path(upload["Key"])
+            ]
+            for upload in old:
+                self._abort({"Bucket": self.bucket, "Key": upload["Key"]}, upload["UploadId"])
+        return len(old)
 
     def delete(self, key: Key) -> bool:
         """Delete an object from the S3 bucket; return whether it existed.
@@ -238,19 +239,59 @@ class S3Store:
             self.client.delete_object(Bucket=self.bucket, Key=self._path(key))
         return True
 
+    def delete_all(self, keys: Sequence[Key]) -> None:
+        """Delete objects from the S3 bucket, up to a thousand in each request."""
+        self._delete_paths([key.path for key in keys])
+
     def paths(self, prefix: str) -> Iterator[tuple[str, int]]:
         """Yield path and size of each object under `prefix`, also of those outside the layout."""
         return ((path, int(found["Size"])) for path, found in self._listing(checked_prefix(prefix)))
 
     def delete_prefix(self, prefix: str) -> None:
         """Delete all that `paths` yields, and the unfinished multipart uploads under `prefix`."""
-        uploads = self.client.get_paginator("list_multipart_uploads")
+        found = [path for path, _ in self.paths(prefix)]
+        self._delete_paths(list(filter(_PLAIN_PATH.fullmatch, found)))
         with translate_errors("delete", prefix):
-            for path, _ in list(self.paths(prefix)):
+            for path in itertools.filterfalse(_PLAIN_PATH.fullmatch, found):
                 self.client.delete_object(Bucket=self.bucket, Key=self.prefix + path)
-            for page in uploads.paginate(Bucket=self.bucket, Prefix=self.prefix + prefix):
-                for upload in page.get("Uploads", ()):
-                    self._abort({"Bucket": self.bucket, "Key": upload["Key"]}, upload["UploadId"])
+            for upload in self._unfinished_uploads(prefix):
+                self._abort({"Bucket": self.bucket, "Key": upload["Key"]}, upload["UploadId"])
+
+    def earlier_versions(self) -> Iterator[tuple[str, int]]:
+        """Yield path and size of each version that is not current, as those of deleted objects."""
+        pages = self.client.get_paginator("list_object_versions")
+        with translate_errors("list", "the versions"):
+            for page in pages.paginate(Bucket=self.bucket, Prefix=self.prefix):
+                for found in page.get("Versions", ()):
+                    if not found["IsLatest"]:
+                        yield found["Key"].removeprefix(self.prefix), int(found["Size"])
+
+    def server_name(self) -> str:
+        """Return what the S3 server calls itself, such as ``SeaweedFS 30GB 4.48``."""
+        with translate_errors("list", "the objects"):
+            page = self.client.list_objects_v2(Bucket=self.bucket, Prefix=self.prefix, MaxKeys=1)
+        return str(page["ResponseMetadata"]["HTTPHeaders"].get("server", ""))
+
+    def _unfinished_uploads(self, prefix: str) -> Iterator[Any]:
+        """Yield the multipart uploads under `prefix`. MinIO would take a prefix for a whole key."""
+        pages = self.client.get_paginator("list_multipart_uploads").paginate(Bucket=self.bucket)
+        uploads = (upload for page in pages for upload in page.get("Uploads", ()))
+        return (upload for upload in uploads if upload["Key"].startswith(self.prefix + prefix))
+
+    def _delete_paths(self, paths: Sequence[str]) -> None:
+        for start in range(0, len(paths), _MAX_PAGE_KEYS):
+            batch = [{"Key": self.prefix + path} for path in paths[start : start + _MAX_PAGE_KEYS]]
+            with translate_errors("delete", paths[start]):
+                answer = self.client.delete_objects(
+                    Bucket=self.bucket, Delete={"Objects": batch, "Quiet": True}
+                )
+            # The request succeeds even if each of its objects is refused.
+            if refused := [e for e in answer.get("Errors", ()) if e.get("Code") != "NoSuchKey"]:
+                first = refused[0]
+                raise StoreError(
+                    f"cannot delete {len(refused):,} objects in the S3 store, such as "
+                    f"{first.get('Key')}: {first.get('Message')} ({first.get('Code')})"
+                )
 
     def _is_valid_key_path(self, path: str) -> bool:
         return path.startswith(self.prefix) and bool(_key_or_none(path.removeprefix(self.prefix)))
@@ -296,7 +337,9 @@ class S3Store:
     def _list(self, prefix: str) -> Iterator[tuple[ObjectInfo, datetime]]:
         for path, found in self._listing(prefix):
             if (key := _key_or_none(path)) is not None:
-                yield ObjectInfo(key, int(found["Size"])), found["LastModified"]
+                # In whole seconds, as a HEAD has it; MinIO lists milliseconds.
+                written = found["LastModified"].replace(microsecond=0)
+                yield ObjectInfo(key, int(found["Size"])), written
 
     def _listing(self, prefix: str) -> Iterator[tuple[str, Any]]:
         pages = self.client.get_paginator("list_objects_v2")

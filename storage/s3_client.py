@@ -148,6 +148,7 @@ class S3ClientFactory:
             client.meta.events.register(f"provide-client-params.s3.{upload}", self._add_encryption)
         for upload in ("PutObject", "UploadPart"):
             client.meta.events.register(f"provide-client-params.s3.{upload}", _add_checksum)
+        client.meta.events.register("before-call.s3.DeleteObjects", _add_checksum_header)
         return client
 
     def _add_encryption(self, params: dict[str, Any], **_: object) -> None:
@@ -184,6 +185,12 @@ def _add_checksum(params: dict[str, Any], **_: object) -> None:
     else:
         digest.update(body.encode() if isinstance(body, str) else body)
     params.setdefault("ContentMD5", base64.b64encode(digest.digest()).decode())
+
+
+def _add_checksum_header(params: dict[str, Any], **_: object) -> None:
+    """Add Content-MD5 to a serialised request. Older servers take no other for DeleteObjects."""
+    digest = hashlib.md5(params["body"], usedforsecurity=False).digest()
+    params["headers"]["Content-MD5"] = base64.b64encode(digest).decode()
 
 
 def _configuration_error(error: Exception) -> StoreError:

@@ -14,7 +14,7 @@ import typer
 from tinymlaas.cli.arguments import FarmOption, JsonOption
 from tinymlaas.cli.output import Output
 from tinymlaas.contract import quantities
-from tinymlaas.contract.errors import UsageError, one_line
+from tinymlaas.contract.errors import StoreError, UsageError, one_line
 
 if TYPE_CHECKING:
     from tinymlaas.client.http.pins import HttpPins
@@ -22,6 +22,7 @@ if TYPE_CHECKING:
     from tinymlaas.contract.pins import Pin
     from tinymlaas.contract.store_report import CopyReport, StoreReport
     from tinymlaas.storage.port import AgedStore
+    from tinymlaas.storage.s3 import S3Store
 
 app = typer.Typer(
     help="Manage the store of compiled modules.", no_args_is_help=True, add_completion=False
@@ -146,13 +147,16 @@ def sign(
 @app.command("backup")
 def backup(
     folder: Annotated[Path, typer.Argument(metavar="DIR", help="A new folder.")],
+    allow_empty: Annotated[
+        bool, typer.Option("--allow-empty", help="Succeed even if the store has no object.")
+    ] = False,
     local: LocalOption = False,
     as_json: JsonOption = False,
 ) -> None:
     """Copy the farm's bucket or the local store into a folder."""
     from tinymlaas.storage.backup import back_up
 
-    output, report = Output(as_json), back_up(*open_store(local), folder)
+    output, report = Output(as_json), back_up(*open_store(local), folder, allow_empty=allow_empty)
     _show_copy_report(output, report, "backed up", as_json)
     output.reasons("error", (f"{key} is damaged, and was left out" for key in report.skipped))
     if report.skipped:
@@ -185,45 +189,89 @@ def erase(
     from tinymlaas import settings
     from tinymlaas.cli.render import erasure as render
     from tinymlaas.storage import erasure
-    from tinymlaas.storage.s3 import S3Store
 
     settings.valid_tenant(tenant, "--tenant")
-    output, (bucket, name) = Output(as_json), open_store(local=False)
-    if not isinstance(bucket, S3Store):
+    if not os.environ.get(settings.BUCKET_VARIABLE):
         raise UsageError(f"{settings.BUCKET_VARIABLE} is not set: load the farm's operator.env")
+    output, (bucket, name) = Output(as_json), _open_bucket(os.environ)
     found = erasure.plan_erasure(bucket, tenant, datetime.now(UTC))
     report = render.make_erasure_report(name, found, erased=False)
     for line in () if as_json else render.plan_lines(report):
         output.line(line)
     if yes:
-        report = render.make_erasure_report(
-            name, erasure.erase(bucket, found, datetime.now(UTC)), erased=True
-        )
+        found = erasure.erase(bucket, found, datetime.now(UTC))
+        compacted, on_disk = _remove_deleted_bytes(bucket)
+        remains = (*erasure.find_remains(bucket, found), *on_disk)
+        report = render.make_erasure_report(name, found, erased=True)
+        report = report.model_copy(update={"compacted": compacted, "remains": remains})
     if as_json:
         output.json(report)
+    elif yes:
+        for line in render.outcome_lines(report):
+            output.line(line)
     elif report.keys:
-        done = f"erased      {len(report.keys):,} objects"
-        output.line(done if yes else "nothing was deleted: add --yes, which cannot be undone")
-        if not yes:
-            output.notices((f"remove the tenant {tenant} first, if it is served: docs/tenants.md",))
+        output.line("nothing was deleted: add --yes, which cannot be undone")
+        output.notices((f"remove the tenant {tenant} first, if it is served: docs/tenants.md",))
+
+
+def _remove_deleted_bytes(bucket: S3Store) -> tuple[bool, tuple[str, ...]]:
+    """Have a SeaweedFS compact its files. Return whether it has, and else what may remain.
+
+    Raises:
+        StoreError: its master is named, but does not compact.
+    """
+    from tinymlaas.storage.seaweedfs_compaction import MASTER_VARIABLE, compact
+
+    if not bucket.server_name().startswith("SeaweedFS"):
+        return False, (
+            "whatever the S3 server keeps of deleted objects: replicas, snapshots, trash",
+        )
+    if not (master := os.environ.get(MASTER_VARIABLE)):
+        return False, (
+            f"their bytes in SeaweedFS's files: set {MASTER_VARIABLE} to its master's URL, and run "
+            "this command again",
+        )
+    try:
+        compact(master, bucket.bucket)
+    except StoreError as error:
+        left = "the objects are deleted, but their bytes remain in SeaweedFS's files"
+        raise StoreError(left, *error.reasons) from None
+    return True, ()
 
 
 def open_store(local: bool, environment: Mapping[str, str] = os.environ) -> tuple[AgedStore, str]:
     """Return a store and its name: the bucket that `environment` names, or else the local folder.
 
+    If nobody has asked for the folder, a note says that it is used.
+
     Raises:
+        UsageError: a farm's servers are named, but no bucket.
         StoreError: the folder cannot be used, or boto3 is missing.
     """
     from tinymlaas import settings
     from tinymlaas.storage.directory import DirectoryStore
 
-    bucket = environment.get(settings.BUCKET_VARIABLE)
-    if local or not bucket:
-        folder = settings.from_environment(environment).store
-        return DirectoryStore(folder), str(folder)
+    if environment.get(settings.BUCKET_VARIABLE) and not local:
+        return _open_bucket(environment)
+    folder = settings.from_environment(environment).store
+    if not local:
+        unset = f"{settings.BUCKET_VARIABLE} is not set"
+        advice = "load the farm's operator.env, or add --local"
+        for server in filter(environment.get, (settings.ENDPOINT_VARIABLE, settings.AMQP_VARIABLE)):
+            raise UsageError(f"{unset}, although {server} is: {advice} for your own store")
+        if environment.get(settings.API_URL_VARIABLE) or not environment.get(
+            settings.STORE_VARIABLE
+        ):
+            Output(False).notices([f"{unset}, so this is your own store, not a farm's: {advice}"])
+    return DirectoryStore(folder), str(folder)
+
+
+def _open_bucket(environment: Mapping[str, str]) -> tuple[S3Store, str]:
+    from tinymlaas import settings
     from tinymlaas.storage.s3 import reopen_s3
 
-    found = reopen_s3(bucket, endpoint=environment.get(settings.ENDPOINT_VARIABLE) or None)
+    endpoint = environment.get(settings.ENDPOINT_VARIABLE) or None
+    found = reopen_s3(environment[settings.BUCKET_VARIABLE], endpoint=endpoint)
     return found, f"s3://{found.bucket}/{found.prefix}".rstrip("/")
 
 

@@ -16,7 +16,8 @@ class ErasureReport(Model):
     """What the store has of a tenant; it was deleted if `erased` is true.
 
     `parts` counts the objects by kind, and `keys` lists them. `kept` are shared objects that stay
-    because other tenants use them.
+    because other tenants use them. `remains` says what the server still has of the deleted
+    objects, and `compacted` that SeaweedFS has removed their bytes from its files.
     """
 
     store: str
@@ -25,3 +26,5 @@ class ErasureReport(Model):
     parts: dict[str, ErasedPart]
     kept: ErasedPart
     keys: tuple[str, ...]
+    remains: tuple[str, ...] = ()
+    compacted: bool = False

@@ -52,6 +52,7 @@ from tinymlaas.farm.supervision import Say, SupervisedProcess, Supervisor
 from tinymlaas.settings import valid_tenant
 from tinymlaas.signing.own_keyring import KEYRING_NAME, add_folder_keys
 from tinymlaas.storage import s3_options
+from tinymlaas.storage.seaweedfs_compaction import MASTER_VARIABLE
 from tinymlaas.system import extras, files
 from tinymlaas.web.api import tokens as api
 from tinymlaas.web.status import access as status
@@ -77,6 +78,7 @@ _CLIENTS = (
     settings.KEYRING_VARIABLE,
     api.TOKEN_VARIABLE,
     settings.DEVICES_URL_VARIABLE,
+    MASTER_VARIABLE,
     *s3_options.VARIABLES,
     "AWS_ACCESS_KEY_ID",
     "AWS_SECRET_ACCESS_KEY",
@@ -247,7 +249,7 @@ def _list_env_files(
     if private is None:
         yield state / ENV_FILE, known
         return
-    yield state / OPERATORS_ENV_FILE, known
+    yield state / OPERATORS_ENV_FILE, known | private.store.master_environment
     for pool in board_pools():
         role = worker_role(pool)
         yield state / f"{pool}.board.{ENV_FILE}", {**known, **private.login_variables_for(role)}

@@ -103,7 +103,8 @@ def compress_with_cache(
         played=module is not None,
         plain=result.plain and result.plain.model_copy(update={"layers": ()}),
     )
-    write_derived_record(store, key, found, model.digest)
+    used = [each.digest for each in (calibration, data, student) if each]
+    write_derived_record(store, key, found, model.digest, used)
     return found
 
 

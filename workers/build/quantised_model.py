@@ -416,7 +416,7 @@ def quantise_with_cache(
     progress.end(WHO, "done")
     store.put(keys.blob_of(done.model), done.model)
     outcome = QuantisationOutcome(model_digest=sha256(done.model), report=done.report)
-    write_derived_record(store, key, outcome, sha256(request.model))
+    write_derived_record(store, key, outcome, sha256(request.model), [file.digest])
     return outcome
 
 

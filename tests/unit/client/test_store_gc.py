@@ -9,10 +9,13 @@ import sys
 import time
 from datetime import timedelta
 from pathlib import Path
+from typing import Any
 
 import pytest
+from typer.testing import CliRunner
 
 from tinymlaas.cli import store as cli_store
+from tinymlaas.cli.app import app
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.storage import keys
 from tinymlaas.storage.directory import DirectoryStore
@@ -81,6 +84,39 @@ def test_store_gc_dry_run_prints_its_summary(store: DirectoryStore, tmp_path: Pa
         "to remove   1 of its objects, 3 B",
         "kept        3, 86 B",
     ]
+
+
+def run_store(tmp_path: Path, *arguments: str, **variables: str) -> Any:
+    unset = {name: None for name in os.environ if name.startswith(("TINYMLAAS_", "XDG_"))}
+    env = unset | {"HOME": str(tmp_path)} | variables
+    return CliRunner().invoke(app, ["store", *arguments], env=env)
+
+
+@pytest.mark.parametrize("command", ["gc --older-than 1d", "sign", "backup new", "restore old"])
+@pytest.mark.parametrize("server", ["TINYMLAAS_S3_ENDPOINT", "TINYMLAAS_AMQP_URL"])
+def test_a_farms_server_without_its_bucket_is_an_error(
+    command: str, server: str, tmp_path: Path
+) -> None:
+    ran = run_store(tmp_path, *command.split(), **{server: "unused"})
+    assert isinstance(ran.exception, UsageError)
+    assert f"TINYMLAAS_S3_BUCKET is not set, although {server} is" in str(ran.exception)
+
+
+def test_the_local_store_is_used_in_silence_only_if_it_is_asked_for(tmp_path: Path) -> None:
+    gc, named = ("gc", "--older-than", "1d"), {"TINYMLAAS_STORE": str(tmp_path / "store")}
+    assert "your own store, not a farm's" in run_store(tmp_path, *gc).stderr
+    assert "not a farm's" in run_store(tmp_path, *gc, **named, TINYMLAAS_API_URL="unused").stderr
+    for ran in (run_store(tmp_path, *gc, "--local"), run_store(tmp_path, *gc, **named)):
+        assert (ran.exit_code, ran.stderr) == (0, "")
+
+
+def test_an_empty_backup_is_an_error_unless_it_is_asked_for(tmp_path: Path) -> None:
+    folder = tmp_path / "nightly"
+    refused = run_store(tmp_path, "backup", str(folder))
+    assert not folder.exists()
+    assert "add --allow-empty" in str(refused.exception)
+    assert run_store(tmp_path, "backup", str(folder), "--allow-empty").exit_code == 0
+    assert run_store(tmp_path, "restore", str(folder)).exit_code == 0
 
 
 def test_package_import_loads_the_client_lazily() -> None:

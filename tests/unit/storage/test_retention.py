@@ -2,17 +2,20 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator
 from datetime import UTC, datetime, timedelta
 
 import pytest
 
-from tests.unit.storage.stored_modules import keys_in, store_module, sweep_years_later
+from tests.unit.storage.stored_modules import Stored, keys_in, store_module, sweep_years_later
 from tinymlaas.contract.base import Model
 from tinymlaas.contract.digest import sha256
 from tinymlaas.storage import keys
 from tinymlaas.storage.finished_work import read_finished, write_derived_record
 from tinymlaas.storage.keys import Key
 from tinymlaas.storage.memory import MemoryStore
+from tinymlaas.storage.pins import PinStore
+from tinymlaas.storage.port import ObjectInfo
 from tinymlaas.storage.retention import sweep
 
 ARCHIVE = keys.module_archive(keys.blob_of(b"zip").sha256 or "")
@@ -112,3 +115,48 @@ def test_old_module_is_kept_while_a_job_for_its_original_model_may_run(how: str)
     assert set(sweep(store, timedelta(days=30), now + timedelta(hours=1)).removed) == other.evidence
     sweep(store, timedelta(days=30), now + timedelta(days=1))
     assert keys_in(store) == {upload}
+
+
+@pytest.mark.parametrize("why", ["pinned job", "pinned module", "recent job", None])
+def test_training_is_kept_with_its_samples_while_its_module_is(why: str | None) -> None:
+    store, now = MemoryStore(), datetime.now(UTC)
+
+    def train(name: str) -> tuple[Stored, set[Key]]:
+        """Both trainings begin with the same model."""
+        module = store_module(store, name, original=sha256(b"float"))
+        samples, result = (
+            f"{name} samples".encode(),
+            keys.quantisation_outcome(sha256(name.encode())),
+        )
+        files = {keys.blob_of(each): each for each in (b"float", samples)}
+        files |= {keys.tenant_blob("acme", sha256(samples)): samples}
+        for key, data in files.items():
+            store.put(key, data)
+        made = Derived(model_digest=module.model)
+        write_derived_record(store, result, made, sha256(b"float"), [sha256(samples)])
+        return module, {result, *files}
+
+    (module, training), _ = train("kept"), train("other")
+    store._written = dict.fromkeys(store._written, now - timedelta(days=31))
+    if why == "recent job":
+        store._written[module.record] = now - timedelta(hours=12)
+    elif why is not None:
+        PinStore(store, "acme").add(module.digest, "kept" if why == "pinned job" else None, "")
+    sweep(store, timedelta(days=30), now)
+    assert keys_in(store) - {module.record} == (training | module.evidence if why else set())
+
+
+def test_sweep_keeps_content_that_is_written_again_after_the_last_check_of_references() -> None:
+    later = datetime.now(UTC) + timedelta(days=2)
+
+    class Rewritten(MemoryStore):
+        def list_dated(self, prefix: str = "") -> Iterator[tuple[ObjectInfo, datetime]]:
+            if prefix == "blobs/":
+                self._written[LOG] = later
+            return super().list_dated(prefix)
+
+    store = Rewritten()
+    store.put(LOG, b"log")
+    store.put(ARCHIVE, b"zip")
+    assert sweep(store, timedelta(days=1), later).removed == (ARCHIVE,)
+    assert keys_in(store) == {LOG}

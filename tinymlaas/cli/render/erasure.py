@@ -41,6 +41,16 @@ def make_erasure_report(store: str, found: ErasurePlan, *, erased: bool) -> Eras
     )
 
 
+def outcome_lines(report: ErasureReport) -> Iterator[str]:
+    """Yield the lines that say what was deleted, and what the server still has of it."""
+    if report.keys:
+        yield f"erased      {len(report.keys):,} objects"
+    if report.compacted:
+        yield "compacted   SeaweedFS has removed the bytes of all deleted objects from its files"
+    for each in report.remains:
+        yield f"remains     {each}"
+
+
 def plan_lines(report: ErasureReport) -> Iterator[str]:
     """Yield the lines that say what is to be deleted, and what stays."""
     yield f"store       {report.store}"

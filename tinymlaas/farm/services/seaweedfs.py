@@ -16,6 +16,7 @@ from tinymlaas.farm.services.private import PrivateServer
 from tinymlaas.farm.services.process import NotReady, ServerProcess
 from tinymlaas.farm.services.state import State
 from tinymlaas.storage.rights import Rights, operator_rights, seaweedfs_actions
+from tinymlaas.storage.seaweedfs_compaction import MASTER_VARIABLE
 from tinymlaas.system import extras
 
 ENDPOINT_VARIABLE = "TINYMLAAS_S3_ENDPOINT"
@@ -71,6 +72,15 @@ class SeaweedFS(PrivateServer):
             "AWS_SECRET_ACCESS_KEY": self._started_state.secret,
             "AWS_DEFAULT_REGION": REGION,
         }
+
+    @property
+    def master_environment(self) -> dict[str, str]:
+        """The variable with which the operator reaches the master, which asks for no login.
+
+        Raises:
+            Failure: it was never started.
+        """
+        return {MASTER_VARIABLE: f"http://127.0.0.1:{self._started_state.ports[0]}"}
 
     def environment_of(self, role: str) -> dict[str, str]:
         """Return the variables with which one of the roles uses this server and bucket.

@@ -1,6 +1,6 @@
 """What every object store must do: the shipped fake and the real adapters, one suite.
 
-S3 is a real server; see `tests.support.running`.
+S3 is two real servers; see `tests.support.running` and `tests.support.minio`.
 """
 
 from __future__ import annotations
@@ -29,12 +29,13 @@ STORES: dict[str, Callable[[Path, Request], ObjectStore]] = {
     "memory": lambda _path, _request: MemoryStore(),
     "directory": lambda path, _request: DirectoryStore(path),
     "s3": lambda _path, request: request.getfixturevalue("s3_store"),
+    "minio": lambda _path, request: request.getfixturevalue("minio_store"),
 }
 OUTCOME = keys.action_outcome("cc", "0" * 64)
 BLOB = keys.blob_of(b"data")
 
 
-@pytest.fixture(params=sorted(STORES))
+@pytest.fixture(params=["directory", "memory", "s3", pytest.param("minio", marks=pytest.mark.slow)])
 def store(request: Request, tmp_path: Path) -> ObjectStore:
     return STORES[request.param](tmp_path / "store", request)
 

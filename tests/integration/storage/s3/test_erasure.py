@@ -59,88 +59,88 @@ def erase_lab(store: S3Store, now: datetime | None = None) -> None:
     erase(store, plan_erasure(store, "lab", now), now)
 
 
-def test_erasure_leaves_no_trace_of_the_tenant_in_the_bucket(s3_store: S3Store) -> None:
-    run_job(s3_store, "lab-2", b"common", "net")
-    s3_store.put_if_absent(keys.pool_description("cc"), b"{}")
-    run_job(s3_store, "lab-2", b"old", "pinned")
-    PinStore(s3_store, "lab-2").add(sha256(b"pinnedold"), None, "")
+def test_erasure_leaves_no_trace_of_the_tenant_in_the_bucket(bucket: S3Store) -> None:
+    run_job(bucket, "lab-2", b"common", "net")
+    bucket.put_if_absent(keys.pool_description("cc"), b"{}")
+    run_job(bucket, "lab-2", b"old", "pinned")
+    PinStore(bucket, "lab-2").add(sha256(b"pinnedold"), None, "")
     for expired in (keys.job_result("lab-2", "pinned"), keys.tenant_blob("lab-2", sha256(b"old"))):
-        s3_store.delete(expired)
-    before = paths(s3_store)
-    run_job(s3_store, "lab", b"common", "net")
-    run_job(s3_store, "lab", b"common", "product")
-    run_job(s3_store, "lab", b"old", "pinned")
-    PinStore(s3_store, "lab").add(sha256(b"productcommon"), "product", "")
-    run_job(s3_store, "lab", b"private", "own")
-    samples, module = upload(s3_store, "lab", b"samples"), sha256(b"netcommon")
-    s3_store.put_if_absent(
+        bucket.delete(expired)
+    before = paths(bucket)
+    run_job(bucket, "lab", b"common", "net")
+    run_job(bucket, "lab", b"common", "product")
+    run_job(bucket, "lab", b"old", "pinned")
+    PinStore(bucket, "lab").add(sha256(b"productcommon"), "product", "")
+    run_job(bucket, "lab", b"private", "own")
+    samples, module = upload(bucket, "lab", b"samples"), sha256(b"netcommon")
+    bucket.put_if_absent(
         keys.accuracy("cc", sha256(b"asked")), json.dumps([module, samples]).encode()
     )
-    place = {"Bucket": s3_store.bucket}
+    place = {"Bucket": bucket.bucket}
     for prefix in keys.tenant_prefixes("lab"):
-        s3_store.client.put_object(**place, Key=f"{prefix}Outside the layout", Body=b"x")
-    s3_store.client.create_multipart_upload(**place, Key="fleets/lab/unfinished")
-    everything = paths(s3_store)
+        bucket.client.put_object(**place, Key=f"{prefix}Outside the layout", Body=b"x")
+    bucket.client.create_multipart_upload(**place, Key="fleets/lab/unfinished")
+    everything = paths(bucket)
 
-    plan = plan_erasure(s3_store, "lab", datetime.now(UTC))
-    assert paths(s3_store) == everything
+    plan = plan_erasure(bucket, "lab", datetime.now(UTC))
+    assert paths(bucket) == everything
     assert {*plan.own, *(info.key.path for info in plan.shared)} == everything - before
     assert keys.module_archive(module) in {info.key for info in plan.kept}
-    assert erase(s3_store, plan, datetime.now(UTC)) == plan
-    assert paths(s3_store) == before
-    assert not s3_store.client.list_multipart_uploads(**place).get("Uploads")
+    assert erase(bucket, plan, datetime.now(UTC)) == plan
+    assert paths(bucket) == before
+    assert not bucket.client.list_multipart_uploads(**place).get("Uploads")
 
 
 @pytest.mark.parametrize(("days", "stays"), [(0, True), (2, False)])
 def test_results_stay_while_a_job_of_another_tenant_may_be_using_them(
-    s3_store: S3Store, days: int, stays: bool
+    bucket: S3Store, days: int, stays: bool
 ) -> None:
-    run_job(s3_store, "acme", b"common", "net", ends=False)
-    before = paths(s3_store)
-    run_job(s3_store, "lab", b"common", "net")
-    erase_lab(s3_store, datetime.now(UTC) + timedelta(days=days))
-    assert (paths(s3_store) == before) == stays
-    assert s3_store.get(keys.blob_of(b"common")) == b"common"
+    run_job(bucket, "acme", b"common", "net", ends=False)
+    before = paths(bucket)
+    run_job(bucket, "lab", b"common", "net")
+    erase_lab(bucket, datetime.now(UTC) + timedelta(days=days))
+    assert (paths(bucket) == before) == stays
+    assert bucket.get(keys.blob_of(b"common")) == b"common"
 
 
 def test_an_earlier_job_with_the_same_model_does_not_hide_an_unfinished_one(
-    s3_store: S3Store,
+    bucket: S3Store,
 ) -> None:
-    run_job(s3_store, "acme", b"common", "earlier")
-    ended = s3_store.last_modified(keys.job_result("acme", "earlier"))
+    run_job(bucket, "acme", b"common", "earlier")
+    ended = bucket.last_modified(keys.job_result("acme", "earlier"))
     until(lambda: datetime.now(UTC) > ended + timedelta(seconds=1))  # S3's times are in seconds
-    run_job(s3_store, "acme", b"common", "net", ends=False)
-    before = paths(s3_store)
-    run_job(s3_store, "lab", b"common", "net")
-    erase_lab(s3_store)
-    assert paths(s3_store) == before
+    run_job(bucket, "acme", b"common", "net", ends=False)
+    before = paths(bucket)
+    run_job(bucket, "lab", b"common", "net")
+    erase_lab(bucket)
+    assert paths(bucket) == before
 
 
-def test_erasure_keeps_objects_another_tenant_used_after_the_preview(s3_store: S3Store) -> None:
-    run_job(s3_store, "lab", b"common", "net")
-    shown = plan_erasure(s3_store, "lab", datetime.now(UTC))
-    run_job(s3_store, "acme", b"common", "net")
+def test_erasure_keeps_objects_another_tenant_used_after_the_preview(bucket: S3Store) -> None:
+    run_job(bucket, "lab", b"common", "net")
+    shown = plan_erasure(bucket, "lab", datetime.now(UTC))
+    run_job(bucket, "acme", b"common", "net")
     assert shown.shared
-    assert erase(s3_store, shown, datetime.now(UTC)).shared == ()
+    assert erase(bucket, shown, datetime.now(UTC)).shared == ()
 
 
 def test_repeatedly_interrupted_erasure_eventually_removes_everything(
-    s3_store: S3Store, monkeypatch: pytest.MonkeyPatch
+    bucket: S3Store, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    run_job(s3_store, "lab", b"private", "net")
-    delete, runs = s3_store.delete, 0
+    run_job(bucket, "lab", b"private", "net")
+    delete, runs = bucket.delete, 0
 
     def delete_and_fail(key: keys.Key) -> None:
         delete(key)
         raise StoreError("interrupted")
 
-    monkeypatch.setattr(s3_store, "delete", delete_and_fail)
-    while plan_erasure(s3_store, "lab", datetime.now(UTC)).shared:
+    monkeypatch.setattr(bucket, "delete", delete_and_fail)
+    while plan_erasure(bucket, "lab", datetime.now(UTC)).shared:
         with pytest.raises(StoreError, match="interrupted"):
-            erase_lab(s3_store)
+            erase_lab(bucket)
         runs += 1
-    erase_lab(s3_store)
-    assert (runs, paths(s3_store)) == (9, set())
+    erase_lab(bucket)
+    assert (runs, paths(bucket)) == (9, set())
 
 
 def test_every_key_of_the_layout_with_a_tenants_name_is_under_its_prefixes() -> None:

@@ -1,0 +1,92 @@
+"""Has SeaweedFS remove the bytes of deleted objects from its files.
+
+It appends objects to volumes, and a deletion only marks them. By itself it compacts a volume once
+30% of it are deleted, which may be never. For its routes, see weed/server/master_server.go.
+"""
+
+from __future__ import annotations
+
+import http.client
+import json
+import time
+import urllib.request
+from dataclasses import dataclass
+from typing import Any
+
+from tinymlaas.contract.errors import StoreError
+
+MASTER_VARIABLE = "TINYMLAAS_SEAWEEDFS_MASTER"
+# The filer passes deletions on every 1.123 s (weed/filer/filer_deletion.go), and the volume server
+# reports to the master every 5 s.
+_REPORT_SECONDS = 8.0
+_ANY_GARBAGE = "0.000000001"  # with 0, volumes without any would be rewritten too
+_STATUS_SECONDS, _COMPACTION_SECONDS = 30.0, 3600.0
+_ROUNDS = 20
+_ROUND_SECONDS = 3.0
+
+
+@dataclass(frozen=True)
+class _Volume:
+    deleted_bytes: int
+    compactions: int
+
+    def is_purged_since(self, earlier: _Volume) -> bool:
+        """Return whether all that was deleted `earlier` is gone. More may be deleted at any time.
+
+        Of two compactions, the second has begun after that.
+        """
+        return not self.deleted_bytes or self.compactions >= earlier.compactions + 2
+
+
+def compact(master: str, bucket: str) -> None:
+    """Return when the volumes of `bucket` have nothing left of what has been deleted until now.
+
+    Raises:
+        StoreError: `master` is not the URL of this bucket's master, or it does not compact.
+    """
+    time.sleep(_REPORT_SECONDS)
+    left = before = _read_volumes(master, bucket)
+    if not before:
+        raise StoreError(f"the SeaweedFS in {MASTER_VARIABLE} has no bucket {bucket}: correct it")
+    for _ in range(_ROUNDS):
+        left = {
+            name: volume
+            for name, volume in _read_volumes(master, bucket).items()
+            if name in left and not volume.is_purged_since(before[name])
+        }
+        if not left:
+            return
+        # It answers at once, and does nothing, if a compaction is running already.
+        _ask(master, f"/vol/vacuum?garbageThreshold={_ANY_GARBAGE}", _COMPACTION_SECONDS)
+        time.sleep(_ROUND_SECONDS)
+    raise StoreError(
+        f"SeaweedFS has not compacted {len(left):,} of its volumes: see its log, make room on its "
+        "disk, and run the command again"
+    )
+
+
+def _read_volumes(master: str, bucket: str) -> dict[tuple[str, int], _Volume]:
+    """Return the bucket's volumes by their server and number."""
+    status = _ask(master, "/vol/status", _STATUS_SECONDS)
+    try:
+        return {
+            (server, each["Id"]): _Volume(each["DeletedByteCount"], each["CompactRevision"])
+            for centre in status["Volumes"]["DataCenters"].values()
+            for rack in centre.values()
+            for server, volumes in rack.items()
+            for each in volumes
+            if each["Collection"] == bucket
+        }
+    except (KeyError, TypeError, AttributeError):
+        raise StoreError(f"{MASTER_VARIABLE} does not name the master of a SeaweedFS") from None
+
+
+def _ask(master: str, path: str, seconds: float) -> Any:
+    try:
+        if not master.startswith(("http://", "https://")):
+            raise ValueError("write it like http://127.0.0.1:9333")
+        opener = urllib.request.build_opener(urllib.request.ProxyHandler({}))
+        with opener.open(master.rstrip("/") + path, timeout=seconds) as answer:
+            return json.load(answer)
+    except (OSError, ValueError, http.client.HTTPException) as error:
+        raise StoreError(f"cannot ask the master in {MASTER_VARIABLE}: {error}") from None
