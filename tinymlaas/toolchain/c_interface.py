@@ -370,6 +370,8 @@ def _tensor_macros(macro: str, tensor: ArenaTensor) -> str:
         f"#define {macro}_ELEMENTS {spec.size}u",
         f"#define {macro}_BYTES {spec.nbytes}u",
         f"#define {macro}_OFFSET {tensor.offset}u",
+        f"#define {macro}_RANK {len(spec.shape)}u",
+        *(f"#define {macro}_DIM{axis} {size}u" for axis, size in enumerate(spec.shape)),
     ]
     if spec.quantization is not None:
         lines.append(f"#define {macro}_SCALE {_c_float_literal(spec.quantization.scale)}")
