@@ -24,6 +24,7 @@ from tinymlaas.scheduler.deadlines import Deadlines
 from tinymlaas.scheduler.early_choice import can_end_race_early, fallbacks_last_sort_key
 from tinymlaas.scheduler.effects import JobKey, StoreRaceRecord
 from tinymlaas.scheduler.fallback_candidates import activate_fallbacks, activate_reserve_compilers
+from tinymlaas.scheduler.finishing import LastStep
 from tinymlaas.scheduler.job_end import candidate_report_of
 from tinymlaas.scheduler.jobs import CandidateRow, FarmJob, Phase, Plan, plan_of
 from tinymlaas.scheduler.measured_times import apply_measured_times, timing_work_item
@@ -45,6 +46,7 @@ class Builds:
         self._times = Deadlines(shared.jobs)
         self._unbegun: dict[JobKey, None] = {}  # jobs with a budget, of which no build has begun
         self._compressions = CompressionSteps(shared)
+        self.last_step = LastStep(shared)
         self.hits = 0
 
     def on_stored_outcomes_read(
@@ -55,6 +57,9 @@ class Builds:
         `races` are the records of earlier jobs, which decide what is built first.
         """
         plan, judges = plan_of(job), list[WorkItem]()
+        if plan.finishing is not None:
+            self.last_step.on_stored_outcomes_read(job, outcomes)
+            return
         release_stored_variants(plan, outcomes)
         self._shared.trail.on_job_planned(job)
         places = [*plan.places.values()]
@@ -224,7 +229,7 @@ class Builds:
 
     def _conclude_job(self, job: FarmJob) -> None:
         plan = plan_of(job)
-        if plan.board_wait is not None and plan.board_wait.need is not None:
+        if plan.finishing or (plan.board_wait is not None and plan.board_wait.need is not None):
             return  # the budget has run out, but it limits only the builds
         if plan.loss_limit is not None and self._compressions.start_next_step(job):
             if plan.order.budget is not None and job.until is None:  # nothing had to be built
@@ -237,7 +242,7 @@ class Builds:
         raced = [(p.summary, p.report) for p in plain if p.summary and p.report]
         if plan.core and (record := make_record(raced)) is not None:  # otherwise nothing was built
             self._shared.effects.append(StoreRaceRecord(plan.core, record))
-        self._shared.ending.end_with_best_candidate(job)
+        self.last_step.start(job)
 
 
 def _apply_sample_results(plan: Plan, work: JudgeTask, end: TaskEnd) -> None:

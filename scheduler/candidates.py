@@ -387,6 +387,7 @@ def make_job(
         static_digest=inspection.static_digest,
         shapes=shapes,
         signature=inspection.signature,
+        signature_names=inspection.signature_names,
         calibration=calibration,
         **{key: value for key, value in settings if key in CandidateJob.model_fields},
     )

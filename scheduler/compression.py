@@ -251,6 +251,7 @@ class CompressionSteps:
         elif end.compression is not None and _was_understood(plan.order, end.compression):
             state = _progress(plan)
             state.compressed, state.forms, state.last = True, [*end.compression.forms], None
+            state.made_by |= {each.inspection.source_digest: work for each in state.forms}
             made = (end.compression.plain, *(each.form for each in state.forms))
             _postpone_outclassed_forms(state, plan.order.race.limits.loss or 0.0)
             state.variants = ()

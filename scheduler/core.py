@@ -31,6 +31,7 @@ from tinymlaas.contract.messages import JobEnded, JobName, JobState
 from tinymlaas.contract.pool_messages import (
     PREPARE_POOL,
     BuildTask,
+    FinishTask,
     JudgeTask,
     PoolDescription,
     TaskEnd,
@@ -477,6 +478,8 @@ class Core:
                 self._builds.on_task_end(job, action, end)
             elif end.status is TaskStatus.STALE:
                 self._planner.replan(job, self._policy.replans)
+            elif isinstance(action.need.work, FinishTask):
+                self._builds.last_step.on_task_end(job, end)
             elif isinstance(action.need.work, BuildTask | JudgeTask | TimeTask) or (
                 plan.loss_limit and plan.loss_limit.raced
             ):

@@ -66,10 +66,15 @@ def final_state_and_result(plan: Plan) -> tuple[JobState, CompileResult]:
         plan.notes += suggest_max_loss(plan, result)
     if result.chosen is not None:
         module = reports[result.chosen].module_digest
-        path = f"tenants/{plan.order.tenant}/modules/{module}/module.zip" if module else None
+        path = module_key(plan.order.tenant, module) if module else None
         candidates = _with_evaluation(plan, result.candidates, result.chosen)
         return JobState.DONE, result.model_copy(update={"module": path, "candidates": candidates})
     return JobState.QUARANTINED if plan.quarantined else _STATES[result.status], result
+
+
+def module_key(tenant: str, digest: str) -> str:
+    """Return where in the store `tenant` finds the module with this `digest`."""
+    return f"tenants/{tenant}/modules/{digest}/module.zip"
 
 
 def _with_evaluation(
@@ -214,10 +219,15 @@ class JobFinisher:
 
     def end_with_best_candidate(self, job: FarmJob) -> None:
         """End a job whose candidates are all finished."""
+        state, result = self.choose_result(job)
+        self.end_with_state(job, state, result.reasons, result)
+
+    def choose_result(self, job: FarmJob) -> tuple[JobState, CompileResult]:
+        """Return the final state and the result of a job whose candidates are all finished."""
         assert job.plan is not None  # noqa: S101 - for the type checker: it has candidates
         state, result = self._cached_final_result(job.mark, job.plan)
         job.plan.notes += skipped_compilers_note(job.plan, has_module=result.chosen is not None)
-        self.end_with_state(job, state, result.reasons, result)
+        return state, result
 
     def _cached_final_result(self, mark: bytes, plan: Plan) -> tuple[JobState, CompileResult]:
         """Return a job's final state and result, cached for jobs with the same order

@@ -17,9 +17,14 @@ from tinymlaas.contract.evaluation import Evaluation
 from tinymlaas.contract.jobs import Inspection, VariantEstimate
 from tinymlaas.contract.messages import CompileOrder, JobEnded, JobState
 from tinymlaas.contract.model import ModelSummary
-from tinymlaas.contract.pool_messages import CompressedForm, CompressionOutcome, TaskStanding
+from tinymlaas.contract.pool_messages import (
+    CompressedForm,
+    CompressionOutcome,
+    QuantiseTask,
+    TaskStanding,
+)
 from tinymlaas.contract.quantisation import QuantisationReport
-from tinymlaas.contract.report import CandidateReport, CandidateStatus
+from tinymlaas.contract.report import CandidateReport, CandidateStatus, CompileResult
 from tinymlaas.scheduler.effects import JobKey
 from tinymlaas.scheduler.quality import QualityChecks
 from tinymlaas.scheduler.race_rules import EarlyEndRules, tag_quantised
@@ -162,6 +167,15 @@ class LossProgress:
     outclassed: list[CompressedForm] = field(default_factory=list)
     last: CompressedForm | None = None
     variants: tuple[VariantFigures, ...] = ()
+    made_by: dict[str, QuantiseTask] = field(default_factory=dict)  # by the compressed model
+
+
+@dataclass(frozen=True, slots=True)
+class Finishing:
+    """A job's `result`, whose module waits for the task `need`; see `scheduler.finishing`."""
+
+    result: CompileResult
+    need: WorkItem
 
 
 @dataclass(slots=True, eq=False)
@@ -219,6 +233,7 @@ class Plan:
     loss_limit: LossProgress | None = None
     board_wait: BoardTimingProgress | None = None
     compared_samples: int | None = None
+    finishing: Finishing | None = None
 
     def pop_model_variants(self, device: DeviceProfile) -> list[Variant]:
         """Return the original and the quantised model to compile, and drop them from the plan.

@@ -51,6 +51,7 @@ from tinymlaas.contract.messages import (
     StatusAsked,
 )
 from tinymlaas.contract.model import ModelSummary
+from tinymlaas.contract.module_record import ModuleRecord
 from tinymlaas.contract.pins import Pin, PinList
 from tinymlaas.contract.pool_messages import (
     RollCalled,
@@ -126,6 +127,7 @@ SCHEMAS: dict[str, type[Model]] = {
     "keys-report": KeysReport,
     "model-summary": ModelSummary,
     "module-manifest": ModuleManifest,
+    "module-record": ModuleRecord,
     "outcome": Outcome,
     "compression-report": CompressionReport,
     "quantisation-report": QuantisationReport,

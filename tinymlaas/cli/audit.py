@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Annotated
 import typer
 
 from tinymlaas.cli.arguments import JsonOption, KeyOption, ModulePath
+from tinymlaas.cli.modules import GivenCalibration, GivenData, GivenStudent
 from tinymlaas.cli.output import Output
 from tinymlaas.cli.store import LocalOption, open_store
 from tinymlaas.contract.errors import StoreError, UsageError, one_line
@@ -32,10 +33,14 @@ def evidence(
     ] = False,
     key: KeyOption = None,
     as_json: JsonOption = False,
+    calibration: GivenCalibration = None,
+    data: GivenData = None,
+    student: GivenStudent = None,
 ) -> None:
     """Test and rebuild a module; put the results in one signed file."""
     from tinymlaas.client import modules
     from tinymlaas.client.audit import evidence as audit
+    from tinymlaas.client.module_tools.model_origin import GivenFiles
     from tinymlaas.client.outputs.delivery import check_file, write_file
     from tinymlaas.settings import from_environment
     from tinymlaas.settings.sandbox import require_job_runner
@@ -52,10 +57,11 @@ def evidence(
             raise UsageError(f"{module.name} is an evidence file: --verify checks it")
         checked = modules.verify(module, key)
         file = file or module.with_suffix(".evidence.zip")
-        check_file(file, keep=(module, model))
+        check_file(file, keep=(module, model, calibration, data, student))
+        given = GivenFiles(model, calibration, data, student)
         signer = UserSigner(from_environment())
         with output.progress() as progress:
-            found, content = audit.make_evidence(checked, module, model, signer, progress)
+            found, content = audit.make_evidence(checked, module, given, signer, progress)
         write_file(file, content)
         output.notices((*checked.remarks, *new_key_notice(signer.new_key_report)))
         headline = f"evidence    {file}"
@@ -73,8 +79,13 @@ def evidence(
 
 def affected(
     compiler: Annotated[
-        str, typer.Option(metavar="NAME", help="The compiler, such as native, tvm or cmsis-nn.")
-    ],
+        str,
+        typer.Option(
+            metavar="NAME",
+            show_default=False,
+            help="The compiler, such as native, tvm or cmsis-nn.",
+        ),
+    ] = "",
     version: Annotated[
         str,
         typer.Option(
@@ -92,12 +103,26 @@ def affected(
     ] = None,
     local: LocalOption = False,
     as_json: JsonOption = False,
+    source: Annotated[
+        Path | None,
+        typer.Option(
+            "--from",
+            metavar="FILE",
+            readable=False,
+            help="Only those made from this model or samples.",
+        ),
+    ] = None,
 ) -> None:
-    """List the stored modules that a faulty compiler has made."""
-    from tinymlaas.client.audit.affected import write_modules
+    """List the stored modules that a faulty compiler, model or data set has made."""
+    from tinymlaas.client.audit.affected import keep_made_from, list_digests_of, write_modules
 
     output = Output(as_json)
+    if not compiler and (source is None or version):
+        raise UsageError("give --compiler NAME, or --from FILE with a model or samples")
+    digests = None if source is None else list_digests_of(source)
     store, found = _search_stored_modules(local, compiler, version, build)
+    if digests is not None:
+        found = keep_made_from(found, digests)
     if directory is not None:
         write_modules(store, found.modules, directory)
     if as_json:
@@ -108,7 +133,7 @@ def affected(
         output.line(
             f"affected: {len(found.modules):,} of {found.searched:,} modules in {found.store}"
         )
-        if found.compilers and not found.modules:
+        if compiler and found.compilers and not found.modules:
             output.notices(
                 (one_line(f"the stored modules were made by {', '.join(found.compilers)}"),)
             )

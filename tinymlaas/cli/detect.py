@@ -48,6 +48,10 @@ def detect(
     model: Annotated[
         Path | None, typer.Option(readable=False, help="For -o, if your store lacks the model.")
     ] = None,
+    calibration: Annotated[
+        Path | None,
+        typer.Option(readable=False, help="With --model: the samples that quantised it."),
+    ] = None,
     plot: Annotated[
         Path | None,
         typer.Option(metavar="FILE.png", readable=False, help="Draw the figures by threshold."),
@@ -127,6 +131,7 @@ def detect(
             columns=options.checked(flag).columns,
             output=output,
             model=model,
+            calibration=calibration,
             key=key,
             progress=progress,
         )

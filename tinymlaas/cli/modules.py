@@ -493,6 +493,17 @@ def harness(
     output.line(f"see {folder / 'README.md'} for the next steps")
 
 
+GivenCalibration = Annotated[
+    Path | None, typer.Option(readable=False, help="The samples, to quantise or compress again.")
+]
+GivenData = Annotated[
+    Path | None, typer.Option(readable=False, help="With --calibration: the job's --data.")
+]
+GivenStudent = Annotated[
+    Path | None, typer.Option(readable=False, help="With --calibration: the job's --student.")
+]
+
+
 def rebuild(
     module: ModulePath,
     model: Annotated[
@@ -502,25 +513,26 @@ def rebuild(
     key: KeyOption = None,
     builder: BuilderOption = None,
     as_json: JsonOption = False,
-    calibration: Annotated[
-        Path | None,
-        typer.Option(readable=False, help="The samples, if the compiler has quantised for itself."),
-    ] = None,
+    calibration: GivenCalibration = None,
+    data: GivenData = None,
+    student: GivenStudent = None,
 ) -> None:
     """Compile a module again from its provenance, and compare.
 
     It prints that the module is identical, or what differs.
     """
-    from tinymlaas.client import modules, orders
+    from tinymlaas.client import modules
     from tinymlaas.client.module_tools import module_rebuild
+    from tinymlaas.client.module_tools.model_origin import GivenFiles
 
     output = Output(as_json)
     checked = modules.verify(
         module, demands=modules.SignaturePolicy(key, builders=tuple(builder or ()))
     )
-    samples = orders.open_calibration(calibration) if calibration else None
+    given = GivenFiles(model, calibration, data, student)
     with output.progress() as progress:
-        report = module_rebuild.rebuild(checked.archive, checked.asked, model, progress, samples)
+        report = module_rebuild.rebuild(checked.archive, checked.asked, given, progress)
+    output.notices(module_rebuild.describe_skipped_steps(report))
     if as_json:
         output.json(report)
     elif report.identical:

@@ -22,9 +22,8 @@ from tinymlaas.client.inputs.model_files import ModelFile
 from tinymlaas.client.jobs import module_download
 from tinymlaas.client.keywords import Keywords
 from tinymlaas.client.orders import Source, load_job_model, takes_options
-from tinymlaas.client.outputs.board_file import write_board_file
-from tinymlaas.client.outputs.column_record import write_column_record
 from tinymlaas.client.outputs.delivery import check_directory
+from tinymlaas.client.outputs.side_files import find_headings
 from tinymlaas.client.outputs.written_modules import OutputGuard
 from tinymlaas.client.progress.automatic import open_progress
 from tinymlaas.client.python_interface import python_interface, warn, with_cli_flags
@@ -44,6 +43,7 @@ from tinymlaas.contract.report import (
     name_of,
 )
 from tinymlaas.models.user_files.excerpts import UserFile
+from tinymlaas.module.record import has_record
 from tinymlaas.settings import Settings, api_url, from_environment
 from tinymlaas.settings.sandbox import has_job_runner, is_disabled, require_job_runner
 from tinymlaas.system import sandbox_choice
@@ -235,9 +235,11 @@ def _compile_for_board(
     path, remarks = None, tuple[str, ...]()
     if status.status is JobState.DONE:
         module = farm.module(status, farm.trust(), order)
+        if not has_record(module.verified.archive):
+            facts = module.facts.model_copy(update={"headings": find_headings(options)})
+            module = replace(module, facts=facts)
         written = module_download.write(module, status, directory / module.filename, plan.output)
         path, remarks = written[0].module, written[1]
-        plan.write_records(path)
     if status.log is not None:
         remarks += (f"a build has failed; its log is {farm.url}/v1/jobs/{job.id}/log",)
     return plan.make_outcome(status, path, (*farm.remarks, *remarks), order, job.id)
@@ -276,8 +278,6 @@ def compile_here(
         status = job.result()
         order = client.order(job.id)
         path = job.fetch(directory).module if status.status is JobState.DONE else None
-    if path is not None:
-        plan.write_records(path)
     return plan.make_outcome(status, path, client.remarks, order)
 
 
@@ -326,10 +326,6 @@ class _CompileSteps:
             replace(options, board=device.name) if shipped else replace(options, device=device)
         )
         self.model = load_job_model(model, options)
-
-    def write_records(self, module: str) -> None:
-        write_board_file(Path(module), self._board)
-        write_column_record(Path(module), self.options)
 
     def make_outcome(
         self,

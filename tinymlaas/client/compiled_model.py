@@ -9,9 +9,7 @@ from typing import TYPE_CHECKING, Any, Protocol, runtime_checkable
 
 from pydantic import PrivateAttr
 
-from tinymlaas.client.outputs.column_record import read_column_record
 from tinymlaas.client.outputs.delivery import check_report_path, write_file
-from tinymlaas.client.outputs.task_record import read_task_record
 from tinymlaas.client.python_interface import python_interface, warn
 from tinymlaas.contract.device import DeviceProfile
 from tinymlaas.contract.errors import UsageError
@@ -21,6 +19,7 @@ from tinymlaas.contract.messages import CompileOrder, JobState
 from tinymlaas.contract.report import CandidateReport, CompileResult, ResultStatus
 from tinymlaas.contract.text import path_text
 from tinymlaas.module.archive import Archive, read_archive
+from tinymlaas.module.record import read_record
 from tinymlaas.signing.provenance import envelope_name
 from tinymlaas.system.sandbox_choice import get_choice, takes_choice, use_sandbox
 from tinymlaas.targets.speed import with_estimated_time
@@ -358,15 +357,15 @@ def _hold_module(
 ) -> CompiledModel:
     assert result.module is not None and result.chosen is not None  # noqa: S101, PT018 - the caller has asked
     path = Path(result.module)
-    task = read_task_record(archive, path)
+    record = read_record(archive, path)
     content = _Content(
         archive=archive,
         board=board,
         folder=path.parent.absolute(),
-        headings=read_column_record(archive, path),
+        headings=record.headings,
         layer_names=job.layer_names if job else {},
         sandbox=get_choice(),
-        task=task.task if task else None,
+        task=record.task.task if record.task else None,
         has_job=job is not None,
     )
     report = ModuleReport._of_job(result.candidates[result.chosen], job, path.absolute(), archive)

@@ -12,7 +12,6 @@ from pathlib import Path
 
 from pydantic import ValidationError
 
-from tinymlaas.client.outputs.column_record import read_column_record
 from tinymlaas.client.outputs.delivery import check_directory
 from tinymlaas.client.python_interface import python_interface
 from tinymlaas.client.running.batches import BatchRunner, RunOutcome
@@ -24,7 +23,6 @@ from tinymlaas.contract.evaluation import Evaluation, MetricName
 from tinymlaas.contract.export_check import ExportCheck
 from tinymlaas.contract.manifest import Verification
 from tinymlaas.contract.options import Options, Samples
-from tinymlaas.contract.own_arithmetic import read_own_arithmetic
 from tinymlaas.contract.progress import Progress, Silent
 from tinymlaas.contract.report import CandidateReport, FileRun, RunReport
 from tinymlaas.contract.stream import Detector
@@ -36,11 +34,13 @@ from tinymlaas.evaluate.text import headline
 from tinymlaas.models.arrays import Array
 from tinymlaas.models.samples import ModelTensors
 from tinymlaas.models.samples.labels import class_warning, predictions
-from tinymlaas.models.samples.python_objects import pack_samples
+from tinymlaas.models.samples.logs import describe_use_by_position
+from tinymlaas.models.samples.python_objects import list_lost_headings, pack_samples
 from tinymlaas.module.archive import Archive
 from tinymlaas.module.archive_layout import write_to_new_folder
 from tinymlaas.module.figures import report_module
 from tinymlaas.module.image_layers import read_cycle_counts
+from tinymlaas.module.record import read_record
 from tinymlaas.module.stored_zip import MAX_ARCHIVE_BYTES
 from tinymlaas.settings import Settings, from_environment
 from tinymlaas.settings.sandbox import configure_sandbox, is_disabled
@@ -97,8 +97,7 @@ class CheckedModule:
     @property
     def export(self) -> ExportCheck | None:
         """How the model was compared with its framework; None if the module does not record it."""
-        coverage = _read_coverage(self.archive)
-        return coverage.export if coverage else None
+        return read_record(self.archive).export
 
     def report(self) -> CandidateReport:
         """Return the module's sizes, work and errors, as its build has reported them."""
@@ -107,7 +106,7 @@ class CheckedModule:
             archive.manifest,
             read_cycle_counts(archive),
             _read_coverage(archive),
-            read_own_arithmetic(archive.members),
+            read_record(archive).own_arithmetic,
         )
         return report.model_copy(update={"module_digest": archive.digest})
 
@@ -420,8 +419,8 @@ def run_samples(
     archive = checked.archive
     prepare_to_run(on_board=on_board is not None, with_original=original is not None)
     ends = archive_run.get_io_tensors(archive, quantised=quantised)
-    known = read_column_record(archive, Path(path))
-    ends = ends.with_columns(Options(columns=columns).checked()["columns"], known)
+    record = read_record(archive, Path(path))
+    ends = ends.with_columns(Options(columns=columns).checked()["columns"], record.headings)
     manifest = archive.manifest
     if detector is not None:
         detection.check_module(detector, manifest, ends.classes)
@@ -446,10 +445,16 @@ def run_samples(
     loaded, ran, expected, hits = outcome.loaded, outcome.ran, outcome.expected, None
     judged, read = pick_peaks(manifest, ends, loaded, ran.outputs)
     remarks = list[str | None](read)
+    remarks += describe_use_by_position(list_lost_headings(data), ends.column_order)
     evaluation = right = None
     if loaded.labels is not None or loaded.truth is not None or expected is not None or stated:
         evaluation = evaluate_outputs(
-            manifest, ends, loaded, ran.outputs, original=expected, meanings=stated
+            manifest,
+            ends,
+            loaded,
+            ran.outputs,
+            original=expected,
+            meanings=stated or record.meanings,
         )
         right = get_accuracy_metric(evaluation)
         remarks += _evaluation_warnings(evaluation)

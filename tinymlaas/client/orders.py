@@ -6,7 +6,7 @@ import functools
 import inspect
 import re
 import warnings
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from dataclasses import replace
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
@@ -33,6 +33,7 @@ from tinymlaas.contract.names import module_name, to_identifier
 from tinymlaas.contract.objective import Objective
 from tinymlaas.contract.options import OPTIONS, Options, Samples
 from tinymlaas.contract.patterns import BOARD
+from tinymlaas.contract.prepared import MAX_HEADINGS_BYTES, Prepared
 from tinymlaas.contract.race import Race
 from tinymlaas.contract.wire import format_error
 from tinymlaas.models.conversion import UserSamples
@@ -211,6 +212,7 @@ def _build_order(
         "name": to_identifier(options.name) if options.name else module_name(Path(model.name).stem),
         "model": payload(model, _safe_name(model.name, "model")),
     }
+    facts["prepared"] = _describe_preparation(model, options)
     if isinstance(model, ModelFile) and model.meanings and samples and not options.meanings:
         facts["meanings"] = dict(model.meanings)
     if options.features is not None:
@@ -239,6 +241,19 @@ def _build_order(
         return CompileOrder.model_validate(facts | _race_order_fields(options))
     except ValidationError as error:
         raise UsageError(format_error(error)) from None
+
+
+def _describe_preparation(model: UserFile, options: Options) -> Prepared | None:
+    """Return what the job's files no longer say of those that the user gave."""
+    first = options.data if options.calibration is None else options.calibration
+    if first is None or isinstance(first, str | Path | UserFile) or options.columns:
+        return model.prepared
+    from tinymlaas.models.samples.python_objects import list_lost_headings
+
+    headings = list_lost_headings(first)
+    if len(headings) < 2 or names_json_bytes(headings) > MAX_HEADINGS_BYTES:
+        return model.prepared
+    return (model.prepared or Prepared()).model_copy(update={"headings": headings})
 
 
 def _check_option_combination(options: Options) -> None:
@@ -334,13 +349,22 @@ def _pack_samples_for_farm(
     return file
 
 
-def open_calibration(path: Path) -> UserFile:
-    """Return calibration samples as a job on this machine reads them.
+def read_samples_each_way(
+    path: Path, classes: Sequence[str], *, is_data: bool
+) -> Iterator[UserFile]:
+    """Yield the samples at `path` in each way in which a job may have packed them.
+
+    What is packed of a folder depends on the job's options and on its `classes`.
 
     Raises:
         UsageError: they cannot be read.
     """
-    return _samples_for_local_job(path, "calibration file", False, False, Options())
+    from tinymlaas.models.samples.zipped_folders import is_folder_or_zipped
+
+    what = _DATA if is_data else "calibration file"
+    ways = [(whole, named) for named in {(), tuple(classes)} for whole in {is_data, True}]
+    for whole, named in sorted(ways)[: None if is_folder_or_zipped(path) else 1]:
+        yield _samples_for_local_job(path, what, whole, False, Options(classes=named or None))
 
 
 def _samples_for_local_job(

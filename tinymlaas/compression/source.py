@@ -33,6 +33,7 @@ from tinymlaas.models.samples.network_inputs import (
     real_values,
 )
 from tinymlaas.models.summary import InspectedModel, inspect
+from tinymlaas.models.tflite.signatures import read_signature_names
 from tinymlaas.models.user_files.excerpts import Excerpt, ExcerptReader
 from tinymlaas.quantise import deviation, libraries
 from tinymlaas.quantise.from_onnx import OnnxModel
@@ -234,6 +235,7 @@ class _DequantisedModel:
             tuple(map(_float_spec, side)) for side in (summary.inputs, summary.outputs)
         )
         classes, names = class_names.read_embedded(data), user_names.read_embedded(data)
+        names = names or read_signature_names(data, summary)
         self.boundary = ModelInterface(inputs, outputs, (), classes, find_mark(data), None, names)
 
     def run(self, inputs: Sequence[Array]) -> list[Array]:

@@ -15,7 +15,6 @@ from tinymlaas.contract.tensors import DType, TensorSpec
 if TYPE_CHECKING:
     from tinymlaas.contract.model import ModelSummary
 
-THRESHOLD_PATH = "verify/anomaly.json"
 ENOUGH_SAMPLES = 300
 """With fewer, a threshold that 1% of them exceed may well give more than 3% of false alarms."""
 MAX_ANOMALY_SCORE = 3.4e38

@@ -65,6 +65,10 @@ class Code(Enum):
     # Notes on a model
     COMPUTED_IN_FLOAT32 = "the model uses {types}: the module takes, computes and returns float32"
     EXPORTERS_NAMES = "options take the exporter's names, and the header has yours too: {names}"
+    READ_BY_POSITION = (
+        "the module does not know these headings, so the columns were read by position: "
+        "{columns}; if the model takes another order, reorder them or give --columns"
+    )
     KEEPS_STATE = (
         "the module keeps the model's state ({names}) from one call to the next: call NAME_reset() "
         "between unrelated samples"

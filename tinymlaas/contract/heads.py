@@ -13,8 +13,6 @@ if TYPE_CHECKING:
     from tinymlaas.contract.model import ModelSummary
     from tinymlaas.contract.tensors import TensorSpec
 
-LOGIT_PATH = "verify/logit"
-"""An empty file in the archive of a module whose header splits its two classes at 0."""
 _SIGMOIDS = frozenset(("Sigmoid", "HardSigmoid", "LOGISTIC"))
 _SQUASHING = _SIGMOIDS | {"Softmax", "SOFTMAX"}
 _SIGNED = frozenset(

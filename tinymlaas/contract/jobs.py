@@ -26,7 +26,8 @@ class Inspection(CodedModel):
     assumed, and what that costs. `signature` is the requested one. The weights of a `packable`
     model take so few values that a module is smaller if it holds them packed. A `binary`
     model names two classes itself, and has one score for both. A `converted` one was given as a
-    model of Keras or TensorFlow.
+    model of Keras or TensorFlow. `signature_names` are those of inputs and outputs in a TFLite
+    signature, by the tensors' own.
     """
 
     source_digest: Sha256
@@ -37,6 +38,7 @@ class Inspection(CodedModel):
     packable: bool | None = omittable(None)
     binary: bool | None = omittable(None)
     converted: bool | None = omittable(None)
+    signature_names: dict[str, str] = omittable({})
 
     def with_features(
         self, features: GivenFeatures | None, target: CapabilityClass | None = None
@@ -127,6 +129,7 @@ class CandidateJob(Model):
     detector: HeaderDetector | None = omittable(None)
     logit: bool = omittable(False)
     calibration: Sha256 | None = omittable(None)
+    signature_names: dict[str, str] = omittable({})
 
 
 def compressed_action_digest(action_digest: str, original: str) -> str:

@@ -46,6 +46,7 @@ from tinymlaas.contract.patterns import (
     OPTION_VALUE,
     TENANT,
 )
+from tinymlaas.contract.prepared import Prepared
 from tinymlaas.contract.quantisation import NEWER_IN_QUANTISATION, Activations
 from tinymlaas.contract.race import Race
 from tinymlaas.contract.report import CandidateReport, CandidateStatus, CompileResult, Objective
@@ -217,7 +218,11 @@ class ExtendedEvent(Event):
         return self.model_copy(update={"data": data, "additions": None})
 
 
-_NEWER_IN_ORDER: Fields = {"device": {"timing": True, "flash": True}, "labels": True}
+_NEWER_IN_ORDER: Fields = {
+    "device": {"timing": True, "flash": True},
+    "labels": True,
+    "prepared": True,
+}
 _NEWER_LIMITS = dict.fromkeys(("loss", "metrics", "accept_loss", "seconds"), True)
 # Older schedulers have to refuse these in a request, but older clients must read the answers.
 _NEWER_IN_ANSWERED_ORDER: Fields = {
@@ -231,7 +236,7 @@ _NEWER_IN_REPORT = dict.fromkeys(
         *("cycles", "milliseconds", "microjoules", "cycle_level", "coverage", "reason_code"),
         *("chip", "own_memory", "emulated", "mixed", "shortfalls", "doubts", "evaluation"),
         *("anomaly_threshold", "on_board", "codes", "own_arithmetic"),
-        "worst_case",
+        *("worst_case", "built_digest", "finish_digest"),
     ),
     True,
 )
@@ -331,6 +336,7 @@ class CompileOrder(OrderOptions):
       schedulers refuse it.
     - `student` is a smaller model that is trained in the model's place. It and `fastest` need a
       limit on the loss. Older schedulers refuse both.
+    - `prepared` has facts about the files for the module's record. Older schedulers ignore it.
     """
 
     tenant: TenantName
@@ -365,6 +371,7 @@ class CompileOrder(OrderOptions):
     detector: HeaderDetector | None = omittable(None)
     measure: bool = omittable(False)
     student: Payload | None = omittable(None)
+    prepared: Prepared | None = omittable(None)
 
     @model_validator(mode="after")
     def _check_consistency(self) -> CompileOrder:
@@ -491,12 +498,12 @@ class CompileOrder(OrderOptions):
     def mark(self) -> str:
         """Return a 32-digit fingerprint that is the same for all orders of the same work.
 
-        The reply queue, the deadline, and how files are sent make no difference. Nor do `labels`
-        and the device's `timing` and `flash`, which an older scheduler never sees.
+        The reply queue, the deadline, and how files are sent make no difference. Nor do `labels`,
+        `prepared` and the device's `timing` and `flash`, which an older scheduler never sees.
         """
         device = self.device and self.device.model_copy(update={"timing": None, "flash": None})
         order = self.by_reference().model_copy(update={"device": device})
-        return sha256(order.asked("reply", "deadline", "labels"))[:32]
+        return sha256(order.asked("reply", "deadline", "labels", "prepared"))[:32]
 
     def asked(self, *but: str) -> bytes:
         """Serialise the compile order as JSON, without default values or the fields in `but`."""

@@ -543,7 +543,7 @@ class Options:
     )
     meanings: Mapping[str, str] | Sequence[str] | str | None = _option(
         None, "What an output is, such as logits or values; default: inferred. Repeatable.",
-        MEANINGS, MODEL, _parse_output_meanings, alias="meaning", affects="choice",
+        MEANINGS, MODEL, _parse_output_meanings, alias="meaning", affects="build",
         label="Output meaning",
     )
     limits: Mapping[str, float | str] | Sequence[str] | str | None = _option(

@@ -2,17 +2,10 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
-
-from pydantic import ValidationError
-
 from tinymlaas.contract.base import Model, omittable
 from tinymlaas.contract.compression import Loss
 from tinymlaas.contract.digest import Sha256
-from tinymlaas.contract.errors import VerificationError
-from tinymlaas.contract.wire import parse_stored
 
-OWN_ARITHMETIC_PATH = "verify/own_arithmetic.json"
 EVALUATED = "evaluated"
 """The verdict on such a module if its loss was measured on the user's samples."""
 UNDECIDED = "undecided"
@@ -36,17 +29,3 @@ class OwnArithmetic(Model):
     def verdict(self) -> str:
         """`EVALUATED` or `UNDECIDED`."""
         return UNDECIDED if self.loss is None else EVALUATED
-
-
-def read_own_arithmetic(members: Mapping[str, bytes]) -> OwnArithmetic | None:
-    """Return the mark in a module's archive; None if the module has the format's arithmetic.
-
-    Raises:
-        VerificationError: the mark is damaged.
-    """
-    if OWN_ARITHMETIC_PATH not in members:
-        return None
-    try:
-        return parse_stored(members[OWN_ARITHMETIC_PATH], OwnArithmetic)
-    except ValidationError:
-        raise VerificationError(f"the module's {OWN_ARITHMETIC_PATH} is damaged") from None

@@ -23,6 +23,7 @@ from tinymlaas.contract.faults import Fault
 from tinymlaas.contract.features import GivenFeatures
 from tinymlaas.contract.jobs import CandidateJob, Inspection, Outcome
 from tinymlaas.contract.messages import Event, ExtendedEvent, Shape, TensorName, Traceparent
+from tinymlaas.contract.module_record import JobFacts
 from tinymlaas.contract.patterns import POOL
 from tinymlaas.contract.quantisation import NEWER_IN_QUANTISATION, Activations, QuantisationOutcome
 from tinymlaas.contract.sensor import Sensor
@@ -190,8 +191,20 @@ class TimeTask(Model):
     modules: tuple[Sha256, ...]
 
 
+class FinishTask(Model):
+    """A worker task that adds a job's `facts` to the record of the `module` that `job` has built.
+
+    It compiles nothing. Its outcome names the new archive, which the pool has signed.
+    """
+
+    kind: Literal["finish"] = "finish"
+    job: CandidateJob
+    module: Sha256
+    facts: JobFacts
+
+
 Work = Annotated[
-    InspectTask | QuantiseTask | BuildTask | JudgeTask | TimeTask | MeasureTask,
+    InspectTask | QuantiseTask | BuildTask | JudgeTask | TimeTask | MeasureTask | FinishTask,
     Field(discriminator="kind"),
 ]
 
@@ -223,7 +236,9 @@ class TaskSent(ExtendedEvent):
         "work": {
             **dict.fromkeys(("classes", "comparing", "compressing", "measuring"), True),
             **dict.fromkeys(("criteria", "data", "sensor", "compare_on"), True),
-            "job": {"compressed_from": True, "sensor": True, "logit": True, "calibration": True},
+            "job": dict.fromkeys(
+                ("compressed_from", "sensor", "logit", "calibration", "signature_names"), True
+            ),
         }
     }
     type: Literal["tinymlaas.pool.task.v1"] = "tinymlaas.pool.task.v1"
@@ -313,6 +328,7 @@ class TaskEnded(ExtendedEvent):
                 **dict.fromkeys(("work", "coverage", "reason_code", "chip", "own_memory"), True),
                 **dict.fromkeys(("emulated", "anomaly_threshold", "codes", "own_arithmetic"), True),
                 "sample_work": True,
+                "built_digest": True,
             }
         },
         "check": True,
@@ -322,7 +338,9 @@ class TaskEnded(ExtendedEvent):
         "quantisation": {"report": NEWER_IN_QUANTISATION},
         "compression": True,
         "loss": True,
-        "inspection": {"packable": True, "binary": True, "converted": True, "codes": True},
+        "inspection": dict.fromkeys(
+            ("packable", "binary", "converted", "codes", "signature_names"), True
+        ),
         "codes": True,
         "waits_for": True,
         "fault": True,

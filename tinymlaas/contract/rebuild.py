@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from tinymlaas.contract.base import Model
+from tinymlaas.contract.base import Model, omittable
 
 
 class Difference(Model):
@@ -14,9 +14,15 @@ class Difference(Model):
 
 
 class RebuildReport(Model):
-    """The output of `tinymlaas rebuild --json`; `before` and `now` are the archives' SHA-256."""
+    """The output of `tinymlaas rebuild --json`; `before` and `now` are the archives' SHA-256.
+
+    `repeated` has the job's steps that were done again before the build, such as ``quantised``.
+    `not_repeated` has those whose result was taken as it is.
+    """
 
     identical: bool
     before: str
     now: str
     differences: tuple[Difference, ...] = ()
+    repeated: tuple[str, ...] = omittable(())
+    not_repeated: tuple[str, ...] = omittable(())

@@ -97,6 +97,9 @@ class CandidateReport(CodedModel):
     `reason_code` is the kind of its `reasons`. It is left out if they have none, and by older
     versions.
 
+    `built_digest` is the SHA-256 of the archive as it was built. The winner's `module_digest`
+    differs from it if the job has added facts to its record, in the action `finish_digest`.
+
     `coverage` says on how many inputs the errors were measured, and whether that check is weak.
     `chip` is set for a vendor's accelerator or core, and says who has run the module.
     `own_memory` is set if weights and tensors lie in that chip, also if they do not fit there.
@@ -139,6 +142,8 @@ class CandidateReport(CodedModel):
     reason_code: ReasonCode | None = omittable(None)
     action_digest: str | None = None
     module_digest: str | None = None
+    built_digest: str | None = omittable(None)
+    finish_digest: str | None = omittable(None)
     cached: bool = False
     sandbox: str | None = None
     flash_bytes: int | None = None

@@ -2,22 +2,19 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 from typing import Annotated, Literal
 
-from pydantic import Field, ValidationError
+from pydantic import Field
 
 from tinymlaas.contract.base import WHOLE, Model, omittable
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.features import AnyFrontEnd, GivenFeatures
 from tinymlaas.contract.tensors import DType, TensorSpec
-from tinymlaas.contract.wire import parse_stored
 
 MAX_STATES = 100
 MAX_SMOOTHED = 32  # hops, unless firmware says otherwise
 MAX_IGNORED = 32  # the C detector takes the ignored classes as a 32-bit mask
-DETECTOR_PATH = "verify/detector.json"
-"""Where a module stores its `HeaderDetector`. Older versions would refuse it in the manifest."""
 _MAX_SCORES = 1024
 
 Hop = Annotated[int, Field(ge=1, le=2**31 - 1)]
@@ -184,20 +181,6 @@ class HeaderDetector(Detector):
     smooth: Annotated[int, Field(ge=1, le=1024), WHOLE] = 1
     pause: Annotated[int, Field(ge=0, le=2**31 - 1), WHOLE] = 0
     ignore: Annotated[tuple[_Name, ...], Field(max_length=MAX_IGNORED)] = ()
-
-
-def read_module_detector(members: Mapping[str, bytes]) -> HeaderDetector | None:
-    """Return the detector settings stored in a module's files; None if it has none.
-
-    Raises:
-        UsageError: the file is damaged.
-    """
-    if DETECTOR_PATH not in members:
-        return None
-    try:
-        return parse_stored(members[DETECTOR_PATH], HeaderDetector)
-    except ValidationError:
-        raise UsageError(f"the module's {DETECTOR_PATH} is damaged") from None
 
 
 class Hit(Model):

@@ -19,6 +19,7 @@ from tinymlaas.contract.messages import JobEnded, JobState
 from tinymlaas.contract.pool_messages import (
     MAX_LINKS,
     BuildTask,
+    FinishTask,
     JudgeTask,
     TaskEnd,
     TaskStatus,
@@ -219,6 +220,8 @@ class JobLoggerAndTracer:
             facts |= {spans.COMPILER: build.compiler, spans.CANDIDATE: called}
         elif isinstance(need.work, JudgeTask | TimeTask | MeasureTask):
             name = "judge"
+        elif isinstance(need.work, FinishTask):
+            name = "finish"
         facts |= {spans.ACTION: need.action, spans.POOL: need.pool}
         return self._tracing.begin(name, parent=known.request, facts=facts | _span_attributes(job))
 

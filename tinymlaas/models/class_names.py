@@ -1,26 +1,24 @@
 """Keeps the names of a classifier's classes, which its numeric outputs do not show.
 
 They travel as a mark in the text of the model's file, so also through quantisation, and reach the
-module's archive as a JSON list. Labels may then be given by name.
+module's record. Labels may then be given by name.
 """
 
 from __future__ import annotations
 
 import json
 import re
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Collection, Sequence
 from itertools import count
 
 from tinymlaas.contract.classes import MAX_CLASSES
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.tensors import TensorSpec
 
-CLASSES_PATH = "verify/classes.json"
 PLACE = "_class_place"
 """The name suffix of a model output that holds an index into the list of class names."""
 JSON_STRING = rb'"(?:[ !#-\[\]-~]|\\["\\bfnrt]|\\u[0-9a-f]{4})*+"'
 """The pattern of a string as `json.dumps` writes it."""
-_OWN_PATH = "verify/own_classes.json"
 _MARK, _OWN_MARK = "classes by tinymlaas: ", " in place of: "
 _LIST = rb"(\[%b(?:, %b)*+\])" % (JSON_STRING, JSON_STRING)
 _MARKED = re.compile(rb"%b%b(?:%b%b)?" % (_MARK.encode(), _LIST, _OWN_MARK.encode(), _LIST))
@@ -42,7 +40,7 @@ class UserClassNames(tuple[str, ...]):
 
 def encode_names(names: Sequence[str]) -> str:
     """Return the text that embeds class `names` in a model file; empty if there are none."""
-    lists = ((_MARK, names), (_OWN_MARK, _find_own_names(names)))
+    lists = ((_MARK, names), (_OWN_MARK, find_own_names(names)))
     return "".join(mark + json.dumps(list(each)) for mark, each in lists if each)
 
 
@@ -84,7 +82,7 @@ def find_label_numbers(names: Sequence[str], outputs: Sequence[TensorSpec]) -> t
 
     A classifier for the classes 3, 5 and 7 gives these, whatever the user calls them.
     """
-    own = _find_own_names(names) or names
+    own = find_own_names(names) or names
     if len(own) != len(names) or not are_output_numbers(own, outputs):
         return ()
     numbers = tuple(map(int, own))
@@ -116,18 +114,6 @@ def display_names(
     return {number: named[number] for number in classes}
 
 
-def archive_files(names: Sequence[str]) -> dict[str, bytes]:
-    """Return the JSON files of class names for a module's archive; nothing without `names`."""
-    lists = {CLASSES_PATH: names, _OWN_PATH: _find_own_names(names)}
-    return {path: json.dumps(list(each)).encode() for path, each in lists.items() if each}
-
-
-def read_from_archive(files: Mapping[str, bytes]) -> tuple[str, ...]:
-    """Return the class names stored among the `files` of a module's archive."""
-    marks = ((_MARK, CLASSES_PATH), (_OWN_MARK, _OWN_PATH))
-    return read_embedded(b"".join(mark.encode() + files.get(path, b"") for mark, path in marks))
-
-
-def _find_own_names(names: Sequence[str]) -> tuple[str, ...]:
+def find_own_names(names: Sequence[str]) -> tuple[str, ...]:
     """Return the model's own names for its classes, if the user's `names` have replaced them."""
     return names.own if isinstance(names, UserClassNames) and names.own != tuple(names) else ()

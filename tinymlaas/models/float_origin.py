@@ -1,7 +1,7 @@
 """Marks integer models that were quantised here from a float model.
 
-The mark is in the TFLite file's description, and in the module's bill of materials. The users of
-such a module expect samples in the float model's numbers.
+The mark is in the TFLite file's description, from where it reaches the module's record. The users
+of such a module expect samples in the float model's numbers.
 """
 
 from __future__ import annotations

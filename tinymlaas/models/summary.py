@@ -24,7 +24,8 @@ _STATE = (
 class InspectedModel:
     """A checked model. `model` has static shapes and is passed to compilers; `summary.digest` is
     its SHA-256. `notes` tell the user about this particular file. The weights of a
-    `packable` one take few values.
+    `packable` one take few values. `signature_names` are those of its inputs and outputs in a
+    TFLite signature, by the tensors' own.
     """
 
     format: ModelFormat
@@ -32,6 +33,7 @@ class InspectedModel:
     summary: ModelSummary
     notes: tuple[str, ...] = ()
     packable: bool = False
+    signature_names: tuple[tuple[str, str], ...] = ()
 
 
 def inspect(
@@ -66,7 +68,16 @@ def inspect(
 
     integers = any(use.dtype is not DType.FLOAT32 for use in summary.operators)
     few = integers and is_worth_packing(model, format)
-    return InspectedModel(format, model, summary, (*left, *notes, *float_io_notes(summary)), few)
+    notes = (*left, *notes, *float_io_notes(summary))
+    return InspectedModel(format, model, summary, notes, few, _signature_names(chosen, summary))
+
+
+def _signature_names(data: bytes, summary: ModelSummary) -> tuple[tuple[str, str], ...]:
+    if summary.format is ModelFormat.ONNX:
+        return ()
+    from tinymlaas.models.tflite.signatures import read_signature_names
+
+    return tuple(read_signature_names(data, summary).items())
 
 
 def import_model_readers() -> None:
@@ -83,6 +94,7 @@ def import_model_readers() -> None:
     import tinymlaas.models.onnx.shapes
     import tinymlaas.models.onnx.summary
     import tinymlaas.models.tflite.shapes
+    import tinymlaas.models.tflite.signatures
     import tinymlaas.models.tflite.summary
     import tinymlaas.models.weight_entropy  # noqa: F401
 

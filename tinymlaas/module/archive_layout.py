@@ -3,6 +3,7 @@
 The archive's layout is the same for all compilers:
 
     manifest.json         what it is, with the digest of every other file
+    record.json           what it means and where it came from (`module.record`)
     include/<name>.h      the C interface
     src/...               sources, as far as the compiler gives any
     sources.json          how they are built, unless they are plain C (`module.source_list`)
@@ -10,11 +11,10 @@ The archive's layout is the same for all compilers:
     lib/<abi>/…           the same for firmware of the other float ABI, where that matters
     verify/...            golden inputs and outputs (`module.golden_vectors`)
     verify/model.tflite   the model that it equals, if the job made that by compressing another
-    verify/original.txt   then also the SHA-256 of that other model
     verify/lib<name>.a    in place of lib/, if the module is source: for the core that checks it
     verify/coverage.json  how thoroughly it was verified (`contract.coverage`)
-    verify/scales.json    scales that only an ONNX model's operators state (`module.graph_scales`)
     verify/work.json      cycles and reads of flash, by layer (`contract.timing`)
+    verify/classes.json … parts of the record, for earlier versions (`module.former_places`)
     sbom.cdx.json         what it was built from and with (`module.sbom`)
     NOTICE.txt            whose code and constants it may contain, under which licences
 """
@@ -27,6 +27,7 @@ from pathlib import Path
 from tinymlaas.contract.device import Core
 from tinymlaas.contract.errors import Failure
 from tinymlaas.contract.manifest import ModuleManifest
+from tinymlaas.contract.module_record import RECORD_PATH
 from tinymlaas.module.archive import write_archive
 from tinymlaas.module.notice import NOTICE_PATH
 from tinymlaas.module.sbom import SBOM_PATH
@@ -35,7 +36,6 @@ from tinymlaas.targets.cores import record_of
 
 FOLDERS = ("include", "lib", "src", "verify")
 MODEL_PATH = "verify/model.tflite"
-ORIGINAL_PATH = "verify/original.txt"
 
 
 def header_path(name: str) -> str:
@@ -71,7 +71,7 @@ def pack(manifest: ModuleManifest, members: Mapping[str, bytes]) -> bytes:
     """
     for path in sorted(members):
         in_folder = "/" in path and path.partition("/")[0] in FOLDERS
-        if not in_folder and path not in (SBOM_PATH, NOTICE_PATH, SOURCE_LIST_PATH):
+        if not in_folder and path not in (RECORD_PATH, SBOM_PATH, NOTICE_PATH, SOURCE_LIST_PATH):
             raise Failure(
                 f"cannot pack {path!a}: it lies in none of {', '.join(FOLDERS)}, "
                 "the folders of a module archive"

@@ -87,7 +87,7 @@ def read_float_model(data: bytes, name: str, shapes: Shapes) -> tuple[bytes, Mod
     if is_quantised(summary):
         raise UsageError(f"{name}: is already quantised; give the float model it was made from")
     classes = class_names.read_embedded(found.model)
-    mark, names = find_mark(data), user_names.read_embedded(data)
+    mark, names = find_mark(data), user_names.read_embedded(data) or dict(found.signature_names)
     return found.model, ModelInterface(
         summary.inputs, summary.outputs, found.notes, classes, mark, find_head(summary), names
     )

@@ -21,11 +21,11 @@ from tinymlaas.contract.digest import canonical_json, sha256
 from tinymlaas.contract.errors import VerificationError
 from tinymlaas.contract.features import GivenFeatures
 from tinymlaas.contract.manifest import CompilerUsed, ModuleManifest
-from tinymlaas.contract.own_arithmetic import read_own_arithmetic
 from tinymlaas.contract.patterns import POOL
 from tinymlaas.contract.stream import StreamRequest
 from tinymlaas.contract.wire_options import BuildOptions
 from tinymlaas.module.archive import MANIFEST_PATH, Archive, printable, read_archive
+from tinymlaas.module.record import read_record
 from tinymlaas.module.sbom import GENERATED, SBOM_PATH, SBOM_TYPE
 from tinymlaas.signing import dsse
 from tinymlaas.signing.keys import Signer
@@ -229,12 +229,10 @@ def build_statement(
     sandbox: str | None = None,
     image: str | None = None,
     image_layers: str = "",
-    original: str | None = None,
 ) -> Statement:
     """Return the statement to sign for `archive`.
 
-    See `InternalParameters` for `sandbox`, and `Statement.image_digest` for `image`. `original` is
-    the SHA-256 of the model that the module's own was compressed from.
+    See `InternalParameters` for `sandbox`, and `Statement.image_digest` for `image`.
     """
     manifest = archive.manifest
     subjects = (
@@ -246,7 +244,7 @@ def build_statement(
         internal_parameters=InternalParameters(
             action_digest=manifest.action_digest, compiler=manifest.compiler, sandbox=sandbox
         ),
-        resolved_dependencies=_dependencies(archive, original),
+        resolved_dependencies=_dependencies(archive),
     )
     made = None
     if image:
@@ -268,7 +266,6 @@ def sign_module(
     sandbox: str | None = None,
     image: str | None = None,
     image_layers: str = "",
-    original: str | None = None,
 ) -> bytes:
     """Return the DSSE envelope of the archive's provenance, one line of JSON.
 
@@ -276,9 +273,14 @@ def sign_module(
         VerificationError: `archive` is no module archive.
         Failure: the signer cannot sign.
     """
-    facts = {"sandbox": sandbox, "image": image, "original": original}
     statement = build_statement(
-        read_archive(archive), asked, builder, metadata, image_layers=image_layers, **facts
+        read_archive(archive),
+        asked,
+        builder,
+        metadata,
+        sandbox=sandbox,
+        image=image,
+        image_layers=image_layers,
     )
     return dsse.sign(PAYLOAD_TYPE, encode_statement(statement), signer)
 
@@ -310,8 +312,8 @@ def _expect(found: object, wanted: str, what: str) -> None:
         raise VerificationError(f"{what} is {printable(str(found))}, not {wanted}")
 
 
-def _dependencies(archive: Archive, original: str | None) -> tuple[ResourceDescriptor, ...]:
-    """Return a build's inputs: model, compiler, toolchain, kernels and bill of materials.
+def _dependencies(archive: Archive) -> tuple[ResourceDescriptor, ...]:
+    """Return a build's inputs: model, the user's files, compiler, toolchain, kernels and SBOM.
 
     Unicorn is listed too. Tools are identified by generic package URLs. The bill of materials,
     which lists everything else, is identified by its digest.
@@ -323,12 +325,8 @@ def _dependencies(archive: Archive, original: str | None) -> tuple[ResourceDescr
         ResourceDescriptor(name="model", digest=DigestSet(sha256=manifest.model_digest)),
         ResourceDescriptor(name="compiler", uri=tool, annotations={"build": compiler.build}),
     ]
-    if original is not None:
-        found.append(ResourceDescriptor(name="compressed-from", digest=DigestSet(sha256=original)))
-    if (own := read_own_arithmetic(archive.members)) and own.calibration:
-        found.append(
-            ResourceDescriptor(name="calibration", digest=DigestSet(sha256=own.calibration))
-        )
+    for name, source in read_record(archive).sources.items():
+        found.append(ResourceDescriptor(name=name, digest=DigestSet(sha256=source)))
     named = {"toolchain": compiler.toolchain, "kernels": compiler.kernels}
     simulator = manifest.verification.simulator if manifest.verification else ""
     if simulator.startswith(UNICORN_NAME):  # it is in the action digest, unlike the others

@@ -15,7 +15,7 @@ from weakref import WeakValueDictionary
 
 from tinymlaas import sandbox
 from tinymlaas.contract.accelerators import GPU
-from tinymlaas.contract.anomaly import THRESHOLD_PATH, AnomalyThreshold
+from tinymlaas.contract.anomaly import AnomalyThreshold
 from tinymlaas.contract.chips import Ran
 from tinymlaas.contract.classes import find_classification_output
 from tinymlaas.contract.codes import Code
@@ -28,7 +28,6 @@ from tinymlaas.contract.errors import (
     UnsupportedModel,
     one_line,
 )
-from tinymlaas.contract.heads import LOGIT_PATH
 from tinymlaas.contract.jobs import CandidateJob, VariantEstimate
 from tinymlaas.contract.manifest import (
     CompilerUsed,
@@ -38,12 +37,12 @@ from tinymlaas.contract.manifest import (
     Verification,
 )
 from tinymlaas.contract.model import ModelFormat
-from tinymlaas.contract.own_arithmetic import OWN_ARITHMETIC_PATH, OwnArithmetic
+from tinymlaas.contract.module_record import ModuleRecord
+from tinymlaas.contract.own_arithmetic import OwnArithmetic
 from tinymlaas.contract.progress import Progress
 from tinymlaas.contract.report import candidate_name
-from tinymlaas.contract.sensor import SENSOR_PATH
 from tinymlaas.contract.stand_in import AS_SOURCE, ON_XTENSA, OTHER_CORE, XTENSA_MACHINE
-from tinymlaas.contract.stream import DETECTOR_PATH
+from tinymlaas.contract.tensors import Quantization
 from tinymlaas.contract.timing import WORK_PATH, ModuleWork, SampleWork
 from tinymlaas.models import class_names, missing_values, user_names
 from tinymlaas.models.arrays import Array
@@ -54,7 +53,6 @@ from tinymlaas.models.user_files.excerpts import UserFile
 from tinymlaas.module import graph_scales
 from tinymlaas.module.archive_layout import (
     MODEL_PATH,
-    ORIGINAL_PATH,
     header_path,
     library_path,
     pack,
@@ -63,6 +61,7 @@ from tinymlaas.module.archive_layout import (
 from tinymlaas.module.golden_vectors import Vectors, encode_golden
 from tinymlaas.module.materials import make_bill_of_materials
 from tinymlaas.module.notice import NOTICE_PATH, notice
+from tinymlaas.module.record import encode_record
 from tinymlaas.module.sbom import SBOM_PATH
 from tinymlaas.module.source_list import SOURCE_LIST_PATH
 from tinymlaas.sandbox import WorkKind
@@ -179,7 +178,8 @@ class Stages:
         self.variants: tuple[VariantEstimate, ...] = ()
         self._from_float = self._converted = False
         self._classes: tuple[str, ...] = ()
-        self._scales: dict[str, bytes] = {}  # the archive's file of scales that the summary lacks
+        self._names: dict[str, str] = {}  # the user's, of inputs and outputs
+        self._scales: dict[str, Quantization] = {}  # those that the summary lacks
         self._model: dict[str, bytes] = {}  # the members, if the module holds its model
         self._calibration: list[list[Array]] = []  # the samples that the compiler is given
         self._calibrated: Reference | None = None  # the reference's outputs for some of them
@@ -205,8 +205,9 @@ class Stages:
         task, data = self._task, files.static
         check_installed(task.target.core)
         self._from_float = was_quantised_from_float(data)
-        if (original := self._job.compressed_from) is not None:
-            self._model = {MODEL_PATH: files.source or data, ORIGINAL_PATH: original.encode()}
+        if self._job.compressed_from is not None:
+            self._model = {MODEL_PATH: files.source or data}
+        self._names = user_names.read_embedded(data) or self._job.signature_names
         own = class_names.read_embedded(data)
         self._classes = class_names.UserClassNames.from_names(self._job.classes, own)
         if most := self._description.can.calibration_samples:
@@ -234,7 +235,7 @@ class Stages:
             threshold = self._compute_anomaly_threshold(files, normal, compiled, library, proof)
         rate = self._job.sensor.rate if self._job.sensor else None
         extras = (threshold, rate, self._job.detector)
-        logit, names = self._job.logit, user_names.read_embedded(data)
+        logit, names = self._job.logit, self._names
         labels = (
             class_names.find_label_numbers(self._classes, task.summary.outputs) if classes else ()
         )
@@ -410,20 +411,9 @@ class Stages:
             members |= encode_golden(proof.golden, summary.inputs, summary.outputs)
         if proof.work is not None:
             members[WORK_PATH] = proof.work.model_dump_json().encode()
-        members |= class_names.archive_files(self._classes) | self._model | self._scales
-        members |= missing_values.archive_files(self._task.summary)
-        if self._job.logit:
-            members[LOGIT_PATH] = b""
-        if self._job.detector is not None:
-            members[DETECTOR_PATH] = self._job.detector.model_dump_json().encode()
-        if self._job.sensor is not None:
-            members[SENSOR_PATH] = self._job.sensor.model_dump_json().encode()
         if proof.coverage is not None:
             members[COVERAGE_PATH] = proof.coverage.model_dump_json().encode()
-        if proof.own_arithmetic is not None:
-            members[OWN_ARITHMETIC_PATH] = proof.own_arithmetic.model_dump_json().encode()
-        if threshold is not None:
-            members[THRESHOLD_PATH] = threshold.model_dump_json().encode()
+        members |= self._model | encode_record(self._make_record(proof, threshold))
         members[NOTICE_PATH] = notice(manifest.front_end)
         members[SBOM_PATH] = make_bill_of_materials(
             manifest, self._task.format, from_float=self._from_float, converted=self._converted
@@ -437,6 +427,24 @@ class Stages:
         archive, memory = pack(manifest, members), output.compiled.own_memory
         facts = (proof.work, proof.coverage, memory, threshold, proof.own_arithmetic)
         return BuiltModule(manifest, archive, remark, *facts, proof.sample_work)
+
+    def _make_record(self, proof: Evidence, threshold: AnomalyThreshold | None) -> ModuleRecord:
+        job = self._job
+        return ModuleRecord(
+            classes=tuple(map(_to_utf8, self._classes)),
+            own_classes=tuple(map(_to_utf8, class_names.find_own_names(self._classes))),
+            tensor_names={_to_utf8(own): _to_utf8(name) for own, name in self._names.items()},
+            logit=job.logit,
+            from_float=self._from_float,
+            missing_values=missing_values.model_accepts_nan(self._task.summary),
+            scales=self._scales,
+            sensor=job.sensor,
+            detector=job.detector,
+            anomaly_threshold=threshold,
+            own_arithmetic=proof.own_arithmetic,
+            export=proof.coverage.export if proof.coverage else None,
+            compressed_from=job.compressed_from,
+        )
 
     def _other_abi_library(self, output: Output, library: Library) -> dict[str, bytes]:
         """Return the library for firmware with the other float ABI, if the target has two.
@@ -606,12 +614,16 @@ class Stages:
         )
 
 
-def _graph_scales(task: CompileTask, model: bytes) -> dict[str, bytes]:
+def _graph_scales(task: CompileTask, model: bytes) -> dict[str, Quantization]:
     ends = (*task.summary.inputs, *task.summary.outputs)
     if task.format is not ModelFormat.ONNX or not any(map(graph_scales.is_unscaled_integer, ends)):
         return {}
-    found = sandbox.call(io_quantizations, model, step=WorkKind.INSPECT, what="reading the scales")
-    return graph_scales.archive_files(found)
+    return sandbox.call(io_quantizations, model, step=WorkKind.INSPECT, what="reading the scales")
+
+
+def _to_utf8(name: str) -> str:
+    """Replace the lone surrogates that a name from a model's JSON may have."""
+    return name.encode(errors="replace").decode()
 
 
 def _check_io_matches_model(compiled: Compiled, job: CandidateJob) -> None:

@@ -76,7 +76,7 @@ def build(job: CandidateJob, bench: BuildTools, expected: tuple[str, str] | None
         Failure: the module has to be signed first, and that failed.
     """
     key = keys.action_outcome(job.compiler, job.action_digest)
-    stored = _load_cached_outcome(key, bench)
+    stored = load_cached_outcome(key, bench)
     if stored is not None:
         report = stored.report.model_copy(update={"cached": True})
         return stored.model_copy(update={"report": report})
@@ -136,7 +136,7 @@ def find_signature_envelope(signer: PublicKey, archive: str, store: ObjectStore)
     return envelope
 
 
-def _load_cached_outcome(key: keys.Key, bench: BuildTools) -> Outcome | None:
+def load_cached_outcome(key: keys.Key, bench: BuildTools) -> Outcome | None:
     """Return a build's cached outcome, if it and its module archive are intact in the store.
 
     If there is a sandbox, an outcome made without one is deleted, with its signature.
@@ -176,7 +176,6 @@ def _sign(archive: bytes, contained: str | None, job: CandidateJob, bench: Build
     )
     builder = Builder(id=bench.builder)
     image, layers = (None, "") if bench.pool == LOCAL_POOL else _store_device_image(archive, bench)
-    origin = job.compressed_from
     return sign_module(
         archive,
         asked,
@@ -185,7 +184,6 @@ def _sign(archive: bytes, contained: str | None, job: CandidateJob, bench: Build
         sandbox=contained,
         image=image,
         image_layers=layers,
-        original=origin,
     )
 
 
@@ -227,7 +225,7 @@ def _run_build(job: CandidateJob, bench: BuildTools, expected: tuple[str, str] |
     files = fetch_model_files(job, bench.store)
     stages = Stages(job, compiler, bench.store, bench.toolchain_cache, bench.progress, bench.pool)
     try:
-        calibration = _load_samples(job.calibration, bench) if job.calibration else None
+        calibration = load_samples(job.calibration, bench) if job.calibration else None
         product = stages.run(files, _anomaly_threshold_samples(job, bench), calibration)
     except DoesNotFit as error:
         return Outcome(report=_size_report(job, error, stages.estimate), variants=stages.variants)
@@ -243,10 +241,11 @@ def _anomaly_threshold_samples(job: CandidateJob, bench: BuildTools) -> UserFile
     """Return the samples that the threshold of the module's anomaly score is taken from."""
     if job.anomaly is None or job.anomaly.known is not None:
         return None
-    return _load_samples(job.anomaly.samples, bench)
+    return load_samples(job.anomaly.samples, bench)
 
 
-def _load_samples(digest: str, bench: BuildTools) -> UserFile:
+def load_samples(digest: str, bench: BuildTools) -> UserFile:
+    """Return a job's file of samples: from this machine if it is here, else from the store."""
     return bench.given.get(digest) or UserFile.of(bench.store.get(keys.blob(digest)), "calibration")
 
 
@@ -303,6 +302,7 @@ def _make_report(job: CandidateJob, product: BuiltModule, digest: str) -> Candid
             "options": job.task.options,
             "reasons": (Message(product.remark, "candidate-note"),) if product.remark else (),
             "module_digest": digest,
+            "built_digest": digest,
             "sandbox": sandbox.sandbox_kind(),
             "own_memory": product.own_memory,
             "anomaly_threshold": product.threshold,

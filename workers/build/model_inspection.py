@@ -105,6 +105,7 @@ def inspect_cached(
         packable=found.packable or None,
         binary=score is not None or None,
         converted=is_tensorflow_model(data) or None,
+        signature_names=dict(found.signature_names),
     )
     store.put_if_absent(key, inspection.model_dump_json().encode())
     return inspection

@@ -11,6 +11,7 @@ from tinymlaas.contract.faults import StoreFault
 from tinymlaas.contract.pool_messages import (
     BuildTask,
     Compressing,
+    FinishTask,
     InspectTask,
     JudgeTask,
     ModelFile,
@@ -72,8 +73,8 @@ def _dispatch_work(task: PoolTask, bench: BuildTools) -> dict[str, object]:
             return {"compression": _compress(work, asked, task, bench)}
         case QuantiseTask() as work:
             return {"quantisation": _quantise(work, task.seconds, bench)}
-        case BuildTask() as work:
-            return _build(work, bench)
+        case BuildTask() | FinishTask() as work:
+            return _build(work, bench) if work.kind == "build" else _finish(work, task, bench)
         case JudgeTask() as work:
             return _evaluate_module(work, task.service, bench)
         case TimeTask() as work:
@@ -95,6 +96,13 @@ def _build(work: BuildTask, bench: BuildTools) -> dict[str, object]:
         "outcome": outcome,
         "cached": report.cached,
     }
+
+
+def _finish(work: FinishTask, task: PoolTask, bench: BuildTools) -> dict[str, object]:
+    from tinymlaas.workers.build.finishing import finish
+
+    outcome = finish(work, task.action, bench)
+    return {"outcome": outcome, "cached": outcome.report.cached}
 
 
 def _inspect(work: InspectTask, service: str, bench: BuildTools) -> dict[str, object]:

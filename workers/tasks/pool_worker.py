@@ -28,6 +28,7 @@ from tinymlaas.contract.jobs import Outcome
 from tinymlaas.contract.messages import Event
 from tinymlaas.contract.pool_messages import (
     BuildTask,
+    FinishTask,
     PoolTask,
     RollCalled,
     TaskEnd,
@@ -284,7 +285,7 @@ class BaseWorker(ABC):
 
     def _load_signed_outcome(self, task: PoolTask) -> Outcome | None:
         """Return the stored outcome of a build if its module is there, signed by our key."""
-        if not isinstance(task.work, BuildTask):
+        if not isinstance(task.work, BuildTask | FinishTask):
             return None
         pool = task.work.job.compiler
         try:

@@ -9,6 +9,7 @@ from tinymlaas.contract.errors import StoreError, TinymlaasError
 from tinymlaas.contract.faults import Cause, StoreFault
 from tinymlaas.contract.pool_messages import (
     BuildTask,
+    FinishTask,
     InspectTask,
     JudgeTask,
     PoolTask,
@@ -25,6 +26,7 @@ from tinymlaas.storage.port import ObjectDamaged, ObjectNotFound, ObjectStore
 # The field of `TaskEnd` that holds the result of each kind of task.
 _RESULTS = {
     BuildTask: "outcome",
+    FinishTask: "outcome",
     InspectTask: "inspection",
     QuantiseTask: "quantisation",
     JudgeTask: "accuracy",
@@ -91,7 +93,7 @@ def _why_invalid(end: TaskEnd, task: PoolTask, worker: str, store: ObjectStore) 
     stray |= end.compared_samples is not None and not isinstance(task.work, InspectTask)
     if stray or given - {_RESULTS[type(task.work)]}:
         return "a result of the wrong kind"
-    if end.outcome is None or not isinstance(task.work, BuildTask):
+    if end.outcome is None or not isinstance(task.work, BuildTask | FinishTask):
         return None
     if not end.outcome.is_valid_for(task.work.job.compiler, task.action):
         return "the outcome of another action, compiler or module"

@@ -71,12 +71,13 @@ def test_a_network_too_large_for_an_uno_is_made_to_fit(cli: Cli) -> None:
     named = {each["name"]: each.get("digest") for each in definition["resolvedDependencies"]}
     assert named["model"] == {"sha256": sha256(model)}
     assert named["compressed-from"] == {"sha256": sha256((cli.home / "large.onnx").read_bytes())}
-    original = zipfile.ZipFile(module).read("verify/original.txt").decode()
+    original = json.loads(zipfile.ZipFile(module).read("record.json"))["compressed_from"]
     assert named["compressed-from"] == {"sha256": original}
     assert 'id="changes"' in (cli.home / "report.html").read_text()
 
     rebuilt = cli("rebuild", module, "--json", TINYMLAAS_STORE=str(cli.home / "empty"))
     assert rebuilt.json["identical"], rebuilt.out
+    assert rebuilt.json["not_repeated"] == ["compressed"]
 
 
 @pytest.mark.slow

@@ -42,7 +42,7 @@ CASES: dict[str, tuple[Callable[[], bytes], str]] = {
     "detector": (
         tone_model,
         f"net.onnx {ONE_BUILD} --features in/tones.toml --stream 2 --labels other,low,high "
-        "--detector threshold=0.4,smooth=3,ignore=other",
+        "--detector threshold=0.4,smooth=3,ignore=other --meaning probabilities",
     ),
     "sensor": (
         filter_of_three_channels,

@@ -11,15 +11,17 @@ from typing import Any
 import pytest
 from pydantic import BaseModel, ValidationError
 
-from tests.unit.module import modules
+from tests.unit.module import modules, test_record
 from tinymlaas.client.audit import evidence
 from tinymlaas.contract.digest import sha256
 from tinymlaas.contract.errors import TinymlaasError, VerificationError
 from tinymlaas.contract.messages import CompileRequested, JobChanged, JobEnded
+from tinymlaas.contract.module_record import RECORD_PATH
 from tinymlaas.contract.wire import MalformedMessage, parse, parse_stored
 from tinymlaas.module import stored_zip
 from tinymlaas.module.archive import MANIFEST_PATH, decode_manifest, read_archive
 from tinymlaas.module.golden_files import GOLDEN_INDEX, GoldenIndex, read_golden_files
+from tinymlaas.module.record import add_job_facts, read_record
 from tinymlaas.signing import dsse
 from tinymlaas.signing.keys import LocalSigner
 from tinymlaas.signing.provenance import (
@@ -38,6 +40,7 @@ MEMBERS = stored_zip.read(modules.archive())
 STATEMENT = encode_statement(
     build_statement(read_archive(modules.archive()), modules.asked(), Builder())
 )
+RECORD = stored_zip.read(add_job_facts(test_record.built_module(), test_record.FACTS))[RECORD_PATH]
 GOLDEN = {
     "samples": 1,
     "inputs": [{"name": "x", "dtype": "int8", "shape": [2], "file": "x.bin"}],
@@ -80,6 +83,10 @@ def with_fields(data: bytes, place: tuple, fields: dict[str, object]) -> bytes:
 
 FORMATS: dict[str, tuple[bytes, Callable[[bytes], object]]] = {
     "manifest": (MEMBERS[MANIFEST_PATH], decode_manifest),
+    "module's record": (
+        RECORD,
+        lambda data: read_record(test_record.module_with({RECORD_PATH: data})),
+    ),
     "provenance": (STATEMENT, decode_statement),
     "golden index": (json.dumps(GOLDEN).encode(), read_golden),
     "job record": (example(JobEnded), lambda data: parse_stored(data, JobEnded)),

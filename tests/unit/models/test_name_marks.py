@@ -1,8 +1,10 @@
 """The names of classes and tensors that travel in a model's file and in a module's archive."""
 
+from tinymlaas.contract.module_record import ModuleRecord
 from tinymlaas.contract.tensors import DType, TensorSpec
 from tinymlaas.models import class_names, user_names
 from tinymlaas.models.class_names import UserClassNames
+from tinymlaas.module.record import class_names_of
 
 LABEL = TensorSpec(name="label", shape=(1,), dtype=DType.INT64)
 SCORES = TensorSpec(name="scores", shape=(1, 2), dtype=DType.FLOAT32)
@@ -11,7 +13,8 @@ SCORES = TensorSpec(name="scores", shape=(1, 2), dtype=DType.FLOAT32)
 def test_a_models_own_class_numbers_survive_beside_the_users_names():
     names = UserClassNames.from_names(["ok", "worn"], ["1", "3"])
     in_file = class_names.read_embedded(b"\0%b\0" % class_names.encode_names(names).encode())
-    for found in (in_file, class_names.read_from_archive(class_names.archive_files(names))):
+    record = ModuleRecord(classes=names, own_classes=class_names.find_own_names(names))
+    for found in (in_file, class_names_of(record)):
         assert found == ("ok", "worn")
         assert class_names.index_by_output(found, SCORES) == ("ok", "worn")
         assert class_names.index_by_output(found, LABEL) == ["0", "ok", "2", "worn"]

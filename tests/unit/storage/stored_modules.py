@@ -7,6 +7,9 @@ from datetime import UTC, datetime, timedelta
 
 from tests.unit.module import modules
 from tinymlaas.contract.digest import sha256
+from tinymlaas.contract.module_record import ModuleRecord
+from tinymlaas.module.archive_layout import pack
+from tinymlaas.module.record import encode_record
 from tinymlaas.signing.keys import LocalSigner, Signer
 from tinymlaas.signing.provenance import Builder, pool_builder, sign_module
 from tinymlaas.storage import keys
@@ -37,10 +40,10 @@ def store_module(
 ) -> Stored:
     """Store what the job `name` leaves; without a tenant, what it leaves on a laptop."""
     model, action = name.encode(), sha256(f"action {name}".encode())
-    archive = modules.archive(model_digest=sha256(model), action_digest=action)
-    envelope = sign_module(
-        archive, modules.asked(model=sha256(model)), signer, Builder(id=BUILDER), original=original
-    )
+    facts = encode_record(ModuleRecord(compressed_from=original)) if original else {}
+    manifest = modules.manifest(model_digest=sha256(model), action_digest=action)
+    archive = pack(manifest, modules.MEMBERS | facts)
+    envelope = sign_module(archive, modules.asked(model=sha256(model)), signer, Builder(id=BUILDER))
     digest = sha256(archive)
     files = {
         keys.module_archive(digest): archive,

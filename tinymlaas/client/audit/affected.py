@@ -15,15 +15,21 @@ from packaging.version import InvalidVersion, Version
 from tinymlaas.client.outputs.delivery import check_directory, write_file, write_module
 from tinymlaas.contract.base import Model, omittable
 from tinymlaas.contract.compiler_names import NATIVE, PORTABLE, WITH_TVM
+from tinymlaas.contract.digest import sha256
 from tinymlaas.contract.errors import UsageError, VerificationError
+from tinymlaas.contract.messages import MAX_FILE_BYTES
+from tinymlaas.models.user_files.excerpts import UserFile
 from tinymlaas.module.archive import read_archive
 from tinymlaas.module.makers import Maker, list_build_components
+from tinymlaas.module.record import read_record
 from tinymlaas.signing import dsse
 from tinymlaas.storage import keys
 from tinymlaas.storage.keys import Key
 from tinymlaas.storage.port import ObjectDamaged, ObjectNotFound, ObjectStore
 
 _READERS = 8
+_MAX_FILE_BYTES = 1 << 40
+_SUFFIXES = {"quantised-from": "original", "compressed-from": "original"}
 _LATER = re.compile(r"(\d+(?:\.\d+)*)\+later\b")
 
 
@@ -33,6 +39,7 @@ class Module(Model):
     `digest` is the SHA-256 of its file, and `tenants` are the tenants whose jobs received it.
     `compiler`, `kernels` and `version` are copied from its manifest. `made_by` lists the compilers
     that really built it or whose code is in it; `remark` says what an older manifest gets wrong.
+    `sources` has the SHA-256 of the user's other files, by their names in the provenance.
     """
 
     digest: str
@@ -47,6 +54,7 @@ class Module(Model):
     tenants: tuple[str, ...]
     made_by: tuple[Maker, ...] = omittable(())
     remark: str = omittable("")
+    sources: dict[str, str] = omittable({})
 
 
 class Affected(Model):
@@ -144,10 +152,40 @@ def search(store: ObjectStore, where: str, compiler: str, version: str, build: s
     )
 
 
-def write_modules(store: ObjectStore, modules: Iterable[Module], directory: Path) -> None:
-    """Write each module, its provenance and its model, as far as the store has them, unverified.
+def list_digests_of(path: Path) -> set[str]:
+    """Return the digests that a job may have given to the model or the samples at `path`.
 
-    The files are named after the start of the module's digest.
+    Nothing is converted or parsed, but a folder is packed.
+
+    Raises:
+        UsageError: it cannot be read.
+    """
+    from tinymlaas.client.inputs.saved_models import pack
+    from tinymlaas.client.orders import read_samples_each_way
+    from tinymlaas.models.samples.zipped_folders import is_folder_or_zipped
+
+    found = set() if path.is_dir() else {UserFile.at(path, "file", _MAX_FILE_BYTES).digest}
+    if path.is_dir():
+        with contextlib.suppress(UsageError):  # it is no SavedModel
+            found.add(sha256(pack(path, MAX_FILE_BYTES)))
+    for is_data in (False, True) if is_folder_or_zipped(path) else ():
+        with contextlib.suppress(UsageError):  # it holds no samples
+            found.update(each.digest for each in read_samples_each_way(path, (), is_data=is_data))
+    if not found:
+        raise UsageError(f"--from {path}: the folder holds neither a SavedModel nor samples")
+    return found
+
+
+def keep_made_from(found: Affected, digests: set[str]) -> Affected:
+    """Return those of the `found` modules that were made from a file with one of the `digests`."""
+    kept = (m for m in found.modules if digests & {m.model_digest, *m.sources.values()})
+    return found.model_copy(update={"modules": tuple(kept)})
+
+
+def write_modules(store: ObjectStore, modules: Iterable[Module], directory: Path) -> None:
+    """Write each module, its provenance, its model and its sources, as far as the store has them.
+
+    Nothing is verified. The files are named after the start of the module's digest.
 
     Raises:
         UsageError: `directory` cannot be written.
@@ -161,6 +199,10 @@ def write_modules(store: ObjectStore, modules: Iterable[Module], directory: Path
             envelopes = dsse.join_envelopes(store.get(info.key) for info in listed)
             write_module(store.get(Key(module.key)), envelopes, path)
             write_file(path.with_suffix(".model"), store.get(keys.blob(module.model_digest)))
+        for name, digest in module.sources.items():
+            with contextlib.suppress(ObjectNotFound):
+                content = store.get(keys.blob(digest))
+                write_file(path.with_suffix(f".{_SUFFIXES.get(name, name)}"), content)
 
 
 def _uses(module: Module, compiler: str, within: Callable[[str], bool]) -> bool:
@@ -180,6 +222,7 @@ def _read_module(store: ObjectStore, copies: list[Key]) -> Module | None:
     for key in copies:
         try:
             archive = read_archive(store.get(key))
+            sources = read_record(archive).sources
         except (ObjectNotFound, ObjectDamaged, VerificationError):
             continue
         manifest, used = archive.manifest, archive.manifest.compiler
@@ -197,5 +240,6 @@ def _read_module(store: ObjectStore, copies: list[Key]) -> Module | None:
             tenants=tuple(k.path.split("/")[1] for k in copies if k.path.startswith("tenants/")),
             made_by=made_by,
             remark=remark,
+            sources=sources,
         )
     return None

@@ -14,14 +14,17 @@ from pydantic import ValidationError
 from tinymlaas import __version__
 from tinymlaas.client import modules
 from tinymlaas.client.module_tools import module_rebuild
+from tinymlaas.client.module_tools.model_origin import GivenFiles, list_needed_options
 from tinymlaas.contract.base import Model
 from tinymlaas.contract.digest import sha256
 from tinymlaas.contract.errors import Rejection, UsageError, VerificationError
 from tinymlaas.contract.manifest import Verification
+from tinymlaas.contract.module_record import RECORD_PATH
 from tinymlaas.contract.progress import Progress
 from tinymlaas.contract.rebuild import RebuildReport
 from tinymlaas.contract.wire import parse_stored
 from tinymlaas.module import stored_zip
+from tinymlaas.module.record import read_record
 from tinymlaas.module.sbom import SBOM_PATH
 from tinymlaas.settings import from_environment
 from tinymlaas.signing import dsse
@@ -33,11 +36,12 @@ from tinymlaas.system.inputs import read_input
 
 SIGNATURE = "evidence.dsse.json"
 _INDEX, _MODULE, _KEY = "evidence.json", "module.zip", "builder.pub"
+_UNPACKED = ("verify/", SBOM_PATH, RECORD_PATH)
 _README = """\
 # Evidence for the module {name}
 
 Made by tinymlaas {version} at {made:%Y-%m-%d %H:%M} UTC.
-The module's SHA-256 is {digest}, the model's {model}.
+The module's SHA-256 is {digest}, the model's {model}.{sources}
 
 | check | outcome | command |
 | --- | --- | --- |
@@ -50,6 +54,7 @@ The module's SHA-256 is {digest}, the model's {model}.
 | evidence.dsse.json | evidence.json, signed: `tinymlaas evidence FILE --verify --key SIGNER.pub` |
 | module.zip | the module |
 | module.zip.intoto.jsonl, builder.pub | its SLSA provenance, and the key that signed it |
+| record.json | what it means, and the SHA-256 of the files that it was made from |
 | sbom.cdx.json | its bill of materials, CycloneDX |
 | verify/ | the test vectors, described by golden.json |
 
@@ -86,14 +91,14 @@ class Evidence(Model):
 def make_evidence(
     checked: modules.CheckedModule,
     module: Path,
-    model: Path | None,
+    given: GivenFiles,
     signer: Signer,
     progress: Progress,
 ) -> tuple[Evidence, bytes]:
     """Run a verified module's test vectors, rebuild it, and return the signed evidence file.
 
     Raises:
-        UsageError: `model` is not the module's.
+        UsageError: a `given` file is not the module's, or needs another.
         Failure: a tool is missing or broke, which says nothing of the module.
     """
     archive, (key, envelope) = checked.archive, checked.signed[0]
@@ -102,11 +107,12 @@ def make_evidence(
         raise VerificationError(f"{module} has changed while it was read")
     builder = shlex.quote(builder_name(checked.builder) or checked.builder)
     trust = f"{_MODULE} --key {_KEY} --builder {builder}"
+    record = read_record(archive)
     rebuild = _run_rebuild_check(
-        f"tinymlaas rebuild {trust} --model MODEL",
-        lambda: module_rebuild.rebuild(archive, checked.asked, model, progress),
+        f"tinymlaas rebuild {trust} {list_needed_options(record)}",
+        lambda: module_rebuild.rebuild(archive, checked.asked, given, progress),
     )
-    if model is not None and rebuild.outcome == "not run":
+    if given != GivenFiles() and rebuild.outcome == "not run":
         raise UsageError(*rebuild.reasons)
     tests = _run_test_vector_check(f"tinymlaas verify {trust} --rerun", checked)
     made = datetime.now(UTC).replace(microsecond=0)
@@ -116,10 +122,13 @@ def make_evidence(
         made=made,
         digest=archive.digest,
         model=archive.manifest.model_digest,
+        sources="".join(
+            f"\nIts provenance names {name}: {d}." for name, d in record.sources.items()
+        ),
         tests=tests,
         rebuild=rebuild,
     )
-    members = {p: c for p, c in archive.members.items() if p.startswith(("verify/", SBOM_PATH))}
+    members = {p: c for p, c in archive.members.items() if p.startswith(_UNPACKED)}
     members |= {_MODULE: content, envelope_name(_MODULE): envelope, _KEY: key.pem}
     members["README.md"] = readme.encode()
     evidence = Evidence(
@@ -183,9 +192,10 @@ def _run_rebuild_check(command: str, rebuild: Callable[[], RebuildReport]) -> Ch
         return Check(command=command, outcome="not run", reasons=error.reasons)
     except Rejection as error:
         return Check(command=command, outcome="failed", reasons=error.reasons)
+    differing = (f"{d.what}: was {d.before}, is {d.now}" for d in report.differences)
     return Check(
         command=command,
         outcome="passed" if report.identical else "failed",
-        reasons=tuple(f"{d.what}: was {d.before}, is {d.now}" for d in report.differences),
+        reasons=(*differing, *module_rebuild.describe_skipped_steps(report)),
         result=report,
     )

@@ -15,13 +15,13 @@ from tinymlaas.contract.digest import sha256
 from tinymlaas.contract.errors import TinymlaasError
 from tinymlaas.contract.jobs import CandidateJob, Inspection
 from tinymlaas.contract.manifest import Level, ModuleManifest
-from tinymlaas.contract.own_arithmetic import OWN_ARITHMETIC_PATH
 from tinymlaas.contract.progress import Progress, Silent
 from tinymlaas.contract.tensors import TensorSpec
 from tinymlaas.contract.wire import parse_stored
 from tinymlaas.models.class_names import PLACE
 from tinymlaas.module.archive import Archive, read_archive
 from tinymlaas.module.golden_vectors import decode_golden, split_samples
+from tinymlaas.module.record import read_record
 from tinymlaas.module.source_digest import service_digest
 from tinymlaas.signing import dsse
 from tinymlaas.signing.provenance import decode_statement
@@ -116,7 +116,7 @@ def _recheck_archive(
     before = manifest.verification
     if manifest.compiler.name == "tflm" and (before is None or before.level is Level.HOST):
         return _check_source_module(archive, job, files, cache)
-    if OWN_ARITHMETIC_PATH in archive.members:
+    if read_record(archive).own_arithmetic is not None:
         return Finding.UNCHECKED, ("its chip has its own arithmetic: only your samples judge it",)
     reference = load_or_compute(job, keys.LOCAL_POOL, scratch, lambda: make_reference(files))
     reference = reference.head(budget.GOLDEN_SAMPLES + budget.extra_count(summary, manifest.target))

@@ -14,7 +14,6 @@ import numpy as np
 from tinymlaas.client import modules
 from tinymlaas.client.detect import sources
 from tinymlaas.client.detect.playback import Player, seconds_to_hops
-from tinymlaas.client.outputs.column_record import read_column_record
 from tinymlaas.client.outputs.delivery import check_file, write_module
 from tinymlaas.client.python_interface import python_interface
 from tinymlaas.contract.detection import DetectionReport, EventLimit, Origin, parse_event_limits
@@ -27,7 +26,6 @@ from tinymlaas.contract.stream import (
     MAX_SMOOTHED,
     Detector,
     HeaderDetector,
-    read_module_detector,
     scores_index,
     window_of,
 )
@@ -41,6 +39,7 @@ from tinymlaas.models.arrays import Array
 from tinymlaas.models.samples.python_objects import pack_samples
 from tinymlaas.models.user_files.excerpts import UserFile
 from tinymlaas.module.archive import Archive
+from tinymlaas.module.record import read_record
 from tinymlaas.settings import from_environment
 from tinymlaas.settings.sandbox import configure_sandbox
 from tinymlaas.system.sandbox_choice import takes_choice
@@ -102,6 +101,7 @@ def evaluate_detector(
     columns: Sequence[str | int] | str | None = None,
     output: Path | str | None = None,
     model: Path | str | None = None,
+    calibration: Path | str | None = None,
     key: Path | None = None,
     progress: Progress | None = None,
     sandbox: bool | None = None,
@@ -117,7 +117,8 @@ def evaluate_detector(
     `limits` are such as ``{"false-accepts": "0.5/h", "misses": "5%"}``. With one on false accepts
     and no `threshold`, the settings that are not given are chosen. Otherwise they are those in the
     module's header. If all limits are met, the module is built again with the settings in its
-    header and written to `output`; that needs its `model` if the store does not have it.
+    header and written to `output`; that needs its `model` if the store does not have it, and
+    then also the `calibration` samples with which that was quantised.
 
     Raises:
         UsageError: the module has no detector, or the recordings or labels do not go with it.
@@ -140,13 +141,14 @@ def evaluate_detector(
     if output is not None:
         check_file(Path(output), [each for each in request.recordings if isinstance(each, Path)])
     checked = modules.verify(Path(module), key)
-    request = replace(request, known_headings=read_column_record(checked.archive, Path(module)))
+    request = replace(request, known_headings=read_record(checked.archive, Path(module)).headings)
     if output is None:
         return measure_detector(checked.archive, request, progress)
     from tinymlaas.client.module_tools import module_rebuild
+    from tinymlaas.client.module_tools.model_origin import GivenFiles
 
-    source = None if model is None else Path(model)
-    module_rebuild.load_source_model(checked.archive, source)  # refuses before the long work
+    given = GivenFiles(*(None if each is None else Path(each) for each in (model, calibration)))
+    source = module_rebuild.require_built_model(checked.archive, given, progress)  # refuses early
     report = measure_detector(checked.archive, request, progress)
     if report.broken:
         return report
@@ -202,14 +204,16 @@ def _measure(
 ) -> DetectionReport:
     configure_sandbox()
     manifest, remarks = archive.manifest, list[str]()
-    ends = archive_run.get_io_tensors(archive).with_columns(request.columns, request.known_headings)
+    ends = archive_run.get_io_tensors(archive).with_columns(
+        request.columns, request.known_headings or read_record(archive).headings
+    )
     number = scores_index(ends.outputs)
     if not manifest.is_streaming or number is None:
         raise UsageError(
             "the module has no detector: that needs an output of class scores, and --stream, "
             "--state or continuous --features when it is compiled"
         )
-    spec, header = ends.outputs[number], read_module_detector(archive.members)
+    spec, header = ends.outputs[number], read_record(archive).detector
     named = () if request.positive else ends.classes
     found = sources.find_recordings(request.recordings, request.events, remarks, named, cleanup)
     player = Player(manifest, ends, found)

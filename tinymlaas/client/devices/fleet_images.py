@@ -194,7 +194,7 @@ class ImageMaker:
                 made = image.decode(read(key))
         made = made or images.link_image(module.archive).image
         self._archives[made.model_digest] = module.archive
-        return images.describe_image(made, module.archive, loaded.task)
+        return images.describe_image(made, module.archive, loaded.facts.task)
 
 
 def _group_by_hardware(devices: Iterable[DeviceFacts]) -> list[tuple[DeviceFacts, int]]:

@@ -78,7 +78,7 @@ class BuildProgressReporter(NullJobObserver):
         self, job: FarmJob, need: WorkItem, end: TaskEnd, traceparent: str | None
     ) -> None:
         """Report the result of a finished build task; see `JobObserver.on_task_end`."""
-        if end.outcome is not None:
+        if end.outcome is not None and isinstance(need.work, BuildTask):
             self._on_built(job, need, end.outcome.report.model_copy(update={"cached": end.cached}))
 
     def on_job_ending(self, job: FarmJob, event: JobEnded) -> None:

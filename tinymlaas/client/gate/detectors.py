@@ -11,8 +11,8 @@ from tinymlaas.client.gate.verdict import Figures
 from tinymlaas.contract.detection import DetectionReport, Origin
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.progress import Progress
-from tinymlaas.contract.stream import read_module_detector
 from tinymlaas.module.archive import read_archive
+from tinymlaas.module.record import read_record
 from tinymlaas.system import guardian
 
 
@@ -57,7 +57,7 @@ class DetectorEvaluator:
         with guardian.scratch_folder("check") as scratch:
             archive = read_archive(Path(job.fetch(scratch).module).read_bytes())
         if (*key, archive.digest) not in self._known:
-            header = read_module_detector(archive.members)
+            header = read_record(archive).detector
             request = Request(
                 [self._folder / name for name in asked.recordings],
                 None if asked.events is None else self._folder / asked.events,

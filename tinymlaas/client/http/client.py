@@ -164,17 +164,26 @@ class HttpClient(JobClient):
         # With an id of ours the request can be repeated, and is one job all the same.
         job_id = uuid.uuid4().hex if job_id is None else checked_job_id(job_id)
         order, contents = make_http_order(model, wish)
-        body = _encode(order, contents, job_id, deadline_seconds(wish))
+        seconds = deadline_seconds(wish)
         if not self._requests.has_answered:
             self._keyring()  # a refusal in the middle of an upload would arrive as a broken pipe
         trace = traceparent or current_traceparent()
-        answer = self._requests.call(
-            "POST",
-            "/v1/jobs",
-            body,
-            errors={HTTPStatus.CONFLICT: Refused},
-            headers={"traceparent": trace} if trace else None,
-        )
+
+        def post(sent: CompileOrder) -> bytes:
+            return self._requests.call(
+                "POST",
+                "/v1/jobs",
+                _encode(sent, contents, job_id, seconds),
+                errors={HTTPStatus.CONFLICT: Refused},
+                headers={"traceparent": trace} if trace else None,
+            )
+
+        try:
+            answer = post(order)
+        except UsageError as error:  # a farm of an earlier version refuses that field
+            if order.prepared is None or "prepared" not in str(error):
+                raise
+            answer = post(order.model_copy(update={"prepared": None}))
         self._tenant = self._requests.parse(answer, JobStatus).tenant
         return Job(job_id, self), order
 

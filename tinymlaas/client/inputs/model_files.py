@@ -13,6 +13,7 @@ from tinymlaas.client.inputs import frameworks
 from tinymlaas.client.inputs.saved_models import pack
 from tinymlaas.contract.digest import sha256
 from tinymlaas.contract.errors import UsageError
+from tinymlaas.contract.prepared import Prepared
 from tinymlaas.models.c_arrays import extract_tflite
 from tinymlaas.models.conversion import Conversion, UserSamples
 from tinymlaas.models.onnx.external_data import ExternalRange, inline_external_data
@@ -58,13 +59,17 @@ def load_model(
     origin = Path(model) if isinstance(model, str | Path) else None
     if example is not None and frameworks.find_object_converter(model) is None:
         raise UsageError("example is only for a framework's model in memory: leave it out")
-    found = _read(origin, limit, samples) if origin else _serialise(model, example, samples)
+    source = None
+    if origin is not None and not origin.is_dir():
+        source = read_input(origin, "model", limit)
+    found = _read(origin, limit, samples, source) if origin else _serialise(model, example, samples)
     name, data = origin.name if origin else "", found.model
     return ModelFile(
         name,
         len(data),
         sha256(data),
         data,
+        prepared=None if source in (None, data) else Prepared(converted_from=sha256(source or b"")),
         origin=origin,
         compared_samples=found.samples,
         meanings=found.meanings,
@@ -82,10 +87,11 @@ def serialise_model(model: object, example: object = None) -> bytes:
     return _serialise(model, example, UserSamples).model
 
 
-def _read(path: Path, limit: int, samples: _Samples) -> Conversion:
+def _read(path: Path, limit: int, samples: _Samples, data: bytes | None = None) -> Conversion:
     if path.is_dir():
         return Conversion(pack(path, limit))
-    data = read_input(path, "model", limit)
+    if data is None:
+        data = read_input(path, "model", limit)
     if converted := frameworks.convert_file(data, path.name, samples):
         return converted
     if embedded := extract_tflite(data, path.name):

@@ -11,14 +11,17 @@ from pathlib import Path
 from tinymlaas.client.errors import NoModule
 from tinymlaas.client.jobs.access import Farm
 from tinymlaas.client.outputs.delivery import check_directory, image_name, write_file, write_module
-from tinymlaas.client.outputs.task_record import TaskRecord, find_task, write_task_record
+from tinymlaas.client.outputs.side_files import write_side_files
 from tinymlaas.client.outputs.written_modules import OutputGuard
 from tinymlaas.contract.compiler_names import pools_of
 from tinymlaas.contract.errors import VerificationError
 from tinymlaas.contract.job_status import FetchedModule, JobStatus
 from tinymlaas.contract.messages import CompileOrder, JobState
+from tinymlaas.contract.module_record import JobFacts, find_task
 from tinymlaas.contract.names import symbol_prefix
 from tinymlaas.contract.patterns import BOARD
+from tinymlaas.module.archive import Archive
+from tinymlaas.module.record import has_record, read_record
 from tinymlaas.signing import dsse
 from tinymlaas.signing.provenance import LOCAL_BUILDER, envelope_name, pool_builder
 from tinymlaas.signing.trust import Trust
@@ -30,13 +33,17 @@ from tinymlaas.system.host import is_linux
 from tinymlaas.targets.core_record import CoreFamily
 from tinymlaas.targets.cores import family_of, record_of
 
+_NO_FACTS = JobFacts()
 Read = Callable[[keys.Key], bytes]
 _ARCHIVE = re.compile(r"tenants/[a-z0-9-]+/modules/([0-9a-f]{64})/module\.zip")
 
 
 @dataclass(frozen=True)
 class Module:
-    """A downloaded and verified module: its archive, its signed provenance, and its file name."""
+    """A downloaded and verified module: its archive, its signed provenance, and its file name.
+
+    `facts` are those in its record, or what is known of a job on a farm of an earlier version.
+    """
 
     archive: bytes
     envelope: bytes
@@ -44,7 +51,7 @@ class Module:
     signer: str
     verified: VerifiedModule
     image: bytes | None = None
-    task: TaskRecord | None = None
+    facts: JobFacts = _NO_FACTS
 
 
 def trust_single_key(pem: bytes, job: JobStatus) -> Trust:
@@ -81,8 +88,17 @@ def load(read: Read, job: JobStatus, trust: Trust, order: CompileOrder | None = 
     if order is not None and symbol_prefix(order.name) == name:  # as for a module called `string`
         name = order.name
     filename = _filename(job, name)
-    task = find_task(verified.archive, job, order)
-    return Module(archive, envelope, filename, verified.key.fingerprint, verified, task=task)
+    facts = _find_job_facts(verified.archive, job, order)
+    return Module(archive, envelope, filename, verified.key.fingerprint, verified, facts=facts)
+
+
+def _find_job_facts(archive: Archive, job: JobStatus, order: CompileOrder | None) -> JobFacts:
+    if has_record(archive):
+        return read_record(archive).job_facts
+    chosen = dict(enumerate(job.candidates)).get(-1 if job.chosen is None else job.chosen)
+    stated, outputs = order.criteria.meanings if order else {}, archive.manifest.outputs
+    task = find_task(chosen, stated, outputs[0].spec.name) if outputs else None
+    return JobFacts(task=task, board=order.device if order else None)
 
 
 def with_image(module: Module, read: Read, job: JobStatus) -> Module:
@@ -127,7 +143,7 @@ def write(
     """Write a module to `path`, and its provenance beside it; see `fetch`."""
     remarks = output.check() if output is not None else ()
     write_module(module.archive, module.envelope, path)
-    write_task_record(module.task, path)
+    write_side_files(module.verified.archive, module.facts, path)
     if module.image is not None:
         write_file(path.with_name(image_name(path.name)), module.image)
     if output is not None:

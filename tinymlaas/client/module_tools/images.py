@@ -9,13 +9,14 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from tinymlaas.client.outputs.delivery import check_directory
-from tinymlaas.client.outputs.task_record import TaskRecord, read_task_record
 from tinymlaas.contract.digest import sha256
 from tinymlaas.contract.errors import Failure, Rejection, UsageError
 from tinymlaas.contract.image_report import ImageReport
+from tinymlaas.contract.module_record import OutputTask
 from tinymlaas.module import image
 from tinymlaas.module.archive import Archive
 from tinymlaas.module.image import Image
+from tinymlaas.module.record import read_record
 from tinymlaas.settings import from_environment
 from tinymlaas.settings.sandbox import configure_sandbox, has_job_runner
 from tinymlaas.signing import image_signature
@@ -41,7 +42,7 @@ def link_image(archive: Archive, address: int | None = None) -> UnsignedImage:
     return make_image(archive, from_environment().toolchain_cache, address)
 
 
-def describe_image(made: Image, archive: Archive, record: TaskRecord | None) -> Image:
+def describe_image(made: Image, archive: Archive, known: OutputTask | None) -> Image:
     """Return an image that says whether its module keeps state, and what its job knew of its task.
 
     The signer adds this, so that the image in a farm's provenance is the same for every job.
@@ -51,8 +52,8 @@ def describe_image(made: Image, archive: Archive, record: TaskRecord | None) -> 
     from tinymlaas.verify.replay.archive_run import may_keep_state
 
     made = image_meaning.with_inferred_task(made, archive.manifest, decode_golden(archive.members))
-    if record is not None:
-        made = image_meaning.with_meaning(made, record.meaning, record.task)
+    if known is not None:
+        made = image_meaning.with_meaning(made, known.meaning, known.task)
     keeps_state = may_keep_state(archive) or archive.manifest.is_streaming
     return replace(made, stateless=not keeps_state)
 
@@ -115,8 +116,8 @@ def write_image(
     """Write the signed image of a verified module to `target`.
 
     A device accepts only a higher `version` than it has run; by default it is the time in seconds.
-    `meaning` says what the first output is. By default that is taken from the record which
-    `compile` has left beside the file `module`, or else inferred.
+    `meaning` says what the first output is. By default that is taken from the record of the
+    module, whose file is `module`, or else inferred.
     `sign_with` is the `key` of `sign`.
 
     Raises:
@@ -127,10 +128,10 @@ def write_image(
 
     check_directory(target.parent)
     stated = None if meaning is None else image_meaning.parse_meaning(meaning)
-    record = None if module is None else read_task_record(checked.archive, module)
+    known = read_record(checked.archive, module).task
     made = link_image(checked.archive, address)
     version = int(time.time()) if version is None else version
-    versioned = replace(describe_image(made.image, checked.archive, record), version=version)
+    versioned = replace(describe_image(made.image, checked.archive, known), version=version)
     if stated is not None:
         versioned = image_meaning.with_meaning(versioned, *stated)
     data, remarks = sign(versioned, sign_with)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from pathlib import Path
 
+from tinymlaas.client.module_tools.model_origin import GivenFiles, find_built_model
 from tinymlaas.client.module_tools.module_rebuild import compiler_and_kernels_of, make_rebuild_job
 from tinymlaas.client.modules import CheckedModule
 from tinymlaas.contract.compiler_names import NATIVE
@@ -49,7 +50,8 @@ def compare_layers(checked: CheckedModule, model: Path | None, progress: Progres
         )
     signer, cache = UserSigner(settings), settings.toolchain_cache
     bench = BuildTools(registry, MemoryStore(), signer, cache, progress)
-    job = make_rebuild_job(archive, checked.asked, model, bench)
+    source = find_built_model(archive, GivenFiles(model), bench)
+    job = make_rebuild_job(archive, checked.asked, source, bench)
     golden = decode_golden(archive.members)
     progress.stage("module", "running it")
     ran = archive_run.run_archive(archive, split_samples(golden.inputs, golden.samples), cache)

@@ -2,50 +2,44 @@
 
 from __future__ import annotations
 
-import re
 from collections.abc import Iterator
 from dataclasses import replace
-from pathlib import Path
 
-from pydantic import ValidationError
-
-from tinymlaas.client.inputs.model_files import read_model
+from tinymlaas.client.module_tools.model_origin import (
+    BuiltModel,
+    GivenFiles,
+    find_built_model,
+    open_given_file,
+)
 from tinymlaas.contract.anomaly import (
-    THRESHOLD_PATH,
     AnomalyScore,
-    AnomalyThreshold,
     find_reconstruction_output,
 )
 from tinymlaas.contract.base import Model
 from tinymlaas.contract.compiler_names import NATIVE, PORTABLE, TFLM, TFLM_SOURCE, WITH_TVM
 from tinymlaas.contract.digest import sha256
 from tinymlaas.contract.errors import Failure, Rejection, UsageError
-from tinymlaas.contract.heads import LOGIT_PATH
 from tinymlaas.contract.jobs import CandidateJob, ModuleSettings, Outcome, compressed_action_digest
 from tinymlaas.contract.model import ModelSummary
-from tinymlaas.contract.own_arithmetic import read_own_arithmetic
+from tinymlaas.contract.module_record import JobFacts, ModuleRecord
 from tinymlaas.contract.progress import Progress, Silent
 from tinymlaas.contract.rebuild import Difference, RebuildReport
 from tinymlaas.contract.report import CandidateStatus
-from tinymlaas.contract.sensor import read_module_sensor
-from tinymlaas.contract.stream import HeaderDetector, read_module_detector
-from tinymlaas.contract.wire import parse_stored
-from tinymlaas.models.model_limits import DEFAULT_LIMITS
-from tinymlaas.models.user_files.excerpts import UserFile
+from tinymlaas.contract.stream import HeaderDetector
 from tinymlaas.module.archive import Archive, read_archive
-from tinymlaas.module.archive_layout import MODEL_PATH, ORIGINAL_PATH
+from tinymlaas.module.archive_layout import MODEL_PATH
 from tinymlaas.module.makers import list_build_components
+from tinymlaas.module.record import add_job_facts, read_record
 from tinymlaas.module.source_digest import service_digest
 from tinymlaas.scheduler.candidates import Candidate, make_job
-from tinymlaas.settings import Settings, from_environment
+from tinymlaas.settings import from_environment
 from tinymlaas.settings.sandbox import configure_sandbox
 from tinymlaas.signing.provenance import ExternalParameters
 from tinymlaas.signing.signer_process import UserSigner
 from tinymlaas.storage import keys
-from tinymlaas.storage.directory import DirectoryStore
 from tinymlaas.storage.memory import MemoryStore
-from tinymlaas.storage.port import ObjectNotFound
 from tinymlaas.workers.build.candidate import BuildTools, build, load_module
+from tinymlaas.workers.build.finishing import sign_as_built
 from tinymlaas.workers.build.model_inspection import ModelSource, inspect_cached
 from tinymlaas.workers.compilers.registry import discover
 
@@ -60,57 +54,76 @@ _SILENT = Silent()
 
 
 def rebuild(
-    archive: Archive,
-    asked: ExternalParameters,
-    model: Path | None = None,
-    progress: Progress = _SILENT,
-    calibration: UserFile | None = None,
+    archive: Archive, asked: ExternalParameters, given: GivenFiles, progress: Progress = _SILENT
 ) -> RebuildReport:
     """Rebuild a module from its model, without cached results, and report the differences.
 
-    `asked` are the build parameters from its provenance. `model` is the model's file, needed if the
-    store no longer has it. The module of a compressed model contains that model itself.
-    `calibration` are the samples with which the module's compiler has quantised, if it has.
+    `asked` are the build parameters from its provenance. See `find_built_model` for the `given`
+    files. The job's facts in the module's record are taken over.
 
     Raises:
-        UsageError: the model is missing or is another one, or the compiler is missing.
+        UsageError: a file is missing or is another one, or the compiler is missing.
         Rejection: the model or candidate is refused today; says why.
         Failure: a step of ours broke.
     """
     bench = _make_scratch_workbench(progress)
+    model = find_built_model(archive, given, bench)
     job = make_rebuild_job(archive, asked, model, bench)
-    if job.calibration is not None:
-        if calibration is None or calibration.digest != job.calibration:
-            raise UsageError(
-                f"{job.compiler} has quantised the model with the samples {job.calibration[:12]}…: "
-                "give that file as --calibration"
-            )
-        bench = replace(bench, given={job.calibration: calibration})
+    if job.calibration is not None:  # the compiler quantises for itself
+        samples = open_given_file("calibration", given, job.calibration, read_record(archive))
+        bench = replace(bench, given={job.calibration: samples})
     _, digest = _run_build_job(job, bench)
-    again = read_archive(bench.store.get(keys.module_archive(digest)))
+    again = read_archive(_with_job_facts(bench.store.get(keys.module_archive(digest)), archive))
+    steps = (model.step,) if model.step else ()
     return RebuildReport(
         identical=again.digest == archive.digest,
         before=archive.digest,
         now=again.digest,
-        differences=tuple(differences(archive, again)),
+        differences=tuple(filter(None, (model.difference, *differences(archive, again)))),
+        repeated=steps if model.repeated else (),
+        not_repeated=() if model.repeated else steps,
     )
+
+
+def describe_skipped_steps(report: RebuildReport) -> tuple[str, ...]:
+    """Return a note for each of a job's steps that a rebuild has not repeated."""
+    return tuple(
+        f"the rebuild began at the {step} model: with --calibration it begins at yours"
+        for step in report.not_repeated
+    )
+
+
+def require_built_model(
+    archive: Archive, given: GivenFiles, progress: Progress = _SILENT
+) -> BuiltModel:
+    """Return exactly the model that `archive` was built from; see `find_built_model`."""
+    model = find_built_model(archive, given, _make_scratch_workbench(progress))
+    if model.difference is not None:
+        raise UsageError(f"the model is {model.step} to other bytes today: compile it again")
+    return model
 
 
 def with_detector(
     archive: Archive,
     asked: ExternalParameters,
     detector: HeaderDetector,
-    model: Path | None = None,
+    model: BuiltModel,
     progress: Progress = _SILENT,
 ) -> tuple[bytes, bytes]:
     """Rebuild a module with new `detector` settings; return its archive and signed provenance.
 
-    The new module is verified like any other, and signed with the user's own key. The other
-    arguments are those of `rebuild`.
+    The new module is verified like any other, and signed with the user's own key.
     """
     bench = _make_scratch_workbench(progress)
     job = make_rebuild_job(archive, asked, model, bench, detector)
-    return load_module(_run_build_job(job, bench)[0], job, bench)
+    built, envelope = load_module(_run_build_job(job, bench)[0], job, bench)
+    finished = _with_job_facts(built, archive)
+    return finished, envelope if finished == built else sign_as_built(finished, envelope, bench)
+
+
+def _with_job_facts(built: bytes, source: Archive) -> bytes:
+    facts = read_record(source).job_facts
+    return built if facts == JobFacts() else add_job_facts(read_archive(built), facts)
 
 
 def has_different_sources(before: Archive, now: bytes) -> bool:
@@ -141,7 +154,7 @@ def _run_build_job(job: CandidateJob, bench: BuildTools) -> tuple[Outcome, str]:
 def make_rebuild_job(
     archive: Archive,
     asked: ExternalParameters,
-    model: Path | None,
+    model: BuiltModel,
     bench: BuildTools,
     detector: HeaderDetector | None = None,
 ) -> CandidateJob:
@@ -150,19 +163,18 @@ def make_rebuild_job(
     A `detector` replaces the settings in the module's header.
 
     Raises:
-        UsageError: the model is missing or is another one, or the compiler is missing.
+        UsageError: the compiler is missing.
         Rejection: the model is refused today; says why.
     """
     name, kernels = compiler_and_kernels_of(archive)
     described = bench.compilers.get(name).describe()
-    digest, data = archive.manifest.model_digest, load_source_model(archive, model)
-    service = service_digest()
-    source = ModelSource(sha256(data), model.name if model else "model", lambda: data)
+    record, service = read_record(archive), service_digest()
+    source = ModelSource(sha256(model.data), model.name, lambda: model.data)
     stages = (service, bench.store, bench.progress)
     inspection = inspect_cached(
         source, asked.shapes, *stages, signature=asked.signature, stream=asked.stream
     )
-    own = read_own_arithmetic(archive.members)
+    own = record.own_arithmetic
     job = make_job(
         Candidate(described, kernels, dict(asked.options)),
         inspection.with_features(asked.features),
@@ -172,38 +184,23 @@ def make_rebuild_job(
         service=service,
         settings=ModuleSettings(
             classes=asked.classes,
-            anomaly=_anomaly_score(archive, asked, inspection.summary),
-            sensor=read_module_sensor(archive.members),
-            detector=detector or read_module_detector(archive.members),
-            logit=LOGIT_PATH in archive.members,
+            anomaly=_anomaly_score(record, asked, inspection.summary),
+            sensor=record.sensor,
+            detector=detector or record.detector,
+            logit=record.logit,
             **asked.build_options(),
         ),
         calibration=own.calibration if own else None,
     )
     if MODEL_PATH not in archive.members:
         return job
-    named = archive.members.get(ORIGINAL_PATH, b"").decode(errors="replace")
-    original = named if re.fullmatch("[0-9a-f]{64}", named) else digest  # older ones name none
+    original = record.compressed_from or archive.manifest.model_digest  # older ones name none
     action = compressed_action_digest(job.action_digest, original)
     return job.model_copy(update={"action_digest": action, "compressed_from": original})
 
 
-def load_source_model(archive: Archive, model: Path | None) -> bytes:
-    """Return the bytes of the model that `archive` was built from.
-
-    They come from the archive if it holds them, or else from the file `model` or from the store.
-
-    Raises:
-        UsageError: the model is missing, or is another one.
-    """
-    digest, held = archive.manifest.model_digest, archive.members.get(MODEL_PATH)
-    if held is not None and sha256(held) != digest:
-        raise UsageError(f"{MODEL_PATH} is not the model that the module was built from")
-    return held or _read_model_by_digest(digest, model, from_environment())
-
-
 def _anomaly_score(
-    archive: Archive, asked: ExternalParameters, summary: ModelSummary
+    record: ModuleRecord, asked: ExternalParameters, summary: ModelSummary
 ) -> AnomalyScore | None:
     """Return the anomaly-score settings for a rebuild, reusing the module's threshold.
 
@@ -211,10 +208,8 @@ def _anomaly_score(
     """
     if asked.normal_samples is None:
         return None
-    try:
-        known = parse_stored(archive.members.get(THRESHOLD_PATH, b""), AnomalyThreshold)
-    except ValidationError:
-        raise UsageError(f"the module's {THRESHOLD_PATH} is missing or damaged") from None
+    if (known := record.anomaly_threshold) is None:
+        raise UsageError("the module's record lacks the threshold of its anomaly score")
     known = known.model_copy(update={"output": find_reconstruction_output(summary)})
     return AnomalyScore(samples=asked.normal_samples, known=known)
 
@@ -227,20 +222,6 @@ def compiler_and_kernels_of(archive: Archive) -> tuple[str, str]:
     if compiler.name == TFLM and "tree." not in compiler.version:  # once recorded as "reference"
         return TFLM, TFLM_SOURCE
     return compiler.name, archive.manifest.compiler.kernels.partition(" ")[0]
-
-
-def _read_model_by_digest(digest: str, path: Path | None, settings: Settings) -> bytes:
-    if path is not None:
-        data = read_model(path, DEFAULT_LIMITS.file_bytes)
-        if sha256(data) != digest:
-            raise UsageError(f"{path} is not the model that the module was built from")
-        return data
-    try:
-        return DirectoryStore(settings.store).get(keys.blob(digest))
-    except ObjectNotFound:
-        raise UsageError(
-            f"the store does not have the model {digest[:12]}… any more: give --model FILE"
-        ) from None
 
 
 def differences(before: Archive, now: Archive) -> list[Difference]:

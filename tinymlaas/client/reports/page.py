@@ -24,6 +24,7 @@ from tinymlaas.contract.report import CompileResult
 from tinymlaas.contract.tensors import TensorSpec
 from tinymlaas.models import class_names
 from tinymlaas.module.archive import Archive, read_archive
+from tinymlaas.module.record import class_names_of, read_record
 from tinymlaas.module.source_digest import service_digest
 from tinymlaas.signing import dsse
 from tinymlaas.storage import keys
@@ -65,12 +66,12 @@ def render_report(
             facts["manifest"] = archive.manifest
             if profile := board and profile_of(archive, board):
                 facts["profile"] = rename_layers(profile, result, layer_names or {})
-            names = class_names.read_from_archive(archive.members) or names
+            names = class_names_of(read_record(archive)) or names
             outputs = [each.spec for each in archive.manifest.outputs]
         envelopes = islice(store.list(keys.envelopes_prefix(digest)), dsse.MAX_ENVELOPES)
         facts["signers"] = [info.key.path.rpartition("/")[2].split(".")[0] for info in envelopes]
         if order.data is not None:
-            asked = (digest, order.data.digest, store, service_digest())
+            asked = (chosen.built_digest or digest, order.data.digest, store, service_digest())
             whose = (pool,) if pool else pools_of(chosen.compiler)
             said = order.criteria
             known = (

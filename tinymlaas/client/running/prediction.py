@@ -21,9 +21,15 @@ from tinymlaas.evaluate.evaluation import stack_outputs
 from tinymlaas.models import class_names
 from tinymlaas.models.arrays import Array
 from tinymlaas.models.samples import ModelTensors
+from tinymlaas.models.samples.logs import describe_use_by_position
 from tinymlaas.models.samples.naming import name_list
 from tinymlaas.models.samples.network_inputs import real_values
-from tinymlaas.models.samples.python_objects import has_headings, pack_samples, to_array
+from tinymlaas.models.samples.python_objects import (
+    has_headings,
+    list_lost_headings,
+    pack_samples,
+    to_array,
+)
 from tinymlaas.module.archive import Archive
 from tinymlaas.settings import from_environment
 from tinymlaas.settings.sandbox import configure_sandbox
@@ -54,7 +60,7 @@ def predict(
         UsageError: there is no such `output`, or the samples do not go with the module.
     """
     ends = archive_run.get_io_tensors(archive)
-    ends = replace(ends, known_headings=tuple(headings), any_labels=True)
+    ends = replace(ends.with_columns(None, headings), any_labels=True)
     number = None if output is None else _find_output(ends.outputs, output)
     is_row = _is_named_row(samples)
     given = samples.to_frame().T.infer_objects() if is_row else samples
@@ -75,6 +81,7 @@ def predict(
     if len(done.ran.outputs) == 1 and (is_row or _lacks_batch_axis(given, ends.inputs[0])):
         values = [each[0] if each.ndim > 1 else each[0].item() for each in values]
     remarks = list(done.loaded.remarks)
+    remarks += describe_use_by_position(list_lost_headings(given), ends.column_order)
     if not sequence and len(done.ran.outputs) > 1 and archive.manifest.stateful:
         remarks.append(
             "the module keeps state and was reset before each sample: give --sequence if the "

@@ -6,7 +6,6 @@ import contextlib
 import re
 from pathlib import Path
 
-from tinymlaas.client.outputs.board_file import read_board_file
 from tinymlaas.contract.device import DeviceProfile
 from tinymlaas.contract.errors import Rejection, UsageError
 from tinymlaas.contract.timing import (
@@ -18,6 +17,7 @@ from tinymlaas.contract.timing import (
 )
 from tinymlaas.module.archive import Archive
 from tinymlaas.module.image_layers import read_cycle_counts
+from tinymlaas.module.record import read_record
 from tinymlaas.targets import catalog, speed
 
 
@@ -74,15 +74,15 @@ def check_timing(
 def board_of(archive: Archive, file: str | Path, name: str | None = None) -> DeviceProfile | None:
     """Return the board `name`, or else the one that the module was compiled for, if that is clear.
 
-    A module names no board, as boards of one capability class share it; its file's name does.
-    If `file` is a path, the profile beside it has what that name cannot say, such as the clock.
+    Boards of one capability class share a module, so its file's name says which is meant. Its
+    record has the profile if a name cannot say it all, such as another clock.
 
     Raises:
         UnknownBoard: there is no board `name`.
         UsageError: the module is for another core than that board's.
     """
     target, file_name = archive.manifest.target, Path(file).name
-    saved = read_board_file(file, target) if isinstance(file, Path) else None
+    saved = read_record(archive, file if isinstance(file, Path) else None).board
     if saved is not None and name in (None, saved.name):
         return saved
     if name is not None:

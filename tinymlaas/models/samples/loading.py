@@ -97,6 +97,7 @@ class ModelTensors:
     any_labels: bool = False
     head: Head | None = None
     known_headings: tuple[str, ...] = ()
+    tells_position: bool = False
 
     @classmethod
     def of(
@@ -123,7 +124,7 @@ class ModelTensors:
     ) -> ModelTensors:
         """Return a copy that reads the named `columns` of a table, or else `known_headings`."""
         if not columns:
-            return replace(self, known_headings=tuple(known))
+            return replace(self, known_headings=tuple(known), tells_position=True)
         rate = self.sensor.rate if self.sensor else None
         return replace(self, sensor=Sensor(columns=tuple(columns), rate=rate))
 
@@ -159,7 +160,12 @@ class ModelTensors:
         """
         columns, width = self.sensor.columns if self.sensor else None, self.step
         named = column_names.find_wanted(self.inputs)
-        found = ColumnSelection(columns=columns, named=named, known_headings=self.known_headings)
+        found = ColumnSelection(
+            columns=columns,
+            named=named,
+            known_headings=self.known_headings,
+            tells_position=self.tells_position,
+        )
         if not readings or len(self.inputs) != 1:
             return replace(found, apart=len(self.inputs) > 1)
         if width is None and self.front_end is not None:
@@ -177,7 +183,13 @@ class ModelTensors:
         elif self.front_end is not None:
             step = self.front_end.features.definition.axes
         columns = self.sensor.columns if self.sensor else None
-        return ColumnSelection(step, self.rate, columns, known_headings=self.known_headings)
+        return ColumnSelection(
+            step,
+            self.rate,
+            columns,
+            known_headings=self.known_headings,
+            tells_position=self.tells_position,
+        )
 
     @property
     def column_order(self) -> tuple[str, ...]:

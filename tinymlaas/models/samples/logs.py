@@ -12,7 +12,7 @@ from dataclasses import dataclass, replace
 
 import numpy as np
 
-from tinymlaas.contract.codes import about_file
+from tinymlaas.contract.codes import Code, about_file
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.models.arrays import Array
 from tinymlaas.models.column_names import to_key
@@ -39,6 +39,7 @@ class ColumnSelection:
     Without a `width` the rows are samples of their own, which do not follow each other in time.
     `named` are the model's own names for its columns; with `apart` each is an input of its own.
     Without those, columns that have `known_headings` are read as if they stood in that order.
+    With `tells_position`, a remark says if the headings have played no part.
     """
 
     width: int | None = None
@@ -47,6 +48,7 @@ class ColumnSelection:
     named: tuple[str, ...] = ()
     apart: bool = False
     known_headings: tuple[str, ...] = ()
+    tells_position: bool = False
 
 
 @dataclass(frozen=True)
@@ -320,6 +322,9 @@ def describe_column_use(table: Table, found: ColumnRoles, signal: ColumnSelectio
         remarks.append(
             f"columns used, in this order: {name_list([names[at] for at in found.data])}{rest}"
         )
+    elif signal.tells_position and table.columns and not found.by_name:
+        taken = [table.columns[at] for at in found.data]
+        remarks += describe_use_by_position(taken, signal.known_headings)
     if is_moved and not signal.columns and not found.by_name:
         as_written = ",".join(names[at] for at in sorted(found.data)[:12])
         remarks.append(
@@ -327,6 +332,13 @@ def describe_column_use(table: Table, found: ColumnRoles, signal: ColumnSelectio
             f'give --columns "{as_written}"'
         )
     return remarks
+
+
+def describe_use_by_position(taken: Sequence[str], known: Sequence[str]) -> list[str]:
+    """Return a remark if the order of the columns `taken` is not settled by the `known` ones."""
+    if len(taken) < 2 or {*map(to_key, taken)} <= {*map(to_key, known)}:
+        return []
+    return [Code.READ_BY_POSITION(columns=name_list([each[:40] for each in taken]))]
 
 
 def _best_time_column(

@@ -54,7 +54,7 @@ def pack_samples(
         samples, truth = source[0], None if source[1] is None else to_array(source[1], _TRUTH)
     if truth is not None:
         _check_lengths(samples, truth)
-    if has_headings(samples) and (truth is None or truth.size == len(truth)):
+    if _is_table(samples, truth):
         return UserFile.of(_encode_table(samples, truth), name + ".csv" * suffix)
     if known and (names := list_headings(samples)):
         order = logs.find_known_order(names, known)
@@ -124,6 +124,18 @@ def list_headings(source: Any) -> tuple[str, ...]:
     """Return a DataFrame's headings as `pack_samples` writes them; none if no column has a name."""
     frame = source[0] if isinstance(source, tuple) and len(source) == 2 else source
     return tuple(map(_to_heading, frame.columns)) if _list_text_headings(frame) else ()
+
+
+def list_lost_headings(source: Any) -> tuple[str, ...]:
+    """Return the headings of a DataFrame that `pack_samples` packs as an array, without them."""
+    samples, truth = source if isinstance(source, tuple) and len(source) == 2 else (source, None)
+    if not (names := list_headings(samples)):
+        return ()
+    return () if _is_table(samples, None if truth is None else to_array(truth, _TRUTH)) else names
+
+
+def _is_table(samples: Any, truth: Array | None) -> bool:
+    return has_headings(samples) and (truth is None or truth.size == len(truth))
 
 
 def _list_text_headings(source: Any) -> list[str]:

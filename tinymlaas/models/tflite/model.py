@@ -117,8 +117,8 @@ class TfliteModel:
     """All subgraphs (the first is the model) and the tensors of its signatures.
 
     `signatures` are names with their subgraph; `bound` holds (subgraph, tensor) for all their
-    inputs and outputs. `external` says whether data lies outside the flatbuffer. `constants` is the
-    size of all buffers together, in bytes.
+    inputs and outputs, and `bound_names` what they call these. `external` says whether data lies
+    outside the flatbuffer. `constants` is the size of all buffers together, in bytes.
     """
 
     version: int
@@ -127,6 +127,7 @@ class TfliteModel:
     metadata_buffers: tuple[int, ...]
     signatures: tuple[tuple[str, int], ...]
     bound: tuple[tuple[int, int], ...]
+    bound_names: tuple[str, ...]
     external: bool
     constants: int
 
@@ -192,6 +193,7 @@ class _Reader:
             raise InvalidModel(f"the model has more than {self.limits.nodes} operators")
         if sum(graph.TensorsLength() for graph in graphs) > self.limits.tensors:
             raise InvalidModel(f"the model has more than {self.limits.tensors} tensors")
+        bound = self.read_signature_tensors()
         return TfliteModel(
             version=model.Version(),
             graphs=tuple(self.read_graph(graph) for graph in graphs),
@@ -200,7 +202,8 @@ class _Reader:
                 model.Metadata(index).Buffer() for index in range(model.MetadataLength())
             ),
             signatures=self.read_signatures(),
-            bound=self.read_signature_tensors(),
+            bound=tuple((graph, tensor) for graph, tensor, _ in bound),
+            bound_names=tuple(name for _, _, name in bound),
             external=external or any(each.Offset() > 1 or each.Size() > 1 for each in buffers),
             constants=sum(self.sizes),
         )
@@ -322,14 +325,15 @@ class _Reader:
         found = map(self.model.SignatureDefs, range(self.model.SignatureDefsLength()))
         return tuple((self.read_text(each.SignatureKey()), each.SubgraphIndex()) for each in found)
 
-    def read_signature_tensors(self) -> tuple[tuple[int, int], ...]:
+    def read_signature_tensors(self) -> tuple[tuple[int, int, str], ...]:
         bound = []
         for index in range(self.model.SignatureDefsLength()):
             signature = self.model.SignatureDefs(index)
             self.charge_budget(signature.InputsLength() + signature.OutputsLength())
             maps = [signature.Inputs(i) for i in range(signature.InputsLength())]
             maps += [signature.Outputs(i) for i in range(signature.OutputsLength())]
-            bound += [(signature.SubgraphIndex(), each.TensorIndex()) for each in maps]
+            graph = signature.SubgraphIndex()
+            bound += [(graph, each.TensorIndex(), self.read_text(each.Name())) for each in maps]
         return tuple(bound)
 
 

@@ -9,11 +9,14 @@ from difflib import get_close_matches
 from typing import Any
 
 from tinymlaas.contract.errors import UsageError
+from tinymlaas.contract.model import ModelSummary
 from tinymlaas.models.static_shapes import StaticModel
 from tinymlaas.models.tflite.editing import pack, unpack
 from tinymlaas.models.tflite.model import TfliteModel, read_tflite
+from tinymlaas.models.user_names import pair_names
 
 _LISTED, _MAX_NAME = 8, 80
+_MAX_KEPT_CHARS = 200
 _CALLS = ("thenSubgraphIndex", "elseSubgraphIndex", "condSubgraphIndex", "bodySubgraphIndex")
 _CALLED = (*_CALLS, "initSubgraphIndex", "subgraph")
 
@@ -46,6 +49,19 @@ def choose_signature(data: bytes, wanted: str | None) -> StaticModel:
     if len(names) == 1 and chosen == 0:
         return StaticModel(data)
     return StaticModel(_extract_subgraph_model(data, model, chosen, names.index(wanted)), notes)
+
+
+def read_signature_names(data: bytes, summary: ModelSummary) -> dict[str, str]:
+    """Return what the signature of a model calls its inputs and outputs, by the `summary`'s names.
+
+    TensorFlow's converter reorders tensors and renames them, so only these names are the user's.
+    """
+    model = read_tflite(data)
+    graph = model.graphs[0]
+    ends = zip((*graph.inputs, *graph.outputs), (*summary.inputs, *summary.outputs), strict=False)
+    specs = {(0, tensor): spec.name for tensor, spec in ends}
+    named = zip(model.bound, model.bound_names, strict=True)
+    return pair_names((specs[at], name[:_MAX_KEPT_CHARS]) for at, name in named if at in specs)
 
 
 def _format(names: list[str]) -> str:

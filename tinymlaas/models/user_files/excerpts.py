@@ -19,6 +19,7 @@ from typing import Protocol, TypeVar
 
 from tinymlaas.contract.digest import sha256
 from tinymlaas.contract.errors import CompilerCrashed, UsageError
+from tinymlaas.contract.prepared import Prepared
 from tinymlaas.contract.text import path_text
 from tinymlaas.system.inputs import read_at_most
 
@@ -154,6 +155,7 @@ class UserFile:
     """A user's file, which is read in parts as needed.
 
     `digest` is the SHA-256 of the whole file. `data` is None if the file stays on disk.
+    `prepared` is set if the file was made of something that said more.
     """
 
     name: str
@@ -162,6 +164,7 @@ class UserFile:
     data: bytes | None = None
     path: Path | None = None
     changed: int = 0
+    prepared: Prepared | None = None
 
     def __post_init__(self) -> None:
         # The name goes into messages and digests, where bytes that are not UTF-8 cannot.
@@ -219,6 +222,12 @@ class UserFile:
             if excerpt.held <= held:
                 raise CompilerCrashed(f"reading {self.name} repeatedly asks for the same part")
         return answer, excerpt
+
+    def head(self, size: int) -> bytes:
+        """Return the first `size` bytes of the file, or all of a shorter one."""
+        if self.data is not None:
+            return self.data[:size]
+        return self._read_range(MissingRange(0, min(size, self.size)))
 
     def whole(self) -> Excerpt:
         """Return an excerpt with the entire file, for a reader that needs every sample."""

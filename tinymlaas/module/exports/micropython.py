@@ -17,12 +17,12 @@ from enum import IntEnum
 from tinymlaas.contract.device import CapabilityClass, Core, Fpu
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.tensors import DType, TensorSpec
-from tinymlaas.models import class_names
 from tinymlaas.module import graph_scales, image
 from tinymlaas.module.archive import Archive
 from tinymlaas.module.exports.example import ExampleTensor, build_example
 from tinymlaas.module.exports.package import Metadata, legal_files, path_placeholders, render
 from tinymlaas.module.exports.systems import MICROPYTHON
+from tinymlaas.module.record import read_record
 from tinymlaas.targets.cores import record_of
 
 GLUE_SYMBOLS = ("tinymlaas_call", "tinymlaas_addresses")
@@ -120,7 +120,7 @@ def make_files(
         "typecodes": _TYPECODES,
         "count_bytes": _count_array_bytes,
         "literal": ascii,  # names come from the model, and must stay text
-        "classes": tuple(class_names.read_from_archive(archive.members)),
+        "classes": read_record(archive).classes,
         "features": front_end.features.model_dump(mode="json") if front_end else None,
         "heap_bytes": len(code) + manifest.arena.size,
         "architecture": (architecture := _find_architecture(manifest.target)).name.lower(),

@@ -163,7 +163,7 @@ class SchedulerMetrics(FarmMetrics):
             self._quarantines.labels(end.pool).inc()
         elif end.cached:
             self._hits.labels("worker").inc()
-        elif end.status not in _WORKED or kind == "measure":
+        elif end.status not in _WORKED or kind in ("measure", "finish"):
             return
         elif kind == "build":
             self._compile.labels(end.pool, task_outcome_label(end)).observe(end.seconds)

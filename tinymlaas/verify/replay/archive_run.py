@@ -12,16 +12,13 @@ from pathlib import Path
 from tinymlaas.contract.accelerators import GPU
 from tinymlaas.contract.compiler_names import FAST_REGION
 from tinymlaas.contract.errors import UsageError, VerificationError
-from tinymlaas.contract.heads import LOGIT_PATH, Head
+from tinymlaas.contract.heads import Head
 from tinymlaas.contract.image_front_end import ImageFrontEnd
 from tinymlaas.contract.manifest import Level, Verification
 from tinymlaas.contract.measurement import Measurement
 from tinymlaas.contract.progress import Progress
-from tinymlaas.contract.sensor import read_module_sensor
 from tinymlaas.contract.tensors import TensorSpec
-from tinymlaas.models import class_names, missing_values
 from tinymlaas.models.arrays import Array
-from tinymlaas.models.float_origin import was_quantised_from_float
 from tinymlaas.models.numerics import (
     QUANTIZED_TOLERANCE,
     compare,
@@ -34,7 +31,7 @@ from tinymlaas.models.tflite.tflm_operators import STATEFUL_METHODS
 from tinymlaas.module.archive import Archive
 from tinymlaas.module.archive_layout import header_path, library_path, simulator_library
 from tinymlaas.module.golden_vectors import Vectors, decode_golden, split_samples
-from tinymlaas.module.sbom import SBOM_PATH
+from tinymlaas.module.record import class_names_of, read_record
 from tinymlaas.targets.core_record import CoreFamily
 from tinymlaas.targets.cores import family_of
 from tinymlaas.toolchain.c_interface import calls_init
@@ -60,20 +57,20 @@ def get_io_tensors(archive: Archive, *, quantised: bool | None = None) -> ModelT
     `quantised` says whether those samples are already quantised.
     """
     inputs, outputs = _input_output_specs(archive)
-    beside_float = was_quantised_from_float(archive.members.get(SBOM_PATH, b""))
-    classes = class_names.read_from_archive(archive.members)
+    record = read_record(archive)
     ends = ModelTensors.of(
         inputs,
         outputs,
-        classes,
-        beside_float=beside_float,
+        class_names_of(record),
+        beside_float=record.from_float,
         quantised=quantised,
         front_end=archive.manifest.front_end,
-        gaps=missing_values.archive_accepts_nan(archive.members),
-        sensor=read_module_sensor(archive.members),
+        gaps=record.missing_values,
+        sensor=record.sensor,
     )
     # One score is evaluated as the header splits it.
-    return replace(ends, head=Head.SIGNED if LOGIT_PATH in archive.members else Head.OTHER)
+    head = Head.SIGNED if record.logit else Head.OTHER
+    return replace(ends, head=head, known_headings=record.headings)
 
 
 def run_archive(

@@ -6,6 +6,7 @@ import contextlib
 import threading
 import time
 from collections.abc import Callable, Generator, Iterator, Mapping
+from dataclasses import replace
 from http import HTTPStatus
 from typing import Annotated
 
@@ -37,6 +38,7 @@ from tinymlaas.contract.messages import (
 from tinymlaas.contract.options import Options, flag
 from tinymlaas.contract.options_model import build_options_model
 from tinymlaas.contract.patterns import JOB_ID
+from tinymlaas.contract.prepared import Prepared
 from tinymlaas.contract.queue_messages import MAX_LISTED, JobList
 from tinymlaas.contract.usage import Usage
 from tinymlaas.storage.job_history import CURSOR
@@ -91,7 +93,7 @@ class NewJob(build_options_model(File)):  # type: ignore[misc]
     """An order; the fields are the arguments of the Python client's `submit`.
 
     Give `board`, a name, or `device`, a whole profile. Values may be written as on the command
-    line: ``64k``, ``30m``, ``95%``.
+    line: ``64k``, ``30m``, ``95%``. A client that has converted the model says so in `prepared`.
     """
 
     model: File
@@ -100,6 +102,7 @@ class NewJob(build_options_model(File)):  # type: ignore[misc]
     ) = None
     device: DeviceProfile | None = None
     job_id: _JobId | None = None
+    prepared: Prepared | None = None
 
 
 class _Waiting(Model):
@@ -154,7 +157,7 @@ def submit_job(call: Call, order: NewJob, query: Annotated[_Waiting, Query()]) -
     if board is not None and device is None:
         board, device = _board_name_or_profile(board, options)
     job = with_cli_flags(call.client.submit)(
-        model=order.model.to_user_file(),
+        model=replace(order.model.to_user_file(), prepared=order.prepared),
         board=board,
         device=device,
         job_id=order.job_id,

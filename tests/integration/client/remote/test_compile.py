@@ -6,12 +6,14 @@ import os
 import signal
 import subprocess
 import sys
+from datetime import UTC, datetime
 from pathlib import Path
 
 import numpy as np
 import pytest
 
 import tinymlaas
+from tests.integration.cli import test_module_record as recorded
 from tests.integration.cli.runner import Cli
 from tests.integration.cli.test_anomaly_score import ORDER, autoencoder, normal, scored
 from tests.integration.cli.test_class_names import classifier, names_in
@@ -24,6 +26,7 @@ from tests.unit.compression.networks import wave_classifier, waves
 from tests.unit.project.project import DIGITS
 from tinymlaas import HttpClient
 from tinymlaas.client import NotFinished, Refused, UnknownJob
+from tinymlaas.storage.erasure import plan_erasure
 
 
 def test_client_needs_no_posix_only_modules(given: Path, tmp_path: Path) -> None:
@@ -48,6 +51,33 @@ def test_farm_compile_matches_local_compile(laptop: Cli, user: Cli, url: str) ->
     checked = user("verify", f"out/{MODULE}")
     assert (checked.status, f"signed by the farm at {url}" in checked.err) == (0, True)
     assert laptop("verify", user.home / "out" / MODULE).status == 2, "who has not met the farm"
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("model", ["net.onnx", "net.pkl"])
+def test_the_record_is_the_same_from_a_laptop_a_farm_and_fetch(
+    laptop: Cli, user: Cli, url: str, running: RunningFarm, model: str
+) -> None:
+    recorded.write_files(user.home)
+    recorded.write_forest(user.home)
+    samples = recorded.INT8 if model == "net.onnx" else ("--data", "fit.csv")
+    words = (model, *FLAGS[:2], "--compiler", "native/portable", *samples, "--clock", "16MHz")
+    here = recorded.succeed(laptop("compile", *words, "-o", "here", "--json", cwd=user.home))
+    user.environment["TINYMLAAS_API_URL"] = url
+    there = recorded.compile_module(user, *words, "-o", "there")
+    recorded.succeed(user("submit", *words, "--job-id", model[4:], "--wait"))
+    fetched = recorded.succeed(user("fetch", model[4:], "-o", "fetched", "--json"))
+    paths = (user.home / here.json["module"], there, user.home / fetched.json["module"])
+    assert len({path.read_bytes() for path in paths}) == 1
+    record = recorded.record_of(there)
+    assert (record["headings"], record["board"]["clock_hz"]) == ([*recorded.NAMES], 16_000_000)
+    assert ("converted_from" in record["origin"]) == (model == "net.pkl")
+    recorded.succeed(user("verify", paths[2]))
+    winner = (done := user("status", model[4:], "--json").json)["candidates"][done["chosen"]]
+    doomed = plan_erasure(running.store, "acme", datetime.now(UTC)).shared
+    paths = " ".join(each.key.path for each in doomed)
+    assert all(winner[f"{name}_digest"] in paths for name in ("module", "built", "finish"))
+    assert f"modules/{winner['module_digest']}/images/" in paths
 
 
 def test_farm_compiles_for_a_project_defined_chip_with_a_time_limit(user: Cli, url: str) -> None:

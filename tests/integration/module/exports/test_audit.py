@@ -13,6 +13,7 @@ from tests.integration.cli.runner import Cli
 from tests.integration.module.exports.conftest import MODELS, Modules
 from tinymlaas.client import modules as client_modules
 from tinymlaas.client.audit import affected, evidence
+from tinymlaas.client.module_tools.model_origin import GivenFiles
 from tinymlaas.contract.digest import sha256
 from tinymlaas.contract.errors import UsageError, VerificationError
 from tinymlaas.contract.progress import Silent
@@ -79,7 +80,9 @@ def test_evidence_records_wrong_outputs_as_failed(
     wrong = replace(checked, archive=replace(checked.archive, members=members))
     signer = signing_key(cli.home / "keys", LOCAL_BUILDER).signer
     assert (
-        evidence.make_evidence(wrong, modules("digits"), None, signer, Silent())[0].tests.outcome
+        evidence.make_evidence(wrong, modules("digits"), GivenFiles(), signer, Silent())[
+            0
+        ].tests.outcome
         == "failed"
     )
 

@@ -51,6 +51,12 @@ def computed(data: bytes) -> list[float]:
     return open_reference(data, ModelFormat.TFLITE).run([row])[0].reshape(-1).tolist()
 
 
+def test_the_chosen_signature_names_the_inputs_and_outputs() -> None:
+    found = inspect(signed(train="ADD", infer="MUL"), "m", signature="infer")
+    assert dict(found.signature_names) == {"infer_a": "a", "infer_y": "y"}
+    assert inspect(tiny_tflite(), "m").signature_names == ()
+
+
 def test_first_signature_is_the_default_and_others_are_noted() -> None:
     found = inspect(signed(train="ADD", infer="MUL"), "m")
     assert computed(found.model) == [4, 5, 6, 7]

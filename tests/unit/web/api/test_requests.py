@@ -69,7 +69,7 @@ def test_an_order_has_all_arguments_of_the_python_client() -> None:
         "traceparent",
         "keywords",
     }
-    assert set(NewJob.model_fields) == arguments
+    assert set(NewJob.model_fields) == arguments | {"prepared"}  # a client fills that in itself
 
 
 @pytest.mark.parametrize("given", [ACME, "acme=short", f"Acme={ACME}", f"a={LAB} b={LAB}"])

@@ -1,0 +1,153 @@
+"""Runs a job's last step: the winner's pool adds the job's facts to the module, and signs it.
+
+Builds are shared by all jobs that need them, so what only one job knows cannot be in a build.
+The step compiles nothing, and is left out if the job knows no more than the build.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+
+from tinymlaas.contract.digest import digest_of
+from tinymlaas.contract.jobs import Outcome
+from tinymlaas.contract.messages import JobState
+from tinymlaas.contract.module_record import (
+    COMPRESSED,
+    DISTILLED,
+    QUANTISED,
+    JobFacts,
+    Origin,
+    OriginStep,
+    find_task,
+)
+from tinymlaas.contract.pool_messages import FinishTask, TaskEnd, TaskStatus
+from tinymlaas.contract.prepared import Prepared
+from tinymlaas.contract.report import CandidateReport, CompileResult
+from tinymlaas.scheduler.effects import ReadOutcomes
+from tinymlaas.scheduler.job_end import module_key
+from tinymlaas.scheduler.jobs import CandidateRow, FarmJob, Finishing, Phase, Plan, plan_of
+from tinymlaas.scheduler.requests import retries_failure
+from tinymlaas.scheduler.state import SharedState
+from tinymlaas.scheduler.work_items import WorkItem, candidate_of, quantisation_item
+
+
+class LastStep:
+    """Ends jobs whose race is decided, once their module has its whole record."""
+
+    def __init__(self, shared: SharedState) -> None:
+        """Share the scheduler's state."""
+        self._shared = shared
+
+    def start(self, job: FarmJob) -> None:
+        """Choose the winner of `job`, and have it finished or else end the job now."""
+        shared, plan = self._shared, plan_of(job)
+        state, result = shared.ending.choose_result(job)
+        need = finishing_work_item(plan, result)
+        if need is None:
+            shared.ending.end_with_state(job, state, result.reasons, result)
+            return
+        shared.actions.detach(job, sorted(plan.wants))  # the builds of a race that has ended early
+        plan.wants.clear()
+        plan.finishing = Finishing(result, need)
+        if job.step is Phase.READING_CACHED_BUILDS:  # so far the job has needed no worker
+            shared.effects.append(
+                ReadOutcomes(
+                    job.key,
+                    {need.action: need.pool},
+                    outdated=lambda record: retries_failure(job, record),
+                )
+            )
+        else:
+            shared.wait_for_tasks(job, Phase.BUILDING, [need])
+
+    def on_stored_outcomes_read(self, job: FarmJob, outcomes: Mapping[str, Outcome]) -> None:
+        """End `job` if the store has its finished module, or else ask the pool for it."""
+        need = _finishing_of(job).need
+        if (found := outcomes.get(need.action)) is not None and found.archive_digest is not None:
+            self._end_with_module(job, found.archive_digest)
+        else:
+            self._shared.wait_for_tasks(job, Phase.BUILDING, [need])
+
+    def on_task_end(self, job: FarmJob, end: TaskEnd) -> None:
+        """End `job` with its finished module. One without the job's facts is never delivered."""
+        if end.outcome is not None and end.outcome.archive_digest is not None:
+            self._end_with_module(job, end.outcome.archive_digest)
+            return
+        plan_of(job).log = end.log or plan_of(job).log
+        state = JobState.QUARANTINED if end.status is TaskStatus.QUARANTINED else JobState.FAILED
+        why = end.reasons or ("its worker returned no module",)
+        self._shared.ending.end_with_state(job, state, ("the winner could not be packed", *why))
+
+    def _end_with_module(self, job: FarmJob, digest: str) -> None:
+        pending = _finishing_of(job)
+        named = {"module_digest": digest, "finish_digest": pending.need.action}
+        candidates = tuple(
+            report.model_copy(update=named) if at == pending.result.chosen else report
+            for at, report in enumerate(pending.result.candidates)
+        )
+        changes = {"module": module_key(job.tenant, digest), "candidates": candidates}
+        result = pending.result.model_copy(update=changes)
+        self._shared.ending.end_with_state(job, JobState.DONE, result.reasons, result)
+
+
+def _finishing_of(job: FarmJob) -> Finishing:
+    found = plan_of(job).finishing
+    assert found is not None  # noqa: S101 - for the type checker: the caller has asked
+    return found
+
+
+def finishing_work_item(plan: Plan, result: CompileResult) -> WorkItem | None:
+    """Return the task that finishes the winner; None if there is none, or nothing to add to it.
+
+    A worker that reports no `built_digest` is of a version that does not know the task.
+    """
+    if result.chosen is None:
+        return None
+    report = result.candidates[result.chosen]
+    row = [each for each in plan.table if each.report is not None][result.chosen]
+    if report.built_digest is None or row.build is None:
+        return None
+    facts = _collect_facts(plan, row, report)
+    if facts == JobFacts():
+        return None
+    task = FinishTask(job=candidate_of(row.build), module=report.built_digest, facts=facts)
+    known = {"build": row.build.action, "facts": facts.model_dump(mode="json")}
+    action = digest_of({"finish": task.module, **known})
+    return WorkItem(action, row.build.pool, task, row.build.service)
+
+
+def _collect_facts(plan: Plan, row: CandidateRow, winner: CandidateReport) -> JobFacts:
+    """Return what the job knows of its winner. The worker adds the headings of its samples."""
+    order, meanings = plan.order, plan.order.criteria.meanings
+    prepared = order.prepared or Prepared()
+    origin = Origin(
+        model=order.model.digest,
+        converted_from=prepared.converted_from,
+        calibration=order.calibration.samples.digest if order.calibration else None,
+        data=order.data.digest if order.data else None,
+        student=order.student.digest if order.student else None,
+        steps=_list_steps(plan, row),
+    )
+    outputs = row.summary.outputs if row.summary else ()
+    return JobFacts(
+        headings=prepared.headings,
+        task=find_task(winner, meanings, outputs[0].name) if outputs else None,
+        meanings=meanings,
+        board=order.device,
+        origin=None if origin == Origin(model=order.model.digest) else origin,
+    )
+
+
+def _list_steps(plan: Plan, row: CandidateRow) -> tuple[OriginStep, ...]:
+    """Return the steps from the order's model to the one that `row` was built from."""
+    assert row.build is not None  # noqa: S101 - for the type checker: the caller has asked
+    made = candidate_of(row.build).source_digest
+    if row.compression is not None and plan.loss_limit is not None:
+        kind = DISTILLED if row.compression.student else COMPRESSED
+        task = plan.loss_limit.made_by[made].model_dump(mode="json")
+    elif row.quantisation is not None:
+        kind = QUANTISED
+        task = quantisation_item(plan.order, row.build.service).work.model_dump(mode="json")
+    else:
+        return ()
+    return (OriginStep(kind=kind, result=made, parameters=task),)

@@ -1,0 +1,152 @@
+"""A module's record, and the places in which earlier versions kept the same facts."""
+
+from __future__ import annotations
+
+import json
+from pathlib import Path
+
+import pytest
+
+from tests.unit.module import modules
+from tinymlaas.client.outputs.side_files import write_side_files
+from tinymlaas.contract.errors import UsageError, VerificationError
+from tinymlaas.contract.module_record import RECORD_PATH, BuildFacts, JobFacts, ModuleRecord
+from tinymlaas.module import stored_zip
+from tinymlaas.module.archive import Archive, read_archive, write_archive
+from tinymlaas.module.archive_layout import pack
+from tinymlaas.module.record import add_job_facts, encode_record, read_record
+from tinymlaas.signing.keys import LocalSigner
+from tinymlaas.signing.provenance import Builder, build_statement
+from tinymlaas.signing.verify import trusted_key, verify_module
+from tinymlaas.targets import catalog, profile_text
+
+BOARD = catalog.get("nucleo-f446re").model_copy(update={"clock_hz": 80_000_000})
+THRESHOLD = {"value": 0.5, "output": 0, "samples": 400}
+THRESHOLD |= {"false_alarms": {"value": 0.01, "low": 0.0, "high": 0.02}}
+BUILT = {
+    "classes": ["Öl", 'a "b"'],
+    "own_classes": ["1", "3"],
+    "tensor_names": {"linear_1": "speed"},
+    "logit": True,
+    "from_float": True,
+    "missing_values": True,
+    "scales": {"x": {"scale": 0.25, "zero_point": -3}},
+    "sensor": {"columns": ["x", "y"], "rate": 50.0},
+    "detector": {"threshold": 0.75, "smooth": 3},
+    "anomaly_threshold": THRESHOLD,
+    "own_arithmetic": {"reference": "LiteRT"},
+    "export": {"checked": True, "framework": "Keras 3", "inputs": 9},
+    "compressed_from": "c" * 64,
+}
+STEP = {"kind": "quantised", "result": "b" * 64, "parameters": {"activations": "int8"}}
+ORIGIN = {"model": "1" * 64, "converted_from": "2" * 64, "calibration": "3" * 64, "steps": [STEP]}
+FACTS = JobFacts.model_validate(
+    {
+        "headings": ["temp", "Fluß"],
+        "task": {"meaning": "score", "task": "anomaly"},
+        "meanings": {"*": "score"},
+        "board": BOARD,
+        "origin": ORIGIN,
+    }
+)
+# As commit 504001e4 wrote them.
+FORMER = {
+    "verify/classes.json": b'["\\u00d6l", "a \\"b\\""]',
+    "verify/own_classes.json": b'["1", "3"]',
+    "verify/logit": b"",
+    "verify/inputs.json": b'{"missing_values": true}',
+    "verify/scales.json": b'{"tensors":{"x":{"scale":0.25,"zero_point":-3}}}',
+    "verify/sensor.json": b'{"columns":["x","y"],"rate":50.0}',
+    "verify/detector.json": b'{"threshold":0.75,"smooth":3,"pause":0,"ignore":[]}',
+    "verify/anomaly.json": json.dumps(THRESHOLD | {"left_out": 0, "by_module": True}).encode(),
+    "verify/own_arithmetic.json": b'{"reference":"LiteRT"}',
+}
+FORMER_ELSEWHERE = {
+    "verify/original.txt": b"c" * 64,
+    "verify/coverage.json": json.dumps(
+        {"inputs": 4, "references": ["r"], "export": BUILT["export"]}
+    ).encode(),
+    "sbom.cdx.json": b'{"description": "quantised by tinymlaas from a float model"}',
+}
+
+
+def module_with(members: dict[str, bytes]) -> Archive:
+    manifest = modules.manifest(target=BOARD.capability_class())
+    return read_archive(pack(manifest, modules.MEMBERS | members))
+
+
+def built_module() -> Archive:
+    return module_with(encode_record(ModuleRecord.model_validate(BUILT)))
+
+
+def test_every_fact_is_read_as_it_was_written() -> None:
+    assert set(BUILT) == set(BuildFacts.model_fields)
+    assert FACTS.model_fields_set == set(JobFacts.model_fields)
+    built = built_module()
+    finished = read_archive(add_job_facts(built, FACTS))
+    assert read_record(finished) == ModuleRecord.model_validate(BUILT | dict(FACTS))
+    assert read_record(finished).job_facts == FACTS
+    assert [p for p in finished.members if finished.members[p] != built.members[p]] == [RECORD_PATH]
+
+
+def test_a_module_of_an_earlier_version_has_the_same_record(tmp_path: Path) -> None:
+    old, path = module_with(FORMER | FORMER_ELSEWHERE), tmp_path / "net.zip"
+    named = {"archive": old.digest}
+    Path(f"{path}.columns.json").write_text(json.dumps(named | {"headings": FACTS.headings}))
+    Path(f"{path}.task.json").write_text(
+        json.dumps(named | {"meaning": "score", "task": "anomaly"})
+    )
+    Path(f"{path}.board.toml").write_text(profile_text.as_toml(BOARD))
+    beside = {"headings": FACTS.headings, "task": FACTS.task, "board": BOARD}
+    assert read_record(old, path) == ModuleRecord.model_validate(
+        BUILT | beside | {"tensor_names": {}}
+    )
+    other = read_record(read_archive(modules.archive()), path)
+    assert other == ModuleRecord(), "the files are about another archive and target"
+
+
+def test_new_modules_keep_the_members_that_earlier_versions_read() -> None:
+    members = built_module().members
+    for path, content in FORMER.items():
+        assert json.loads(members[path] or "0") == json.loads(content or "0"), path
+
+
+def test_side_files_are_written_only_for_a_module_without_a_record(tmp_path: Path) -> None:
+    old, path = module_with({}), tmp_path / "net.zip"
+    write_side_files(old, FACTS, path)
+    assert read_record(old, path).job_facts == FACTS.model_copy(
+        update={"meanings": {}, "origin": None}
+    )
+    assert read_record(built_module(), path).board is None, "an unsigned file changes no record"
+    write_side_files(built_module(), FACTS, path)
+    assert list(tmp_path.iterdir()) == []
+
+
+@pytest.mark.parametrize(("name", "option"), [("task", "--meaning"), ("columns", "--columns")])
+def test_a_damaged_side_file_is_refused(name: str, option: str, tmp_path: Path) -> None:
+    (tmp_path / f"net.zip.{name}.json").write_text("{")
+    with pytest.raises(UsageError, match=f"delete it, and give {option}"):
+        read_record(module_with({}), tmp_path / "net.zip")
+
+
+def test_a_changed_record_fails_verification() -> None:
+    signer = LocalSigner.generate()
+    built = read_archive(pack(modules.manifest(), modules.MEMBERS | encode_record(ModuleRecord())))
+    data, trusted = add_job_facts(built, FACTS), [trusted_key(signer.public_key.pem)]
+    envelope = modules.envelope(data, signer)
+    archive = verify_module(data, envelope, trusted).archive
+    changed = {RECORD_PATH: archive.members[RECORD_PATH].replace(b"temp", b"load")}
+    without = {path: content for path, content in archive.members.items() if path != RECORD_PATH}
+    with pytest.raises(VerificationError, match=r"record\.json differs"):
+        verify_module(stored_zip.write(stored_zip.read(data) | changed), envelope, trusted)
+    for members in ({**archive.members, **changed}, without):
+        with pytest.raises(VerificationError, match="the manifest was changed"):
+            verify_module(write_archive(archive.manifest, members), envelope, trusted)
+
+
+def test_provenance_names_the_files_that_the_user_gave() -> None:
+    finished = read_archive(add_job_facts(built_module(), FACTS))
+    definition = build_statement(finished, modules.asked(), Builder()).predicate.build_definition
+    named = {e.name: e.digest.sha256[0] for e in definition.resolved_dependencies if e.digest}
+    sources = {"quantised-from": "1", "converted-from": "2", "calibration": "3"}
+    assert named == {"model": "b", "compressed-from": "c", **sources}

@@ -1,0 +1,134 @@
+"""A job's last step adds its facts to the winner; builds stay shared."""
+
+from __future__ import annotations
+
+import pytest
+
+from tests.unit.scheduler.world import Worker, World, board, built, ended, request
+from tinymlaas.contract.digest import sha256
+from tinymlaas.contract.jobs import Outcome
+from tinymlaas.contract.messages import Calibration, JobEnded, JobState, Payload
+from tinymlaas.contract.pool_messages import TaskStatus
+from tinymlaas.contract.prepared import Prepared
+from tinymlaas.contract.wire import parse
+
+BUILT = "e" * 64
+LOGITS = {"meanings": {"*": "logits"}}
+
+
+class Finishing(World):
+    """Its workers know the last step, which ends with `status`."""
+
+    status = TaskStatus.DONE
+
+    def _done(self, worker: Worker) -> None:
+        task = worker.task
+        if task.work.kind == "build":
+            report = built(task).report.model_copy(update={"built_digest": BUILT})
+            self.outcomes[task.action] = Outcome(report=report, archive_digest=BUILT)
+        if task.work.kind != "finish":
+            super()._done(worker)
+        elif self.status is TaskStatus.DONE:
+            digest = sha256(task.work.facts.model_dump_json().encode())
+            named = {"action_digest": task.action, "module_digest": digest}
+            report = self.outcomes[task.work.job.action_digest].report.model_copy(update=named)
+            self.outcomes[task.action] = Outcome(report=report, archive_digest=digest)
+            self.end(worker, TaskStatus.DONE, outcome=self.outcomes[task.action])
+        else:
+            status, self.status = self.status, TaskStatus.DONE
+            self.end(worker, status, reasons=("no space left",))
+
+    def list_kinds(self) -> list[str]:
+        return [task.work.kind for _, _, task in self.started]
+
+    def run_job(self, job_id: str, **order: object):
+        self.events.clear()
+        self.submit(request("a", job_id, **order))
+        return ended(self)[0]
+
+
+def test_a_job_that_knows_no_more_than_its_build_has_no_last_step() -> None:
+    world = Finishing()
+    assert BUILT in world.run_job("1").result.module
+    assert world.list_kinds() == ["build"]
+
+
+def test_jobs_that_differ_in_their_facts_share_the_build_and_get_their_own_modules() -> None:
+    world = Finishing()
+    device = board("board").model_copy(update={"clock_hz": 8_000_000})
+    orders = [LOGITS, {"meanings": {"*": "values"}}, {"board": None, "device": device}]
+    orders += [{"prepared": Prepared(converted_from="1" * 64)}]
+    results = [world.run_job(str(n), **order).result for n, order in enumerate(orders)]
+    assert world.list_kinds() == ["build", *["finish"] * 4]
+    assert len({BUILT, *(each.candidates[0].module_digest for each in results)}) == 5
+    for result, (_, _, task) in zip(results, world.started[1:], strict=True):
+        (winner,) = result.candidates
+        assert result.module == f"tenants/a/modules/{winner.module_digest}/module.zip"
+        assert (winner.built_digest, winner.finish_digest) == (BUILT, task.action)
+
+
+def test_a_repeated_job_needs_no_worker() -> None:
+    world = Finishing()
+    first = world.run_job("1", **LOGITS)
+    world.workers.clear()
+    assert world.run_job("2", **LOGITS).result.module == first.result.module
+
+
+def test_the_facts_of_a_quantised_winner_lead_back_to_the_users_files() -> None:
+    world, samples = Finishing(), Payload.of(b"samples", "a")
+    world.run_job("1", calibration=Calibration(samples=samples, only=True))
+    work = world.started[-1][2].work
+    (step,) = work.facts.origin.steps
+    assert (work.facts.origin.model, work.facts.origin.calibration) == (
+        sha256(b"m"),
+        samples.digest,
+    )
+    assert (step.kind, step.result) == ("quantised", work.job.source_digest)
+    assert step.parameters == world.started[0][2].work.model_dump(mode="json")
+
+
+@pytest.mark.parametrize("early", [{"first": True}, {"budget": 1.5}])
+def test_a_race_that_ends_early_stops_its_builds_and_finishes_its_winner(early: dict) -> None:
+    seconds = lambda task: 99.0 if task.pool == "dd" else 9.0 ** (task.work.kind == "finish")  # noqa: E731
+    world = Finishing(pools={"cc": 1, "dd": 1}, seconds_of=seconds)
+    world.beats(30, every=1)
+    end = world.run_job("1", **LOGITS, **early)
+    assert end.result.candidates[end.result.chosen].finish_digest
+    assert (world.list_kinds().count("finish"), world.now < 20) == (1, True)
+
+
+def test_a_module_that_cannot_be_finished_is_not_delivered() -> None:
+    world = Finishing()
+    world.status = TaskStatus.FAILED
+    end = world.run_job("1", **LOGITS)
+    assert (end.state, end.result, end.reasons[-1]) == (JobState.FAILED, None, "no space left")
+
+
+def test_a_worker_of_another_version_has_the_job_planned_again() -> None:
+    world = Finishing()
+    world.status = TaskStatus.STALE
+    assert world.run_job("1", **LOGITS).state is JobState.DONE
+    assert world.list_kinds() == ["build", "finish", "finish"]
+
+
+@pytest.mark.parametrize("moment", [0.5, 1.5])
+def test_a_new_scheduler_finishes_the_job(moment: float) -> None:
+    world = Finishing()
+    world.at(moment, world.kill_scheduler)
+    assert BUILT not in world.run_job("1", **LOGITS).result.module
+    assert world.list_kinds() == ["build", "finish"]
+
+
+def test_a_pool_of_an_earlier_version_is_not_sent_the_task() -> None:
+    world = World()
+    world.submit(request("a", "1", **LOGITS))
+    assert BUILT in ended(world)[0].result.module
+
+
+def test_the_new_digests_travel_where_earlier_clients_ignore_them() -> None:
+    world = Finishing()
+    world.run_job("1", prepared=Prepared(converted_from="1" * 64))
+    sent = parse(world.events[0].to_json(), JobEnded)
+    assert sent.data == world.events[0].data
+    data = world.events[0].to_json().partition(b'"additions"')[0]
+    assert not any(name in data for name in (b"built_digest", b"finish_digest", b"prepared"))

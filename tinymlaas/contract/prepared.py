@@ -1,0 +1,23 @@
+"""Defines what a client knows of a job's files that is lost when it prepares them for the job."""
+
+from __future__ import annotations
+
+from typing import Annotated
+
+from pydantic import Field
+
+from tinymlaas.contract.base import Model, omittable
+from tinymlaas.contract.digest import Sha256
+
+MAX_HEADINGS_BYTES = 6000  # as JSON; a farm takes orders of 16 KiB
+
+
+class Prepared(Model):
+    """Facts for a module's record, which the farm cannot check.
+
+    `converted_from` is the SHA-256 of the file of which the client has made the model, such as a
+    pickle. `headings` are those of a DataFrame that it has packed as an array.
+    """
+
+    converted_from: Sha256 | None = omittable(None)
+    headings: Annotated[tuple[str, ...], Field(max_length=MAX_HEADINGS_BYTES)] = omittable(())

@@ -1,0 +1,159 @@
+"""Knows where versions before `record.json` kept a module's facts. Only `record` reads them.
+
+They are members below ``verify/``, a sentence in the bill of materials, and three unsigned files
+beside the module. New modules get the members too: an earlier version would run them with another
+meaning, and say nothing. No fact is added here.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import json
+import re
+from pathlib import Path
+from typing import Any, TypeVar
+
+from pydantic import ValidationError
+
+from tinymlaas.contract import strict_json
+from tinymlaas.contract.anomaly import AnomalyThreshold
+from tinymlaas.contract.base import Model
+from tinymlaas.contract.coverage import COVERAGE_PATH, Coverage
+from tinymlaas.contract.errors import UsageError
+from tinymlaas.contract.module_record import JobFacts, ModuleRecord, OutputTask
+from tinymlaas.contract.own_arithmetic import OwnArithmetic
+from tinymlaas.contract.sensor import Sensor
+from tinymlaas.contract.stream import HeaderDetector
+from tinymlaas.contract.tensors import Quantization
+from tinymlaas.contract.wire import parse_stored
+from tinymlaas.models.float_origin import was_quantised_from_float
+from tinymlaas.module.archive import Archive
+from tinymlaas.module.sbom import SBOM_PATH
+from tinymlaas.system.inputs import read_input
+
+M = TypeVar("M", bound=Model)
+
+# Each table is by the record's field.
+_OBJECTS: dict[str, tuple[str, type[Model]]] = {
+    "sensor": ("verify/sensor.json", Sensor),
+    "detector": ("verify/detector.json", HeaderDetector),
+    "anomaly_threshold": ("verify/anomaly.json", AnomalyThreshold),
+    "own_arithmetic": ("verify/own_arithmetic.json", OwnArithmetic),
+}
+_LISTS = {"classes": "verify/classes.json", "own_classes": "verify/own_classes.json"}
+_FLAGS = {
+    "logit": ("verify/logit", b""),
+    "missing_values": ("verify/inputs.json", b'{"missing_values": true}'),
+}
+_SCALES, _ORIGINAL = "verify/scales.json", "verify/original.txt"
+_COLUMNS, _TASK, _BOARD = ".columns.json", ".task.json", ".board.toml"
+_MAX_SIDE_FILE_BYTES = 1 << 20
+
+
+class _Scales(Model):
+    tensors: dict[str, Quantization] = {}
+
+
+class _ColumnFile(Model):
+    archive: str
+    headings: tuple[str, ...]
+
+
+class _TaskFile(OutputTask):
+    archive: str
+
+
+def read_facts(archive: Archive, path: Path | None) -> ModuleRecord:
+    """Collect the record of a module that holds none; see `record.read_record`."""
+    members = archive.members
+    facts: dict[str, Any] = {
+        name: _parse_member(archive, member, kind)
+        for name, (member, kind) in _OBJECTS.items()
+        if member in members
+    }
+    for name, member in _LISTS.items():
+        with contextlib.suppress(ValueError):
+            facts[name] = _to_class_names(json.loads(members.get(member, b"[]")))
+    facts |= {name: members.get(member) == content for name, (member, content) in _FLAGS.items()}
+    facts["from_float"] = was_quantised_from_float(members.get(SBOM_PATH, b""))
+    if _SCALES in members:
+        facts["scales"] = _parse_member(archive, _SCALES, _Scales).tensors
+    if re.fullmatch(b"[0-9a-f]{64}", members.get(_ORIGINAL, b"")):
+        facts["compressed_from"] = members[_ORIGINAL].decode()
+    with contextlib.suppress(KeyError, ValidationError):
+        facts["export"] = parse_stored(members[COVERAGE_PATH], Coverage).export
+    return ModuleRecord(**facts, **(_read_side_files(archive, path) if path else {}))
+
+
+def _to_class_names(value: object) -> tuple[str, ...]:
+    names = value if isinstance(value, list) else []
+    return tuple(str(each).encode(errors="replace").decode() for each in names)
+
+
+def _parse_member(archive: Archive, member: str, kind: type[M]) -> M:
+    return strict_json.parse(archive.members[member], kind, member)
+
+
+def _read_side_files(archive: Archive, path: Path) -> dict[str, Any]:
+    """Return the facts in the files beside `path`, except in those of another archive."""
+    facts: dict[str, Any] = {}
+    columns = _parse_side_file(_beside(path, _COLUMNS), _ColumnFile, "--columns")
+    if columns is not None and columns.archive == archive.digest:
+        facts["headings"] = columns.headings
+    task = _parse_side_file(_beside(path, _TASK), _TaskFile, "--meaning")
+    if task is not None and task.archive == archive.digest:
+        facts["task"] = OutputTask(meaning=task.meaning, task=task.task)
+    if _beside(path, _BOARD).is_file():
+        from tinymlaas.targets import check
+
+        board = check.load_file(_beside(path, _BOARD))
+        if board.capability_class() == archive.manifest.target:
+            facts["board"] = board
+    return facts
+
+
+def _parse_side_file(path: Path, kind: type[M], option: str) -> M | None:
+    if not path.exists():
+        return None
+    try:
+        return parse_stored(read_input(path, "module's record", _MAX_SIDE_FILE_BYTES), kind)
+    except ValidationError:
+        raise UsageError(f"{path} is damaged: delete it, and give {option}") from None
+
+
+def _beside(path: Path, suffix: str) -> Path:
+    return path.with_name(path.name + suffix)
+
+
+def encode_members(record: ModuleRecord) -> dict[str, bytes]:
+    """Return the members from which earlier versions read what `record` says."""
+    facts = dict(record)
+    members = {member: content for name, (member, content) in _FLAGS.items() if facts[name]}
+    for name, member in _LISTS.items():
+        if facts[name]:
+            members[member] = json.dumps(facts[name]).encode()
+    for name, (member, _) in _OBJECTS.items():
+        if facts[name] is not None:
+            members[member] = facts[name].model_dump_json().encode()
+    if record.scales:
+        members[_SCALES] = _Scales(tensors=record.scales).model_dump_json().encode()
+    return members
+
+
+def encode_side_files(digest: str, facts: JobFacts, path: Path) -> dict[Path, bytes | None]:
+    """Return the files that keep `facts` beside the module with this `digest` at `path`.
+
+    They are for a module from a farm of an earlier version. None stands for a file to remove.
+    """
+    files: dict[str, bytes | None] = dict.fromkeys((_COLUMNS, _TASK, _BOARD))
+    if facts.headings:
+        columns = _ColumnFile(archive=digest, headings=facts.headings).model_dump_json().encode()
+        files[_COLUMNS] = columns + b"\n" if len(columns) < _MAX_SIDE_FILE_BYTES else None
+    if facts.task is not None:
+        task = _TaskFile(archive=digest, meaning=facts.task.meaning, task=facts.task.task)
+        files[_TASK] = task.model_dump_json().encode() + b"\n"
+    if facts.board is not None:
+        from tinymlaas.targets import profile_text
+
+        files[_BOARD] = profile_text.as_toml(facts.board).encode()
+    return {_beside(path, suffix): content for suffix, content in files.items()}

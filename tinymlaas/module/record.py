@@ -1,0 +1,50 @@
+"""Reads and writes a module's record; `contract.module_record` defines it."""
+
+from __future__ import annotations
+
+import json
+from pathlib import Path
+
+from tinymlaas.contract import strict_json
+from tinymlaas.contract.module_record import RECORD_PATH, JobFacts, ModuleRecord
+from tinymlaas.models.class_names import UserClassNames
+from tinymlaas.module import former_places
+from tinymlaas.module.archive import Archive, write_archive
+
+
+def read_record(archive: Archive, path: Path | None = None) -> ModuleRecord:
+    """Return what a module means and where it came from, whichever version has built it.
+
+    `path` is the module's file, beside which earlier versions kept some of these facts.
+
+    Raises:
+        VerificationError: the record is damaged, or has a required field that is unknown here.
+        Rejection: a file beside the module is damaged.
+    """
+    if not has_record(archive):
+        return former_places.read_facts(archive, path)
+    return strict_json.parse(archive.members[RECORD_PATH], ModuleRecord, RECORD_PATH)
+
+
+def has_record(archive: Archive) -> bool:
+    """Return whether a module holds its record; those of earlier versions do not."""
+    return RECORD_PATH in archive.members
+
+
+def class_names_of(record: ModuleRecord) -> UserClassNames:
+    """Return the names of a module's classes; labels may also use the model's own."""
+    names = UserClassNames(record.classes)
+    names.own = record.own_classes
+    return names
+
+
+def encode_record(record: ModuleRecord) -> dict[str, bytes]:
+    """Return the archive's members for `record`, with the copies that earlier versions read."""
+    text = json.dumps(record.model_dump(mode="json"), sort_keys=True, indent=1, ensure_ascii=False)
+    return {RECORD_PATH: f"{text}\n".encode(), **former_places.encode_members(record)}
+
+
+def add_job_facts(archive: Archive, facts: JobFacts) -> bytes:
+    """Return the module `archive` with a job's `facts` in its record. No other file changes."""
+    record = read_record(archive).model_copy(update=dict(facts))
+    return write_archive(archive.manifest, {**archive.members, **encode_record(record)})
