@@ -206,7 +206,7 @@ def test_job_completes_and_is_counted_in_metrics(up: Up, stub: Stub) -> None:
 
 def test_each_farm_process_reports_its_health(up: Up) -> None:
     urls = [url for name, url in up.env.items() if name.startswith("TINYMLAAS_METRICS_")]
-    assert len(urls) == 6
+    assert len(urls) == 7
     for url in urls:
         base = url.removesuffix("/metrics")
         assert page(f"{base}/healthz")[0] == 200
