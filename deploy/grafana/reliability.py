@@ -151,8 +151,9 @@ _SERVICES = Row(
                 Query("max by (part, cause) (tinymlaas_fault)", "{{part}}: {{cause}}"),
                 Query(
                     "max by (pool, kernels, variable) (tinymlaas_pool_missing_kernels"
-                    " and on (job, instance) tinymlaas_scheduler_active == 1)",
-                    "{{pool}}: no kernels {{kernels}} {{variable}}",
+                    " and on (job, instance) tinymlaas_scheduler_active == 1)"
+                    " or on () 0 * max(tinymlaas_scheduler_active)",
+                    "missing kernels {{pool}} {{kernels}} {{variable}}",
                 ),
             ),
             bad=0.5,
