@@ -13,6 +13,7 @@ from onnx.helper import make_tensor_type_proto
 
 from tests.unit.compiler.onnx_networks import Net, samples
 from tests.unit.compiler.operators.running import HOST, UNOPTIMISED, Module
+from tests.unit.compiler.stream import running as streams
 from tests.unit.compiler.test_float_layers import WAYS, layers
 from tinymlaas.compiler.switches import parse
 from tinymlaas.contract.errors import UnsupportedModel
@@ -111,6 +112,26 @@ def test_random_grouped_convolutions(seed, way, tmp_path):
     built = checked(n.model(*results), tmp_path, *WAYS[way])
     assert layers(built).count("GroupedConvF32") == 3
     assert "ActivationF32" not in layers(built)
+
+
+def test_a_grouped_convolution_with_a_large_window_runs_in_strips(tmp_path):
+    n = Net(1, 1, 40, 8)
+    x = n.conv(n.conv("x", 12, 1, 1, 1), 12, 4, 6, 5, group=3, pads=[3, 2, 2, 2])
+    model = n.model(n.conv(x, 2, 6, 1, 1, group=2))
+    whole, strips = (checked(model, tmp_path / goal, objective=goal) for goal in ("flash", "ram"))
+    assert strips.layout.size < whole.layout.size / 2
+
+
+def test_a_stream_passes_through_groups_and_decomposed_operators(tmp_path):
+    n, hop = Net(1, 4, 16), 2
+    x = n("Transpose", n.conv("x", 6, 2, 3, group=2), perm=[0, 2, 1])
+    model = n.model(n("LogSoftmax", n("LayerNormalization", x, n.weights(6))))
+    stream = streams.Module(model, tmp_path, hop=hop)
+    signal = np.random.default_rng(0).normal(size=(1, 4, 32)).astype("f4")
+    for end in range(hop, 33, hop):
+        (got,) = stream.run([signal[:, :, end - hop : end]])
+    (wanted,) = open_reference(model, ONNX).run([signal[:, :, 16:]])
+    np.testing.assert_allclose(got, wanted, atol=1e-5)
 
 
 @pytest.mark.wide("2-0")

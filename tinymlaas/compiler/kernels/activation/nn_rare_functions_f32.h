@@ -28,7 +28,7 @@ NN_INLINE float nn_log_one_plus(float x) {
 }
 
 NN_INLINE float nn_softplus_f32(float x) {
-  return x > 0.0f ? x + nn_log_one_plus(nn_exp(-x)) : nn_log_one_plus(nn_exp(x));
+  return nn_at_least(x, 0.0f) + nn_log_one_plus(nn_exp(x > 0.0f ? -x : x));
 }
 
 /* tanh(log(1 + e)) is n / (n + 2) for n = e * (e + 2). */

@@ -25,6 +25,7 @@ from tinymlaas.compiler.layers.float32 import ConvF32Layer, GroupedConvF32Layer
 
 # Of an indirect product: shallower pixels are faster to copy, and its pointers lie on the stack.
 _MIN_DEPTH, _MAX_POINTERS = 8, 9
+_MIN_GROUP_DEPTH, _MAX_GROUP_POINTERS = 2, 25  # all groups share the work of finding the pointers
 _MAX_PAIRWISE_CHANNELS = 4  # channels at a time, each with its partial sums on the stack
 _VECTOR_UNROLL = 8  # taps in a turn of Helium's loop
 _LARGE = 30_000  # From this many MACs in a layer, a few percent of speed are worth more code.
@@ -51,13 +52,21 @@ def _split_into_assembly_tiles(
     return [(0, fives, replace(tile, pixels=5)), (fives, pixels, tile)]
 
 
+def _suits_pointers(layer: ConvF32Layer | GroupedConvF32Layer, groups: int) -> bool:
+    """Return whether reading the windows through pointers is faster than copying them."""
+    _, rows, columns, depth = layer.weights.shape
+    if groups > 1:
+        return bool(depth >= _MIN_GROUP_DEPTH and rows * columns <= _MAX_GROUP_POINTERS)
+    return bool(depth >= _MIN_DEPTH and rows * columns <= _MAX_POINTERS)
+
+
 def conv_f32(
     layer: ConvF32Layer | GroupedConvF32Layer, prefix: str, machine: CoreTraits
 ) -> KernelCode:
     """Return the C of a float convolution, computed as a matrix product over its input windows.
 
-    Windows are read in place, through pointers, or from a copy in scratch. Those of a group
-    are always copied, which puts the group's channels next to each other.
+    Windows are read in place, through pointers, or from a copy in scratch. Groups are computed
+    one after the other, for each tile of pixels.
     """
     if (
         machine.scalar_arm
@@ -78,7 +87,7 @@ def conv_f32(
     images, pixels = layer.output_shape[0], prod(layer.output_shape[1:3])
     if direct and not integer:
         images, pixels = 1, images * pixels
-    depth = layer.input_shape[3]
+    depth = layer.weights.shape[3]
     rows, compacts = layer.weights.reshape(-1, taps), not (machine.tiled or integer)
     pairwise = layer.pairwise
     # Scaling the sum instead of each weight may change the last bit.
@@ -90,8 +99,7 @@ def conv_f32(
     sparse = (
         compact.encode_sparse(rows, itemsize) if compacts and groups == 1 and not pairwise else None
     )
-    pointed_to = groups == 1 and depth >= _MIN_DEPTH and prod(window) <= _MAX_POINTERS
-    indirect = pointed_to and not (direct or integer or sparse or pairwise)
+    indirect = _suits_pointers(layer, groups) and not (direct or integer or sparse or pairwise)
     tile = choose_tile(machine, pixels, depth if indirect else taps, integer=integer)
     if pairwise:
         tile = Matmul(1, min(tile.channels, _MAX_PAIRWISE_CHANNELS), 1, 0, pairwise_taps=taps)
@@ -135,7 +143,7 @@ def conv_f32(
     if sparse:
         constants += (Constant(f"{prefix}_gaps", sparse[1], far=bool(machine.flash)),)
     if indirect and any(layer.padding):
-        constants += (Constant(f"{prefix}_zeros", np.zeros(depth, np.float32)),)
+        constants += (Constant(f"{prefix}_zeros", np.zeros(depth * groups, np.float32)),)
     library = (*machine.library_headers, compact.HALF_LIBRARY) if half else machine.library_headers
     if pairwise:
         library += ("nn_pairwise.h",)
