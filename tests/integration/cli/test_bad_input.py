@@ -134,10 +134,10 @@ def test_oversized_module_report_shows_sections_against_memory_regions(
 ) -> None:
     """So little too large that no estimate could have said so: the link decides."""
     model = write(
-        tmp_path, "m.onnx", small_onnx(shape=(205, 16), operator="Softplus").SerializeToString()
+        tmp_path, "m.onnx", small_onnx(shape=(205, 16), operator="LogSoftmax").SerializeToString()
     )
     tight = ("--option", "separate-io=off")  # else input and output alone are known to be too large
-    one = ("--compiler", "native", "--option", "objective=latency")
+    one = ("--compiler", "native", "--option", "decompose=off")  # TVM's estimates are the roughest
     ran = cli("compile", model, "--board", BOARD, *one, *tight, "--json")
     assert ran.status == 2
     (candidate,) = ran.json["candidates"]

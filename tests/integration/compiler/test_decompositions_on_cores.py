@@ -26,7 +26,7 @@ def verified_kernels(model: bytes, board: str, asked: Options, folder: Path, cac
     return {each.kernels for each in result.candidates if each.status is CandidateStatus.VERIFIED}
 
 
-@pytest.mark.wide(f"transformer-{MSP430}-gcc")
+@pytest.mark.wide(f"transformer-{M4}-gcc")
 @pytest.mark.parametrize(
     ("board", "toolchain"),
     [

@@ -18,6 +18,7 @@ from tinymlaas.contract.errors import UnsupportedModel
 from tinymlaas.contract.model import ModelFormat
 from tinymlaas.workers.compilers.native.with_tvm import generate
 from tinymlaas.workers.compilers.tvm import elf_object
+from tinymlaas.workers.compilers.tvm.generate import generate as generate_with_tvm_alone
 from tinymlaas.workers.compilers.tvm.generate import generate_object
 
 RNG = np.random.default_rng(0)
@@ -91,7 +92,7 @@ def test_tvm_refuses_features_that_avr_lacks():
     for operator in ("Asinh", "Atanh"):
         model = build([helper.make_node(operator, ["x"], ["y"])], {"x": (4,)}, ["y"])
         with pytest.raises(UnsupportedModel, match=operator):
-            generate(model, ModelFormat.ONNX, target)
+            generate_with_tvm_alone(model, ModelFormat.ONNX, target)
     model = build([helper.make_node("Cast", ["x"], ["y"], to=11)], {"x": (4,)}, ["y"])
     with pytest.raises(UnsupportedModel, match="float64"):
         generate(model, ModelFormat.ONNX, target)

@@ -68,9 +68,13 @@ def test_nan_propagates_as_in_the_onnx_reference(ours: bool, tmp_path) -> None:
     nodes += [node(name, ["x", "z"], [name]) for name in ("Max", "Min")]
     nodes.append(node("Clip", ["x", "low", "high"], ["Clip"]))
     own = ("Relu", "HardSigmoid", "HardSwish", "LeakyRelu", "Softmax", "Max", "Min", "Clip")
-    # Between two operators that only TVM has, it compiles the others too.
+    # Between two operators that we have no kernel for, TVM compiles the others too.
     nodes = [n for n in nodes if (n.op_type in own if ours else n.op_type != "Softmax")]
-    nodes = nodes if ours else [node("Sin", ["x"], ["Sin"]), *nodes, node("Cos", ["x"], ["Cos"])]
+    first, last = (
+        node("Mean", ["x", "z"], ["Mean"]),
+        node("ReduceL2", ["x"], ["ReduceL2"], axes=[1]),
+    )
+    nodes = nodes if ours else [first, *nodes, last]
     limits = {"low": np.float32(-1), "high": np.float32(1)}
     model = build(nodes, {"x": (4, 3), "z": (4, 3)}, [n.op_type for n in nodes], limits)
     x, z = f32(4, 3), f32(4, 3)
