@@ -26,7 +26,8 @@ All other types are compared with the reference within a tolerance.
 So are models that TensorFlow Lite Micro cannot run, as where float32 is quantised to uint8.
 
 *Italic* types need TVM (the extra `tvm`), which compiles them into the module of `native`.
-So do [some forms of other operators](compilers.md#operators-without-a-kernel).
+On constants and shapes alone, an operator is usually computed beforehand, and needs no TVM.
+TVM is also needed for [some forms of other operators](compilers.md#operators-without-a-kernel).
 
 A compiler may refuse some options of an operator.
 It then says so before it compiles anything, and names the operator's place in the model.

@@ -34,6 +34,11 @@ There an operator between DequantizeLinear and QuantizeLinear has the type of th
 """
 FLOAT_OPERATORS = tuple(sorted(onnx_names_for((*float32.LOWERINGS, *own_operators.OF_FLOATS))))
 """Those that compute floats."""
+# Folded, since a model with static shapes can have them only on constants or shapes.
+_OF_CONSTANTS = (
+    *("BlackmanWindow", "HammingWindow", "HannWindow", "MelWeightMatrix", "NonZero", "Range"),
+    "Size",
+)
 USUALLY_DECOMPOSED = frozenset(
     (
         *DECOMPOSITIONS.keys() - READERS.keys() - FOR_KERNELS.keys(),
@@ -49,9 +54,11 @@ def onnx_operators(dtype: DType) -> set[str]:
     """Return all ONNX operators that we compute on `dtype`, by kernels or by decompositions."""
     if dtype is DType.FLOAT16:
         return set()
-    own = {*INTEGER_OPERATORS.get(dtype, ()), *_MOVES, "Size"}
+    own = {*INTEGER_OPERATORS.get(dtype, ()), *_MOVES, *_OF_CONSTANTS}
     own |= onnx_names_for((*FURTHER[dtype], *own_operators.OF_ANY_TYPE))
     if dtype in (DType.FLOAT32, DType.INT8, DType.UINT8):  # dequantised, if there is no other way
         further = onnx_names_for((*FURTHER[DType.FLOAT32], *own_operators.FURTHER))
         own |= {*FLOAT_OPERATORS, *further, *DECOMPOSITIONS, "Mod"}
+    if dtype in (DType.INT8, DType.UINT8):  # read together with a DynamicQuantizeLinear
+        own |= {"ConvInteger", "MatMulInteger"}
     return own

@@ -166,6 +166,11 @@ def _batch_normalization(node: Node, walk: Rewriter) -> None:
         DECOMPOSITIONS[node.op_type](node, walk)
 
 
+def _decompose_or_reject(node: Node, walk: Rewriter) -> None:
+    if not walk.try_rewrite(DECOMPOSITIONS[node.op_type], node):
+        raise UnsupportedModel(f"{node.op_type}: its offsets, indices or sizes must be constant")
+
+
 # TVM's importer lacks these, or gets some of their forms wrong, or loses precision in them.
 _DECOMPOSED = (
     *("Attention", "ai.onnx.ml.Binarizer", "CenterCropPad", "Compress", "CumSum", "DFT"),
@@ -180,6 +185,7 @@ REWRITES: dict[str, Rewrite] = {
     **dict.fromkeys(("Flatten", "Reshape", "Squeeze", "Unsqueeze"), as_reshape),
     **dict.fromkeys(("Gather", "GatherElements", "ScatterElements"), clamp_axis_indices),
     **dict.fromkeys(("GatherND", "ScatterND"), clamp_nd_indices),
+    **dict.fromkeys(("Col2Im", "DeformConv", "MaxUnpool"), _decompose_or_reject),
     **dict.fromkeys(RANDOM, _reject_random),
     "BatchNormalization": _batch_normalization,
     "Celu": expand_by_definition,
