@@ -19,6 +19,28 @@ from tinymlaas.models.onnx.tree_doubles import round_doubles
 _INT64, _TEXT = 7, 8  # in onnx.TensorProto
 _TABLES = threading.Lock()  # skl2onnx keeps its converters in global tables
 
+# skl2onnx 1.20 imports these only to list their converters, and scikit-learn 1.10 has removed them.
+_REMOVED = ("PassiveAggressiveClassifier", "PassiveAggressiveRegressor")
+
+
+def import_skl2onnx() -> None:
+    """Import skl2onnx, lending it empty classes for those that scikit-learn no longer has.
+
+    Raises:
+        UsageError: it is not installed.
+    """
+    require_libraries(["skl2onnx"])
+    from sklearn import linear_model
+
+    with _TABLES:
+        lent = {name: type(name, (), {}) for name in _REMOVED if not hasattr(linear_model, name)}
+        vars(linear_model).update(lent)
+        try:
+            import skl2onnx  # noqa: F401
+        finally:
+            for name in lent:
+                delattr(linear_model, name)
+
 
 def export_estimator(model: Any, features: int) -> Any:
     """Return the ONNX model of an estimator for one row of float32 `features`.
@@ -28,7 +50,7 @@ def export_estimator(model: Any, features: int) -> Any:
     Raises:
         UnsupportedModel: a step has no converter, or takes text.
     """
-    require_libraries(["skl2onnx"])
+    import_skl2onnx()
     from skl2onnx import convert_sklearn
     from skl2onnx.common.data_types import FloatTensorType
 
