@@ -4,7 +4,7 @@
 PYTHON_IN_VENV := .venv/bin/python
 
 .DEFAULT_GOAL := help
-.PHONY: help setup laptop demo motion words quick test test-all coverage soak fuzz lint format schemas dashboards docs-node-tests docs-reference docs docs-site screenshots deploy-check wheel clean
+.PHONY: help setup laptop demo motion words quick test test-all coverage soak fuzz lint tested-versions format schemas dashboards docs-node-tests docs-reference docs docs-site screenshots deploy-check wheel clean
 
 help:  ## show this list
 	@sed -n 's/^\([a-z-]*\):.*## \(.*\)/  make \1\t\2/p' $(MAKEFILE_LIST) | expand -t 24
@@ -46,6 +46,9 @@ fuzz: setup  ## 3,000 random graphs, then 50,000 mutated files and messages; GRA
 
 lint: setup  ## everything `make test` does before pytest
 	@scripts/test.sh --lint
+
+tested-versions: setup  ## record and test the versions that the README's line installs today
+	@scripts/tested-versions.sh
 
 format: setup  ## reformat the code and apply the linter's safe fixes
 	@.venv/bin/ruff check --fix . ; .venv/bin/ruff format .

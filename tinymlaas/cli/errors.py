@@ -12,7 +12,11 @@ from tinymlaas.contract.codes import Code
 from tinymlaas.contract.errors import Failure, NotInstalled, TinymlaasError, UsageError
 
 if TYPE_CHECKING:
+    from typer import TyperException as _UsageException
+
     from tinymlaas.contract.report import ErrorReport
+else:  # Typer raises Click's errors, or those of its own copy; older versions export no base class.
+    _UsageException = next(c for c in typer.BadParameter.__mro__ if c.__name__ == "ClickException")
 
 
 @dataclass(frozen=True)
@@ -37,21 +41,27 @@ class Explanation:
 
 def explain(error: Exception) -> Explanation:
     """Turn an exception that ended a command into the reasons and hints to show the user."""
+    error = _find_library_error(error) or error
     if isinstance(error, NotInstalled):
         return replace(_explanation("error", 1, *error.reasons), hints=(Code.RUN_DOCTOR(),))
     if isinstance(error, TinymlaasError):
         return _explanation("error", error.exit_code, *error.reasons)
-    if isinstance(error, typer.TyperException):
+    if isinstance(error, _UsageException):
         return _explanation("error", error.exit_code, error.format_message())
-    if isinstance(error, ModuleNotFoundError):
-        from tinymlaas.system import extras
-
-        if message := extras.advice_for_import_error(error):
-            return explain(NotInstalled(message))
     if isinstance(error, OSError) and error.strerror:
         where = f"{error.filename}: " if error.filename else ""
         return _explanation("error", 1, f"{where}{error.strerror}")
     return _explain_unexpected_error(error)
+
+
+def _find_library_error(error: Exception) -> NotInstalled | None:
+    """Return what to install, if the cause of `error` is a library that is missing or broken."""
+    from tinymlaas.system import broken_imports, extras
+
+    if broken := broken_imports.find_broken_import(error):
+        return NotInstalled(broken_imports.explain_broken_import(broken))
+    missing = isinstance(error, ModuleNotFoundError) and extras.advice_for_import_error(error)
+    return NotInstalled(missing) if missing else None
 
 
 def _explain_unexpected_error(error: Exception) -> Explanation:

@@ -69,7 +69,7 @@ def require_libraries(names: Iterable[str]) -> None:
     """
     for name in (*names, "onnx", "onnxruntime"):
         if importlib.util.find_spec(name) is None:
-            extra = SKLEARN if name == SKLEARN else extras.extra_for_module(name)
+            extra = extras.extra_for_module(name)
             how = extras.install_command(extra) if extra else f"{extras.installer_command()} {name}"
             raise UsageError(f"reading this model needs {TITLES.get(name, name)}: {how}")
 

@@ -12,9 +12,10 @@ from typing import Any
 from tinymlaas.contract import errors
 from tinymlaas.contract.errors import CompilerCrashed, NotInstalled, TinymlaasError
 from tinymlaas.system import extras
+from tinymlaas.system.broken_imports import BrokenImport, explain_broken_import
 
 _MAX_REASONS = 20
-_LACKING = "lacking"
+_LACKING, _BROKEN = "lacking", "broken-import"
 # A job may report that an input is bad or that a step failed, and nothing else: by these classes,
 # and by those that set `leaves_sandbox` themselves.
 _COMMON = (
@@ -48,6 +49,11 @@ def encode_missing_library(module: str) -> str:
     return json.dumps({"error": _LACKING, "reasons": [module]})
 
 
+def encode_broken_import(broken: BrokenImport) -> str:
+    """Serialise a sandbox job's report of a library that it cannot import."""
+    return json.dumps({"error": _BROKEN, "reasons": broken})
+
+
 def explain_unmounted(module: str) -> str | None:
     """Explain that a library is installed in a folder which the sandbox does not mount.
 
@@ -79,6 +85,8 @@ def decode(value: Any) -> TinymlaasError:
         module = ModuleNotFoundError(name=reasons[0] if reasons else None)
         message = extras.advice_for_import_error(module) or explain_unmounted(module.name or "")
         return NotInstalled(message or "a library that the sandbox job needs is not installed")
+    if name == _BROKEN and len(reasons) == 2 and extras.extra_for_module(reasons[0]):
+        return NotInstalled(explain_broken_import(BrokenImport(*reasons)))
     allowed = _allowed_errors()
     kind = allowed.get(name) or allowed.get(str(fields.get("common")))
     if kind is None:

@@ -10,6 +10,7 @@ from tinymlaas.sandbox import encoder, error_transfer
 from tinymlaas.sandbox.frames import ERROR, VALUE, JobRequest
 from tinymlaas.sandbox.step_limits import VARIABLE
 from tinymlaas.system import extras
+from tinymlaas.system.broken_imports import find_broken_import
 
 
 def compute_answer(order: JobRequest, *, limited: bool = True) -> bytes:
@@ -22,13 +23,15 @@ def compute_answer(order: JobRequest, *, limited: bool = True) -> bytes:
         arguments = pickle.loads(order.arguments)  # noqa: S301 - from outside, our own
         value = getattr(importlib.import_module(module), name)(*arguments)
         return VALUE + encoder.encode(value)
-    except TinymlaasError as error:
-        return ERROR + error_transfer.encode(error).encode()
-    except ModuleNotFoundError as error:
-        if extras.extra_for_module(error.name) is None:
-            raise
-        return ERROR + error_transfer.encode_missing_library(str(error.name)).encode()
     except MemoryError:
         most = f": it may use {order.limits.memory >> 20:,} MiB, which {VARIABLE} sets"
         message = f"{name} ran out of memory{most * limited}"
         return ERROR + error_transfer.encode(CompilerCrashed(message)).encode()
+    except Exception as error:
+        if broken := find_broken_import(error):
+            return ERROR + error_transfer.encode_broken_import(broken).encode()
+        if isinstance(error, TinymlaasError):
+            return ERROR + error_transfer.encode(error).encode()
+        if isinstance(error, ModuleNotFoundError) and extras.extra_for_module(error.name):
+            return ERROR + error_transfer.encode_missing_library(str(error.name)).encode()
+        raise

@@ -24,9 +24,7 @@ def main(arguments: list[str]) -> None:
     descriptor, *preload = arguments
     connection = socket.socket(fileno=int(descriptor))
     with startup.pause_gc_for_imports():
-        for name in preload:
-            importlib.import_module(name)
-        for name in receive_modules(connection):
+        for name in (*preload, *receive_modules(connection)):
             with contextlib.suppress(Exception):  # the job itself reports a missing module
                 importlib.import_module(name)
     signal.signal(signal.SIGINT, signal.SIG_IGN)  # a SIGINT from a job must not end us

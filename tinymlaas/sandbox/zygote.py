@@ -47,7 +47,8 @@ def main(arguments: list[str]) -> None:
         sys.exit(NO_NESTING)
     with startup.pause_gc_for_imports():
         for module in modules:
-            importlib.import_module(module)
+            with contextlib.suppress(Exception):  # the job itself reports a missing module
+                importlib.import_module(module)
         _build_pydantic_models()
     listener = socket.socket(fileno=int(descriptor))
     _serve(listener, Path(bare) if bare else None)

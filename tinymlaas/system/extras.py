@@ -37,7 +37,7 @@ MODULES = {
     "xmos": ("xmos_ai_tools",),
     "quantize": ("tensorflow", "keras", "tf_keras", "h5py"),
     "torch": ("torch", "onnxscript"),
-    "sklearn": ("skl2onnx",),
+    "sklearn": ("skl2onnx", "sklearn"),
     "probe": ("pyocd",),
     "standalone": ("ziglang", "unicorn", "capstone"),
     "plot": ("matplotlib",),

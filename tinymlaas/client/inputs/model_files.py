@@ -18,6 +18,7 @@ from tinymlaas.models.c_arrays import extract_tflite
 from tinymlaas.models.conversion import Conversion, UserSamples
 from tinymlaas.models.onnx.external_data import ExternalRange, inline_external_data
 from tinymlaas.models.user_files.excerpts import UserFile
+from tinymlaas.system.broken_imports import report_broken_imports
 from tinymlaas.system.files import PLAIN
 from tinymlaas.system.inputs import read_input
 
@@ -62,7 +63,10 @@ def load_model(
     source = None
     if origin is not None and not origin.is_dir():
         source = read_input(origin, "model", limit)
-    found = _read(origin, limit, samples, source) if origin else _serialise(model, example, samples)
+    with report_broken_imports():
+        found = (
+            _read(origin, limit, samples, source) if origin else _serialise(model, example, samples)
+        )
     name, data = origin.name if origin else "", found.model
     return ModelFile(
         name,
