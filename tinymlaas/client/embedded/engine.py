@@ -18,6 +18,7 @@ from tinymlaas.client.embedded.display import BuildProgressReporter
 from tinymlaas.client.embedded.local_store import LocalStore
 from tinymlaas.client.embedded.task_logs import run_task
 from tinymlaas.client.embedded.workers import SOURCE, Workers
+from tinymlaas.client.jobs.events import EventDispatcher
 from tinymlaas.contract.board_times import MeasureTask
 from tinymlaas.contract.delivery import Reply
 from tinymlaas.contract.digest import digest_of
@@ -51,6 +52,7 @@ from tinymlaas.signing.signer_process import UserSigner
 from tinymlaas.storage.accuracies import read_stored_accuracy, stored_check
 from tinymlaas.storage.directory import DirectoryStore
 from tinymlaas.system import guardian
+from tinymlaas.system.broken_imports import explain_broken_import, find_broken_import
 from tinymlaas.system.sandbox_choice import bind_choice
 from tinymlaas.targets import catalog
 from tinymlaas.workers.build.candidate import BuildTools
@@ -63,8 +65,6 @@ if TYPE_CHECKING:
     from tinymlaas.workers.boards.owned_board import OwnedBoard
 
 _log = logging.getLogger(__name__)
-Receive = Callable[[bytes, bool], None]
-"""Takes an encoded event for clients, and whether it is the answer to one of them."""
 
 REPLY = "reply.local"
 """The reply queue of all clients, which are in this process."""
@@ -82,6 +82,7 @@ _POLICY = Policy(
     board_seconds=math.inf,  # the task itself finds out that the board is absent
 )
 _BOARD_POOL = "attached-board"
+_SCHEDULER_STOPPED = "the scheduler has stopped after an internal error: create a new client"
 
 
 class _LocalCore(Core):
@@ -103,12 +104,12 @@ class InProcessFarm:
     def __init__(
         self,
         settings: Settings,
-        receive: Receive,
+        clients: EventDispatcher,
         remark: Callable[[str], None],
         progress: Progress,
         board: OwnedBoard | None = None,
     ) -> None:
-        """Open the store that `settings` name; `receive` gets all events for clients.
+        """Open the store that `settings` name; `clients` gets all events, and any crash.
 
         Orders that ask to be measured are timed on `board`.
 
@@ -122,7 +123,8 @@ class InProcessFarm:
         self.signer = UserSigner(settings)
         self.files: dict[str, UserFile] = {}  # the user's files, by digest
         self._settings = settings
-        self._receive = receive
+        self._clients = clients
+        self._crash: str | None = None
         self._remark = remark
         self._display = BuildProgressReporter(progress)
         self._service, self._tools = service_digest(), identify_tools()
@@ -132,6 +134,7 @@ class InProcessFarm:
             self._stored_result,
             self._send_to_scheduler,
             self._display.request_position,
+            self._abort_after_crash,
         )
         self._known: set[str] = set()
         self._closed = False
@@ -154,7 +157,7 @@ class InProcessFarm:
         )
         self._loop = Service(core, ports, self._service)
         self._thread = threading.Thread(
-            target=bind_choice(self._loop.run), name="scheduler", daemon=True
+            target=bind_choice(self._run_scheduler), name="scheduler", daemon=True
         )
 
     def submit_event(self, event: Event, role: QueueRole) -> None:
@@ -162,14 +165,14 @@ class InProcessFarm:
 
         Raises:
             UsageError: the engine was closed, or would build with other tools than its digest says.
-            Failure: the scheduler has stopped because of a fault.
+            Failure: the scheduler or a worker has stopped because of a fault.
         """
         if self._closed:
             raise UsageError("this client is closed: create a new one")
         if role is QueueRole.REQUESTS and identify_tools() != self._tools:
             raise UsageError("the toolchain or the simulator has changed: create a new client")
-        if self._loop.failed:
-            raise Failure("the scheduler has stopped after an internal error: create a new client")
+        if self._crash or self._loop.failed:
+            raise Failure(self._crash or _SCHEDULER_STOPPED)
         with self._guard:
             if self._thread.ident is None:
                 self._thread.start()
@@ -231,17 +234,31 @@ class InProcessFarm:
         correlation_id: str | None = None,
     ) -> None:
         """Pass a scheduler's event to the clients in this process; see `EventPublisher.publish`."""
-        self._receive(body, False)
+        self._clients.receive(body, False)
         if confirmed is not None:
             confirmed(None)
 
     def reply(self, to: Reply, body: bytes, confirmed: Confirmed | None = None) -> None:
         """Pass a scheduler's reply to the client in this process; see `EventPublisher.reply`."""
-        self._receive(body, True)
+        self._clients.receive(body, True)
         if confirmed is not None:
             confirmed(None)
 
     # Work
+
+    def _run_scheduler(self) -> None:
+        try:
+            self._loop.run()
+        except BaseException as error:
+            self._abort_after_crash(error)
+        if self._loop.failed:  # it has ended the jobs at fault, but not the others
+            self._clients.abort_waits(Failure(_SCHEDULER_STOPPED))
+
+    def _abort_after_crash(self, error: BaseException) -> None:
+        """End all waits with a failure, as the thread that `error` has ended will never answer."""
+        _log.error("internal error in a thread", exc_info=error)
+        self._crash = f"a worker has stopped, so create a new client: {_describe_bug(error)}"
+        self._clients.abort_waits(Failure(self._crash))
 
     def _send_to_scheduler(self, body: bytes) -> None:
         self._sources[QueueRole.WORKERS].put(body)
@@ -289,11 +306,8 @@ class InProcessFarm:
             return run_task(task, lambda: execute_task(task, task.pool, bench), logs, self._remark)
         except Exception as error:
             _log.exception("internal error in a worker")
-            reason = (
-                f"{type(error).__name__}: {error} (a bug in tinymlaas; TINYMLAAS_DEBUG=1 shows the "
-                "traceback)"
-            )
-            return make_end(task, task.pool, status=TaskStatus.FAILED, reasons=(reason,))
+            reasons = (_describe_bug(error),)
+            return make_end(task, task.pool, status=TaskStatus.FAILED, reasons=reasons)
 
     def _measure_on_board(self, task: PoolTask, board: OwnedBoard, progress: Progress) -> TaskEnd:
         from tinymlaas.storage.memory import MemoryStore
@@ -323,3 +337,10 @@ class InProcessFarm:
         )
         name = digest_of([task.task_id, what])[:32]
         self._send_to_scheduler(TaskProgressed(id=name, source=SOURCE, data=standing).to_json())
+
+
+def _describe_bug(error: BaseException) -> str:
+    if broken := find_broken_import(error):
+        return explain_broken_import(broken)
+    advice = "a bug in tinymlaas; TINYMLAAS_DEBUG=1 shows the traceback"
+    return f"{type(error).__name__}: {error} ({advice})"

@@ -38,15 +38,18 @@ class Workers:
         known: Callable[[PoolTask], TaskEnd | None],
         tell: Callable[[bytes], None],
         place: Callable[[str], int],
+        on_crash: Callable[[BaseException], None],
     ) -> None:
         """Run tasks with `do`, unless `known` has their result; pass encoded results to `tell`.
 
         `place` returns the priority of a task's action digest; the lowest runs first.
+        `on_crash` gets the error that has ended a thread, whose task is then never answered.
         """
         self._do = do
         self._known = known
         self._tell = tell
         self._place = place
+        self._on_crash = on_crash
         self._change = threading.Condition()
         self._sent: list[tuple[int, int, PoolTask]] = []
         self._waiting: list[tuple[int, int, PoolTask]] = []
@@ -127,17 +130,23 @@ class Workers:
                 self._change.wait(_KILL_SECONDS)
 
     def _run_worker_loop(self) -> None:
-        while (task := self._wait_for_next_task()) is not None:
-            scope = self._running[task.task_id]
-            with scope.track_children():
+        try:
+            while (task := self._wait_for_next_task()) is not None:
+                self._report_task_end(self._run_task(task))
+        except BaseException as error:  # a library may also call sys.exit
+            self._on_crash(error)
+
+    def _run_task(self, task: PoolTask) -> TaskEnd:
+        try:
+            with self._running[task.task_id].track_children():
                 end = self._do(task)
+        finally:
             with self._change:
                 del self._running[task.task_id]
-                if task.task_id in self._killed:
-                    self._killed.discard(task.task_id)
-                    end = make_end(task, task.pool, status=TaskStatus.KILLED)
+                killed = task.task_id in self._killed
+                self._killed.discard(task.task_id)
                 self._change.notify_all()
-            self._report_task_end(end)
+        return make_end(task, task.pool, status=TaskStatus.KILLED) if killed else end
 
     def _wait_for_next_task(self) -> PoolTask | None:
         """Wait for the next queued task and return it; return None after `close`."""

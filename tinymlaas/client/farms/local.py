@@ -49,7 +49,7 @@ class LocalConnection(EventDispatcher):
     ) -> None:
         """Create the in-process scheduler and workers; threads start with the first request."""
         super().__init__()
-        self.engine = InProcessFarm(settings, self.receive, remark, progress, board)
+        self.engine = InProcessFarm(settings, self, remark, progress, board)
 
     def send(self, event: Event, who: str | None) -> None:
         """Hand a request to the in-process scheduler; see `Connection.send`."""

@@ -12,6 +12,7 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 
 from tinymlaas.client.errors import FarmBusy, Refused
+from tinymlaas.contract.errors import Failure
 from tinymlaas.contract.messages import Event, JobChanged, JobEnded
 from tinymlaas.contract.queue_messages import QueueStatusReply
 from tinymlaas.contract.wire import (
@@ -61,16 +62,23 @@ class Inbox:
     """A queue of the events of one job that have arrived since the inbox was opened."""
 
     def __init__(self) -> None:
-        self._events: queue.SimpleQueue[ReceivedEvent] = queue.SimpleQueue()
+        self._events: queue.SimpleQueue[ReceivedEvent | Failure] = queue.SimpleQueue()
         self.put = self._events.put
 
     def get(self, seconds: float) -> ReceivedEvent | None:
-        """Return the next event, or None if there is none within `seconds`."""
+        """Return the next event, or None if there is none within `seconds`.
+
+        Raises:
+            Failure: no more events will come; see `EventDispatcher.abort_waits`.
+        """
         until = time.monotonic() + seconds
         while True:
             left = max(0.0, until - time.monotonic())
             with contextlib.suppress(queue.Empty):
-                return self._events.get(timeout=min(left, _SLICE_SECONDS))
+                received = self._events.get(timeout=min(left, _SLICE_SECONDS))
+                if isinstance(received, Failure):
+                    raise received
+                return received
             if left <= _SLICE_SECONDS:
                 return None
 
@@ -143,6 +151,13 @@ class EventDispatcher:
             known = self._ends.get(key)
             if known is not None and (is_refusal(known) or known.data.state.repeatable):
                 self._ends.forget(key)
+
+    def abort_waits(self, error: Failure) -> None:
+        """Raise `error` in all who wait for an event, after the events that have arrived."""
+        with self._guard:
+            for inboxes in self._inboxes.values():
+                for inbox in inboxes:
+                    inbox.put(error)
 
     def receive(self, body: bytes, answer: bool) -> None:
         """Dispatch a message to its job's inboxes. Drop unknown ones, as anybody can send them."""

@@ -164,3 +164,25 @@ def test_candidate_with_known_accuracy_wins_without_evaluation(
     reports = race.run(first=True)
     assert [each.status for each in reports] == [SKIPPED] * 3 + [VERIFIED]
     assert race.judged == []
+
+
+@pytest.mark.timeout(120)
+@pytest.mark.parametrize(
+    ("owner", "method", "error"),
+    [
+        (engine.Workers, "_report_task_end", TypeError("a library has changed")),
+        (engine.InProcessFarm, "_run_task", SystemExit("a library has changed")),
+        (engine.Service, "_run_once", SystemExit("a library has changed")),
+    ],
+)
+def test_a_thread_that_dies_ends_the_wait_with_its_error(
+    monkeypatch: pytest.MonkeyPatch, tmp_path: Path, owner: type, method: str, error: BaseException
+) -> None:
+    def crash(*_: object) -> None:
+        raise error
+
+    race = Race(monkeypatch, tmp_path, quick=len(NAMES))
+    monkeypatch.setattr(owner, method, crash)
+    monkeypatch.setattr("tinymlaas.client.jobs.job_watch.LOOK_SECONDS", 600.0)  # no second poll
+    with pytest.raises(Failure, match=f"{type(error).__name__}: a library has changed"):
+        race.run()

@@ -48,7 +48,9 @@ class Room:
         self.released = threading.Event()
         self.change = threading.Condition()
         places = {task(name).action: place for place, name in enumerate(order)}
-        self.workers = Workers(self.do, self.known, self.told, lambda action: places.get(action, 0))
+        self.workers = Workers(
+            self.do, self.known, self.told, lambda action: places.get(action, 0), pytest.fail
+        )
 
     def do(self, asked: PoolTask) -> TaskEnd:
         assert isinstance(asked.work, InspectTask)
