@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
 from enum import Enum, unique
+from functools import cache
 from typing import Self
 
 FieldValue = str | int | float
@@ -22,9 +23,22 @@ class Message(str):
         cls, text: str, code: str = "", fields: Mapping[str, FieldValue] | None = None
     ) -> Self:
         """Attach `code` and `fields` to `text`."""
+        _register_with_yaml()
         message = super().__new__(cls, text)
         message.code, message.fields = code, fields or {}
         return message
+
+
+@cache
+def _register_with_yaml() -> None:
+    """Have PyYAML write a message as a plain string; it refuses subclasses that it does not know.
+
+    That waits for the first message, since many processes make none.
+    """
+    from yaml import representer
+
+    for each in (representer.SafeRepresenter, representer.Representer):
+        each.add_representer(Message, lambda dumper, text: dumper.represent_str(str(text)))
 
 
 @unique

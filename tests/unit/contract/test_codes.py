@@ -11,6 +11,7 @@ from collections.abc import Iterator
 from typing import Any, get_args
 
 import pytest
+import yaml
 from pydantic import BaseModel
 
 from scripts.schemas import SCHEMAS
@@ -156,3 +157,10 @@ def test_a_report_gives_its_default_code_only_to_sentences_without_one() -> None
         {"code": "module-note", "text": "plain", "fields": {}},
         ENTRY,
     ]
+
+
+@pytest.mark.parametrize("dumper", ["Dumper", "SafeDumper", "CDumper", "CSafeDumper"])
+def test_reasons_and_notes_are_written_as_plain_strings_in_yaml(dumper: str) -> None:
+    texts = [*UsageError("yes", "a: b").reasons, Code.NOT_TIMED(why="1.0")]
+    written = yaml.dump({"texts": texts}, Dumper=getattr(yaml, dumper))
+    assert written == yaml.safe_dump({"texts": ["yes", "a: b", f"{texts[-1]}"]})
