@@ -129,6 +129,9 @@ _FEATURE_MODULES = (
     "tinymlaas.client.features.training_files",
 )
 
+# In a clone these are links to folders beside this one.
+_LINKED = tuple(f"tinymlaas.{name}" for name in ("broker", "scheduler", "storage", "workers"))
+
 
 def __getattr__(name: str) -> object:
     """Import a public name on first use, so that ``import tinymlaas`` itself stays fast."""
@@ -146,11 +149,16 @@ def __dir__() -> list[str]:
     return sorted({*globals(), *__all__})
 
 
-class _RetiredModuleFinder:
-    """An import hook of last resort that serves the module names of earlier releases."""
+class _FallbackFinder:
+    """An import hook of last resort, for the module names of earlier releases and for links."""
 
     @staticmethod
     def find_spec(name: str, *_: object) -> object:
+        if name in _LINKED:  # Git for Windows checks a link out as a text file
+            from importlib.machinery import PathFinder
+            from os.path import dirname
+
+            return PathFinder.find_spec(name, [dirname(__path__[0])])
         if not name.startswith(("tinymlaas.", "workers.")) or name == "tinymlaas.retired":
             return None
         from importlib import import_module
@@ -158,4 +166,4 @@ class _RetiredModuleFinder:
         return import_module("tinymlaas.retired").find_spec(name)
 
 
-sys.meta_path.append(_RetiredModuleFinder)  # type: ignore[arg-type]
+sys.meta_path.append(_FallbackFinder)  # type: ignore[arg-type]

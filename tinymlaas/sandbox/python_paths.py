@@ -25,7 +25,9 @@ def paths_to_mount() -> set[Path]:
     found = tool_paths.python_folders()
     for root in _package_roots():
         found.add(root / "tinymlaas")
-        found |= {(root / "tinymlaas" / name).resolve() for name in _LINKED}
+        for link in (root / "tinymlaas" / name for name in _LINKED):
+            # Git for Windows checks a link out as a text file, and WSL may use its clone.
+            found.add(root / link.name if link.is_file() else link.resolve())
     for folder in _other_installations():
         found |= _installed_entries(folder)
     return found
