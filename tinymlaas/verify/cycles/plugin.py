@@ -5,6 +5,7 @@ from __future__ import annotations
 import platform
 import re
 import sys
+import sysconfig
 from pathlib import Path
 
 from tinymlaas import sandbox
@@ -19,6 +20,7 @@ _HOOKS = _SOURCE.with_name("unicorn_hooks.c")
 _TRACER = _SOURCE.with_name("tracer.h")
 _LIBRARY = "trace.dll" if sys.platform == "win32" else "trace.so"
 _TIMEOUT = 120.0
+_ZIG_PROCESSORS = {"amd64": "x86_64", "arm64": "aarch64"}
 _SECOND_API = 9  # from this version on, QEMU refuses plugins of the first one
 
 
@@ -41,7 +43,7 @@ def get_unicorn_hooks(cache: Path | None) -> bytes:
     """
     # zig comes with Unicorn, whereas the `cc` of a Mac may only offer to install Xcode.
     program = zig.find_program()
-    compiler = [str(program), "cc"] if program else host_compiler()
+    compiler = [str(program), "cc", "-target", _name_zig_target()] if program else host_compiler()
     flags = ["-ffreestanding", "-fno-stack-protector", "-fvisibility=hidden"]
     if sys.platform != "darwin":  # there every library needs libSystem
         flags.append("-nostdlib")
@@ -50,6 +52,18 @@ def get_unicorn_hooks(cache: Path | None) -> bytes:
         remedy = extras.install_command(zig.EXTRA)
         raise ToolNotInstalled("Unicorn needs a C compiler for this machine", remedy=remedy)
     return made
+
+
+def _name_zig_target() -> str:
+    """Return zig's name for the system of this Python.
+
+    Without a target zig builds for this very processor, and on a Mac uses Xcode's SDK, whose new
+    versions it may not understand.
+    """
+    # Not the machine's processor: Windows on Arm also runs a Python for x86-64.
+    machine = sysconfig.get_platform()[4:] if sys.platform == "win32" else platform.machine()
+    systems = {"win32": "windows-gnu", "darwin": "macos-none"}
+    return f"{_ZIG_PROCESSORS.get(machine, machine)}-{systems.get(sys.platform, 'linux-gnu')}"
 
 
 def _load_or_compile(
