@@ -22,9 +22,11 @@ from tinymlaas.compiler.passes.special_cases import simplify_convolutions
 from tinymlaas.compiler.passes.tables_of_chains import tabulate_chains
 from tinymlaas.compiler.passes.tables_of_floats import tabulate_floats
 from tinymlaas.compiler.passes.transposes import fold_transposes
+from tinymlaas.compiler.passes.tree_labels import fuse_tree_labels
 from tinymlaas.compiler.switches import Switches
 
 PASSES: tuple[tuple[str, Callable[[Program], Program]], ...] = (
+    ("special-cases", fuse_tree_labels),
     ("constant-folding", scalar_ops_to_lookup_tables),
     ("constant-folding", fold_transposes),
     ("constant-folding", partial(fold_transposes, kind=ConvF32Layer)),

@@ -21,6 +21,7 @@ from tinymlaas.contract.errors import InvalidModel, UnsupportedModel, UsageError
 from tinymlaas.contract.options import Options
 from tinymlaas.contract.tensors import DType, TensorSpec
 from tinymlaas.models.classical.files import convert_file
+from tinymlaas.models.classical.sklearn_export import import_skl2onnx
 from tinymlaas.models.conversion import NO_SAMPLES
 from tinymlaas.models.export_mark import read_check
 from tinymlaas.models.reference import OnnxReference
@@ -195,6 +196,29 @@ def test_tied_votes_of_a_forest_give_the_class_that_scikit_learn_gives():
     assert (forest.predict_proba(rows)[:, 0] == 0.5).sum() > 5
     reference = OnnxReference(serialise_model(forest))
     assert [reference.run([row[None]])[0][0] for row in rows] == forest.predict(rows).tolist()
+
+
+@pytest.mark.parametrize(
+    ("labels", "scaled"),
+    [(THREE, False), (THREE * 3 - 1, False), (THREE > 0, False), (THREE * 2, True), (Z, False)],
+    ids=["classes", "labels", "binary", "pipeline", "regression"],
+)
+@pytest.mark.wide("labels")
+def test_a_fitted_forest_is_as_fast_and_small_as_its_onnx_export(labels, scaled, tmp_path):
+    import_skl2onnx()
+    import skl2onnx
+
+    kind = ensemble.RandomForestRegressor if labels is Z else ensemble.RandomForestClassifier
+    model = kind(10, max_depth=4, random_state=0)
+    model = pipeline.make_pipeline(preprocessing.StandardScaler(), model) if scaled else model
+    model.fit(X, labels * 1)
+    options = None if labels is Z else {"zipmap": False}
+    exported = skl2onnx.to_onnx(model, X[:1], options=options, target_opset=18)
+    fitted = tinymlaas.compile(model, "rpi-pico", tmp_path / "fitted", **HERE)
+    from_onnx = tinymlaas.compile(exported, "rpi-pico", tmp_path / "onnx", **HERE)
+    assert fitted.report.cycles <= 1.15 * from_onnx.report.cycles
+    assert fitted.report.flash_bytes <= 1.15 * from_onnx.report.flash_bytes
+    np.testing.assert_allclose(np.ravel(fitted.predict(X)), model.predict(X), atol=1e-5)
 
 
 def test_a_forest_is_packed_as_counts_of_samples_for_the_objective_flash(tmp_path):

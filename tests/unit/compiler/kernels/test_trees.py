@@ -147,7 +147,7 @@ def test_rounded_votes_keep_the_first_of_the_classes_that_tie_in_a_leaf(tmp_path
     assert [module.run([each[None]])[0][0] for each in inputs] == fitted.predict(inputs).tolist()
 
 
-def build_stumps(votes, nan_left=0):
+def build_stumps(votes, nan_left=0, aggregate="SUM"):
     """Build a regressor whose tree n adds `votes[n]` if feature n is at most -1, and else 0."""
     trees = np.arange(len(votes))
     node = helper.make_node(
@@ -164,6 +164,7 @@ def build_stumps(votes, nan_left=0):
         nodes_truenodeids=[1, 0, 0] * len(trees),
         nodes_falsenodeids=[2, 0, 0] * len(trees),
         nodes_missing_value_tracks_true=[nan_left, 0, 0] * len(trees),
+        aggregate_function=aggregate,
         target_treeids=trees.repeat(2),
         target_nodeids=[1, 2] * len(trees),
         target_ids=[0, 0] * len(trees),
@@ -190,6 +191,18 @@ def test_votes_add_up_to_the_bit_without_an_fpu(extremes, tmp_path):
     for chosen in rng.random((2000, len(votes))) < 0.08:
         with np.errstate(over="ignore"):
             wanted = np.cumsum(votes * chosen)[-1] + np.float32(0)
+        assert module.run([np.float32([-1.0 * chosen])])[0].tobytes() == wanted.tobytes()
+
+
+@pytest.mark.parametrize("count", [2, 3, 10, 100, 129, 255])
+def test_votes_are_averaged_to_the_bit_without_an_fpu(count, tmp_path):
+    rng = np.random.default_rng(count)
+    votes = np.float32(rng.normal(size=count) * 2.0 ** rng.integers(-3, 3, count))
+    built = build_stumps(votes, aggregate="AVERAGE")
+    assert "= nn_average_votes(" in built.source
+    module = Module(built, tmp_path, CHECKED)
+    for chosen in rng.random((500, count)) < rng.random((500, 1)):
+        wanted = (np.cumsum(votes * chosen)[-1] + np.float32(0)) / np.float32(count)
         assert module.run([np.float32([-1.0 * chosen])])[0].tobytes() == wanted.tobytes()
 
 

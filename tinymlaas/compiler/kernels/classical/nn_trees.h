@@ -59,6 +59,26 @@ NN_ALWAYS_INLINE float nn_add_vote(float sum, float vote) {
   return nn_of_bits(((head - 1) << 23) + ((total + 63 + (total >> 7 & 1)) >> 7));
 }
 
+/* Returns sum / count to the bit, without the C library's slow division. The count is given as
+   `divisor` / 2^12 * 2^`shift`, with a divisor above 2^11. The limits are those of nn_add_vote. */
+NN_ALWAYS_INLINE float nn_average_votes(float sum, uint32_t divisor, uint32_t shift) {
+  const union { float number; uint32_t bits; } given = {sum};
+  if (!(given.bits << 1)) return sum;
+  uint32_t head = (given.bits >> 23) - shift, quotient = 0;
+  uint32_t rest = (given.bits << 8 | UINT32_C(0x80000000)) >> 21, lower = given.bits << 19;
+  /* Long division by digits of nine bits. The reciprocal gives each digit, or one less. */
+  for (int left = 3; left; left--, lower <<= 9) {
+    rest = rest << 9 | lower >> 23;
+    uint32_t digit = rest * (UINT32_C(0x800000) / divisor) >> 23;
+    rest -= digit * divisor;
+    if (rest >= divisor) rest -= divisor, digit++;
+    quotient = quotient << 9 | digit;
+  }
+  if (rest) quotient |= 1;
+  if (quotient >> 26) quotient = quotient >> 1 | (quotient & 1), head++;
+  return nn_of_bits(((head - 1) << 23) + ((quotient + 1 + (quotient >> 2 & 1)) >> 2));
+}
+
 /* A position in a stream of bits, which has four more bytes after its last field. */
 typedef struct {
   const NN_FLASH uint8_t *bytes;

@@ -28,8 +28,8 @@ _CODE_BYTES, _SMALL_CODE_BYTES = 450, 1300
 # Converting a feature to its key beforehand costs as much as converting it at this many branches.
 _VISITS_PER_KEY = 2
 _NANS_PER_SIGN = 0x7FFFFF
-# No sum of votes of these magnitudes is subnormal or infinite.
-_MIN_VOTE, _MAX_VOTE = 2.0**-100, 2.0**100
+# No sum or mean of votes of these magnitudes is subnormal or infinite.
+_MIN_VOTE, _MAX_VOTE = 2.0**-80, 2.0**100
 
 
 def build_ensemble_table(layer: TreesLayer, machine: CoreTraits) -> TreeCode:
@@ -98,7 +98,7 @@ def _build_table(
 
 
 def _adds_in_integers(ensemble: Ensemble, machine: CoreTraits) -> bool:
-    """Return whether ``nn_add_vote`` in nn_trees.h can add the exact votes, and is the faster."""
+    """Return whether nn_trees.h can add and average the exact votes, and is the faster."""
     if not machine.soft_float or machine.small or ensemble.counts_absence:
         return False
     weights = (abs(weight) for leaf in ensemble.leaves for _, weight in leaf.votes)
