@@ -6,7 +6,7 @@ import operator
 from functools import partial
 from typing import Any
 
-from pydantic import BaseModel, BeforeValidator, ConfigDict, Field
+from pydantic import VERSION, BaseModel, BeforeValidator, ConfigDict, Field
 
 from tinymlaas.contract.quantities import parse_seconds, parse_size
 
@@ -21,6 +21,10 @@ SIZE = BeforeValidator(lambda value: parse_size(value) if isinstance(value, str)
 SECONDS = BeforeValidator(lambda value: parse_seconds(value) if isinstance(value, str) else value)
 """Make a field of bytes or of seconds accept a text with a unit too."""
 
+# Before 2.14, pydantic builds a deferred validator without a lock, and not at all for a model that
+# it only serialises inside another value.
+_CAN_DEFER = tuple(map(int, VERSION.split(".")[:2])) >= (2, 14)
+
 
 class Model(BaseModel):
     """A frozen pydantic model that refuses unknown fields, so that misspelt names are errors.
@@ -30,7 +34,7 @@ class Model(BaseModel):
 
     # Validators are built on first use: no command uses all models.
     model_config = ConfigDict(
-        frozen=True, extra="forbid", protected_namespaces=(), defer_build=True
+        frozen=True, extra="forbid", protected_namespaces=(), defer_build=_CAN_DEFER
     )
 
 
