@@ -23,6 +23,8 @@ FENCE = re.compile(r'^( *)```(\w+)(?: title="(\S+)")?\n(.*?)^ *```$', re.MULTILI
 NOT_RUN = re.compile(r"make |sudo |python3 -m venv |\. \S+/bin/activate|pip install ")
 _FIGURE = re.compile(r"\d[\d,.]*(?=\)| (?:B|instructions|cycles|ms|µJ)\b)")
 MARK = "-- command %d ended with "
+TUTORIALS = {"pytorch": "Nucleo-F446RE", "keras": "micro:bit", "scikit-learn": None}
+"""The board of each tutorial in firmware.md; None if the tutorial has its own firmware."""
 
 
 @dataclass
@@ -45,6 +47,18 @@ def steps(page: str) -> Iterator[Step]:
             yield from _of_console(text)
 
 
+def read_tutorial(name: str) -> str:
+    """Return the pages that a reader of one of the `TUTORIALS` follows, as one."""
+    setup, page, firmware = (
+        (ROOT / "docs" / "tutorials" / f"{each}.md").read_text(encoding="utf-8")
+        for each in ("setup", name, "firmware")
+    )
+    if (board := TUTORIALS[name]) is None:
+        return setup + page
+    common, *boards = firmware.split("\n### ")
+    return setup + page + common + next(each for each in boards if each.startswith(board))
+
+
 def blocks(page: str, language: str) -> list[str]:
     """Return the blocks of one language."""
     found = FENCE.findall(page)
@@ -55,7 +69,13 @@ def blocks(page: str, language: str) -> list[str]:
     ]
 
 
-def run(page: str, folder: Path, environment: dict[str, str], seconds: float) -> list[str]:
+def run(
+    page: str,
+    folder: Path,
+    environment: dict[str, str],
+    seconds: float,
+    python: str = sys.executable,
+) -> list[str]:
     """Run the steps of `page` in `folder`; return what went otherwise than it shows."""
     wanted = [step for step in steps(page) if not NOT_RUN.match(step.command)]
     script = "\n".join(_scripted(number, step) for number, step in enumerate(wanted))
@@ -63,7 +83,7 @@ def run(page: str, folder: Path, environment: dict[str, str], seconds: float) ->
     ended = subprocess.run(
         ["bash", "page.sh"],
         cwd=folder,
-        env=environment | {"PATH": f"{Path(sys.executable).parent}:{environment['PATH']}"},
+        env=environment | {"PATH": f"{Path(python).parent}:{environment['PATH']}"},
         stdout=subprocess.PIPE,
         stderr=subprocess.STDOUT,
         stdin=subprocess.DEVNULL,

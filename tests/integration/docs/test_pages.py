@@ -12,7 +12,15 @@ from pathlib import Path
 import pytest
 
 from tests.integration.docs import own_files
-from tests.integration.docs.pages import blocks, environment_of, missing, newcomer, run, steps
+from tests.integration.docs.pages import (
+    blocks,
+    environment_of,
+    missing,
+    newcomer,
+    read_tutorial,
+    run,
+    steps,
+)
 from tests.unit.client.gate.test_gate import commit
 from tests.unit.project.project import ROOT
 from tinymlaas.system import guardian
@@ -56,20 +64,15 @@ def test_titled_code_block_is_saved_as_a_file_and_not_run(tmp_path: Path) -> Non
 
 @pytest.mark.slow
 @pytest.mark.parametrize(
-    ("name", "board", "last_line"),
+    ("name", "last_line"),
     [
-        ("pytorch", "Nucleo-F446RE", "an image of 6 is recognised as six"),
-        ("keras", "micro:bit", "an image of 6 is recognised as six"),
-        ("scikit-learn", None, "window 6: upright row"),
+        ("pytorch", "an image of 6 is recognised as six"),
+        ("keras", "an image of 6 is recognised as six"),
+        ("scikit-learn", "window 6: upright row"),
     ],
 )
-def test_a_tutorial_ends_in_firmware_that_prints_the_classes(
-    name: str, board: str | None, last_line: str
-) -> None:
-    page = page_of("docs/tutorials/setup.md") + page_of(f"docs/tutorials/{name}.md")
-    if board is not None:
-        common, *boards = page_of("docs/tutorials/firmware.md").split("\n### ")
-        page += common + next(each for each in boards if each.startswith(board))
+def test_a_tutorial_ends_in_firmware_that_prints_the_classes(name: str, last_line: str) -> None:
+    page = read_tutorial(name)
     *_, firmware = steps(page)
     assert firmware.command.startswith("qemu-system-arm ")
     assert firmware.shown[-1] == last_line

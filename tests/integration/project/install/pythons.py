@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import os
 import shutil
 import subprocess
@@ -24,6 +25,17 @@ def python(version: str) -> str:
     _KEPT.mkdir(parents=True, exist_ok=True)
     with files.lock_folder(_KEPT):  # a parallel test must not find a Python that is half installed
         return _installed(version)
+
+
+def newest_python() -> str:
+    """Return the newest supported Python that is here or can be installed."""
+    with contextlib.suppress(pytest.skip.Exception):
+        return python(NEWEST)
+    for minor in range(int(NEWEST[2:]), sys.version_info.minor, -1):
+        found = shutil.which(f"python3.{minor}")  # a version manager's shim may not run
+        if found and not subprocess.run([found, "-c", "import venv"], check=False).returncode:
+            return found
+    return sys.executable
 
 
 def _installed(version: str) -> str:

@@ -12,7 +12,13 @@ from pathlib import Path
 import pytest
 
 from benchmarks import mlperf
-from tests.integration.project.install.installed import Installed, build, project
+from tests.integration.project.install.installed import (
+    Installed,
+    build,
+    environment_without_git,
+    project,
+    repository_url,
+)
 from tests.integration.project.install.pythons import NEWEST, OLDEST, python
 from tests.support.optional import optional
 from tests.unit.project.project import DIGITS, ROOT
@@ -45,7 +51,8 @@ def float_and_int8(installed: Installed) -> None:
     assert integer["ram_bytes"] < plain["ram_bytes"]
 
 
-@pytest.mark.parametrize("version", [pytest.param(OLDEST, marks=pytest.mark.slow), NEWEST])
+@pytest.mark.slow
+@pytest.mark.parametrize("version", [OLDEST, NEWEST])
 def test_digits_example_runs_after_installing_the_wheel(tmp_path: Path, version: str) -> None:
     wheel = build("wheel", project(tmp_path / "project"), tmp_path / "wheel")
     installed = Installed(tmp_path, python(version))
@@ -67,30 +74,6 @@ def test_digits_example_runs_after_installing_from_a_repository(
     float_and_int8(installed)
 
 
-def repository_url(folder: Path) -> str:
-    sources = project(folder)
-    identity = ("-c", "user.name=test", "-c", "user.email=test@example.org")
-    for words in (("init", "-q"), ("add", "-A"), (*identity, "commit", "-q", "-m", "all")):
-        subprocess.run(["git", *words], cwd=sources, check=True, env=clean())
-    return f"git+{sources.as_uri()}"
-
-
-def bare_machine(installed: Installed) -> list[str]:
-    """Return the command prefix for an ordinary user who can make no namespaces.
-
-    The system's only programs are Python and sh, and only the home folder and /tmp are writable.
-    """
-    python, home = os.path.realpath(installed.python), str(installed.home)
-    return [
-        *(shutil.which("bwrap"), "--unshare-user", "--disable-userns", "--uid", "1000"),
-        *("--ro-bind", "/", "/", "--dev", "/dev", "--tmpfs", "/tmp"),
-        *("--tmpfs", "/usr/bin", "--tmpfs", "/usr/local/bin"),
-        *(word for path in (python, installed.folder) for word in ("--ro-bind", path, path)),
-        *("--symlink", python, "/usr/bin/python3", "--bind", home, home),
-        *("--ro-bind", os.path.realpath("/bin/sh"), "/usr/bin/sh"),
-    ]
-
-
 @pytest.mark.slow
 @pytest.mark.parametrize("source", ["wheel", "repository"])
 def test_the_extra_standalone_needs_no_system_package(tmp_path: Path, source: str) -> None:
@@ -103,7 +86,7 @@ def test_the_extra_standalone_needs_no_system_package(tmp_path: Path, source: st
     installed.install(f"tinymlaas[standalone] @ {url}")
 
     def run(*words: object) -> dict:
-        command = (*bare_machine(installed), installed.tinymlaas, *words, "--json")
+        command = (*installed.bare_machine(), installed.tinymlaas, *words, "--json")
         return json.loads(installed.run(*map(str, command), TINYMLAAS_NO_SANDBOX="1"))
 
     assert run("doctor")["compiles"]
@@ -123,14 +106,11 @@ def test_the_extra_standalone_needs_no_system_package(tmp_path: Path, source: st
 def test_demo_runs_on_a_fresh_debian_13(tmp_path: Path) -> None:
     command = [ROOT / "scripts" / "in-debian-13.sh", tmp_path / "debian", "make", "demo"]
     try:
-        ran = subprocess.run(command, env=clean(), capture_output=True, text=True, check=False)
+        ran = subprocess.run(
+            command, env=environment_without_git(), capture_output=True, text=True, check=False
+        )
         assert ran.returncode == 0, ran.stdout + ran.stderr[-4000:]
         assert (tmp_path / "debian/etc/debian_version").read_text().startswith("13")
         assert "bit-exact on 360 of 360" in ran.stdout
     finally:
         shutil.rmtree(tmp_path / "debian", ignore_errors=True)  # 3 GB
-
-
-def clean() -> dict[str, str]:
-    """Return our environment without what a git hook that runs us would have set."""
-    return {key: value for key, value in os.environ.items() if not key.startswith("GIT_")}

@@ -1,0 +1,74 @@
+"""What the README's install must do, on any system: ``python readme_tour.py README.md``.
+
+It runs the README's example as it stands there, in the working folder, then compiles a pipeline and
+a float network. It needs nothing but what the README's line installs.
+"""
+
+from __future__ import annotations
+
+import re
+import subprocess
+import sys
+from pathlib import Path
+
+import numpy as np
+
+BOARD = "nucleo-f446re"
+
+
+def run_example(readme: Path) -> None:
+    (code,) = re.findall(r"```python\n(.*?)```", readme.read_text(encoding="utf-8"), re.DOTALL)
+    # With -c, as in an interactive Python, a package in the working folder comes first.
+    printed = subprocess.check_output([sys.executable, "-X", "utf8", "-c", code], encoding="utf-8")
+    assert "verified" in printed, printed
+    assert Path("iris-cmake/include/iris.h").is_file()
+
+
+def compile_and_predict(model: object, rows: np.ndarray) -> np.ndarray:
+    import tinymlaas
+
+    module = tinymlaas.compile(model, BOARD, first=True, sandbox=False, progress=False)
+    assert module.report.verdict == "verified", module
+    return np.asarray(module.predict(rows))
+
+
+def check_pipeline() -> None:
+    from sklearn import datasets, linear_model, pipeline, preprocessing
+
+    x, y = datasets.load_wine(return_X_y=True)
+    steps = preprocessing.StandardScaler(), linear_model.LogisticRegression()
+    model = pipeline.make_pipeline(*steps).fit(x, y)
+    assert compile_and_predict(model, x).tolist() == model.predict(x).tolist()
+
+
+def check_layer_normalisation() -> None:
+    from onnx import TensorProto, helper, numpy_helper
+
+    random = np.random.default_rng(0)
+    rows, weights, gain, bias = (
+        random.normal(size=shape).astype(np.float32) for shape in ((5, 8), (8, 6), 6, 6)
+    )
+    nodes = [
+        helper.make_node("MatMul", ["x", "weights"], ["hidden"]),
+        helper.make_node("LayerNormalization", ["hidden", "gain", "bias"], ["y"]),
+    ]
+    x, y = (
+        helper.make_tensor_value_info(name, TensorProto.FLOAT, [1, size])
+        for name, size in (("x", 8), ("y", 6))
+    )
+    named = {"weights": weights, "gain": gain, "bias": bias}
+    constants = [numpy_helper.from_array(value, name) for name, value in named.items()]
+    graph = helper.make_graph(nodes, "network", [x], [y], constants)
+    model = helper.make_model(graph, opset_imports=[helper.make_opsetid("", 17)], ir_version=8)
+    hidden = rows @ weights
+    centred = hidden - hidden.mean(axis=1, keepdims=True)
+    wanted = centred / np.sqrt(hidden.var(axis=1, keepdims=True) + 1e-5) * gain + bias
+    got = compile_and_predict(model.SerializeToString(), rows)
+    np.testing.assert_allclose(got.reshape(wanted.shape), wanted, atol=1e-4)
+
+
+if __name__ == "__main__":
+    run_example(Path(sys.argv[1]))
+    check_pipeline()
+    check_layer_normalisation()
+    print(f"3 modules are verified; this is {sys.platform}")
