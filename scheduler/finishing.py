@@ -18,11 +18,10 @@ from tinymlaas.contract.module_record import (
     JobFacts,
     Origin,
     OriginStep,
-    find_task,
 )
 from tinymlaas.contract.pool_messages import FinishTask, TaskEnd, TaskStatus
 from tinymlaas.contract.prepared import Prepared
-from tinymlaas.contract.report import CandidateReport, CompileResult
+from tinymlaas.contract.report import CandidateReport, CompileResult, find_task
 from tinymlaas.scheduler.effects import ReadOutcomes
 from tinymlaas.scheduler.job_end import module_key
 from tinymlaas.scheduler.jobs import CandidateRow, FarmJob, Finishing, Phase, Plan, plan_of

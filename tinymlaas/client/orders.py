@@ -6,7 +6,7 @@ import functools
 import inspect
 import re
 import warnings
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import replace
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
@@ -16,6 +16,7 @@ from pydantic import ValidationError
 
 from tinymlaas.client.inputs.class_files import classes_of
 from tinymlaas.client.inputs.model_files import ModelFile, load_model
+from tinymlaas.client.inputs.sample_files import DATA, open_job_samples
 from tinymlaas.client.inputs.saved_models import is_keras_or_saved_model
 from tinymlaas.client.inputs.uploads import Upload
 from tinymlaas.contract.activations import Activations
@@ -45,11 +46,9 @@ from tinymlaas.targets.plausibility import fill_defaults
 from tinymlaas.targets.profile_files import file_of
 
 _FILE_NAME = 80
-_MODEL, _DATA = "model", "data"
+_MODEL = "model"
 _ANY_TENANT = "default"
 _NAMES_BESIDE_FILES = 60_000  # bytes; more leave no room for files inside the same message
-# Samples of a large array or folder that are sent: as many as the quantiser uses.
-_CALIBRATED_WITH = 1000
 
 F = TypeVar("F", bound=Callable[..., Any])
 
@@ -145,7 +144,7 @@ def make_order(tenant: str, model: Source, options: Options) -> tuple[CompileOrd
         UsageError: see `make_farm_order`.
     """
     options = options.checked()
-    files = _collect_input_files(model, options, _samples_for_local_job)
+    files = _collect_input_files(model, options, open_job_samples)
     return _build_order(tenant, options, files, functools.partial(_by_reference, tenant)), files
 
 
@@ -164,10 +163,10 @@ def load_job_model(model: Source, options: Options, example: object = None) -> U
 def _samples_for_conversion(options: Options) -> UserSamples:
     """Return a job's files of samples, but for large ones and pipes, which can be read once."""
     options, files = options.checked(), []
-    for source, what in ((options.calibration, "calibration file"), (options.data, _DATA)):
+    for source, what in ((options.calibration, "calibration file"), (options.data, DATA)):
         if source is None or (isinstance(source, str | Path) and Path(source).is_fifo()):
             continue
-        files.append(_samples_for_local_job(source, what, False, False, options))
+        files.append(open_job_samples(source, what, False, False, options))
     return UserSamples.from_files(files, options.columns or (), options["shapes"] or {})
 
 
@@ -190,7 +189,7 @@ def _collect_input_files(
             samples(options.calibration, "calibration file", lossy or recording, False, options)
         )
     if options.data is not None:
-        found.append(samples(options.data, _DATA, True, options.needs_labels(), options))
+        found.append(samples(options.data, DATA, True, options.needs_labels(), options))
     if options.student is not None:
         found.append(load_job_model(options.student, options))
     return found
@@ -339,59 +338,14 @@ def _pack_samples_for_farm(
     from tinymlaas.models.samples.zipped_folders import is_folder_or_zipped
 
     if isinstance(source, str | Path) and is_folder_or_zipped(Path(source)):
-        file = _load_input_file(_samples_for_local_job(source, what, whole, judged, options), what)
+        file = _load_input_file(open_job_samples(source, what, whole, judged, options), what)
     elif isinstance(source, str | Path):
         _check_size(Path(source), what)
         file = _load_input_file(source, what)
     else:
-        file = _load_input_file(_samples_for_local_job(source, what, whole, judged, options), what)
+        file = _load_input_file(open_job_samples(source, what, whole, judged, options), what)
     check_file(file.data or b"", file.name or what, need_labels=judged)
     return file
-
-
-def read_samples_each_way(
-    path: Path, classes: Sequence[str], *, is_data: bool
-) -> Iterator[UserFile]:
-    """Yield the samples at `path` in each way in which a job may have packed them.
-
-    What is packed of a folder depends on the job's options and on its `classes`.
-
-    Raises:
-        UsageError: they cannot be read.
-    """
-    from tinymlaas.models.samples.zipped_folders import is_folder_or_zipped
-
-    what = _DATA if is_data else "calibration file"
-    ways = [(whole, named) for named in {(), tuple(classes)} for whole in {is_data, True}]
-    for whole, named in sorted(ways)[: None if is_folder_or_zipped(path) else 1]:
-        yield _samples_for_local_job(path, what, whole, False, Options(classes=named or None))
-
-
-def _samples_for_local_job(
-    source: Samples, what: str, whole: bool, judged: bool, options: Options
-) -> UserFile:
-    """Return samples for a local job, left in place; the sandbox checks their content later.
-
-    Raises:
-        UsageError: they cannot be read.
-    """
-    from tinymlaas.models.samples.folders import open_samples
-    from tinymlaas.models.samples.python_objects import pack_samples
-
-    most = None if whole else _CALIBRATED_WITH
-    if isinstance(source, str | Path):
-        named, labelled = options.classes, judged or what == _DATA
-        classes = None if named is None else classes_of(named, options.classes_encoding)
-        return open_samples(
-            Path(source),
-            what,
-            most,
-            labelled=labelled,
-            spread=True,
-            classes=classes,
-            training=what != _DATA,
-        )
-    return pack_samples(source, what.removesuffix(" file"), most)
 
 
 def _check_size(path: Path, what: str) -> None:

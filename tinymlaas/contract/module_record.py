@@ -6,24 +6,18 @@ To add a fact, add a field to `BuildFacts` if it shapes the header or the code, 
 
 from __future__ import annotations
 
-from collections.abc import Mapping
-from typing import TYPE_CHECKING
-
 from pydantic import JsonValue
 
 from tinymlaas.contract.anomaly import AnomalyThreshold
 from tinymlaas.contract.base import Model, omittable
 from tinymlaas.contract.device import DeviceProfile
 from tinymlaas.contract.digest import Sha256
-from tinymlaas.contract.evaluation import EVERY_OUTPUT, Meaning, TaskName
+from tinymlaas.contract.evaluation import Meaning, TaskName
 from tinymlaas.contract.export_check import ExportCheck
 from tinymlaas.contract.own_arithmetic import OwnArithmetic
 from tinymlaas.contract.sensor import Sensor
 from tinymlaas.contract.stream import HeaderDetector
 from tinymlaas.contract.tensors import Quantization
-
-if TYPE_CHECKING:
-    from tinymlaas.contract.report import CandidateReport
 
 RECORD_PATH = "record.json"
 QUANTISED, COMPRESSED, DISTILLED = "quantised", "compressed", "distilled"
@@ -126,17 +120,3 @@ class ModuleRecord(JobFacts, BuildFacts):
             found["calibration"] = origin.calibration or found["calibration"]
             found |= {"data": origin.data, "student": origin.student}
         return {name: digest for name, digest in found.items() if digest}
-
-
-def find_task(
-    chosen: CandidateReport | None, stated: Mapping[str, Meaning], output: str
-) -> OutputTask | None:
-    """Return what a job's samples have shown of the first `output`, or else what was `stated`.
-
-    The result is None if the job has only guessed.
-    """
-    evaluation = chosen and (chosen.evaluation or (chosen.loss and chosen.loss.evaluation))
-    if evaluation and evaluation.outputs and not (first := evaluation.outputs[0]).unclear:
-        return OutputTask(meaning=first.meaning, task=first.task)
-    meaning = stated.get(output, stated.get(EVERY_OUTPUT))
-    return OutputTask(meaning=meaning) if meaning else None

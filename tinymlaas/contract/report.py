@@ -20,10 +20,11 @@ from tinymlaas.contract.compressed_modules import Compression
 from tinymlaas.contract.compression import Loss
 from tinymlaas.contract.coverage import Coverage, SampleCheck
 from tinymlaas.contract.errors import ReasonCode
-from tinymlaas.contract.evaluation import Evaluation
+from tinymlaas.contract.evaluation import EVERY_OUTPUT, Evaluation, Meaning
 from tinymlaas.contract.export_check import ExportCheck
 from tinymlaas.contract.manifest import LayerNumerics, Level, RegionUse, SectionUse, Verification
 from tinymlaas.contract.measurement import Measurement
+from tinymlaas.contract.module_record import OutputTask
 from tinymlaas.contract.objective import Objective as Objective  # noqa: PLC0414 - its former place
 from tinymlaas.contract.own_arithmetic import EVALUATED, UNDECIDED, OwnArithmetic
 from tinymlaas.contract.quantisation import QuantisationReport
@@ -279,6 +280,20 @@ def error_against_original(report: CandidateReport) -> float | None:
     if report.max_rel_error is None or (report.quantised and report.quantisation_error is None):
         return None
     return report.max_rel_error + (report.quantisation_error or 0.0)
+
+
+def find_task(
+    chosen: CandidateReport | None, stated: Mapping[str, Meaning], output: str
+) -> OutputTask | None:
+    """Return what a job's samples have shown of the first `output`, or else what was `stated`.
+
+    The result is None if the job has only guessed.
+    """
+    evaluation = chosen and (chosen.evaluation or (chosen.loss and chosen.loss.evaluation))
+    if evaluation and evaluation.outputs and not (first := evaluation.outputs[0]).unclear:
+        return OutputTask(meaning=first.meaning, task=first.task)
+    meaning = stated.get(output, stated.get(EVERY_OUTPUT))
+    return OutputTask(meaning=meaning) if meaning else None
 
 
 def candidate_name(

@@ -160,8 +160,8 @@ def list_digests_of(path: Path) -> set[str]:
     Raises:
         UsageError: it cannot be read.
     """
+    from tinymlaas.client.inputs.sample_files import read_samples_each_way
     from tinymlaas.client.inputs.saved_models import pack
-    from tinymlaas.client.orders import read_samples_each_way
     from tinymlaas.models.samples.zipped_folders import is_folder_or_zipped
 
     found = set() if path.is_dir() else {UserFile.at(path, "file", _MAX_FILE_BYTES).digest}

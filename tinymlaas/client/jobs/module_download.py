@@ -17,9 +17,10 @@ from tinymlaas.contract.compiler_names import pools_of
 from tinymlaas.contract.errors import VerificationError
 from tinymlaas.contract.job_status import FetchedModule, JobStatus
 from tinymlaas.contract.messages import CompileOrder, JobState
-from tinymlaas.contract.module_record import JobFacts, find_task
+from tinymlaas.contract.module_record import JobFacts
 from tinymlaas.contract.names import symbol_prefix
 from tinymlaas.contract.patterns import BOARD
+from tinymlaas.contract.report import find_task
 from tinymlaas.module.archive import Archive
 from tinymlaas.module.record import has_record, read_record
 from tinymlaas.signing import dsse

@@ -10,7 +10,7 @@ from pathlib import Path
 from pydantic import ValidationError
 
 from tinymlaas.client.inputs.model_files import read_model
-from tinymlaas.client.orders import read_samples_each_way
+from tinymlaas.client.inputs.sample_files import read_samples_each_way
 from tinymlaas.contract.digest import digest_of, sha256
 from tinymlaas.contract.errors import Failure, Rejection, UsageError
 from tinymlaas.contract.module_record import ModuleRecord, OriginStep
