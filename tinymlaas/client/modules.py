@@ -101,14 +101,20 @@ class CheckedModule:
 
     def report(self) -> CandidateReport:
         """Return the module's sizes, work and errors, as its build has reported them."""
-        archive = self.archive
+        archive, record = self.archive, read_record(self.archive)
         report = report_module(
             archive.manifest,
             read_cycle_counts(archive),
             _read_coverage(archive),
-            read_record(archive).own_arithmetic,
+            record.own_arithmetic,
         )
-        return report.model_copy(update={"module_digest": archive.digest})
+        return report.model_copy(
+            update={
+                "module_digest": archive.digest,
+                "anomaly_threshold": record.anomaly_threshold,
+                "quantised": record.from_float or record.compressed_from is not None,
+            }
+        )
 
 
 @dataclass(frozen=True)

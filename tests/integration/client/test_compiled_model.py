@@ -252,12 +252,13 @@ def test_a_loaded_module_displays_predicts_and_exports_as_it_did(network, tmp_pa
     with pytest.warns(UserWarning, match="in this order: speed, load, heat"):
         answers = loaded.predict(REORDERED[CLEAR])
     assert answers.tolist() == CLASSES[SCORES.argmax(1)][CLEAR].tolist()
-    same = {"flash_bytes", "ram_bytes", "regions", "status", "bit_exact", "module_digest"}
+    same = {"flash_bytes", "ram_bytes", "regions", "status", "quantised", "module_digest"}
     assert loaded.report.model_dump(include=same) == network.report.model_dump(include=same)
     assert loaded.report.cycles == pytest.approx(network.report.cycles, rel=0.05)
     shown, _ = DisplayFormatter().format(pickle.loads(pickle.dumps(loaded)))
     assert f"yes, on {M4}" in shown["text/html"]
     assert "verified bit for bit" in shown["text/plain"]
+    assert "keep the model's types" not in shown["text/plain"]
     assert "not measured" not in shown["text/plain"], "only its job knows"
     exports = loaded.export("arduino"), network.export("arduino", tmp_path / "before")
     assert Path(exports[0].path).read_bytes() == Path(exports[1].path).read_bytes()
