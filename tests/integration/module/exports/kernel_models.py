@@ -132,7 +132,7 @@ def real() -> bytes:
     y = n.conv(n.conv(x, 8, 1, 3, 3, group=8, auto_pad="SAME_UPPER"), 8, 8, 1, 1)
     x = n("MaxPool", n("Add", y, x), kernel_shape=[2, 2], strides=[2, 2])
     x = n.dense(n("Flatten", x), 12, 72)
-    x = n("LayerNormalization", n("Erf", x), n.weights(12), n.weights(12))
+    x = n("LayerNormalization", n.needing_tvm(n("Erf", x), 1, 12), n.weights(12), n.weights(12))
     return n.model(n("Softmax", x), n("Tanh", x), n("Mul", n("Abs", x), x))
 
 
