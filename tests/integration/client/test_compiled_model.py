@@ -108,7 +108,8 @@ def test_a_table_is_read_in_the_order_of_the_one_at_compile_time(network, home):
 
 def test_a_renamed_column_is_refused_unless_it_stands_in_its_place(network):
     renamed = FRAME[CLEAR].rename(columns={"heat": "temp"})
-    assert network.predict(renamed).tolist() == CLASSES[SCORES.argmax(1)][CLEAR].tolist()
+    with pytest.warns(UserWarning, match="read by position: speed, load, temp"):
+        assert network.predict(renamed).tolist() == CLASSES[SCORES.argmax(1)][CLEAR].tolist()
     for order in (["temp", "speed", "load"], ["load", "temp", "speed"]):
         with pytest.raises(tinymlaas.UsageError, match="no column of numbers 'heat'"):
             network.predict(renamed[order])
