@@ -5,7 +5,7 @@
 The trainings are another tenant's. The small model is inspected, quantised and built. It is timed
 alone before and after the trainings, so that a change in the machine's load counts on both sides.
 The exit status is 1 if it takes more than twice as long beside them. `--pool prepare=1 --pool
-native` shows a farm that has no worker for short tasks. A run takes about two minutes.
+native` shows a farm that has no worker for short tasks. A run takes several minutes.
 """
 
 from __future__ import annotations
