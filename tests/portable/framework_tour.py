@@ -78,4 +78,5 @@ if __name__ == "__main__":
         module = tinymlaas.compile(model, "nucleo-f446re", first=True, progress=False, **options)
         got = np.reshape(module.predict(rows), wanted.shape)
         np.testing.assert_allclose(got, wanted, atol=1e-3, err_msg=repr(model))
-        print(module.report.verdict, type(model).__name__, flush=True)
+        assert module.report.verdict == "verified", module
+        print("right:", type(model).__name__, flush=True)

@@ -47,10 +47,7 @@ def test_tutorial_ends_in_working_firmware(installed: Installed, name: str) -> N
 @pytest.mark.parametrize("name", pages.TUTORIALS)
 def test_modules_give_their_frameworks_answers(installed: Installed, name: str) -> None:
     tour = shutil.copy(ROOT / "tests" / "portable" / "framework_tour.py", installed.home)
-    verdicts = [
-        line.split()[0] for line in installed.run(installed.python, tour, name).splitlines()
-    ]
-    assert set(verdicts) == {"verified"}
+    assert installed.run(installed.python, tour, name).count("right:") >= 3
 
 
 @pytest.mark.parametrize("name", ["http.md", "client.md"])
