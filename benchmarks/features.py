@@ -27,8 +27,8 @@ from tinymlaas.contract.compiler import ArenaPlan, ArenaTensor, Compiled, Compil
 from tinymlaas.contract.features import front_end
 from tinymlaas.contract.tensors import DType, TensorSpec
 from tinymlaas.models.arrays import Array
-from tinymlaas.models.features import tables
 from tinymlaas.models.summary import inspect
+from tinymlaas.samples.features import tables
 from tinymlaas.sandbox import job_files
 from tinymlaas.settings import from_environment
 from tinymlaas.targets import catalog, speed

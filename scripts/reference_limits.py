@@ -26,9 +26,9 @@ from tinymlaas.contract.webhooks import WebhookOrder
 from tinymlaas.devices import lwm2m
 from tinymlaas.farm import http_server
 from tinymlaas.models.model_limits import DEFAULT_LIMITS as MODEL
-from tinymlaas.models.samples import file_formats, folders, loading, picture_files, tables
-from tinymlaas.models.user_files import excerpts
 from tinymlaas.module import archive, stored_zip
+from tinymlaas.samples.readers import file_formats, folders, loading, picture_files, tables
+from tinymlaas.samples.user_files import excerpts
 from tinymlaas.signing import dsse, keyring, trust
 from tinymlaas.targets import check
 from tinymlaas.web.api import application, bodies, body_limits, export_routes

@@ -1,17 +1,20 @@
 """Keeps the modules that examples of earlier releases imported from `tinymlaas`, with a warning.
 
-Each has the names that those examples used, and no others. Nothing in tinymlaas imports them.
+Each has the names that those examples used, and no others. A module that has only moved keeps
+all its names under its former one. Nothing in tinymlaas imports them.
 """
 
 from __future__ import annotations
 
 import warnings
 from collections.abc import Callable
-from importlib import import_module
+from importlib import import_module, util
 from importlib.machinery import ModuleSpec
 from pathlib import Path
 from types import ModuleType, SimpleNamespace
 from typing import Any
+
+from tinymlaas.moved_modules import find_present_name
 
 _Names = dict[str, Any]
 
@@ -105,7 +108,7 @@ _MODULES |= {
             "tinymlaas.models.tflite.summary", "summarise_tflite"
         ),
         "workers.quantise.measure": _moved_names("tinymlaas.models.quantising", "quantised"),
-        "workers.samples": _moved_names("tinymlaas.models.samples", "accuracy"),
+        "workers.samples": _moved_names("tinymlaas.samples.readers", "accuracy"),
         "workers.verify.quantising": _moved_names("tinymlaas.models.quantising", "quantised"),
         "workers.verify.tflm_host": _moved_names(
             "tinymlaas.models.tflite.tflm_host", "available", "load", "name", "run"
@@ -133,8 +136,21 @@ class _Loader:
         vars(module).update(_MODULES[_full_module_name(module.__name__)]())
 
 
+class _MovedLoader(_Loader):
+    """Gives no warning, since most former names come from pickles, which nobody can edit."""
+
+    def exec_module(self, module: ModuleType) -> None:
+        names = vars(import_module(find_present_name(module.__name__) or "")).items()
+        # Not `__path__`, by which a package's files would be loaded a second time.
+        vars(module).update({name: value for name, value in names if not name.startswith("__")})
+
+
 def find_spec(name: str) -> ModuleSpec | None:
-    """Return how to import the module `name`; None unless it is a retired one."""
-    if _full_module_name(name) not in _MODULES:
+    """Return how to import the module `name`; None unless it is retired or has moved."""
+    if _full_module_name(name) in _MODULES:
+        loader = _Loader()
+    elif (present := find_present_name(name)) and util.find_spec(present):
+        loader = _MovedLoader()
+    else:
         return None
-    return ModuleSpec(name, _Loader(), is_package=True)  # type: ignore[arg-type]
+    return ModuleSpec(name, loader, is_package=True)  # type: ignore[arg-type]

@@ -67,7 +67,7 @@ def submit(
 ) -> None:
     """Submit a model to a farm; print the job's id without waiting."""
     from tinymlaas.client.python_interface import with_cli_flags
-    from tinymlaas.models.samples.zipped_folders import is_folder_or_zipped
+    from tinymlaas.samples.readers.zipped_folders import is_folder_or_zipped
 
     options = options.checked(flag)
     if options.data is not None and not is_folder_or_zipped(options.data):
@@ -104,7 +104,7 @@ def _read_trace_context() -> str | None:
 def _check_data(data: Path, *, need_labels: bool) -> None:
     """Check the ``--data`` file before submitting; the farm would reject it only after a build."""
     from tinymlaas.contract.messages import MAX_FILE_BYTES
-    from tinymlaas.models.samples import check_file
+    from tinymlaas.samples.readers import check_file
 
     check_file(read_input(data, "data", MAX_FILE_BYTES), data.name, need_labels=need_labels)
 

@@ -42,8 +42,8 @@ from tinymlaas.contract.report import (
     ResultStatus,
     name_of,
 )
-from tinymlaas.models.user_files.excerpts import UserFile
 from tinymlaas.module.record import has_record
+from tinymlaas.samples.user_files.excerpts import UserFile
 from tinymlaas.settings import Settings, api_url, from_environment
 from tinymlaas.settings.sandbox import has_job_runner, is_disabled, require_job_runner
 from tinymlaas.system import sandbox_choice

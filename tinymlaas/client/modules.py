@@ -32,16 +32,16 @@ from tinymlaas.evaluate.limits import check_default_limits
 from tinymlaas.evaluate.mistakes import warn_of_chance
 from tinymlaas.evaluate.text import headline
 from tinymlaas.models.arrays import Array
-from tinymlaas.models.samples import ModelTensors
-from tinymlaas.models.samples.labels import class_warning, predictions
-from tinymlaas.models.samples.logs import describe_use_by_position
-from tinymlaas.models.samples.python_objects import list_lost_headings, pack_samples
 from tinymlaas.module.archive import Archive
 from tinymlaas.module.archive_layout import write_to_new_folder
 from tinymlaas.module.figures import report_module
 from tinymlaas.module.image_layers import read_cycle_counts
 from tinymlaas.module.record import read_record
 from tinymlaas.module.stored_zip import MAX_ARCHIVE_BYTES
+from tinymlaas.samples.readers import ModelTensors
+from tinymlaas.samples.readers.labels import class_warning, predictions
+from tinymlaas.samples.readers.logs import describe_use_by_position
+from tinymlaas.samples.readers.python_objects import list_lost_headings, pack_samples
 from tinymlaas.settings import Settings, from_environment
 from tinymlaas.settings.sandbox import configure_sandbox, is_disabled
 from tinymlaas.signing import known_farms

@@ -38,7 +38,7 @@ from tinymlaas.contract.prepared import MAX_HEADINGS_BYTES, Prepared
 from tinymlaas.contract.race import Race
 from tinymlaas.contract.wire import format_error
 from tinymlaas.models.conversion import UserSamples
-from tinymlaas.models.user_files.excerpts import UserFile
+from tinymlaas.samples.user_files.excerpts import UserFile
 from tinymlaas.system.inputs import read_input
 from tinymlaas.targets import catalog
 from tinymlaas.targets.overrides import Overrides
@@ -247,7 +247,7 @@ def _describe_preparation(model: UserFile, options: Options) -> Prepared | None:
     first = options.data if options.calibration is None else options.calibration
     if first is None or isinstance(first, str | Path | UserFile) or options.columns:
         return model.prepared
-    from tinymlaas.models.samples.python_objects import list_lost_headings
+    from tinymlaas.samples.readers.python_objects import list_lost_headings
 
     headings = list_lost_headings(first)
     if len(headings) < 2 or names_json_bytes(headings) > MAX_HEADINGS_BYTES:
@@ -334,8 +334,8 @@ def _pack_samples_for_farm(
         return _load_input_file(source, what)
     if isinstance(source, bytes | bytearray | memoryview):
         return _load_input_file(bytes(source), what)
-    from tinymlaas.models.samples import check_file
-    from tinymlaas.models.samples.zipped_folders import is_folder_or_zipped
+    from tinymlaas.samples.readers import check_file
+    from tinymlaas.samples.readers.zipped_folders import is_folder_or_zipped
 
     if isinstance(source, str | Path) and is_folder_or_zipped(Path(source)):
         file = _load_input_file(open_job_samples(source, what, whole, judged, options), what)

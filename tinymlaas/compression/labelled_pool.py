@@ -20,7 +20,7 @@ from tinymlaas.compression.time_axis import TimeLayout
 from tinymlaas.compression.variation import Augmentation
 from tinymlaas.graph import FLOAT, float_run
 from tinymlaas.models.arrays import Array
-from tinymlaas.models.samples.network_inputs import RawSignals
+from tinymlaas.samples.readers.network_inputs import RawSignals
 
 MAX_POOL_BYTES = 3 << 27
 _MIN_POOL_SAMPLES, _CHUNK_SAMPLES, _CHUNK_BYTES = 512, 2048, 1 << 24

@@ -14,7 +14,7 @@ from tinymlaas.contract.features import GivenFeatures
 from tinymlaas.contract.jobs import Inspection
 from tinymlaas.contract.model import ModelFormat
 from tinymlaas.contract.sensor import Sensor
-from tinymlaas.models.user_files.excerpts import Excerpt
+from tinymlaas.samples.user_files.excerpts import Excerpt
 
 
 @dataclass(frozen=True)

@@ -24,17 +24,8 @@ from tinymlaas.models.export_mark import find_mark
 from tinymlaas.models.float_origin import MARK, was_quantised_from_float
 from tinymlaas.models.quantising import to_real_values
 from tinymlaas.models.reference import OnnxReference, Reference, TfliteReference
-from tinymlaas.models.samples import LoadResult, ModelTensors
-from tinymlaas.models.samples.feature_samples import load_as_features
-from tinymlaas.models.samples.network_inputs import (
-    CollectedInputs,
-    Run,
-    collect_inputs,
-    real_values,
-)
 from tinymlaas.models.summary import InspectedModel, inspect
 from tinymlaas.models.tflite.signatures import read_signature_names
-from tinymlaas.models.user_files.excerpts import Excerpt, ExcerptReader
 from tinymlaas.quantise import deviation, libraries
 from tinymlaas.quantise.from_onnx import OnnxModel
 from tinymlaas.quantise.from_tensorflow import ConvertedModel, convert_and_inspect
@@ -47,6 +38,15 @@ from tinymlaas.quantise.source_model import (
     is_quantised,
     reject_non_finite_outputs,
 )
+from tinymlaas.samples.readers import LoadResult, ModelTensors
+from tinymlaas.samples.readers.feature_samples import load_as_features
+from tinymlaas.samples.readers.network_inputs import (
+    CollectedInputs,
+    Run,
+    collect_inputs,
+    real_values,
+)
+from tinymlaas.samples.user_files.excerpts import Excerpt, ExcerptReader
 
 Span = tuple[float, float]
 _PROBES = 8
@@ -92,7 +92,7 @@ class SourceModel:
         """Return all samples of `file` in real numbers; a sensor's samples become `features`.
 
         Raises:
-            UsageError: see `models.samples.load`.
+            UsageError: see `samples.readers.load`.
         """
         ends = self.model.boundary if self.integer is None else self.integer[1]
         tensors = ModelTensors.of(
@@ -116,7 +116,7 @@ class SourceModel:
         State is computed by `run`, or else by this model.
 
         Raises:
-            UsageError: see `models.samples.network_inputs.collect_inputs`.
+            UsageError: see `samples.readers.network_inputs.collect_inputs`.
         """
         given = _as_excerpt(file), name, module, self.model.boundary.classes, run or self.run
         return collect_inputs(*given, sensor, keep_raw=keep_raw)

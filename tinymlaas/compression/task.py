@@ -32,9 +32,9 @@ from tinymlaas.graph import Graph
 from tinymlaas.models.arrays import Array
 from tinymlaas.models.class_names import index_by_output
 from tinymlaas.models.column_names import check_same_order
-from tinymlaas.models.samples import LoadResult
-from tinymlaas.models.samples.network_inputs import CollectedInputs, RawSignals
 from tinymlaas.models.static_shapes import ShapesInOrder
+from tinymlaas.samples.readers import LoadResult
+from tinymlaas.samples.readers.network_inputs import CollectedInputs, RawSignals
 
 _MAX_TRAINING_SAMPLE_BYTES = 1 << 28  # bytes of samples
 _ABOVE_CHANCE = 1.2

@@ -12,8 +12,8 @@ from tinymlaas.contract.sensor import Sensor
 from tinymlaas.contract.tensors import TensorSpec
 from tinymlaas.models.arrays import Array
 from tinymlaas.models.conversion import UserSamples
-from tinymlaas.models.samples import ModelTensors, load
-from tinymlaas.models.user_files.excerpts import Excerpt, ExcerptReader
+from tinymlaas.samples.readers import ModelTensors, load
+from tinymlaas.samples.user_files.excerpts import Excerpt, ExcerptReader
 
 MAX_USER_SAMPLES = 256
 """Of each file."""

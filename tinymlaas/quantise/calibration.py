@@ -16,15 +16,15 @@ from tinymlaas.evaluate.evaluation import stack_outputs
 from tinymlaas.evaluate.meanings import Context, infer_meanings, squeeze_inner
 from tinymlaas.evaluate.truth import take_truth
 from tinymlaas.models.arrays import Array
-from tinymlaas.models.samples import LoadResult, ModelTensors, Samples, accuracy
-from tinymlaas.models.samples.feature_samples import load_as_features
-from tinymlaas.models.samples.file_formats import open_arrays
-from tinymlaas.models.samples.naming import has_array
-from tinymlaas.models.samples.network_inputs import Run, collect_inputs
-from tinymlaas.models.samples.subsampling import stratified_rows
-from tinymlaas.models.user_files.excerpts import Excerpt, ExcerptReader
 from tinymlaas.quantise.deviation import Outputs
 from tinymlaas.quantise.glitches import find_outlier_samples
+from tinymlaas.samples.readers import LoadResult, ModelTensors, Samples, accuracy
+from tinymlaas.samples.readers.feature_samples import load_as_features
+from tinymlaas.samples.readers.file_formats import open_arrays
+from tinymlaas.samples.readers.naming import has_array
+from tinymlaas.samples.readers.network_inputs import Run, collect_inputs
+from tinymlaas.samples.readers.subsampling import stratified_rows
+from tinymlaas.samples.user_files.excerpts import Excerpt, ExcerptReader
 
 MAX_SAMPLES = 1000
 """More samples hardly change the ranges, but each one costs two inferences."""
@@ -127,7 +127,7 @@ def load_calibration(
     With `features` they may be a sensor's samples, and for a `stream` a recording.
 
     Raises:
-        UsageError: see `models.samples.load`.
+        UsageError: see `samples.readers.load`.
     """
     opened = ExcerptReader(Excerpt.whole(file)) if isinstance(file, bytes) else file
     ends = ModelTensors.of(inputs, outputs, classes, sensor=sensor)

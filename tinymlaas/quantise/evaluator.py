@@ -23,11 +23,11 @@ from tinymlaas.evaluate.tasks import TASKS
 from tinymlaas.evaluate.truth import take_truth
 from tinymlaas.models.arrays import Array
 from tinymlaas.models.quantising import quantised, to_real_values
-from tinymlaas.models.samples import ModelTensors, Samples
-from tinymlaas.models.samples.feature_samples import load_as_features
-from tinymlaas.models.samples.loading import MAX_OUT_BYTES
-from tinymlaas.models.user_files.excerpts import Excerpt, ExcerptReader
 from tinymlaas.quantise.source_model import FloatModel, ModelInterface
+from tinymlaas.samples.readers import ModelTensors, Samples
+from tinymlaas.samples.readers.feature_samples import load_as_features
+from tinymlaas.samples.readers.loading import MAX_OUT_BYTES
+from tinymlaas.samples.user_files.excerpts import Excerpt, ExcerptReader
 
 MAX_SAMPLES = 100_000
 """With so many, the interval of an accuracy is narrower than a third of a point."""
@@ -118,7 +118,7 @@ def load_data(
     """Read the evaluation samples of ``--data``, labelled or not, up to the limit on their number.
 
     Raises:
-        UsageError: see `models.samples.load`.
+        UsageError: see `samples.readers.load`.
     """
     size = max(sum(spec.nbytes for spec in boundary.inputs), 1)
     most = max(min(MAX_SAMPLES, MAX_OUT_BYTES // size), 1)

@@ -26,10 +26,10 @@ from tinymlaas.graph.float_run import Ranges
 from tinymlaas.graph.loops import LOOP
 from tinymlaas.graph.operators import WEIGHTED, traits
 from tinymlaas.models.quantising import quantised, to_real_values
-from tinymlaas.models.samples.subsampling import stratified_rows
 from tinymlaas.quantise.evaluator import Evaluator, Outputs
 from tinymlaas.quantise.mixed_graph import Types, build_graph
 from tinymlaas.quantise.scales import reroll_with_ranges
+from tinymlaas.samples.readers.subsampling import stratified_rows
 
 INT8_RUNS, INT16_RUNS = 48, 16
 """The most runs over the samples that finding the operators of each type may take."""

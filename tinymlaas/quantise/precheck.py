@@ -14,18 +14,18 @@ from tinymlaas.contract.quantisation import FloatFormat
 from tinymlaas.contract.sensor import Sensor
 from tinymlaas.contract.stream import StreamRequest
 from tinymlaas.models.file_check import check_format
-from tinymlaas.models.samples import ModelTensors, load, prefetch_sampled_rows, require_labels
-from tinymlaas.models.samples.loading import MAX_OUT_BYTES
 from tinymlaas.models.summary import select_signature
-from tinymlaas.models.user_files.excerpts import (
+from tinymlaas.quantise.calibration import MAX_SAMPLES, load_calibration
+from tinymlaas.quantise.source_model import is_keras, read_float_model
+from tinymlaas.samples.readers import ModelTensors, load, prefetch_sampled_rows, require_labels
+from tinymlaas.samples.readers.loading import MAX_OUT_BYTES
+from tinymlaas.samples.user_files.excerpts import (
     Excerpt,
     ExcerptReader,
     MissingRange,
     UserFile,
     try_read,
 )
-from tinymlaas.quantise.calibration import MAX_SAMPLES, load_calibration
-from tinymlaas.quantise.source_model import is_keras, read_float_model
 
 
 @dataclass(frozen=True)

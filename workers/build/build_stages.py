@@ -49,7 +49,6 @@ from tinymlaas.models.arrays import Array
 from tinymlaas.models.float_origin import was_quantised_from_float
 from tinymlaas.models.onnx.io_scales import io_quantizations
 from tinymlaas.models.tflite import tflm_host
-from tinymlaas.models.user_files.excerpts import UserFile
 from tinymlaas.module import graph_scales
 from tinymlaas.module.archive_layout import (
     MODEL_PATH,
@@ -64,6 +63,7 @@ from tinymlaas.module.notice import NOTICE_PATH, notice
 from tinymlaas.module.record import encode_record
 from tinymlaas.module.sbom import SBOM_PATH
 from tinymlaas.module.source_list import SOURCE_LIST_PATH
+from tinymlaas.samples.user_files.excerpts import UserFile
 from tinymlaas.sandbox import WorkKind
 from tinymlaas.storage.port import ObjectStore
 from tinymlaas.targets.core_record import CoreFamily

@@ -12,9 +12,9 @@ from tinymlaas.contract.jobs import CandidateJob
 from tinymlaas.contract.tensors import TensorSpec
 from tinymlaas.models import class_names
 from tinymlaas.models.arrays import Array
-from tinymlaas.models.samples import ModelTensors
-from tinymlaas.models.samples.sandboxed import read_samples
-from tinymlaas.models.user_files.excerpts import UserFile
+from tinymlaas.samples.readers import ModelTensors
+from tinymlaas.samples.readers.sandboxed import read_samples
+from tinymlaas.samples.user_files.excerpts import UserFile
 from tinymlaas.verify import harness_streams
 from tinymlaas.verify.harness_streams import Sample
 

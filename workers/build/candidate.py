@@ -17,8 +17,8 @@ from tinymlaas.contract.errors import DoesNotFit, Failure, Rejection, Verificati
 from tinymlaas.contract.jobs import CandidateJob, Outcome
 from tinymlaas.contract.progress import Progress
 from tinymlaas.contract.report import CandidateReport, CandidateStatus
-from tinymlaas.models.user_files.excerpts import UserFile
 from tinymlaas.module.figures import footprint_fields, report_module
+from tinymlaas.samples.user_files.excerpts import UserFile
 from tinymlaas.signing import dsse
 from tinymlaas.signing.keys import PublicKey, Signer
 from tinymlaas.signing.provenance import (

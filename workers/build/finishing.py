@@ -14,9 +14,9 @@ from tinymlaas.contract.module_record import JobFacts
 from tinymlaas.contract.pool_messages import FinishTask
 from tinymlaas.contract.report import CandidateReport
 from tinymlaas.models.column_names import split_name
-from tinymlaas.models.samples.table_headings import HEAD_BYTES, may_be_table, read_headings
 from tinymlaas.module.archive import Archive, read_archive
 from tinymlaas.module.record import add_job_facts, read_record
+from tinymlaas.samples.readers.table_headings import HEAD_BYTES, may_be_table, read_headings
 from tinymlaas.signing import dsse
 from tinymlaas.signing.provenance import Builder, Statement, decode_statement, sign_module
 from tinymlaas.storage import keys

@@ -13,9 +13,9 @@ from tinymlaas.contract.digest import digest_of
 from tinymlaas.contract.pool_messages import InspectTask, ModelFile
 from tinymlaas.contract.quantisation import FloatFormat
 from tinymlaas.models.conversion import UserSamples
-from tinymlaas.models.user_files.excerpts import UserFile
 from tinymlaas.quantise import libraries
 from tinymlaas.quantise.from_tensorflow import compare_on_samples
+from tinymlaas.samples.user_files.excerpts import UserFile
 from tinymlaas.storage import keys
 from tinymlaas.storage.finished_work import read_finished, write_derived_record
 from tinymlaas.system import guardian

@@ -24,10 +24,10 @@ from tinymlaas.evaluate.meanings import Context
 from tinymlaas.evaluate.truth import Truth, TruthKind
 from tinymlaas.models.arrays import Array
 from tinymlaas.models.quantising import to_real_values
-from tinymlaas.models.samples.labels import confusion_counts
-from tinymlaas.models.samples.network_inputs import history_in_calls
-from tinymlaas.models.user_files.excerpts import UserFile
 from tinymlaas.module.archive import Archive, read_archive
+from tinymlaas.samples.readers.labels import confusion_counts
+from tinymlaas.samples.readers.network_inputs import history_in_calls
+from tinymlaas.samples.user_files.excerpts import UserFile
 from tinymlaas.storage import keys
 from tinymlaas.storage.accuracies import Accuracy, accuracy_key
 from tinymlaas.storage.finished_work import read_finished

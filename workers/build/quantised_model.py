@@ -38,7 +38,6 @@ from tinymlaas.evaluate.scales import warn_of_other_scale
 from tinymlaas.models.column_names import check_same_order
 from tinymlaas.models.state_pairs import may_declare_state
 from tinymlaas.models.summary import import_model_readers, summarise
-from tinymlaas.models.user_files.excerpts import Excerpt, ExcerptReader, UserFile
 from tinymlaas.module.source_digest import service_sources_digest
 from tinymlaas.quantise import deviation, libraries, precheck
 from tinymlaas.quantise.calibration import CalibrationSet, from_recording, load_calibration
@@ -57,6 +56,7 @@ from tinymlaas.quantise.mixed_precision import search_mixed_precision
 from tinymlaas.quantise.precheck import ModelInput, choose_signature, detect_format, inspect_samples
 from tinymlaas.quantise.scales import quantise_graph
 from tinymlaas.quantise.source_model import FloatModel, reject_non_finite_outputs
+from tinymlaas.samples.user_files.excerpts import Excerpt, ExcerptReader, UserFile
 from tinymlaas.storage import keys
 from tinymlaas.storage.finished_work import read_finished, write_derived_record
 from tinymlaas.storage.port import ObjectStore

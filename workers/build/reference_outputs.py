@@ -22,11 +22,11 @@ from tinymlaas.contract.jobs import CandidateJob
 from tinymlaas.contract.model import ModelFormat, ModelSummary
 from tinymlaas.contract.tensors import TensorSpec
 from tinymlaas.models.arrays import Array
-from tinymlaas.models.user_files.npz import Npz
-from tinymlaas.models.user_files.zip_files import ZipLimits
 from tinymlaas.module.golden_vectors import Vectors, split_samples
 from tinymlaas.module.materials import installed_versions
 from tinymlaas.module.source_digest import service_digest
+from tinymlaas.samples.user_files.npz import Npz
+from tinymlaas.samples.user_files.zip_files import ZipLimits
 from tinymlaas.sandbox import WorkKind
 from tinymlaas.sandbox.calls import JobOptions
 from tinymlaas.storage import keys

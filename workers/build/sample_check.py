@@ -16,11 +16,11 @@ from tinymlaas.contract.errors import Failure, Rejection
 from tinymlaas.contract.jobs import CandidateJob
 from tinymlaas.contract.timing import SampleWork
 from tinymlaas.models.arrays import Array
-from tinymlaas.models.samples.sandboxed import read_samples
-from tinymlaas.models.user_files.excerpts import UserFile
 from tinymlaas.module.archive import Archive, read_archive
 from tinymlaas.module.golden_vectors import decode_golden
 from tinymlaas.module.image_layers import read_cycle_counts
+from tinymlaas.samples.readers.sandboxed import read_samples
+from tinymlaas.samples.user_files.excerpts import UserFile
 from tinymlaas.storage import keys
 from tinymlaas.storage.accuracies import sample_check_key, stored_check
 from tinymlaas.verify.cycles.sample_work import measure_sample_work

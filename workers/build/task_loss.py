@@ -19,11 +19,11 @@ from tinymlaas.contract.pool_messages import JudgeTask
 from tinymlaas.evaluate.evaluation import stack_outputs
 from tinymlaas.evaluate.truth import take_truth
 from tinymlaas.models.arrays import Array
-from tinymlaas.models.samples import Samples
-from tinymlaas.models.samples.network_inputs import real_values
-from tinymlaas.models.user_files.excerpts import UserFile
 from tinymlaas.module.archive import Archive, read_archive
 from tinymlaas.module.golden_vectors import split_samples
+from tinymlaas.samples.readers import Samples
+from tinymlaas.samples.readers.network_inputs import real_values
+from tinymlaas.samples.user_files.excerpts import UserFile
 from tinymlaas.storage import keys
 from tinymlaas.storage.finished_work import read_finished
 from tinymlaas.verify.reference.budget import MAX_USER_SAMPLES

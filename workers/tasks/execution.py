@@ -23,7 +23,7 @@ from tinymlaas.contract.pool_messages import (
 )
 from tinymlaas.contract.report import CandidateStatus
 from tinymlaas.contract.timing import Times
-from tinymlaas.models.user_files.excerpts import UserFile
+from tinymlaas.samples.user_files.excerpts import UserFile
 from tinymlaas.storage import keys
 from tinymlaas.storage.observed import ObservedStore
 from tinymlaas.storage.outage import AWAY

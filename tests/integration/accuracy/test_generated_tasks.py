@@ -17,7 +17,7 @@ from tinymlaas.client.model_tools import compression, quantisation
 from tinymlaas.compression.request import Request
 from tinymlaas.compression.search import search_variants
 from tinymlaas.contract.compression import Goal
-from tinymlaas.models.user_files.excerpts import Excerpt
+from tinymlaas.samples.user_files.excerpts import Excerpt
 from tinymlaas.targets import catalog
 from tinymlaas.workers.build import quantised_model
 

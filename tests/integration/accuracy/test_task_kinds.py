@@ -18,8 +18,8 @@ from tinymlaas.contract.quantisation import Quantised
 from tinymlaas.contract.sensor import Sensor
 from tinymlaas.evaluate.limits import check_default_limits, main_metrics
 from tinymlaas.models.onnx.ort import ort
-from tinymlaas.models.samples import encode_npz
-from tinymlaas.models.user_files.excerpts import UserFile
+from tinymlaas.samples.readers import encode_npz
+from tinymlaas.samples.user_files.excerpts import UserFile
 from tinymlaas.workers.build import quantised_model
 from tinymlaas.workers.build.quantised_model import Request, quantise
 

@@ -14,7 +14,7 @@ from tests.unit.compiler.onnx_networks import Net
 from tinymlaas.client import modules
 from tinymlaas.client.running import batches
 from tinymlaas.contract.progress import Progress
-from tinymlaas.models.samples import folders
+from tinymlaas.samples.readers import folders
 from tinymlaas.verify.replay import recordings
 
 HOP = 320

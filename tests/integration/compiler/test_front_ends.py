@@ -1,6 +1,6 @@
 """The C of front ends gives the bits of `compute_features`, on real and simulated cores.
 
-`tests/unit/models/features/` holds these against the libraries that define the features.
+`tests/unit/samples/features/` holds these against the libraries that define the features.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ from tinymlaas.compiler.switches import parse
 from tinymlaas.contract.compiler import ArenaPlan, ArenaTensor, Compiled
 from tinymlaas.contract.features import FrontEnd, front_end
 from tinymlaas.contract.tensors import Quantization, TensorSpec
-from tinymlaas.models.features.extraction import Extractor
+from tinymlaas.samples.features.extraction import Extractor
 from tinymlaas.sandbox import job_files
 from tinymlaas.targets import catalog
 from tinymlaas.toolchain.static_library import build_library

@@ -1,6 +1,6 @@
 """The C that reads a camera's frames gives the bytes of `compute_features`.
 
-`tests/unit/models/features/test_image.py` holds these against libraries.
+`tests/unit/samples/features/test_image.py` holds these against libraries.
 """
 
 from __future__ import annotations
@@ -13,10 +13,10 @@ import pytest
 
 import tinymlaas
 from tests.integration.compiler.test_front_ends import computed
-from tests.unit.models.features.test_image import FORMATS
+from tests.unit.samples.features.test_image import FORMATS
 from tinymlaas.contract.image_front_end import ImageFrontEnd, image_front_end
 from tinymlaas.contract.tensors import Quantization, TensorSpec
-from tinymlaas.models.features.image import preprocess
+from tinymlaas.samples.features.image import preprocess
 
 _RESULTS = (
     ("int8", Quantization(scale=0.017, zero_point=-9)),

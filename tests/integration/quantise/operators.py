@@ -11,7 +11,7 @@ from typing import Any
 
 import numpy as np
 
-from tests.unit.models.samples.files import npz
+from tests.unit.samples.readers.files import npz
 from tinymlaas.contract.errors import UnsupportedModel
 from tinymlaas.contract.quantisation import Activations
 from tinymlaas.models.tflite.model import read_tflite

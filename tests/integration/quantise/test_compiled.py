@@ -6,7 +6,7 @@ import pytest
 from tests.integration.quantise.models import onnx_model
 from tests.integration.quantise.test_onnx_translation import chain, normal, step
 from tests.unit.compiler.operators.running import UNOPTIMISED, compiled
-from tests.unit.models.samples.files import npz
+from tests.unit.samples.readers.files import npz
 from tinymlaas.compiler.supported import tflite_operators
 from tinymlaas.contract.model import ModelFormat
 from tinymlaas.contract.quantisation import Activations

@@ -16,8 +16,8 @@ from tests.support.optional import needs
 from tinymlaas.contract.evaluation import Criteria
 from tinymlaas.contract.stream import StreamRequest
 from tinymlaas.evaluate.limits import check_default_limits
-from tinymlaas.models.samples import encode_npz
-from tinymlaas.models.user_files.excerpts import UserFile
+from tinymlaas.samples.readers import encode_npz
+from tinymlaas.samples.user_files.excerpts import UserFile
 from tinymlaas.workers.build.quantised_model import Request, quantise
 
 needs("tflite_micro", "tflm")

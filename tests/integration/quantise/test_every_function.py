@@ -8,7 +8,7 @@ import pytest
 from tests.unit.compiler.onnx_networks import Net
 from tests.unit.compiler.operators.running import HOST, UNOPTIMISED, Module
 from tests.unit.compiler.stream import running as streams
-from tests.unit.models.samples.files import npz
+from tests.unit.samples.readers.files import npz
 from tinymlaas.compiler.layers.float32 import FloatLayer
 from tinymlaas.compiler.switches import parse
 from tinymlaas.contract.evaluation import Criteria

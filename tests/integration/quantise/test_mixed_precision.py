@@ -12,7 +12,7 @@ from ai_edge_litert.interpreter import Interpreter
 import tinymlaas
 from tests.integration.quantise import fragile_models as fragile
 from tests.integration.quantise.test_onnx_translation import step
-from tests.unit.models.samples.files import npz
+from tests.unit.samples.readers.files import npz
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.evaluation import Criteria
 from tinymlaas.contract.model import ModelFormat

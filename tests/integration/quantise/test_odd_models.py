@@ -8,7 +8,7 @@ from tests.integration.quantise.models import onnx_model, quantised
 from tests.support.optional import needs
 from tests.unit.compiler.operators.options import FullyConnectedOptions
 from tests.unit.compiler.operators.schema import Model, T
-from tests.unit.models.samples.files import npz
+from tests.unit.samples.readers.files import npz
 from tinymlaas.contract.errors import InvalidModel, UnsupportedModel, UsageError
 from tinymlaas.contract.tensors import DType
 

@@ -7,7 +7,7 @@ import pytest
 from onnx import helper
 
 from tests.integration.quantise.models import onnx_model
-from tests.unit.models.samples.files import npz
+from tests.unit.samples.readers.files import npz
 from tinymlaas.contract.evaluation import Criteria
 from tinymlaas.contract.quantisation import Activations
 from tinymlaas.models.tflite.model import read_tflite

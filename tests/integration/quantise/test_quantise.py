@@ -7,8 +7,8 @@ import pytest
 
 from tests.integration.quantise.models import quantised, rgb_model, train
 from tests.support.optional import needs
-from tests.unit.models.samples.files import npz
 from tests.unit.project.project import DIGITS, ROOT
+from tests.unit.samples.readers.files import npz
 from tinymlaas.contract.digest import sha256
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.model import ModelFormat

@@ -7,7 +7,7 @@ import onnx
 import pytest
 
 from tests.integration.workers.compilers.tvm.node_cases import collect
-from tests.unit.models.samples.files import npz
+from tests.unit.samples.readers.files import npz
 from tinymlaas.contract.quantisation import Activations
 from tinymlaas.workers.build.quantised_model import Request, quantise
 

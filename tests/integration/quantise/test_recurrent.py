@@ -17,7 +17,7 @@ from tests.unit.compiler.operators.running import (
     compiled,
 )
 from tests.unit.compiler.test_loops import looping
-from tests.unit.models.samples.files import npz
+from tests.unit.samples.readers.files import npz
 from tinymlaas.compiler.layers.loop import LoopLayer
 from tinymlaas.compiler.pipeline import to_c, to_program, unroll_while_loops
 from tinymlaas.compiler.switches import parse

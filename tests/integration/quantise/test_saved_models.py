@@ -11,7 +11,7 @@ from tests.integration.cli.runner import Cli
 from tests.integration.quantise.models import quantised, with_tensorflow
 from tests.support.farm import farm
 from tests.support.optional import needs
-from tests.unit.models.samples.files import npz
+from tests.unit.samples.readers.files import npz
 from tinymlaas.client.inputs.saved_models import pack
 from tinymlaas.contract.errors import InvalidModel, UnsupportedModel
 from tinymlaas.graph import from_tflite

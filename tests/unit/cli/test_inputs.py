@@ -7,8 +7,8 @@ from pathlib import Path
 import pytest
 
 from tinymlaas.contract.errors import UsageError
-from tinymlaas.models.user_files import excerpts
-from tinymlaas.models.user_files.excerpts import UserFile
+from tinymlaas.samples.user_files import excerpts
+from tinymlaas.samples.user_files.excerpts import UserFile
 from tinymlaas.system.inputs import read_input
 
 

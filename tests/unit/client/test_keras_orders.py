@@ -7,7 +7,7 @@ import numpy as np
 
 from tinymlaas.client.orders import make_farm_order
 from tinymlaas.contract.options import Options
-from tinymlaas.models.user_files.excerpts import UserFile
+from tinymlaas.samples.user_files.excerpts import UserFile
 
 
 def keras_file() -> UserFile:

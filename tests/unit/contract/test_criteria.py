@@ -13,7 +13,7 @@ from tinymlaas.contract.evaluation import Criteria, Meaning, MetricLimit, Metric
 from tinymlaas.contract.messages import CompileOrder, JobEnd, JobEnded, JobState
 from tinymlaas.contract.options import Options, flag
 from tinymlaas.contract.pool_messages import PoolTask, TaskSent
-from tinymlaas.models.user_files.excerpts import UserFile
+from tinymlaas.samples.user_files.excerpts import UserFile
 from tinymlaas.scheduler.work_items import quantisation_item
 
 SAMPLES = UserFile.of(b"samples", "samples.npz")

@@ -138,7 +138,7 @@ NO_WORDING = {
     "tinymlaas/client/compilation.py",  # puts the user's file name in place of the farm's
     "tinymlaas/client/features/training_files.py",  # takes a file's name off, to group by the rest
     "tinymlaas/client/gate/checking.py",  # takes a scratch folder out of paths
-    "tinymlaas/models/samples/data_sets.py",  # takes a file's name off, to group by the rest
+    "tinymlaas/samples/readers/data_sets.py",  # takes a file's name off, to group by the rest
     "tinymlaas/sandbox/zygotes.py",  # reads what bubblewrap prints
     "tinymlaas/verify/simulators/simavr.py",  # reads what the test firmware prints
 }

@@ -8,12 +8,12 @@ import pytest
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.stream import StreamRequest
 from tinymlaas.contract.tensors import DType, TensorSpec
-from tinymlaas.models.samples import encode_npz, file_formats, prefetch_sampled_rows
-from tinymlaas.models.samples.subsampling import stratified_rows
-from tinymlaas.models.user_files.excerpts import ExcerptReader, UserFile, try_read
 from tinymlaas.quantise.calibration import MAX_SAMPLES, load_calibration
 from tinymlaas.quantise.glitches import find_outlier_samples
 from tinymlaas.quantise.precheck import SampleCheckResult
+from tinymlaas.samples.readers import encode_npz, file_formats, prefetch_sampled_rows
+from tinymlaas.samples.readers.subsampling import stratified_rows
+from tinymlaas.samples.user_files.excerpts import ExcerptReader, UserFile, try_read
 
 
 def spec(*shape):

@@ -8,12 +8,12 @@ import numpy as np
 import pytest
 from sklearn import metrics
 
-from tests.unit.models.samples.files import int8, spec
 from tests.unit.module.modules import manifest
+from tests.unit.samples.readers.files import int8, spec
 from tinymlaas.contract.evaluation import Evaluation, Meaning
 from tinymlaas.contract.tensors import DType, TensorSpec
 from tinymlaas.models.quantising import quantised, to_real_values
-from tinymlaas.models.samples import ModelTensors, Samples
+from tinymlaas.samples.readers import ModelTensors, Samples
 from tinymlaas.verify.replay.evaluating import evaluate_outputs, get_accuracy_metric
 
 

@@ -18,10 +18,10 @@ from tinymlaas.contract.compiler_names import NATIVE, PORTABLE, WITH_TVM
 from tinymlaas.contract.digest import sha256
 from tinymlaas.contract.errors import UsageError, VerificationError
 from tinymlaas.contract.messages import MAX_FILE_BYTES
-from tinymlaas.models.user_files.excerpts import UserFile
 from tinymlaas.module.archive import read_archive
 from tinymlaas.module.makers import Maker, list_build_components
 from tinymlaas.module.record import read_record
+from tinymlaas.samples.user_files.excerpts import UserFile
 from tinymlaas.signing import dsse
 from tinymlaas.storage import keys
 from tinymlaas.storage.keys import Key
@@ -162,7 +162,7 @@ def list_digests_of(path: Path) -> set[str]:
     """
     from tinymlaas.client.inputs.sample_files import read_samples_each_way
     from tinymlaas.client.inputs.saved_models import pack
-    from tinymlaas.models.samples.zipped_folders import is_folder_or_zipped
+    from tinymlaas.samples.readers.zipped_folders import is_folder_or_zipped
 
     found = set() if path.is_dir() else {UserFile.at(path, "file", _MAX_FILE_BYTES).digest}
     if path.is_dir():

@@ -36,10 +36,10 @@ from tinymlaas.evaluate.hits import SmoothedScores
 from tinymlaas.evaluate.limits import check_user_limits
 from tinymlaas.evaluate.text import name_list, time_text
 from tinymlaas.models.arrays import Array
-from tinymlaas.models.samples.python_objects import pack_samples
-from tinymlaas.models.user_files.excerpts import UserFile
 from tinymlaas.module.archive import Archive
 from tinymlaas.module.record import read_record
+from tinymlaas.samples.readers.python_objects import pack_samples
+from tinymlaas.samples.user_files.excerpts import UserFile
 from tinymlaas.settings import from_environment
 from tinymlaas.settings.sandbox import configure_sandbox
 from tinymlaas.system.sandbox_choice import takes_choice

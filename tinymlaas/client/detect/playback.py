@@ -16,15 +16,15 @@ from tinymlaas.contract.manifest import ModuleManifest
 from tinymlaas.contract.stream import window_of
 from tinymlaas.evaluate.events import LabelledClip, LabelledEvent
 from tinymlaas.models.quantising import quantised
-from tinymlaas.models.samples import ModelTensors, Samples
-from tinymlaas.models.samples.clips import check_one_rate, needs_no_resampling
-from tinymlaas.models.samples.clocks import DAY_SECONDS
-from tinymlaas.models.samples.folders import open_samples
-from tinymlaas.models.samples.loading import MAX_OUT_BYTES
-from tinymlaas.models.samples.logs import LogClock
-from tinymlaas.models.samples.recordings import Recording
-from tinymlaas.models.samples.wav import open_wav, resampled_note
-from tinymlaas.models.user_files.excerpts import UserFile
+from tinymlaas.samples.readers import ModelTensors, Samples
+from tinymlaas.samples.readers.clips import check_one_rate, needs_no_resampling
+from tinymlaas.samples.readers.clocks import DAY_SECONDS
+from tinymlaas.samples.readers.folders import open_samples
+from tinymlaas.samples.readers.loading import MAX_OUT_BYTES
+from tinymlaas.samples.readers.logs import LogClock
+from tinymlaas.samples.readers.recordings import Recording
+from tinymlaas.samples.readers.wav import open_wav, resampled_note
+from tinymlaas.samples.user_files.excerpts import UserFile
 from tinymlaas.verify.replay.long_runs import Call, Hop
 from tinymlaas.verify.replay.recordings import cut_settings, load_in_parts, load_samples, read_clock
 

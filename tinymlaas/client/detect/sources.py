@@ -13,8 +13,8 @@ from pathlib import Path, PurePosixPath
 
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.text import path_text
-from tinymlaas.models.samples import edge_impulse
-from tinymlaas.models.samples.data_sets import (
+from tinymlaas.samples.readers import edge_impulse
+from tinymlaas.samples.readers.data_sets import (
     WAV,
     FileNotes,
     find_splits,
@@ -24,14 +24,14 @@ from tinymlaas.models.samples.data_sets import (
     label_loose_files,
     walk,
 )
-from tinymlaas.models.samples.event_files import (
+from tinymlaas.samples.readers.event_files import (
     MAX_FILE_BYTES,
     MarkedEvent,
     NotEventFile,
     read_events,
 )
-from tinymlaas.models.samples.zipped_folders import unpack_if_zipped
-from tinymlaas.models.user_files.excerpts import UserFile
+from tinymlaas.samples.readers.zipped_folders import unpack_if_zipped
+from tinymlaas.samples.user_files.excerpts import UserFile
 from tinymlaas.system.inputs import read_input
 
 _ARRAYS = (".npy", ".npz")

@@ -33,12 +33,12 @@ from tinymlaas.evaluate.text import describe_metric
 from tinymlaas.evaluate.truth import take_truth
 from tinymlaas.models.arrays import Array
 from tinymlaas.models.quantising import quantised, to_real_values
-from tinymlaas.models.samples import ModelTensors, Samples
-from tinymlaas.models.samples.clips import CutSettings
-from tinymlaas.models.samples.folders import open_samples
-from tinymlaas.models.samples.python_objects import pack_samples
 from tinymlaas.module import image
 from tinymlaas.module.image import Image
+from tinymlaas.samples.readers import ModelTensors, Samples
+from tinymlaas.samples.readers.clips import CutSettings
+from tinymlaas.samples.readers.folders import open_samples
+from tinymlaas.samples.readers.python_objects import pack_samples
 from tinymlaas.settings import from_environment
 from tinymlaas.settings.sandbox import configure_sandbox
 from tinymlaas.verify.replay.recordings import load_in_parts

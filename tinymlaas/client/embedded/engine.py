@@ -38,8 +38,8 @@ from tinymlaas.contract.pool_messages import (
     WorkerStanding,
 )
 from tinymlaas.contract.progress import Progress, Silent
-from tinymlaas.models.user_files.excerpts import UserFile
 from tinymlaas.module.source_digest import identify_tools, service_digest
+from tinymlaas.samples.user_files.excerpts import UserFile
 from tinymlaas.scheduler.admission import Policy
 from tinymlaas.scheduler.core import Core
 from tinymlaas.scheduler.effects import Effect

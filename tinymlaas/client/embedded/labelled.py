@@ -12,12 +12,12 @@ from tinymlaas.contract.messages import CompileOrder
 from tinymlaas.contract.progress import Progress
 from tinymlaas.models import class_names, missing_values
 from tinymlaas.models.float_origin import was_quantised_from_float
-from tinymlaas.models.samples import ModelTensors, require_labels
-from tinymlaas.models.samples.sandboxed import read_samples
 from tinymlaas.models.state_pairs import may_declare_state
-from tinymlaas.models.user_files.excerpts import UserFile
 from tinymlaas.module.source_digest import service_digest
 from tinymlaas.quantise.precheck import ModelInput, inspect_samples
+from tinymlaas.samples.readers import ModelTensors, require_labels
+from tinymlaas.samples.readers.sandboxed import read_samples
+from tinymlaas.samples.user_files.excerpts import UserFile
 from tinymlaas.storage import keys
 from tinymlaas.storage.finished_work import read_finished
 from tinymlaas.storage.port import ObjectStore

@@ -42,7 +42,7 @@ def check_features(
     """
     import numpy as np
 
-    from tinymlaas.models.features.diagnosis import diagnose
+    from tinymlaas.samples.features.diagnosis import diagnose
 
     described = signal_features(features)
     found, notes = described.definition, list[str]()
@@ -68,7 +68,7 @@ def _load_clip(
     """
     import numpy as np
 
-    from tinymlaas.models.samples.wav import is_wav_file, open_wav
+    from tinymlaas.samples.readers.wav import is_wav_file, open_wav
 
     path = Path(clip) if isinstance(clip, str | PathLike) else None
     if path or is_log(clip, found):
@@ -96,9 +96,9 @@ def _read_array(path: Path) -> Array:
     """Return the one array of real numbers in a file."""
     import numpy as np
 
-    from tinymlaas.models.samples.file_formats import open_arrays
-    from tinymlaas.models.samples.wav import is_wav
-    from tinymlaas.models.user_files.excerpts import Excerpt, ExcerptReader
+    from tinymlaas.samples.readers.file_formats import open_arrays
+    from tinymlaas.samples.readers.wav import is_wav
+    from tinymlaas.samples.user_files.excerpts import Excerpt, ExcerptReader
 
     data = read_input(path, "features", MAX_FILE_BYTES)
     if is_wav(data[:12]):

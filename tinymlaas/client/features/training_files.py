@@ -43,7 +43,7 @@ def write_features(
         UsageError: the features are malformed, or a recording cannot be read.
         Failure: `output` cannot be written.
     """
-    from tinymlaas.models.samples.zipped_folders import unpack_if_zipped
+    from tinymlaas.samples.readers.zipped_folders import unpack_if_zipped
 
     described = signal_features(features)
     with unpack_if_zipped(Path(folder)) as source:
@@ -59,7 +59,7 @@ def _write_folder(
 ) -> WrittenFeatures:
     import numpy as np
 
-    from tinymlaas.models.samples import data_sets
+    from tinymlaas.samples.readers import data_sets
 
     motion = described.kind == "motion"
     if not source.is_dir():
@@ -119,7 +119,7 @@ class _ClipReader:
     def __init__(
         self, features: Features, files: Sequence[Path], columns: Sequence[str | int] | str | None
     ) -> None:
-        from tinymlaas.models.samples.data_sets import FileNotes
+        from tinymlaas.samples.readers.data_sets import FileNotes
 
         self._found, self._files, self._columns = features.definition, files, columns
         self.notes = FileNotes()
@@ -151,7 +151,7 @@ class _ClipReader:
     def _compute_audio_features(self, numbers: range) -> Array:
         import numpy as np
 
-        from tinymlaas.models.features.extraction import extract_features, pad_or_trim
+        from tinymlaas.samples.features.extraction import extract_features, pad_or_trim
 
         clips = []
         for number in numbers:
@@ -169,7 +169,7 @@ class _ClipReader:
 
         import numpy as np
 
-        from tinymlaas.models.features.extraction import extract_features
+        from tinymlaas.samples.features.extraction import extract_features
 
         found, signal = self._found, self._read(number, None)
         frames = found.frames(self.samples)
@@ -200,7 +200,7 @@ class _ClipReader:
 
 
 def _median_length(files: Sequence[Path], found: Definition) -> int:
-    from tinymlaas.models.samples.wav import open_wav
+    from tinymlaas.samples.readers.wav import open_wav
 
     seconds = []
     for file in files:

@@ -17,7 +17,7 @@ from tinymlaas.contract.prepared import Prepared
 from tinymlaas.models.c_arrays import extract_tflite
 from tinymlaas.models.conversion import Conversion, UserSamples
 from tinymlaas.models.onnx.external_data import ExternalRange, inline_external_data
-from tinymlaas.models.user_files.excerpts import UserFile
+from tinymlaas.samples.user_files.excerpts import UserFile
 from tinymlaas.system.broken_imports import report_broken_imports
 from tinymlaas.system.files import PLAIN
 from tinymlaas.system.inputs import read_input

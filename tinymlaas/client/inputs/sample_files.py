@@ -7,7 +7,7 @@ from pathlib import Path
 
 from tinymlaas.client.inputs.class_files import classes_of
 from tinymlaas.contract.options import Options, Samples
-from tinymlaas.models.user_files.excerpts import UserFile
+from tinymlaas.samples.user_files.excerpts import UserFile
 
 DATA = "data"
 # Samples of a large array or folder that are sent: as many as the quantiser uses.
@@ -24,7 +24,7 @@ def read_samples_each_way(
     Raises:
         UsageError: they cannot be read.
     """
-    from tinymlaas.models.samples.zipped_folders import is_folder_or_zipped
+    from tinymlaas.samples.readers.zipped_folders import is_folder_or_zipped
 
     what = DATA if is_data else "calibration file"
     ways = [(whole, named) for named in {(), tuple(classes)} for whole in {is_data, True}]
@@ -40,8 +40,8 @@ def open_job_samples(
     Raises:
         UsageError: they cannot be read.
     """
-    from tinymlaas.models.samples.folders import open_samples
-    from tinymlaas.models.samples.python_objects import pack_samples
+    from tinymlaas.samples.readers.folders import open_samples
+    from tinymlaas.samples.readers.python_objects import pack_samples
 
     most = None if whole else _CALIBRATED_WITH
     if isinstance(source, str | Path):

@@ -24,8 +24,8 @@ from tinymlaas.contract.sensor import Sensor
 from tinymlaas.contract.stream import StreamRequest
 from tinymlaas.contract.text import path_text
 from tinymlaas.models.model_limits import DEFAULT_LIMITS
-from tinymlaas.models.samples.folders import open_samples
 from tinymlaas.models.state_pairs import may_declare_state
+from tinymlaas.samples.readers.folders import open_samples
 from tinymlaas.settings.sandbox import configure_sandbox
 
 _FORMATS = {".tflite": ModelFormat.TFLITE, ".onnx": ModelFormat.ONNX}

@@ -54,8 +54,8 @@ def quantise_file(
         Failure: a step of ours broke.
     """
     from tinymlaas.client.features.extraction import read_features
-    from tinymlaas.models.samples.folders import open_samples
     from tinymlaas.quantise.calibration import MAX_SAMPLES
+    from tinymlaas.samples.readers.folders import open_samples
     from tinymlaas.workers.build.quantised_model import Request, quantise_with_cache
 
     configure_sandbox()

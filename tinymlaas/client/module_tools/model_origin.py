@@ -18,11 +18,11 @@ from tinymlaas.contract.pool_messages import PREPARE_POOL, ModelFile, PoolTask, 
 from tinymlaas.contract.rebuild import Difference
 from tinymlaas.contract.wire import parse_stored
 from tinymlaas.models.model_limits import DEFAULT_LIMITS
-from tinymlaas.models.user_files.excerpts import UserFile
 from tinymlaas.module.archive import Archive
 from tinymlaas.module.archive_layout import MODEL_PATH
 from tinymlaas.module.record import read_record
 from tinymlaas.module.source_digest import service_digest
+from tinymlaas.samples.user_files.excerpts import UserFile
 from tinymlaas.settings import from_environment
 from tinymlaas.storage import keys
 from tinymlaas.storage.directory import DirectoryStore

@@ -20,7 +20,7 @@ if TYPE_CHECKING:
     from tinymlaas.contract.job_status import JobStatus
     from tinymlaas.contract.model import ModelSummary
     from tinymlaas.contract.report import CandidateReport, CompileResult
-    from tinymlaas.models.user_files.excerpts import UserFile
+    from tinymlaas.samples.user_files.excerpts import UserFile
 
 _TRY_INT8 = "add --int8 --calibration SAMPLES.npz"
 _FLOAT32_BYTES = 4  # a float32 tensor takes four times the bytes of an int8 tensor

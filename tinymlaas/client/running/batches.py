@@ -16,8 +16,8 @@ from tinymlaas.contract.progress import Progress
 from tinymlaas.contract.text import path_text
 from tinymlaas.evaluate.truth import join_truths
 from tinymlaas.models.arrays import Array
-from tinymlaas.models.samples import ModelTensors, Samples
-from tinymlaas.models.samples.folders import (
+from tinymlaas.samples.readers import ModelTensors, Samples
+from tinymlaas.samples.readers.folders import (
     AT_ONCE,
     Folder,
     LogFolder,
@@ -25,9 +25,9 @@ from tinymlaas.models.samples.folders import (
     open_folder,
     open_samples,
 )
-from tinymlaas.models.samples.recordings import Recording
-from tinymlaas.models.samples.zipped_folders import unpack_if_zipped
-from tinymlaas.models.user_files.excerpts import UserFile
+from tinymlaas.samples.readers.recordings import Recording
+from tinymlaas.samples.readers.zipped_folders import unpack_if_zipped
+from tinymlaas.samples.user_files.excerpts import UserFile
 from tinymlaas.verify.replay.archive_run import merge_runs
 from tinymlaas.verify.replay.evaluating import may_be_autoencoder
 from tinymlaas.verify.replay.long_runs import Call, PieceRunner

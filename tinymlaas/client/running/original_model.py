@@ -14,10 +14,10 @@ from tinymlaas.contract.progress import Silent
 from tinymlaas.contract.tensors import TensorSpec
 from tinymlaas.models.arrays import Array
 from tinymlaas.models.quantising import quantised
-from tinymlaas.models.samples import ModelTensors, Samples
-from tinymlaas.models.samples.array_layout import format_shape
-from tinymlaas.models.samples.network_inputs import real_values
 from tinymlaas.module.source_digest import service_digest
+from tinymlaas.samples.readers import ModelTensors, Samples
+from tinymlaas.samples.readers.array_layout import format_shape
+from tinymlaas.samples.readers.network_inputs import real_values
 from tinymlaas.signing.provenance import ExternalParameters
 from tinymlaas.storage import keys
 from tinymlaas.storage.memory import MemoryStore

@@ -20,17 +20,17 @@ from tinymlaas.contract.tensors import TensorSpec
 from tinymlaas.evaluate.evaluation import stack_outputs
 from tinymlaas.models import class_names
 from tinymlaas.models.arrays import Array
-from tinymlaas.models.samples import ModelTensors
-from tinymlaas.models.samples.logs import describe_use_by_position
-from tinymlaas.models.samples.naming import name_list
-from tinymlaas.models.samples.network_inputs import real_values
-from tinymlaas.models.samples.python_objects import (
+from tinymlaas.module.archive import Archive
+from tinymlaas.samples.readers import ModelTensors
+from tinymlaas.samples.readers.logs import describe_use_by_position
+from tinymlaas.samples.readers.naming import name_list
+from tinymlaas.samples.readers.network_inputs import real_values
+from tinymlaas.samples.readers.python_objects import (
     has_headings,
     list_lost_headings,
     pack_samples,
     to_array,
 )
-from tinymlaas.module.archive import Archive
 from tinymlaas.settings import from_environment
 from tinymlaas.settings.sandbox import configure_sandbox
 from tinymlaas.verify.replay import archive_run

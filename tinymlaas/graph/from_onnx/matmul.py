@@ -60,7 +60,7 @@ def _try_add_banded_matmul(values: Values, node: Node, side: int) -> bool:
 
     Returns whether it did. `side` is the position of the constant among the inputs.
     """
-    from tinymlaas.models.features.tables import SparseFilterBank
+    from tinymlaas.samples.features.tables import SparseFilterBank
 
     matrix, name = values.walk.constant(node.input[side]), node.input[1 - side]
     rank = len(values.shape(name))

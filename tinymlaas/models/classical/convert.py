@@ -36,9 +36,9 @@ from tinymlaas.models.onnx.categories import allow_unknown_categories
 from tinymlaas.models.onnx.graph import remove_unused_nodes
 from tinymlaas.models.onnx.nodes import Builder
 from tinymlaas.models.reference import OnnxReference
-from tinymlaas.models.samples import ModelTensors, load_excerpt
 from tinymlaas.models.summary import inspect
-from tinymlaas.models.user_files.excerpts import Excerpt
+from tinymlaas.samples.readers import ModelTensors, load_excerpt
+from tinymlaas.samples.user_files.excerpts import Excerpt
 
 _MAX_SAMPLES = 1000  # of each of the user's files
 _FLOAT, _INT64 = 1, 7  # in onnx.TensorProto

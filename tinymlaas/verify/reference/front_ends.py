@@ -21,7 +21,7 @@ class FrontEndReference:
 
     def __init__(self, network: Reference, front_end: AnyFrontEnd) -> None:
         """Put the feature extraction `front_end` before a freshly reset reference `network`."""
-        from tinymlaas.models.features.extraction import make_extractor
+        from tinymlaas.samples.features.extraction import make_extractor
 
         self._network, self._extractor = network, make_extractor(front_end)
         self.name, self.exact = f"{network.name} after compute_features", network.exact
@@ -42,7 +42,7 @@ def to_network_inputs(
     """Convert successive raw `samples` to the network's inputs, by the module's front end."""
     if front_end is None:
         return [list(sample) for sample in samples]
-    from tinymlaas.models.features.extraction import make_extractor
+    from tinymlaas.samples.features.extraction import make_extractor
 
     return list(map(make_extractor(front_end), samples))
 
@@ -71,7 +71,7 @@ def make_signals(front_end: AnyFrontEnd, random: np.random.RandomState, count: i
 
 def _generate_test_frame(front_end: ImageFrontEnd, random: np.random.RandomState) -> Array:
     """Return the bytes of a frame with ellipses of all sizes and colours, and some noise."""
-    from tinymlaas.models.features.image import encode_camera_frame
+    from tinymlaas.samples.features.image import encode_camera_frame
 
     keys = front_end.features
     down, along = np.linspace(0, 1, keys.height)[:, None], np.linspace(0, 1, keys.width)

@@ -7,9 +7,9 @@ from functools import partial
 from pathlib import Path
 
 from tinymlaas.contract.evaluation import Meaning, MetricLimit
-from tinymlaas.models.samples.labels import confusion_counts
-from tinymlaas.models.user_files.excerpts import UserFile
 from tinymlaas.module.archive import read_archive
+from tinymlaas.samples.readers.labels import confusion_counts
+from tinymlaas.samples.user_files.excerpts import UserFile
 from tinymlaas.storage import keys
 from tinymlaas.storage.accuracies import Accuracy, accuracy_key
 from tinymlaas.storage.finished_work import read_finished

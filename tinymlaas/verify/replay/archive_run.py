@@ -26,12 +26,12 @@ from tinymlaas.models.numerics import (
     is_within,
     tolerances,
 )
-from tinymlaas.models.samples import ModelTensors
 from tinymlaas.models.tflite.tflm_operators import STATEFUL_METHODS
 from tinymlaas.module.archive import Archive
 from tinymlaas.module.archive_layout import header_path, library_path, simulator_library
 from tinymlaas.module.golden_vectors import Vectors, decode_golden, split_samples
 from tinymlaas.module.record import class_names_of, read_record
+from tinymlaas.samples.readers import ModelTensors
 from tinymlaas.targets.core_record import CoreFamily
 from tinymlaas.targets.cores import family_of
 from tinymlaas.toolchain.c_interface import calls_init

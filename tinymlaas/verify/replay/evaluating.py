@@ -15,9 +15,9 @@ from tinymlaas.evaluate.event_classes import background_classes
 from tinymlaas.evaluate.meanings import Context, infer_meanings
 from tinymlaas.evaluate.runs import with_estimated_overlap
 from tinymlaas.models.arrays import Array
-from tinymlaas.models.samples import ModelTensors, Samples
-from tinymlaas.models.samples.network_inputs import real_values
-from tinymlaas.models.samples.recordings import Recording
+from tinymlaas.samples.readers import ModelTensors, Samples
+from tinymlaas.samples.readers.network_inputs import real_values
+from tinymlaas.samples.readers.recordings import Recording
 
 Tensors = Sequence[Sequence[Array]]
 
@@ -144,7 +144,7 @@ def _autoencoder_inputs(
     front_end, samples = manifest.front_end, loaded.samples
     spec = ends.inputs[0] if front_end is None else front_end.feeds
     if front_end is not None:
-        from tinymlaas.models.features.extraction import make_extractor
+        from tinymlaas.samples.features.extraction import make_extractor
 
         samples = [fed for file in loaded.by_file() for fed in map(make_extractor(front_end), file)]
     signal = np.stack([samples[call][0] for call in calls])

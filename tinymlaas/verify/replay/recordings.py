@@ -11,17 +11,17 @@ from tinymlaas import sandbox
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.manifest import ModuleManifest
 from tinymlaas.contract.stream import window_of
-from tinymlaas.models.samples import ModelTensors, Samples
-from tinymlaas.models.samples.clips import CutSettings
-from tinymlaas.models.samples.folders import AT_ONCE
-from tinymlaas.models.samples.loading import MAX_OUT_BYTES, LoadResult
-from tinymlaas.models.samples.logs import LogClock
-from tinymlaas.models.samples.recordings import (
+from tinymlaas.samples.readers import ModelTensors, Samples
+from tinymlaas.samples.readers.clips import CutSettings
+from tinymlaas.samples.readers.folders import AT_ONCE
+from tinymlaas.samples.readers.loading import MAX_OUT_BYTES, LoadResult
+from tinymlaas.samples.readers.logs import LogClock
+from tinymlaas.samples.readers.recordings import (
     load_recording_part,
     read_log_clock,
     split_into_calls,
 )
-from tinymlaas.models.user_files.excerpts import UserFile
+from tinymlaas.samples.user_files.excerpts import UserFile
 from tinymlaas.system.host import is_linux
 
 

@@ -27,7 +27,7 @@ from tinymlaas.contract.options import OPTIONS, REPEATABLE, unalias
 from tinymlaas.contract.options_model import OptionsModel
 from tinymlaas.contract.quantities import parse
 from tinymlaas.contract.text import decode_leniently, parse_encoding_name
-from tinymlaas.models.user_files.excerpts import UserFile
+from tinymlaas.samples.user_files.excerpts import UserFile
 from tinymlaas.web.api import body_limits
 from tinymlaas.web.api.errors import JSON, HttpError
 from tinymlaas.web.api.json_files import JsonFiles, decode_base64

@@ -25,8 +25,8 @@ from tinymlaas.models.classical.sklearn_export import import_skl2onnx
 from tinymlaas.models.conversion import NO_SAMPLES
 from tinymlaas.models.export_mark import read_check
 from tinymlaas.models.reference import OnnxReference
-from tinymlaas.models.samples import load_samples
 from tinymlaas.models.summary import inspect
+from tinymlaas.samples.readers import load_samples
 from tinymlaas.workers.compilers.native.compile_model import build
 
 for _name in ("skl2onnx", "xgboost", "lightgbm", "catboost", "pandas"):

@@ -19,9 +19,9 @@ from tinymlaas.contract.coverage import SampleCheck
 from tinymlaas.contract.errors import Failure
 from tinymlaas.contract.progress import Silent
 from tinymlaas.contract.report import CandidateStatus
-from tinymlaas.models.samples import encode_npz
 from tinymlaas.models.summary import inspect
-from tinymlaas.models.user_files.excerpts import UserFile
+from tinymlaas.samples.readers import encode_npz
+from tinymlaas.samples.user_files.excerpts import UserFile
 from tinymlaas.signing.keys import LocalSigner
 from tinymlaas.storage import keys
 from tinymlaas.verify.reference.runners import ModelFiles

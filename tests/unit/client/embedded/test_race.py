@@ -20,7 +20,7 @@ from tinymlaas.contract.jobs import CandidateJob, Outcome
 from tinymlaas.contract.messages import CompileOrder, Payload
 from tinymlaas.contract.report import CandidateReport, CandidateStatus
 from tinymlaas.contract.tensors import DType
-from tinymlaas.models.user_files.excerpts import UserFile
+from tinymlaas.samples.user_files.excerpts import UserFile
 from tinymlaas.scheduler.candidates import BuildSettings, make_candidate_jobs
 from tinymlaas.scheduler.work_items import inspection_hash
 from tinymlaas.settings import Settings

@@ -11,11 +11,11 @@ from tests.unit.compiler.onnx_networks import Net
 from tinymlaas.contract.model import ModelSummary
 from tinymlaas.contract.stream import StreamRequest, Window
 from tinymlaas.contract.tensors import DType, TensorSpec
-from tinymlaas.models.samples import ModelTensors
-from tinymlaas.models.samples.clips import CutSettings
-from tinymlaas.models.samples.recordings import load_recording_part
 from tinymlaas.models.summary import inspect
-from tinymlaas.models.user_files.excerpts import Excerpt, UserFile
+from tinymlaas.samples.readers import ModelTensors
+from tinymlaas.samples.readers.clips import CutSettings
+from tinymlaas.samples.readers.recordings import load_recording_part
+from tinymlaas.samples.user_files.excerpts import Excerpt, UserFile
 from tinymlaas.verify.reference import budget, jobs
 from tinymlaas.verify.reference.runners import ModelFiles
 from tinymlaas.workers.build.output_verification import unfilled_warning

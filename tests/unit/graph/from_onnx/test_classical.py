@@ -16,8 +16,8 @@ from tinymlaas.contract.errors import UnsupportedModel, UsageError
 from tinymlaas.contract.options import Options
 from tinymlaas.models import class_names
 from tinymlaas.models.reference import OnnxReference
-from tinymlaas.models.samples.labels import accuracy, read_labels
 from tinymlaas.models.summary import inspect
+from tinymlaas.samples.readers.labels import accuracy, read_labels
 from tinymlaas.workers.compilers.native.compile_model import build
 
 skl2onnx = pytest.importorskip("skl2onnx", reason="the exporter (extra dev) is not installed")

@@ -11,12 +11,12 @@ from tinymlaas.compiler.kernels.common.code import C_TYPES, KernelCode, braces, 
 from tinymlaas.compiler.kernels.common.templates import render_kernel
 from tinymlaas.compiler.layers.features import FourierLayer, FrontEndLayer
 from tinymlaas.models.arrays import Array
-from tinymlaas.models.features.arithmetic import ARITHMETICS
-from tinymlaas.models.features.conversion import Conversion, for_frames
-from tinymlaas.models.features.extraction import Plan, make_plan
-from tinymlaas.models.features.fourier import Fourier
-from tinymlaas.models.features.mel import MelPlan
-from tinymlaas.models.features.motion import MotionPlan
+from tinymlaas.samples.features.arithmetic import ARITHMETICS
+from tinymlaas.samples.features.conversion import Conversion, for_frames
+from tinymlaas.samples.features.extraction import Plan, make_plan
+from tinymlaas.samples.features.fourier import Fourier
+from tinymlaas.samples.features.mel import MelPlan
+from tinymlaas.samples.features.motion import MotionPlan
 
 
 def front_end_kernel(layer: FrontEndLayer, prefix: str) -> KernelCode:

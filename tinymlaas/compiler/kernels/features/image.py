@@ -7,7 +7,7 @@ from dataclasses import replace
 from tinymlaas.compiler.kernels.common.code import C_TYPES, KernelCode
 from tinymlaas.compiler.kernels.common.templates import render_kernel
 from tinymlaas.compiler.layers.features import CameraLayer
-from tinymlaas.models.features.image import LUMA, WEIGHT_BITS, ImagePlan, YuvFactors
+from tinymlaas.samples.features.image import LUMA, WEIGHT_BITS, ImagePlan, YuvFactors
 
 
 def camera_preprocessing_kernel(layer: CameraLayer, prefix: str) -> KernelCode:

@@ -1,0 +1,52 @@
+"""Modules that have moved still import, and unpickle, under their former names."""
+
+from __future__ import annotations
+
+import importlib
+import importlib.util
+import pickle
+import subprocess
+import sys
+
+import pytest
+
+from tests.integration.farm.versions.released import released
+from tinymlaas import Options, RolloutPlan, UnknownJob, moved_modules
+from tinymlaas.samples.readers import labels
+
+pytestmark = pytest.mark.filterwarnings("error::DeprecationWarning")
+
+BEFORE_THE_MOVES = "504001e4"
+PICKLE = """
+import pickle, sys, tinymlaas as t
+report = t.CandidateReport(compiler="native", kernels="", status="verified")
+things = [t.Options(max_ram="64k"), t.RolloutPlan(), t.UnknownJob("none")]
+things.append(t.CompileResult(status="done", candidates=[report]))
+sys.stdout.buffer.write(pickle.dumps(things))
+"""
+
+
+def test_every_former_name_leads_to_a_module_that_exists() -> None:
+    present = [f"tinymlaas.{name}" for name in moved_modules._PRESENT_NAMES.values()]
+    assert [name for name in present if importlib.util.find_spec(name) is None] == []
+
+
+def test_a_module_of_a_moved_package_has_the_same_objects() -> None:
+    former = importlib.import_module("tinymlaas.models.samples.labels")
+    assert former.accuracy is labels.accuracy
+
+
+def test_a_name_that_never_existed_is_not_found() -> None:
+    with pytest.raises(ModuleNotFoundError, match=r"tinymlaas\.models\.samples\.nothing"):
+        importlib.import_module("tinymlaas.models.samples.nothing")
+
+
+def test_what_a_release_has_pickled_opens() -> None:
+    with released(BEFORE_THE_MOVES) as tree:
+        command = [sys.executable, "-c", PICKLE]
+        data = subprocess.run(command, cwd=tree, capture_output=True, check=True).stdout
+    assert b"tinymlaas.contract.report" in data
+    options, plan, error, result = pickle.loads(data)
+    assert (options, plan) == (Options(max_ram="64k"), RolloutPlan())
+    assert isinstance(error, UnknownJob)
+    assert result.candidates[0].verdict == "near"

@@ -1,0 +1,24 @@
+"""Where the modules of earlier releases are now; programs and pickles have their former names."""
+
+from __future__ import annotations
+
+# The modules that kept their names, by their former and their present package.
+_MOVED = {
+    ("models", "samples"): "features user_files",
+}
+_PRESENT_NAMES = {
+    "models.samples": "samples.readers",
+} | {
+    f"{former}.{name}": f"{present}.{name}"
+    for (former, present), names in _MOVED.items()
+    for name in names.split()
+}
+
+
+def find_present_name(name: str) -> str | None:
+    """Return the present name of the module `name`, if it or its package has moved."""
+    parts = name.removeprefix("tinymlaas.").split(".")
+    for length in range(len(parts), 0, -1):
+        if present := _PRESENT_NAMES.get(".".join(parts[:length])):
+            return ".".join(("tinymlaas", present, *parts[length:]))
+    return None

@@ -1,0 +1,1 @@
+"""The user's data: its files, its samples and labels, and the features computed from it."""

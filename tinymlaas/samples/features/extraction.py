@@ -1,0 +1,153 @@
+"""Computes features in NumPy, both for users' clips and as the reference for a module's C."""
+
+from __future__ import annotations
+
+import warnings
+from collections.abc import Sequence
+from functools import lru_cache
+
+import numpy as np
+
+from tinymlaas.contract.errors import UsageError
+from tinymlaas.contract.feature_keys import Definition
+from tinymlaas.contract.features import AnyFrontEnd, FrontEnd
+from tinymlaas.contract.image_front_end import ImageFrontEnd
+from tinymlaas.contract.tensors import TensorSpec
+from tinymlaas.models.arrays import Array
+from tinymlaas.samples.features.conversion import for_frames
+from tinymlaas.samples.features.image import ImageExtractor
+from tinymlaas.samples.features.mel import MelPlan
+from tinymlaas.samples.features.micro import MicroPlan
+from tinymlaas.samples.features.motion import MotionPlan, clipping_text
+
+Plan = MelPlan | MicroPlan | MotionPlan
+
+_AT_ONCE = 1 << 20  # samples
+_MAX_CHANNELS = 8
+# Mixing and gain take a signal a little beyond the sensor's range; a wrong unit takes it far.
+_FAR, _NOTABLE = 8 * 32768, 0.01  # steps, and a share of the samples
+
+
+@lru_cache(maxsize=8)
+def make_plan(found: Definition) -> Plan:
+    """Return the tables and constants of a front end."""
+    if found.kind == "micro":
+        return MicroPlan(found)
+    return MotionPlan(found) if found.kind == "motion" else MelPlan(found)
+
+
+def history_samples(found: Definition) -> int:
+    """Return how many samples a streaming feature extractor must keep from the previous call."""
+    return max(bool(found.preemphasis) - found.start, 0) if found.continuous else 0
+
+
+def extract_features(found: Definition, signal: Array) -> Array:
+    """Compute float32 features [..., frames, width] of a signal [..., samples(, axes)].
+
+    Raises:
+        UsageError: the signal has the wrong shape, type or range, or is too short.
+    """
+    sample = (found.axes,) if found.kind == "motion" else ()
+    time = signal.ndim - 1 - len(sample)
+    if time < 0 or signal.shape[time + 1 :] != sample:
+        wanted = f"[..., samples{f', {found.axes}' * len(sample)}]"
+        raise UsageError(f"features: give samples of shape {wanted}, not {list(signal.shape)}")
+    samples = signal.shape[time]
+    frames = found.frames(samples)
+    channels = time > 0 and not sample and samples <= _MAX_CHANNELS and samples < found.span
+    if not frames or not samples or channels:  # padding would make a frame of [samples, channels]
+        raise UsageError(
+            f"features: {samples:,} samples are too few for a frame (the signal has the shape "
+            f"{list(signal.shape)}, and time is its {'last but one' if sample else 'last'} axis)"
+        )
+    if frames < found.fewest_frames:
+        raise UsageError(
+            f"features: {samples:,} samples give {frames} frames, and librosa's deltas need "
+            f"delta_window, {found.delta_window}, frames or more: give a longer clip"
+        )
+    clips, before = signal.reshape(-1, samples, *sample), history_samples(found)
+    silence = ((0, 0), (before, 0), *[(0, 0)] * len(sample))
+    result = np.empty((len(clips), frames, found.width), np.float32)
+    plan, step = make_plan(found), max(_AT_ONCE // (samples * found.axes), 1)
+    for first in range(0, len(clips), step):
+        counts = np.pad(_to_sensor_counts(found, clips[first : first + step]), silence)
+        raw = plan.unscaled(counts, found.start + before, frames)
+        result[first : first + step] = _convert_raw_features(plan, raw, None)
+    if (
+        found.kind == "motion"
+        and signal.dtype != np.int16
+        and (said := clipping_text(found, signal))
+    ):
+        warnings.warn(f"the signal {said}", stacklevel=3)
+    return result.reshape(*signal.shape[:time], frames, found.width)
+
+
+def pad_or_trim(signal: Array, samples: int) -> Array:
+    """Return `signal` [samples, …] cut to that length, or filled with silence at its end."""
+    missing = max(samples - len(signal), 0)
+    return np.pad(signal[:samples], [(0, missing), *[(0, 0)] * (signal.ndim - 1)])
+
+
+def _to_sensor_counts(found: Definition, signal: Array) -> Array:
+    """Convert a signal to raw sensor counts. Only audio in float arithmetic keeps fractions."""
+    if signal.dtype.kind == "i" and (signal.dtype == np.int16 or found.kind != "motion"):
+        if signal.min() < -32768 or signal.max() > 32767:
+            raise UsageError("features: integer audio must be 16-bit; or give floats from -1 to 1")
+        return signal.astype(np.int16)
+    if signal.dtype.kind not in ("fiu" if found.kind == "motion" else "f"):
+        raise UsageError(f"features: give samples as int16 or as floats, not as {signal.dtype}")
+    if not np.isfinite(signal).all():
+        raise UsageError("features: the samples hold NaN or infinity")
+    counts = signal.astype(np.float64) / np.array(found.resolutions)
+    if (np.abs(counts) > _FAR).mean() > _NOTABLE:
+        farthest = int(np.abs(counts).argmax())
+        step = found.resolutions[farthest % found.axes]
+        or_else = ", or else change resolution" if found.kind == "motion" else ""
+        raise UsageError(
+            f"features: the samples reach {abs(counts.flat[farthest]) * step:,g}, but the "
+            f"sensor's range ends at ±{32768 * step:,g}: if they are its steps, give "
+            f"them as int16{or_else}"
+        )
+    if found.arithmetic == "float" and found.kind != "motion":
+        return np.asarray(counts, np.float32)
+    return np.asarray(np.round(counts).clip(-32768, 32767), np.int16)
+
+
+def _convert_raw_features(plan: Plan, raw: Array, feeds: TensorSpec | None) -> Array:
+    return for_frames(plan.found, tuple(plan.units.tolist()), feeds)(raw)
+
+
+def make_extractor(front_end: AnyFrontEnd) -> Extractor | ImageExtractor:
+    """Return the NumPy equivalent of a module's audio, motion or image preprocessing."""
+    if isinstance(front_end, ImageFrontEnd):
+        return ImageExtractor(front_end)
+    return Extractor(front_end)
+
+
+class Extractor:
+    """The NumPy equivalent of a module's feature extraction, with its state between calls."""
+
+    def __init__(self, front_end: FrontEnd) -> None:
+        """Start the feature extractor in the state that it has after silence."""
+        self._front_end = front_end
+        self._found = front_end.features.definition
+        self.reset()
+
+    def reset(self) -> None:
+        """Clear the sample history and the noise estimate that earlier calls left."""
+        sample = self._front_end.input.shape[2:]
+        self._before: Array = np.zeros((1, history_samples(self._found), *sample), np.int16)
+        self._noise = np.zeros((1, self._found.bands), np.int64)
+
+    def __call__(self, inputs: Sequence[Array]) -> list[Array]:
+        """Compute the network's input features from the raw signal of one call of the module."""
+        front_end, plan, kept = self._front_end, make_plan(self._found), self._before.shape[1]
+        signal = np.concatenate([self._before, inputs[0]], axis=1)
+        self._before = signal[:, signal.shape[1] - kept :]
+        asked = (signal, self._found.start + kept, front_end.frames)
+        lasting = isinstance(plan, MicroPlan) and front_end.continuous
+        raw = plan.unscaled(*asked, self._noise) if lasting else plan.unscaled(*asked)  # type: ignore[call-arg]
+        values = _convert_raw_features(plan, raw[0], front_end.feeds)
+        values = values.reshape(front_end.frames, 1 + self._found.deltas, -1)
+        values = values.transpose(np.argsort(front_end.strides)[::-1])
+        return [np.ascontiguousarray(values).reshape(front_end.feeds.shape), *inputs[1:]]

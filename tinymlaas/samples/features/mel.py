@@ -1,0 +1,206 @@
+"""Spectrograms, log-mel and MFCC, step for step as ``features/mel.c.j2`` computes them."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from math import log, log2, log10, sqrt
+from typing import Any
+
+import numpy as np
+
+from tinymlaas.contract.feature_keys import Definition
+from tinymlaas.models.arrays import Array
+from tinymlaas.samples.features import tables
+from tinymlaas.samples.features.arithmetic import ARITHMETICS
+from tinymlaas.samples.features.fourier import Fourier
+
+PER_OCTAVE = {"db": 10 * log10(2), "ln": log(2), "log10": log10(2)}
+MIN_ENERGY = 1e-30
+_MAX_DELTA_TAP = 2  # delta filters are divided by this, since stored factors cannot exceed 1
+
+
+class MelPlan:
+    """The tables and constants that compute spectrogram, log-mel or MFCC features.
+
+    `units` has, for each feature, the real value of a 1 in the result of `unscaled`.
+    """
+
+    def __init__(self, found: Definition) -> None:
+        """Precompute the window, FFT, mel filter and DCT tables for these feature settings."""
+        self.found = found
+        self.arithmetic = numbers = ARITHMETICS[found.arithmetic]
+        self.fourier = Fourier(found.fft, ARITHMETICS["fine"] if _needs_q30(found) else numbers)
+        # python_speech_features cuts a frame that is longer than its FFT.
+        self.window = self.fourier.arithmetic.to_table(
+            tables.window(found, found.window)[: found.fft]
+        )
+        self.emphasis = numbers.to_table(np.array(found.preemphasis))
+        self.frame_emphasis = numbers.to_table(np.array(found.frame_preemphasis))
+        self.bands, largest = self._normalised_filters()
+        step = found.full_scale * (1 if found.normalize else found.resolution)
+        # Energies are computed without these factors, which the logarithm makes one addend.
+        gain = largest * (step / (1 + self.fourier.halved)) ** found.power
+        if found.like == "python_speech_features":
+            gain /= found.fft
+        self.offset = numbers.constant(found.log_offset / gain)
+        self.gain = numbers.encode_log2(log2(gain))
+        self.floor = numbers.encode_log2(log2(max(found.log_floor, MIN_ENERGY)))
+        self.frame_gain = numbers.encode_log2(2 * log2(step))
+        least = max(found.energy_floor, found.log_floor, MIN_ENERGY)
+        self.frame_floor = numbers.encode_log2(log2(least))
+        self.depth = numbers.encode_log2(found.top_db / PER_OCTAVE["db"])
+        self.dct = numbers.to_table(tables.dct_matrix(found)) if found.coefficients else None
+        self.units = self._feature_units(gain)
+
+    def _normalised_filters(self) -> tuple[tables.SparseFilterBank, float]:
+        """Return the filters, and the factor that was taken out to make their largest weight 1."""
+        found, table = self.found, self.arithmetic.to_table
+        if found.kind == "spectrogram":
+            ones = np.ones(found.bands, np.int64)
+            return tables.SparseFilterBank(np.array(found.bins), ones, table(ones)), 1.0
+        filters = tables.mel_filters(found)
+        if found.energy and not self.frame_energy:
+            filters = np.vstack([filters, np.ones(filters.shape[1])])
+        largest = float(filters.max()) or 1.0
+        return tables.SparseFilterBank.from_dense(table(filters / largest)), largest
+
+    def _feature_units(self, gain: float) -> Array:
+        found = self.found
+        if found.log == "none":
+            return np.full(found.width, gain)
+        unit = self.arithmetic.log_unit * PER_OCTAVE[found.log]
+        units = np.full(found.bands, unit)
+        if found.coefficients:
+            units = unit * sqrt(2 / found.bands) * tables.lifter_factors(found)
+        if found.energy:
+            units[0] = unit
+        return np.concatenate([units, *[units * _MAX_DELTA_TAP] * found.deltas])
+
+    @property
+    def frame_energy(self) -> bool:
+        """Whether the energy is that of a frame's samples, as in Kaldi, not of its spectrum."""
+        return self.found.energy and self.found.like == "kaldi"
+
+    @property
+    def levels(self) -> int:
+        """The number of log energies in a frame: one per mel band, plus one if `energy` is set."""
+        return self.found.bands + int(self.found.energy)
+
+    def deltas(self, frames: int) -> Array:
+        """Return the delta filters for a clip of `frames` frames, as stored factors."""
+        return self.arithmetic.to_table(tables.delta_matrices(self.found, frames) / _MAX_DELTA_TAP)
+
+    def unscaled(self, signal: Array, start: int, frames: int) -> Array:
+        """Compute unscaled features [clips, frames, width] of audio [clips, samples] from `start`
+        on.
+        """
+        found, numbers = self.found, self.arithmetic
+        gains = [np.repeat(each, frames)[:, None] for each in self._normalisation_gains(signal)]
+        parts, done = [], 0
+        for part in iter_batches(self._cut_frames(signal, start, frames)):
+            parts.append(self._log_bands(part, *(each[done : done + len(part)] for each in gains)))
+            done += len(part)
+        logs = np.concatenate(parts).reshape(len(signal), frames, self.levels)
+        most = logs.max(axis=(1, 2), keepdims=True)
+        if found.top_db:
+            logs = np.maximum(logs, most - self.depth)
+        if found.relative:
+            logs = logs - most
+        values = logs if self.dct is None else self._compute_cepstra(logs, self.dct)
+        if found.subtract_mean:
+            values = values - numbers.mean(values, axis=1)
+        return self._append_deltas(values) if found.deltas else values
+
+    def _normalisation_gains(self, signal: Array) -> tuple[Array, Array]:
+        """Return the factor and the exponent of 2 that normalise each clip."""
+        if not self.found.normalize:
+            return np.ones(len(signal)), np.zeros(len(signal), np.int64)
+        values = signal.astype(np.float32)
+        peaks = np.abs((np.abs(values) if self.found.normalize == "peak" else values).max(axis=1))
+        return self.arithmetic.reciprocal(np.where(peaks > MIN_ENERGY, peaks, 1))
+
+    def _cut_frames(self, signal: Array, start: int, frames: int) -> Array:
+        found = self.found
+        before = np.pad(signal, ((0, 0), (1, 0)))[:, :-1]
+        signal = self.arithmetic.pre_emphasise(signal, before, self.emphasis)
+        beyond = start + (frames - 1) * found.hop + found.window - signal.shape[1]
+        ends = ((0, 0), (max(-start, 0), max(beyond, 0)))
+        mode: Any = found.pad if found.center else "constant"
+        windows = to_windows(np.pad(signal, ends, mode), max(start, 0), frames, found)
+        return windows[..., : len(self.window)]
+
+    def _log_bands(self, frames: Array, factors: Array, shifts: Array) -> Array:
+        """Return the log energy in each band of audio frames; linear if `log` is "none"."""
+        found, numbers, precise = self.found, self.arithmetic, self.fourier.arithmetic
+        if found.remove_dc:
+            frames = frames - numbers.mean(frames, axis=1)
+        if found.normalize:
+            frames = numbers.multiply(frames, factors)
+        energy = numbers.frame_energies(frames, shifts) if self.frame_energy else None
+        if found.frame_preemphasis:
+            before = np.concatenate([frames[:, :1], frames[:, :-1]], axis=1)
+            frames = frames - numbers.multiply(before, self.frame_emphasis)
+        frames, exponents = precise.scale_for_fft(precise.multiply(frames, self.window))
+        spectrum = numbers.energy(*self.fourier.transform(frames), exponents + shifts, found.power)
+        sums = self._apply_filter_bank(spectrum)
+        if found.log == "none":
+            return numbers.energies_to_float(sums)
+        logs = np.maximum(numbers.log2(sums) + self.gain, self.floor)
+        if energy is None:
+            return np.asarray(logs)
+        level = np.maximum(numbers.log2(energy) + self.frame_gain, self.frame_floor)
+        return np.column_stack([logs, level])
+
+    def _apply_filter_bank(self, energies: Array) -> Array:
+        numbers, bands = self.arithmetic, self.bands
+        sums = np.tile(self.offset, (len(energies), len(bands.counts), 1))
+        firsts = np.cumsum(bands.counts) - bands.counts
+        for tap in range(bands.counts.max()):
+            wide = np.flatnonzero(bands.counts > tap)
+            read, weights = energies[:, bands.starts[wide] + tap], bands.weights[firsts[wide] + tap]
+            sums[:, wide] = numbers.add(sums[:, wide], numbers.weight_energies(read, weights))
+        return sums
+
+    def _compute_cepstra(self, logs: Array, dct: Array) -> Array:
+        sums = np.zeros((*logs.shape[:2], len(dct)), logs.dtype)
+        for band in range(self.found.bands):
+            sums += self.arithmetic.multiply(logs[..., band, None], dct[:, band])
+        if self.found.energy:
+            sums[..., 0] = logs[..., -1]
+        return sums
+
+    def _append_deltas(self, values: Array) -> Array:
+        frames, planes = values.shape[1], [values]
+        for matrix in self.deltas(frames):
+            size = len(matrix)
+            firsts = (np.arange(frames) - size // 2).clip(0, frames - size)
+            taps, sums = matrix[np.arange(frames) - firsts], np.zeros_like(values)
+            for tap in range(size):
+                sums += self.arithmetic.multiply(values[:, firsts + tap], taps[:, tap, None])
+            planes.append(sums)
+        return np.concatenate(planes, axis=-1)
+
+
+def _needs_q30(found: Definition) -> bool:
+    """Return whether fixed point needs factors of 30 bits for the window and the FFT.
+
+    The noise of 15 bits is 100 dB below the loudest tone. It shows in the logarithms of single bins
+    and of narrow bands that have no floor to hide it.
+    """
+    narrow = found.kind == "log-mel" and found.like in ("kaldi", "python_speech_features")
+    wanted = found.log != "none" and (narrow or found.kind == "spectrogram")
+    return wanted and found.arithmetic == "fixed"
+
+
+def to_windows(signal: Array, start: int, frames: int, found: Definition) -> Array:
+    """Cut `signal` [clips, samples, …] into sliding windows: a view [clips, frames, …, window]."""
+    windows = np.lib.stride_tricks.sliding_window_view(signal, found.window, axis=1)
+    return windows[:, start :: found.hop][:, :frames]
+
+
+def iter_batches(windows: Array) -> Iterator[Array]:
+    """Yield all `windows` [clips, frames, …] in order, as many at a time as a cache holds."""
+    clips, frames = windows.shape[:2]
+    step = max((1 << 16) // windows[0, 0].size, 1)
+    for first in range(0, clips * frames, step):
+        yield windows[np.divmod(np.arange(first, min(first + step, clips * frames)), frames)]

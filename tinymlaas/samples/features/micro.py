@@ -1,0 +1,168 @@
+"""TensorFlow Lite Micro's "micro front end", to the bit, as ``features/micro.c.j2`` computes it.
+
+Its arithmetic is that of ``tensorflow/lite/experimental/microfrontend/lib`` with KISS FFT in 16
+bits: window, FFT, mel filters, square root, noise reduction, gain control (PCAN) and logarithm.
+"""
+
+from __future__ import annotations
+
+import numpy as np
+
+from tinymlaas.contract.feature_keys import Definition
+from tinymlaas.models.arrays import Array
+from tinymlaas.samples.features import micro_tables
+from tinymlaas.samples.features.arithmetic import ARITHMETICS, bit_length, isqrt
+from tinymlaas.samples.features.fourier import Pair
+from tinymlaas.samples.features.mel import iter_batches, to_windows
+from tinymlaas.samples.features.tables import SparseFilterBank
+
+_F = np.float32
+_WORD = (1 << 32) - 1
+_LN2 = 45426  # in 65,536ths
+
+
+class MicroPlan:
+    """The tables and constants of TensorFlow Lite Micro's audio "micro front end".
+
+    `units` has, for each feature, the real value of a 1 in the result of `unscaled`.
+    """
+
+    def __init__(self, found: Definition) -> None:
+        """Precompute the window, FFT, mel filter, gain and logarithm tables."""
+        self.found = found
+        self.arithmetic = ARITHMETICS["fixed"]
+        self.points = points = found.fft // 2
+        self.window = micro_tables.hann_window(found)
+        self.twiddles = _twiddle_table(-2 * np.pi * np.arange(max(3 * points // 4, 1)) / points)
+        self.splitters = _twiddle_table(-np.pi * (np.arange(1, points // 2 + 1) / points + 0.5))
+        self.order = _digit_reversal_order(np.arange(points)).astype(np.uint16)
+        self.first_radix = 2 if points.bit_length() % 2 == 0 else 4
+        self.filters = micro_tables.mel_filter_weights(found)
+        self.bands = SparseFilterBank.from_dense(self.filters)
+        self.correction = found.fft.bit_length() - 7
+        self.smoothing = [
+            int(_F(s) * _F(1 << 14)) for s in (found.even_smoothing, found.odd_smoothing)
+        ]
+        self.remaining = int(_F(found.min_signal_remaining) * _F(1 << 14))
+        self.gains = micro_tables.pcan_gain_table(found, found.smoothing_bits - self.correction)
+        steps = np.arange(129) / 128
+        self.logs = np.round((np.log2(1 + steps) - steps) * 65536).astype(np.uint16)
+        self.units = np.ones(found.bands)
+
+    def unscaled(self, signal: Array, start: int, frames: int, noise: Array | None = None) -> Array:
+        """Compute features [clips, frames, bands] of audio [clips, samples], from sample `start`
+        on.
+
+        `noise` [clips, bands] is the running noise estimate, and is updated in place.
+        """
+        found = self.found
+        parts = [
+            self._amplitudes(part)
+            for part in iter_batches(to_windows(signal, start, frames, found))
+        ]
+        levels = np.concatenate(parts).reshape(len(signal), frames, found.bands)
+        noise = np.zeros((len(signal), found.bands), np.int64) if noise is None else noise
+        raised, estimates = levels << found.smoothing_bits & _WORD, np.empty_like(levels)
+        smoothing = np.resize(self.smoothing, found.bands)
+        for frame in range(frames):
+            noise[:] = raised[:, frame] * smoothing + noise * ((1 << 14) - smoothing) >> 14
+            estimates[:, frame] = noise
+        above = np.maximum(raised - estimates, 0) >> found.smoothing_bits
+        levels = np.maximum(above, levels * self.remaining >> 14)
+        if found.pcan:
+            shift = found.gain_bits - self.correction - 12
+            ratio = levels * (self._pcan_gain(estimates) & _WORD) >> shift & _WORD
+            levels = np.where(ratio < 8192, np.minimum(ratio, 8192) ** 2 >> 20, (ratio >> 6) - 64)
+        return self._log(levels << max(self.correction, 0) >> max(-self.correction, 0) & _WORD)
+
+    def _amplitudes(self, windows: Array) -> Array:
+        """Return the square root of the energy in each band."""
+        frames = np.zeros((len(windows), self.found.fft), np.int64)
+        frames[:, : self.found.window] = windows.astype(np.int64) * self.window >> 12
+        shift = 15 - bit_length(_to_int16(np.abs(frames)).max(axis=1, keepdims=True, initial=0))
+        frames = _to_int16(frames << shift)
+        real, imaginary = self._split_real_spectrum(self._fft(frames[:, 0::2], frames[:, 1::2]))
+        # Each sum is below 2^53, so that doubles hold it exactly.
+        sums = ((real**2 + imaginary**2) @ self.filters.T.astype(np.float64)).astype(np.int64)
+        roots = isqrt(sums)
+        roots += (sums - roots**2 > roots) & (roots != 0xFFFF)
+        return np.asarray(roots >> shift)
+
+    def _fft(self, real: Array, imaginary: Array) -> Pair:
+        r, i, length, radix = real[:, self.order], imaginary[:, self.order], 1, self.first_radix
+        while length < self.points:
+            r, i = (_divide_q15(p, radix).reshape(len(p), -1, radix, length) for p in (r, i))
+            places = np.arange(length) * (self.points // radix // length)
+            x = [(r[:, :, 0], i[:, :, 0])]
+            x += [
+                _twiddle(r[:, :, j], i[:, :, j], self.twiddles[places * j]) for j in range(1, radix)
+            ]
+            xr, xi = zip(*x, strict=True)
+            if radix == 2:
+                y = [[p[0] + p[1], p[0] - p[1]] for p in (xr, xi)]
+            else:
+                (ar, br, cr, dr), (ai, bi, ci, di) = (
+                    (p[0] + p[2], p[0] - p[2], p[1] + p[3], p[1] - p[3]) for p in (xr, xi)
+                )
+                y = [[ar + cr, br + di, ar - cr, br - di], [ai + ci, bi - dr, ai - ci, bi + dr]]
+            r, i = (_to_int16(np.stack(part, axis=2)).reshape(real.shape) for part in y)
+            length, radix = length * radix, 4
+        return r, i
+
+    def _split_real_spectrum(self, x: Pair) -> Pair:
+        """Turn a half-size complex FFT into the real signal's spectrum, without DC and Nyquist
+        bins.
+        """
+        low = np.arange(1, self.points // 2 + 1)
+        high = self.points - low
+        ar, ai, br, bi = (
+            _divide_q15(_to_int16(p), 2)
+            for p in (x[0][:, low], x[1][:, low], x[0][:, high], -x[1][:, high])
+        )
+        tr, ti = map(_to_int16, _twiddle(_to_int16(ar - br), _to_int16(ai - bi), self.splitters))
+        sr, si = _to_int16(ar + br), _to_int16(ai + bi)
+        real, imaginary = np.zeros((2, *x[0].shape), np.int64)
+        real[:, low], imaginary[:, low] = sr + tr >> 1, si + ti >> 1
+        real[:, high], imaginary[:, high] = sr - tr >> 1, ti - si >> 1
+        return real, imaginary
+
+    def _pcan_gain(self, noise: Array) -> Array:
+        """Return the automatic gain (PCAN) for a noise level, from one parabola per octave."""
+        octave = bit_length(noise)
+        value, slope, curve = np.moveaxis(self.gains[octave].astype(np.int64), -1, 0)
+        part = noise << 11 >> octave & 0x3FF
+        return _to_int16((((curve * part >> 5) + slope * 32) * part + (1 << 14) >> 15) + value)
+
+    def _log(self, levels: Array) -> Array:
+        whole = np.maximum(bit_length(levels) - 1, 0)
+        part = levels << 16 >> whole & 0xFFFF
+        low, high = (self.logs[(part >> 9) + side].astype(np.int64) for side in (0, 1))
+        binary = (whole << 16) + part + low + ((high - low) * (part & 511) >> 16)
+        natural = binary * _LN2 + (1 << 15) >> 16
+        return np.asarray((natural << self.found.scale_shift) + (1 << 15) >> 16)
+
+
+def _twiddle_table(angles: Array) -> Array:
+    return np.floor(0.5 + 32767 * np.stack([np.cos(angles), np.sin(angles)], -1)).astype(np.int16)
+
+
+def _digit_reversal_order(places: Array) -> Array:
+    if len(places) < 4:
+        return places
+    return np.concatenate([_digit_reversal_order(places[first::4]) for first in range(4)])
+
+
+def _to_int16(values: Array) -> Array:
+    return values.astype(np.int16).astype(np.int64)
+
+
+def _divide_q15(values: Array, by: int) -> Array:
+    return np.asarray(values * (32767 // by) + (1 << 14) >> 15)
+
+
+def _twiddle(real: Array, imaginary: Array, by: Array) -> Pair:
+    cosine, sine = by[:, 0], by[:, 1]
+    return (
+        real * cosine - imaginary * sine + (1 << 14) >> 15,
+        real * sine + imaginary * cosine + (1 << 14) >> 15,
+    )

@@ -1,0 +1,104 @@
+"""Loads samples for a network that takes features, computing them if the file has raw signals."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+import numpy as np
+
+from tinymlaas.contract.errors import UsageError
+from tinymlaas.contract.features import GivenFeatures, front_end
+from tinymlaas.contract.image_front_end import ImageFrontEnd, image_front_end
+from tinymlaas.contract.stream import StreamRequest
+from tinymlaas.samples.readers.file_formats import open_arrays
+from tinymlaas.samples.readers.loading import MAX_OUT_BYTES, LoadResult, ModelTensors, load
+from tinymlaas.samples.readers.naming import LOGS, PICTURES
+from tinymlaas.samples.readers.recordings import load_windows
+from tinymlaas.samples.user_files.excerpts import ExcerptReader
+
+
+def load_as_features(
+    file: ExcerptReader,
+    name: str,
+    ends: ModelTensors,
+    features: GivenFeatures | None,
+    limit: int | None,
+    stream: StreamRequest | None = None,
+) -> LoadResult:
+    """Load samples from a file, and convert raw sensor data to the network's `features`.
+
+    At most `limit` samples are taken, from all over the file. For a `stream` the file may be a
+    recording, which is cut into windows.
+
+    Raises:
+        UsageError: see `load`; or the features do not go with the network.
+    """
+    hop, axis = (stream.hop, stream.axis) if stream else (None, None)
+
+    def has_logs() -> bool:
+        """Return whether the file is a packed folder of logs, which can be read in no other way."""
+        file.seek(0)
+        packed = file.read(2) == b"PK"
+        file.seek(0)
+        return packed and LOGS in open_arrays(file, name).names
+
+    def windows(of: ModelTensors, hop: int | None, axis: int | None, why: UsageError) -> LoadResult:
+        if hop is None or limit is None or has_logs():
+            raise why from None
+        if len(of.inputs) != 1:
+            whole = "with several inputs besides its state, calibration needs whole windows"
+            raise UsageError(*why.reasons, whole) from None
+        if (cut := load_windows(file, name, of, hop, axis, limit)) is None:
+            raise why from None
+        return cut
+
+    if features is None or not ends.inputs:
+        try:
+            # A window of audio has one value for each step, so --rate is that of a WAV file.
+            stepped = ends if hop is None else replace(ends, step=1)
+            return load(file, name, stepped, limit, spread=True, readings=False)
+        except UsageError as as_windows:
+            return windows(ends, hop, axis, as_windows)
+    if features.kind == "image":
+        return _load_images(file, name, ends, image_front_end(features, ends.inputs[0]), limit)
+    from tinymlaas.samples.features.extraction import Extractor
+
+    made = front_end(features, ends.inputs[0], continuous=False, fpu=True)
+    sensed = replace(ends, inputs=(made.input, *ends.inputs[1:]), front_end=made)
+    try:
+        found = load(file, name, sensed, limit, spread=True, readings=hop is None or limit is None)
+    except UsageError as as_signal:
+        if has_logs():
+            raise
+        file.seek(0)
+        try:
+            return load(file, name, ends, limit, spread=True, readings=False)
+        except UsageError:
+            found = windows(sensed, hop and hop * features.definition.hop, 1, as_signal)
+    extractor = Extractor(made)
+    computed = np.stack([extractor([clip])[0] for clip in found.inputs[0]])
+    return replace(found, inputs=[computed, *found.inputs[1:]])
+
+
+def _load_images(
+    file: ExcerptReader, name: str, ends: ModelTensors, camera: ImageFrontEnd, limit: int | None
+) -> LoadResult:
+    """Read pictures or frames and compute the network's input; or else read that input itself."""
+    from tinymlaas.samples.features.image import ImageExtractor
+
+    framed = replace(ends, inputs=(camera.input, *ends.inputs[1:]), camera=camera)
+    fitting = 2 * MAX_OUT_BYTES // framed.sample_bytes
+    try:
+        found = load(file, name, framed, limit and min(limit, max(fitting, 1)), spread=True)
+    except UsageError as as_frames:
+        file.seek(0)
+        if PICTURES in open_arrays(file, name, 1).names:
+            raise
+        file.seek(0)
+        try:
+            return load(file, name, ends, limit, spread=True, readings=False)
+        except UsageError:
+            raise as_frames from None
+    extractor = ImageExtractor(camera)
+    computed = np.stack([extractor([frame])[0] for frame in found.inputs[0]])
+    return replace(found, inputs=[computed, *found.inputs[1:]])

@@ -1,0 +1,404 @@
+"""Reads the file formats of samples, each as arrays by name."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import contextmanager
+from functools import partial
+from typing import Protocol, runtime_checkable
+
+import numpy as np
+
+from tinymlaas.contract.errors import UsageError, one_line
+from tinymlaas.models.arrays import Array
+from tinymlaas.models.column_names import to_key
+from tinymlaas.samples.readers import edge_impulse, headings, logs, naming
+from tinymlaas.samples.readers.clips import RATE, CutRecording, Recordings
+from tinymlaas.samples.readers.logs import ColumnSelection
+from tinymlaas.samples.readers.naming import ANONYMOUS, LABELS, OF_OUTPUT, PICTURES, savez_hint
+from tinymlaas.samples.readers.tables import MAX_TEXT_BYTES, NotATable, NotText, Table, read_table
+from tinymlaas.samples.readers.target_columns import TARGETS, split_target_columns
+from tinymlaas.samples.readers.wav import Wav, is_wav
+from tinymlaas.samples.user_files.excerpts import ExcerptReader
+from tinymlaas.samples.user_files.npz import (
+    MAGIC,
+    ArrayHeader,
+    BadNpy,
+    Npz,
+    read_npy_header,
+    read_rows,
+    read_rows_at,
+)
+from tinymlaas.samples.user_files.zip_files import ZipLimits
+
+MAX_SAMPLES_BYTES = 16 << 30
+_LIMITS = ZipLimits(unpacked_bytes=2 * MAX_SAMPLES_BYTES)
+READ_WHOLE = 32 << 20
+"""Up to this size it costs less to read all of an array or a file than to ask for its parts."""
+_MAX_SCANNED = 256 << 20  # of what can only be read from its beginning
+_MAX_NOTES, _MAX_NOTE_BYTES = 8, 1 << 16
+_ZIP = (b"PK\3\4", b"PK\5\6")
+_PICTURES = (b"\x89PNG", b"\xff\xd8\xff")
+_AUDIO = (b"fLaC", b"OggS", b"ID3\3", b"ID3\4")
+_ANY = ColumnSelection()
+# Other formats that people keep samples in, and how to convert them with Python.
+_OTHERS = (
+    (b"\x89HDF", "HDF5", 'h5py.File("{}")["…"][:]'),
+    (b"MATLAB 5", "a MATLAB file", 'scipy.io.loadmat("{}")["…"]'),
+    (b"PAR1", "Parquet", 'pandas.read_parquet("{}").to_numpy()'),
+    *(
+        (magic, "a recording, but no WAV file", 'librosa.load("{}", sr=None)[0]')
+        for magic in _AUDIO
+    ),
+    (b"\x80", "a pickle, which is not read", 'numpy.load("{}", allow_pickle=True)'),
+    (b"\x1f\x8b", "gzip-compressed", 'numpy.loadtxt("{}", delimiter=",")'),
+)
+# The same for ZIP files, by the name of their first member.
+_ZIPPED = (
+    (b"[Content_Types].xml", "an Excel workbook", "save its sheet as CSV"),
+    (b"data.pkl", "a PyTorch file", 'np.savez("samples.npz", x=torch.load("{}").numpy())'),
+)
+
+
+class Arrays(Protocol):
+    """The named arrays in a user's samples file, each of which is read on demand."""
+
+    remarks: tuple[str, ...]
+    unlabelled: str  # why possible labels were left out
+
+    @property
+    def names(self) -> tuple[str, ...]:
+        """The names of the arrays in the samples file."""
+
+    def head(self, name: str) -> ArrayHeader:
+        """Return shape and type of an array.
+
+        Raises:
+            UsageError: it is damaged, or holds pickled objects.
+        """
+
+    def get(self, name: str, rows: int | None = None) -> Array | None:
+        """Return an array, or its first `rows`; None if there is none.
+
+        Raises:
+            UsageError: it is damaged, or holds pickled objects.
+        """
+
+
+@runtime_checkable
+class RandomAccess(Protocol):
+    """A samples file with random access: any rows are as cheap to read as the first ones."""
+
+    def rows_at(self, name: str, rows: Array) -> Array:
+        """Return the rows with these indices from the samples file's array `name`."""
+
+
+class InMemoryArrays:
+    """Sample arrays that are already in memory, such as the columns of a parsed CSV file."""
+
+    def __init__(
+        self,
+        arrays: dict[str, Array],
+        remarks: tuple[str, ...] = (),
+        unlabelled: str = "",
+        columns: tuple[str, ...] = (),
+        labelled_lines: tuple[Array, Array] | None = None,
+    ) -> None:
+        """Wrap `arrays`; `columns` are the headings of the samples' values."""
+        self.labelled_lines = labelled_lines  # the label and the line of each row of a table
+        self._arrays = arrays
+        self.columns = columns
+        self.remarks = remarks
+        self.unlabelled = unlabelled
+
+    @property
+    def names(self) -> tuple[str, ...]:
+        """The names of the arrays."""
+        return tuple(self._arrays)
+
+    def head(self, name: str) -> ArrayHeader:
+        """Return the shape and type of an array."""
+        array = self._arrays[name]
+        return ArrayHeader(array.shape, array.dtype, fortran=False)
+
+    def get(self, name: str, rows: int | None = None) -> Array | None:
+        """Return an array, or its first `rows`; None if there is none."""
+        array = self._arrays.get(name)
+        return array if array is None or rows is None or not array.ndim else array[:rows]
+
+
+class _NpyArray:
+    """The array of an ``.npy`` file."""
+
+    names = (ANONYMOUS,)
+    remarks: tuple[str, ...] = ()
+    unlabelled = ""
+
+    def __init__(self, file: ExcerptReader, name: str) -> None:
+        self._file, self._name = file, name
+        with self._errors_with_file_name():
+            self._head = read_npy_header(file, file.size)
+        self._start = file.tell()
+
+    def head(self, name: str) -> ArrayHeader:
+        return self._head
+
+    def get(self, name: str, rows: int | None = None) -> Array | None:
+        if name != ANONYMOUS:
+            return None
+        self._file.seek(self._start)
+        with self._errors_with_file_name():
+            return read_rows(self._file, self._head, rows)
+
+    def data_offset(self, name: str, file: ExcerptReader) -> int:
+        return self._start
+
+    @contextmanager
+    def _errors_with_file_name(self) -> Iterator[None]:
+        """Add the file's name to errors in its array."""
+        try:
+            yield
+        except BadNpy as error:
+            raise UsageError(
+                f"{self._name}: cannot be read as .npy: the array {error}; {savez_hint()} writes a "
+                "file that can be read"
+            ) from None
+
+
+class _NpzArrays(Npz):
+    """An ``.npz`` file of samples. A packed folder brings its own `remarks`."""
+
+    unlabelled = ""
+
+    def __init__(self, file: ExcerptReader, name: str) -> None:
+        super().__init__(file, name, _LIMITS)
+        noted = naming.NOTES in super().names and self.head(naming.NOTES).bytes <= _MAX_NOTE_BYTES
+        notes = np.asarray(self.get(naming.NOTES)).ravel()[:_MAX_NOTES] if noted else ()
+        self.remarks = tuple(f"{name}: {one_line(str(note))}" for note in notes)
+
+    @property
+    def names(self) -> tuple[str, ...]:
+        return tuple(each for each in super().names if each != naming.NOTES)
+
+
+def open_arrays(
+    file: ExcerptReader,
+    name: str,
+    rows: int | None = None,
+    size: int | None = None,
+    *,
+    gaps: bool = False,
+    signal: ColumnSelection = _ANY,
+) -> Arrays:
+    """Return the arrays in `file`; its content decides the format.
+
+    Only the first `rows` of text are read. `size` is the number of values in a sample, if known: it
+    tells a column of labels from one of numbers. With `gaps`, empty cells are read as NaN. The
+    `signal` says which columns of a table are wanted, and whether its rows are readings.
+
+    Raises:
+        UsageError: the format is not supported; says how to convert it.
+    """
+    start = file.read(64)
+    file.seek(0)
+    for member, kind, way in _ZIPPED:
+        if start.startswith(_ZIP) and member in start:
+            raise _unreadable_error(name, f"it is {kind}; {way.format(name)}")
+    if start.startswith(_ZIP):
+        archive = _NpzArrays(file, name)
+        return Recordings(archive, name, archive.remarks) if RATE in archive.names else archive
+    if start.startswith(MAGIC):
+        return _NpyArray(file, name)
+    if is_wav(start):
+        return CutRecording(Wav.from_file(file, file.size, name), size)
+    if start.startswith(_PICTURES):
+        return InMemoryArrays({PICTURES: np.frombuffer(file.read(), np.uint8)})
+    for magic, kind, way in _OTHERS:
+        if start.startswith(magic):
+            line = f'np.savez("samples.npz", x={way.format(name)}, labels=…)'
+            raise _unreadable_error(name, f"it is {kind}; {line} writes a file that can be read")
+    try:
+        table, whole = _read_table(file, rows, size, gaps, signal)
+        return _split_table(table, size, signal, name, whole=whole)
+    except NotATable as error:
+        suffix = name.casefold().rpartition(".")[2]
+        binary = isinstance(error, NotText) or suffix in ("npz", "npy", "zip")
+        if not start or (binary and suffix not in ("csv", "tsv")):
+            why = "File is not a zip file" if start else "it is empty"
+            raise _unreadable_error(name, f"{why}; {savez_hint()} makes one") from None
+        raise UsageError(f"{name}: {one_line(str(error))[:300]}") from None
+
+
+def is_cut_by_reader(file: ExcerptReader, name: str) -> bool:
+    """Return whether `file` is a WAV file or a packed folder of recordings, which `load` cuts."""
+    start = file.read(12)
+    file.seek(0)
+    packed = open_arrays(file, name) if start.startswith(_ZIP) else None
+    file.seek(0)
+    if packed is None:
+        return is_wav(start)
+    return isinstance(packed, Recordings) or naming.LOGS in packed.names
+
+
+def available_rows(arrays: Arrays, name: str, file: ExcerptReader, count: int) -> int:
+    """Return how many of an array's `count` samples are available for subsampling.
+
+    Compressed arrays and WAV files are read from their beginning, so only up to a limit.
+    """
+    if (
+        isinstance(arrays, InMemoryArrays | RandomAccess)
+        or _row_offset(arrays, name, file) is not None
+    ):
+        return count
+    stored = file.size if isinstance(arrays, CutRecording) else 1  # larger at a higher rate
+    return min(count, count * _MAX_SCANNED // max(arrays.head(name).bytes, stored))
+
+
+def rows_at(arrays: Arrays, name: str, file: ExcerptReader, rows: Array) -> Array:
+    """Read the rows with these sorted indices from a samples file, skipping others if large.
+
+    Raises:
+        UsageError: see `Arrays.get`.
+    """
+    if isinstance(arrays, RandomAccess):
+        return arrays.rows_at(name, rows)
+    head = arrays.head(name)
+    if head.bytes <= READ_WHOLE:
+        return np.asarray(np.asarray(arrays.get(name))[rows])
+    if (start := _row_offset(arrays, name, file)) is None:
+        return np.asarray(np.asarray(arrays.get(name, int(rows[-1]) + 1))[rows])
+    return read_rows_at(file, start, head, rows)
+
+
+def _row_offset(arrays: Arrays, name: str, file: ExcerptReader) -> int | None:
+    """Return the file offset of an array's first row; None if rows cannot be read singly."""
+    if not isinstance(arrays, _NpyArray | _NpzArrays) or arrays.head(name).fortran:
+        return None
+    return arrays.data_offset(name, file)
+
+
+def is_table(arrays: Arrays) -> bool:
+    """Return whether the samples came from a text table, such as a CSV file."""
+    return isinstance(arrays, InMemoryArrays)
+
+
+def column_names(arrays: Arrays) -> tuple[str, ...]:
+    """Return the headings of a CSV table's data columns; empty for other kinds of file."""
+    return arrays.columns if isinstance(arrays, InMemoryArrays) else ()
+
+
+def line_of_label(arrays: Arrays, label: str | int | None) -> int | None:
+    """Return the first line of a table that has this `label`; None for other files."""
+    if label is None or not isinstance(arrays, InMemoryArrays) or arrays.labelled_lines is None:
+        return None
+    labels, lines = arrays.labelled_lines
+    found = lines[labels == (str(label) if labels.dtype.kind == "U" else float(label))]
+    return int(found[0]) if found.size else None
+
+
+def _unreadable_error(name: str, why: str) -> UsageError:
+    kind = "npy" if name.casefold().endswith(".npy") else "npz"
+    return UsageError(f"{name}: cannot be read as .{kind}: {why}")
+
+
+def read_any_table(file: ExcerptReader, rows: int | None = None, *, gaps: bool, log: bool) -> Table:
+    """Return a whole sample of Edge Impulse as a table; for other files see `read_table`."""
+    start = file.read(edge_impulse.START_BYTES)
+    file.seek(0)
+    if edge_impulse.is_sample(start):
+        return edge_impulse.read_sample(file)
+    return read_table(file, rows, gaps=gaps, log=log)
+
+
+def _read_table(
+    file: ExcerptReader, rows: int | None, size: int | None, gaps: bool, signal: ColumnSelection
+) -> tuple[Table, bool]:
+    """Read the first `rows` of a table; return it, and whether it has all rows of the file.
+
+    More rows are read if one sample of `size` values spans several, or if a log's time stamps are
+    needed to put it in order.
+    """
+    # Before there is a model, a file must not be refused that may turn out to be a log.
+    log = signal.width is not None or size is None
+    read = partial(read_any_table, file, gaps=gaps, log=log)
+    table = read(rows)
+    held, width = table.values.shape
+    if rows is None or size is None or held < rows:
+        return table, rows is None or held < rows
+    file.seek(0)
+    if signal.width and (size > signal.width or _may_have_times(table)):
+        if file.size <= MAX_TEXT_BYTES:  # its oldest reading may be the last
+            return read(None), True
+        return read(rows * max(size // width, 1)), False
+    if width >= size or rows * width > size:
+        return table, False
+    # Its lines are parts of a single sample. One row more, to notice if the table is longer.
+    return read(size // width + 1), False
+
+
+def _may_have_times(table: Table) -> bool:
+    signs = (headings.is_time, headings.begins_like_time, headings.has_time_unit)
+    return table.clock is not None or any(sign(each) for each in table.columns for sign in signs)
+
+
+def _split_table(
+    table: Table, size: int | None, signal: ColumnSelection, name: str, *, whole: bool
+) -> Arrays:
+    """Split a CSV table into the model's input values and the column of labels."""
+    table, targets = (table, None) if signal.width else split_target_columns(table, size)
+    found = logs.assign_column_roles(table, size, signal, name)
+    remarks = [*table.remarks, *logs.describe_column_use(table, found, signal)]
+    rows: Array | slice = slice(None)
+    if len(found.data) == signal.width:
+        values, rows, timed = logs.order_and_resample(table, found, signal.rate, name, whole=whole)
+        remarks += timed
+        if size is not None and size > signal.width:
+            values, rows, cut = _cut_windows(values, rows, size // signal.width, name)
+            remarks.append(cut)
+    elif found.data == list(range(table.values.shape[1])):
+        values = table.values
+    else:
+        values = table.values[:, found.data]
+    names = tuple(table.columns[at] for at in found.data) if table.columns else ()
+    inputs = {ANONYMOUS: values}
+    if (
+        signal.apart
+        and values.shape[1:] == (len(signal.named),)
+        and (signal.columns or _are_named(names, signal))
+    ):
+        inputs = {each: values[:, at : at + 1] for at, each in enumerate(signal.named)}
+    if found.label is None:
+        words = {} if table.words is None else {LABELS: table.words[rows]}
+        lines = None if table.words is None else (table.words, table.lines)
+        arrays = {**inputs, **words} | ({} if targets is None else {TARGETS: targets})
+        return InMemoryArrays(arrays, tuple(remarks), table.unlabelled, names, lines)
+    label = table.columns[found.label]
+    may_be_values = label.casefold() in ("y", "target", TARGETS)
+    if not may_be_values and not label.startswith(OF_OUTPUT):
+        label = LABELS
+    arrays = {**inputs, label: table.values[rows, found.label]}
+    lines = (table.values[:, found.label].copy(), table.lines)
+    return InMemoryArrays(arrays, tuple(remarks), "", names, lines)
+
+
+def _are_named(columns: tuple[str, ...], signal: ColumnSelection) -> bool:
+    """Return whether `columns` are those that the model names; their order alone does not tell."""
+    return [*map(to_key, columns)] == [*map(to_key, signal.named)]
+
+
+def _cut_windows(values: Array, rows: Array, length: int, name: str) -> tuple[Array, Array, str]:
+    """Cut [readings, width] into [windows, length, width], dropping an incomplete last window.
+
+    `rows` has the table's row of each reading. Returns the windows, the row that ends each, and a
+    remark for the user.
+
+    Raises:
+        UnfitLog: the readings do not fill one window.
+    """
+    count, left = divmod(len(values), length)
+    if not count:
+        raise logs.UnfitLog(f"{name}: has {left:,} readings, and a window takes {length:,}")
+    remark = f"{name}: {len(values):,} readings were cut into windows of {length:,}"
+    if left:
+        remark += f"; the last {left:,} do not fill one"
+    return values[: count * length].reshape(count, length, -1), rows[length - 1 :: length], remark

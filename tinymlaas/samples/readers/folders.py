@@ -1,0 +1,444 @@
+"""Packs a folder of WAV recordings, pictures or sensors' logs into one samples file."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass, field, replace
+from math import ceil
+from pathlib import Path
+from typing import Any
+
+import numpy as np
+
+from tinymlaas.contract.errors import UsageError
+from tinymlaas.contract.tensors import DType, TensorSpec
+from tinymlaas.contract.text import path_text
+from tinymlaas.models.arrays import Array
+from tinymlaas.samples.readers import edge_impulse, log_files
+from tinymlaas.samples.readers.annotations import Annotations, find_annotations, without_masks
+from tinymlaas.samples.readers.clips import (
+    LENGTHS,
+    RATE,
+    CutSettings,
+    audio_to_int16,
+    check_one_rate,
+)
+from tinymlaas.samples.readers.data_sets import (
+    WAV,
+    choose_split,
+    folder_labels,
+    is_log,
+    label_loose_files,
+    list_logs,
+    list_sample_files,
+    to_labels,
+)
+from tinymlaas.samples.readers.loading import (
+    MAX_OUT_BYTES,
+    MAX_SAMPLES_BYTES,
+    LoadResult,
+    ModelTensors,
+    load,
+)
+from tinymlaas.samples.readers.naming import ANONYMOUS, LABELS, LOGS, NOTES, PICTURES
+from tinymlaas.samples.readers.pictures import LEFT_OUT, MAX_FILES, NAMES, SIZES
+from tinymlaas.samples.readers.python_objects import encode_npz
+from tinymlaas.samples.readers.subsampling import stratified_rows
+from tinymlaas.samples.readers.wav import open_wav
+from tinymlaas.samples.readers.zipped_folders import unpack_if_zipped
+from tinymlaas.samples.user_files.excerpts import Excerpt, ExcerptReader, UserFile
+from tinymlaas.system.inputs import read_input
+
+AT_ONCE = 1 << 22
+"""The samples of audio in a piece that is read or run at once: over four minutes at 16 kHz."""
+_PICTURES = (".png", ".jpg", ".jpeg", ".jpe", ".jfif")
+_OTHER_PICTURES = (".bmp", ".gif", ".tif", ".tiff", ".webp", ".heic", ".avif", ".ppm", ".pgm")
+MAX_PICTURE_BYTES = 64 << 20
+"""The limit of one picture's file, and of those in a piece."""
+_SAMPLE_BYTES_AT_ONCE = 2 * AT_ONCE
+_MARGIN = 100  # samples after a clip, for the resampler and to see that the recording is longer
+
+
+@dataclass(frozen=True)
+class _WavEntry:
+    """A WAV file, its rate in Hz, and the number of `frames` to read from its beginning."""
+
+    path: Path
+    rate: int
+    frames: int
+
+
+@dataclass(frozen=True)
+class Folder:
+    """The WAV files of a folder, whose headers have been read, and their `labels`."""
+
+    path: Path
+    files: Sequence[_WavEntry]
+    labels: Array | None
+    notes: tuple[str, ...] = ()
+
+    @property
+    def name(self) -> str:
+        """The name of the recordings' folder, as error messages show it."""
+        return self.path.resolve().name
+
+    @property
+    def paths(self) -> list[Path]:
+        """The paths of the folder's WAV files."""
+        return [file.path for file in self.files]
+
+    @staticmethod
+    def from_path(
+        path: Path, what: str, most: int | None, *, labelled: bool = True, spread: bool = False
+    ) -> Folder:
+        """Read the headers of the WAV files in `path`; `open_samples` has the options."""
+        files = _select_files(list_sample_files(path, WAV), most, spread=spread)
+        labels = folder_labels(path, files) if labelled else None
+        entries = []
+        for file in files:
+            with open_wav(file) as wav:
+                entries.append(_WavEntry(file, wav.rate, wav.frames))
+        return Folder(path, entries, labels)
+
+    def pack(self, *, padded: bool = True) -> UserFile:
+        """Return all recordings as a file that `Recordings` reads.
+
+        Older farms read only rows of one length and one rate, so the recordings are `padded` to
+        such rows where these fit. Their own lengths are kept beside them.
+
+        Raises:
+            UsageError: a file cannot be read, or they are too large together.
+        """
+        lengths = np.array([file.frames for file in self.files])
+        rates = np.array([file.rate for file in self.files])
+        if 2 * lengths.sum() > MAX_OUT_BYTES:
+            taken = f"as 16 bits, and up to {MAX_OUT_BYTES >> 20} MiB are read at once"
+            raise UsageError(
+                f"{self.files[0].path}: is too long: cut it into parts; it takes "
+                f"{2 * lengths.sum() >> 20:,} MiB {taken}"
+                if len(lengths) == 1
+                else f"{self.path}: its {len(lengths):,} recordings take "
+                f"{2 * lengths.sum() >> 20:,} MiB {taken}: give fewer here, and all to `tinymlaas "
+                "run` without --sequence"
+            )
+        count, longest = len(lengths), lengths.max()
+        padded = padded and not np.ptp(rates) and 2 * count * longest <= MAX_OUT_BYTES
+        steps = np.zeros((count, longest) if padded else lengths.sum(), np.int16)
+        offsets = np.arange(count) * longest if padded else lengths.cumsum() - lengths
+        for file, at in zip(self.files, offsets.tolist(), strict=True):
+            _read_recording_into(steps.reshape(-1)[at : at + file.frames], file.path)
+        arrays: dict[str, Any] = {ANONYMOUS: steps, RATE: rates[0] if padded else rates}
+        if not padded or np.ptp(lengths):
+            arrays[LENGTHS] = lengths
+        if self.labels is not None:
+            arrays[LABELS] = self.labels
+        return UserFile.of(encode_npz(arrays | _pack_notes(self.notes)), self.name)
+
+    def split_into_batches(self, ends: ModelTensors, cut: CutSettings) -> Iterator[Folder]:
+        """Split the folder's WAV files into unlabelled batches of about `AT_ONCE` samples.
+
+        Unless the module is a stream, only the beginning of each file is read.
+        """
+        rate, window = ends.audio_rate(cut), cut.window
+        if rate is None:
+            check_one_rate(self.name, sorted({file.rate for file in self.files}))
+        needed = window.length if window else max((spec.size for spec in ends.inputs), default=1)
+        group, held = list[_WavEntry](), 0.0
+        for whole in self.files:
+            ratio = whole.rate / rate if rate else 1
+            most = (
+                whole.frames if window or cut.stream else ceil((needed + _MARGIN) * max(ratio, 1))
+            )
+            file = replace(whole, frames=min(whole.frames, most))
+            size = max(file.frames, file.frames / ratio, needed)
+            if group and held + size > AT_ONCE:
+                yield replace(self, files=group, labels=None)
+                group, held = [], 0
+            group.append(file)
+            held += size
+        yield replace(self, files=group, labels=None)
+
+    def load_class_labels(self, ends: ModelTensors) -> LoadResult:
+        """Map the recordings' subfolder names to the class numbers of a module.
+
+        They are read together, since the classes that occur decide what their names mean.
+
+        Raises:
+            UsageError: they are not the module's classes.
+        """
+        rate = round(ends.front_end.features.sample_rate) if ends.front_end else self.files[0].rate
+        return _load_classes(self.labels, self.name, ends, rate)
+
+
+@dataclass(frozen=True)
+class PictureFolder:
+    """The PNG and JPEG `files` of a folder with their sizes in bytes, and their `labels`.
+
+    The files are only copied here, and are decoded in the sandbox. `left_out` has two counts: the
+    pictures that were dropped to keep the total size within its limit, and those in other formats.
+    """
+
+    path: Path
+    files: Sequence[tuple[Path, int]]
+    labels: Array | None
+    left_out: tuple[int, int] = (0, 0)
+    annotations: Annotations | None = None
+    notes: tuple[str, ...] = field(default=(), kw_only=True)
+
+    @property
+    def name(self) -> str:
+        """The name of the pictures' folder, as error messages show it."""
+        return self.path.resolve().name
+
+    @property
+    def paths(self) -> list[Path]:
+        """The paths of the folder's PNG and JPEG files."""
+        return [path for path, _ in self.files]
+
+    @staticmethod
+    def from_path(
+        path: Path, what: str, most: int | None, *, labelled: bool = True, spread: bool = False
+    ) -> PictureFolder:
+        """List the PNG and JPEG files in the folder `path`; `open_samples` has the options.
+
+        With `spread` and `most`, fewer pictures are taken if their files are too large together.
+        """
+        every, others = list_sample_files(path, _PICTURES), list_sample_files(path, _OTHER_PICTURES)
+        every = without_masks(path, every)
+        if not every:
+            advice = f": convert pictures such as {others[0].name}" if others else ""
+            raise UsageError(
+                f"the {what} {path} has no WAV, PNG or JPEG files, and no logs{advice}"
+            )
+        files = _select_files(every, most, spread=spread)
+        if (wanted := len(files)) > MAX_FILES:
+            raise UsageError(f"the {what} {path} has more than {MAX_FILES:,} pictures: give fewer")
+        sizes = list(map(_picture_file_bytes, files))
+        while spread and most is not None and sum(sizes) > MAX_OUT_BYTES:
+            files = _select_files(
+                every, max(len(files) * MAX_OUT_BYTES // sum(sizes), 1), spread=True
+            )
+            sizes = list(map(_picture_file_bytes, files))
+        labels = folder_labels(path, files) if labelled else None
+        left_out = wanted - len(files)
+        return PictureFolder(
+            path, [*zip(files, sizes, strict=True)], labels, (left_out, len(others))
+        )
+
+    def pack(self) -> UserFile:
+        """Pack the folder's pictures into one ``.npz`` file, which `PictureFiles` reads.
+
+        Raises:
+            UsageError: a file cannot be read, or they are too large together.
+        """
+        if (total := sum(size for _, size in self.files)) > MAX_OUT_BYTES:
+            raise UsageError(
+                f"{self.path}: its {len(self.files):,} pictures take {total >> 20:,} MiB, and up "
+                f"to {MAX_OUT_BYTES >> 20} MiB are read at once: give fewer or smaller ones here, "
+                "and all to `tinymlaas run` without --sequence"
+            )
+        contents = [read_input(file, "picture", MAX_PICTURE_BYTES) for file, _ in self.files]
+        arrays: dict[str, Any] = {
+            SIZES: np.array(list(map(len, contents)), np.int64),
+            PICTURES: np.frombuffer(b"".join(contents), np.uint8),
+            NAMES: [path_text(file.relative_to(self.path).as_posix()) for file, _ in self.files],
+            LEFT_OUT: self.left_out,
+        }
+        del contents
+        arrays |= self.annotations.pack(self.paths) if self.annotations else {}
+        if self.labels is not None:
+            arrays[LABELS] = self.labels
+        return UserFile.of(encode_npz(arrays | _pack_notes(self.notes)), self.name)
+
+    def split_into_batches(self, ends: ModelTensors, _: CutSettings) -> Iterator[PictureFolder]:
+        """Split the folder's pictures into unlabelled batches of limited file and tensor size."""
+        most = _SAMPLE_BYTES_AT_ONCE // max(ends.sample_bytes, 1)
+        group, held = list[tuple[Path, int]](), 0
+        for file, size in self.files:
+            if group and (len(group) >= most or held + size > MAX_PICTURE_BYTES):
+                yield replace(self, files=group, labels=None)
+                group, held = [], 0
+            group.append((file, size))
+            held += size
+        yield replace(self, files=group, labels=None)
+
+    def load_class_labels(self, ends: ModelTensors) -> LoadResult:
+        """Map the pictures' subfolder names to the class numbers of a module."""
+        found = _load_classes(self.labels, self.name, replace(ends, front_end=None, camera=None), 1)
+        return replace(found, remarks=found.remarks[1:])  # the first is about the stand-in's rate
+
+
+@dataclass(frozen=True)
+class LogFolder:
+    """The sensors' logs in a folder, and their `labels` or each one's labelled `periods`.
+
+    They are parsed in the sandbox.
+    """
+
+    path: Path
+    paths: Sequence[Path]
+    labels: Array | None
+    notes: tuple[str, ...] = ()
+    periods: Sequence[Sequence[edge_impulse.Period]] = ()
+
+    @staticmethod
+    def from_path(
+        path: Path, what: str, most: int | None, *, labelled: bool = True, spread: bool = False
+    ) -> LogFolder:
+        """List the logs in the folder `path`; `open_samples` has the options."""
+        files = _select_files(list_logs(path), most, spread=spread)
+        if len(files) > log_files.MAX_FILES:
+            raise UsageError(
+                f"the {what} {path} has more than {log_files.MAX_FILES:,} logs: give fewer"
+            )
+        return LogFolder(path, files, folder_labels(path, files) if labelled else None)
+
+    def pack(self) -> UserFile:
+        """Pack the logs into one ``.npz`` file, which `read_log_files` reads.
+
+        Raises:
+            UsageError: a file cannot be read, or they are too large together.
+        """
+        content, sizes = bytearray(), []
+        for file in self.paths:
+            data = read_input(file, "log", MAX_OUT_BYTES)
+            content += data
+            sizes.append(len(data))
+            if len(content) > MAX_OUT_BYTES:
+                raise UsageError(
+                    f"{self.path}: its logs take more than {MAX_OUT_BYTES >> 20} MiB: give fewer"
+                )
+        names = [path_text(file.relative_to(self.path).as_posix()) for file in self.paths]
+        arrays = {
+            LOGS: np.frombuffer(content, np.uint8),
+            log_files.SIZES: sizes,
+            log_files.NAMES: names,
+        }
+        labels = {} if self.labels is None else {LABELS: self.labels}
+        packed = encode_npz(
+            arrays | labels | log_files.pack_periods(self.periods) | _pack_notes(self.notes)
+        )
+        return UserFile.of(packed, self.path.resolve().name)
+
+
+def open_folder(
+    path: Path,
+    what: str,
+    most: int | None,
+    *,
+    labelled: bool = True,
+    spread: bool = False,
+    classes: Sequence[str] | None = None,
+    training: bool = False,
+) -> Folder | PictureFolder | LogFolder:
+    """Return the WAV files in the folder at `path`, or else its pictures, or else its logs.
+
+    See `open_samples` for the options.
+    """
+    notes = list[str]()
+    path = choose_split(path, notes, training=training)
+    kind: type[Folder | PictureFolder | LogFolder] = Folder
+    if not (every := list_sample_files(path, WAV)):
+        kind, every = PictureFolder, list_sample_files(path, _PICTURES)
+        # A few plots may lie among logs, and a few tables among pictures.
+        tables = [file for file in list_logs(path) if not every or is_log(file)]
+        if len(tables) > len(every):
+            kind, every = LogFolder, tables
+    folder = kind.from_path(path, what, most, labelled=labelled, spread=spread)
+    if labelled and (annotated := _with_annotations(folder, classes or ())) is not None:
+        folder = annotated
+    elif labelled and all(file.parent == path for file in every):
+        found = label_loose_files(path, every, classes, notes)
+        labels = to_labels([found[file] for file in folder.paths]) if found else folder.labels
+        folder = replace(folder, labels=labels)
+    return replace(folder, notes=tuple(notes))
+
+
+def _with_annotations(
+    folder: Folder | PictureFolder | LogFolder, classes: Sequence[str]
+) -> PictureFolder | LogFolder | None:
+    """Return `folder` with its boxes, masks or labelled periods; None if it has no such truth."""
+    if isinstance(folder, PictureFolder):
+        found = find_annotations(folder.path, folder.paths, classes)
+        return None if found is None else replace(folder, labels=None, annotations=found)
+    if isinstance(folder, LogFolder):
+        entries = edge_impulse.read_entries(folder.path)
+        periods = [edge_impulse.find_entry(entries, file).periods for file in folder.paths]
+        if all(periods) and max(map(len, periods)) > 1:
+            return replace(folder, labels=None, periods=periods)
+    return None
+
+
+def open_samples(
+    path: Path,
+    what: str,
+    most: int | None = None,
+    *,
+    labelled: bool = True,
+    spread: bool = False,
+    classes: Sequence[str] | None = None,
+    training: bool = False,
+) -> UserFile:
+    """Open the samples file at `path`, or pack the first `most` files of that folder as one.
+
+    The folder may be zipped. With `spread` the files are not the first, but come from all over it.
+    Those that are `labelled` get their classes by the rules of `data_sets`, which the model's
+    `classes` help if they are known. Of a split data set, the part for testing is read, or that for
+    `training`.
+
+    Raises:
+        UsageError: it cannot be read; or the folder has no samples, too many, or only some with a
+            class.
+    """
+    with unpack_if_zipped(path) as folder:
+        if not folder.is_dir():
+            return UserFile.at(path, what, MAX_SAMPLES_BYTES)
+        return open_folder(
+            folder, what, most, labelled=labelled, spread=spread, classes=classes, training=training
+        ).pack()
+
+
+def _load_classes(labels: Array | None, name: str, ends: ModelTensors, rate: int) -> LoadResult:
+    """Interpret the folder names `labels` as a module's classes, without reading the files.
+
+    `load` does that work, so each label is paired with one sample of silence at `rate` Hz.
+    """
+    if labels is None:
+        return LoadResult([], None, [])
+    silence = np.zeros((len(labels), 1), np.int16)
+    file = Excerpt.whole(encode_npz({ANONYMOUS: silence, RATE: rate, LABELS: labels}))
+    one = TensorSpec(name=ANONYMOUS, shape=(1,), dtype=DType.INT16)
+    return load(ExcerptReader(file), name, replace(ends, inputs=[one], quantised=None))
+
+
+def _picture_file_bytes(path: Path) -> int:
+    try:
+        size = path.stat().st_size
+    except OSError as error:
+        raise UsageError(f"cannot read the picture {path}: {error.strerror or error}") from None
+    if size > MAX_PICTURE_BYTES:
+        raise UsageError(f"{path}: is larger than {MAX_PICTURE_BYTES >> 20} MiB: scale it down")
+    return size
+
+
+def _select_files(files: Sequence[Path], most: int | None, *, spread: bool) -> Sequence[Path]:
+    """Choose `most` of the sample `files`: the first, or with `spread` a stratified subset."""
+    if spread and most is not None:
+        folders = np.array([str(file.parent) for file in files])
+        return [files[at] for at in stratified_rows(len(files), most, folders)]
+    return files[:most]
+
+
+def _read_recording_into(steps: Array, path: Path) -> None:
+    """Fill `steps` with the beginning of the recording at `path`."""
+    at = 0
+    with open_wav(path) as wav:
+        for block in wav.mono_blocks(most=len(steps)):
+            steps[at : at + len(block)] = audio_to_int16(block)
+            at += len(block)
+    if at < len(steps):
+        raise UsageError(f"{path} was changed while it was read: try again")
+
+
+def _pack_notes(notes: Sequence[str]) -> dict[str, Any]:
+    return {NOTES: list(notes)} if notes else {}

@@ -1,0 +1,191 @@
+"""Computes the network's inputs from a recording, as a module's preprocessing would.
+
+The module may compute features, slide a window and feed state back. The file is cut into calls
+exactly as `tinymlaas run` cuts it, so the module can later be run on the same calls.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from dataclasses import dataclass, replace
+
+import numpy as np
+
+from tinymlaas.contract.features import AnyFrontEnd, FrontEnd
+from tinymlaas.contract.model import ModelSummary
+from tinymlaas.contract.sensor import Sensor
+from tinymlaas.contract.stream import Stream, window_of
+from tinymlaas.contract.tensors import TensorSpec
+from tinymlaas.models.arrays import Array
+from tinymlaas.models.quantising import to_real_values
+from tinymlaas.samples.readers.clips import CutSettings
+from tinymlaas.samples.readers.loading import MAX_OUT_BYTES, LoadResult, ModelTensors
+from tinymlaas.samples.readers.recordings import Recording, load_recording_part, split_into_calls
+from tinymlaas.samples.user_files.excerpts import Excerpt
+
+Run = Callable[[Sequence[Array]], Sequence[Array]]
+"""Runs the network once, from real inputs to real outputs."""
+_MAX_WINDOWS = 20_000
+_MAX_RAW_BYTES = 1 << 27
+_MAX_RAW_ERROR = 0.1  # the median difference of features, by their spread
+
+
+@dataclass(frozen=True)
+class RawSignals:
+    """The sensor's `signals` behind some samples, by the samples' positions.
+
+    `front_end` computes a whole input of the network from one of them.
+    """
+
+    front_end: FrontEnd
+    signals: Mapping[int, Array]
+
+    def compute_features(self, signal: Array) -> Array:
+        """Return the network's real input for a signal like those in `signals`."""
+        from tinymlaas.samples.features.extraction import Extractor
+
+        return real_values(Extractor(self.front_end)([signal[None]])[0], self.front_end.feeds)
+
+    def take(self, rows: Array) -> RawSignals | None:
+        """Return the signals of the samples at `rows`, by their new positions; None if none has."""
+        found = {
+            at: self.signals[row] for at, row in enumerate(rows.tolist()) if row in self.signals
+        }
+        return replace(self, signals=found) if found else None
+
+
+@dataclass(frozen=True)
+class CollectedInputs:
+    """The network's float inputs and labels (`loaded`) at selected `calls` of a module.
+
+    Each stretch of a recording is in `overlap` of these samples.
+    """
+
+    loaded: LoadResult
+    calls: Array
+    overlap: int = 1
+    raw: RawSignals | None = None
+
+
+def history_in_calls(stream: Stream | None, front_end: AnyFrontEnd | None) -> int | None:
+    """Return how many recent calls affect a streaming module's output; None if all do."""
+    estimates_noise = front_end and front_end.continuous and front_end.features.kind == "micro"
+    if estimates_noise or (stream and stream.state):
+        return None
+    window = window_of(stream, front_end)
+    if window is None:
+        return 1
+    # Pre-emphasis reads one sample from before the window.
+    return window.hops if front_end is None else window.hops + 1
+
+
+def collect_inputs(
+    file: Excerpt,
+    name: str,
+    module: ModelSummary,
+    classes: Sequence[str],
+    run: Run,
+    sensor: Sensor | None = None,
+    *,
+    every_call: bool = False,
+    keep_raw: bool = False,
+) -> CollectedInputs:
+    """Feed a recording through a module's features and window, and collect the network's inputs.
+
+    Of clips, only the call that ends each is a sample. With `every_call` all are, but without
+    the clips' labels. `run` is only called to feed state back. `keep_raw` also returns the
+    signals from which features were computed.
+
+    Raises:
+        UsageError: the file does not go with the module's inputs.
+    """
+    ends = ModelTensors.of(
+        module.inputs, module.outputs, classes, front_end=module.front_end, sensor=sensor
+    )
+    window = window_of(module.stream, module.front_end)
+    cut = CutSettings(window, stream=module.streams)
+    given = split_into_calls(load_recording_part(file, name, ends, cut), ends, cut, name)
+    clips = given.ends if isinstance(given, Recording) else None
+    if clips and every_call:
+        clips, given = None, replace(given, labels=None)
+    calls = np.array(clips or range(len(given.samples)))
+    overlap = 1 if clips or window is None else window.hops
+    # The first windows of a recording are still partly empty.
+    first = overlap - 1 if len(calls) >= 2 * overlap else 0
+    size = sum(4 * spec.size for spec in module.unstreamed().inputs)
+    step = -(-len(calls) // max(min(_MAX_WINDOWS, MAX_OUT_BYTES // max(size, 1)), 1))
+    taken = slice(first, None, step)
+    wanted = set(calls[taken].tolist())
+    inputs = (each for file in given.by_file() for each in _network_inputs(file, module, run))
+    found = [each for call, each in enumerate(inputs) if call in wanted]
+    loaded = LoadResult(
+        [np.stack(each) for each in zip(*found, strict=True)],
+        None if given.labels is None else given.labels[taken],
+        list(given.remarks),
+        given.unlabelled,
+        output=given.output,
+    )
+    raw = _cut_raw_signals(given.samples, calls[taken], module, loaded) if keep_raw else None
+    return CollectedInputs(loaded, calls[taken], -(-overlap // step), raw)
+
+
+def _cut_raw_signals(
+    calls: Sequence[Sequence[Array]], ends: Array, module: ModelSummary, loaded: LoadResult
+) -> RawSignals | None:
+    """Return the signals of the windows that the calls at `ends` complete.
+
+    None if the features depend on more than their window, as with an estimate of the noise.
+    """
+    own, x = module.front_end, loaded.inputs[0]
+    if not isinstance(own, FrontEnd):
+        return None
+    frames = x[0].size // own.features.definition.width
+    if frames != own.frames and not own.continuous:
+        return None
+    feeds = own.feeds.model_copy(update={"shape": x.shape[1:]})
+    length, hops = own.samples * frames // own.frames, -(-frames // own.frames)
+    step = -(-len(ends) * hops * calls[0][0].nbytes // _MAX_RAW_BYTES)
+    signals = {
+        at: np.concatenate([calls[call][0][0] for call in range(end + 1 - hops, end + 1)])[-length:]
+        for at, end in enumerate(ends.tolist())
+        if not at % step and end + 1 >= hops
+    }
+    raw = RawSignals(own.model_copy(update={"frames": frames, "feeds": feeds}), signals)
+    errors = [np.abs(raw.compute_features(signals[at]) - x[at]) for at in list(signals)[:8]]
+    return raw if errors and np.median(errors) <= _MAX_RAW_ERROR * x[:64].std() else None
+
+
+def _network_inputs(
+    calls: Sequence[Sequence[Array]], module: ModelSummary, run: Run
+) -> Iterator[list[Array]]:
+    """Yield the real inputs of the network at each of the module's `calls`."""
+    fed: Iterator[Sequence[Array]] = iter(calls)
+    if module.front_end is not None:
+        from tinymlaas.samples.features.extraction import make_extractor
+
+        fed = map(make_extractor(module.front_end), calls)
+    real = (list(map(real_values, each, module.network().inputs)) for each in fed)
+    if (stream := module.stream) is None:
+        yield from real
+        return
+    window = stream.window
+    held = [
+        np.zeros(spec.shape, np.float32 if spec.quantization else spec.dtype.value)
+        for spec in stream.inputs
+    ]
+    for new in real:
+        for at, values in zip(stream.given, new, strict=True):
+            if window is None or at not in window.inputs:
+                held[at] = values
+            else:
+                joined = np.concatenate([held[at], values], window.axis)
+                held[at] = joined.take(range(window.hop, joined.shape[window.axis]), window.axis)
+        yield list(held)
+        outputs = run(held) if stream.state else ()
+        for state, computed in stream.state:
+            held[state] = np.reshape(outputs[computed], held[state].shape).astype(held[state].dtype)
+
+
+def real_values(values: Array, spec: TensorSpec) -> Array:
+    """Return `values` of a tensor as they are, or as float32 if the tensor is quantised."""
+    return values if spec.quantization is None else to_real_values(values, spec).astype(np.float32)

@@ -1,0 +1,109 @@
+"""Converts sample values to the type of a model's input, quantising them if necessary."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import numpy as np
+
+from tinymlaas.contract.errors import UsageError
+from tinymlaas.contract.tensors import TensorSpec
+from tinymlaas.models.arrays import Array
+from tinymlaas.models.quantising import quantised
+from tinymlaas.samples.readers.array_layout import Layout, batch_slices
+
+_WIDER = 1.5  # times the type's range: no input calibrated with such recordings has more
+_OUTSIDE = 0.2  # no recording has more than this share of its numbers outside the calibrated range
+
+
+def check_numeric(kind: np.dtype[Any], spec: TensorSpec, array: str, name: str) -> None:
+    """Refuse an array that holds no numbers.
+
+    Raises:
+        UsageError: its elements are text, complex or similar.
+    """
+    if kind.kind not in "biuf":
+        raise UsageError(
+            f"{name}: array '{array}' is {kind}, the input is {spec.dtype}; "
+            'x.astype("float32") turns it into numbers'
+        )
+
+
+def are_unquantised_integers(array: Array, spec: TensorSpec, *, beside_float: bool) -> bool:
+    """Return whether integer samples are real values that still need to be quantised.
+
+    That is so if the model was quantised here from a float one, which its user may not know, unless
+    the calibrated range excludes such numbers. Samples for other quantised models are used
+    unchanged.
+    """
+    if spec.quantization is None or not beside_float:
+        return False
+    limits, scale = np.iinfo(spec.dtype.value), spec.quantization.scale
+    low, high = ((end - spec.quantization.zero_point) * scale for end in (limits.min, limits.max))
+    if high - low > _WIDER * (limits.max - limits.min):
+        return False
+    outside = np.count_nonzero((array < low - scale) | (array > high + scale))
+    return bool(outside <= _OUTSIDE * array.size)
+
+
+def convert_samples(
+    array: Array,
+    layout: Layout,
+    spec: TensorSpec,
+    name: str,
+    *,
+    real: bool,
+    places: Array | None = None,
+    gaps: bool = False,
+    units: tuple[float, ...] = (),
+) -> Array:
+    """Return samples in the input's type and shape; `real` numbers are quantised.
+
+    `places` are the samples' numbers in their file, for messages, unless they are its first.
+    With `gaps`, a float input takes NaN for a missing value. If there are `units`, the numbers
+    along the input's last axis are first divided by them.
+
+    Raises:
+        UsageError: a number is NaN, infinite, or outside the input's type.
+    """
+    rows = layout.to_input_shape(array, spec.shape)
+    made = np.empty(rows.shape, spec.dtype.value)
+    places = np.arange(len(rows)) if places is None else places
+    for part in batch_slices(len(rows), spec.size):
+        values = rows[part] / np.array(units) if units else rows[part]
+        made[part] = _to_input_dtype(values, spec, real, gaps, places[part], name)
+    return made
+
+
+def _to_input_dtype(
+    rows: Array, spec: TensorSpec, real: bool, gaps: bool, places: Array, name: str
+) -> Array:
+    wanted = np.dtype(spec.dtype.value)
+    if spec.quantization is not None and real:
+        _check_finite(rows, spec, places, name)
+        return quantised(rows.astype(np.float64, copy=False), spec)
+    with np.errstate(over="ignore", invalid="ignore"):  # damaged values are refused below
+        numbers = rows.astype(wanted, copy=False)
+    if wanted.kind == "f":
+        _check_finite(
+            np.where(np.isnan(numbers), 0, numbers) if gaps else numbers, spec, places, name
+        )
+    elif rows.dtype != wanted and (wrong := rows[numbers != rows]).size:
+        raise UsageError(
+            f"{name}: '{spec.name}' holds {wrong.flat[0]}, but the input takes {wanted} only"
+        )
+    return numbers
+
+
+def _check_finite(rows: Array, spec: TensorSpec, places: Array, name: str) -> None:
+    if rows.dtype.kind != "f" or np.isfinite(rows).all():
+        return
+    index = next(i for i, sample in enumerate(rows) if not np.isfinite(sample).all())
+    problem = f"{name}: sample {places[index]} of '{spec.name}' holds NaN or infinity"
+    if np.isnan(rows[index]).any():
+        raise UsageError(
+            f"{problem}: fill in its missing values; only a float model takes NaN, if it has an "
+            "imputer or its trees have a branch for missing values (skl2onnx leaves those out of "
+            "a random forest: see docs/decision-trees.md)"
+        )
+    raise UsageError(f"{problem}, or a number beyond {rows.dtype}")

@@ -1,0 +1,111 @@
+"""Decodes PNG and JPEG files with Pillow, and turns pictures into a camera's frames."""
+
+from __future__ import annotations
+
+import io
+import warnings
+from math import ceil
+from typing import TYPE_CHECKING
+
+import numpy as np
+from PIL import Image, ImageOps, UnidentifiedImageError
+
+from tinymlaas.contract.errors import UsageError, one_line
+from tinymlaas.samples.features.image import encode_camera_frame
+
+if TYPE_CHECKING:
+    from tinymlaas.contract.image_keys import ImageFeatures
+    from tinymlaas.models.arrays import Array
+
+MAX_PIXELS = 80_000_000
+_FORMATS = ("PNG", "JPEG")
+_WHITE = (255, 255, 255, 255)
+_SHARPNESS = 4  # a JPEG is decoded at a fraction of its size that is still this much too large
+
+
+class FrameConverter:
+    """Converts pictures to a camera's frame format, and notes in `remarks` what it changed."""
+
+    def __init__(self, keys: ImageFeatures) -> None:
+        """Store the camera's pixel format, frame size and resizing settings, given as `keys`."""
+        self._keys = keys
+        self.remarks: dict[str, None] = {}
+
+    def convert_file(self, data: bytes, name: str) -> Array:
+        """Return the frame for the content of a PNG or JPEG file.
+
+        Raises:
+            UsageError: it is damaged, too large or of another format.
+        """
+        too_large = f"{name}: has more than {MAX_PIXELS:,} pixels: scale it down"
+        try:
+            with warnings.catch_warnings(action="ignore"):  # of its size, or of damaged EXIF
+                picture = Image.open(io.BytesIO(data), formats=_FORMATS)
+                if picture.width * picture.height > MAX_PIXELS:
+                    raise UsageError(too_large)
+                picture.draft(None, (_SHARPNESS * max(self._keys.width, self._keys.height),) * 2)
+                ImageOps.exif_transpose(picture, in_place=True)
+                rgb = self._to_rgb(picture)
+        except Image.DecompressionBombError:
+            raise UsageError(too_large) from None
+        except UnidentifiedImageError:
+            raise UsageError(f"{name}: is no PNG or JPEG file: convert it, or remove it") from None
+        except (OSError, SyntaxError, ValueError) as error:
+            why = one_line(str(error))[:200]
+            raise UsageError(f"{name}: is damaged ({why}): replace it, or remove it") from None
+        return self._to_camera_frame(rgb)
+
+    def convert_array(self, pixels: Array) -> Array:
+        """Convert a greyscale or RGB picture, as a uint8 array, to the camera's frame format."""
+        plain = pixels[..., 0] if pixels.shape[2:] == (1,) else pixels
+        return self._to_camera_frame(Image.fromarray(np.ascontiguousarray(plain)).convert("RGB"))
+
+    def _to_rgb(self, picture: Image.Image) -> Image.Image:
+        if picture.mode.startswith("I"):  # Pillow would clip 16 bits of grey, not scale them
+            picture = Image.fromarray((np.asarray(picture) >> 8).astype(np.uint8))
+        if picture.has_transparency_data:
+            picture = picture.convert("RGBA")
+            if picture.getchannel("A").getextrema() != (255, 255):
+                self.remarks["transparent parts of pictures were made white"] = None
+                picture = Image.alpha_composite(Image.new("RGBA", picture.size, _WHITE), picture)
+        return picture.convert("RGB")
+
+    def _to_camera_frame(self, picture: Image.Image) -> Array:
+        """Return the camera's frame for an RGB picture.
+
+        A picture of another size than the frame is scaled into the region that the module reads, so
+        that it is not cropped twice.
+        """
+        keys = self._keys
+        if picture.size == (keys.width, keys.height):
+            return encode_camera_frame(keys, np.asarray(picture))
+        down, along = keys.spans
+        size, how = (along.read, down.read), f"pictures were scaled to {along.read}×{down.read}"
+        scale = max(picture.width / along.read, picture.height / down.read)
+        alike = ceil(scale) > max(
+            abs(scale * along.read - picture.width), abs(scale * down.read - picture.height)
+        )
+        if keys.resize == "fit" or alike:
+            scaled = picture.resize(size, Image.Resampling.BILINEAR)
+        elif keys.resize == "crop":
+            scaled = ImageOps.fit(picture, size, Image.Resampling.BILINEAR)
+        else:
+            scaled = _letterbox(picture, size, keys.border)
+        if picture.size != size:
+            self.remarks[how] = None
+        if not alike:
+            done = {"fit": "stretched", "crop": "cropped", "letterbox": "given borders"}
+            self.remarks[f"pictures of other proportions were {done[keys.resize]}"] = None
+        scene = Image.new("RGB", (keys.width, keys.height))
+        scene.paste(scaled, (along.first, down.first))
+        return encode_camera_frame(keys, np.asarray(scene))
+
+
+def _letterbox(picture: Image.Image, size: tuple[int, int], border: int) -> Image.Image:
+    """Scale a picture into `size` with borders. `ImageOps.pad` fails on very thin pictures."""
+    scale = min(size[0] / picture.width, size[1] / picture.height)
+    width, height = (max(round(side * scale), 1) for side in picture.size)
+    result = Image.new("RGB", size, (border,) * 3)
+    inner = picture.resize((width, height), Image.Resampling.BILINEAR)
+    result.paste(inner, ((size[0] - width) // 2, (size[1] - height) // 2))
+    return result

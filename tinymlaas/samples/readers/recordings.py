@@ -1,0 +1,297 @@
+"""Reads a recording, or clips of one length, and cuts it into the hops that a stream takes."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import dataclass, replace
+from math import prod
+
+import numpy as np
+
+from tinymlaas.contract.errors import UsageError
+from tinymlaas.contract.stream import Window
+from tinymlaas.contract.tensors import TensorSpec
+from tinymlaas.evaluate.truth import take_truth
+from tinymlaas.models.arrays import Array
+from tinymlaas.samples.readers import naming
+from tinymlaas.samples.readers.clips import CutSettings
+from tinymlaas.samples.readers.file_formats import (
+    READ_WHOLE,
+    column_names,
+    is_cut_by_reader,
+    is_table,
+    open_arrays,
+    read_any_table,
+)
+from tinymlaas.samples.readers.loading import MAX_OUT_BYTES, LoadResult, ModelTensors, Samples, load
+from tinymlaas.samples.readers.logs import (
+    ColumnSelection,
+    LogClock,
+    UnfitLog,
+    assign_column_roles,
+    compare_clock,
+)
+from tinymlaas.samples.readers.subsampling import stratified_rows
+from tinymlaas.samples.readers.tables import NotATable
+from tinymlaas.samples.user_files.excerpts import Excerpt, ExcerptReader, MissingRange, try_read
+
+
+@dataclass(frozen=True)
+class Recording(Samples):
+    """A recording cut into a stream's consecutive hops. If set, `ends` are the labelled hops."""
+
+    ends: Sequence[int] | None = None
+
+    def labelled_outputs(self, outputs: Sequence[Sequence[Array]]) -> list[Array]:
+        """Select the model outputs to compare with the labels: those at the end of each clip."""
+        return super().labelled_outputs([outputs[n] for n in self.ends] if self.ends else outputs)
+
+
+def load_recording_part(
+    excerpt: Excerpt, name: str, ends: ModelTensors, cut: CutSettings
+) -> LoadResult:
+    """Read a part of a WAV file, or all of any other file; runs in the sandbox.
+
+    Raises:
+        UsageError: see `load`.
+    """
+
+    def read(file: ExcerptReader) -> LoadResult:
+        if (cut.window or cut.stream) and is_cut_by_reader(file, name):
+            return load(file, name, ends, None, MAX_OUT_BYTES, cut=cut)
+        if cut.window is None:
+            return load(file, name, ends, cut.limit, MAX_OUT_BYTES, cut=cut)
+        return _load_clips(file, name, ends, cut.window, cut.limit)
+
+    found = try_read(excerpt, read)
+    return LoadResult([], None, [], lack=found) if isinstance(found, MissingRange) else found
+
+
+def _load_clips(
+    file: ExcerptReader, name: str, ends: ModelTensors, window: Window, limit: int | None
+) -> LoadResult:
+    spec = ends.inputs[window.inputs[0]]
+    stepped = replace(ends, step=max(spec.size // window.hop, 1))
+    length = _steps_per_row(file, name, stepped, spec, window)
+    specs = [
+        _with_axis_length(spec, window.axis, length) if at in window.inputs else spec
+        for at, spec in enumerate(ends.inputs)
+    ]
+    file.seek(0)
+    pieces = limit and limit * (window.hop if length == 1 else 1)
+    return load(file, name, replace(stepped, inputs=specs), pieces, MAX_OUT_BYTES)
+
+
+def load_windows(
+    file: ExcerptReader, name: str, ends: ModelTensors, hop: int, axis: int | None, most: int
+) -> LoadResult | None:
+    """Cut a recording into at `most` windows for a model's only input, at least `hop` apart.
+
+    Without an `axis` of time it is the one that the file fits. Returns None if it is no recording.
+
+    Raises:
+        UsageError: it is shorter than a window, or fits several axes.
+    """
+    (spec,) = ends.inputs
+    found: dict[int, LoadResult] = {}
+    unfit: dict[int, UnfitLog] = {}
+    for along, length in enumerate(spec.shape):
+        if length < 2 or axis not in (None, along):
+            continue
+        window = Window(inputs=(0,), axis=along, length=length, hop=1)
+        stepped = replace(ends, step=spec.size // length)
+        try:
+            file.seek(0)
+            steps = _steps_per_row(file, name, stepped, _with_axis_length(spec, along, 1), window)
+            file.seek(0)
+            piece = _with_axis_length(spec, along, steps)
+            limit = max(most * length, READ_WHOLE // max(piece.nbytes, 1))
+            read = load(file, name, replace(stepped, inputs=[piece]), limit)
+        except UnfitLog as error:
+            unfit[length] = error
+            continue
+        except UsageError:
+            continue
+        if steps == 1 or len(read.inputs[0]) == 1:
+            cut = f"{name}: is so long that only its beginning was read"
+            remarks = [*read.remarks, cut] if len(read.inputs[0]) == limit else read.remarks
+            found[along] = replace(read, remarks=remarks)
+    if len(found) > 1:
+        raise UsageError(f"{name}: as a recording it fits several axes: give --time-axis")
+    if not found and unfit:
+        raise unfit[max(unfit)]  # the longest axis is the likeliest to be the time
+    if not found:
+        return None
+    ((along, read),) = found.items()
+    pieces, length = np.moveaxis(read.inputs[0], 1 + along, 1), spec.shape[along]
+    recording = pieces.reshape(-1, *pieces.shape[2:])
+    if (spare := len(recording) - length) < 0:
+        raise UsageError(
+            f"{name}: has {len(recording):,} steps of time, and a window takes {length:,}"
+        )
+    starts = np.arange(0, spare + 1, max(hop, spare // most + 1))
+    if read.labels is not None and spare // hop >= most:  # a short event must not fall between them
+        starts = np.arange(0, spare + 1, hop)
+        classes = read.labels[(starts + length - 1) // pieces.shape[1]]
+        starts = starts[stratified_rows(len(starts), most, classes)]
+    windows = np.moveaxis(recording[starts[:, None] + np.arange(length)], 1, 1 + along)
+    labels = None if read.labels is None else read.labels[(starts + length - 1) // pieces.shape[1]]
+    remark = f"{name}: {len(recording):,} steps of time were cut into {len(starts):,} windows"
+    inputs = [np.ascontiguousarray(windows)]
+    overlap = max(len(starts) * length / len(recording), 1.0)
+    remarks = [*read.remarks, remark]
+    truth = take_truth(read.truth, (starts + length - 1) // pieces.shape[1])
+    return replace(
+        read, inputs=inputs, labels=labels, remarks=remarks, overlap=overlap, truth=truth
+    )
+
+
+def read_log(data: bytes, name: str, signal: ColumnSelection) -> tuple[Array, tuple[str, ...]]:
+    """Return the readings of a sensor's log as [readings, width], and remarks on reading it.
+
+    Raises:
+        UsageError: it is no table, or not one of the `signal`.
+    """
+    file = ExcerptReader(Excerpt.whole(data))
+    arrays = open_arrays(file, name, None, signal.width, signal=signal)
+    readings = arrays.get(naming.ANONYMOUS) if is_table(arrays) else None
+    if readings is None or readings.shape[1:] != (signal.width,):
+        raise UsageError(
+            f"{name}: is no table with a row of {signal.width} values for each reading: choose its "
+            "columns, or give an array"
+        )
+    return readings, arrays.remarks
+
+
+def read_log_clock(
+    excerpt: Excerpt, name: str, ends: ModelTensors, cut: CutSettings
+) -> LogClock | None:
+    """Return `logs.compare_clock` for a whole table; runs in the sandbox."""
+    width = ends.inputs[0].size // (cut.window.hop if cut.window else 1)
+    signal = replace(ends, step=width).table_signal()
+    try:
+        table = read_any_table(ExcerptReader(excerpt), gaps=ends.gaps, log=True)
+    except NotATable:  # an array, which has no time stamps
+        return None
+    found = assign_column_roles(table, width, signal, name)
+    if not signal.rate or len(found.data) != width:
+        return None
+    return compare_clock(table, found, signal.rate)
+
+
+def _with_axis_length(spec: TensorSpec, axis: int, length: int) -> TensorSpec:
+    return spec.model_copy(update={"shape": (*spec.shape[:axis], length, *spec.shape[axis + 1 :])})
+
+
+def _steps_per_row(
+    file: ExcerptReader, name: str, ends: ModelTensors, spec: TensorSpec, window: Window
+) -> int:
+    """Return how many time steps each row of a samples file holds: 1, or a whole clip's."""
+    column = max(spec.size // window.hop, 1)
+    signal = replace(ends.table_signal(), rate=None)
+    # So many rows are enough to see if time is the last axis.
+    arrays = open_arrays(file, name, column + 1, column, signal=signal)
+    rest = naming.assign_roles(arrays.names, (), lambda _: True, name).rest
+    if not rest:
+        return 1  # `load` says what is missing
+    largest = max(rest, key=lambda each: prod(arrays.head(each).shape))
+    shape = arrays.head(spec.name if spec.name in rest else largest).shape
+    row = prod(shape[1:])
+    if row == column:
+        return 1
+    known = row in (column * window.length, column * window.hop)
+    if len(shape) == 2 and shape[0] == column and not known:  # time is the last axis
+        return row
+    if not row or row % column:
+        names = f" ({naming.name_list(found)[:200]})" if (found := column_names(arrays)) else ""
+        choose = ", or choose with --columns" if row > column and is_table(arrays) else ""
+        raise UsageError(
+            f"{name}: a row has {row:,} values{names}, but a step of time has {column:,}: give a "
+            f"row for each step of a recording, or for each clip{choose}"
+        )
+    return row // column
+
+
+def split_into_calls(part: LoadResult, ends: ModelTensors, cut: CutSettings, name: str) -> Samples:
+    """Split loaded samples into the inputs of a module's successive calls, as hops if needed."""
+    if cut.window is not None:
+        return split_into_hops(part, ends, cut.window, name, cut.limit)
+    if cut.stream and part.starts is not None:
+        return _join_folder_files(part)
+    # Only a log gives several samples. Where it begins matters to the report on its file.
+    several = part.starts is not None and (np.diff([*part.starts, len(part.inputs[0])]) != 1).any()
+    return part.to_samples() if several else replace(part.to_samples(), starts=())
+
+
+def _join_folder_files(pieces: LoadResult) -> Recording:
+    """Return a folder's files, already cut into hops, as one recording with a label for each file.
+
+    Each label applies to the last hop of its file, unless the rows of logs label every hop.
+    """
+    files = pieces.to_samples()
+    if pieces.by_rows:
+        return Recording(**vars(files))
+    finals = [start - 1 for start in (*files.starts[1:], len(files.samples))]
+    classes = None if files.labels is None else files.labels[finals]
+    return Recording(
+        **vars(files) | {"labels": classes, "truth": take_truth(files.truth, finals)}, ends=finals
+    )
+
+
+def split_into_hops(
+    pieces: LoadResult, ends: ModelTensors, window: Window, name: str, limit: int | None = None
+) -> Recording:
+    """Cut loaded recordings or clips into the hops that a streaming module takes.
+
+    Single steps, hops and a lone piece continue each other. Other pieces are clips: each ends with
+    a hop, and has zeros before it until it fills the window.
+
+    Raises:
+        UsageError: the recording is shorter than a hop, or the clips than half a window.
+    """
+    count, hop = len(pieces.inputs[0]), window.hop
+    if pieces.starts is not None:
+        return _join_folder_files(pieces)
+    length = pieces.inputs[window.inputs[0]].shape[1 + window.axis]
+    clips = length not in (1, hop) and (count > 1 or pieces.labels is not None)
+    if clips and 2 * length < window.length:
+        raise UsageError(
+            f"{name}: its rows would be clips of {length:,} steps of time, for a window of "
+            f"{window.length:,}: give longer clips, or a row for each step of a recording"
+        )
+    padded = max(-(-length // hop), window.hops) * hop if clips else length
+    hops, left = divmod(count * padded, hop)
+    if not hops:
+        raise UsageError(f"{name}: has {left:,} steps of time, and a hop takes {hop:,}")
+    if limit is not None and not clips and hops > limit:
+        hops, left = limit, 0
+    owners = (np.arange(1, hops + 1) * hop - 1) // padded
+    inputs = [
+        _pad_and_join(array, spec, window, padded, hops) if at in window.inputs else array[owners]
+        for at, (array, spec) in enumerate(zip(pieces.inputs, ends.inputs, strict=True))
+    ]
+    remarks, labels, last = list(pieces.remarks), pieces.labels, None
+    if clips:
+        last = range(padded // hop - 1, hops, padded // hop)
+        remarks.append(
+            f"{name}: its {count:,} clips were played one after another, {last.step:,} hops each"
+        )
+    else:
+        labels = None if labels is None else labels[owners]
+        if left:
+            remarks.append(f"{name}: its last {left:,} steps of time do not fill a hop")
+    samples = [[array[n, ...] for array in inputs] for n in range(hops)]
+    found = Recording(samples, labels, tuple(remarks), pieces.unlabelled, pieces.output, ends=last)
+    truth = pieces.truth if clips else take_truth(pieces.truth, owners)
+    return replace(found, words=pieces.words, truth=truth)
+
+
+def _pad_and_join(pieces: Array, spec: TensorSpec, window: Window, padded: int, hops: int) -> Array:
+    """Left-pad each clip to `padded` time steps, join the clips, and return the first `hops`."""
+    steps = np.moveaxis(pieces, 1 + window.axis, 1)
+    zero = spec.quantization.zero_point if spec.quantization else 0
+    longer = np.full((len(steps), padded, *steps.shape[2:]), zero, steps.dtype)
+    longer[:, padded - steps.shape[1] :] = steps
+    joined = longer.reshape(-1, *steps.shape[2:])[: hops * window.hop]
+    cut = joined.reshape(hops, window.hop, *steps.shape[2:])
+    return np.ascontiguousarray(np.moveaxis(cut, 1, 1 + window.axis))

@@ -1,0 +1,35 @@
+"""Reads samples from a user's file inside the sandbox."""
+
+from __future__ import annotations
+
+import os
+from pathlib import Path
+
+from tinymlaas import sandbox
+from tinymlaas.samples.readers import ModelTensors, Samples, load_excerpt
+from tinymlaas.samples.user_files.excerpts import UserFile
+
+
+def read_samples(
+    file: UserFile, ends: ModelTensors, limit: int | None = None, *, spread: bool = False
+) -> Samples:
+    """Load `limit` samples for a model in the sandbox: the first, or a `spread` subsample.
+
+    Raises:
+        UsageError: see `samples.readers.load`.
+        Failure: there is no sandbox.
+    """
+    found, _ = file.read(
+        lambda excerpt: sandbox.call(
+            load_excerpt,
+            excerpt,
+            file.name,
+            ends,
+            limit,
+            spread,
+            step=sandbox.WorkKind.INSPECT,
+            what=f"reading {file.name}",
+            log=Path(os.devnull),
+        )
+    )
+    return found.to_samples()

@@ -1,0 +1,26 @@
+"""Reads the headings of a table of samples from its beginning, for a module's record."""
+
+from __future__ import annotations
+
+from tinymlaas.samples.readers.tables import NotATable, read_table
+from tinymlaas.samples.user_files.excerpts import Excerpt, ExcerptReader
+
+HEAD_BYTES = 1 << 18
+_OTHER_FORMATS = (b"PK\3\4", b"PK\5\6", b"\x93NUMPY", b"RIFF", b"\x89PNG", b"\xff\xd8\xff")
+
+
+def may_be_table(head: bytes) -> bool:
+    """Return whether a file that begins with `head` is worth parsing for headings."""
+    return not head.startswith(_OTHER_FORMATS)
+
+
+def read_headings(head: bytes) -> tuple[str, ...]:
+    """Return the headings in the first `HEAD_BYTES` of a file; none unless there are several."""
+    if len(head) == HEAD_BYTES:  # the last line is cut off, and in UTF-16 ends with two bytes
+        end = head.rfind(b"\n") + 1
+        head = head[: end + (end % 2 if head.startswith(b"\xff\xfe") else 0)]
+    try:
+        found = read_table(ExcerptReader(Excerpt.whole(head)), gaps=True, log=True).columns
+    except NotATable:
+        return ()
+    return found if len(found) > 1 else ()

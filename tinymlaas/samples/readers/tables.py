@@ -1,0 +1,676 @@
+"""Reads samples from text with one sample per line: CSV, TSV and exports of spreadsheets.
+
+Encoding, separator, header and decimal mark are found from the text itself. A number that could be
+read in two ways is refused, with its line: 1,250 may be 1.25 or 1250.
+"""
+
+from __future__ import annotations
+
+import codecs
+import csv
+import itertools
+import re
+import unicodedata
+from collections import Counter
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from dataclasses import dataclass, replace
+
+import numpy as np
+
+from tinymlaas.models.arrays import Array
+from tinymlaas.samples.readers.clocks import Clock, is_stamp, read_clock, strip_serial_monitor
+from tinymlaas.samples.readers.headings import is_time, may_be_time
+from tinymlaas.samples.readers.naming import LABELS, is_label, name_list
+from tinymlaas.samples.user_files.excerpts import Excerpt, ExcerptReader
+
+MAX_TEXT_BYTES = 256 << 20
+_BLOCK = 1 << 20
+_LOOKED_AT = 60  # lines from which separator and header are found
+_ENOUGH = 1000  # lines after which a decimal mark that was found is certain
+_SPARE = 100  # extra lines to read, for headers and empty lines
+_ALIKE = 8  # lines whose numbers must be written alike, to notice one that is cut off
+_MAX_LABEL_CHARS = 200  # NumPy gives every cell the room of the longest
+_MARKS = (
+    (codecs.BOM_UTF8, "utf-8-sig"),
+    (codecs.BOM_UTF32_LE, "utf-32"),
+    (codecs.BOM_UTF32_BE, "utf-32"),
+    (codecs.BOM_UTF16_LE, "utf-16"),
+    (codecs.BOM_UTF16_BE, "utf-16"),
+)
+_SEPARATORS = ("\t", ";", "|", ",")
+_SPACE = " "  # any number of spaces, as written by numpy.savetxt and in tables for people
+_NUMBER = re.compile(
+    r"[+-]?(?:\d[\d.,]*|[.,]\d+)(?:[eE][+-]?\d+)?|[+-]?(?:nan|inf|infinity)", re.IGNORECASE
+)
+_DOTTED_DATE = re.compile(r"\d{1,4}\.\d\d?\.\d{1,4}")
+_WORDS = {"true": "1", "false": "0"}
+_MISSING = ("", "na", "n/a", "#n/a", "null")  # as pandas, R, spreadsheets and databases write them
+# Values of a column that are neither numbers nor unusual spellings of them: words and times.
+_NO_NUMBER = re.compile(r"\D.*|.*\d:\d\d.*|\d{1,4}([-/.])\d{1,2}\1\d{1,4}(\b|T).*|", re.DOTALL)
+_QUOTED_COMMA = re.compile(r'"\s*[+-]?\d[\d.]*,\d[^"]*"')
+_OPEN_QUOTE = re.compile(r'(?:^|[,;\t|] ?)"(?:[^"]|"")*$')
+_MAX_CELL_LINES = 20
+_TOTAL = re.compile(r"(grand )?totals?:?|sum(me)?:?|gesamt:?", re.IGNORECASE)
+_COMMENT = re.compile(r"#(?!N/A|[A-Z/0]+[!?])")  # but not a spreadsheet's error, such as #DIV/0!
+_EMPTY = " \t;,|\"'"
+
+
+class NotATable(Exception):
+    """The text holds no table of numbers; says why, on one line."""
+
+
+class NotText(NotATable):
+    """A samples file that was tried as a CSV table turned out to be binary."""
+
+
+class UnclearNumber(NotATable):
+    """No number of a table shows whether one such as 1,250 has a decimal mark."""
+
+
+Row = tuple[int, list[str]]
+"""The number of a line, from 1, and its cells."""
+
+
+@dataclass(frozen=True)
+class Table:
+    """Rows of numbers, and the `lines` that they are in; `columns` are the headings, if any.
+
+    `unlabelled` says why a column of labels has no numbers; `words` are its cells. `places` are
+    the positions of the columns in the file. `clock` has the time stamps that are not plain
+    numbers.
+    """
+
+    columns: tuple[str, ...]
+    values: Array
+    lines: Array
+    remarks: tuple[str, ...] = ()
+    unlabelled: str = ""
+    words: Array | None = None
+    places: tuple[int, ...] = ()
+    clock: Clock | None = None
+
+
+def read_table(
+    file: ExcerptReader, rows: int | None = None, *, gaps: bool = False, log: bool = False
+) -> Table:
+    """Return the table in `file`, or its first `rows`; with `gaps`, missing values are NaN.
+
+    In a sensor's `log`, times of day are read too, and the last line may be cut off.
+
+    Raises:
+        NotATable: it is no text, or a line has anything but numbers, or an ambiguous number.
+    """
+    text = _read(file, None if rows is None else rows + _SPARE)
+    lines, stamps = strip_serial_monitor(_split_lines(text))
+    form = _detect_dialect(lines)
+    body = lines[form.begin :]
+    if total := _find_total_line(body, form):
+        remark = f"its last line, {form.begin + total + 1}, is a total and was not read"
+        body, form = [*body[:total], ""], replace(form, remarks=(*form.remarks, remark))
+    if log and (cut := _find_truncated_line(body, form)):
+        remark = f"its last line, {form.begin + cut + 1}, is cut off and was not read"
+        body, form = body[:cut], replace(form, remarks=(*form.remarks, remark))
+    form = _with_decimal_mark(form, body)
+    try:
+        values = _parse(body, form, rows)
+    except NotATable:
+        sparse = _with_sparse_labels(form, body) if log else None
+        if not gaps and sparse is None:
+            raise
+        form = sparse or form
+        values = _parse(body, replace(form, gaps=gaps), rows)  # slower, so only if it is needed
+    names = tuple(form.columns[column] for column in form.used) if form.columns else ()
+    worded = f"column '{form.unread_labels}' holds no numbers: number the classes from 0"
+    unlabelled = worded if form.unread_labels else ""
+    words = _label_cells(body, form, len(values)) if form.unread_labels else None
+    clock = _read_time_column(body, form, len(values)) if log else None
+    numbers = _line_numbers(body, form, len(values))
+    if log and stamps and clock is None and not _may_have_numeric_time(form):
+        clock = read_clock("Serial Monitor", [stamps[line - 1] for line in numbers.tolist()])
+    timed = clock.heading if clock is not None and np.isfinite(clock.seconds).any() else None
+    remarks = form.remarks
+    if unread := [name for name in form.unread if name != timed]:
+        remarks += (f"columns without numbers were not read: {name_list(unread)}",)
+    table = Table(names, values, numbers, remarks, unlabelled, words, form.used, clock)
+    return _sort_numbered_columns(_drop_index_column(table))
+
+
+def read_cells(data: bytes, is_value: Callable[[str], bool]) -> tuple[list[Row], str]:
+    """Return the rows of a table whose cells may be text and may be missing, and its separator.
+
+    The separator must split off a cell for which `is_value` holds. If none does, it is "" and each
+    line is one cell. Empty lines and comments are left out.
+
+    Raises:
+        NotText: it is not text.
+    """
+    lines = _split_lines(_read(ExcerptReader(Excerpt.whole(data)), None))
+    declared = _find_declared_separator(lines)
+    numbered = list(enumerate(lines, 1))[bool(declared) :]
+    kept = [(at, line) for at, line in numbered if line.strip(_EMPTY) and not _COMMENT.match(line)]
+    head = [line for _, line in kept[:_LOOKED_AT]]
+
+    def fits(separator: str) -> bool:
+        rows = [row for line in head if len(row := _split_line(line, separator)) > 1]
+        return any(is_value(cell.strip()) for row in rows for cell in row)
+
+    likely = (_detect_separator(head), *_SEPARATORS) if head else ()
+    separator = declared or next((each for each in likely if each != _SPACE and fits(each)), "")
+    if not separator:
+        return [(at, [line.strip()]) for at, line in kept], ""
+    return [
+        (at, [cell.strip() for cell in _split_line(line, separator)]) for at, line in kept
+    ], separator
+
+
+def find_notation(rows: Iterable[Row]) -> Callable[[str], str]:
+    """Return the function that rewrites numbers like those in `rows` as Python writes them.
+
+    It raises ValueError for a number in another notation.
+
+    Raises:
+        NotATable: two numbers contradict each other; or `UnclearNumber`.
+    """
+    decimal, grouping = _infer_number_separators(rows)
+    return _Dialect("", 0, 0, (), (), decimal=decimal, grouping=grouping).plain_number
+
+
+# ------------------------------------------------------------------------------- bytes to text
+
+
+def _read(file: ExcerptReader, lines: int | None) -> str:
+    """Return the text, or its beginning with at least so many lines; line ends are newlines."""
+    parts: list[bytes] = []
+    held, ends, at_end = 0, 0, False
+    while not at_end and (lines is None or ends < lines):
+        if held >= MAX_TEXT_BYTES or (lines is None and file.size > MAX_TEXT_BYTES):
+            raise NotATable(
+                f"it is text of more than {MAX_TEXT_BYTES >> 20} MiB: save the numbers as .npz"
+            )
+        # Larger steps each time: each missing part of an excerpt costs a call.
+        part = file.read(max(_BLOCK, held) if lines is not None else MAX_TEXT_BYTES)
+        parts.append(part)
+        held += len(part)
+        ends += max(part.count(b"\n"), part.count(b"\r"))
+        at_end = file.tell() >= file.size
+    data = b"".join(parts)
+    text = _decode_text(data, whole=at_end)
+    text = text.replace("\r\n", "\n").replace("\r", "\n")
+    if found := re.search(r"[\x00-\x08\x0e-\x1b\x7f]", text[:_BLOCK]):
+        line = text.count("\n", 0, found.start()) + 1
+        raise NotText(f"line {line} has the control character {found[0]!a}: save it as plain text")
+    if not text.isascii():  # full-width digits, special spaces, typographic minus signs
+        text = unicodedata.normalize("NFKC", text).replace("\u2212", "-")
+    return text if at_end else text[: text.rfind("\n") + 1]
+
+
+def _split_lines(text: str) -> list[str]:
+    """Return the lines, without the fence of a Markdown block.
+
+    A quoted cell that spans lines is joined into its first one, and leaves the others empty.
+    """
+    lines = text.split("\n")
+    if '"' not in text and "```" not in text:
+        return lines
+    for at, line in enumerate(lines):
+        if line.startswith("```"):
+            lines[at] = ""
+        elif line.count('"') % 2 and _OPEN_QUOTE.search(line):
+            following = enumerate(lines[at + 1 : at + _MAX_CELL_LINES], at + 2)
+            end = next((after for after, each in following if each.count('"') % 2), at + 1)
+            lines[at:end] = [" ".join(lines[at:end]), *[""] * (end - at - 1)]
+    return lines
+
+
+def _decode_text(data: bytes, *, whole: bool) -> str:
+    known = next((name for mark, name in _MARKS if data.startswith(mark)), None)
+    if known is None and len(data) > 1 and 0 in data[:2]:  # UTF-16 digits without a byte order mark
+        known = "utf-16-be" if data[0] == 0 else "utf-16-le"
+    for encoding in (known,) if known else ("utf-8", "cp1252", "latin-1"):
+        try:
+            return codecs.getincrementaldecoder(encoding)().decode(data, final=whole)
+        except UnicodeDecodeError:
+            continue
+    raise NotText(f"it is not {known} text, although its first bytes suggest that")
+
+
+# ------------------------------------------------------------------- separator, header, numbers
+
+
+@dataclass(frozen=True)
+class _Dialect:
+    """How a CSV table is written: its data begins at line `begin` (from 0), in `width` columns.
+
+    The columns `used` hold numbers. `decimal` is the decimal mark and `grouping` the thousands
+    separator. `words` means that there are True and False. `unread_labels` names a column of labels
+    that are not numbers, and `unread` the other such columns. With `gaps`, cells may be empty.
+    """
+
+    separator: str
+    begin: int
+    width: int
+    columns: tuple[str, ...]
+    remarks: tuple[str, ...]
+    used: tuple[int, ...] = ()
+    unread_labels: str = ""
+    decimal: str = "."
+    grouping: str = ""
+    words: bool = False
+    gaps: bool = False
+    unread: tuple[str, ...] = ()
+
+    @property
+    def needs_cell_rewrite(self) -> bool:
+        """Whether each CSV cell must be rewritten before NumPy can parse the table."""
+        return bool(self.grouping) or self.words or self.gaps
+
+    def split(self, line: str) -> list[str]:
+        """Return the cells of a line, without quotes and surrounding space."""
+        if self.separator == _SPACE:
+            return line.replace('"', " ").split()
+        row = _split_line(line, self.separator)
+        if len(row) == self.width + 1 and not row[-1].strip():
+            row.pop()  # each line ends with a separator
+        return [cell.strip() for cell in row]
+
+    def is_skipped_line(self, line: str) -> bool:
+        """Return whether to skip a line: it is empty, or a comment."""
+        if not line.strip(_EMPTY):
+            return True
+        return _is_comment(line) and len(self.split(line)) != self.width
+
+    def plain_number(self, cell: str) -> str:
+        """Normalise a CSV cell's number: a decimal point, and no thousands separators.
+
+        Raises:
+            ValueError: its notation differs from the rest of the table.
+        """
+        if self.gaps and cell.casefold() in _MISSING:
+            return "nan"
+        if self.words:
+            cell = _WORDS.get(cell.casefold(), cell)
+        if self.grouping and self.grouping in cell:
+            whole, mark, fraction = cell.partition(self.decimal)
+            first, *groups = whole.lstrip("+-").split(self.grouping)
+            if not 1 <= len(first) <= 3 or any(len(group) != 3 for group in groups):
+                raise ValueError(cell)
+            cell = whole.replace(self.grouping, "") + mark + fraction
+        if self.decimal == ",":
+            if "." in cell:
+                raise ValueError(cell)
+            cell = cell.replace(",", ".")
+        return cell
+
+
+def _detect_dialect(lines: Sequence[str]) -> _Dialect:
+    """Find separator and header in the first lines."""
+    declared = _find_declared_separator(lines)
+    start = int(bool(declared))
+    head = [(i, line) for i, line in enumerate(lines) if i >= start and line.strip(_EMPTY)]
+    head = head[:_LOOKED_AT]
+    if not head:
+        raise NotATable("it holds no numbers")
+    form = _Dialect(declared or _detect_separator([line for _, line in head]), 0, 0, (), ())
+    rows = [(i, form.split(line.lstrip("#") if _is_comment(line) else line)) for i, line in head]
+    widths = Counter(len(row) for _, row in rows)
+    width = max(widths, key=lambda each: (widths[each], each))
+    if width > 1 and not any(row[-1] for _, row in rows if len(row) == width):
+        rows = [(i, row[: width - 1]) for i, row in rows]  # each line ends with a separator
+        width -= 1
+    rows = [(i, row) for i, row in rows if len(row) == width]
+    heads: list[list[str]] = []
+    while rows and not _is_data_row(rows[0][1], first=not heads):
+        heads.append(rows.pop(0)[1])
+    if not rows:
+        raise NotATable(f"line {head[0][0] + 1} holds no numbers: {head[0][1][:60]!a}")
+    begin = rows[0][0]
+    # A title, or a row that groups the columns, fills fewer cells than the headings do.
+    fullest = max(heads, key=lambda row: sum(map(bool, row)), default=[])
+    names = next(filter(_has_label_heading, heads), fullest)
+    above = [i + 1 for i, _ in head if i < begin]
+    remarks = []
+    if len(above) > 1:
+        remarks.append(f"lines {above[0]} to {above[-1]} were read as a header")
+    # The name of a class may begin with a digit.
+    worded = {at for at, name in enumerate(names) if name.casefold() in ("label", LABELS, "class")}
+    used = tuple(
+        column
+        for column in range(width)
+        if any(is_number(row[column]) for _, row in rows)
+        or not (column in worded or all(_NO_NUMBER.fullmatch(row[column]) for _, row in rows))
+    )
+    words = any(cell.casefold() in _WORDS for _, row in rows for cell in row)
+    unread = sorted(set(range(width)).difference(used))
+    texts = [names[i] if names else str(i + 1) for i in unread]
+    labels = LABELS if LABELS in texts else next(filter(is_label, texts), "")
+    form = _Dialect(form.separator, begin, width, tuple(names), tuple(remarks), used, labels)
+    return replace(form, words=words, unread=tuple(text for text in texts if text != labels))
+
+
+def _find_declared_separator(lines: Sequence[str]) -> str:
+    """Return the separator that the first line names as a hint for Excel, or ""."""
+    found = re.fullmatch(r'"?sep=(.)"?[,;]*', lines[0].strip("\n ")) if lines else None
+    return found[1] if found else ""
+
+
+def _with_sparse_labels(form: _Dialect, body: Sequence[str]) -> _Dialect | None:
+    """Return `form` with its numeric column of labels read as text, if that has empty cells.
+
+    Returns None if there is no such column.
+    """
+    names = [form.columns[at] if form.columns else "" for at in form.used]
+    found = [name for name in names if is_label(name) and name.casefold() != "y"]
+    if len(found) != 1 or len(names) < 2 or form.unread_labels:
+        return None
+    column = form.columns.index(found[0])
+    if all(form.split(line)[column : column + 1] != [""] for line in _lines(body, form)):
+        return None
+    used = tuple(at for at in form.used if at != column)
+    return replace(form, used=used, unread_labels=found[0])
+
+
+def _is_comment(line: str) -> bool:
+    return line.lstrip().startswith("#")
+
+
+def _split_line(line: str, separator: str) -> list[str]:
+    if '"' not in line:
+        return line.split(separator)
+    try:
+        return next(csv.reader([line], delimiter=separator, skipinitialspace=True), [])
+    except csv.Error:  # a cell over 128 KiB: this separator does not fit
+        return [line]
+
+
+def _detect_separator(lines: Sequence[str]) -> str:
+    """Return the separator that splits most lines into the same number of cells."""
+    for separator in _SEPARATORS:
+        widths = Counter(len(_split_line(line, separator)) for line in lines[-40:])
+        width, count = widths.most_common(1)[0]
+        if width > 1 and 2 * count > min(len(lines), 40):
+            return separator
+    parts = [line.lstrip("# ").split() for line in lines]
+    if all(_NUMBER.fullmatch(cell) for cell in parts[-1]) and len(parts[-1]) > 1:
+        return _SPACE
+    return ","
+
+
+def _is_data_row(row: Sequence[str], *, first: bool) -> bool:
+    """Return whether a CSV row is data. A first row of 0, 1, 2, … is pandas' header."""
+    names = [cell for cell in row if cell and not is_label(cell)]
+    if first and len(names) > 2 and names == [str(i) for i in range(len(names))]:
+        return False
+    return any(map(is_number, row))
+
+
+def is_number(cell: str) -> bool:
+    """Return whether a cell holds a number, in any notation, or True or False."""
+    if _NUMBER.fullmatch(cell):
+        return not _DOTTED_DATE.fullmatch(cell)
+    return cell.casefold() in _WORDS
+
+
+def _has_label_heading(row: Sequence[str]) -> bool:
+    return any(map(is_label, row))
+
+
+def _with_decimal_mark(form: _Dialect, body: Sequence[str]) -> _Dialect:
+    """Return the form with the decimal mark that the numbers in `body` use.
+
+    It is a point if commas or only spaces separate the cells, as programs write them.
+    """
+    plain = form.separator == "," and not any(map(_QUOTED_COMMA.search, body))
+    if plain or form.separator == _SPACE:
+        return form
+    marked = (
+        (at, line) for at, line in enumerate(body, form.begin + 1) if "." in line or "," in line
+    )
+    decimal, grouping = _infer_number_separators((at, form.split(line)) for at, line in marked)
+    return replace(form, decimal=decimal, grouping=grouping)
+
+
+def _infer_number_separators(rows: Iterable[Row]) -> tuple[str, str]:
+    """Infer a CSV table's decimal mark and thousands separator from its unambiguous numbers.
+
+    Raises:
+        NotATable: two numbers contradict each other, or no number is unambiguous.
+    """
+    shown: dict[str, tuple[int, str]] = {}  # by decimal mark: an example and its line
+    open_: tuple[int, str] | None = None
+    marked: set[str] = set()
+    for count, (at, cells) in enumerate(rows):
+        for cell in cells:
+            if ("." not in cell and "," not in cell) or not is_number(cell):
+                continue
+            marked |= {mark for mark in ".," if mark in cell}
+            mark = _decimal_mark_of(cell)
+            if mark:
+                shown.setdefault(mark, (at, cell))
+            elif open_ is None:
+                open_ = (at, cell)
+        if shown and count > _ENOUGH:  # later contradictions are found when the numbers are read
+            break
+    if len(shown) > 1:
+        (first, one), (second, other) = sorted(shown.values())
+        places = f"{_locate(first, one)} and {_locate(second, other)}"
+        raise NotATable(f"{places} have different decimal marks")
+    if not shown and open_ is not None:
+        raise UnclearNumber(
+            f"{_locate(*open_)} may have a decimal mark or a thousands separator: remove the "
+            "separator, or add a decimal digit"
+        )
+    decimal = next(iter(shown), ".")
+    grouping = "." if decimal == "," else ","
+    return decimal, grouping if grouping in marked else ""
+
+
+def _decimal_mark_of(cell: str) -> str:
+    """Return the decimal mark of the number in a CSV cell, or "" if it is ambiguous."""
+    digits = re.sub(r"[eE].*", "", cell.lstrip("+-"))
+    last = max(digits.rfind("."), digits.rfind(","))
+    mark, other = digits[last], "," if digits[last] == "." else "."
+    if other in digits:
+        return mark if digits.count(mark) == 1 else other
+    if digits.count(mark) > 1:
+        return other  # 1.234.567: a repeated mark separates thousands
+    whole, fraction = digits.split(mark)
+    grouped = len(fraction) == 3 and 1 <= len(whole) <= 3 and not whole.startswith("0")
+    return "" if grouped and digits == cell.lstrip("+-") else mark
+
+
+def _locate(line: int, cell: str) -> str:
+    return f"line {line}: {cell[:40]!a}"
+
+
+# ---------------------------------------------------------------------------------- the numbers
+
+
+def _parse(body: Sequence[str], form: _Dialect, rows: int | None) -> Array:
+    """Parse the numeric columns of a CSV table into a float64 array."""
+    plain = form.decimal == "." and not form.needs_cell_rewrite
+    try:
+        values = np.loadtxt(
+            _lines(body, form) if plain else _normalised_lines(body, form),
+            np.float64,
+            comments=None,
+            delimiter=None if form.separator == _SPACE else form.separator,
+            quotechar='"',
+            ndmin=2,
+            max_rows=rows,
+            usecols=form.used,
+            encoding="utf-8",
+        )
+    except ValueError as error:
+        raise NotATable(_parse_error_message(body, form) or str(error)) from None
+    if form.separator != _SPACE and (line := _too_many_cells_message(body, form, len(values))):
+        raise NotATable(line)
+    return values
+
+
+def _lines(body: Sequence[str], form: _Dialect) -> Iterator[str]:
+    return (line for line in body if not form.is_skipped_line(line))
+
+
+def _line_numbers(body: Sequence[str], form: _Dialect, rows: int) -> Array:
+    """Return the line of each row, counted from 1."""
+    if len(body) - (not body[-1]) == rows:
+        return np.arange(rows) + form.begin + 1
+    kept = (at for at, line in enumerate(body, form.begin + 1) if not form.is_skipped_line(line))
+    return np.fromiter(itertools.islice(kept, rows), np.int64)
+
+
+def _label_cells(body: Sequence[str], form: _Dialect, rows: int) -> Array | None:
+    """Return the cells of the column of labels; None if one is too long for a class's name."""
+    column = form.columns.index(form.unread_labels)
+    lines = itertools.islice(_lines(body, form), rows)
+    cells = ["".join(form.split(line)[column : column + 1]) for line in lines]
+    return np.array(cells) if max(map(len, cells), default=0) <= _MAX_LABEL_CHARS else None
+
+
+def is_total(cell: str) -> bool:
+    """Return whether a cell has a word with which spreadsheets mark a row of totals."""
+    return _TOTAL.fullmatch(cell) is not None
+
+
+def _find_total_line(body: Sequence[str], form: _Dialect) -> int | None:
+    """Return the number of the last line, if it is a spreadsheet's row of totals."""
+    last = next((at for at in reversed(range(len(body))) if not form.is_skipped_line(body[at])), 0)
+    labelled = form.columns and is_label(form.columns[0])  # 'sum' may be a class
+    return last if last and not labelled and is_total(form.split(body[last])[0]) else None
+
+
+def _find_truncated_line(body: Sequence[str], form: _Dialect) -> int | None:
+    """Return the number of the last line, if the logger stopped in the middle of it."""
+    last = next((at for at in reversed(range(len(body))) if not form.is_skipped_line(body[at])), 0)
+    if not last:
+        return None
+    cells = form.split(body[last])
+    if len(cells) < form.width:
+        return last
+    if last < len(body) - 1 or len(cells) > form.width:
+        return None
+    if form.width - 1 not in form.used:
+        labelled = form.unread_labels and form.unread_labels == form.columns[-1]
+        return last if labelled and _is_truncated_label(cells[-1], body[:last], form) else None
+    if not is_number(cells[-1]):
+        return last
+    # Without a line end, fewer decimals than in all lines before it are a sign too.
+    before = [form.split(line)[-1] for line in _lines(body[max(last - _LOOKED_AT, 0) : last], form)]
+    alike = len(before) >= _ALIKE and len(set(map(_count_decimals, before))) == 1
+    return last if alike and _count_decimals(cells[-1]) < _count_decimals(before[0]) else None
+
+
+def _is_truncated_label(word: str, earlier: Sequence[str], form: _Dialect) -> bool:
+    """Return whether a log's last `word` is a truncated form of an `earlier` line's label."""
+    begins = False
+    for line in _lines(earlier[::-1], form):
+        label = "".join(form.split(line)[-1:])
+        if label == word:
+            return False
+        begins = begins or label.startswith(word)
+    return begins
+
+
+def _count_decimals(cell: str) -> tuple[int, bool]:
+    """Return the number of digits after the decimal mark, and whether an exponent follows."""
+    found = re.search(r"[.,](\d*)([eE].*)?$", cell[-_MAX_LABEL_CHARS:])
+    return (len(found[1]), bool(found[2])) if found else (0, False)
+
+
+def _read_time_column(body: Sequence[str], form: _Dialect, rows: int) -> Clock | None:
+    """Return the first `rows` of a column of dates or times, found by its heading or its cells.
+
+    Returns None if there is no such column, or if another column has the time as numbers.
+    """
+    times = [at for at, name in enumerate(form.columns) if is_time(name)]
+    if any(at in form.used for at in times):
+        return None
+    first = form.split(next(_lines(body, form), ""))
+    stamped = [at for at, cell in enumerate(first) if at not in form.used and is_stamp(cell)]
+    if not times and (not stamped or _may_have_numeric_time(form)):
+        return None
+    # Of a date and a time of day in two columns, the time says more.
+    column = min({*times, *stamped}, key=lambda at: (":" not in "".join(first[at : at + 1]), at))
+    lines = itertools.islice(_lines(body, form), rows)
+    cells = ["".join(form.split(line)[column : column + 1]) for line in lines]
+    return read_clock(form.columns[column] if form.columns else str(column + 1), cells)
+
+
+def _may_have_numeric_time(form: _Dialect) -> bool:
+    names = [form.columns[at] for at in form.used] if form.columns else []
+    return any(is_time(name) or may_be_time(name) for name in names)
+
+
+def _normalised_lines(body: Sequence[str], form: _Dialect) -> Iterator[str]:
+    used = frozenset(form.used)
+    for line in _lines(body, form):
+        if form.separator != "," and "." not in line and not form.needs_cell_rewrite:
+            yield line.replace(",", ".")
+        else:
+            cells = enumerate(form.split(line))
+            yield form.separator.join(form.plain_number(c) if i in used else "" for i, c in cells)
+
+
+def _too_many_cells_message(body: Sequence[str], form: _Dialect, rows: int) -> str:
+    """Return the error for a line with more cells than the others: NumPy skips these."""
+    for line in itertools.islice(_lines(body, form), rows):
+        if line.count(form.separator) > form.width - 1 and len(form.split(line)) > form.width:
+            return _parse_error_message(body, form)
+    return ""
+
+
+def _parse_error_message(body: Sequence[str], form: _Dialect) -> str:
+    """Return an error message that names the first CSV line and cell that cannot be parsed."""
+    for at, line in enumerate(body):
+        if form.is_skipped_line(line):
+            continue
+        cells = form.split(line)
+        if len(cells) != form.width:
+            return f"line {form.begin + at + 1} has {len(cells)} columns, not {form.width}"
+        for column in form.used:
+            cell = cells[column]
+            try:
+                float(form.plain_number(cell))
+            except ValueError:
+                name = form.columns[column] if form.columns else ""
+                what = f"{cell[:40]!a}, not a number" if cell else "nothing"
+                where = f"in column {column + 1}" + (f" '{name[:40]}'" if name else "")
+                axis = name.casefold() == "y" and "z" in map(str.casefold, form.columns)
+                hint = ": number the classes from 0" if cell and is_label(name) and not axis else ""
+                return f"line {form.begin + at + 1} holds {what}, {where}{hint}"
+    return ""
+
+
+def _drop_index_column(table: Table) -> Table:
+    """Remove the column with pandas' row numbers."""
+    first = table.columns[0].casefold() if table.columns else "-"
+    if first not in ("", "unnamed: 0", "index") or table.values.shape[1] < 2:
+        return table
+    numbers = table.values[:, 0]
+    # The rows may have been shuffled, filtered or joined. A column 'index' may also be a feature.
+    repeats = first == "index" and len(np.unique(numbers)) < len(numbers)
+    if repeats or (numbers != np.floor(numbers)).any():
+        return table
+    remark = "the first column is a row index and was ignored"
+    remarks = (*table.remarks, remark)
+    names, values, places = table.columns[1:], table.values[:, 1:], table.places[1:]
+    return replace(table, columns=names, values=values, remarks=remarks, places=places)
+
+
+def _sort_numbered_columns(table: Table) -> Table:
+    """Sort columns with numbered names (p0, p1, …) by their numbers."""
+    data = [i for i, name in enumerate(table.columns) if not is_label(name)]
+    parts = [re.fullmatch(r"(.*?)([0-9]{1,9})", table.columns[i]) for i in data]
+    if len(data) < 2 or len({part and part[1] for part in parts}) != 1 or None in parts:
+        return table
+    numbers = [int(part[2]) for part in parts if part]
+    first = min(numbers)
+    if sorted(numbers) != list(range(first, first + len(numbers))) or numbers == sorted(numbers):
+        return table
+    order = [column for _, column in sorted(zip(numbers, data, strict=True))]
+    order += [i for i in range(len(table.columns)) if i not in data]
+    remark = "columns were sorted by the numbers in their names"
+    names = tuple(table.columns[i] for i in order)
+    remarks = (*table.remarks, remark)
+    values, places = table.values[:, order], tuple(table.places[i] for i in order)
+    return replace(table, columns=names, values=values, remarks=remarks, places=places)

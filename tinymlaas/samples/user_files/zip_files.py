@@ -1,0 +1,88 @@
+"""Opens users' ZIP files within limits, checking what their directory declares.
+
+Python's zipfile reads them (PKWARE APPNOTE 6.3.9). Some are unpacked to a folder, so links, and
+paths that lead out of the archive, are always refused.
+"""
+
+from __future__ import annotations
+
+import io
+import re
+import stat
+import zipfile
+from collections import Counter
+from dataclasses import dataclass
+
+from tinymlaas.samples.user_files.excerpts import ExcerptReader
+
+_DIRECTORY_ENTRY = b"PK\x01\x02"
+_ENCRYPTED = 1
+_METHODS = (zipfile.ZIP_STORED, zipfile.ZIP_DEFLATED)
+
+
+class BadZip(Exception):
+    """A user's ZIP file is damaged, unsafe or too large. The message says why."""
+
+
+@dataclass(frozen=True)
+class ZipLimits:
+    """At most `members` in an archive, `unpacked_bytes` declared for all together, and `ratio`
+    between a member's declared and packed size (deflate reaches 1032 for zeros).
+    """
+
+    members: int = 256
+    unpacked_bytes: int = 1 << 30
+    ratio: int = 1040
+
+
+def open_zip(data: bytes | ExcerptReader, limits: ZipLimits) -> zipfile.ZipFile:
+    """Return the archive in `data`.
+
+    A member may still turn out damaged when it is read, with any exception of zipfile or zlib. It
+    is never longer than declared.
+
+    Raises:
+        BadZip: it is no ZIP file, exceeds `limits`, or has a member that appears twice, is
+            encrypted, is neither stored nor deflated, is no plain file or folder, or has a path
+            that leads out.
+    """
+    # Checked first, since zipfile makes an object for each entry, and any file has room for
+    # millions.
+    if data.count(_DIRECTORY_ENTRY) > limits.members:
+        raise BadZip(f"it has more than {limits.members} members, the limit for a ZIP file")
+    try:
+        archive = zipfile.ZipFile(io.BytesIO(data) if isinstance(data, bytes) else data)
+    except Exception as error:  # a forged file can cause almost any exception
+        raise BadZip(str(error) or type(error).__name__) from None
+    members = archive.infolist()
+    for info in members:
+        if fault := _find_member_problem(info, limits):
+            raise BadZip(f"its member {printable(info.filename)} {fault}")
+    for name, count in Counter(info.filename for info in members).items():
+        if count > 1:
+            raise BadZip(f"it has member {printable(name)} twice")
+    if sum(info.file_size for info in members) > limits.unpacked_bytes:
+        raise BadZip(f"it unpacks to more than {limits.unpacked_bytes >> 20:,} MiB")
+    return archive
+
+
+def printable(name: str) -> str:
+    """Return the name of a ZIP member, shortened and escaped for a message."""
+    return ascii(name[:80])
+
+
+def _find_member_problem(info: zipfile.ZipInfo, limits: ZipLimits) -> str | None:
+    """Return what is wrong with a member by its directory entry, if anything."""
+    path = info.orig_filename
+    if path.startswith(("/", "\\")) or ".." in re.split(r"[/\\]", path):
+        return "has a path that leads out of the archive"
+    kind = stat.S_IFMT(info.external_attr >> 16)
+    if "\0" in path or kind not in (0, stat.S_IFREG, stat.S_IFDIR):
+        return "is not a regular file"
+    if info.flag_bits & _ENCRYPTED:
+        return "is encrypted"
+    if info.compress_type not in _METHODS:
+        return "uses an unsupported compression method"
+    if info.file_size > limits.ratio * max(info.compress_size, 1):
+        return f"declares {info.file_size} bytes in {info.compress_size}"
+    return None
