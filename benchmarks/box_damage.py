@@ -21,7 +21,7 @@ from tinymlaas.contract.evaluation import Criteria, Meaning
 from tinymlaas.evaluate.evaluation import evaluate
 from tinymlaas.evaluate.limits import check_default_limits, main_metrics
 from tinymlaas.evaluate.meanings import Context
-from tinymlaas.quantise.libraries import import_tensorflow
+from tinymlaas.frameworks.libraries import import_tensorflow
 from tinymlaas.samples.readers import encode_npz
 from tinymlaas.workers.build.quantised_model import Request, quantise
 

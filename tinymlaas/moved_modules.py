@@ -5,9 +5,18 @@ from __future__ import annotations
 # The modules that kept their names, by their former and their present package.
 _MOVED = {
     ("models", "samples"): "features user_files",
+    ("models", "frameworks"): (
+        "classical conversion keras_objects network_samples pytorch pytorch_calls "
+        "pytorch_comparison pytorch_files pytorch_names pytorch_state"
+    ),
+    ("quantise", "frameworks"): (
+        "fixed_inputs from_keras from_saved_model from_tensorflow keras_state libraries "
+        "tensorflow_converter warm"
+    ),
 }
 _PRESENT_NAMES = {
     "models.samples": "samples.readers",
+    "client.inputs.frameworks": "frameworks.dispatch",
 } | {
     f"{former}.{name}": f"{present}.{name}"
     for (former, present), names in _MOVED.items()

@@ -37,7 +37,7 @@ from tinymlaas.contract.patterns import BOARD
 from tinymlaas.contract.prepared import MAX_HEADINGS_BYTES, Prepared
 from tinymlaas.contract.race import Race
 from tinymlaas.contract.wire import format_error
-from tinymlaas.models.conversion import UserSamples
+from tinymlaas.frameworks.conversion import UserSamples
 from tinymlaas.samples.user_files.excerpts import UserFile
 from tinymlaas.system.inputs import read_input
 from tinymlaas.targets import catalog

@@ -19,7 +19,7 @@ from tinymlaas.quantise.source_model import is_keras
 
 WHO = "compress"
 _STAGE, _WARNING, _FORM = b"compress: ", b"early warning: ", b"best so far: "
-_TENSORFLOW = ("tinymlaas.quantise.warm",)
+_TENSORFLOW = ("tinymlaas.frameworks.warm",)
 
 
 def compress(

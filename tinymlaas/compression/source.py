@@ -16,6 +16,8 @@ from tinymlaas.contract.model import ModelFormat, ModelSummary
 from tinymlaas.contract.quantisation import Activations, FloatFormat
 from tinymlaas.contract.sensor import Sensor
 from tinymlaas.contract.tensors import DType, TensorSpec
+from tinymlaas.frameworks import libraries
+from tinymlaas.frameworks.from_tensorflow import ConvertedModel, convert_and_inspect
 from tinymlaas.graph import Graph, Operator, Tensor, dequantise, float_run, from_tflite, to_tflite
 from tinymlaas.graph.operators import ACTIVATION, FUSED, WEIGHTED
 from tinymlaas.models import class_names, user_names
@@ -26,9 +28,8 @@ from tinymlaas.models.quantising import to_real_values
 from tinymlaas.models.reference import OnnxReference, Reference, TfliteReference
 from tinymlaas.models.summary import InspectedModel, inspect
 from tinymlaas.models.tflite.signatures import read_signature_names
-from tinymlaas.quantise import deviation, libraries
+from tinymlaas.quantise import deviation
 from tinymlaas.quantise.from_onnx import OnnxModel
-from tinymlaas.quantise.from_tensorflow import ConvertedModel, convert_and_inspect
 from tinymlaas.quantise.from_tflite import TfliteModel
 from tinymlaas.quantise.integer_model import prepare_and_calibrate
 from tinymlaas.quantise.precheck import choose_signature, detect_format

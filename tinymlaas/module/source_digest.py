@@ -18,7 +18,7 @@ BUILDING = tuple(
     for name in (
         *("compiler", "contract", "models", "module", "sandbox", "toolchain", "verify"),
         *("system.tool_paths", "system.tools", "system.zig"),
-        *("samples", "workers.build", "workers.compilers"),
+        *("frameworks", "samples", "workers.build", "workers.compilers"),
         *("targets.core_record", "targets.cores", "targets.instructions", "targets.machines"),
         *("targets.counters", "targets.msp430_multiplier", "targets.xtensa"),
         *("targets.address_ranges", "targets.linker_map"),

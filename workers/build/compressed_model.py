@@ -17,8 +17,8 @@ from tinymlaas.contract.pool_messages import (
 )
 from tinymlaas.contract.progress import Silent
 from tinymlaas.contract.stream import StreamRequest
+from tinymlaas.frameworks import libraries
 from tinymlaas.models.state_pairs import may_declare_state
-from tinymlaas.quantise import libraries
 from tinymlaas.samples.user_files.excerpts import UserFile
 from tinymlaas.storage import keys
 from tinymlaas.storage.finished_work import read_finished, write_derived_record

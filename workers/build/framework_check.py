@@ -12,9 +12,9 @@ from tinymlaas.contract.base import Model
 from tinymlaas.contract.digest import digest_of
 from tinymlaas.contract.pool_messages import InspectTask, ModelFile
 from tinymlaas.contract.quantisation import FloatFormat
-from tinymlaas.models.conversion import UserSamples
-from tinymlaas.quantise import libraries
-from tinymlaas.quantise.from_tensorflow import compare_on_samples
+from tinymlaas.frameworks import libraries
+from tinymlaas.frameworks.conversion import UserSamples
+from tinymlaas.frameworks.from_tensorflow import compare_on_samples
 from tinymlaas.samples.user_files.excerpts import UserFile
 from tinymlaas.storage import keys
 from tinymlaas.storage.finished_work import read_finished, write_derived_record

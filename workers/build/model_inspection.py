@@ -15,6 +15,7 @@ from tinymlaas.contract.model import ModelSummary
 from tinymlaas.contract.progress import Progress
 from tinymlaas.contract.quantisation import FloatFormat
 from tinymlaas.contract.stream import StreamRequest
+from tinymlaas.frameworks import libraries
 from tinymlaas.models import class_names, state_pairs, user_names
 from tinymlaas.models.other_files import is_tensorflow_model
 from tinymlaas.models.static_shapes import Shapes
@@ -25,7 +26,6 @@ from tinymlaas.models.summary import (
     inspect,
 )
 from tinymlaas.models.tflite.schema import IDENTIFIER
-from tinymlaas.quantise import libraries
 from tinymlaas.sandbox.calls import JobOptions
 from tinymlaas.storage import keys
 from tinymlaas.storage.finished_work import read_finished
@@ -127,7 +127,7 @@ def inspect_as_stream(found: InspectedModel, asked: StreamRequest) -> InspectedM
 
 def preload_tensorflow() -> None:
     """List, as import statements, the modules to preload for sandbox jobs with TensorFlow."""
-    import tinymlaas.quantise.warm  # noqa: F401
+    import tinymlaas.frameworks.warm  # noqa: F401
 
 
 def _pick_reader(
@@ -140,7 +140,7 @@ def _pick_reader(
     """
     what = "inspecting the model"
     if is_tensorflow_model(data):
-        from tinymlaas.quantise.from_tensorflow import convert_and_inspect
+        from tinymlaas.frameworks.from_tensorflow import convert_and_inspect
 
         libraries.require_libraries(FloatFormat.KERAS)
         warm = module_names(preload_tensorflow)

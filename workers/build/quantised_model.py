@@ -35,15 +35,16 @@ from tinymlaas.evaluate.limits import (
     rules_out_damage,
 )
 from tinymlaas.evaluate.scales import warn_of_other_scale
+from tinymlaas.frameworks import libraries
+from tinymlaas.frameworks.from_tensorflow import ConvertedModel
 from tinymlaas.models.column_names import check_same_order
 from tinymlaas.models.state_pairs import may_declare_state
 from tinymlaas.models.summary import import_model_readers, summarise
 from tinymlaas.module.source_digest import service_sources_digest
-from tinymlaas.quantise import deviation, libraries, precheck
+from tinymlaas.quantise import deviation, precheck
 from tinymlaas.quantise.calibration import CalibrationSet, from_recording, load_calibration
 from tinymlaas.quantise.evaluator import Evaluator, damage_warnings, load_data
 from tinymlaas.quantise.from_onnx import OnnxModel
-from tinymlaas.quantise.from_tensorflow import ConvertedModel
 from tinymlaas.quantise.from_tflite import TfliteModel
 from tinymlaas.quantise.integer_model import (
     Samples,

@@ -14,8 +14,8 @@ import numpy as np
 from tests.unit.samples.readers.files import npz
 from tinymlaas.contract.errors import UnsupportedModel
 from tinymlaas.contract.quantisation import Activations
+from tinymlaas.frameworks import libraries
 from tinymlaas.models.tflite.model import read_tflite
-from tinymlaas.quantise import libraries
 from tinymlaas.workers.build.quantised_model import Request, quantise
 
 Cases = dict[str, tuple[Callable[..., Any], list[tuple[int, ...]]]]

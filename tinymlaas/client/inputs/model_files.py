@@ -9,13 +9,13 @@ from contextlib import ExitStack
 from dataclasses import dataclass
 from pathlib import Path
 
-from tinymlaas.client.inputs import frameworks
 from tinymlaas.client.inputs.saved_models import pack
 from tinymlaas.contract.digest import sha256
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.prepared import Prepared
+from tinymlaas.frameworks import dispatch as frameworks
+from tinymlaas.frameworks.conversion import Conversion, UserSamples
 from tinymlaas.models.c_arrays import extract_tflite
-from tinymlaas.models.conversion import Conversion, UserSamples
 from tinymlaas.models.onnx.external_data import ExternalRange, inline_external_data
 from tinymlaas.samples.user_files.excerpts import UserFile
 from tinymlaas.system.broken_imports import report_broken_imports
@@ -113,7 +113,7 @@ def _serialise(model: object, example: object, samples: _Samples) -> Conversion:
         return Conversion(bytes(serialise()))
     if converter := frameworks.find_object_converter(model):
         return converter.convert(model, example, samples())
-    from tinymlaas.models import pytorch
+    from tinymlaas.frameworks import pytorch
 
     if pytorch.is_state_dict(model):
         raise UsageError(

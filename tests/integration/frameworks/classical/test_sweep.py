@@ -20,7 +20,7 @@ for _name in ("skl2onnx", "xgboost", "lightgbm", "catboost", "pandas"):
     pytest.importorskip(_name, reason=f"{_name} (extra dev) is not installed")
 from threadpoolctl import threadpool_limits  # noqa: E402
 
-from tests.integration.models.classical.cases import draw_case  # noqa: E402
+from tests.integration.frameworks.classical.cases import draw_case  # noqa: E402
 
 
 def find_fault(number: int, folder: Path) -> str | None:

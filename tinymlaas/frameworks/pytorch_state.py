@@ -14,7 +14,7 @@ from typing import Any
 import numpy as np
 
 from tinymlaas.contract.errors import UnsupportedModel
-from tinymlaas.models.pytorch_calls import Arguments, list_tensors, replace_tensors
+from tinymlaas.frameworks.pytorch_calls import Arguments, list_tensors, replace_tensors
 from tinymlaas.models.state_pairs import STARTED
 
 _CONTAINERS = (list, dict, deque, np.ndarray)

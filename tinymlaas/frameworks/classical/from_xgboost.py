@@ -8,7 +8,13 @@ from typing import Any
 
 import numpy as np
 
-from tinymlaas.models.classical.tree_model import Leaf, Link, Split, TreeModel, numeric_categories
+from tinymlaas.frameworks.classical.tree_model import (
+    Leaf,
+    Link,
+    Split,
+    TreeModel,
+    numeric_categories,
+)
 
 _LINKS = {
     **dict.fromkeys(("reg:logistic", "binary:logistic"), Link.SIGMOID),

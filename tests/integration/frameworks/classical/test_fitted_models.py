@@ -20,9 +20,9 @@ from tinymlaas.compiler.switches import parse
 from tinymlaas.contract.errors import InvalidModel, UnsupportedModel, UsageError
 from tinymlaas.contract.options import Options
 from tinymlaas.contract.tensors import DType, TensorSpec
-from tinymlaas.models.classical.files import convert_file
-from tinymlaas.models.classical.sklearn_export import import_skl2onnx
-from tinymlaas.models.conversion import NO_SAMPLES
+from tinymlaas.frameworks.classical.files import convert_file
+from tinymlaas.frameworks.classical.sklearn_export import import_skl2onnx
+from tinymlaas.frameworks.conversion import NO_SAMPLES
 from tinymlaas.models.export_mark import read_check
 from tinymlaas.models.reference import OnnxReference
 from tinymlaas.models.summary import inspect

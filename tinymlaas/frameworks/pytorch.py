@@ -19,20 +19,21 @@ from typing import Any
 import numpy as np
 
 from tinymlaas.contract.errors import InvalidModel, UnsupportedModel, UsageError
-from tinymlaas.models import pytorch_names, pytorch_state, user_names
-from tinymlaas.models.arrays import Array
-from tinymlaas.models.conversion import NO_SAMPLES, Conversion, UserSamples
-from tinymlaas.models.export_mark import add_mark
-from tinymlaas.models.library_output import first_line
-from tinymlaas.models.pytorch_calls import (
+from tinymlaas.frameworks import pytorch_names, pytorch_state
+from tinymlaas.frameworks.conversion import NO_SAMPLES, Conversion, UserSamples
+from tinymlaas.frameworks.pytorch_calls import (
     Arguments,
     call_module,
     clone_tensors,
     list_tensors,
     vary_example,
 )
-from tinymlaas.models.pytorch_comparison import compare_with_pytorch
-from tinymlaas.models.pytorch_state import preserve_state
+from tinymlaas.frameworks.pytorch_comparison import compare_with_pytorch
+from tinymlaas.frameworks.pytorch_state import preserve_state
+from tinymlaas.models import user_names
+from tinymlaas.models.arrays import Array
+from tinymlaas.models.export_mark import add_mark
+from tinymlaas.models.library_output import first_line
 from tinymlaas.models.state_pairs import declare_state
 from tinymlaas.system import extras
 

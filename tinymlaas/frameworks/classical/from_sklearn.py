@@ -12,7 +12,13 @@ from typing import Any
 import numpy as np
 
 from tinymlaas.contract.errors import UnsupportedModel
-from tinymlaas.models.classical.tree_model import Leaf, Link, Split, TreeModel, numeric_categories
+from tinymlaas.frameworks.classical.tree_model import (
+    Leaf,
+    Link,
+    Split,
+    TreeModel,
+    numeric_categories,
+)
 
 _KINDS = ("DecisionTree", "ExtraTree", "RandomForest", "ExtraTrees", "HistGradientBoosting")
 TREE_CLASSES = tuple(kind + task for kind in _KINDS for task in ("Classifier", "Regressor"))

@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-from tinymlaas.models.conversion import Conversion, UserSamples
+from tinymlaas.frameworks.conversion import Conversion, UserSamples
 
 
 def convert_exported_program(data: bytes, name: str, samples: UserSamples) -> Conversion:
     """Convert a file that `torch.export.save` wrote; see `pytorch.convert_file_to_onnx`."""
-    from tinymlaas.models import pytorch
+    from tinymlaas.frameworks import pytorch
 
     return pytorch.convert_file_to_onnx(data, name, samples)

@@ -16,19 +16,19 @@ import numpy as np
 from tinymlaas.contract.codes import Code
 from tinymlaas.contract.errors import InvalidModel, UnsupportedModel
 from tinymlaas.contract.tensors import DType, TensorSpec
+from tinymlaas.frameworks import libraries
+from tinymlaas.frameworks.fixed_inputs import check_input_names, input_spec
+from tinymlaas.frameworks.keras_objects import EXPORT_ADVICE
+from tinymlaas.frameworks.keras_state import RecurrentState
+from tinymlaas.frameworks.network_samples import ROUNDING_TOLERANCES, Calls
+from tinymlaas.frameworks.tensorflow_converter import convert
 from tinymlaas.models.arrays import Array
-from tinymlaas.models.keras_objects import EXPORT_ADVICE
 from tinymlaas.models.library_output import first_line
 from tinymlaas.models.model_limits import DEFAULT_LIMITS
-from tinymlaas.models.network_samples import ROUNDING_TOLERANCES, Calls
 from tinymlaas.models.state_pairs import declare_state
 from tinymlaas.models.static_shapes import Shapes, match_shapes
 from tinymlaas.models.user_names import pair_names
-from tinymlaas.quantise import libraries
-from tinymlaas.quantise.fixed_inputs import check_input_names, input_spec
-from tinymlaas.quantise.keras_state import RecurrentState
 from tinymlaas.quantise.source_model import HDF5_MAGIC, NEAR, ModelInterface
-from tinymlaas.quantise.tensorflow_converter import convert
 from tinymlaas.samples.user_files.zip_files import ZipLimits, open_zip
 
 _MEMBERS = {"metadata.json", "config.json", "model.weights.h5"}

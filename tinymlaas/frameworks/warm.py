@@ -2,7 +2,7 @@
 
 import importlib.util
 
-from tinymlaas.quantise.libraries import import_tensorflow
+from tinymlaas.frameworks.libraries import import_tensorflow
 
 if importlib.util.find_spec("tensorflow") is not None:
     import_tensorflow()

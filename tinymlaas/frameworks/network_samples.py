@@ -10,8 +10,8 @@ import numpy as np
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.sensor import Sensor
 from tinymlaas.contract.tensors import TensorSpec
+from tinymlaas.frameworks.conversion import UserSamples
 from tinymlaas.models.arrays import Array
-from tinymlaas.models.conversion import UserSamples
 from tinymlaas.samples.readers import ModelTensors, load
 from tinymlaas.samples.user_files.excerpts import Excerpt, ExcerptReader
 

@@ -8,7 +8,7 @@ from typing import Any
 import numpy as np
 
 from tinymlaas.contract.errors import UnsupportedModel
-from tinymlaas.models.classical.tree_model import (
+from tinymlaas.frameworks.classical.tree_model import (
     LARGEST,
     Leaf,
     Link,

@@ -10,11 +10,12 @@ from collections.abc import Callable
 from dataclasses import dataclass
 
 from tinymlaas.contract.errors import UsageError
-from tinymlaas.models import classical_libraries, keras_objects
-from tinymlaas.models.classical import files
-from tinymlaas.models.conversion import Conversion, UserSamples
+from tinymlaas.frameworks import keras_objects
+from tinymlaas.frameworks.classical import files
+from tinymlaas.frameworks.conversion import Conversion, UserSamples
+from tinymlaas.frameworks.pytorch_files import convert_exported_program
+from tinymlaas.models import classical_libraries
 from tinymlaas.models.other_files import is_exported_program
-from tinymlaas.models.pytorch_files import convert_exported_program
 from tinymlaas.system.host import is_linux
 
 
@@ -78,19 +79,19 @@ def _convert_keras_model(model: object, example: object, samples: UserSamples) -
 
 
 def _is_torch_model(model: object) -> bool:
-    from tinymlaas.models import pytorch
+    from tinymlaas.frameworks import pytorch
 
     return pytorch.is_model(model)
 
 
 def _convert_torch_model(model: object, example: object, samples: UserSamples) -> Conversion:
-    from tinymlaas.models import pytorch
+    from tinymlaas.frameworks import pytorch
 
     return pytorch.convert_to_onnx(model, example, samples)
 
 
 def _require_torch(data: bytes) -> None:
-    from tinymlaas.models import pytorch
+    from tinymlaas.frameworks import pytorch
 
     pytorch.require_libraries()
 
@@ -98,7 +99,7 @@ def _require_torch(data: bytes) -> None:
 def _convert_classical_model(model: object, example: object, samples: UserSamples) -> Conversion:
     if example is not None:
         raise UsageError("example is only for a neural network: give samples as data")
-    from tinymlaas.models.classical.convert import convert_model
+    from tinymlaas.frameworks.classical.convert import convert_model
 
     return convert_model(model, samples)
 

@@ -10,9 +10,9 @@ from typing import Any
 import numpy as np
 
 from tinymlaas.contract.errors import UnsupportedModel
-from tinymlaas.models.classical import tree_estimators
-from tinymlaas.models.classical.sklearn_converters import use_own_converters
-from tinymlaas.models.classical.tree_model import OPSETS, numeric_categories
+from tinymlaas.frameworks.classical import tree_estimators
+from tinymlaas.frameworks.classical.sklearn_converters import use_own_converters
+from tinymlaas.frameworks.classical.tree_model import OPSETS, numeric_categories
 from tinymlaas.models.classical_libraries import is_model, require_libraries
 from tinymlaas.models.onnx.tree_doubles import round_doubles
 

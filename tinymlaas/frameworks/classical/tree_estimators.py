@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from typing import Any
 
-from tinymlaas.models.classical import from_catboost, from_lightgbm, from_sklearn, from_xgboost
-from tinymlaas.models.classical.tree_model import Link, TreeModel, add_classes
+from tinymlaas.frameworks.classical import from_catboost, from_lightgbm, from_sklearn, from_xgboost
+from tinymlaas.frameworks.classical.tree_model import Link, TreeModel, add_classes
 from tinymlaas.models.classical_libraries import (
     CATBOOST,
     LIGHTGBM,

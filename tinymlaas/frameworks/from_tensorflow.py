@@ -15,26 +15,26 @@ from tinymlaas.contract.digest import sha256
 from tinymlaas.contract.errors import UnsupportedModel, UsageError
 from tinymlaas.contract.heads import find_head
 from tinymlaas.contract.tensors import DType, TensorSpec
-from tinymlaas.graph import Graph, from_tflite
-from tinymlaas.graph.dequantise import to_float
-from tinymlaas.graph.expand_recurrent import fused_lstm_to_loop
-from tinymlaas.models.arrays import Array
-from tinymlaas.models.conversion import UserSamples
-from tinymlaas.models.export_mark import add_mark, find_mark
-from tinymlaas.models.network_samples import (
+from tinymlaas.frameworks.conversion import UserSamples
+from tinymlaas.frameworks.from_keras import KerasModel
+from tinymlaas.frameworks.from_saved_model import SavedModel, is_saved_model
+from tinymlaas.frameworks.network_samples import (
     STATEFUL_CALLS,
     Calls,
     drop_worst_calls,
     play_calls,
     read_user_samples,
 )
+from tinymlaas.graph import Graph, from_tflite
+from tinymlaas.graph.dequantise import to_float
+from tinymlaas.graph.expand_recurrent import fused_lstm_to_loop
+from tinymlaas.models.arrays import Array
+from tinymlaas.models.export_mark import add_mark, find_mark
 from tinymlaas.models.reference import TfliteReference
 from tinymlaas.models.state_pairs import find_declared_pairs
 from tinymlaas.models.static_shapes import Shapes
 from tinymlaas.models.summary import InspectedModel, inspect
 from tinymlaas.models.tflite.model import read_tflite
-from tinymlaas.quantise.from_keras import KerasModel
-from tinymlaas.quantise.from_saved_model import SavedModel, is_saved_model
 from tinymlaas.quantise.source_model import NEAR, ModelInterface, reject_different_outputs
 
 _CALLS = 8

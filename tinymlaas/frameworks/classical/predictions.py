@@ -9,8 +9,8 @@ from typing import Any
 
 import numpy as np
 
+from tinymlaas.frameworks.classical.tree_model import class_numbers
 from tinymlaas.models.arrays import Array
-from tinymlaas.models.classical.tree_model import class_numbers
 from tinymlaas.models.classical_libraries import LIGHTGBM, XGBOOST, library_of
 
 

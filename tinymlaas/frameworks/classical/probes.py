@@ -8,9 +8,9 @@ from typing import Any
 
 import numpy as np
 
+from tinymlaas.frameworks.classical import tree_estimators
+from tinymlaas.frameworks.classical.tree_model import TreeModel, round_down
 from tinymlaas.models.arrays import Array
-from tinymlaas.models.classical import tree_estimators
-from tinymlaas.models.classical.tree_model import TreeModel, round_down
 
 _ROWS = 128
 _LARGE = 30  # times the default spread

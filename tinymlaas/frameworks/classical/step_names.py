@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from typing import Any
 
-from tinymlaas.models.classical.sklearn_export import walk_estimators
+from tinymlaas.frameworks.classical.sklearn_export import walk_estimators
 
 # What skl2onnx 1.20 calls the result of a transformer and of a ColumnTransformer, after our prefix.
 _TRANSFORMED, _JOINED = r"sklearn_variable\d*", r"sklearn_transformed_column\d*"

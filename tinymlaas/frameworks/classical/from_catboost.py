@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import Any
 
 from tinymlaas.contract.errors import UnsupportedModel
-from tinymlaas.models.classical.tree_model import Leaf, Link, Split, TreeModel
+from tinymlaas.frameworks.classical.tree_model import Leaf, Link, Split, TreeModel
 
 
 def read_trees(model: Any) -> TreeModel:

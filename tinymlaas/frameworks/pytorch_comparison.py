@@ -9,10 +9,8 @@ import numpy as np
 
 from tinymlaas.contract.errors import TinymlaasError, UnsupportedModel
 from tinymlaas.contract.tensors import TensorSpec
-from tinymlaas.models.arrays import Array
-from tinymlaas.models.conversion import UserSamples
-from tinymlaas.models.library_output import first_line
-from tinymlaas.models.network_samples import (
+from tinymlaas.frameworks.conversion import UserSamples
+from tinymlaas.frameworks.network_samples import (
     ROUNDING_TOLERANCES,
     STATEFUL_CALLS,
     Calls,
@@ -20,17 +18,19 @@ from tinymlaas.models.network_samples import (
     play_calls,
     read_user_samples,
 )
-from tinymlaas.models.numerics import compare
-from tinymlaas.models.onnx.float_types import convert_to_float32, convert_weights_to_float32
-from tinymlaas.models.onnx.graph import parse_onnx, runtime_inputs
-from tinymlaas.models.pytorch_calls import (
+from tinymlaas.frameworks.pytorch_calls import (
     Arguments,
     call_module,
     list_tensors,
     replace_tensors,
     vary_example,
 )
-from tinymlaas.models.pytorch_state import preserve_state
+from tinymlaas.frameworks.pytorch_state import preserve_state
+from tinymlaas.models.arrays import Array
+from tinymlaas.models.library_output import first_line
+from tinymlaas.models.numerics import compare
+from tinymlaas.models.onnx.float_types import convert_to_float32, convert_weights_to_float32
+from tinymlaas.models.onnx.graph import parse_onnx, runtime_inputs
 from tinymlaas.models.reference import OnnxReference
 from tinymlaas.models.summary_fields import module_dtype
 

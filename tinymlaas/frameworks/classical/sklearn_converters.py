@@ -10,8 +10,8 @@ from unittest.mock import patch
 
 import numpy as np
 
-from tinymlaas.models.classical import tree_estimators
-from tinymlaas.models.classical.tree_model import OPSETS, Link
+from tinymlaas.frameworks.classical import tree_estimators
+from tinymlaas.frameworks.classical.tree_model import OPSETS, Link
 from tinymlaas.models.onnx.nodes import Builder
 
 _ALIAS = "TinymlaasTrees"

@@ -17,19 +17,19 @@ from tinymlaas.contract.errors import Rejection, TinymlaasError, UnsupportedMode
 from tinymlaas.contract.evaluation import Meaning
 from tinymlaas.contract.sensor import Sensor
 from tinymlaas.contract.tensors import TensorSpec
-from tinymlaas.models import class_names, classical_libraries, column_names
-from tinymlaas.models.arrays import Array
-from tinymlaas.models.classical import probes, sklearn_export, step_names, tree_estimators
-from tinymlaas.models.classical.comparison import Comparison, Prediction
-from tinymlaas.models.classical.predictions import Predictor, find_columns
-from tinymlaas.models.classical.tree_model import (
+from tinymlaas.frameworks.classical import probes, sklearn_export, step_names, tree_estimators
+from tinymlaas.frameworks.classical.comparison import Comparison, Prediction
+from tinymlaas.frameworks.classical.predictions import Predictor, find_columns
+from tinymlaas.frameworks.classical.tree_model import (
     OPSETS,
     Link,
     TreeModel,
     add_classes,
     class_numbers,
 )
-from tinymlaas.models.conversion import Conversion, UserSamples
+from tinymlaas.frameworks.conversion import Conversion, UserSamples
+from tinymlaas.models import class_names, classical_libraries, column_names
+from tinymlaas.models.arrays import Array
 from tinymlaas.models.export_mark import add_mark
 from tinymlaas.models.library_output import first_line
 from tinymlaas.models.onnx.categories import allow_unknown_categories

@@ -11,14 +11,14 @@ from pathlib import Path
 from typing import Any
 
 from tinymlaas.contract.errors import InvalidModel, Rejection
+from tinymlaas.frameworks.conversion import Conversion, UserSamples
 from tinymlaas.models import classical_libraries
-from tinymlaas.models.conversion import Conversion, UserSamples
 from tinymlaas.models.library_output import first_line, suppress_output
 
 
 def convert_file(data: bytes, name: str, samples: UserSamples) -> Conversion:
     """Load a saved model, which may run code, and convert it; see `convert.convert_model`."""
-    from tinymlaas.models.classical.convert import convert_model  # it imports NumPy
+    from tinymlaas.frameworks.classical.convert import convert_model  # it imports NumPy
 
     try:
         with warnings.catch_warnings(action="ignore"), suppress_output():

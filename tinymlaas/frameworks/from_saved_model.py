@@ -11,14 +11,14 @@ import numpy as np
 
 from tinymlaas.contract.errors import InvalidModel, UnsupportedModel
 from tinymlaas.contract.tensors import DType, TensorSpec
+from tinymlaas.frameworks import libraries
+from tinymlaas.frameworks.fixed_inputs import check_input_names, input_spec
+from tinymlaas.frameworks.network_samples import Calls
+from tinymlaas.frameworks.tensorflow_converter import convert
 from tinymlaas.models.arrays import Array
 from tinymlaas.models.library_output import first_line
-from tinymlaas.models.network_samples import Calls
 from tinymlaas.models.static_shapes import Shapes, match_shapes
-from tinymlaas.quantise import libraries
-from tinymlaas.quantise.fixed_inputs import check_input_names, input_spec
 from tinymlaas.quantise.source_model import NEAR, ModelInterface
-from tinymlaas.quantise.tensorflow_converter import convert
 from tinymlaas.samples.user_files.zip_files import BadZip, ZipLimits, open_zip
 
 GRAPH = "saved_model.pb"
