@@ -14,7 +14,7 @@ from pathlib import Path
 from tinymlaas.client.compilation import compile_here
 from tinymlaas.client.running.profiles import profile_of
 from tinymlaas.contract.errors import TinymlaasError
-from tinymlaas.contract.options import Options
+from tinymlaas.contract.requests.options import Options
 from tinymlaas.module.archive import read_archive
 from tinymlaas.targets import catalog
 

@@ -17,7 +17,7 @@ from sklearn.datasets import load_digits
 
 from tests.integration.accuracy.test_task_kinds import run_quantised
 from tests.support.outside_metrics import coco_map
-from tinymlaas.contract.evaluation import Criteria, Meaning
+from tinymlaas.contract.models.evaluation import Criteria, Meaning
 from tinymlaas.evaluate.evaluation import evaluate
 from tinymlaas.evaluate.limits import check_default_limits, main_metrics
 from tinymlaas.evaluate.meanings import Context

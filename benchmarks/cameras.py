@@ -17,7 +17,7 @@ from typing import Any
 import mlperf
 
 import tinymlaas
-from tinymlaas.contract.report import CandidateReport
+from tinymlaas.contract.results.report import CandidateReport
 
 _FRAME = {"kind": "image", "width": 320, "height": 240, "deviation": 255}
 _ROWS = (

@@ -20,8 +20,8 @@ from compilers import best_of, racer
 
 from tinymlaas.client.compilation import compile_here
 from tinymlaas.contract.compiler_names import ALL
-from tinymlaas.contract.options import Options
-from tinymlaas.contract.report import CandidateStatus, Objective
+from tinymlaas.contract.requests.options import Options
+from tinymlaas.contract.results.report import CandidateStatus, Objective
 
 BOARD = "nucleo-l4r5zi"
 MODELS = {

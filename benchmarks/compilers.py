@@ -21,8 +21,8 @@ from tinymlaas.client.compilation import compile_here
 from tinymlaas.contract.codes import Code
 from tinymlaas.contract.compiler_names import ALL, NATIVE
 from tinymlaas.contract.errors import TinymlaasError
-from tinymlaas.contract.options import Options
-from tinymlaas.contract.report import (
+from tinymlaas.contract.requests.options import Options
+from tinymlaas.contract.results.report import (
     NEAR,
     CandidateReport,
     CandidateStatus,

@@ -28,10 +28,9 @@ import numpy as np
 sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
 
 from benchmarks.trained_world import BAD, DAY, GOOD, TASKS, World
-from tinymlaas.contract.device_report import decode_state
-from tinymlaas.contract.evaluation import Meaning
-from tinymlaas.contract.field import AnswerComparison, Counters
-from tinymlaas.contract.fleet import (
+from tinymlaas.contract.fleets.device_report import decode_state
+from tinymlaas.contract.fleets.field import AnswerComparison, Counters
+from tinymlaas.contract.fleets.fleet import (
     DeviceFacts,
     DeviceStatus,
     Fault,
@@ -40,6 +39,7 @@ from tinymlaas.contract.fleet import (
     RolloutStatus,
     Step,
 )
+from tinymlaas.contract.models.evaluation import Meaning
 from tinymlaas.devices import tally
 from tinymlaas.devices.rollout import Rollout
 from tinymlaas.devices.simulation import AGENT

@@ -19,8 +19,8 @@ import numpy as np
 from kernel_prices import trace_model
 from tflite_graph import RELU6, Graph, Tensor
 
-from tinymlaas.contract.stand_in import ESP_NN_MACRO
-from tinymlaas.contract.timing import Work
+from tinymlaas.contract.module.stand_in import ESP_NN_MACRO
+from tinymlaas.contract.module.timing import Work
 from tinymlaas.targets import catalog, speed
 
 _HEADERS = ("include/esp_nn_defs.h", "include/esp_nn_ansi_headers.h")

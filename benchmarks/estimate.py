@@ -20,10 +20,10 @@ from pathlib import Path
 import mlperf
 
 from tinymlaas.client.compilation import compile_here
-from tinymlaas.contract.compiler import ESTIMATE_ERROR
-from tinymlaas.contract.manifest import Level
-from tinymlaas.contract.options import Options
-from tinymlaas.contract.report import CandidateReport, name_of
+from tinymlaas.contract.module.compiler import ESTIMATE_ERROR
+from tinymlaas.contract.module.manifest import Level
+from tinymlaas.contract.requests.options import Options
+from tinymlaas.contract.results.report import CandidateReport, name_of
 
 NAMES = tuple(f"{name}_{kind}" for name in ("ad", "ic", "kws", "vww") for kind in ("int8", "fp32"))
 BOARDS = ("nucleo-l4r5zi", "rpi-pico", "mps3-an547", "esp32-c3-devkitm-1")

@@ -17,7 +17,7 @@ from math import prod
 
 import numpy as np
 
-from tinymlaas.contract.evaluation import Meaning
+from tinymlaas.contract.models.evaluation import Meaning
 from tinymlaas.evaluate.evaluation import evaluate
 from tinymlaas.evaluate.meanings import Array, Context
 

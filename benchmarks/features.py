@@ -23,8 +23,8 @@ from onnx import TensorProto, helper
 
 import tinymlaas
 from tinymlaas.compiler.kernels.common.code import Constant, define_c_array
-from tinymlaas.contract.compiler import ArenaPlan, ArenaTensor, Compiled, CompileTask
-from tinymlaas.contract.features import front_end
+from tinymlaas.contract.front_ends.features import front_end
+from tinymlaas.contract.module.compiler import ArenaPlan, ArenaTensor, Compiled, CompileTask
 from tinymlaas.contract.tensors import DType, TensorSpec
 from tinymlaas.models.arrays import Array
 from tinymlaas.models.summary import inspect

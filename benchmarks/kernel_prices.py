@@ -25,10 +25,10 @@ from tflite_graph import RELU, Graph, Tensor
 from tinymlaas.compiler import cycle_estimate
 from tinymlaas.compiler.build import BuiltModule
 from tinymlaas.compiler.switches import parse
-from tinymlaas.contract.compiler import CompileTask
 from tinymlaas.contract.device import CapabilityClass
-from tinymlaas.contract.model import ModelFormat
-from tinymlaas.contract.timing import CACHE_BYTES, LINE_BYTES, ModuleWork
+from tinymlaas.contract.models.model import ModelFormat
+from tinymlaas.contract.module.compiler import CompileTask
+from tinymlaas.contract.module.timing import CACHE_BYTES, LINE_BYTES, ModuleWork
 from tinymlaas.models.summary import summarise
 from tinymlaas.sandbox import job_files
 from tinymlaas.targets import catalog, speed

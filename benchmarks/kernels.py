@@ -49,8 +49,8 @@ from tinymlaas.client.model_tools import this_machine
 from tinymlaas.client.running.profiles import profile_of
 from tinymlaas.contract.compiler_names import choice_selecting_only
 from tinymlaas.contract.errors import TinymlaasError
-from tinymlaas.contract.options import Options
-from tinymlaas.contract.report import CandidateReport, CandidateStatus
+from tinymlaas.contract.requests.options import Options
+from tinymlaas.contract.results.report import CandidateReport, CandidateStatus
 from tinymlaas.module.archive import read_archive
 from tinymlaas.targets import catalog
 

@@ -39,7 +39,7 @@ from tinymlaas.compiler.pipeline import to_c, to_graph, to_program
 from tinymlaas.compiler.switches import Switches
 from tinymlaas.contract.device import CapabilityClass
 from tinymlaas.contract.errors import UnsupportedModel
-from tinymlaas.contract.model import ModelFormat
+from tinymlaas.contract.models.model import ModelFormat
 from tinymlaas.models.reference import TflmReference, open_reference
 from tinymlaas.targets import catalog
 from tinymlaas.workers.compilers.cmsis_nn import arm_kernels

@@ -15,8 +15,8 @@ from pathlib import Path
 import numpy as np
 
 from tinymlaas.compiler.build import BuiltModule
-from tinymlaas.contract.compiler import CompiledLayer
 from tinymlaas.contract.device import DeviceProfile, Mve
+from tinymlaas.contract.module.compiler import CompiledLayer
 from tinymlaas.targets import speed
 from tinymlaas.targets.cores import record_of
 from tinymlaas.toolchain import cflags

@@ -16,7 +16,7 @@ from typing import Any
 import mlperf
 
 from tinymlaas.client.compilation import compile_here
-from tinymlaas.contract.options import Options
+from tinymlaas.contract.requests.options import Options
 
 MIN_RAM_OPTIONS: dict[str, Any] = {"objective": "ram"}
 GENERIC = MIN_RAM_OPTIONS | {"options": "specialise=off"}

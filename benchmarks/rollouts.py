@@ -20,8 +20,8 @@ from pathlib import Path
 sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
 
 from benchmarks.field_world import BAD, DAY, GOOD, World
-from tinymlaas.contract.field import Counters
-from tinymlaas.contract.fleet import (
+from tinymlaas.contract.fleets.field import Counters
+from tinymlaas.contract.fleets.fleet import (
     DeviceFacts,
     DeviceStatus,
     Fault,

@@ -21,7 +21,7 @@ import numpy as np
 from tflite_graph import Graph
 
 import tinymlaas
-from tinymlaas.contract.report import CandidateReport
+from tinymlaas.contract.results.report import CandidateReport
 
 # As `get_lfbe_func` of mlcommons/tiny, benchmark/training/streaming_wakeword, defines them.
 SWW_FEATURES = {

@@ -16,7 +16,7 @@ from unittest import mock
 import numpy as np
 
 from benchmarks import mlperf
-from tinymlaas.contract.compiler import CompileTask
+from tinymlaas.contract.module.compiler import CompileTask
 from tinymlaas.models.summary import inspect
 from tinymlaas.sandbox import job_files
 from tinymlaas.settings import from_environment

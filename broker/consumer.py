@@ -13,7 +13,7 @@ from typing import Any
 from tinymlaas.broker.connection import DEATH_HEADER
 from tinymlaas.broker.link import Reconnector, SetupStep
 from tinymlaas.broker.lock import LockAttempt, LockQueues
-from tinymlaas.contract.delivery import AckToken, Delivery
+from tinymlaas.contract.job.delivery import AckToken, Delivery
 
 _BACKLOG_BYTES = 16 * 1024 * 1024
 _BACKLOG_SECONDS = 3.0  # shorter than a heartbeat

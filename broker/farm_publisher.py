@@ -10,7 +10,7 @@ from tinymlaas.broker.dramatiq_broker import task_message
 from tinymlaas.broker.errors import NotRouted, QueueRefused
 from tinymlaas.broker.publisher import Confirmed, Message, Publisher
 from tinymlaas.broker.topology import OUTCOME_KEY, SEEN_KEY, Names, sender_routing_key
-from tinymlaas.contract.delivery import DIRECT_REPLY_TO, Reply
+from tinymlaas.contract.job.delivery import DIRECT_REPLY_TO, Reply
 
 Observe = Callable[[str, str], None]  # the kind of a message, and the broker's answer
 _log = logging.getLogger(__name__)

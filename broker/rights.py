@@ -23,7 +23,7 @@ from tinymlaas.broker.topology import (
     STATUS_KEY,
     Names,
 )
-from tinymlaas.contract.delivery import TENANT_QUEUES, tenant_queue_prefix
+from tinymlaas.contract.job.delivery import TENANT_QUEUES, tenant_queue_prefix
 
 NOTHING = "^$"
 # Private only if they are declared exclusive, which permissions cannot demand.

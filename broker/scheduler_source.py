@@ -13,7 +13,7 @@ from tinymlaas.broker.farm_publisher import Observe, ignore_publish_outcome, obs
 from tinymlaas.broker.link import Reconnector
 from tinymlaas.broker.publisher import Message, Publisher
 from tinymlaas.broker.topology import COMPILE_KEY, Names
-from tinymlaas.contract.delivery import DIRECT_REPLY_TO, AckToken, Delivery
+from tinymlaas.contract.job.delivery import DIRECT_REPLY_TO, AckToken, Delivery
 from tinymlaas.contract.patterns import TENANT
 
 REQUESTS_AT_ONCE = 60_000  # unacknowledged at a time; further ones wait in the queue

@@ -21,7 +21,7 @@ import yaml
 from deploy import rabbitmq
 from deploy.secrets import OPERATOR, POOLS, SCALER, keys_made
 from tinymlaas.broker.topology import Names
-from tinymlaas.contract.pool_messages import PREPARE_POOL
+from tinymlaas.contract.job.pool_messages import PREPARE_POOL
 from tinymlaas.farm.roles import tenant_role, worker_role
 from tinymlaas.sandbox.namespace_rights import CONTAINER_PROFILE
 

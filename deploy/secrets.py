@@ -27,7 +27,7 @@ from tinymlaas import settings
 from tinymlaas.broker import rights as on_broker
 from tinymlaas.broker.topology import Names
 from tinymlaas.contract.errors import TinymlaasError, UsageError
-from tinymlaas.contract.pool_messages import PREPARE_POOL
+from tinymlaas.contract.job.pool_messages import PREPARE_POOL
 from tinymlaas.farm.environment import parse_pools
 from tinymlaas.farm.private_tenants import unknown_tenant_warnings
 from tinymlaas.farm.roles import SCHEDULER, Role, build_roles, tenant_role

@@ -11,7 +11,7 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
-from tinymlaas.contract.delivery import TENANT_QUEUES, tenant_queue_prefix
+from tinymlaas.contract.job.delivery import TENANT_QUEUES, tenant_queue_prefix
 from tinymlaas.farm.roles import tenant_role
 
 

@@ -10,8 +10,8 @@ from collections import Counter, OrderedDict
 from collections.abc import Callable, Iterable
 
 from tinymlaas.contract.digest import sha256
-from tinymlaas.contract.load import PoolLoad
-from tinymlaas.contract.pool_messages import (
+from tinymlaas.contract.job.load import PoolLoad
+from tinymlaas.contract.job.pool_messages import (
     PoolTask,
     RollCall,
     RollCalled,

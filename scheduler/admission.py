@@ -9,9 +9,9 @@ from dataclasses import dataclass, field
 from datetime import datetime
 from math import ceil
 
-from tinymlaas.contract.classes import names_json_bytes
 from tinymlaas.contract.errors import FarmBusy, Rejection
-from tinymlaas.contract.usage import Amounts, MonthlyLimits, month_of, next_month
+from tinymlaas.contract.job.usage import Amounts, MonthlyLimits, month_of, next_month
+from tinymlaas.contract.models.classes import names_json_bytes
 
 
 class NotAdmitted(Rejection):

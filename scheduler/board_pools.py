@@ -5,8 +5,8 @@ from __future__ import annotations
 import math
 from collections.abc import Callable, Mapping
 
-from tinymlaas.contract.board_times import BoardOffer
-from tinymlaas.contract.pool_messages import PoolDescription, WorkerStanding
+from tinymlaas.contract.job.pool_messages import PoolDescription, WorkerStanding
+from tinymlaas.contract.module.board_times import BoardOffer
 
 _RECALLED = ""  # in place of a worker's name, for an offer from the store
 

@@ -8,7 +8,11 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
 
-from tinymlaas.contract.board_times import (
+from tinymlaas.contract.codes import Code
+from tinymlaas.contract.device import DeviceProfile
+from tinymlaas.contract.digest import digest_of
+from tinymlaas.contract.job.pool_messages import TaskEnd
+from tinymlaas.contract.module.board_times import (
     MAX_REASON_CHARS,
     MAX_TIMED_MODULES,
     PROTOCOL,
@@ -17,12 +21,8 @@ from tinymlaas.contract.board_times import (
     MeasureTask,
     TimingOutcome,
 )
-from tinymlaas.contract.codes import Code
-from tinymlaas.contract.device import DeviceProfile
-from tinymlaas.contract.digest import digest_of
-from tinymlaas.contract.pool_messages import TaskEnd
-from tinymlaas.contract.race import Race
-from tinymlaas.contract.report import CandidateStatus, Objective, name_of
+from tinymlaas.contract.requests.race import Race
+from tinymlaas.contract.results.report import CandidateStatus, Objective, name_of
 from tinymlaas.scheduler.board_pools import BoardPools
 from tinymlaas.scheduler.effects import JobKey, ReadBoardTimes
 from tinymlaas.scheduler.jobs import BoardTimingProgress, FarmJob, Phase, Plan, plan_of

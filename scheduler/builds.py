@@ -10,13 +10,13 @@ from __future__ import annotations
 import sys
 from collections.abc import Mapping, Sequence
 
-from tinymlaas.contract.board_times import MeasureTask
 from tinymlaas.contract.compiler_names import RACES
-from tinymlaas.contract.history import RaceRecord
-from tinymlaas.contract.jobs import Outcome
-from tinymlaas.contract.messages import JobState
-from tinymlaas.contract.pool_messages import JudgeTask, TaskEnd, TaskStatus, TimeTask
-from tinymlaas.contract.report import CandidateReport, CandidateStatus
+from tinymlaas.contract.job.jobs import Outcome
+from tinymlaas.contract.job.messages import JobState
+from tinymlaas.contract.job.pool_messages import JudgeTask, TaskEnd, TaskStatus, TimeTask
+from tinymlaas.contract.module.board_times import MeasureTask
+from tinymlaas.contract.results.history import RaceRecord
+from tinymlaas.contract.results.report import CandidateReport, CandidateStatus
 from tinymlaas.scheduler.board_pools import BoardPools
 from tinymlaas.scheduler.board_timing import BoardTiming
 from tinymlaas.scheduler.compression import CompressionSteps

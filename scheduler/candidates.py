@@ -11,24 +11,24 @@ from dataclasses import dataclass, field, replace
 from functools import lru_cache
 
 from tinymlaas.contract.accelerators import COMPILER_OF
-from tinymlaas.contract.anomaly import AnomalyScore, find_reconstruction_output
-from tinymlaas.contract.classes import check_classes
 from tinymlaas.contract.codes import Code, with_default_code
-from tinymlaas.contract.compiler import CompilerDescription, CompileTask, ConditionalVariant
 from tinymlaas.contract.compiler_names import INTERFACE_OPTIONS, MEMORIES, PACKED, RACES, RAM_LIMIT
 from tinymlaas.contract.device import CapabilityClass, Core, DeviceProfile, MemoryKind
 from tinymlaas.contract.digest import digest_of
 from tinymlaas.contract.errors import ReasonCode, Rejection, UsageError
-from tinymlaas.contract.heads import ends_in_one_logit
-from tinymlaas.contract.jobs import CandidateJob, Inspection, ModuleSettings
-from tinymlaas.contract.messages import CompileOrder
-from tinymlaas.contract.model import ModelFormat, ModelSummary
-from tinymlaas.contract.names import symbol_prefix
-from tinymlaas.contract.pool_messages import (
+from tinymlaas.contract.front_ends.stream import HeaderDetector, is_continuous, scores_index
+from tinymlaas.contract.job.jobs import CandidateJob, Inspection, ModuleSettings
+from tinymlaas.contract.job.messages import CompileOrder
+from tinymlaas.contract.job.pool_messages import (
     BuildTask,
 )
-from tinymlaas.contract.report import CandidateReport, CandidateStatus, Objective
-from tinymlaas.contract.stream import HeaderDetector, is_continuous, scores_index
+from tinymlaas.contract.models.classes import check_classes
+from tinymlaas.contract.models.heads import ends_in_one_logit
+from tinymlaas.contract.models.model import ModelFormat, ModelSummary
+from tinymlaas.contract.module.anomaly import AnomalyScore, find_reconstruction_output
+from tinymlaas.contract.module.compiler import CompilerDescription, CompileTask, ConditionalVariant
+from tinymlaas.contract.names import symbol_prefix
+from tinymlaas.contract.results.report import CandidateReport, CandidateStatus, Objective
 from tinymlaas.contract.tensors import DType
 from tinymlaas.scheduler.board_options import board_build_options, board_options, fast_ram_options
 from tinymlaas.scheduler.former_names import means_native, resolve_compiler_choices, without_slower

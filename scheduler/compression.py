@@ -13,16 +13,13 @@ from __future__ import annotations
 from dataclasses import replace
 
 from tinymlaas.contract.codes import Message
-from tinymlaas.contract.compiler import CompilerDescription
 from tinymlaas.contract.compiler_names import PACKED, RACES
-from tinymlaas.contract.compressed_modules import Compression, VariantFigures
-from tinymlaas.contract.compression import Form, Goal, Student
 from tinymlaas.contract.device import CapabilityClass, DeviceProfile, MemoryKind, Timing
 from tinymlaas.contract.digest import digest_of
 from tinymlaas.contract.errors import ReasonCode, Rejection
-from tinymlaas.contract.jobs import compressed_action_digest
-from tinymlaas.contract.messages import CompileOrder, JobState
-from tinymlaas.contract.pool_messages import (
+from tinymlaas.contract.job.jobs import compressed_action_digest
+from tinymlaas.contract.job.messages import CompileOrder, JobState
+from tinymlaas.contract.job.pool_messages import (
     PREPARE_POOL,
     CompressedForm,
     Compressing,
@@ -33,7 +30,10 @@ from tinymlaas.contract.pool_messages import (
     TaskEnd,
     TaskStatus,
 )
-from tinymlaas.contract.report import CandidateReport, CandidateStatus
+from tinymlaas.contract.module.compiler import CompilerDescription
+from tinymlaas.contract.module.compressed_modules import Compression, VariantFigures
+from tinymlaas.contract.module.compression import Form, Goal, Student
+from tinymlaas.contract.results.report import CandidateReport, CandidateStatus
 from tinymlaas.contract.tensors import DType
 from tinymlaas.scheduler.candidates import make_build_work_items
 from tinymlaas.scheduler.fallback_candidates import activate_fallbacks, hold_back_fallbacks

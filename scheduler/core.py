@@ -20,15 +20,13 @@ from collections import Counter, OrderedDict
 from collections.abc import Mapping, Sequence
 from datetime import datetime
 
-from tinymlaas.contract.board_times import BoardTime, MeasureTask
 from tinymlaas.contract.codes import Code
-from tinymlaas.contract.delivery import AckToken, Delivery, Reply
 from tinymlaas.contract.errors import FarmBusy
-from tinymlaas.contract.history import RaceRecord
-from tinymlaas.contract.jobs import Outcome
-from tinymlaas.contract.load import PoolLoad
-from tinymlaas.contract.messages import JobEnded, JobName, JobState
-from tinymlaas.contract.pool_messages import (
+from tinymlaas.contract.job.delivery import AckToken, Delivery, Reply
+from tinymlaas.contract.job.jobs import Outcome
+from tinymlaas.contract.job.load import PoolLoad
+from tinymlaas.contract.job.messages import JobEnded, JobName, JobState
+from tinymlaas.contract.job.pool_messages import (
     PREPARE_POOL,
     BuildTask,
     FinishTask,
@@ -40,6 +38,8 @@ from tinymlaas.contract.pool_messages import (
     TimeTask,
     WorkerStanding,
 )
+from tinymlaas.contract.module.board_times import BoardTime, MeasureTask
+from tinymlaas.contract.results.history import RaceRecord
 from tinymlaas.contract.wire import MalformedMessage
 from tinymlaas.scheduler.actions import Actions
 from tinymlaas.scheduler.admission import Admission, NotAdmitted, Policy, Quota

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 
 from tinymlaas.contract.compiler_names import PACKED, RACES
-from tinymlaas.contract.report import CandidateReport, Objective
+from tinymlaas.contract.results.report import CandidateReport, Objective
 from tinymlaas.scheduler.jobs import Plan
 from tinymlaas.scheduler.work_items import WorkItem, candidate_of
 

@@ -5,11 +5,11 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 
-from tinymlaas.contract.board_times import TimingConditions
-from tinymlaas.contract.delivery import AckToken, Reply
-from tinymlaas.contract.history import RaceRecord
-from tinymlaas.contract.messages import CompileOrder, JobChanged, JobEnded
-from tinymlaas.contract.pool_messages import PoolDescription
+from tinymlaas.contract.job.delivery import AckToken, Reply
+from tinymlaas.contract.job.messages import CompileOrder, JobChanged, JobEnded
+from tinymlaas.contract.job.pool_messages import PoolDescription
+from tinymlaas.contract.module.board_times import TimingConditions
+from tinymlaas.contract.results.history import RaceRecord
 
 JobKey = tuple[str, str]  # tenant and job id
 Outdated = Callable[[JobEnded], bool]

@@ -12,7 +12,7 @@ from __future__ import annotations
 
 from tinymlaas.contract.compiler_names import RAM_LIMIT
 from tinymlaas.contract.errors import ReasonCode
-from tinymlaas.contract.report import CandidateReport, CandidateStatus
+from tinymlaas.contract.results.report import CandidateReport, CandidateStatus
 from tinymlaas.scheduler.jobs import CandidateRow, Plan
 from tinymlaas.scheduler.work_items import candidate_of
 

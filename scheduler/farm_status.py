@@ -7,9 +7,9 @@ import json
 from collections.abc import Iterator
 from itertools import islice
 
-from tinymlaas.contract.job_filter import JobFilter
-from tinymlaas.contract.messages import JobState
-from tinymlaas.contract.queue_messages import (
+from tinymlaas.contract.job.job_filter import JobFilter
+from tinymlaas.contract.job.messages import JobState
+from tinymlaas.contract.job.queue_messages import (
     FarmView,
     JobLine,
     PoolQueue,

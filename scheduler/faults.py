@@ -11,8 +11,8 @@ from collections.abc import Container, Hashable
 from typing import Protocol
 
 from tinymlaas.contract.codes import Code
-from tinymlaas.contract.faults import Fault
-from tinymlaas.contract.pool_messages import TaskEnd, TaskStatus, WorkerStanding
+from tinymlaas.contract.job.faults import Fault
+from tinymlaas.contract.job.pool_messages import TaskEnd, TaskStatus, WorkerStanding
 
 # Kubernetes waits up to five minutes before it starts a failed container again.
 _START_SECONDS = 360.0

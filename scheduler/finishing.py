@@ -9,9 +9,10 @@ from __future__ import annotations
 from collections.abc import Mapping
 
 from tinymlaas.contract.digest import digest_of
-from tinymlaas.contract.jobs import Outcome
-from tinymlaas.contract.messages import JobState
-from tinymlaas.contract.module_record import (
+from tinymlaas.contract.job.jobs import Outcome
+from tinymlaas.contract.job.messages import JobState
+from tinymlaas.contract.job.pool_messages import FinishTask, TaskEnd, TaskStatus
+from tinymlaas.contract.module.module_record import (
     COMPRESSED,
     DISTILLED,
     QUANTISED,
@@ -19,9 +20,8 @@ from tinymlaas.contract.module_record import (
     Origin,
     OriginStep,
 )
-from tinymlaas.contract.pool_messages import FinishTask, TaskEnd, TaskStatus
 from tinymlaas.contract.prepared import Prepared
-from tinymlaas.contract.report import CandidateReport, CompileResult, find_task
+from tinymlaas.contract.results.report import CandidateReport, CompileResult, find_task
 from tinymlaas.scheduler.effects import ReadOutcomes
 from tinymlaas.scheduler.job_end import module_key
 from tinymlaas.scheduler.jobs import CandidateRow, FarmJob, Finishing, Phase, Plan, plan_of

@@ -5,17 +5,17 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 
-from tinymlaas.contract.compiler import ESTIMATE_ERROR, Estimate
 from tinymlaas.contract.device import DeviceProfile, MemoryKind
-from tinymlaas.contract.fit import BoardFit, Verdict
-from tinymlaas.contract.manifest import Level
-from tinymlaas.contract.report import (
+from tinymlaas.contract.module.compiler import ESTIMATE_ERROR, Estimate
+from tinymlaas.contract.module.manifest import Level
+from tinymlaas.contract.module.timing import ModuleProfile
+from tinymlaas.contract.results.fit import BoardFit, Verdict
+from tinymlaas.contract.results.report import (
     CandidateReport,
     CandidateStatus,
     CompileResult,
     ResultStatus,
 )
-from tinymlaas.contract.timing import ModuleProfile
 from tinymlaas.scheduler.candidates import Candidate
 
 _ABLE = (Verdict.FITS, Verdict.TIGHT)

@@ -8,7 +8,6 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from tinymlaas.contract.compiler import CompilerDescription
 from tinymlaas.contract.compiler_names import (
     FORMER_POOLS,
     NATIVE,
@@ -20,7 +19,8 @@ from tinymlaas.contract.compiler_names import (
     is_former_compiler_name,
     renamed_compiler_note,
 )
-from tinymlaas.contract.model import ModelSummary
+from tinymlaas.contract.models.model import ModelSummary
+from tinymlaas.contract.module.compiler import CompilerDescription
 
 _ARM = "cmsis-nn"
 

@@ -9,7 +9,7 @@ from collections import deque
 from collections.abc import Callable
 from datetime import UTC, datetime
 
-from tinymlaas.contract.delivery import AckToken, Delivery
+from tinymlaas.contract.job.delivery import AckToken, Delivery
 
 
 class SystemClock:

@@ -5,9 +5,9 @@ from __future__ import annotations
 import threading
 from typing import TypeVar
 
-from tinymlaas.contract.delivery import Delivery, Reply
-from tinymlaas.contract.messages import CancelRequested, StatusAsked
-from tinymlaas.contract.pool_messages import (
+from tinymlaas.contract.job.delivery import Delivery, Reply
+from tinymlaas.contract.job.messages import CancelRequested, StatusAsked
+from tinymlaas.contract.job.pool_messages import (
     TaskEnd,
     TaskEnded,
     TaskProgressed,
@@ -15,7 +15,7 @@ from tinymlaas.contract.pool_messages import (
     WorkerSeen,
     WorkerStanding,
 )
-from tinymlaas.contract.queue_messages import QueueAsked
+from tinymlaas.contract.job.queue_messages import QueueAsked
 from tinymlaas.contract.wire import MAX_BYTES, MAX_TRUSTED_BYTES, MalformedMessage, loads, parse
 from tinymlaas.scheduler.core import Core
 from tinymlaas.scheduler.farm_status import answer_query

@@ -6,9 +6,9 @@ from collections import Counter
 from collections.abc import Iterator, Mapping
 from typing import Any
 
-from tinymlaas.contract.delivery import Reply
-from tinymlaas.contract.load import TenantLoad
-from tinymlaas.contract.messages import (
+from tinymlaas.contract.job.delivery import Reply
+from tinymlaas.contract.job.load import TenantLoad
+from tinymlaas.contract.job.messages import (
     CandidateStanding,
     JobChanged,
     JobDetails,
@@ -16,8 +16,8 @@ from tinymlaas.contract.messages import (
     JobStanding,
     JobState,
 )
-from tinymlaas.contract.pool_messages import TaskStanding
-from tinymlaas.contract.report import CandidateStatus, candidate_name, name_of
+from tinymlaas.contract.job.pool_messages import TaskStanding
+from tinymlaas.contract.results.report import CandidateStatus, candidate_name, name_of
 from tinymlaas.scheduler.actions import SOURCE, Actions
 from tinymlaas.scheduler.effects import Effect, JobKey, PublishStatus
 from tinymlaas.scheduler.estimates import estimate_seconds

@@ -8,23 +8,23 @@ from contextlib import contextmanager
 from dataclasses import dataclass, field
 from enum import IntEnum
 
-from tinymlaas.contract.board_times import BoardTime, TimingOutcome
-from tinymlaas.contract.compressed_modules import Compression, VariantFigures
-from tinymlaas.contract.coverage import SampleCheck
-from tinymlaas.contract.delivery import AckToken, Reply
 from tinymlaas.contract.device import DeviceProfile
-from tinymlaas.contract.evaluation import Evaluation
-from tinymlaas.contract.jobs import Inspection, VariantEstimate
-from tinymlaas.contract.messages import CompileOrder, JobEnded, JobState
-from tinymlaas.contract.model import ModelSummary
-from tinymlaas.contract.pool_messages import (
+from tinymlaas.contract.job.delivery import AckToken, Reply
+from tinymlaas.contract.job.jobs import Inspection, VariantEstimate
+from tinymlaas.contract.job.messages import CompileOrder, JobEnded, JobState
+from tinymlaas.contract.job.pool_messages import (
     CompressedForm,
     CompressionOutcome,
     QuantiseTask,
     TaskStanding,
 )
-from tinymlaas.contract.quantisation import QuantisationReport
-from tinymlaas.contract.report import CandidateReport, CandidateStatus, CompileResult
+from tinymlaas.contract.models.evaluation import Evaluation
+from tinymlaas.contract.models.model import ModelSummary
+from tinymlaas.contract.module.board_times import BoardTime, TimingOutcome
+from tinymlaas.contract.module.compressed_modules import Compression, VariantFigures
+from tinymlaas.contract.module.coverage import SampleCheck
+from tinymlaas.contract.results.quantisation import QuantisationReport
+from tinymlaas.contract.results.report import CandidateReport, CandidateStatus, CompileResult
 from tinymlaas.scheduler.effects import JobKey
 from tinymlaas.scheduler.quality import QualityChecks
 from tinymlaas.scheduler.race_rules import EarlyEndRules, tag_quantised

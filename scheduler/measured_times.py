@@ -10,11 +10,11 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 
 from tinymlaas.contract.codes import Code
 from tinymlaas.contract.digest import digest_of
-from tinymlaas.contract.jobs import Outcome
-from tinymlaas.contract.manifest import Level
-from tinymlaas.contract.pool_messages import TaskEnd, TimeTask
-from tinymlaas.contract.report import CandidateReport, CandidateStatus
-from tinymlaas.contract.timing import NATIVE_MACHINES, Times
+from tinymlaas.contract.job.jobs import Outcome
+from tinymlaas.contract.job.pool_messages import TaskEnd, TimeTask
+from tinymlaas.contract.module.manifest import Level
+from tinymlaas.contract.module.timing import NATIVE_MACHINES, Times
+from tinymlaas.contract.results.report import CandidateReport, CandidateStatus
 from tinymlaas.scheduler.jobs import Plan
 from tinymlaas.scheduler.pools import KnownPools
 from tinymlaas.scheduler.work_items import WorkItem

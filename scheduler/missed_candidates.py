@@ -10,7 +10,12 @@ from collections.abc import Iterator
 
 from tinymlaas.contract.accelerators import COMPILER_OF
 from tinymlaas.contract.codes import Code
-from tinymlaas.contract.report import CandidateReport, CandidateStatus, CompileResult, name_of
+from tinymlaas.contract.results.report import (
+    CandidateReport,
+    CandidateStatus,
+    CompileResult,
+    name_of,
+)
 from tinymlaas.scheduler.jobs import Plan
 from tinymlaas.targets.unused_npus import find_unused_npu
 

@@ -6,10 +6,19 @@ from collections.abc import Iterator
 from math import ceil, inf
 
 from tinymlaas.contract.codes import Code, with_text
-from tinymlaas.contract.compressed_modules import describe_student, loss_text, suggest_compressing
 from tinymlaas.contract.errors import ReasonCode
-from tinymlaas.contract.race import Limits
-from tinymlaas.contract.report import CandidateReport, CandidateStatus, CompileResult, name_of
+from tinymlaas.contract.module.compressed_modules import (
+    describe_student,
+    loss_text,
+    suggest_compressing,
+)
+from tinymlaas.contract.requests.race import Limits
+from tinymlaas.contract.results.report import (
+    CandidateReport,
+    CandidateStatus,
+    CompileResult,
+    name_of,
+)
 from tinymlaas.scheduler.jobs import COMPRESS, CandidateRow, Plan
 from tinymlaas.scheduler.race_rules import broken_limits
 

@@ -10,21 +10,21 @@ from __future__ import annotations
 from collections.abc import Callable
 from functools import partial
 
-from tinymlaas.contract.compiler import CompilerDescription
 from tinymlaas.contract.compiler_names import RACES
 from tinymlaas.contract.device import DeviceProfile
 from tinymlaas.contract.errors import Rejection
-from tinymlaas.contract.jobs import Inspection
-from tinymlaas.contract.messages import CompileOrder, JobState
-from tinymlaas.contract.pool_messages import (
+from tinymlaas.contract.job.jobs import Inspection
+from tinymlaas.contract.job.messages import CompileOrder, JobState
+from tinymlaas.contract.job.pool_messages import (
     PREPARE_POOL,
     InspectTask,
     QuantiseTask,
     TaskEnd,
     TaskStatus,
 )
-from tinymlaas.contract.quantisation import FloatFormat
-from tinymlaas.contract.report import CandidateReport
+from tinymlaas.contract.module.compiler import CompilerDescription
+from tinymlaas.contract.results.quantisation import FloatFormat
+from tinymlaas.contract.results.report import CandidateReport
 from tinymlaas.scheduler.candidates import Boards, make_build_work_items, unknown_pool_report
 from tinymlaas.scheduler.compression import compression_work_item, failure_reasons, reject_oversized
 from tinymlaas.scheduler.effects import JobKey, ReadOrderFacts, ReadOutcomes

@@ -5,10 +5,8 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import dataclass, field
 
-from tinymlaas.contract.board_times import BoardOffer, MeasureTask
-from tinymlaas.contract.compiler import CompilerDescription
 from tinymlaas.contract.compiler_names import RACES
-from tinymlaas.contract.pool_messages import (
+from tinymlaas.contract.job.pool_messages import (
     PREPARE_POOL,
     BuildTask,
     PoolDescription,
@@ -16,6 +14,8 @@ from tinymlaas.contract.pool_messages import (
     WorkerStanding,
     missing_kernels,
 )
+from tinymlaas.contract.module.board_times import BoardOffer, MeasureTask
+from tinymlaas.contract.module.compiler import CompilerDescription
 from tinymlaas.scheduler.admission import Policy
 from tinymlaas.scheduler.effects import JobKey
 from tinymlaas.scheduler.former_names import required_pools, served_under_former_names

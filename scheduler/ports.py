@@ -7,12 +7,12 @@ from dataclasses import dataclass
 from datetime import datetime
 from typing import Protocol
 
-from tinymlaas.contract.board_times import BoardTime, TimingConditions
-from tinymlaas.contract.delivery import AckToken, Delivery, Reply
-from tinymlaas.contract.history import RaceRecord
-from tinymlaas.contract.jobs import Inspection, Outcome
-from tinymlaas.contract.messages import CompileOrder, JobEnded
-from tinymlaas.contract.pool_messages import PoolDescription
+from tinymlaas.contract.job.delivery import AckToken, Delivery, Reply
+from tinymlaas.contract.job.jobs import Inspection, Outcome
+from tinymlaas.contract.job.messages import CompileOrder, JobEnded
+from tinymlaas.contract.job.pool_messages import PoolDescription
+from tinymlaas.contract.module.board_times import BoardTime, TimingConditions
+from tinymlaas.contract.results.history import RaceRecord
 
 Confirmed = Callable[[Exception | None], None]
 

@@ -7,10 +7,10 @@ from __future__ import annotations
 
 from dataclasses import dataclass, replace
 
-from tinymlaas.contract.evaluation import Evaluation, Interval, Metric, MetricName
-from tinymlaas.contract.quantisation import QuantisationReport
-from tinymlaas.contract.race import Limits
-from tinymlaas.contract.report import CandidateReport
+from tinymlaas.contract.models.evaluation import Evaluation, Interval, Metric, MetricName
+from tinymlaas.contract.requests.race import Limits
+from tinymlaas.contract.results.quantisation import QuantisationReport
+from tinymlaas.contract.results.report import CandidateReport
 from tinymlaas.evaluate.limits import (
     Findings,
     check_by_default,

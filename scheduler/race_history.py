@@ -15,11 +15,11 @@ from pydantic import ValidationError
 from tinymlaas.contract.compiler_names import RAM_LIMIT
 from tinymlaas.contract.device import CapabilityClass
 from tinymlaas.contract.digest import digest_of
-from tinymlaas.contract.history import PastCandidateResult, PastVariantResults, RaceRecord
-from tinymlaas.contract.jobs import CandidateJob
-from tinymlaas.contract.model import ModelSummary
-from tinymlaas.contract.race import objective_value
-from tinymlaas.contract.report import CandidateReport, CandidateStatus, Objective
+from tinymlaas.contract.job.jobs import CandidateJob
+from tinymlaas.contract.models.model import ModelSummary
+from tinymlaas.contract.requests.race import objective_value
+from tinymlaas.contract.results.history import PastCandidateResult, PastVariantResults, RaceRecord
+from tinymlaas.contract.results.report import CandidateReport, CandidateStatus, Objective
 from tinymlaas.contract.wire import parse_stored
 from tinymlaas.storage import keys
 from tinymlaas.storage.port import ObjectDamaged, ObjectNotFound, ObjectStore

@@ -7,13 +7,13 @@ from dataclasses import dataclass, field
 from math import exp, inf, log
 
 from tinymlaas.contract.codes import Code, Message, fields_of, with_text
-from tinymlaas.contract.compressed_modules import percent
-from tinymlaas.contract.jobs import CandidateJob
-from tinymlaas.contract.manifest import Level
-from tinymlaas.contract.own_arithmetic import UNDECIDED
-from tinymlaas.contract.quantisation import QuantisationReport
-from tinymlaas.contract.race import NEAR, Limits, Race, objective_value
-from tinymlaas.contract.report import (
+from tinymlaas.contract.job.jobs import CandidateJob
+from tinymlaas.contract.module.compressed_modules import percent
+from tinymlaas.contract.module.manifest import Level
+from tinymlaas.contract.module.own_arithmetic import UNDECIDED
+from tinymlaas.contract.requests.race import NEAR, Limits, Race, objective_value
+from tinymlaas.contract.results.quantisation import QuantisationReport
+from tinymlaas.contract.results.report import (
     CandidateReport,
     CandidateStatus,
     CompileResult,
@@ -231,7 +231,8 @@ def rank(
       of the same form of the model that is only close. How much accuracy quantising has cost is not
       compared here: the limits are for that. The same holds for a chip's own arithmetic once its
       loss is measured; without samples, it loses to any other candidate that was run.
-    - Then the lowest cost wins (`contract.race.Race`). An unknown number counts as the worst.
+    - Then the lowest cost wins (`contract.requests.race.Race`). An unknown number counts as the
+      worst.
     - Of all candidates within 2% of the lowest cost, the one with the least flash and RAM together
       wins.
     """

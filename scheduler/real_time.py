@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from tinymlaas.contract.errors import UsageError
-from tinymlaas.contract.messages import CompileOrder
-from tinymlaas.contract.model import ModelSummary
-from tinymlaas.contract.report import CandidateReport
+from tinymlaas.contract.job.messages import CompileOrder
+from tinymlaas.contract.models.model import ModelSummary
+from tinymlaas.contract.results.report import CandidateReport
 
 
 def hops_per_second(order: CompileOrder, summary: ModelSummary) -> float | None:

@@ -10,16 +10,16 @@ from typing import Any
 from pydantic import TypeAdapter, ValidationError
 
 from tinymlaas.contract.codes import Code
-from tinymlaas.contract.delivery import (
+from tinymlaas.contract.digest import sha256
+from tinymlaas.contract.errors import InvalidBoard, UnknownBoard, UsageError
+from tinymlaas.contract.job.delivery import (
     DIRECT_REPLY_TO,
     TENANT_QUEUES,
     Delivery,
     Reply,
     tenant_queue_prefix,
 )
-from tinymlaas.contract.digest import sha256
-from tinymlaas.contract.errors import InvalidBoard, UnknownBoard, UsageError
-from tinymlaas.contract.messages import (
+from tinymlaas.contract.job.messages import (
     CompileOrder,
     CompileRequested,
     JobEnd,

@@ -24,12 +24,12 @@ from enum import Enum
 from functools import partial
 from typing import Any, TypeVar
 
-from tinymlaas.contract.board_times import BoardTime
-from tinymlaas.contract.delivery import AckToken, Delivery, Reply
 from tinymlaas.contract.digest import digest_of
 from tinymlaas.contract.errors import TinymlaasError
-from tinymlaas.contract.faults import Fault, find_causing_fault
-from tinymlaas.contract.messages import JobEnded, JobState, routing_key
+from tinymlaas.contract.job.delivery import AckToken, Delivery, Reply
+from tinymlaas.contract.job.faults import Fault, find_causing_fault
+from tinymlaas.contract.job.messages import JobEnded, JobState, routing_key
+from tinymlaas.contract.module.board_times import BoardTime
 from tinymlaas.observability.log_context import bind
 from tinymlaas.scheduler import effects as do
 from tinymlaas.scheduler.core import Core

@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 from tinymlaas.contract.codes import Code
-from tinymlaas.contract.compiler import CompilerDescription
 from tinymlaas.contract.compiler_names import ALL, AUTO, RACES
-from tinymlaas.contract.report import candidate_name
+from tinymlaas.contract.module.compiler import CompilerDescription
+from tinymlaas.contract.results.report import candidate_name
 from tinymlaas.scheduler.former_names import means_native
 from tinymlaas.scheduler.jobs import CandidateRow, Plan
 from tinymlaas.scheduler.pools import KnownPools

@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from tinymlaas.contract.codes import Code
-from tinymlaas.contract.race import Limits
-from tinymlaas.contract.report import CandidateReport, CompileResult, name_of
+from tinymlaas.contract.requests.race import Limits
+from tinymlaas.contract.results.report import CandidateReport, CompileResult, name_of
 from tinymlaas.scheduler.race_rules import broken_limits
 
 _MOST_OF_THE_BOARD = 0.5

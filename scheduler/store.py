@@ -14,15 +14,15 @@ from typing import Any
 
 from pydantic import ValidationError
 
-from tinymlaas.contract.board_times import BoardTime, TimingConditions
 from tinymlaas.contract.digest import sha256
 from tinymlaas.contract.errors import StoreError
-from tinymlaas.contract.history import RaceRecord
-from tinymlaas.contract.jobs import Inspection, Outcome
-from tinymlaas.contract.messages import MAX_FILE_BYTES, CompileOrder, JobEnded, Payload
-from tinymlaas.contract.pool_messages import PoolDescription
-from tinymlaas.contract.report import CompileResult
-from tinymlaas.contract.timing import Times
+from tinymlaas.contract.job.jobs import Inspection, Outcome
+from tinymlaas.contract.job.messages import MAX_FILE_BYTES, CompileOrder, JobEnded, Payload
+from tinymlaas.contract.job.pool_messages import PoolDescription
+from tinymlaas.contract.module.board_times import BoardTime, TimingConditions
+from tinymlaas.contract.module.timing import Times
+from tinymlaas.contract.results.history import RaceRecord
+from tinymlaas.contract.results.report import CompileResult
 from tinymlaas.contract.wire import MAX_TRUSTED_BYTES, is_damaged, parse_stored
 from tinymlaas.module.stored_zip import MAX_ARCHIVE_BYTES
 from tinymlaas.scheduler.measured_times import with_stored_times

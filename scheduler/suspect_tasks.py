@@ -8,7 +8,7 @@ from __future__ import annotations
 import math
 from collections.abc import Collection
 
-from tinymlaas.contract.pool_messages import TaskEnd, TaskStanding, TaskStatus
+from tinymlaas.contract.job.pool_messages import TaskEnd, TaskStanding, TaskStatus
 from tinymlaas.scheduler.pools import Action, Pool
 from tinymlaas.scheduler.worker_deaths import (
     Death,

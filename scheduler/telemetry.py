@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from typing import NamedTuple, Protocol
 
-from tinymlaas.contract.board_times import TimingOutcome
-from tinymlaas.contract.messages import JobEnded, JobState
-from tinymlaas.contract.pool_messages import PREPARE_POOL, TaskEnd
-from tinymlaas.contract.report import CandidateReport
+from tinymlaas.contract.job.messages import JobEnded, JobState
+from tinymlaas.contract.job.pool_messages import PREPARE_POOL, TaskEnd
+from tinymlaas.contract.module.board_times import TimingOutcome
+from tinymlaas.contract.results.report import CandidateReport
 from tinymlaas.scheduler.jobs import FarmJob
 from tinymlaas.scheduler.pools import Action
 from tinymlaas.scheduler.work_items import WorkItem

@@ -6,19 +6,19 @@ only latency counts and it certainly takes more cycles. So the winner is the sam
 built, which ``--compiler all`` does.
 
 Waiting costs time where workers are idle, so a variant waits only if it is likely to be needless;
-see `contract.variants`.
+see `contract.module.variants`.
 """
 
 from __future__ import annotations
 
 from collections.abc import Container, Mapping, Sequence
 
-from tinymlaas.contract.compiler import CompilerDescription
 from tinymlaas.contract.compiler_names import ALL
-from tinymlaas.contract.jobs import VariantEstimate
-from tinymlaas.contract.race import NEAR
-from tinymlaas.contract.report import CandidateReport, CandidateStatus, Objective, name_of
-from tinymlaas.contract.variants import variants_to_estimate
+from tinymlaas.contract.job.jobs import VariantEstimate
+from tinymlaas.contract.module.compiler import CompilerDescription
+from tinymlaas.contract.module.variants import variants_to_estimate
+from tinymlaas.contract.requests.race import NEAR
+from tinymlaas.contract.results.report import CandidateReport, CandidateStatus, Objective, name_of
 from tinymlaas.scheduler.early_choice import is_fallback
 from tinymlaas.scheduler.jobs import CandidateRow, Plan
 from tinymlaas.scheduler.race_rules import broken_limits

@@ -8,11 +8,10 @@ from __future__ import annotations
 
 from dataclasses import dataclass, field
 
-from tinymlaas.contract.abilities import NONE, Abilities
 from tinymlaas.contract.digest import digest_of
-from tinymlaas.contract.jobs import CandidateJob
-from tinymlaas.contract.messages import CompileOrder, Payload
-from tinymlaas.contract.pool_messages import (
+from tinymlaas.contract.job.jobs import CandidateJob
+from tinymlaas.contract.job.messages import CompileOrder, Payload
+from tinymlaas.contract.job.pool_messages import (
     PREPARE_POOL,
     BuildTask,
     Comparing,
@@ -22,7 +21,8 @@ from tinymlaas.contract.pool_messages import (
     QuantiseTask,
     Work,
 )
-from tinymlaas.contract.report import CandidateReport
+from tinymlaas.contract.module.abilities import NONE, Abilities
+from tinymlaas.contract.results.report import CandidateReport
 
 
 @dataclass(frozen=True, slots=True)

@@ -34,7 +34,7 @@ from __future__ import annotations
 from collections.abc import Collection, Sized
 from dataclasses import dataclass, replace
 
-from tinymlaas.contract.pool_messages import TaskStanding, WorkerStanding
+from tinymlaas.contract.job.pool_messages import TaskStanding, WorkerStanding
 
 DEATHS = 2
 _BEFORE_SECONDS = 300.0

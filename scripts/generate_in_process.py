@@ -10,7 +10,9 @@ from __future__ import annotations
 import sys
 from pathlib import Path
 
-from tinymlaas.contract.compiler import CompileTask
+# The former name, which earlier trees have too.
+from tinymlaas.contract.compiler import CompileTask  # type: ignore[import-not-found]
+
 from tinymlaas.contract.device import CapabilityClass, Core
 from tinymlaas.contract.errors import Rejection
 from tinymlaas.models.summary import inspect

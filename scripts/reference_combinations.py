@@ -11,12 +11,12 @@ from __future__ import annotations
 from dataclasses import dataclass
 
 from tinymlaas.contract.accelerators import GPU
-from tinymlaas.contract.compiler import CompilerDescription
 from tinymlaas.contract.compiler_names import TFLM_SOURCE
-from tinymlaas.contract.feature_keys import Features
-from tinymlaas.contract.features import front_end
-from tinymlaas.contract.model import ModelFormat, ModelSummary, OperatorUse
-from tinymlaas.contract.stream import Stream, StreamRequest, Window
+from tinymlaas.contract.front_ends.feature_keys import Features
+from tinymlaas.contract.front_ends.features import front_end
+from tinymlaas.contract.front_ends.stream import Stream, StreamRequest, Window
+from tinymlaas.contract.models.model import ModelFormat, ModelSummary, OperatorUse
+from tinymlaas.contract.module.compiler import CompilerDescription
 from tinymlaas.contract.tensors import DType, TensorSpec
 from tinymlaas.scheduler.candidates import Candidate, find_rejection
 from tinymlaas.targets import catalog

@@ -10,17 +10,12 @@ from tinymlaas.client.devices import fleet_devices
 from tinymlaas.client.features import extraction
 from tinymlaas.client.gate import config
 from tinymlaas.client.http import tokens
-from tinymlaas.contract import (
-    classes,
-    device_conditions,
-    fleet,
-    messages,
-    patterns,
-    pins,
-    stream,
-    wire,
-)
-from tinymlaas.contract.image_keys import MAX_FRAME_BYTES
+from tinymlaas.contract import patterns, wire
+from tinymlaas.contract.fleets import device_conditions, fleet
+from tinymlaas.contract.front_ends import stream
+from tinymlaas.contract.front_ends.image_keys import MAX_FRAME_BYTES
+from tinymlaas.contract.job import messages, pins
+from tinymlaas.contract.models import classes
 from tinymlaas.contract.toml_text import MAX_KEY_PARTS
 from tinymlaas.contract.webhooks import WebhookOrder
 from tinymlaas.devices import lwm2m

@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Sequence
 
-from tinymlaas.contract.compiler import CompilerDescription
 from tinymlaas.contract.compiler_names import NATIVE
-from tinymlaas.contract.model import ModelFormat
+from tinymlaas.contract.models.model import ModelFormat
+from tinymlaas.contract.module.compiler import CompilerDescription
 from tinymlaas.contract.tensors import DType
 from tinymlaas.workers.compilers.native.plugin import operators_without_tvm
 from tinymlaas.workers.compilers.registry import discover

@@ -12,7 +12,7 @@ from collections.abc import Iterator
 from typing import Any
 
 import tinymlaas
-from tinymlaas.contract.options import OPTIONS, Options, flag
+from tinymlaas.contract.requests.options import OPTIONS, Options, flag
 
 _API = """\
 # Python
@@ -64,10 +64,10 @@ from collections.abc import Mapping, Sequence
 from datetime import datetime, timedelta
 from typing import TypedDict
 
-from tinymlaas.contract.activations import Activations
-from tinymlaas.contract.options import ClassNames, FeatureKeys, ModelSource, Samples
-from tinymlaas.contract.race import Race
-from tinymlaas.contract.report import Objective
+from tinymlaas.contract.requests.activations import Activations
+from tinymlaas.contract.requests.options import ClassNames, FeatureKeys, ModelSource, Samples
+from tinymlaas.contract.requests.race import Race
+from tinymlaas.contract.results.report import Objective
 
 
 class Keywords(TypedDict, total=False):

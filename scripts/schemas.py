@@ -11,24 +11,9 @@ from tinymlaas.client.audit.evidence import Evidence
 from tinymlaas.client.gate.verdict import CheckReport
 from tinymlaas.client.outputs.exporting import Exports
 from tinymlaas.contract.base import Model
-from tinymlaas.contract.chips import Ran, RunTask
-from tinymlaas.contract.compiler import (
-    Compiled,
-    CompilerDescription,
-    CompileTask,
-    Estimate,
-    Support,
-    Unsupported,
-)
-from tinymlaas.contract.compiler_check import CompilerCheck
-from tinymlaas.contract.compression import CompressionReport
-from tinymlaas.contract.detection import DetectionReport
 from tinymlaas.contract.device import DeviceProfile
-from tinymlaas.contract.device_keys import FleetKeys
-from tinymlaas.contract.erasure_report import ErasureReport
-from tinymlaas.contract.feature_reports import FeatureCheck, WrittenFeatures
-from tinymlaas.contract.fit import FitReport
-from tinymlaas.contract.fleet import (
+from tinymlaas.contract.fleets.device_keys import FleetKeys
+from tinymlaas.contract.fleets.fleet import (
     DeviceList,
     Enrolment,
     ImportedKeys,
@@ -37,12 +22,10 @@ from tinymlaas.contract.fleet import (
     RolloutOrder,
     RolloutStatus,
 )
-from tinymlaas.contract.image_report import ImageReport
-from tinymlaas.contract.job_status import FetchedModule, JobStatus, Submitted
-from tinymlaas.contract.jobs import CandidateJob, Inspection, Outcome
-from tinymlaas.contract.key_report import KeysReport
-from tinymlaas.contract.manifest import ModuleManifest
-from tinymlaas.contract.messages import (
+from tinymlaas.contract.front_ends.feature_reports import FeatureCheck, WrittenFeatures
+from tinymlaas.contract.job.job_status import FetchedModule, JobStatus, Submitted
+from tinymlaas.contract.job.jobs import CandidateJob, Inspection, Outcome
+from tinymlaas.contract.job.messages import (
     CancelRequested,
     CompileRequested,
     Event,
@@ -50,10 +33,8 @@ from tinymlaas.contract.messages import (
     JobEnded,
     StatusAsked,
 )
-from tinymlaas.contract.model import ModelSummary
-from tinymlaas.contract.module_record import ModuleRecord
-from tinymlaas.contract.pins import Pin, PinList
-from tinymlaas.contract.pool_messages import (
+from tinymlaas.contract.job.pins import Pin, PinList
+from tinymlaas.contract.job.pool_messages import (
     RollCalled,
     TaskEnded,
     TaskKilled,
@@ -61,18 +42,37 @@ from tinymlaas.contract.pool_messages import (
     TaskSent,
     WorkerSeen,
 )
-from tinymlaas.contract.quantisation import QuantisationReport
-from tinymlaas.contract.queue_messages import JobList, QueueAsked, QueueReport, QueueStatusReply
-from tinymlaas.contract.rebuild import RebuildReport
-from tinymlaas.contract.report import (
+from tinymlaas.contract.job.queue_messages import JobList, QueueAsked, QueueReport, QueueStatusReply
+from tinymlaas.contract.job.usage import Usage
+from tinymlaas.contract.models.model import ModelSummary
+from tinymlaas.contract.module.chips import Ran, RunTask
+from tinymlaas.contract.module.compiler import (
+    Compiled,
+    CompilerDescription,
+    CompileTask,
+    Estimate,
+    Support,
+    Unsupported,
+)
+from tinymlaas.contract.module.compression import CompressionReport
+from tinymlaas.contract.module.manifest import ModuleManifest
+from tinymlaas.contract.module.module_record import ModuleRecord
+from tinymlaas.contract.results.compiler_check import CompilerCheck
+from tinymlaas.contract.results.detection import DetectionReport
+from tinymlaas.contract.results.erasure_report import ErasureReport
+from tinymlaas.contract.results.fit import FitReport
+from tinymlaas.contract.results.image_report import ImageReport
+from tinymlaas.contract.results.key_report import KeysReport
+from tinymlaas.contract.results.quantisation import QuantisationReport
+from tinymlaas.contract.results.rebuild import RebuildReport
+from tinymlaas.contract.results.report import (
     Comparison,
     CompileResult,
     ErrorReport,
     RunReport,
     VerifyReport,
 )
-from tinymlaas.contract.store_report import CopyReport, SigningReport, StoreReport
-from tinymlaas.contract.usage import Usage
+from tinymlaas.contract.results.store_report import CopyReport, SigningReport, StoreReport
 from tinymlaas.contract.webhooks import (
     DeliveryList,
     NewWebhook,

@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 
 from tinymlaas.contract.base import Model, omittable
-from tinymlaas.contract.coverage import SampleCheck
 from tinymlaas.contract.digest import digest_of
-from tinymlaas.contract.evaluation import Evaluation, Meaning, MetricLimit
+from tinymlaas.contract.models.evaluation import Evaluation, Meaning, MetricLimit
+from tinymlaas.contract.module.coverage import SampleCheck
 from tinymlaas.storage import keys
 from tinymlaas.storage.finished_work import read_finished
 from tinymlaas.storage.port import ObjectStore

@@ -14,7 +14,7 @@ from typing import Any, TypeVar
 
 from tinymlaas.contract.digest import sha256
 from tinymlaas.contract.errors import StoreError, UsageError, VerificationError
-from tinymlaas.contract.store_report import CopyReport
+from tinymlaas.contract.results.store_report import CopyReport
 from tinymlaas.storage import fleet_store, keys
 from tinymlaas.storage.directory import DirectoryStore
 from tinymlaas.storage.keys import Key

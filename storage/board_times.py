@@ -7,8 +7,8 @@ from collections.abc import Iterable
 
 from pydantic import ValidationError
 
-from tinymlaas.contract.board_times import BoardTime, TimingConditions
 from tinymlaas.contract.digest import digest_of
+from tinymlaas.contract.module.board_times import BoardTime, TimingConditions
 from tinymlaas.contract.wire import parse_stored
 from tinymlaas.storage import keys
 from tinymlaas.storage.finished_work import read_finished

@@ -14,9 +14,9 @@ from typing import Any
 from pydantic import Field
 
 from tinymlaas.contract.base import Model
-from tinymlaas.contract.device_report import LastReport
 from tinymlaas.contract.digest import sha256
-from tinymlaas.contract.fleet import (
+from tinymlaas.contract.fleets.device_report import LastReport
+from tinymlaas.contract.fleets.fleet import (
     Command,
     DeviceList,
     DeviceProgress,

@@ -25,9 +25,9 @@ from pydantic import ValidationError
 
 from tinymlaas.contract.digest import sha256
 from tinymlaas.contract.errors import UsageError
-from tinymlaas.contract.job_filter import JobFilter
+from tinymlaas.contract.job.job_filter import JobFilter
+from tinymlaas.contract.job.queue_messages import EndLine
 from tinymlaas.contract.patterns import JOB_ID
-from tinymlaas.contract.queue_messages import EndLine
 from tinymlaas.contract.wire import parse_stored
 from tinymlaas.storage import keys
 from tinymlaas.storage.port import ObjectNotFound, ObjectStore, PagedStore

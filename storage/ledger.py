@@ -5,7 +5,7 @@ from __future__ import annotations
 from pydantic import AwareDatetime, ValidationError
 
 from tinymlaas.contract.base import Model
-from tinymlaas.contract.usage import Amounts, MonthlyLimits
+from tinymlaas.contract.job.usage import Amounts, MonthlyLimits
 from tinymlaas.contract.wire import parse_stored
 from tinymlaas.storage import keys
 from tinymlaas.storage.port import PagedStore

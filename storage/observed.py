@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from types import TracebackType
 
-from tinymlaas.contract.faults import StoreFault
+from tinymlaas.contract.job.faults import StoreFault
 from tinymlaas.storage.keys import Key
 from tinymlaas.storage.port import (
     CredentialsUnavailable,

@@ -21,8 +21,8 @@ from datetime import UTC, datetime
 from pydantic import ValidationError
 
 from tinymlaas.contract.errors import UsageError
+from tinymlaas.contract.job.pins import MAX_PINS, Pin
 from tinymlaas.contract.patterns import LOCAL_TENANT
-from tinymlaas.contract.pins import MAX_PINS, Pin
 from tinymlaas.contract.wire import parse_stored
 from tinymlaas.storage import keys
 from tinymlaas.storage.directory import DirectoryStore

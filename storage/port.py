@@ -9,7 +9,7 @@ from typing import Protocol, runtime_checkable
 
 from tinymlaas.contract.digest import sha256
 from tinymlaas.contract.errors import StoreError
-from tinymlaas.contract.faults import StoreFault
+from tinymlaas.contract.job.faults import StoreFault
 from tinymlaas.storage.keys import Key
 
 

@@ -18,7 +18,7 @@ from datetime import UTC, datetime
 from typing import TYPE_CHECKING, Any
 
 from tinymlaas.contract.errors import StoreError
-from tinymlaas.contract.faults import Cause, Fault, StoreFault
+from tinymlaas.contract.job.faults import Cause, Fault, StoreFault
 from tinymlaas.storage import s3_options
 from tinymlaas.storage.port import CredentialsUnavailable, StoreFull, StoreUnavailable
 from tinymlaas.storage.s3_credentials import TemporaryCredentials

@@ -14,7 +14,15 @@ if TYPE_CHECKING:
     from tinymlaas.client.compilation import compile
     from tinymlaas.client.compiled_model import CompiledModel, load
     from tinymlaas.client.detect.evaluation import evaluate_detector
-    from tinymlaas.client.errors import (
+    from tinymlaas.client.features.comparison import check_features
+    from tinymlaas.client.features.extraction import compute_features, read_features, read_wav
+    from tinymlaas.client.features.training_files import write_features
+    from tinymlaas.client.fleet import Fleet
+    from tinymlaas.client.http.client import HttpClient
+    from tinymlaas.client.job_client import Job, JobClient
+    from tinymlaas.client.modules import run_samples
+    from tinymlaas.client.outputs.exporting import Export
+    from tinymlaas.contract.client_errors import (
         FarmBusy,
         FarmUnavailable,
         JobLost,
@@ -26,17 +34,7 @@ if TYPE_CHECKING:
         UnknownJob,
         UnknownRollout,
     )
-    from tinymlaas.client.features.comparison import check_features
-    from tinymlaas.client.features.extraction import compute_features, read_features, read_wav
-    from tinymlaas.client.features.training_files import write_features
-    from tinymlaas.client.fleet import Fleet
-    from tinymlaas.client.http.client import HttpClient
-    from tinymlaas.client.job_client import Job, JobClient
-    from tinymlaas.client.modules import run_samples
-    from tinymlaas.client.outputs.exporting import Export
-    from tinymlaas.contract.activations import Activations
     from tinymlaas.contract.codes import code_of
-    from tinymlaas.contract.detection import DetectionReport
     from tinymlaas.contract.device import DeviceProfile
     from tinymlaas.contract.errors import (
         DoesNotFit,
@@ -53,16 +51,18 @@ if TYPE_CHECKING:
         UsageError,
         VerificationError,
     )
-    from tinymlaas.contract.feature_keys import Features
-    from tinymlaas.contract.feature_reports import FeatureCheck, WrittenFeatures
-    from tinymlaas.contract.fleet import RolloutPlan, RolloutStatus
-    from tinymlaas.contract.image_keys import ImageFeatures
-    from tinymlaas.contract.job_status import FetchedModule, JobStatus
-    from tinymlaas.contract.messages import JobState
-    from tinymlaas.contract.options import Options
+    from tinymlaas.contract.fleets.fleet import RolloutPlan, RolloutStatus
+    from tinymlaas.contract.front_ends.feature_keys import Features
+    from tinymlaas.contract.front_ends.feature_reports import FeatureCheck, WrittenFeatures
+    from tinymlaas.contract.front_ends.image_keys import ImageFeatures
+    from tinymlaas.contract.job.job_status import FetchedModule, JobStatus
+    from tinymlaas.contract.job.messages import JobState
     from tinymlaas.contract.progress import Progress
-    from tinymlaas.contract.race import Limits, Race
-    from tinymlaas.contract.report import (
+    from tinymlaas.contract.requests.activations import Activations
+    from tinymlaas.contract.requests.options import Options
+    from tinymlaas.contract.requests.race import Limits, Race
+    from tinymlaas.contract.results.detection import DetectionReport
+    from tinymlaas.contract.results.report import (
         CandidateReport,
         CandidateStatus,
         CompileResult,
@@ -98,18 +98,18 @@ __all__ = [
 _MODULES = (
     "tinymlaas.contract.errors",
     "tinymlaas.contract.codes",
-    "tinymlaas.contract.options",
+    "tinymlaas.contract.requests.options",
     "tinymlaas.contract.progress",
-    "tinymlaas.contract.report",
-    "tinymlaas.contract.race",
+    "tinymlaas.contract.results.report",
+    "tinymlaas.contract.requests.race",
     "tinymlaas.contract.device",
-    "tinymlaas.contract.messages",
-    "tinymlaas.contract.job_status",
-    "tinymlaas.contract.fleet",
-    "tinymlaas.contract.detection",
+    "tinymlaas.contract.job.messages",
+    "tinymlaas.contract.job.job_status",
+    "tinymlaas.contract.fleets.fleet",
+    "tinymlaas.contract.results.detection",
     "tinymlaas.storage.port",
     "tinymlaas.broker.errors",
-    "tinymlaas.client.errors",
+    "tinymlaas.contract.client_errors",
     "tinymlaas.client.client",
     "tinymlaas.client.compiled_model",
     "tinymlaas.client.compilation",

@@ -13,10 +13,33 @@ _MOVED = {
         "fixed_inputs from_keras from_saved_model from_tensorflow keras_state libraries "
         "tensorflow_converter warm"
     ),
+    ("contract", "contract.front_ends"): (
+        "feature_keys feature_names feature_reports features image_front_end image_keys sensor "
+        "stream"
+    ),
+    ("contract", "contract.models"): "class_texts classes evaluation heads label_map model",
+    ("contract", "contract.requests"): (
+        "activations objective option_warnings options options_model race spelling wire_options"
+    ),
+    ("contract", "contract.module"): (
+        "abilities anomaly board_times chips compiler compressed_modules compression coverage "
+        "export_check manifest measurement module_record own_arithmetic scales stand_in timing "
+        "variants"
+    ),
+    ("contract", "contract.results"): (
+        "compiler_check detection erasure_report fit history image_report key_report quantisation "
+        "rebuild report store_report"
+    ),
+    ("contract", "contract.job"): (
+        "delivery faults job_filter job_status jobs load messages pins pool_messages "
+        "queue_messages usage"
+    ),
+    ("contract", "contract.fleets"): "device_conditions device_keys device_report field fleet",
 }
 _PRESENT_NAMES = {
     "models.samples": "samples.readers",
     "client.inputs.frameworks": "frameworks.dispatch",
+    "client.errors": "contract.client_errors",
 } | {
     f"{former}.{name}": f"{present}.{name}"
     for (former, present), names in _MOVED.items()

@@ -21,8 +21,8 @@ _Names = dict[str, Any]
 
 def _local() -> _Names:
     from tinymlaas.client.compilation import compile_here
-    from tinymlaas.contract.options import Options
     from tinymlaas.contract.progress import Progress
+    from tinymlaas.contract.requests.options import Options
 
     def open_service(progress: Progress | None = None) -> SimpleNamespace:
         def compile(path: Path, board: str, wish: Options, directory: Path) -> SimpleNamespace:

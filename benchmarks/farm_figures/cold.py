@@ -11,7 +11,7 @@ from pathlib import Path
 from benchmarks.farm_figures.figure import Figure
 from benchmarks.farm_figures.load import Client, connected
 from tests.support.farm import RunningFarm
-from tinymlaas.contract.messages import CompileOrder, Payload
+from tinymlaas.contract.job.messages import CompileOrder, Payload
 
 ROOT = Path(__file__).parents[2]
 MODEL = ROOT / "examples" / "digits" / "digits.onnx"
@@ -77,8 +77,8 @@ class _Local:
 
     def compile(self, data: bytes) -> float:
         from tinymlaas.client.compilation import compile_here
-        from tinymlaas.contract.options import Options
-        from tinymlaas.contract.report import ResultStatus
+        from tinymlaas.contract.requests.options import Options
+        from tinymlaas.contract.results.report import ResultStatus
 
         path, out = self._folder / MODEL.name, self._folder / "out"
         path.write_bytes(data)

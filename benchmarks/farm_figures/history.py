@@ -16,8 +16,8 @@ from pathlib import Path
 
 from benchmarks.farm_figures.figure import Figure
 from tests.support.farm import RunningFarm
-from tinymlaas.contract.messages import JobState
-from tinymlaas.contract.queue_messages import EndLine
+from tinymlaas.contract.job.messages import JobState
+from tinymlaas.contract.job.queue_messages import EndLine
 from tinymlaas.storage import job_history
 
 JOBS = {"small": 1000, "large": 100_000}

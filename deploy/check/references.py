@@ -10,7 +10,7 @@ from deploy.check.model import Finding, Object, Overlay, Pod, name_of, selects, 
 from deploy.check.settings import TOKENS, environment_of, module, option
 from deploy.secrets import POOLS, keys_made
 from tinymlaas.broker.topology import Names, topology
-from tinymlaas.contract.pool_messages import PREPARE_POOL
+from tinymlaas.contract.job.pool_messages import PREPARE_POOL
 from tinymlaas.farm.environment import POOLS_VARIABLE, REMOVED_VARIABLE
 from tinymlaas.farm.roles import SCHEDULER, tenant_role, worker_role
 from tinymlaas.settings import PREFIX_VARIABLE, TENANT_VARIABLE

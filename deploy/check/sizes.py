@@ -7,7 +7,7 @@ from typing import Any
 
 from deploy.check.model import Finding, Overlay, Pod, quantity
 from deploy.check.settings import environment_of, module, option
-from tinymlaas.contract.pool_messages import PREPARE_POOL
+from tinymlaas.contract.job.pool_messages import PREPARE_POOL
 from tinymlaas.farm.environment import MEMORY_VARIABLE
 
 _KINDS = ("cpu", "memory", "ephemeral-storage")

@@ -8,7 +8,7 @@ from types import FrameType
 import numpy as np
 
 from tinymlaas.contract.errors import TinymlaasError
-from tinymlaas.contract.model import ModelSummary
+from tinymlaas.contract.models.model import ModelSummary
 
 TAKEN = ""
 UNTYPED = "untyped: "

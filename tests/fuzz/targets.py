@@ -13,9 +13,10 @@ import numpy as np
 from tests.fuzz import archives_, json_, protobuf_, seeds_, tflite_
 from tests.fuzz.bytes_ import BYTES, Mutation
 from tests.unit.module import modules
-from tinymlaas.contract import messages, pool_messages, queue_messages, wire
+from tinymlaas.contract import wire
 from tinymlaas.contract.digest import sha256
-from tinymlaas.contract.jobs import Inspection
+from tinymlaas.contract.job import messages, pool_messages, queue_messages
+from tinymlaas.contract.job.jobs import Inspection
 from tinymlaas.contract.tensors import DType, Quantization, TensorSpec
 from tinymlaas.models.model_limits import DEFAULT_LIMITS
 from tinymlaas.models.summary import InspectedModel

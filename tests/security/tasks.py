@@ -5,9 +5,9 @@ from __future__ import annotations
 import functools
 
 from tests.support.stub_compiler import FAST, model
-from tinymlaas.contract.compiler import CompilerDescription, CompileTask
 from tinymlaas.contract.digest import sha256
-from tinymlaas.contract.jobs import CandidateJob, Inspection
+from tinymlaas.contract.job.jobs import CandidateJob, Inspection
+from tinymlaas.contract.module.compiler import CompilerDescription, CompileTask
 from tinymlaas.models.summary import inspect
 from tinymlaas.scheduler.candidates import Candidate, make_job
 from tinymlaas.targets import catalog

@@ -16,8 +16,8 @@ from tests.security.hostile import NEEDLE
 from tests.security.tasks import BOARD
 from tests.security.yard import HURRY, LIMITS, Yard, opened
 from tests.support.stub_compiler import FAST
-from tinymlaas.contract.jobs import Outcome
-from tinymlaas.contract.report import CandidateStatus
+from tinymlaas.contract.job.jobs import Outcome
+from tinymlaas.contract.results.report import CandidateStatus
 from tinymlaas.storage import keys
 
 # Every day a choice is made of each kind, in `make test-all` all are: these are left to that.

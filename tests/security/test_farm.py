@@ -10,7 +10,7 @@ from tests.integration.farm.jobs.desk import Desk
 from tests.security.hostile import NEEDLE, install, planted
 from tests.support.farm import farm
 from tests.support.stub_compiler import FAST, model
-from tinymlaas.contract.messages import CompileOrder, JobState, Payload
+from tinymlaas.contract.job.messages import CompileOrder, JobState, Payload
 
 HOSTILE = {
     "environment": (JobState.FAILED, "contained"),

@@ -13,7 +13,7 @@ from tests.security.hostile import NEEDLE
 from tests.security.tasks import inspected, job
 from tests.security.yard import HURRY, LIMITS, Yard, opened
 from tinymlaas import sandbox
-from tinymlaas.contract.pool_messages import BuildTask, PoolTask, TaskEnd, TaskSent, TaskStatus
+from tinymlaas.contract.job.pool_messages import BuildTask, PoolTask, TaskEnd, TaskSent, TaskStatus
 from tinymlaas.sandbox.step_limits import parse
 from tinymlaas.storage import keys
 from tinymlaas.storage.directory import DirectoryStore

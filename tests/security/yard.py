@@ -14,7 +14,7 @@ from tests.security.hostile import NEEDLE, Planted, install, planted
 from tests.security.tasks import inspected, job
 from tests.support.stub_compiler import FAST
 from tinymlaas import sandbox
-from tinymlaas.contract.jobs import Outcome
+from tinymlaas.contract.job.jobs import Outcome
 from tinymlaas.contract.progress import Silent
 from tinymlaas.sandbox.step_limits import parse
 from tinymlaas.signing.keys import LocalSigner

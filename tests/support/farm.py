@@ -25,7 +25,7 @@ from tests.unit.project.project import ROOT
 from tinymlaas.broker.connection import connect
 from tinymlaas.broker.declaration import delete_topology
 from tinymlaas.broker.topology import Names, topology
-from tinymlaas.contract.pool_messages import PREPARE_POOL
+from tinymlaas.contract.job.pool_messages import PREPARE_POOL
 from tinymlaas.farm.environment import board_pools, with_built_in_pools
 from tinymlaas.farm.farm_process import FarmMember
 from tinymlaas.signing.own_keyring import add_folder_keys

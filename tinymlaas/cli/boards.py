@@ -14,7 +14,7 @@ from tinymlaas.cli.arguments import JsonOption
 from tinymlaas.cli.options import job_options
 from tinymlaas.cli.output import Output
 from tinymlaas.contract.errors import InvalidBoard, UsageError
-from tinymlaas.contract.options import Options, flag
+from tinymlaas.contract.requests.options import Options, flag
 
 if TYPE_CHECKING:
     from tinymlaas.targets.catalog import Board

@@ -37,7 +37,7 @@ def check(
     from tinymlaas.client import Client
     from tinymlaas.client.gate import checking, verdict
     from tinymlaas.client.gate.config import read_config
-    from tinymlaas.contract.spelling import TOML
+    from tinymlaas.contract.requests.spelling import TOML
 
     if base is not None and baseline is not None:
         raise UsageError("give --base or --baseline, not both: each names what to compare with")

@@ -13,11 +13,11 @@ from tinymlaas.client.compilation import compile_anywhere
 from tinymlaas.client.reports.summary import notes_to_show
 from tinymlaas.contract.device import DeviceProfile
 from tinymlaas.contract.errors import TinymlaasError, UsageError
-from tinymlaas.contract.manifest import Level
-from tinymlaas.contract.options import Options
+from tinymlaas.contract.module.manifest import Level
+from tinymlaas.contract.module.timing import NATIVE_MACHINES
 from tinymlaas.contract.progress import PrefixedProgress
-from tinymlaas.contract.report import CandidateStatus, CompileResult
-from tinymlaas.contract.timing import NATIVE_MACHINES
+from tinymlaas.contract.requests.options import Options
+from tinymlaas.contract.results.report import CandidateStatus, CompileResult
 from tinymlaas.settings import from_environment
 from tinymlaas.targets import catalog
 from tinymlaas.targets.overrides import Overrides

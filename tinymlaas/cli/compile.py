@@ -36,16 +36,16 @@ from tinymlaas.cli.probe_options import (
 )
 from tinymlaas.contract.codes import Code
 from tinymlaas.contract.errors import TinymlaasError, UsageError
-from tinymlaas.contract.options import Options, flag
+from tinymlaas.contract.requests.options import Options, flag
 from tinymlaas.settings import api_url
 
 if TYPE_CHECKING:
     from tinymlaas.client.compilation import CompileOutcome
     from tinymlaas.client.http.client import HttpClient
     from tinymlaas.contract.device import DeviceProfile
-    from tinymlaas.contract.manifest import ModuleManifest
-    from tinymlaas.contract.report import CompileResult
-    from tinymlaas.contract.timing import ModuleProfile
+    from tinymlaas.contract.module.manifest import ModuleManifest
+    from tinymlaas.contract.module.timing import ModuleProfile
+    from tinymlaas.contract.results.report import CompileResult
     from tinymlaas.verify.probe.connection import ProbeSetup
 
 # The timeout of one inference on a board. It grows to ten times the modelled time if that is more.
@@ -128,7 +128,7 @@ def compile(
     except Exception as error:
         if is_debug_enabled() or isinstance(error, typer.Exit):
             raise
-        from tinymlaas.contract.report import CompileResult
+        from tinymlaas.contract.results.report import CompileResult
 
         found = explain(error)
         result = CompileResult(status=found.report.status, reasons=found.report.reasons)
@@ -137,7 +137,7 @@ def compile(
         result = done.result
         from tinymlaas.client.reports.hints import next_steps
         from tinymlaas.client.reports.summary import notes_to_show
-        from tinymlaas.contract.compressed_modules import suggest_compressing
+        from tinymlaas.contract.module.compressed_modules import suggest_compressing
 
         notes = [each for each in done.remarks if not Code.TRY_COMPRESSING.matches(each)]
         # If there is no module, a compiler that was left out may be the remedy.
@@ -190,7 +190,7 @@ def _compare_boards(
     """Compile for several boards and show one table; return the worst exit status."""
     from tinymlaas.cli.comparison import compile_for_boards
     from tinymlaas.cli.render.comparison import render_board_comparison
-    from tinymlaas.contract.report import Comparison, ResultStatus
+    from tinymlaas.contract.results.report import Comparison, ResultStatus
 
     rows = compile_for_boards(model, boards, directory, options, output, farm, details=details)
     results = {row.board.name: row.result for row in rows}
@@ -256,7 +256,7 @@ def _print_and_write_result(
     The command's exit status is 0 if there is a module, 2 if the job was rejected and 1 if it
     failed.
     """
-    from tinymlaas.contract.report import ResultStatus
+    from tinymlaas.contract.results.report import ResultStatus
 
     if output.as_json:
         output.json(result.model_copy(update={"hints": tuple(hints)}))

@@ -52,7 +52,7 @@ def compilers_check(
     from tinymlaas.cli.errors import silence_logs
     from tinymlaas.cli.options import parse_boards
     from tinymlaas.client.conformance.checks import check
-    from tinymlaas.contract.compiler_check import Mark
+    from tinymlaas.contract.results.compiler_check import Mark
 
     output = Output(as_json)
     silence_logs()

@@ -13,7 +13,7 @@ from tinymlaas.cli.arguments import JsonOption, ModelPath
 from tinymlaas.cli.options import job_options, with_class_names
 from tinymlaas.cli.output import Output
 from tinymlaas.cli.stopping import Stopped
-from tinymlaas.contract.options import Options, flag, to_arguments
+from tinymlaas.contract.requests.options import Options, flag, to_arguments
 
 if TYPE_CHECKING:
     from tinymlaas.compression.request import CompressedVariant

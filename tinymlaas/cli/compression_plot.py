@@ -8,7 +8,7 @@ from typing import Any
 
 from tinymlaas.cli.plot import save_figure
 from tinymlaas.cli.render.compression import distinct_variants
-from tinymlaas.contract.compression import CompressionReport, Form, Loss, Measure
+from tinymlaas.contract.module.compression import CompressionReport, Form, Loss, Measure
 
 _TITLES = {
     Measure.ACCURACY: "accuracy, %",

@@ -10,7 +10,7 @@ import typer
 from tinymlaas.cli.arguments import JsonOption, KeyOption, ModulePath
 from tinymlaas.cli.options import job_options
 from tinymlaas.cli.output import Output
-from tinymlaas.contract.options import Options, flag
+from tinymlaas.contract.requests.options import Options, flag
 
 _EVENTS = "What counts as an event"
 _SETTINGS = "The detector; default: as in the header, or chosen"

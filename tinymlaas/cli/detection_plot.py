@@ -6,7 +6,7 @@ from pathlib import Path
 from typing import Any
 
 from tinymlaas.cli.plot import save_figure
-from tinymlaas.contract.detection import DetectionReport, OperatingPoint
+from tinymlaas.contract.results.detection import DetectionReport, OperatingPoint
 
 # The field and legend of the dashed curve that accompanies a plotted field.
 _DASHED = {

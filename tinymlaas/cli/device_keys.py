@@ -14,7 +14,7 @@ from tinymlaas.cli.output import Output
 from tinymlaas.contract.errors import StoreError, UsageError, VerificationError
 
 if TYPE_CHECKING:
-    from tinymlaas.contract.device_keys import DeviceKeys, FleetKeys, KeyGroup
+    from tinymlaas.contract.fleets.device_keys import DeviceKeys, FleetKeys, KeyGroup
 
 
 def keys(as_json: JsonOption = False) -> None:

@@ -16,12 +16,12 @@ from tinymlaas.cli.fleet_options import ToOption, open_fleet, parse_share, split
 from tinymlaas.cli.output import Output
 from tinymlaas.cli.rollout_view import show_field_counters
 from tinymlaas.contract.errors import UsageError
-from tinymlaas.contract.field import FieldReport
+from tinymlaas.contract.fleets.field import FieldReport
 from tinymlaas.system.host import require_linux
 from tinymlaas.system.inputs import read_input
 
 if TYPE_CHECKING:
-    from tinymlaas.contract.fleet import DeviceStatus
+    from tinymlaas.contract.fleets.fleet import DeviceStatus
 
 app = typer.Typer(
     help="Manage devices that are updated over the air.", no_args_is_help=True, add_completion=False
@@ -206,7 +206,7 @@ def label_devices(
     ],
 ) -> None:
     """Set labels, such as site=oslo, for rollouts to choose devices by."""
-    from tinymlaas.client.errors import UnknownDevice
+    from tinymlaas.contract.client_errors import UnknownDevice
 
     output = Output()
     with open_fleet(output) as fleet:

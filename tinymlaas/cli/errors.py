@@ -14,7 +14,7 @@ from tinymlaas.contract.errors import Failure, NotInstalled, TinymlaasError, Usa
 if TYPE_CHECKING:
     from typer import TyperException as _UsageException
 
-    from tinymlaas.contract.report import ErrorReport
+    from tinymlaas.contract.results.report import ErrorReport
 else:  # Typer raises Click's errors, or those of its own copy; older versions export no base class.
     _UsageException = next(c for c in typer.BadParameter.__mro__ if c.__name__ == "ClickException")
 
@@ -34,7 +34,7 @@ class Explanation:
     @property
     def exit_status(self) -> int:
         """The command's exit status: 2 if the request was rejected, 1 if something failed."""
-        from tinymlaas.contract.report import ResultStatus
+        from tinymlaas.contract.results.report import ResultStatus
 
         return 2 if self.report.status is ResultStatus.REJECTED else 1
 
@@ -92,7 +92,7 @@ def silence_logs() -> None:
 
 
 def _explanation(kind: str, exit_code: int, *reasons: str) -> Explanation:
-    from tinymlaas.contract.report import ErrorReport, ResultStatus
+    from tinymlaas.contract.results.report import ErrorReport, ResultStatus
 
     status = ResultStatus.REJECTED if exit_code == 2 else ResultStatus.FAILED
     lines = (UsageError if exit_code == 2 else Failure)(*reasons).reasons  # one line each, coded

@@ -14,7 +14,7 @@ from tinymlaas.cli.output import Output
 if TYPE_CHECKING:
     from tinymlaas.client.outputs.exporting import Export
     from tinymlaas.contract.device import Core
-    from tinymlaas.contract.report import CompileResult
+    from tinymlaas.contract.results.report import CompileResult
     from tinymlaas.module.exports.systems import BuildSystem
 
 SYSTEMS = "arduino, zephyr, cmsis-pack, esp-idf, platformio, cmake, stm32cubeide or micropython"

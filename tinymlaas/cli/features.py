@@ -13,7 +13,7 @@ from tinymlaas.cli.arguments import JsonOption
 from tinymlaas.cli.output import Output
 
 if TYPE_CHECKING:
-    from tinymlaas.contract.feature_reports import FeatureChange, FeatureCheck
+    from tinymlaas.contract.front_ends.feature_reports import FeatureChange, FeatureCheck
 
 app = typer.Typer(
     help="Check features against your own, or write them for training.",

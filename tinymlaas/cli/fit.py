@@ -17,13 +17,13 @@ from tinymlaas.cli.errors import silence_logs
 from tinymlaas.cli.options import job_options, parse_boards
 from tinymlaas.cli.output import Output
 from tinymlaas.contract.errors import TinymlaasError, UsageError
-from tinymlaas.contract.options import Options, flag
+from tinymlaas.contract.requests.options import Options, flag
 
 if TYPE_CHECKING:
     from tinymlaas.client.model_tools.this_machine import LocalMachine
     from tinymlaas.contract.device import DeviceProfile
-    from tinymlaas.contract.fit import BoardFit
     from tinymlaas.contract.progress import Progress
+    from tinymlaas.contract.results.fit import BoardFit
 
 
 @job_options("compiler", "shapes", "options", "signature", "clock", "max_time")
@@ -53,7 +53,7 @@ def fit(
     from tinymlaas.cli.fit_times import add_times
     from tinymlaas.cli.render.fit import board_fits
     from tinymlaas.client.model_tools.this_machine import LocalMachine
-    from tinymlaas.contract.fit import FitReport, Verdict
+    from tinymlaas.contract.results.fit import FitReport, Verdict
     from tinymlaas.contract.tensors import DType
     from tinymlaas.scheduler.fitting import sort_board_fits
     from tinymlaas.targets import catalog
@@ -102,7 +102,7 @@ def _compare_boards(model: Path, options: Options, boards: str | None, output: O
     from tinymlaas.cli.comparison import CLASSES, compile_for_boards
     from tinymlaas.cli.render.comparison import render_board_comparison
     from tinymlaas.client.model_tools.this_machine import LocalMachine
-    from tinymlaas.contract.fit import FitReport
+    from tinymlaas.contract.results.fit import FitReport
     from tinymlaas.scheduler.fitting import fit_from_result
 
     LocalMachine().inspect(model, options)  # a bad model is refused once, not for each board
@@ -145,9 +145,9 @@ def verify_best_boards(
     """
     from tinymlaas.cli.errors import explain
     from tinymlaas.client.compilation import compile_here
-    from tinymlaas.contract.fit import Verdict
     from tinymlaas.contract.progress import PrefixedProgress
-    from tinymlaas.contract.report import CompileResult
+    from tinymlaas.contract.results.fit import Verdict
+    from tinymlaas.contract.results.report import CompileResult
     from tinymlaas.scheduler.fitting import update_fit_from_result
     from tinymlaas.toolchain.cross_compilers import why_cannot_link
 

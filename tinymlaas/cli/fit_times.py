@@ -16,9 +16,9 @@ from tinymlaas.client.running.profiles import profile_of
 from tinymlaas.contract.compiler_names import NATIVE
 from tinymlaas.contract.device import DeviceProfile
 from tinymlaas.contract.errors import TinymlaasError
-from tinymlaas.contract.fit import BoardFit, Verdict
-from tinymlaas.contract.options import Options
 from tinymlaas.contract.progress import PrefixedProgress, Progress
+from tinymlaas.contract.requests.options import Options
+from tinymlaas.contract.results.fit import BoardFit, Verdict
 from tinymlaas.module.archive import Archive, read_archive
 from tinymlaas.scheduler.fitting import apply_time_limit
 

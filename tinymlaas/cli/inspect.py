@@ -5,7 +5,7 @@ from __future__ import annotations
 from tinymlaas.cli.arguments import JsonOption, ModelPath
 from tinymlaas.cli.options import job_options
 from tinymlaas.cli.output import Output
-from tinymlaas.contract.options import Options, flag
+from tinymlaas.contract.requests.options import Options, flag
 
 
 @job_options("shapes", "signature")

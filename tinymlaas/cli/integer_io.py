@@ -9,7 +9,7 @@ import typer
 
 from tinymlaas.cli.options import job_options
 from tinymlaas.cli.output import Output
-from tinymlaas.contract.options import Options, flag
+from tinymlaas.contract.requests.options import Options, flag
 
 
 @job_options("shapes")

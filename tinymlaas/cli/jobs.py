@@ -27,8 +27,8 @@ from tinymlaas.cli.options import job_options
 from tinymlaas.cli.output import Output
 from tinymlaas.contract.codes import Code
 from tinymlaas.contract.errors import Rejection, UnknownBoard, UsageError
-from tinymlaas.contract.options import JOB, Options, flag
 from tinymlaas.contract.patterns import BOARD
+from tinymlaas.contract.requests.options import JOB, Options, flag
 from tinymlaas.system.inputs import read_input
 
 if TYPE_CHECKING:
@@ -36,7 +36,7 @@ if TYPE_CHECKING:
     from tinymlaas.client.http.client import HttpClient
     from tinymlaas.client.job_client import JobClient
     from tinymlaas.contract.device import DeviceProfile
-    from tinymlaas.contract.job_status import JobStatus
+    from tinymlaas.contract.job.job_status import JobStatus
 
 _FARM_TIMEOUT_SECONDS = 10.0
 
@@ -85,7 +85,7 @@ def submit(
             return
         client.check(job.id)
         if as_json:
-            from tinymlaas.contract.job_status import Submitted
+            from tinymlaas.contract.job.job_status import Submitted
 
             output.json(Submitted(job_id=job.id, tenant=client.tenant))
             return
@@ -103,7 +103,7 @@ def _read_trace_context() -> str | None:
 
 def _check_data(data: Path, *, need_labels: bool) -> None:
     """Check the ``--data`` file before submitting; the farm would reject it only after a build."""
-    from tinymlaas.contract.messages import MAX_FILE_BYTES
+    from tinymlaas.contract.job.messages import MAX_FILE_BYTES
     from tinymlaas.samples.readers import check_file
 
     check_file(read_input(data, "data", MAX_FILE_BYTES), data.name, need_labels=need_labels)
@@ -180,7 +180,7 @@ def cancel(
     as_json: JsonOption = False,
 ) -> None:
     """Cancel a job."""
-    from tinymlaas.contract.messages import JobState
+    from tinymlaas.contract.job.messages import JobState
 
     output = Output(as_json)
     with _open_farm_client(tenant, farm) as client:
@@ -230,7 +230,7 @@ def replay(job: JobArgument, tenant: TenantOption = None, as_json: JsonOption = 
         new = client.replay(job)
         client.check(new.id)
         if as_json:
-            from tinymlaas.contract.job_status import Submitted
+            from tinymlaas.contract.job.job_status import Submitted
 
             output.json(Submitted(job_id=new.id, tenant=client.tenant, replays=job))
             return
@@ -329,7 +329,7 @@ def _follow_job(output: Output, client: JobClient, job: str, *, quiet: bool, det
     """Show a farm job's progress and then its result; exit with 1 if it failed, 2 if not done."""
     from tinymlaas.cli.render import jobs as render_jobs
     from tinymlaas.cli.watch import display_status_changes
-    from tinymlaas.contract.messages import JobState
+    from tinymlaas.contract.job.messages import JobState
 
     last = list(display_status_changes(client.watch(job), output, quiet=quiet, details=details))[-1]
     if quiet:
@@ -349,7 +349,7 @@ def _show_job_result(output: Output, found: JobStatus, *, details: bool) -> None
     from tinymlaas.cli.render import reports as render
     from tinymlaas.client.reports import summary
     from tinymlaas.client.reports.hints import hints_for_failed_job
-    from tinymlaas.contract.messages import JobState
+    from tinymlaas.contract.job.messages import JobState
 
     warnings = found.quantisation.warnings if found.quantisation else ()
     notes = dict.fromkeys((*found.notes, *warnings))

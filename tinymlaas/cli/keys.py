@@ -14,7 +14,7 @@ from tinymlaas.cli.output import Output
 from tinymlaas.contract.quantities import parse, parse_age
 
 if TYPE_CHECKING:
-    from tinymlaas.contract.key_report import KeysReport
+    from tinymlaas.contract.results.key_report import KeysReport
 
 app = typer.Typer(
     help="Signing keys, and the keyring to verify with.", no_args_is_help=True, add_completion=False

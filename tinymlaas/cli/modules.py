@@ -36,16 +36,16 @@ from tinymlaas.cli.probe_options import (
     probe_connection,
 )
 from tinymlaas.contract.errors import UsageError
-from tinymlaas.contract.options import Options, flag
 from tinymlaas.contract.quantities import parse, parse_positive_seconds
+from tinymlaas.contract.requests.options import Options, flag
 from tinymlaas.settings.sandbox import require_job_runner
 
 if TYPE_CHECKING:
     from tinymlaas.client.module_tools.probe_runs import ProbeRunner
     from tinymlaas.client.modules import CheckedModule
-    from tinymlaas.contract.manifest import Verification
-    from tinymlaas.contract.measurement import Measurement
-    from tinymlaas.contract.report import VerifyReport
+    from tinymlaas.contract.module.manifest import Verification
+    from tinymlaas.contract.module.measurement import Measurement
+    from tinymlaas.contract.results.report import VerifyReport
     from tinymlaas.verify.probe.connection import ProbeSetup
 
 _HITS = "Hits in a stream"
@@ -151,7 +151,7 @@ def run(
     from tinymlaas.cli.render.evaluation import evaluation_table
     from tinymlaas.client import modules
     from tinymlaas.client.python_interface import with_cli_flags
-    from tinymlaas.contract.stream import Detector
+    from tinymlaas.contract.front_ends.stream import Detector
     from tinymlaas.verify.replay.archive_run import make_serial_runner
 
     output = Output(as_json)
@@ -407,7 +407,7 @@ def _compare_layers(checked: CheckedModule, model: Path | None, name: str, outpu
 
 
 def _report(checked: CheckedModule, found: Verification | None, *, rerun: bool) -> VerifyReport:
-    from tinymlaas.contract.report import VerifyReport
+    from tinymlaas.contract.results.report import VerifyReport
 
     return VerifyReport(
         signer=checked.signer,

@@ -12,8 +12,8 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any
 
-from tinymlaas.contract import option_warnings
-from tinymlaas.contract.option_warnings import (
+from tinymlaas.contract.requests import option_warnings
+from tinymlaas.contract.requests.option_warnings import (
     check_percent,
     extra_percent_warnings,
     no_effect_warning,
@@ -107,7 +107,7 @@ def _warn_about_farm_only_options(given: Given) -> Iterator[str]:
 
 def _warn_about_label_mixup(given: Given) -> Iterator[str]:
     if "--label" in given and "--labels" not in given:
-        from tinymlaas.contract.options import is_class_name_list
+        from tinymlaas.contract.requests.options import is_class_name_list
 
         if is_class_name_list(given["--label"]):
             yield "--label has no NAME=VALUE, so it is read as --labels, the names of the classes"

@@ -14,7 +14,7 @@ import typer
 
 from tinymlaas.cli import completion
 from tinymlaas.cli.output import Output
-from tinymlaas.contract.options import (
+from tinymlaas.contract.requests.options import (
     CLASSES,
     FEATURES,
     FILES,
@@ -87,7 +87,7 @@ def with_class_names(options: Options, output: Output) -> Options:
     if options.classes is None:
         return options
     from tinymlaas.client.inputs.class_files import classes_of, encoding_note
-    from tinymlaas.contract.classes import abbreviate_names
+    from tinymlaas.contract.models.classes import abbreviate_names
 
     names = classes_of(options.classes, options.classes_encoding)
     if note := encoding_note(options.classes, options.classes_encoding):

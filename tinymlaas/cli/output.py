@@ -88,6 +88,6 @@ class Output:
         """Print `value` as one JSON object on stdout, in ASCII for any encoding of the terminal."""
         import json
 
-        from tinymlaas.contract.report import to_json_output
+        from tinymlaas.contract.results.report import to_json_output
 
         terminal.write(sys.stdout, json.dumps(to_json_output(value), indent=2))

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any
 from tinymlaas.contract.errors import Failure, UsageError
 
 if TYPE_CHECKING:
-    from tinymlaas.contract.report import CandidateReport, CompileResult
+    from tinymlaas.contract.results.report import CandidateReport, CompileResult
 
 _DOTS_PER_INCH = 120
 
@@ -73,7 +73,7 @@ def _make_figure(result: CompileResult, title: str) -> Any:
     from matplotlib.ticker import EngFormatter
 
     from tinymlaas.client.report_text import best_candidate
-    from tinymlaas.contract.manifest import Level
+    from tinymlaas.contract.module.manifest import Level
 
     compressed = best_candidate(result)
     figure = Figure(figsize=(8, 9 if compressed else 5), layout="constrained")
@@ -137,7 +137,7 @@ def _draw_time_against_loss(axes: Any, report: CandidateReport) -> None:
 
 
 def _draw_dot(axes: Any, report: CandidateReport, speed: str, colour: str, *, chosen: bool) -> None:
-    from tinymlaas.contract.report import name_of
+    from tinymlaas.contract.results.report import name_of
 
     axes.plot(
         getattr(report, speed),

@@ -9,9 +9,9 @@ import typer
 
 from tinymlaas.cli.options import job_options, with_class_names
 from tinymlaas.cli.output import Output
-from tinymlaas.contract.activations import Activations
 from tinymlaas.contract.errors import Rejection
-from tinymlaas.contract.options import Options, flag
+from tinymlaas.contract.requests.activations import Activations
+from tinymlaas.contract.requests.options import Options, flag
 
 CalibrationOption = Annotated[
     Path,

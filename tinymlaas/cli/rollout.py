@@ -21,10 +21,10 @@ from tinymlaas.cli.fleet_options import (
 from tinymlaas.cli.options import job_options
 from tinymlaas.cli.output import Output
 from tinymlaas.contract.errors import Rejection, UsageError
-from tinymlaas.contract.field import Signal
-from tinymlaas.contract.options import Options, flag
+from tinymlaas.contract.fleets.field import Signal
 from tinymlaas.contract.patterns import GROUP
 from tinymlaas.contract.quantities import parse, parse_positive_seconds, parse_seconds
+from tinymlaas.contract.requests.options import Options, flag
 from tinymlaas.system.inputs import read_input
 
 if TYPE_CHECKING:
@@ -138,7 +138,7 @@ def start(
     as_json: JsonOption = False,
 ) -> None:
     """Compile a model for each class of devices, sign it, and bring it to them."""
-    from tinymlaas.contract.fleet import OnFailure, RolloutPlan
+    from tinymlaas.contract.fleets.fleet import OnFailure, RolloutPlan
 
     if bool(files) == bool(firmware):
         raise UsageError(

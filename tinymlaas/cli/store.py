@@ -19,8 +19,8 @@ from tinymlaas.contract.errors import StoreError, UsageError, one_line
 if TYPE_CHECKING:
     from tinymlaas.client.http.pins import HttpPins
     from tinymlaas.client.pins import Pins
-    from tinymlaas.contract.pins import Pin
-    from tinymlaas.contract.store_report import CopyReport, StoreReport
+    from tinymlaas.contract.job.pins import Pin
+    from tinymlaas.contract.results.store_report import CopyReport, StoreReport
     from tinymlaas.storage.port import AgedStore
     from tinymlaas.storage.s3 import S3Store
 
@@ -290,7 +290,7 @@ def collect_garbage(
         UsageError: `older_than` is too short.
         StoreError: the store cannot be read or written.
     """
-    from tinymlaas.contract.store_report import StoreReport
+    from tinymlaas.contract.results.store_report import StoreReport
     from tinymlaas.storage.retention import sweep
     from tinymlaas.storage.s3 import S3Store
 

@@ -13,7 +13,7 @@ if TYPE_CHECKING:
     from rich.console import Console
 
     from tinymlaas.cli.output import Output
-    from tinymlaas.contract.job_status import JobStatus
+    from tinymlaas.contract.job.job_status import JobStatus
 
 
 def display_status_changes(
@@ -36,7 +36,7 @@ def _without_candidate(status: JobStatus) -> JobStatus:
 
 
 def _display_as_json(changes: Iterable[JobStatus]) -> Iterator[JobStatus]:
-    from tinymlaas.contract.report import to_json_output
+    from tinymlaas.contract.results.report import to_json_output
 
     for status in changes:
         sys.stdout.write(json.dumps(to_json_output(status)) + "\n")

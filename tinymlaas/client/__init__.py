@@ -3,7 +3,8 @@
 from typing import TYPE_CHECKING
 
 from tinymlaas.client.client import Client
-from tinymlaas.client.errors import (
+from tinymlaas.client.job_client import Job
+from tinymlaas.contract.client_errors import (
     FarmBusy,
     FarmUnavailable,
     JobLost,
@@ -15,8 +16,7 @@ from tinymlaas.client.errors import (
     UnknownJob,
     UnknownRollout,
 )
-from tinymlaas.client.job_client import Job
-from tinymlaas.contract.job_status import FetchedModule, JobStatus
+from tinymlaas.contract.job.job_status import FetchedModule, JobStatus
 
 if TYPE_CHECKING:
     from tinymlaas.client.orders import Wish

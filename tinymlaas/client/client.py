@@ -11,7 +11,6 @@ from datetime import UTC, datetime
 from pathlib import Path
 from typing import TYPE_CHECKING, Unpack
 
-from tinymlaas.client.errors import NoScheduler, NotFinished, Refused
 from tinymlaas.client.job_client import PATIENCE_SECONDS, Job, JobClient
 from tinymlaas.client.jobs import job_lists, job_replay, module_download
 from tinymlaas.client.jobs.access import SOURCE, Farm, JobAccess
@@ -21,11 +20,12 @@ from tinymlaas.client.jobs.trace_context import current_traceparent, is_valid_tr
 from tinymlaas.client.keywords import Keywords
 from tinymlaas.client.orders import Source, deadline_seconds, takes_options
 from tinymlaas.client.python_interface import python_interface, with_cli_flags
+from tinymlaas.contract.client_errors import NoScheduler, NotFinished, Refused
 from tinymlaas.contract.device import DeviceProfile
 from tinymlaas.contract.errors import UsageError
-from tinymlaas.contract.job_filter import JobFilter, When, parse_job_filter
-from tinymlaas.contract.job_status import FetchedModule, JobStatus
-from tinymlaas.contract.messages import (
+from tinymlaas.contract.job.job_filter import JobFilter, When, parse_job_filter
+from tinymlaas.contract.job.job_status import FetchedModule, JobStatus
+from tinymlaas.contract.job.messages import (
     CancelRequested,
     CandidateStanding,
     CompileOrder,
@@ -33,9 +33,7 @@ from tinymlaas.contract.messages import (
     JobEnded,
     JobName,
 )
-from tinymlaas.contract.options import Options, unalias
-from tinymlaas.contract.progress import Progress, Silent
-from tinymlaas.contract.queue_messages import (
+from tinymlaas.contract.job.queue_messages import (
     MAX_LISTED,
     FarmView,
     JobList,
@@ -45,8 +43,10 @@ from tinymlaas.contract.queue_messages import (
     QueueReport,
     QueueStatusReply,
 )
-from tinymlaas.contract.report import name_of
-from tinymlaas.contract.usage import Usage
+from tinymlaas.contract.job.usage import Usage
+from tinymlaas.contract.progress import Progress, Silent
+from tinymlaas.contract.requests.options import Options, unalias
+from tinymlaas.contract.results.report import name_of
 from tinymlaas.settings import FarmSettings, Settings, farm_from_environment, valid_tenant
 from tinymlaas.settings import from_environment as own_settings
 from tinymlaas.settings.sandbox import require_job_runner

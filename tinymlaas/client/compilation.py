@@ -17,7 +17,6 @@ from tinymlaas.client.compiled_model import (
     load_compiled_model,
     to_compile_result,
 )
-from tinymlaas.client.errors import FarmUnavailable
 from tinymlaas.client.inputs.model_files import ModelFile
 from tinymlaas.client.jobs import module_download
 from tinymlaas.client.keywords import Keywords
@@ -28,16 +27,17 @@ from tinymlaas.client.outputs.written_modules import OutputGuard
 from tinymlaas.client.progress.automatic import open_progress
 from tinymlaas.client.python_interface import python_interface, warn, with_cli_flags
 from tinymlaas.client.reports.reproduction import find_typed_values
+from tinymlaas.contract.client_errors import FarmUnavailable
 from tinymlaas.contract.codes import Code, with_text
 from tinymlaas.contract.device import DeviceProfile, MemoryKind
 from tinymlaas.contract.errors import Failure, Rejection, TinymlaasError, UsageError, one_line
-from tinymlaas.contract.job_status import JobStatus
-from tinymlaas.contract.messages import CompileOrder, JobState
+from tinymlaas.contract.job.job_status import JobStatus
+from tinymlaas.contract.job.messages import CompileOrder, JobState
 from tinymlaas.contract.names import module_name, symbol_prefix, to_identifier
-from tinymlaas.contract.option_warnings import farm_only_option_warnings
-from tinymlaas.contract.options import Options, unalias
 from tinymlaas.contract.progress import Progress, Silent
-from tinymlaas.contract.report import (
+from tinymlaas.contract.requests.option_warnings import farm_only_option_warnings
+from tinymlaas.contract.requests.options import Options, unalias
+from tinymlaas.contract.results.report import (
     CompileResult,
     ResultStatus,
     name_of,

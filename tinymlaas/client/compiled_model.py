@@ -13,10 +13,10 @@ from tinymlaas.client.outputs.delivery import check_report_path, write_file
 from tinymlaas.client.python_interface import python_interface, warn
 from tinymlaas.contract.device import DeviceProfile
 from tinymlaas.contract.errors import UsageError
-from tinymlaas.contract.evaluation import TaskName
-from tinymlaas.contract.job_status import FetchedModule, JobStatus
-from tinymlaas.contract.messages import CompileOrder, JobState
-from tinymlaas.contract.report import CandidateReport, CompileResult, ResultStatus
+from tinymlaas.contract.job.job_status import FetchedModule, JobStatus
+from tinymlaas.contract.job.messages import CompileOrder, JobState
+from tinymlaas.contract.models.evaluation import TaskName
+from tinymlaas.contract.results.report import CandidateReport, CompileResult, ResultStatus
 from tinymlaas.contract.text import path_text
 from tinymlaas.module.archive import Archive, read_archive
 from tinymlaas.module.record import read_record

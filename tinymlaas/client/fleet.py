@@ -13,12 +13,12 @@ from typing import TYPE_CHECKING, Any, Protocol
 
 from tinymlaas.client.devices import firmware_file, fleet_history, fleet_keys, fleet_reports
 from tinymlaas.client.devices.fleet_devices import Devices
-from tinymlaas.client.errors import NotFinished, UnknownRollout
-from tinymlaas.contract.device_keys import FleetKeys
-from tinymlaas.contract.device_report import ReportAnswer
+from tinymlaas.contract.client_errors import NotFinished, UnknownRollout
 from tinymlaas.contract.digest import sha256
 from tinymlaas.contract.errors import UsageError, VerificationError
-from tinymlaas.contract.fleet import (
+from tinymlaas.contract.fleets.device_keys import FleetKeys
+from tinymlaas.contract.fleets.device_report import ReportAnswer
+from tinymlaas.contract.fleets.fleet import (
     FIRMWARE_OBJECT,
     Command,
     DeviceCounts,
@@ -34,7 +34,7 @@ from tinymlaas.contract.fleet import (
     RolloutStatus,
 )
 from tinymlaas.contract.patterns import ROLLOUT
-from tinymlaas.contract.report import Objective
+from tinymlaas.contract.results.report import Objective
 from tinymlaas.module import image
 from tinymlaas.module.image import Image
 from tinymlaas.signing import image_signature, key_list
@@ -45,7 +45,7 @@ from tinymlaas.storage.port import ObjectNotFound
 
 if TYPE_CHECKING:
     from tinymlaas.client.devices.fleet_preflight import RolloutSource
-from tinymlaas.contract.options import ModelSource, Samples
+from tinymlaas.contract.requests.options import ModelSource, Samples
 
 _LOOK_SECONDS = 0.25
 _MAX_DEVICE_KINDS = 200  # of hardware, and of firmwares, in one order

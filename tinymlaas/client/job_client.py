@@ -11,11 +11,11 @@ from tinymlaas.client.keywords import Keywords
 from tinymlaas.client.orders import Source
 from tinymlaas.client.python_interface import python_interface
 from tinymlaas.contract.device import DeviceProfile
-from tinymlaas.contract.job_filter import When
-from tinymlaas.contract.job_status import FetchedModule, JobStatus
-from tinymlaas.contract.messages import CompileOrder
-from tinymlaas.contract.queue_messages import JobList
-from tinymlaas.contract.usage import Usage
+from tinymlaas.contract.job.job_filter import When
+from tinymlaas.contract.job.job_status import FetchedModule, JobStatus
+from tinymlaas.contract.job.messages import CompileOrder
+from tinymlaas.contract.job.queue_messages import JobList
+from tinymlaas.contract.job.usage import Usage
 from tinymlaas.system.sandbox_choice import takes_choice
 
 if TYPE_CHECKING:

@@ -17,15 +17,15 @@ from tinymlaas.client.python_interface import python_interface
 from tinymlaas.client.running.batches import BatchRunner, RunOutcome
 from tinymlaas.client.running.profiles import board_of
 from tinymlaas.contract.codes import with_default_code
-from tinymlaas.contract.coverage import COVERAGE_PATH, Coverage
 from tinymlaas.contract.errors import UsageError, VerificationError
-from tinymlaas.contract.evaluation import Evaluation, MetricName
-from tinymlaas.contract.export_check import ExportCheck
-from tinymlaas.contract.manifest import Verification
-from tinymlaas.contract.options import Options, Samples
+from tinymlaas.contract.front_ends.stream import Detector
+from tinymlaas.contract.models.evaluation import Evaluation, MetricName
+from tinymlaas.contract.module.coverage import COVERAGE_PATH, Coverage
+from tinymlaas.contract.module.export_check import ExportCheck
+from tinymlaas.contract.module.manifest import Verification
 from tinymlaas.contract.progress import Progress, Silent
-from tinymlaas.contract.report import CandidateReport, FileRun, RunReport
-from tinymlaas.contract.stream import Detector
+from tinymlaas.contract.requests.options import Options, Samples
+from tinymlaas.contract.results.report import CandidateReport, FileRun, RunReport
 from tinymlaas.contract.tensors import TensorSpec
 from tinymlaas.contract.wire import parse_stored
 from tinymlaas.evaluate.limits import check_default_limits

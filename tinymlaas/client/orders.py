@@ -19,23 +19,23 @@ from tinymlaas.client.inputs.model_files import ModelFile, load_model
 from tinymlaas.client.inputs.sample_files import DATA, open_job_samples
 from tinymlaas.client.inputs.saved_models import is_keras_or_saved_model
 from tinymlaas.client.inputs.uploads import Upload
-from tinymlaas.contract.activations import Activations
-from tinymlaas.contract.classes import names_json_bytes
 from tinymlaas.contract.device import DeviceProfile
 from tinymlaas.contract.errors import InvalidBoard, UnknownBoard, UsageError
-from tinymlaas.contract.messages import (
+from tinymlaas.contract.job.messages import (
     MAX_FILE_BYTES,
     Calibration,
     CompileOrder,
     Payload,
     upload_key,
 )
+from tinymlaas.contract.models.classes import names_json_bytes
 from tinymlaas.contract.names import module_name, to_identifier
-from tinymlaas.contract.objective import Objective
-from tinymlaas.contract.options import OPTIONS, Options, Samples
 from tinymlaas.contract.patterns import BOARD
 from tinymlaas.contract.prepared import MAX_HEADINGS_BYTES, Prepared
-from tinymlaas.contract.race import Race
+from tinymlaas.contract.requests.activations import Activations
+from tinymlaas.contract.requests.objective import Objective
+from tinymlaas.contract.requests.options import OPTIONS, Options, Samples
+from tinymlaas.contract.requests.race import Race
 from tinymlaas.contract.wire import format_error
 from tinymlaas.frameworks.conversion import UserSamples
 from tinymlaas.samples.user_files.excerpts import UserFile

@@ -7,12 +7,12 @@ from collections.abc import Callable
 
 from pydantic import ValidationError
 
-from tinymlaas.client.errors import NoModule, UnknownJob
 from tinymlaas.client.jobs.access import Farm
 from tinymlaas.client.jobs.module_download import module_digest
+from tinymlaas.contract.client_errors import NoModule, UnknownJob
 from tinymlaas.contract.errors import UsageError
-from tinymlaas.contract.job_status import JobStatus
-from tinymlaas.contract.pins import Pin, PinList, PinRequest
+from tinymlaas.contract.job.job_status import JobStatus
+from tinymlaas.contract.job.pins import Pin, PinList, PinRequest
 from tinymlaas.contract.wire import format_error
 from tinymlaas.storage import keys
 from tinymlaas.storage.pins import PinStore

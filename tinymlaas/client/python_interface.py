@@ -13,7 +13,7 @@ from typing import Any, TypeVar, cast
 from pydantic import BaseModel
 
 from tinymlaas.contract.errors import TinymlaasError
-from tinymlaas.contract.options import unalias
+from tinymlaas.contract.requests.options import unalias
 
 F = TypeVar("F", bound=Callable[..., Any])
 
@@ -28,8 +28,8 @@ def python_interface(function: F) -> F:
 
     @functools.wraps(function)
     def call(*arguments: Any, **keywords: Any) -> Any:
-        from tinymlaas.contract.option_warnings import check_job
-        from tinymlaas.contract.spelling import PYTHON
+        from tinymlaas.contract.requests.option_warnings import check_job
+        from tinymlaas.contract.requests.spelling import PYTHON
 
         def spelt(messages: Iterable[str]) -> tuple[str, ...]:
             own = [name for name in inspect.signature(function).parameters if name != "self"]
@@ -65,7 +65,7 @@ def with_cli_flags(function: F) -> F:
 
 def warn(messages: Iterable[str], *, stacklevel: int) -> None:
     """Issue each message as a `UserWarning`; `stacklevel` counts as in `warnings.warn`."""
-    from tinymlaas.contract.spelling import PYTHON
+    from tinymlaas.contract.requests.spelling import PYTHON
 
     for message in messages:
         warnings.warn(PYTHON(message), UserWarning, stacklevel=stacklevel + 1)

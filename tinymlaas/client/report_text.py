@@ -6,19 +6,19 @@ from collections.abc import Iterator, Sequence
 
 from tinymlaas.contract.accelerators import COMPILER_OF, FPGA, GPU_STAND_IN
 from tinymlaas.contract.compiler_names import PACKED
-from tinymlaas.contract.compressed_modules import loss_text
-from tinymlaas.contract.compression import LayerChange
-from tinymlaas.contract.coverage import Coverage
-from tinymlaas.contract.manifest import Level
-from tinymlaas.contract.report import (
+from tinymlaas.contract.front_ends.stream import StreamTime
+from tinymlaas.contract.module.compressed_modules import loss_text
+from tinymlaas.contract.module.compression import LayerChange
+from tinymlaas.contract.module.coverage import Coverage
+from tinymlaas.contract.module.manifest import Level
+from tinymlaas.contract.module.timing import LayerProfile, ModuleProfile
+from tinymlaas.contract.results.report import (
     CandidateReport,
     CandidateStatus,
     CompileResult,
     error_against_original,
     name_of,
 )
-from tinymlaas.contract.stream import StreamTime
-from tinymlaas.contract.timing import LayerProfile, ModuleProfile
 
 _SMALL_ERROR = 1e-3  # a share of the range; larger ones read better in percent
 _INT8_EXACT = "="

@@ -34,10 +34,10 @@ from tinymlaas.compiler.memory.kernel_choice import KernelChooser
 from tinymlaas.compiler.memory.layout_check import check_layout
 from tinymlaas.compiler.passes.table import optimise
 from tinymlaas.compiler.switches import Switches
-from tinymlaas.contract.compiler import ArenaPlan, ArenaTensor, Compiled, CompileTask
 from tinymlaas.contract.compiler_names import ALIGNED_ONLY_FLAG, FAST_SECTION
 from tinymlaas.contract.device import CapabilityClass, Core, MemoryKind
 from tinymlaas.contract.errors import TooBigToAddress, UnsupportedModel
+from tinymlaas.contract.module.compiler import ArenaPlan, ArenaTensor, Compiled, CompileTask
 from tinymlaas.contract.tensors import DType, TensorSpec
 from tinymlaas.targets import msp430_multiplier
 from tinymlaas.targets.core_record import CoreFamily

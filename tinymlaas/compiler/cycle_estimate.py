@@ -28,7 +28,7 @@ from tinymlaas.compiler.layers.steps import Program, Step
 from tinymlaas.compiler.layers.strips import StripsLayer, num_rows
 from tinymlaas.compiler.layers.tiers import Tier
 from tinymlaas.contract.device import CapabilityClass, Timing
-from tinymlaas.contract.features import AnyFrontEnd
+from tinymlaas.contract.front_ends.features import AnyFrontEnd
 from tinymlaas.contract.tensors import DType
 from tinymlaas.targets.cores import record_of
 from tinymlaas.targets.pipelines import CortexM3, CortexM33

@@ -24,8 +24,8 @@ from tinymlaas.compiler.kernels.soft_float.layers import is_soft_float_kernel
 from tinymlaas.compiler.layers import Layer
 from tinymlaas.compiler.layers.float32 import FloatLayer
 from tinymlaas.compiler.layers.strips import StripsLayer
-from tinymlaas.contract.compiler import Estimate
 from tinymlaas.contract.device import CapabilityClass, Fpu, Mve
+from tinymlaas.contract.module.compiler import Estimate
 from tinymlaas.targets.core_record import CoreFamily
 from tinymlaas.targets.cores import record_of
 

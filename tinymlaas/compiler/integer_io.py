@@ -10,7 +10,7 @@ import onnx
 from onnx import helper, numpy_helper
 
 from tinymlaas.contract.errors import UsageError
-from tinymlaas.contract.model import ModelFormat
+from tinymlaas.contract.models.model import ModelFormat
 from tinymlaas.graph import Affine
 from tinymlaas.graph.from_onnx.quantisation import affine_of_readers
 from tinymlaas.graph.from_onnx.reading import OnnxModel

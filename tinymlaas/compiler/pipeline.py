@@ -18,7 +18,7 @@ from tinymlaas.compiler.passes.state_in_place import update_state_in_place
 from tinymlaas.compiler.passes.summation_order import keep_summation_order
 from tinymlaas.compiler.passes.table import optimise
 from tinymlaas.compiler.switches import Switches
-from tinymlaas.contract.model import ModelFormat, ModelSummary
+from tinymlaas.contract.models.model import ModelFormat, ModelSummary
 from tinymlaas.graph import Graph, from_tflite
 from tinymlaas.graph.from_onnx.decompositions.table import DECOMPOSITIONS
 from tinymlaas.graph.from_onnx.reading import OnnxModel

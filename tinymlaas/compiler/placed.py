@@ -16,7 +16,7 @@ from tinymlaas.compiler.memory.arena import Layout
 from tinymlaas.compiler.memory.layout_check import check_layout
 from tinymlaas.compiler.switches import Switches
 from tinymlaas.contract.device import CapabilityClass
-from tinymlaas.contract.model import ModelSummary
+from tinymlaas.contract.models.model import ModelSummary
 
 CACHE_LINE = 32  # of the Cortex-M55 and M85
 # Our own layout is replaced, so it need not be small, nor keep outputs off inputs.

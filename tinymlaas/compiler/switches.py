@@ -6,9 +6,9 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Literal
 
-from tinymlaas.contract.compiler import CompileTask
 from tinymlaas.contract.compiler_names import FAST_RAM, MULTIPLIER, RAM_LIMIT, STEPS, UNALIGNED
 from tinymlaas.contract.device import Core
+from tinymlaas.contract.module.compiler import CompileTask
 from tinymlaas.models.onnx.quantised import has_quantised_activations
 from tinymlaas.targets.cores import record_of
 

@@ -13,8 +13,8 @@ from tinymlaas.compiler import placed
 from tinymlaas.compiler.emit.source import emit_weights
 from tinymlaas.compiler.layers.steps import Program, Step, Value
 from tinymlaas.compiler.pipeline import add_stream_and_features
-from tinymlaas.contract.compiler import ArenaPlan, Compiled, CompileTask
 from tinymlaas.contract.errors import UnsupportedModel
+from tinymlaas.contract.module.compiler import ArenaPlan, Compiled, CompileTask
 
 # These steps only copy bytes and compute features, so no layer gains from a specialised kernel.
 _SWITCHES = replace(placed.SWITCHES, off=placed.SWITCHES.off | {"specialise"})

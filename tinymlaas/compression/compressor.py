@@ -39,7 +39,8 @@ from tinymlaas.compression.source import list_samples
 from tinymlaas.compression.task import Task
 from tinymlaas.compression.time_axis import TimeLayout, find_time_layout
 from tinymlaas.compression.writing import ModelWriter, Ranges
-from tinymlaas.contract.compression import (
+from tinymlaas.contract.models.model import ModelFormat
+from tinymlaas.contract.module.compression import (
     MIN_STUDENT_SAMPLES,
     USUAL_LOSS,
     Form,
@@ -47,7 +48,6 @@ from tinymlaas.contract.compression import (
     Measure,
     Student,
 )
-from tinymlaas.contract.model import ModelFormat
 from tinymlaas.models.reference import TfliteReference
 from tinymlaas.models.summary import summarise
 from tinymlaas.quantise import deviation

@@ -17,12 +17,12 @@ from tinymlaas.compiler.pipeline import to_c, to_graph, to_program
 from tinymlaas.compiler.switches import parse
 from tinymlaas.compression.network import Network
 from tinymlaas.compression.request import Request
-from tinymlaas.contract.compiler import OwnMemory
 from tinymlaas.contract.compiler_names import PACKED
-from tinymlaas.contract.compression import Goal
 from tinymlaas.contract.device import CapabilityClass, MemoryKind
 from tinymlaas.contract.errors import TooBigToAddress, UnsupportedModel
-from tinymlaas.contract.model import ModelFormat, ModelSummary
+from tinymlaas.contract.models.model import ModelFormat, ModelSummary
+from tinymlaas.contract.module.compiler import OwnMemory
+from tinymlaas.contract.module.compression import Goal
 from tinymlaas.models.summary import InspectedModel, summarise
 from tinymlaas.targets.cores import record_of
 

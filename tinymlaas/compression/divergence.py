@@ -13,8 +13,8 @@ import numpy as np
 
 from tinymlaas.compression import operators, running
 from tinymlaas.compression.network import ComparedOutput, Inputs, Network, OutputKind
-from tinymlaas.contract.compression import Measure
-from tinymlaas.contract.evaluation import Meaning
+from tinymlaas.contract.models.evaluation import Meaning
+from tinymlaas.contract.module.compression import Measure
 from tinymlaas.evaluate.anomalies import FALSE_ALARMS, anomaly_scores
 from tinymlaas.evaluate.meanings import squeeze_inner
 from tinymlaas.evaluate.values import mixed_unit_axis

@@ -18,9 +18,9 @@ from tinymlaas.compression.source import list_samples
 from tinymlaas.compression.task import Task
 from tinymlaas.compression.writing import ModelWriter, Ranges
 from tinymlaas.contract.codes import Code
-from tinymlaas.contract.compression import USUAL_LOSS, Loss
 from tinymlaas.contract.errors import UnsupportedModel
-from tinymlaas.contract.evaluation import Criteria
+from tinymlaas.contract.models.evaluation import Criteria
+from tinymlaas.contract.module.compression import USUAL_LOSS, Loss
 from tinymlaas.evaluate.evaluation import stack_outputs
 from tinymlaas.evaluate.meanings import Context
 from tinymlaas.graph import float_run

@@ -6,14 +6,14 @@ from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from functools import cached_property
 
-from tinymlaas.contract.compression import Loss, Measure
-from tinymlaas.contract.evaluation import (
+from tinymlaas.contract.models.evaluation import (
     Criteria,
     Evaluation,
     MetricLimit,
     MetricName,
     OutputMeaning,
 )
+from tinymlaas.contract.module.compression import Loss, Measure
 from tinymlaas.contract.tensors import TensorSpec
 from tinymlaas.evaluate import limits
 from tinymlaas.evaluate.evaluation import evaluate, stack_outputs

@@ -9,7 +9,7 @@ import numpy as np
 from tinymlaas.compression.request import Request
 from tinymlaas.compression.source import list_samples
 from tinymlaas.compression.task import Task
-from tinymlaas.contract.model import ModelFormat, ModelSummary
+from tinymlaas.contract.models.model import ModelFormat, ModelSummary
 from tinymlaas.models.arrays import Array
 from tinymlaas.models.reference import TfliteReference
 from tinymlaas.models.summary import summarise

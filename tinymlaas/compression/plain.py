@@ -15,7 +15,7 @@ from tinymlaas.compression import running, weighted
 from tinymlaas.compression.equalising import equalise
 from tinymlaas.compression.network import Inputs, Network, from_graph, to_graph
 from tinymlaas.contract.errors import UnsupportedModel
-from tinymlaas.contract.quantisation import Activations
+from tinymlaas.contract.results.quantisation import Activations
 from tinymlaas.graph import FLOAT, Graph, Tensor, float_run
 from tinymlaas.graph.float_run import Ranges
 from tinymlaas.models.arrays import Array

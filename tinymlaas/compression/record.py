@@ -8,7 +8,7 @@ from collections.abc import Container, Iterable, Sequence
 from tinymlaas.compression import operators, rounding
 from tinymlaas.compression.channels import ChannelMap
 from tinymlaas.compression.network import Network, Node
-from tinymlaas.contract.compression import LayerChange
+from tinymlaas.contract.module.compression import LayerChange
 from tinymlaas.graph.operators import WEIGHTED, traits
 
 _OTHER = "it is of a kind that is not compressed"

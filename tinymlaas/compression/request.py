@@ -7,13 +7,13 @@ from dataclasses import dataclass, field
 from typing import Protocol
 
 from tinymlaas.compression.judging import HeldOutSet
-from tinymlaas.contract.compression import Form, Goal
 from tinymlaas.contract.device import CapabilityClass, Timing
-from tinymlaas.contract.evaluation import Criteria
-from tinymlaas.contract.features import GivenFeatures
-from tinymlaas.contract.jobs import Inspection
-from tinymlaas.contract.model import ModelFormat
-from tinymlaas.contract.sensor import Sensor
+from tinymlaas.contract.front_ends.features import GivenFeatures
+from tinymlaas.contract.front_ends.sensor import Sensor
+from tinymlaas.contract.job.jobs import Inspection
+from tinymlaas.contract.models.evaluation import Criteria
+from tinymlaas.contract.models.model import ModelFormat
+from tinymlaas.contract.module.compression import Form, Goal
 from tinymlaas.samples.user_files.excerpts import Excerpt
 
 

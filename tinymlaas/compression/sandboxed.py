@@ -12,8 +12,8 @@ from pathlib import Path
 
 from tinymlaas import sandbox
 from tinymlaas.compression.request import CompressedVariant, Request, Result, Watcher
-from tinymlaas.contract.compression import Form
 from tinymlaas.contract.errors import one_line
+from tinymlaas.contract.module.compression import Form
 from tinymlaas.contract.progress import Progress
 from tinymlaas.quantise.source_model import is_keras
 

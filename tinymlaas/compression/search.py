@@ -22,8 +22,8 @@ from tinymlaas.compression.request import CompressedVariant, NullWatcher, Reques
 from tinymlaas.compression.students import TRIAL_SHARE, StudentSearch, Trial
 from tinymlaas.compression.task import Task, load_task
 from tinymlaas.contract.compiler_names import PACKED, RAM_LIMIT
-from tinymlaas.contract.compression import Form, Loss
 from tinymlaas.contract.errors import UnsupportedModel
+from tinymlaas.contract.module.compression import Form, Loss
 from tinymlaas.models.summary import InspectedModel
 
 _AIM = 0.6  # of the loss allowed, for a model that is made as small as that permits

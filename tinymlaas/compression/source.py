@@ -11,10 +11,10 @@ from pathlib import Path
 import numpy as np
 
 from tinymlaas.compression.network import Inputs
-from tinymlaas.contract.features import GivenFeatures
-from tinymlaas.contract.model import ModelFormat, ModelSummary
-from tinymlaas.contract.quantisation import Activations, FloatFormat
-from tinymlaas.contract.sensor import Sensor
+from tinymlaas.contract.front_ends.features import GivenFeatures
+from tinymlaas.contract.front_ends.sensor import Sensor
+from tinymlaas.contract.models.model import ModelFormat, ModelSummary
+from tinymlaas.contract.results.quantisation import Activations, FloatFormat
 from tinymlaas.contract.tensors import DType, TensorSpec
 from tinymlaas.frameworks import libraries
 from tinymlaas.frameworks.from_tensorflow import ConvertedModel, convert_and_inspect

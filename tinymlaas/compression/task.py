@@ -19,8 +19,8 @@ from tinymlaas.compression.request import Request
 from tinymlaas.compression.source import SourceModel
 from tinymlaas.compression.splitting import SampleFile, Split, split_samples
 from tinymlaas.contract.errors import UnsupportedModel, UsageError
-from tinymlaas.contract.evaluation import EVERY_OUTPUT, Meaning, TaskName
-from tinymlaas.contract.model import ModelSummary
+from tinymlaas.contract.models.evaluation import EVERY_OUTPUT, Meaning, TaskName
+from tinymlaas.contract.models.model import ModelSummary
 from tinymlaas.contract.tensors import TensorSpec
 from tinymlaas.evaluate.evaluation import stack_outputs
 from tinymlaas.evaluate.meanings import Context, infer_meanings, squeeze_inner

@@ -11,8 +11,8 @@ import numpy as np
 from tinymlaas.compression import running, variation
 from tinymlaas.compression.divergence import Term
 from tinymlaas.compression.network import CONV, DENSE, DEPTHWISE, Inputs, Network, Node
-from tinymlaas.contract.features import FrontEnd
-from tinymlaas.contract.model import ModelSummary
+from tinymlaas.contract.front_ends.features import FrontEnd
+from tinymlaas.contract.models.model import ModelSummary
 from tinymlaas.graph import FLOAT, Shape
 from tinymlaas.graph.operators import traits
 from tinymlaas.models.arrays import Array

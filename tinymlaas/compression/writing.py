@@ -7,7 +7,7 @@ from dataclasses import dataclass
 
 from tinymlaas.compression.network import Inputs, Network, to_graph
 from tinymlaas.compression.source import SourceModel, Span, list_samples
-from tinymlaas.contract.quantisation import Activations
+from tinymlaas.contract.results.quantisation import Activations
 from tinymlaas.contract.tensors import DType
 from tinymlaas.graph import Graph, float_run, from_tflite, to_tflite
 from tinymlaas.graph.dequantise import to_float

@@ -9,8 +9,8 @@ from pydantic import AwareDatetime, Field
 
 from tinymlaas.contract.base import Model, omittable
 from tinymlaas.contract.digest import Sha256
-from tinymlaas.contract.fleet import RolloutSummary
-from tinymlaas.contract.messages import JobId, JobState, TenantName
+from tinymlaas.contract.fleets.fleet import RolloutSummary
+from tinymlaas.contract.job.messages import JobId, JobState, TenantName
 
 WEBHOOK_ID = "[0-9a-f]{16}"
 MAX_DELIVERIES = 100

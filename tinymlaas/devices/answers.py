@@ -14,8 +14,8 @@ from typing import NamedTuple
 
 import numpy as np
 
-from tinymlaas.contract.evaluation import Meaning, TaskName
-from tinymlaas.contract.field import AnswerComparison, Moments, Signal
+from tinymlaas.contract.fleets.field import AnswerComparison, Moments, Signal
+from tinymlaas.contract.models.evaluation import Meaning, TaskName
 from tinymlaas.devices.tally import pool_moments
 from tinymlaas.evaluate.significance import correlation_test_less, poisson_test, variance_ratio_test
 from tinymlaas.evaluate.tasks import TASKS, DeviceCheck

@@ -15,8 +15,8 @@ from typing import NamedTuple
 import numpy as np
 import numpy.typing as npt
 
-from tinymlaas.contract.evaluation import Meaning
-from tinymlaas.contract.field import Counters, Signal
+from tinymlaas.contract.fleets.field import Counters, Signal
+from tinymlaas.contract.models.evaluation import Meaning
 from tinymlaas.evaluate import significance
 from tinymlaas.evaluate.significance import Floats
 

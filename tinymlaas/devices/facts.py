@@ -10,14 +10,14 @@ from enum import StrEnum
 from aiocoap import Code
 
 from tinymlaas.contract.device import FloatAbi, Fpu, Mve
-from tinymlaas.contract.device_report import (
+from tinymlaas.contract.fleets.device_report import (
     ON_TRIAL,
     DeviceReport,
     DeviceState,
     decode_state,
     decode_trusted_keys,
 )
-from tinymlaas.contract.fleet import BOARD_LABEL, MODULE_FAULTS, Fault
+from tinymlaas.contract.fleets.fleet import BOARD_LABEL, MODULE_FAULTS, Fault
 from tinymlaas.devices import tally
 from tinymlaas.devices.lwm2m import CoapError, NoAnswer, Server
 from tinymlaas.devices.registry import Device, Registry

@@ -6,7 +6,7 @@ from collections import defaultdict
 from collections.abc import Iterable, Sequence
 from itertools import zip_longest
 
-from tinymlaas.contract.field import Counters, FieldReport
+from tinymlaas.contract.fleets.field import Counters, FieldReport
 
 
 def sum_by_version(counters: Iterable[Counters], most: int) -> tuple[FieldReport, ...]:

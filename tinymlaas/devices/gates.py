@@ -7,7 +7,7 @@ import math
 from collections.abc import Callable
 
 from tinymlaas.contract.codes import Code
-from tinymlaas.contract.fleet import (
+from tinymlaas.contract.fleets.fleet import (
     Command,
     Gates,
     Hold,
@@ -16,7 +16,7 @@ from tinymlaas.contract.fleet import (
     RolloutStatus,
     Step,
 )
-from tinymlaas.contract.fleet import RolloutState as State
+from tinymlaas.contract.fleets.fleet import RolloutState as State
 from tinymlaas.devices.judgement import Evaluator, HaltReason
 from tinymlaas.devices.membership import Membership
 

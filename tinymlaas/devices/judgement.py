@@ -15,7 +15,7 @@ from collections.abc import Mapping, Sequence
 from itertools import zip_longest
 from typing import NamedTuple
 
-from tinymlaas.contract.field import (
+from tinymlaas.contract.fleets.field import (
     ANSWER_SIGNALS,
     LIMITS,
     Counters,
@@ -24,7 +24,7 @@ from tinymlaas.contract.field import (
     Verdict,
     Watch,
 )
-from tinymlaas.contract.fleet import DeviceProgress, Gates, RolloutStatus, Step
+from tinymlaas.contract.fleets.fleet import DeviceProgress, Gates, RolloutStatus, Step
 from tinymlaas.devices import field
 from tinymlaas.devices.answers import AnswerVerdict, judge_answers
 from tinymlaas.devices.comparison import ControlGroupComparison, Regression, Snapshots

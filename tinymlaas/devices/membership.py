@@ -13,8 +13,8 @@ from collections import Counter
 from collections.abc import Callable, Iterable, Sequence
 from typing import Any
 
-from tinymlaas.contract.field import AnswerComparison
-from tinymlaas.contract.fleet import (
+from tinymlaas.contract.fleets.field import AnswerComparison
+from tinymlaas.contract.fleets.fleet import (
     MODULE_FAULTS,
     DeviceProgress,
     DeviceStatus,

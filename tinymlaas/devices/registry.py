@@ -12,10 +12,14 @@ from dataclasses import dataclass, field
 
 from aiocoap import error
 
-from tinymlaas.contract.device_report import DeviceReport, DeviceState, LastReport, ReportAnswer
-from tinymlaas.contract.evaluation import Meaning
-from tinymlaas.contract.field import AnswerComparison, Counters
-from tinymlaas.contract.fleet import (
+from tinymlaas.contract.fleets.device_report import (
+    DeviceReport,
+    DeviceState,
+    LastReport,
+    ReportAnswer,
+)
+from tinymlaas.contract.fleets.field import AnswerComparison, Counters
+from tinymlaas.contract.fleets.fleet import (
     BOARD_LABEL,
     KEPT_SECONDS,
     MAX_DEVICES,
@@ -26,6 +30,7 @@ from tinymlaas.contract.fleet import (
     Fault,
     Registration,
 )
+from tinymlaas.contract.models.evaluation import Meaning
 from tinymlaas.contract.patterns import DEVICE
 from tinymlaas.devices import resources, tally
 from tinymlaas.devices.transport import Peer, PlainPeer, Port

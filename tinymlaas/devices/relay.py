@@ -12,8 +12,8 @@ import contextlib
 from collections.abc import Awaitable, Callable, Container, Iterator
 from dataclasses import dataclass
 
-from tinymlaas.contract.device_report import TESTING, Action, ReportAnswer, decode_report
 from tinymlaas.contract.errors import VerificationError
+from tinymlaas.contract.fleets.device_report import TESTING, Action, ReportAnswer, decode_report
 from tinymlaas.devices import facts
 from tinymlaas.devices.packages import Package
 from tinymlaas.devices.registry import Registry

@@ -9,8 +9,8 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Sequence
 
-from tinymlaas.contract.field import Evidence
-from tinymlaas.contract.fleet import (
+from tinymlaas.contract.fleets.field import Evidence
+from tinymlaas.contract.fleets.fleet import (
     KEY_REVOKED,
     Command,
     DeviceCounts,
@@ -21,7 +21,7 @@ from tinymlaas.contract.fleet import (
     RolloutStatus,
     Step,
 )
-from tinymlaas.contract.fleet import RolloutState as State
+from tinymlaas.contract.fleets.fleet import RolloutState as State
 from tinymlaas.devices.gates import Gatekeeper
 from tinymlaas.devices.judgement import Evaluator
 from tinymlaas.devices.membership import Membership

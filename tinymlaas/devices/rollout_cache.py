@@ -13,7 +13,7 @@ from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, field
 
 from tinymlaas.contract.errors import VerificationError
-from tinymlaas.contract.fleet import (
+from tinymlaas.contract.fleets.fleet import (
     DeviceStatus,
     RolloutOrder,
     RolloutState,

@@ -16,7 +16,7 @@ from functools import partial
 from typing import Any
 
 from tinymlaas.contract.errors import Failure, StoreError
-from tinymlaas.contract.fleet import (
+from tinymlaas.contract.fleets.fleet import (
     ABSENT_SECONDS,
     HEARTBEAT_SECONDS,
     KEPT_SECONDS,

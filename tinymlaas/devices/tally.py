@@ -6,8 +6,8 @@ import struct
 from collections.abc import Mapping, Sequence
 from itertools import zip_longest
 
-from tinymlaas.contract.evaluation import Meaning
-from tinymlaas.contract.field import AnswerComparison, Counters, Moments
+from tinymlaas.contract.fleets.field import AnswerComparison, Counters, Moments
+from tinymlaas.contract.models.evaluation import Meaning
 from tinymlaas.module.image import MEANINGS
 
 _COUNTED = struct.Struct("<6I2BH16H8H")  # the fields that all agents send; see agent/object.xml

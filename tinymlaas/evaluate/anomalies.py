@@ -7,7 +7,7 @@ from collections.abc import Iterator
 
 import numpy as np
 
-from tinymlaas.contract.evaluation import Metric, MetricName
+from tinymlaas.contract.models.evaluation import Metric, MetricName
 from tinymlaas.evaluate import intervals
 from tinymlaas.evaluate.classes import paired_metric
 from tinymlaas.evaluate.meanings import Array, batches

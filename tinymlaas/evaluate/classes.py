@@ -7,7 +7,7 @@ from dataclasses import dataclass
 
 import numpy as np
 
-from tinymlaas.contract.evaluation import Interval, Meaning, Metric, MetricName
+from tinymlaas.contract.models.evaluation import Interval, Meaning, Metric, MetricName
 from tinymlaas.evaluate import intervals
 from tinymlaas.evaluate.meanings import Array
 

@@ -7,7 +7,7 @@ from functools import partial
 
 import numpy as np
 
-from tinymlaas.contract.evaluation import MetricName
+from tinymlaas.contract.models.evaluation import MetricName
 from tinymlaas.evaluate import objects
 from tinymlaas.evaluate.jackknife import FoldFigures, fold_masks
 from tinymlaas.evaluate.objects import Coordinates, Objects

@@ -8,7 +8,7 @@ from itertools import chain
 
 import numpy as np
 
-from tinymlaas.contract.evaluation import (
+from tinymlaas.contract.models.evaluation import (
     Evaluation,
     Meaning,
     Metric,

@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from fnmatch import fnmatchcase
 
 from tinymlaas.contract.errors import UsageError
-from tinymlaas.contract.stream import MAX_IGNORED
+from tinymlaas.contract.front_ends.stream import MAX_IGNORED
 from tinymlaas.evaluate.text import name_list
 
 _BACKGROUND = re.compile(

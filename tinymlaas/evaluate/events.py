@@ -12,8 +12,14 @@ from typing import NamedTuple
 
 import numpy as np
 
-from tinymlaas.contract.detection import Finding, Mistake, OperatingPoint
-from tinymlaas.contract.evaluation import Evaluation, Meaning, Metric, MetricName, OutputMeaning
+from tinymlaas.contract.models.evaluation import (
+    Evaluation,
+    Meaning,
+    Metric,
+    MetricName,
+    OutputMeaning,
+)
+from tinymlaas.contract.results.detection import Finding, Mistake, OperatingPoint
 from tinymlaas.evaluate import intervals
 from tinymlaas.evaluate.hits import Hops, SmoothedScores, StreamScores
 from tinymlaas.evaluate.intervals import Floats

@@ -10,7 +10,7 @@ from math import exp, hypot, sqrt
 import numpy as np
 import numpy.typing as npt
 
-from tinymlaas.contract.evaluation import Interval
+from tinymlaas.contract.models.evaluation import Interval
 
 Floats = npt.NDArray[np.float64]
 _Z = 1.959964

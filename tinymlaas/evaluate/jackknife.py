@@ -11,7 +11,7 @@ from math import inf, sqrt
 
 import numpy as np
 
-from tinymlaas.contract.evaluation import Interval, Metric, MetricName
+from tinymlaas.contract.models.evaluation import Interval, Metric, MetricName
 from tinymlaas.evaluate.intervals import clamped_interval, student_t
 from tinymlaas.evaluate.truth import Array
 

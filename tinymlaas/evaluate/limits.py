@@ -6,7 +6,13 @@ from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
 
 from tinymlaas.contract.codes import Code
-from tinymlaas.contract.evaluation import Evaluation, Interval, Metric, MetricLimit, MetricName
+from tinymlaas.contract.models.evaluation import (
+    Evaluation,
+    Interval,
+    Metric,
+    MetricLimit,
+    MetricName,
+)
 from tinymlaas.evaluate.tasks import TASKS, damage_threshold
 from tinymlaas.evaluate.text import (
     count_text,

@@ -14,8 +14,8 @@ import numpy as np
 import numpy.typing as npt
 
 from tinymlaas.contract.errors import UsageError
-from tinymlaas.contract.evaluation import EVERY_OUTPUT, Meaning, OutputMeaning, TaskName
-from tinymlaas.contract.heads import Head
+from tinymlaas.contract.models.evaluation import EVERY_OUTPUT, Meaning, OutputMeaning, TaskName
+from tinymlaas.contract.models.heads import Head
 from tinymlaas.evaluate.truth import Truth, TruthKind, take_truth
 
 Array = npt.NDArray[Any]

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from tinymlaas.contract.codes import Code
-from tinymlaas.contract.evaluation import Evaluation, Meaning, Metric, MetricName
+from tinymlaas.contract.models.evaluation import Evaluation, Meaning, Metric, MetricName
 from tinymlaas.evaluate.text import describe_metric, format_value
 
 _MIN_SAMPLES = 10

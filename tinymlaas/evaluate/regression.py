@@ -6,7 +6,7 @@ from collections.abc import Iterator
 
 import numpy as np
 
-from tinymlaas.contract.evaluation import MetricName
+from tinymlaas.contract.models.evaluation import MetricName
 from tinymlaas.evaluate.jackknife import FoldFigures, fold_sums, ratio
 from tinymlaas.evaluate.truth import Array
 

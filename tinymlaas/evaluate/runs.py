@@ -11,7 +11,7 @@ from dataclasses import dataclass, replace
 
 import numpy as np
 
-from tinymlaas.contract.evaluation import Meaning, OutputMeaning
+from tinymlaas.contract.models.evaluation import Meaning, OutputMeaning
 from tinymlaas.evaluate.classes import predicted_classes
 from tinymlaas.evaluate.meanings import Array, Context, squeeze_inner
 

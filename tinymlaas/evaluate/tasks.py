@@ -10,7 +10,7 @@ from collections.abc import Mapping
 from enum import Enum, auto
 from typing import NamedTuple
 
-from tinymlaas.contract.evaluation import Metric, MetricName, TaskName
+from tinymlaas.contract.models.evaluation import Metric, MetricName, TaskName
 
 
 class Damage(NamedTuple):

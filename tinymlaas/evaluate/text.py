@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from typing import NamedTuple
 
-from tinymlaas.contract.evaluation import (
+from tinymlaas.contract.models.evaluation import (
     Evaluation,
     Interval,
     Meaning,

@@ -8,7 +8,7 @@ from typing import NamedTuple
 
 import numpy as np
 
-from tinymlaas.contract.evaluation import MetricLimit, MetricName
+from tinymlaas.contract.models.evaluation import MetricLimit, MetricName
 from tinymlaas.evaluate.events import HitMatcher
 from tinymlaas.evaluate.hits import SmoothedScores, StreamScores
 from tinymlaas.evaluate.limits import check_user_limits

@@ -6,7 +6,7 @@ from collections.abc import Iterator
 
 import numpy as np
 
-from tinymlaas.contract.evaluation import Meaning, Metric, MetricName, OutputMeaning
+from tinymlaas.contract.models.evaluation import Meaning, Metric, MetricName, OutputMeaning
 from tinymlaas.evaluate import intervals
 from tinymlaas.evaluate.meanings import Array, batches, score_channels
 

@@ -13,8 +13,8 @@ from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from tinymlaas.contract.board_times import PROTOCOL
 from tinymlaas.contract.errors import UsageError
+from tinymlaas.contract.module.board_times import PROTOCOL
 from tinymlaas.farm.connections import Services
 from tinymlaas.farm.environment import Environment
 from tinymlaas.farm.signals import Stop

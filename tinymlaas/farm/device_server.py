@@ -17,7 +17,7 @@ from datetime import UTC, datetime
 from tinymlaas import settings
 from tinymlaas.broker.publisher import Message, Publisher
 from tinymlaas.broker.topology import Names
-from tinymlaas.contract.fleet import RolloutChanged, RolloutSummary
+from tinymlaas.contract.fleets.fleet import RolloutChanged, RolloutSummary
 from tinymlaas.devices.service import DeviceService, ListenAddresses, ServerSuperseded
 from tinymlaas.farm.environment import metrics_and_log_settings
 from tinymlaas.farm.http_server import serve

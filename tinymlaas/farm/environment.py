@@ -14,8 +14,8 @@ from typing import TypeVar
 from tinymlaas import sandbox, settings
 from tinymlaas.contract.compiler_names import NATIVE
 from tinymlaas.contract.errors import UsageError
+from tinymlaas.contract.job.pool_messages import PREPARE_POOL
 from tinymlaas.contract.patterns import BOARD, POOL
-from tinymlaas.contract.pool_messages import PREPARE_POOL
 from tinymlaas.contract.quantities import parse, parse_seconds, parse_size
 from tinymlaas.observability.log_lines import CONSOLE, FORMATS, LOG_FORMAT_VARIABLE
 from tinymlaas.observability.logs import LogSettings

@@ -9,8 +9,8 @@ from tinymlaas.broker.farm_publisher import FarmPublisher
 from tinymlaas.broker.publisher import Publisher
 from tinymlaas.broker.topology import Names
 from tinymlaas.contract.errors import StoreError, TinymlaasError
-from tinymlaas.contract.faults import MAX_SUMMARY_CHARS, Cause, Fault, StoreFault
-from tinymlaas.contract.pool_messages import WorkerSeen, WorkerStanding
+from tinymlaas.contract.job.faults import MAX_SUMMARY_CHARS, Cause, Fault, StoreFault
+from tinymlaas.contract.job.pool_messages import WorkerSeen, WorkerStanding
 from tinymlaas.module.source_digest import service_sources_digest
 from tinymlaas.settings import FarmSettings
 

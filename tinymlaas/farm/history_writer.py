@@ -20,10 +20,10 @@ from typing import NamedTuple
 from pydantic import ValidationError
 
 from tinymlaas.contract.errors import StoreError
-from tinymlaas.contract.job_filter import JobFilter
-from tinymlaas.contract.messages import JobEnded
-from tinymlaas.contract.queue_messages import EndLine, summarise
-from tinymlaas.contract.usage import Amounts, MonthlyLimits, month_of
+from tinymlaas.contract.job.job_filter import JobFilter
+from tinymlaas.contract.job.messages import JobEnded
+from tinymlaas.contract.job.queue_messages import EndLine, summarise
+from tinymlaas.contract.job.usage import Amounts, MonthlyLimits, month_of
 from tinymlaas.contract.wire import parse_stored
 from tinymlaas.storage import job_history, keys
 from tinymlaas.storage.ledger import UsageLedger, read_ledger, write_ledger

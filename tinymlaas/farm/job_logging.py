@@ -14,9 +14,8 @@ from dataclasses import dataclass, field
 from opentelemetry.trace import INVALID_SPAN, Span, SpanKind
 from opentelemetry.util.types import AttributeValue
 
-from tinymlaas.contract.board_times import MeasureTask
-from tinymlaas.contract.messages import JobEnded, JobState
-from tinymlaas.contract.pool_messages import (
+from tinymlaas.contract.job.messages import JobEnded, JobState
+from tinymlaas.contract.job.pool_messages import (
     MAX_LINKS,
     BuildTask,
     FinishTask,
@@ -25,7 +24,8 @@ from tinymlaas.contract.pool_messages import (
     TaskStatus,
     TimeTask,
 )
-from tinymlaas.contract.report import CandidateReport, CandidateStatus, candidate_name
+from tinymlaas.contract.module.board_times import MeasureTask
+from tinymlaas.contract.results.report import CandidateReport, CandidateStatus, candidate_name
 from tinymlaas.farm import spans
 from tinymlaas.farm.spans import message_attrs
 from tinymlaas.observability.logs import get_logger

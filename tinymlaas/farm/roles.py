@@ -12,7 +12,7 @@ from typing import Any
 
 from tinymlaas.broker import rights as on_broker
 from tinymlaas.broker.topology import Names
-from tinymlaas.contract.pool_messages import PREPARE_POOL
+from tinymlaas.contract.job.pool_messages import PREPARE_POOL
 from tinymlaas.storage import rights as in_bucket
 
 SCHEDULER = "scheduler"

@@ -21,8 +21,8 @@ from tinymlaas.client import Client
 from tinymlaas.client.farms.remote import RemoteFarm
 from tinymlaas.contract.compiler_names import FORMER_POOLS
 from tinymlaas.contract.errors import Rejection, RetryableFailure
-from tinymlaas.contract.faults import Cause, Fault, StoreFault
-from tinymlaas.contract.pool_messages import PREPARE_POOL
+from tinymlaas.contract.job.faults import Cause, Fault, StoreFault
+from tinymlaas.contract.job.pool_messages import PREPARE_POOL
 from tinymlaas.farm.connections import Services, StartupInterrupted, TopologyDeclarer, open_services
 from tinymlaas.farm.environment import Environment, from_environment, with_built_in_pools
 from tinymlaas.farm.history_writer import HistoryWriter

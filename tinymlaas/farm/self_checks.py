@@ -12,7 +12,7 @@ from collections.abc import Callable
 from functools import partial
 
 from tinymlaas.contract.errors import TinymlaasError
-from tinymlaas.contract.faults import Fault, find_causing_fault
+from tinymlaas.contract.job.faults import Fault, find_causing_fault
 from tinymlaas.observability.logs import get_logger
 from tinymlaas.storage.keys import Key
 from tinymlaas.storage.rights import Rights

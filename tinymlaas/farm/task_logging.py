@@ -14,8 +14,8 @@ from collections.abc import Iterator
 from opentelemetry.trace import INVALID_SPAN, Span, SpanKind
 from opentelemetry.util.types import AttributeValue
 
-from tinymlaas.contract.pool_messages import BuildTask, TaskEnd, TaskSent, TaskStatus
-from tinymlaas.contract.report import candidate_name
+from tinymlaas.contract.job.pool_messages import BuildTask, TaskEnd, TaskSent, TaskStatus
+from tinymlaas.contract.results.report import candidate_name
 from tinymlaas.farm import spans
 from tinymlaas.farm.spans import message_attrs
 from tinymlaas.observability.log_context import bind

@@ -21,9 +21,9 @@ from pathlib import Path
 from tinymlaas import settings
 from tinymlaas.broker.connection import split_node_urls
 from tinymlaas.broker.topology import Names
-from tinymlaas.contract.delivery import TENANT_QUEUES, tenant_queue_prefix
 from tinymlaas.contract.errors import Failure, UsageError
-from tinymlaas.contract.pool_messages import PREPARE_POOL
+from tinymlaas.contract.job.delivery import TENANT_QUEUES, tenant_queue_prefix
+from tinymlaas.contract.job.pool_messages import PREPARE_POOL
 from tinymlaas.farm.environment import (
     HTTP_HOST_VARIABLE,
     POOLS_VARIABLE,

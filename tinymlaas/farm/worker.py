@@ -17,8 +17,12 @@ from pathlib import Path
 from tinymlaas import sandbox
 from tinymlaas.contract.codes import Code
 from tinymlaas.contract.errors import NotInstalled, TinymlaasError, UsageError
-from tinymlaas.contract.faults import Cause, Fault, StoreFault
-from tinymlaas.contract.pool_messages import PREPARE_POOL, describe_missing_kernels, missing_kernels
+from tinymlaas.contract.job.faults import Cause, Fault, StoreFault
+from tinymlaas.contract.job.pool_messages import (
+    PREPARE_POOL,
+    describe_missing_kernels,
+    missing_kernels,
+)
 from tinymlaas.contract.quantities import parse_seconds
 from tinymlaas.farm import board_worker
 from tinymlaas.farm.connections import Services, StartupInterrupted

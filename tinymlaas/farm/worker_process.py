@@ -24,9 +24,9 @@ from tinymlaas.broker.farm_publisher import FarmPublisher
 from tinymlaas.broker.publisher import Publisher
 from tinymlaas.broker.subscriptions import for_kills
 from tinymlaas.broker.topology import Names, worker_topology
-from tinymlaas.contract.delivery import Delivery
 from tinymlaas.contract.errors import RetryableFailure, StoreError
-from tinymlaas.contract.pool_messages import TaskEnd
+from tinymlaas.contract.job.delivery import Delivery
+from tinymlaas.contract.job.pool_messages import TaskEnd
 from tinymlaas.contract.wire import MalformedMessage
 from tinymlaas.farm import spans
 from tinymlaas.farm.connections import Services, TopologyDeclarer, open_services

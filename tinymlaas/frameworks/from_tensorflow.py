@@ -13,7 +13,7 @@ import numpy as np
 
 from tinymlaas.contract.digest import sha256
 from tinymlaas.contract.errors import UnsupportedModel, UsageError
-from tinymlaas.contract.heads import find_head
+from tinymlaas.contract.models.heads import find_head
 from tinymlaas.contract.tensors import DType, TensorSpec
 from tinymlaas.frameworks.conversion import UserSamples
 from tinymlaas.frameworks.from_keras import KerasModel

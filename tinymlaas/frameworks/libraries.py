@@ -9,7 +9,7 @@ from typing import Any
 
 from tinymlaas import __version__
 from tinymlaas.contract.errors import UsageError
-from tinymlaas.contract.quantisation import FloatFormat
+from tinymlaas.contract.results.quantisation import FloatFormat
 from tinymlaas.system import extras
 
 EXTRA = "quantize"

@@ -8,7 +8,7 @@ from contextlib import suppress
 import numpy as np
 
 from tinymlaas.contract.errors import UsageError
-from tinymlaas.contract.sensor import Sensor
+from tinymlaas.contract.front_ends.sensor import Sensor
 from tinymlaas.contract.tensors import TensorSpec
 from tinymlaas.frameworks.conversion import UserSamples
 from tinymlaas.models.arrays import Array

@@ -7,7 +7,7 @@ again: it keeps its integer weights, scales and zero points.
 from __future__ import annotations
 
 from tinymlaas.contract.errors import UnsupportedModel, UsageError
-from tinymlaas.contract.model import ModelFormat, ModelSummary
+from tinymlaas.contract.models.model import ModelFormat, ModelSummary
 from tinymlaas.contract.tensors import DType, TensorSpec
 from tinymlaas.graph import Graph, Operator, Tensor, from_tflite, substitutes, to_tflite
 from tinymlaas.graph.dequantise import to_float

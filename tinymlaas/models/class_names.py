@@ -11,8 +11,8 @@ import re
 from collections.abc import Collection, Sequence
 from itertools import count
 
-from tinymlaas.contract.classes import MAX_CLASSES
 from tinymlaas.contract.errors import UsageError
+from tinymlaas.contract.models.classes import MAX_CLASSES
 from tinymlaas.contract.tensors import TensorSpec
 
 PLACE = "_class_place"

@@ -5,7 +5,7 @@ from __future__ import annotations
 import numpy as np
 
 from tinymlaas.contract.errors import UnsupportedModel
-from tinymlaas.contract.model import ModelFormat, ModelSummary
+from tinymlaas.contract.models.model import ModelFormat, ModelSummary
 from tinymlaas.models.arrays import Array
 from tinymlaas.models.numerics import compare
 from tinymlaas.models.onnx.quantised import has_quantised_activations

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import re
 
-from tinymlaas.contract.export_check import NOT_CHECKED, ExportCheck
+from tinymlaas.contract.module.export_check import NOT_CHECKED, ExportCheck
 from tinymlaas.models.tflite.schema import IDENTIFIER
 
 _KEY = b"tinymlaas.export"

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from tinymlaas.contract.errors import InvalidModel
-from tinymlaas.contract.model import ModelFormat
+from tinymlaas.contract.models.model import ModelFormat
 from tinymlaas.models.model_limits import DEFAULT_LIMITS, ModelLimits
 from tinymlaas.models.onnx.checks import check_onnx
 from tinymlaas.models.other_files import guess_file_kind

@@ -6,7 +6,7 @@ module's archive does not hold the model, so its record has the answer.
 
 from __future__ import annotations
 
-from tinymlaas.contract.model import ModelSummary
+from tinymlaas.contract.models.model import ModelSummary
 
 
 def model_accepts_nan(summary: ModelSummary) -> bool:

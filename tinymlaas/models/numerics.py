@@ -8,7 +8,7 @@ from functools import partial
 import numpy as np
 
 from tinymlaas.contract.errors import Failure
-from tinymlaas.contract.manifest import Numerics
+from tinymlaas.contract.module.manifest import Numerics
 from tinymlaas.contract.tensors import DType, TensorSpec
 from tinymlaas.models.arrays import Array
 from tinymlaas.models.tolerance import FLOAT16_TOLERANCE as FLOAT16_TOLERANCE  # noqa: PLC0414

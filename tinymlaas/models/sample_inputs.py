@@ -8,7 +8,7 @@ from math import prod
 import numpy as np
 from numpy.typing import NDArray
 
-from tinymlaas.contract.model import ModelSummary
+from tinymlaas.contract.models.model import ModelSummary
 from tinymlaas.contract.tensors import DType, TensorSpec
 from tinymlaas.models.arrays import Array
 

@@ -7,7 +7,7 @@ from collections.abc import Callable, Hashable, Mapping, Sequence
 
 from tinymlaas.contract.codes import Code
 from tinymlaas.contract.errors import UsageError
-from tinymlaas.contract.model import ModelFormat, ModelSummary
+from tinymlaas.contract.models.model import ModelFormat, ModelSummary
 from tinymlaas.contract.tensors import DType, TensorSpec
 
 Pairs = tuple[tuple[int, int], ...]

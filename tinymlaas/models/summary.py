@@ -7,7 +7,7 @@ from math import prod
 
 from tinymlaas.contract.digest import sha256
 from tinymlaas.contract.errors import UnsupportedModel, UsageError
-from tinymlaas.contract.model import ModelFormat, ModelSummary
+from tinymlaas.contract.models.model import ModelFormat, ModelSummary
 from tinymlaas.contract.tensors import DType, TensorSpec
 from tinymlaas.models.file_check import check_format
 from tinymlaas.models.model_limits import DEFAULT_LIMITS, ModelLimits

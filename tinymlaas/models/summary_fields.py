@@ -6,7 +6,7 @@ from collections import defaultdict
 from collections.abc import Iterable, Mapping
 
 from tinymlaas.contract.errors import UnsupportedModel
-from tinymlaas.contract.model import OperatorUse
+from tinymlaas.contract.models.model import OperatorUse
 from tinymlaas.contract.tensors import DType
 
 

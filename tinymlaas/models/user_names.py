@@ -11,7 +11,7 @@ import re
 from collections.abc import Iterable, Mapping
 
 from tinymlaas.contract.codes import Code
-from tinymlaas.contract.model import ModelSummary
+from tinymlaas.contract.models.model import ModelSummary
 from tinymlaas.models.class_names import JSON_STRING
 
 METADATA_KEY = "tinymlaas.names"

@@ -13,7 +13,7 @@ from dataclasses import dataclass
 from tinymlaas.contract import strict_json
 from tinymlaas.contract.digest import sha256
 from tinymlaas.contract.errors import Failure, VerificationError
-from tinymlaas.contract.manifest import MODULE_FORMAT, FileDigest, ModuleManifest
+from tinymlaas.contract.module.manifest import MODULE_FORMAT, FileDigest, ModuleManifest
 from tinymlaas.module import stored_zip
 
 MANIFEST_PATH = "manifest.json"

@@ -12,8 +12,8 @@ The archive's layout is the same for all compilers:
     verify/...            golden inputs and outputs (`module.golden_vectors`)
     verify/model.tflite   the model that it equals, if the job made that by compressing another
     verify/lib<name>.a    in place of lib/, if the module is source: for the core that checks it
-    verify/coverage.json  how thoroughly it was verified (`contract.coverage`)
-    verify/work.json      cycles and reads of flash, by layer (`contract.timing`)
+    verify/coverage.json  how thoroughly it was verified (`contract.module.coverage`)
+    verify/work.json      cycles and reads of flash, by layer (`contract.module.timing`)
     verify/classes.json … parts of the record, for earlier versions (`module.former_places`)
     sbom.cdx.json         what it was built from and with (`module.sbom`)
     NOTICE.txt            whose code and constants it may contain, under which licences
@@ -26,8 +26,8 @@ from pathlib import Path
 
 from tinymlaas.contract.device import Core
 from tinymlaas.contract.errors import Failure
-from tinymlaas.contract.manifest import ModuleManifest
-from tinymlaas.contract.module_record import RECORD_PATH
+from tinymlaas.contract.module.manifest import ModuleManifest
+from tinymlaas.contract.module.module_record import RECORD_PATH
 from tinymlaas.module.archive import write_archive
 from tinymlaas.module.notice import NOTICE_PATH
 from tinymlaas.module.sbom import SBOM_PATH

@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-from tinymlaas.contract.coverage import Coverage
-from tinymlaas.contract.manifest import Footprint, Level, ModuleManifest
-from tinymlaas.contract.own_arithmetic import OwnArithmetic
-from tinymlaas.contract.report import CandidateReport, CandidateStatus
-from tinymlaas.contract.stand_in import OTHER_CORE
-from tinymlaas.contract.timing import ModuleWork
+from tinymlaas.contract.module.coverage import Coverage
+from tinymlaas.contract.module.manifest import Footprint, Level, ModuleManifest
+from tinymlaas.contract.module.own_arithmetic import OwnArithmetic
+from tinymlaas.contract.module.stand_in import OTHER_CORE
+from tinymlaas.contract.module.timing import ModuleWork
+from tinymlaas.contract.results.report import CandidateReport, CandidateStatus
 
 
 def report_module(

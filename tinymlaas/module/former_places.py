@@ -16,14 +16,14 @@ from typing import Any, TypeVar
 from pydantic import ValidationError
 
 from tinymlaas.contract import strict_json
-from tinymlaas.contract.anomaly import AnomalyThreshold
 from tinymlaas.contract.base import Model
-from tinymlaas.contract.coverage import COVERAGE_PATH, Coverage
 from tinymlaas.contract.errors import UsageError
-from tinymlaas.contract.module_record import JobFacts, ModuleRecord, OutputTask
-from tinymlaas.contract.own_arithmetic import OwnArithmetic
-from tinymlaas.contract.sensor import Sensor
-from tinymlaas.contract.stream import HeaderDetector
+from tinymlaas.contract.front_ends.sensor import Sensor
+from tinymlaas.contract.front_ends.stream import HeaderDetector
+from tinymlaas.contract.module.anomaly import AnomalyThreshold
+from tinymlaas.contract.module.coverage import COVERAGE_PATH, Coverage
+from tinymlaas.contract.module.module_record import JobFacts, ModuleRecord, OutputTask
+from tinymlaas.contract.module.own_arithmetic import OwnArithmetic
 from tinymlaas.contract.tensors import Quantization
 from tinymlaas.contract.wire import parse_stored
 from tinymlaas.models.float_origin import was_quantised_from_float

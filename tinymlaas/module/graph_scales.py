@@ -7,7 +7,7 @@ cause users' integer samples to be read as real numbers.
 
 from __future__ import annotations
 
-from tinymlaas.contract.compiler import ArenaTensor
+from tinymlaas.contract.module.compiler import ArenaTensor
 from tinymlaas.contract.tensors import TensorSpec
 from tinymlaas.module.archive import Archive
 from tinymlaas.module.record import read_record

@@ -10,12 +10,12 @@ import struct
 from collections.abc import Sequence
 from dataclasses import dataclass
 
-from tinymlaas.contract.compiler import ArenaTensor
 from tinymlaas.contract.device import CapabilityClass, Core, Fpu, Mve
 from tinymlaas.contract.digest import sha256
 from tinymlaas.contract.errors import VerificationError
-from tinymlaas.contract.evaluation import Meaning, TaskName
-from tinymlaas.contract.scales import format_scales
+from tinymlaas.contract.models.evaluation import Meaning, TaskName
+from tinymlaas.contract.module.compiler import ArenaTensor
+from tinymlaas.contract.module.scales import format_scales
 from tinymlaas.contract.tensors import DType, Quantization, TensorSpec
 from tinymlaas.targets.cores import record_of
 

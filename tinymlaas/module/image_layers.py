@@ -9,7 +9,7 @@ from collections.abc import Mapping, Sequence
 
 from pydantic import ValidationError
 
-from tinymlaas.contract.timing import WORK_PATH, ModuleWork
+from tinymlaas.contract.module.timing import WORK_PATH, ModuleWork
 from tinymlaas.contract.wire import parse_stored
 from tinymlaas.module.archive import Archive
 

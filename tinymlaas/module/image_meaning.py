@@ -10,8 +10,8 @@ from __future__ import annotations
 from dataclasses import replace
 
 from tinymlaas.contract.errors import UsageError
-from tinymlaas.contract.evaluation import Meaning, OutputMeaning, TaskName
-from tinymlaas.contract.manifest import ModuleManifest
+from tinymlaas.contract.models.evaluation import Meaning, OutputMeaning, TaskName
+from tinymlaas.contract.module.manifest import ModuleManifest
 from tinymlaas.evaluate.meanings import Context, infer_meanings, squeeze_inner
 from tinymlaas.models.quantising import to_real_values
 from tinymlaas.module.golden_vectors import Vectors

@@ -5,7 +5,7 @@ from __future__ import annotations
 from functools import cache
 from importlib import metadata
 
-from tinymlaas.contract.manifest import ModuleManifest
+from tinymlaas.contract.module.manifest import ModuleManifest
 from tinymlaas.models.float_origin import MARK
 from tinymlaas.module.sbom import bill_of_materials
 from tinymlaas.module.source_digest import service_sources_digest

@@ -2,7 +2,7 @@
 
 from pathlib import Path
 
-from tinymlaas.contract.features import AnyFrontEnd
+from tinymlaas.contract.front_ends.features import AnyFrontEnd
 
 NOTICE_PATH = "NOTICE.txt"
 

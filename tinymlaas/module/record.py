@@ -1,4 +1,4 @@
-"""Reads and writes a module's record; `contract.module_record` defines it."""
+"""Reads and writes a module's record; `contract.module.module_record` defines it."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ import json
 from pathlib import Path
 
 from tinymlaas.contract import strict_json
-from tinymlaas.contract.module_record import RECORD_PATH, JobFacts, ModuleRecord
+from tinymlaas.contract.module.module_record import RECORD_PATH, JobFacts, ModuleRecord
 from tinymlaas.models.class_names import UserClassNames
 from tinymlaas.module import former_places
 from tinymlaas.module.archive import Archive, write_archive

@@ -13,7 +13,7 @@ from collections.abc import Mapping
 from typing import Any
 from urllib.parse import quote
 
-from tinymlaas.contract.manifest import CompilerUsed, ModuleManifest
+from tinymlaas.contract.module.manifest import CompilerUsed, ModuleManifest
 
 SBOM_PATH = "sbom.cdx.json"
 SBOM_TYPE = "application/vnd.cyclonedx+json"

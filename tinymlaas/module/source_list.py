@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from tinymlaas.contract.base import Model
-from tinymlaas.contract.compiler import RelativePath
+from tinymlaas.contract.module.compiler import RelativePath
 
 SOURCE_LIST_PATH = "sources.json"
 

@@ -14,8 +14,8 @@ from collections.abc import Mapping
 
 from pydantic import TypeAdapter, ValidationError
 
-from tinymlaas.contract.compiler import RelativePath
 from tinymlaas.contract.errors import Failure, VerificationError
+from tinymlaas.contract.module.compiler import RelativePath
 
 MAX_ARCHIVE_BYTES = 256 << 20
 MAX_MEMBERS = 4096

@@ -5,11 +5,11 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
 
-from tinymlaas.contract.evaluation import Meaning
-from tinymlaas.contract.features import GivenFeatures
-from tinymlaas.contract.model import ModelSummary
-from tinymlaas.contract.sensor import Sensor
-from tinymlaas.contract.stream import StreamRequest
+from tinymlaas.contract.front_ends.features import GivenFeatures
+from tinymlaas.contract.front_ends.sensor import Sensor
+from tinymlaas.contract.front_ends.stream import StreamRequest
+from tinymlaas.contract.models.evaluation import Meaning
+from tinymlaas.contract.models.model import ModelSummary
 from tinymlaas.contract.tensors import TensorSpec
 from tinymlaas.evaluate.classes import predicted_classes
 from tinymlaas.evaluate.evaluation import stack_outputs

@@ -7,7 +7,7 @@ from math import log10
 
 import numpy as np
 
-from tinymlaas.contract.quantisation import OutputError
+from tinymlaas.contract.results.quantisation import OutputError
 from tinymlaas.contract.tensors import TensorSpec
 from tinymlaas.models.arrays import Array
 from tinymlaas.models.numerics import value_range

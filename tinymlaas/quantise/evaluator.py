@@ -9,10 +9,16 @@ from dataclasses import dataclass
 
 import numpy as np
 
-from tinymlaas.contract.evaluation import Criteria, Evaluation, Meaning, OutputMeaning, TaskName
-from tinymlaas.contract.features import GivenFeatures
-from tinymlaas.contract.quantisation import Activations
-from tinymlaas.contract.sensor import Sensor
+from tinymlaas.contract.front_ends.features import GivenFeatures
+from tinymlaas.contract.front_ends.sensor import Sensor
+from tinymlaas.contract.models.evaluation import (
+    Criteria,
+    Evaluation,
+    Meaning,
+    OutputMeaning,
+    TaskName,
+)
+from tinymlaas.contract.results.quantisation import Activations
 from tinymlaas.contract.tensors import TensorSpec
 from tinymlaas.evaluate import limits, text
 from tinymlaas.evaluate.classes import estimate_accuracy_loss

@@ -7,8 +7,8 @@ from collections.abc import Sequence
 import numpy as np
 
 from tinymlaas.contract.errors import UnsupportedModel, one_line
-from tinymlaas.contract.model import ModelFormat, ModelSummary
-from tinymlaas.contract.quantisation import Activations
+from tinymlaas.contract.models.model import ModelFormat, ModelSummary
+from tinymlaas.contract.results.quantisation import Activations
 from tinymlaas.contract.tensors import DType
 from tinymlaas.graph import (
     FLOAT,

@@ -10,7 +10,7 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
 from math import prod
 
-from tinymlaas.contract.quantisation import Activations
+from tinymlaas.contract.results.quantisation import Activations
 from tinymlaas.contract.tensors import DType
 from tinymlaas.graph import FLOAT, Graph, Operator, Tensor
 from tinymlaas.graph.float_run import Ranges

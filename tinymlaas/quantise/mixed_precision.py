@@ -15,8 +15,8 @@ from math import prod
 import numpy as np
 
 from tinymlaas.contract.errors import UnsupportedModel
-from tinymlaas.contract.evaluation import Evaluation, Metric, MetricName
-from tinymlaas.contract.quantisation import Activations, LayerPrecision
+from tinymlaas.contract.models.evaluation import Evaluation, Metric, MetricName
+from tinymlaas.contract.results.quantisation import Activations, LayerPrecision
 from tinymlaas.contract.tensors import DType, Quantization, TensorSpec
 from tinymlaas.evaluate import text
 from tinymlaas.evaluate.limits import DAMAGING_NOISE

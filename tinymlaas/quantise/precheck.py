@@ -8,11 +8,11 @@ from pathlib import Path
 
 from tinymlaas import sandbox
 from tinymlaas.contract.errors import UsageError
-from tinymlaas.contract.features import GivenFeatures
-from tinymlaas.contract.model import ModelFormat
-from tinymlaas.contract.quantisation import FloatFormat
-from tinymlaas.contract.sensor import Sensor
-from tinymlaas.contract.stream import StreamRequest
+from tinymlaas.contract.front_ends.features import GivenFeatures
+from tinymlaas.contract.front_ends.sensor import Sensor
+from tinymlaas.contract.front_ends.stream import StreamRequest
+from tinymlaas.contract.models.model import ModelFormat
+from tinymlaas.contract.results.quantisation import FloatFormat
 from tinymlaas.models.file_check import check_format
 from tinymlaas.models.summary import select_signature
 from tinymlaas.quantise.calibration import MAX_SAMPLES, load_calibration

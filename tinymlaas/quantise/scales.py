@@ -8,7 +8,7 @@ from typing import Any
 
 import numpy as np
 
-from tinymlaas.contract.quantisation import Activations
+from tinymlaas.contract.results.quantisation import Activations
 from tinymlaas.contract.tensors import DType
 from tinymlaas.graph import FLOAT, Affine, Graph, Operator, Tensor
 from tinymlaas.graph.float_run import Ranges, min_max

@@ -8,10 +8,10 @@ from typing import Protocol
 
 import numpy as np
 
-from tinymlaas.contract.classes import check_names_match_scores
 from tinymlaas.contract.errors import UnsupportedModel, UsageError
-from tinymlaas.contract.heads import Head, find_head
-from tinymlaas.contract.model import ModelSummary
+from tinymlaas.contract.models.classes import check_names_match_scores
+from tinymlaas.contract.models.heads import Head, find_head
+from tinymlaas.contract.models.model import ModelSummary
 from tinymlaas.contract.tensors import DType, TensorSpec
 from tinymlaas.graph import Graph
 from tinymlaas.models import class_names, user_names

@@ -6,7 +6,7 @@ from datetime import UTC, datetime
 from pathlib import Path
 
 from tinymlaas.contract.errors import VerificationError
-from tinymlaas.contract.faults import Cause, Fault, StoreFault
+from tinymlaas.contract.job.faults import Cause, Fault, StoreFault
 from tinymlaas.signing.keyring import Keyring, KeyStatus, open_keyring
 from tinymlaas.signing.provenance import pool_builder
 from tinymlaas.system import files

@@ -9,8 +9,8 @@ import struct
 from collections.abc import Container, Iterable, Sequence
 from dataclasses import dataclass
 
-from tinymlaas.contract.device_keys import DeviceKeys
 from tinymlaas.contract.errors import VerificationError
+from tinymlaas.contract.fleets.device_keys import DeviceKeys
 from tinymlaas.signing import device_signature, dsse
 from tinymlaas.signing.keys import PublicKey, Signer, public_key_from_point
 

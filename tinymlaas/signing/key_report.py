@@ -5,7 +5,7 @@ from __future__ import annotations
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
 
-from tinymlaas.contract.key_report import KeyRow, KeysReport
+from tinymlaas.contract.results.key_report import KeyRow, KeysReport
 from tinymlaas.settings import from_environment
 from tinymlaas.signing import key_folder
 from tinymlaas.signing.keyring import KeyEntry

@@ -19,11 +19,11 @@ from tinymlaas.contract.base import omittable
 from tinymlaas.contract.device import CapabilityClass
 from tinymlaas.contract.digest import canonical_json, sha256
 from tinymlaas.contract.errors import VerificationError
-from tinymlaas.contract.features import GivenFeatures
-from tinymlaas.contract.manifest import CompilerUsed, ModuleManifest
+from tinymlaas.contract.front_ends.features import GivenFeatures
+from tinymlaas.contract.front_ends.stream import StreamRequest
+from tinymlaas.contract.module.manifest import CompilerUsed, ModuleManifest
 from tinymlaas.contract.patterns import POOL
-from tinymlaas.contract.stream import StreamRequest
-from tinymlaas.contract.wire_options import BuildOptions
+from tinymlaas.contract.requests.wire_options import BuildOptions
 from tinymlaas.module.archive import MANIFEST_PATH, Archive, printable, read_archive
 from tinymlaas.module.record import read_record
 from tinymlaas.module.sbom import GENERATED, SBOM_PATH, SBOM_TYPE

@@ -16,7 +16,7 @@ from dataclasses import dataclass
 from tinymlaas.contract.compiler_names import pools_of
 from tinymlaas.contract.digest import sha256
 from tinymlaas.contract.errors import VerificationError
-from tinymlaas.contract.manifest import ModuleManifest
+from tinymlaas.contract.module.manifest import ModuleManifest
 from tinymlaas.module import archive_changes
 from tinymlaas.module.archive import Archive, read_archive
 from tinymlaas.signing import dsse

@@ -11,7 +11,7 @@ from tinymlaas.contract.compiler_names import EXTERNAL_FLASH, EXTERNAL_RAM
 from tinymlaas.contract.device import DeviceProfile, MemoryKind, MemoryRegion, Timing
 from tinymlaas.contract.errors import ReasonCode, UnknownBoard
 from tinymlaas.contract.quantities import parse_size
-from tinymlaas.contract.report import CandidateReport
+from tinymlaas.contract.results.report import CandidateReport
 from tinymlaas.targets import families
 from tinymlaas.targets.derived_profiles import Derived
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass, replace
 
 from tinymlaas.contract.device import MemoryKind, MemoryRegion
-from tinymlaas.contract.stand_in import XTENSA_MACHINE
+from tinymlaas.contract.module.stand_in import XTENSA_MACHINE
 
 
 @dataclass(frozen=True)

@@ -8,12 +8,12 @@ from typing import TYPE_CHECKING
 from tinymlaas.contract.compiler_names import EXTERNAL_FLASH, EXTERNAL_RAM
 from tinymlaas.contract.device import DeviceProfile, MemoryKind, MemoryRegion, Timing
 from tinymlaas.contract.errors import UsageError
-from tinymlaas.contract.options import OPTIONS
 from tinymlaas.contract.quantities import parse
+from tinymlaas.contract.requests.options import OPTIONS
 from tinymlaas.targets import families
 
 if TYPE_CHECKING:
-    from tinymlaas.contract.options import Options
+    from tinymlaas.contract.requests.options import Options
 
 
 @dataclass(frozen=True)

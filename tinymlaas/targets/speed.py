@@ -6,13 +6,12 @@ from bisect import bisect_right
 from collections.abc import Sequence
 from dataclasses import dataclass
 
-from tinymlaas.contract.board_times import BoardTime
-from tinymlaas.contract.chips import Chip
 from tinymlaas.contract.device import DeviceProfile, Timing
-from tinymlaas.contract.manifest import Level
-from tinymlaas.contract.report import CandidateReport
-from tinymlaas.contract.stream import StreamTime
-from tinymlaas.contract.timing import (
+from tinymlaas.contract.front_ends.stream import StreamTime
+from tinymlaas.contract.module.board_times import BoardTime
+from tinymlaas.contract.module.chips import Chip
+from tinymlaas.contract.module.manifest import Level
+from tinymlaas.contract.module.timing import (
     CACHE_BYTES,
     LINE_BYTES,
     FlashReads,
@@ -20,6 +19,7 @@ from tinymlaas.contract.timing import (
     Work,
     WorstCase,
 )
+from tinymlaas.contract.results.report import CandidateReport
 
 _NO_WAITING = Timing()
 

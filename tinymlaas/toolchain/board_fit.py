@@ -7,10 +7,10 @@ from pathlib import Path
 
 from tinymlaas import sandbox
 from tinymlaas.contract.accelerators import ETHOS_U
-from tinymlaas.contract.compiler import Compiled
 from tinymlaas.contract.device import CapabilityClass
 from tinymlaas.contract.errors import CompilerCrashed
-from tinymlaas.contract.manifest import Footprint, Level
+from tinymlaas.contract.module.compiler import Compiled
+from tinymlaas.contract.module.manifest import Footprint, Level
 from tinymlaas.sandbox import WorkKind
 from tinymlaas.targets.core_record import CoreFamily
 from tinymlaas.targets.cores import family_of

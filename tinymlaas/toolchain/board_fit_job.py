@@ -10,7 +10,7 @@ from pathlib import Path
 from tinymlaas.contract.compiler_names import EXTERNAL_FLASH, EXTERNAL_RAM
 from tinymlaas.contract.device import CapabilityClass, MemoryKind, MemoryRegion
 from tinymlaas.contract.errors import ToolchainError
-from tinymlaas.contract.manifest import Footprint
+from tinymlaas.contract.module.manifest import Footprint
 from tinymlaas.targets.core_record import CoreFamily
 from tinymlaas.targets.cores import family_of
 from tinymlaas.toolchain import elf_image, linker_scripts, webassembly

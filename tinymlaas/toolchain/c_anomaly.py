@@ -6,8 +6,8 @@ module's input, and a quantised input would hide the very peaks that it clips.
 
 from __future__ import annotations
 
-from tinymlaas.contract.anomaly import MAX_ANOMALY_SCORE, AnomalyThreshold
-from tinymlaas.contract.compiler import Compiled
+from tinymlaas.contract.module.anomaly import MAX_ANOMALY_SCORE, AnomalyThreshold
+from tinymlaas.contract.module.compiler import Compiled
 
 _ANOMALY = """
 /* A sample is an anomaly if its score is above this threshold, which {exceeding:.1%} of {samples:,}

@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from tinymlaas.contract.compiler import Compiled
 from tinymlaas.contract.errors import CompilerCrashed
-from tinymlaas.contract.image_front_end import FRAME_POINTER_BYTES, ImageFrontEnd
+from tinymlaas.contract.front_ends.image_front_end import FRAME_POINTER_BYTES, ImageFrontEnd
+from tinymlaas.contract.module.compiler import Compiled
 
 _CAMERA = """
 /* Input 0 is a camera's frame of {keys.format} pixels, row by row and without padding.

@@ -11,10 +11,10 @@ import re
 import struct
 from collections.abc import Mapping, Sequence
 
-from tinymlaas.contract.anomaly import AnomalyThreshold
-from tinymlaas.contract.compiler import ArenaTensor, Compiled
 from tinymlaas.contract.errors import CompilerCrashed
-from tinymlaas.contract.stream import Detector
+from tinymlaas.contract.front_ends.stream import Detector
+from tinymlaas.contract.module.anomaly import AnomalyThreshold
+from tinymlaas.contract.module.compiler import ArenaTensor, Compiled
 from tinymlaas.contract.tensors import DType
 from tinymlaas.toolchain.c_anomaly import header_code
 from tinymlaas.toolchain.c_camera import camera_header_code

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from tinymlaas.contract.compiler import Compiled
+from tinymlaas.contract.module.compiler import Compiled
 
 _HEADER = """
 /* An inference in steps, each one layer or one strip of rows. Calling {name}_step for 0, 1, ...

@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from tinymlaas.contract.compiler_names import EXTERNAL_RAM
 from tinymlaas.contract.device import CapabilityClass, MemoryKind, MemoryRegion
 from tinymlaas.contract.errors import DoesNotFit
-from tinymlaas.contract.manifest import Footprint, Level, RegionUse, SectionUse
+from tinymlaas.contract.module.manifest import Footprint, Level, RegionUse, SectionUse
 from tinymlaas.targets.cores import record_of
 from tinymlaas.toolchain.elf_image import ModuleBytes, Section
 from tinymlaas.toolchain.linker_scripts import Placement

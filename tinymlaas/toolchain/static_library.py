@@ -10,9 +10,9 @@ from dataclasses import dataclass, field
 from pathlib import Path, PurePosixPath
 
 from tinymlaas import sandbox
-from tinymlaas.contract.compiler import Compiled
 from tinymlaas.contract.device import CapabilityClass
 from tinymlaas.contract.errors import CompilerCrashed, ToolchainError
+from tinymlaas.contract.module.compiler import Compiled
 from tinymlaas.module.source_list import SourceList, symbols_header
 from tinymlaas.sandbox import WorkKind
 from tinymlaas.sandbox.job_files import Files

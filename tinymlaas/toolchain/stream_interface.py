@@ -4,8 +4,14 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from tinymlaas.contract.compiler import Compiled
-from tinymlaas.contract.stream import MAX_SMOOTHED, Detector, is_continuous, scores_index, window_of
+from tinymlaas.contract.front_ends.stream import (
+    MAX_SMOOTHED,
+    Detector,
+    is_continuous,
+    scores_index,
+    window_of,
+)
+from tinymlaas.contract.module.compiler import Compiled
 
 _WINDOW = """
 /* This module is a stream. An inference takes the next {upper}_HOP steps of time, and gives the

@@ -7,9 +7,9 @@ import re
 from pathlib import Path
 
 from tinymlaas import sandbox
-from tinymlaas.contract.compiler import ArenaTensor
 from tinymlaas.contract.errors import CompilerCrashed, ToolchainError
-from tinymlaas.contract.manifest import ModuleManifest
+from tinymlaas.contract.module.compiler import ArenaTensor
+from tinymlaas.contract.module.manifest import ModuleManifest
 from tinymlaas.sandbox import WorkKind
 from tinymlaas.system import tools
 from tinymlaas.toolchain.c_interface import has_reset

@@ -8,10 +8,10 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from typing import Protocol, runtime_checkable
 
-from tinymlaas.contract.chips import Ran, RunTask
 from tinymlaas.contract.device import CapabilityClass
 from tinymlaas.contract.errors import CompilerCrashed
-from tinymlaas.contract.manifest import Level
+from tinymlaas.contract.module.chips import Ran, RunTask
+from tinymlaas.contract.module.manifest import Level
 from tinymlaas.sandbox.job_files import Files
 from tinymlaas.verify import harness_streams
 from tinymlaas.verify.harness_streams import Sample

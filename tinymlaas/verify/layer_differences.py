@@ -6,8 +6,8 @@ from collections.abc import Iterable, Sequence
 
 import numpy as np
 
-from tinymlaas.contract.compiler import Tap
-from tinymlaas.contract.manifest import LayerNumerics, Layers, Numerics
+from tinymlaas.contract.module.compiler import Tap
+from tinymlaas.contract.module.manifest import LayerNumerics, Layers, Numerics
 from tinymlaas.models.arrays import Array
 from tinymlaas.models.numerics import (
     FLOAT16_TOLERANCE,

@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 from tinymlaas.contract.accelerators import ETHOS_U
-from tinymlaas.contract.compiler import Estimate
 from tinymlaas.contract.device import CapabilityClass
 from tinymlaas.contract.errors import ToolchainError, ToolNotInstalled
+from tinymlaas.contract.module.compiler import Estimate
 from tinymlaas.system import tool_paths
 from tinymlaas.targets import simulator_choice as choice
 from tinymlaas.targets.core_record import CoreFamily

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import dataclass
 
-from tinymlaas.contract.compiler import ArenaTensor
+from tinymlaas.contract.module.compiler import ArenaTensor
 from tinymlaas.verify.harness_streams import FILL, RESET, Array, HarnessOutput
 from tinymlaas.verify.run_job import RunFailed
 

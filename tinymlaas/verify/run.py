@@ -13,12 +13,12 @@ from typing import Protocol
 
 from tinymlaas import sandbox
 from tinymlaas.contract.accelerators import ETHOS_U, GPU, GPU_STAND_IN
-from tinymlaas.contract.compiler import ArenaPlan, ArenaTensor, CompiledLayer
 from tinymlaas.contract.compiler_names import NATIVE
 from tinymlaas.contract.device import CapabilityClass, Core
-from tinymlaas.contract.manifest import Level, ModuleManifest
-from tinymlaas.contract.stand_in import OTHER_CORE
-from tinymlaas.contract.timing import NATIVE_MACHINES
+from tinymlaas.contract.module.compiler import ArenaPlan, ArenaTensor, CompiledLayer
+from tinymlaas.contract.module.manifest import Level, ModuleManifest
+from tinymlaas.contract.module.stand_in import OTHER_CORE
+from tinymlaas.contract.module.timing import NATIVE_MACHINES
 from tinymlaas.sandbox import WorkKind
 from tinymlaas.targets.core_record import CoreFamily
 from tinymlaas.targets.cores import family_of, record_of

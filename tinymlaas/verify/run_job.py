@@ -13,10 +13,10 @@ from pathlib import Path
 
 from tinymlaas.contract.device import CapabilityClass
 from tinymlaas.contract.errors import ToolchainError
-from tinymlaas.contract.manifest import Level
-from tinymlaas.contract.measurement import Measurement
+from tinymlaas.contract.module.manifest import Level
+from tinymlaas.contract.module.measurement import Measurement
+from tinymlaas.contract.module.timing import ModuleWork, SampleWork
 from tinymlaas.contract.tensors import TensorSpec
-from tinymlaas.contract.timing import ModuleWork, SampleWork
 from tinymlaas.sandbox.job_files import Files
 from tinymlaas.system import tools
 from tinymlaas.targets.machines import Machine

@@ -26,10 +26,10 @@ from tinymlaas.broker.publisher import Message, Publisher
 from tinymlaas.broker.topology import Names
 from tinymlaas.contract import wire
 from tinymlaas.contract.base import Model
-from tinymlaas.contract.delivery import Delivery
 from tinymlaas.contract.digest import digest_of
 from tinymlaas.contract.errors import StoreError
-from tinymlaas.contract.messages import TenantName
+from tinymlaas.contract.job.delivery import Delivery
+from tinymlaas.contract.job.messages import TenantName
 from tinymlaas.contract.webhooks import WebhookDelivery
 from tinymlaas.observability.logs import get_logger
 from tinymlaas.webhooks import queues

@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Sequence
 from datetime import UTC, datetime
 
-from tinymlaas.contract.fleet import RolloutChanged
-from tinymlaas.contract.messages import JobEnded
-from tinymlaas.contract.report import name_of
+from tinymlaas.contract.fleets.fleet import RolloutChanged
+from tinymlaas.contract.job.messages import JobEnded
+from tinymlaas.contract.results.report import name_of
 from tinymlaas.contract.webhooks import ROLLOUT_END, EndedJob, WebhookEvent, WebhookType
 from tinymlaas.contract.wire import MAX_TRUSTED_BYTES, loads, parse
 

@@ -6,7 +6,7 @@ import time
 from collections.abc import Callable
 from dataclasses import replace
 
-from tinymlaas.contract.pool_messages import PoolTask, TaskEnd, WorkerStanding
+from tinymlaas.contract.job.pool_messages import PoolTask, TaskEnd, WorkerStanding
 from tinymlaas.storage.port import ObjectStore
 from tinymlaas.workers.boards.images import Images
 from tinymlaas.workers.boards.owned_board import OwnedBoard, TimingContext

@@ -14,7 +14,10 @@ from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
 
-from tinymlaas.contract.board_times import (
+from tinymlaas.contract.device import DeviceProfile
+from tinymlaas.contract.errors import StoreError, TinymlaasError, VerificationError
+from tinymlaas.contract.job.pool_messages import PoolTask, TaskEnd, TaskStatus
+from tinymlaas.contract.module.board_times import (
     MAX_REASON_CHARS,
     BoardOffer,
     BoardTime,
@@ -22,9 +25,6 @@ from tinymlaas.contract.board_times import (
     MeasureTask,
     TimingConditions,
 )
-from tinymlaas.contract.device import DeviceProfile
-from tinymlaas.contract.errors import StoreError, TinymlaasError, VerificationError
-from tinymlaas.contract.pool_messages import PoolTask, TaskEnd, TaskStatus
 from tinymlaas.contract.progress import Silent
 from tinymlaas.storage.board_times import read_board_times, store_board_time
 from tinymlaas.storage.port import ObjectDamaged, ObjectNotFound, ObjectStore

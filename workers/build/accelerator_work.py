@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from tinymlaas.contract.compiler import AcceleratorWork
-from tinymlaas.contract.timing import LayerWork, ModuleWork, Work
+from tinymlaas.contract.module.compiler import AcceleratorWork
+from tinymlaas.contract.module.timing import LayerWork, ModuleWork, Work
 
 
 def add_accelerator_cycles(

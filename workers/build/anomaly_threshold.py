@@ -12,15 +12,15 @@ from contextlib import suppress
 
 import numpy as np
 
-from tinymlaas.contract.anomaly import (
+from tinymlaas.contract.errors import UsageError
+from tinymlaas.contract.front_ends.sensor import Sensor
+from tinymlaas.contract.module.anomaly import (
     ENOUGH_SAMPLES,
     MAX_ANOMALY_SCORE,
     AnomalyThreshold,
     find_reconstruction_output,
 )
-from tinymlaas.contract.compiler import CompileTask
-from tinymlaas.contract.errors import UsageError
-from tinymlaas.contract.sensor import Sensor
+from tinymlaas.contract.module.compiler import CompileTask
 from tinymlaas.contract.tensors import DType
 from tinymlaas.evaluate import intervals
 from tinymlaas.evaluate.anomalies import anomaly_scores, threshold_for_false_alarms

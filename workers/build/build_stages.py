@@ -15,35 +15,35 @@ from weakref import WeakValueDictionary
 
 from tinymlaas import sandbox
 from tinymlaas.contract.accelerators import GPU
-from tinymlaas.contract.anomaly import AnomalyThreshold
-from tinymlaas.contract.chips import Ran
-from tinymlaas.contract.classes import find_classification_output
 from tinymlaas.contract.codes import Code
-from tinymlaas.contract.compiler import Compiled, CompileTask, Estimate, OwnMemory
 from tinymlaas.contract.compiler_names import FAST_REGION
-from tinymlaas.contract.coverage import COVERAGE_PATH, Coverage
 from tinymlaas.contract.errors import (
     CompilerCrashed,
     Rejection,
     UnsupportedModel,
     one_line,
 )
-from tinymlaas.contract.jobs import CandidateJob, VariantEstimate
-from tinymlaas.contract.manifest import (
+from tinymlaas.contract.job.jobs import CandidateJob, VariantEstimate
+from tinymlaas.contract.models.classes import find_classification_output
+from tinymlaas.contract.models.model import ModelFormat
+from tinymlaas.contract.module.anomaly import AnomalyThreshold
+from tinymlaas.contract.module.chips import Ran
+from tinymlaas.contract.module.compiler import Compiled, CompileTask, Estimate, OwnMemory
+from tinymlaas.contract.module.coverage import COVERAGE_PATH, Coverage
+from tinymlaas.contract.module.manifest import (
     CompilerUsed,
     Footprint,
     Level,
     ModuleManifest,
     Verification,
 )
-from tinymlaas.contract.model import ModelFormat
-from tinymlaas.contract.module_record import ModuleRecord
-from tinymlaas.contract.own_arithmetic import OwnArithmetic
+from tinymlaas.contract.module.module_record import ModuleRecord
+from tinymlaas.contract.module.own_arithmetic import OwnArithmetic
+from tinymlaas.contract.module.stand_in import AS_SOURCE, ON_XTENSA, OTHER_CORE, XTENSA_MACHINE
+from tinymlaas.contract.module.timing import WORK_PATH, ModuleWork, SampleWork
 from tinymlaas.contract.progress import Progress
-from tinymlaas.contract.report import candidate_name
-from tinymlaas.contract.stand_in import AS_SOURCE, ON_XTENSA, OTHER_CORE, XTENSA_MACHINE
+from tinymlaas.contract.results.report import candidate_name
 from tinymlaas.contract.tensors import Quantization
-from tinymlaas.contract.timing import WORK_PATH, ModuleWork, SampleWork
 from tinymlaas.models import class_names, missing_values, user_names
 from tinymlaas.models.arrays import Array
 from tinymlaas.models.float_origin import was_quantised_from_float

@@ -6,9 +6,9 @@ from collections.abc import Sequence
 
 import numpy as np
 
-from tinymlaas.contract.compiler import CalibrationSamples, CompileTask
 from tinymlaas.contract.digest import sha256
-from tinymlaas.contract.jobs import CandidateJob
+from tinymlaas.contract.job.jobs import CandidateJob
+from tinymlaas.contract.module.compiler import CalibrationSamples, CompileTask
 from tinymlaas.contract.tensors import TensorSpec
 from tinymlaas.models import class_names
 from tinymlaas.models.arrays import Array

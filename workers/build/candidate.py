@@ -9,14 +9,14 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from tinymlaas import sandbox
-from tinymlaas.contract.chips import Chip
 from tinymlaas.contract.codes import Message
-from tinymlaas.contract.compiler import Estimate
 from tinymlaas.contract.digest import sha256
 from tinymlaas.contract.errors import DoesNotFit, Failure, Rejection, VerificationError
-from tinymlaas.contract.jobs import CandidateJob, Outcome
+from tinymlaas.contract.job.jobs import CandidateJob, Outcome
+from tinymlaas.contract.module.chips import Chip
+from tinymlaas.contract.module.compiler import Estimate
 from tinymlaas.contract.progress import Progress
-from tinymlaas.contract.report import CandidateReport, CandidateStatus
+from tinymlaas.contract.results.report import CandidateReport, CandidateStatus
 from tinymlaas.module.figures import footprint_fields, report_module
 from tinymlaas.samples.user_files.excerpts import UserFile
 from tinymlaas.signing import dsse

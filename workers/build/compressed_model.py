@@ -4,19 +4,19 @@ from __future__ import annotations
 
 from tinymlaas.compression import sandboxed
 from tinymlaas.compression.request import Request
-from tinymlaas.contract.compression import Goal
 from tinymlaas.contract.device import CapabilityClass, Core
 from tinymlaas.contract.digest import digest_of, sha256
-from tinymlaas.contract.evaluation import Criteria
-from tinymlaas.contract.jobs import Inspection
-from tinymlaas.contract.pool_messages import (
+from tinymlaas.contract.front_ends.stream import StreamRequest
+from tinymlaas.contract.job.jobs import Inspection
+from tinymlaas.contract.job.pool_messages import (
     CompressedForm,
     Compressing,
     CompressionOutcome,
     QuantiseTask,
 )
+from tinymlaas.contract.models.evaluation import Criteria
+from tinymlaas.contract.module.compression import Goal
 from tinymlaas.contract.progress import Silent
-from tinymlaas.contract.stream import StreamRequest
 from tinymlaas.frameworks import libraries
 from tinymlaas.models.state_pairs import may_declare_state
 from tinymlaas.samples.user_files.excerpts import UserFile

@@ -7,8 +7,8 @@ reference interpreter, that interpreter's layers can be held to one step of onnx
 from __future__ import annotations
 
 from tinymlaas import sandbox
-from tinymlaas.contract.compiler import ArenaTensor, Tap
 from tinymlaas.contract.errors import CompilerCrashed, Failure, Rejection
+from tinymlaas.contract.module.compiler import ArenaTensor, Tap
 from tinymlaas.contract.tensors import DType, TensorSpec
 from tinymlaas.module.golden_vectors import Vectors, split_samples
 from tinymlaas.sandbox import WorkKind
@@ -63,7 +63,7 @@ def run_converted_layers(data: bytes, samples: Outputs) -> tuple[list[Tap], Outp
     """Run an ONNX model as int8 TFLite; return its outputs and every requantised tensor."""
     import onnx
 
-    from tinymlaas.contract.model import ModelFormat
+    from tinymlaas.contract.models.model import ModelFormat
     from tinymlaas.graph.convert import convert_unchecked
     from tinymlaas.graph.from_onnx.reading import OnnxModel
     from tinymlaas.models.onnx.quantised import STATIC_ROUNDING

@@ -11,9 +11,9 @@ import numpy as np
 from numpy.typing import NDArray
 
 from tinymlaas import sandbox
-from tinymlaas.contract.compiler import ArenaPlan, ArenaTensor, Compiled
 from tinymlaas.contract.device import CapabilityClass, Core, FloatAbi, Fpu, MemoryKind
 from tinymlaas.contract.errors import Rejection, ToolchainError, UsageError
+from tinymlaas.contract.module.compiler import ArenaPlan, ArenaTensor, Compiled
 from tinymlaas.contract.tensors import DType, TensorSpec
 from tinymlaas.models.arrays import Array
 from tinymlaas.module import graph_scales, image, image_meaning

@@ -9,10 +9,10 @@ from pathlib import Path
 from tinymlaas import sandbox
 from tinymlaas.contract.digest import sha256
 from tinymlaas.contract.errors import Failure
-from tinymlaas.contract.jobs import Outcome
-from tinymlaas.contract.module_record import JobFacts
-from tinymlaas.contract.pool_messages import FinishTask
-from tinymlaas.contract.report import CandidateReport
+from tinymlaas.contract.job.jobs import Outcome
+from tinymlaas.contract.job.pool_messages import FinishTask
+from tinymlaas.contract.module.module_record import JobFacts
+from tinymlaas.contract.results.report import CandidateReport
 from tinymlaas.models.column_names import split_name
 from tinymlaas.module.archive import Archive, read_archive
 from tinymlaas.module.record import add_job_facts, read_record

@@ -5,9 +5,14 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from tinymlaas import sandbox
-from tinymlaas.contract.compiler import ArenaTensor, Compiled, CompilerDescription, CompileTask
 from tinymlaas.contract.errors import UnsupportedModel
-from tinymlaas.contract.model import ModelSummary
+from tinymlaas.contract.models.model import ModelSummary
+from tinymlaas.contract.module.compiler import (
+    ArenaTensor,
+    Compiled,
+    CompilerDescription,
+    CompileTask,
+)
 from tinymlaas.contract.tensors import DType, TensorSpec
 from tinymlaas.sandbox import WorkKind
 

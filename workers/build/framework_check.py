@@ -10,8 +10,8 @@ from collections.abc import Callable
 from tinymlaas import sandbox
 from tinymlaas.contract.base import Model
 from tinymlaas.contract.digest import digest_of
-from tinymlaas.contract.pool_messages import InspectTask, ModelFile
-from tinymlaas.contract.quantisation import FloatFormat
+from tinymlaas.contract.job.pool_messages import InspectTask, ModelFile
+from tinymlaas.contract.results.quantisation import FloatFormat
 from tinymlaas.frameworks import libraries
 from tinymlaas.frameworks.conversion import UserSamples
 from tinymlaas.frameworks.from_tensorflow import compare_on_samples

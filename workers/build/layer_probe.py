@@ -13,11 +13,11 @@ from pathlib import Path
 import numpy as np
 
 from tinymlaas import sandbox
-from tinymlaas.contract.compiler import Compiled, Tap
 from tinymlaas.contract.device import CapabilityClass, Core
 from tinymlaas.contract.errors import CompilerCrashed, Failure, Rejection, ToolchainError
-from tinymlaas.contract.jobs import CandidateJob
-from tinymlaas.contract.manifest import LayerNumerics, Layers
+from tinymlaas.contract.job.jobs import CandidateJob
+from tinymlaas.contract.module.compiler import Compiled, Tap
+from tinymlaas.contract.module.manifest import LayerNumerics, Layers
 from tinymlaas.models.arrays import Array
 from tinymlaas.models.numerics import compare
 from tinymlaas.models.onnx.quantised import has_quantised_activations

@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 
 from tinymlaas.contract.errors import Failure
-from tinymlaas.contract.manifest import Layers
+from tinymlaas.contract.module.manifest import Layers
 from tinymlaas.models.numerics import compare, float_tolerances, is_within, tolerances
 from tinymlaas.workers.build.layer_probe import CannotProbe, LayerProbe, OutputMismatch, Outputs
 from tinymlaas.workers.build.reference_outputs import Reference

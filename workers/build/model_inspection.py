@@ -9,12 +9,12 @@ from tinymlaas import sandbox
 from tinymlaas.contract.codes import with_default_code
 from tinymlaas.contract.digest import digest_of, sha256
 from tinymlaas.contract.errors import CompilerCrashed, UnsupportedModel
-from tinymlaas.contract.heads import find_binary_score
-from tinymlaas.contract.jobs import Inspection
-from tinymlaas.contract.model import ModelSummary
+from tinymlaas.contract.front_ends.stream import StreamRequest
+from tinymlaas.contract.job.jobs import Inspection
+from tinymlaas.contract.models.heads import find_binary_score
+from tinymlaas.contract.models.model import ModelSummary
 from tinymlaas.contract.progress import Progress
-from tinymlaas.contract.quantisation import FloatFormat
-from tinymlaas.contract.stream import StreamRequest
+from tinymlaas.contract.results.quantisation import FloatFormat
 from tinymlaas.frameworks import libraries
 from tinymlaas.models import class_names, state_pairs, user_names
 from tinymlaas.models.other_files import is_tensorflow_model

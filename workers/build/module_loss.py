@@ -12,12 +12,12 @@ import numpy as np
 from tinymlaas.compression import judging
 from tinymlaas.compression.judging import HeldOutSet
 from tinymlaas.contract.base import Model
-from tinymlaas.contract.compression import Loss, Measure
 from tinymlaas.contract.digest import digest_of
 from tinymlaas.contract.errors import Failure, UsageError
-from tinymlaas.contract.evaluation import Criteria, OutputMeaning
-from tinymlaas.contract.jobs import CandidateJob
-from tinymlaas.contract.pool_messages import MeasuredLoss, Measuring
+from tinymlaas.contract.job.jobs import CandidateJob
+from tinymlaas.contract.job.pool_messages import MeasuredLoss, Measuring
+from tinymlaas.contract.models.evaluation import Criteria, OutputMeaning
+from tinymlaas.contract.module.compression import Loss, Measure
 from tinymlaas.contract.tensors import TensorSpec
 from tinymlaas.evaluate.limits import largest_error
 from tinymlaas.evaluate.meanings import Context

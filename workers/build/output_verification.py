@@ -8,15 +8,15 @@ from pathlib import Path
 
 import numpy as np
 
-from tinymlaas.contract.compiler import CompilerDescription
 from tinymlaas.contract.compiler_names import NATIVE, TFLM, TFLM_ARM, WITH_TVM
-from tinymlaas.contract.coverage import Coverage
 from tinymlaas.contract.errors import Failure, Rejection, TinymlaasError
-from tinymlaas.contract.export_check import NOT_CHECKED, ExportCheck
-from tinymlaas.contract.jobs import CandidateJob
-from tinymlaas.contract.manifest import PARTLY_STEPWISE, STEPWISE, Layers, Numerics
-from tinymlaas.contract.model import ModelSummary
-from tinymlaas.contract.stream import window_of
+from tinymlaas.contract.front_ends.stream import window_of
+from tinymlaas.contract.job.jobs import CandidateJob
+from tinymlaas.contract.models.model import ModelSummary
+from tinymlaas.contract.module.compiler import CompilerDescription
+from tinymlaas.contract.module.coverage import Coverage
+from tinymlaas.contract.module.export_check import NOT_CHECKED, ExportCheck
+from tinymlaas.contract.module.manifest import PARTLY_STEPWISE, STEPWISE, Layers, Numerics
 from tinymlaas.models import export_mark
 from tinymlaas.models.arrays import Array
 from tinymlaas.models.numerics import (

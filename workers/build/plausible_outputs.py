@@ -7,8 +7,8 @@ from dataclasses import replace
 
 import numpy as np
 
-from tinymlaas.contract.coverage import Coverage
-from tinymlaas.contract.manifest import NOT_VERIFIED, Numerics
+from tinymlaas.contract.module.coverage import Coverage
+from tinymlaas.contract.module.manifest import NOT_VERIFIED, Numerics
 from tinymlaas.contract.tensors import TensorSpec
 from tinymlaas.models import export_mark
 from tinymlaas.models.arrays import Array

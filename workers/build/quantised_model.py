@@ -15,20 +15,20 @@ from tinymlaas.compression.plain import improve_for_int8
 from tinymlaas.contract.codes import Code, with_default_code
 from tinymlaas.contract.digest import digest_of, sha256
 from tinymlaas.contract.errors import UsageError
-from tinymlaas.contract.evaluation import Criteria, Evaluation, Meaning, TaskName
-from tinymlaas.contract.features import GivenFeatures
-from tinymlaas.contract.jobs import Inspection
-from tinymlaas.contract.model import ModelFormat, ModelSummary
+from tinymlaas.contract.front_ends.features import GivenFeatures
+from tinymlaas.contract.front_ends.sensor import Sensor
+from tinymlaas.contract.front_ends.stream import StreamRequest
+from tinymlaas.contract.job.jobs import Inspection
+from tinymlaas.contract.models.evaluation import Criteria, Evaluation, Meaning, TaskName
+from tinymlaas.contract.models.model import ModelFormat, ModelSummary
 from tinymlaas.contract.progress import Progress, Silent
-from tinymlaas.contract.quantisation import (
+from tinymlaas.contract.results.quantisation import (
     Activations,
     FloatFormat,
     QuantisationOutcome,
     QuantisationReport,
     Quantised,
 )
-from tinymlaas.contract.sensor import Sensor
-from tinymlaas.contract.stream import StreamRequest
 from tinymlaas.evaluate.limits import (
     check_default_limits,
     describe_unproven_damage,

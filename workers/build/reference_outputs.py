@@ -18,8 +18,8 @@ from tinymlaas import sandbox
 from tinymlaas.contract.base import Model
 from tinymlaas.contract.digest import digest_of
 from tinymlaas.contract.errors import CompilerCrashed, Rejection, UsageError
-from tinymlaas.contract.jobs import CandidateJob
-from tinymlaas.contract.model import ModelFormat, ModelSummary
+from tinymlaas.contract.job.jobs import CandidateJob
+from tinymlaas.contract.models.model import ModelFormat, ModelSummary
 from tinymlaas.contract.tensors import TensorSpec
 from tinymlaas.models.arrays import Array
 from tinymlaas.module.golden_vectors import Vectors, split_samples

@@ -11,10 +11,10 @@ from dataclasses import replace
 
 import numpy as np
 
-from tinymlaas.contract.coverage import SampleCheck
 from tinymlaas.contract.errors import Failure, Rejection
-from tinymlaas.contract.jobs import CandidateJob
-from tinymlaas.contract.timing import SampleWork
+from tinymlaas.contract.job.jobs import CandidateJob
+from tinymlaas.contract.module.coverage import SampleCheck
+from tinymlaas.contract.module.timing import SampleWork
 from tinymlaas.models.arrays import Array
 from tinymlaas.module.archive import Archive, read_archive
 from tinymlaas.module.golden_vectors import decode_golden

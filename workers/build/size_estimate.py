@@ -6,11 +6,11 @@ from collections.abc import Sequence
 from contextlib import suppress
 
 from tinymlaas.contract.codes import Code
-from tinymlaas.contract.compiler import CompileTask, Estimate
 from tinymlaas.contract.device import CapabilityClass, MemoryKind
 from tinymlaas.contract.errors import DoesNotFit, Failure, Rejection, UnsupportedModel
-from tinymlaas.contract.jobs import VariantEstimate
-from tinymlaas.contract.variants import variants_to_estimate
+from tinymlaas.contract.job.jobs import VariantEstimate
+from tinymlaas.contract.module.compiler import CompileTask, Estimate
+from tinymlaas.contract.module.variants import variants_to_estimate
 from tinymlaas.toolchain.cross_compilers import why_toolchain_declines
 from tinymlaas.toolchain.footprint import format_size
 from tinymlaas.verify.machines import too_large_to_run
@@ -70,7 +70,7 @@ def estimate_with_variants(
 ) -> tuple[Estimate | None, tuple[VariantEstimate, ...]]:
     """Return the estimate for `task`, and estimates of the variants that are compared with it.
 
-    The scheduler uses the latter to skip variants that cannot win; see `contract.variants`.
+    The scheduler uses the latter to skip variants that cannot win; see `contract.module.variants`.
 
     Raises:
         Rejection: the compiler cannot take the task.

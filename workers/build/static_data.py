@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from tinymlaas.contract.compiler import Compiled
 from tinymlaas.contract.errors import CompilerCrashed, one_line
+from tinymlaas.contract.module.compiler import Compiled
 from tinymlaas.toolchain.static_library import Library
 
 _LISTED, _MAX_NAME_CHARS = 3, 60

@@ -8,8 +8,8 @@ from tinymlaas.compiler.layers.steps import Program, Value
 from tinymlaas.compiler.stream.analysis import analyse_streaming
 from tinymlaas.compiler.switches import Switches
 from tinymlaas.contract.errors import UsageError
-from tinymlaas.contract.model import STATEFUL_OPERATORS, ModelSummary
-from tinymlaas.contract.stream import Stream, StreamRequest
+from tinymlaas.contract.front_ends.stream import Stream, StreamRequest
+from tinymlaas.contract.models.model import STATEFUL_OPERATORS, ModelSummary
 from tinymlaas.models import state_pairs
 from tinymlaas.models.summary import InspectedModel
 from tinymlaas.workers.compilers.native.with_tvm import lower_with_placeholders

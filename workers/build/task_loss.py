@@ -11,11 +11,11 @@ from dataclasses import replace
 import numpy as np
 
 from tinymlaas.compression import judging
-from tinymlaas.contract.coverage import SampleCheck
 from tinymlaas.contract.digest import digest_of
-from tinymlaas.contract.evaluation import Criteria
-from tinymlaas.contract.jobs import CandidateJob
-from tinymlaas.contract.pool_messages import JudgeTask
+from tinymlaas.contract.job.jobs import CandidateJob
+from tinymlaas.contract.job.pool_messages import JudgeTask
+from tinymlaas.contract.models.evaluation import Criteria
+from tinymlaas.contract.module.coverage import SampleCheck
 from tinymlaas.evaluate.evaluation import stack_outputs
 from tinymlaas.evaluate.truth import take_truth
 from tinymlaas.models.arrays import Array

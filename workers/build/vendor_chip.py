@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-from tinymlaas.contract.chips import Chip, Ran
-from tinymlaas.contract.compiler import Compiled, CompileTask
 from tinymlaas.contract.device import CapabilityClass
 from tinymlaas.contract.errors import CompilerCrashed, DoesNotFit
-from tinymlaas.contract.manifest import Footprint, Level
+from tinymlaas.contract.module.chips import Chip, Ran
+from tinymlaas.contract.module.compiler import Compiled, CompileTask
+from tinymlaas.contract.module.manifest import Footprint, Level
 from tinymlaas.toolchain.board_fit import object_footprint
 from tinymlaas.toolchain.board_fit_job import default_placement
 from tinymlaas.toolchain.elf_image import ModuleBytes, Section

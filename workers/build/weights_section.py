@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from tinymlaas.contract.compiler import CompileTask
 from tinymlaas.contract.errors import UnsupportedModel
+from tinymlaas.contract.module.compiler import CompileTask
 from tinymlaas.targets.core_record import CoreFamily
 from tinymlaas.targets.cores import family_of
 from tinymlaas.workers.compilers.interface import Output

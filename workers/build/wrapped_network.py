@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from tinymlaas import sandbox
-from tinymlaas.contract.compiler import Compiled, CompileTask
+from tinymlaas.contract.module.compiler import Compiled, CompileTask
 from tinymlaas.sandbox import WorkKind
 from tinymlaas.sandbox.job_files import Files
 from tinymlaas.workers.compilers.interface import Output

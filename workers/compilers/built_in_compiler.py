@@ -8,9 +8,9 @@ from pathlib import Path
 from typing import Protocol, cast
 
 from tinymlaas import sandbox
-from tinymlaas.contract.compiler import CompilerDescription, CompileTask, Estimate, Support
 from tinymlaas.contract.digest import digest_of
 from tinymlaas.contract.errors import CompilerCrashed, Rejection, UnsupportedModel
+from tinymlaas.contract.module.compiler import CompilerDescription, CompileTask, Estimate, Support
 from tinymlaas.module.source_digest import source_digest
 from tinymlaas.sandbox import WorkKind
 from tinymlaas.system.startup import module_names

@@ -10,11 +10,11 @@ from pydantic import Field, ValidationError
 
 from tinymlaas import sandbox
 from tinymlaas.contract.base import Model
-from tinymlaas.contract.chips import Ran, RunTask
-from tinymlaas.contract.compiler import CompilerDescription, CompileTask, Estimate, Support
 from tinymlaas.contract.digest import sha256
 from tinymlaas.contract.errors import CompilerCrashed, UsageError
-from tinymlaas.contract.model import ModelFormat
+from tinymlaas.contract.models.model import ModelFormat
+from tinymlaas.contract.module.chips import Ran, RunTask
+from tinymlaas.contract.module.compiler import CompilerDescription, CompileTask, Estimate, Support
 from tinymlaas.contract.text import decode
 from tinymlaas.models.tflite.shape_signatures import strip
 from tinymlaas.sandbox import WorkKind

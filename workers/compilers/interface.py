@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Protocol, runtime_checkable
 from tinymlaas.sandbox.job_files import Files
 
 if TYPE_CHECKING:  # see `external_job`
-    from tinymlaas.contract.compiler import (
+    from tinymlaas.contract.module.compiler import (
         Compiled,
         CompilerDescription,
         CompileTask,

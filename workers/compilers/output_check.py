@@ -8,15 +8,15 @@ from typing import TypeVar
 from pydantic import TypeAdapter, ValidationError
 
 from tinymlaas.contract.base import Model
-from tinymlaas.contract.chips import Ran
-from tinymlaas.contract.compiler import (
+from tinymlaas.contract.errors import CompilerCrashed, UnsupportedModel, one_line
+from tinymlaas.contract.module.chips import Ran
+from tinymlaas.contract.module.compiler import (
     ArenaTensor,
     Compiled,
     CompilerDescription,
     RelativePath,
     Unsupported,
 )
-from tinymlaas.contract.errors import CompilerCrashed, UnsupportedModel, one_line
 from tinymlaas.sandbox.job_files import Files
 from tinymlaas.workers.compilers.interface import (
     COMPILED_FILE,

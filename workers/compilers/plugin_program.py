@@ -11,8 +11,9 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
 
-from tinymlaas.contract.chips import Ran, RunTask
-from tinymlaas.contract.compiler import (
+from tinymlaas.contract.errors import UnsupportedModel
+from tinymlaas.contract.module.chips import Ran, RunTask
+from tinymlaas.contract.module.compiler import (
     ArenaTensor,
     Compiled,
     CompilerDescription,
@@ -20,7 +21,6 @@ from tinymlaas.contract.compiler import (
     Support,
     Unsupported,
 )
-from tinymlaas.contract.errors import UnsupportedModel
 from tinymlaas.contract.tensors import TensorSpec
 
 _EXIT_UNSUPPORTED = 3

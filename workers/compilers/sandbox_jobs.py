@@ -9,8 +9,8 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-from tinymlaas.contract.compiler import Compiled, CompileTask, Estimate, Unsupported
 from tinymlaas.contract.errors import Rejection, UnsupportedModel
+from tinymlaas.contract.module.compiler import Compiled, CompileTask, Estimate, Unsupported
 from tinymlaas.sandbox.job_files import Files
 from tinymlaas.system import startup
 from tinymlaas.workers.compilers.external_job import OUT, TASK, read_output_files, write_task

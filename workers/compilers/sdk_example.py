@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from tinymlaas.contract.compiler import CompileTask
+from tinymlaas.contract.module.compiler import CompileTask
 
 _SOURCE = """\
 /* Runs the module's golden inputs, and counts those that give the same bytes as the vendor's

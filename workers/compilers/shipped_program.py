@@ -8,7 +8,7 @@ import sys
 from importlib.metadata import version
 from pathlib import Path
 
-from tinymlaas.contract.compiler import CompilerDescription
+from tinymlaas.contract.module.compiler import CompilerDescription
 from tinymlaas.system import tool_paths
 from tinymlaas.workers.compilers.external_compiler import CommandCompiler, CommandConfig
 

@@ -4,11 +4,9 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from tinymlaas.contract.board_times import MeasureTask
 from tinymlaas.contract.errors import Failure, Rejection, TinymlaasError, UnsupportedModel
-from tinymlaas.contract.evaluation import Criteria
-from tinymlaas.contract.faults import StoreFault
-from tinymlaas.contract.pool_messages import (
+from tinymlaas.contract.job.faults import StoreFault
+from tinymlaas.contract.job.pool_messages import (
     BuildTask,
     Compressing,
     FinishTask,
@@ -21,8 +19,10 @@ from tinymlaas.contract.pool_messages import (
     TaskStatus,
     TimeTask,
 )
-from tinymlaas.contract.report import CandidateStatus
-from tinymlaas.contract.timing import Times
+from tinymlaas.contract.models.evaluation import Criteria
+from tinymlaas.contract.module.board_times import MeasureTask
+from tinymlaas.contract.module.timing import Times
+from tinymlaas.contract.results.report import CandidateStatus
 from tinymlaas.samples.user_files.excerpts import UserFile
 from tinymlaas.storage import keys
 from tinymlaas.storage.observed import ObservedStore

@@ -21,12 +21,11 @@ from typing import Any, Protocol
 
 from pydantic import ValidationError
 
-from tinymlaas.contract.compiler import CompilerDescription
 from tinymlaas.contract.digest import sha256
 from tinymlaas.contract.errors import RetryableFailure, StoreError, TinymlaasError
-from tinymlaas.contract.jobs import Outcome
-from tinymlaas.contract.messages import Event
-from tinymlaas.contract.pool_messages import (
+from tinymlaas.contract.job.jobs import Outcome
+from tinymlaas.contract.job.messages import Event
+from tinymlaas.contract.job.pool_messages import (
     BuildTask,
     FinishTask,
     PoolTask,
@@ -41,6 +40,7 @@ from tinymlaas.contract.pool_messages import (
     WorkerSeen,
     WorkerStanding,
 )
+from tinymlaas.contract.module.compiler import CompilerDescription
 from tinymlaas.contract.wire import MAX_TRUSTED_BYTES, parse, parse_stored
 from tinymlaas.storage import keys
 from tinymlaas.storage.observed import failure_kind

@@ -4,10 +4,9 @@ from __future__ import annotations
 
 from typing import Any
 
-from tinymlaas.contract.board_times import MeasureTask
 from tinymlaas.contract.errors import StoreError, TinymlaasError
-from tinymlaas.contract.faults import Cause, StoreFault
-from tinymlaas.contract.pool_messages import (
+from tinymlaas.contract.job.faults import Cause, StoreFault
+from tinymlaas.contract.job.pool_messages import (
     BuildTask,
     FinishTask,
     InspectTask,
@@ -18,6 +17,7 @@ from tinymlaas.contract.pool_messages import (
     TaskStatus,
     TimeTask,
 )
+from tinymlaas.contract.module.board_times import MeasureTask
 from tinymlaas.storage import keys
 from tinymlaas.storage.observed import failure_kind
 from tinymlaas.storage.outage import AWAY

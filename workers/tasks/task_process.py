@@ -23,7 +23,7 @@ from pathlib import Path
 from typing import Any
 
 from tinymlaas import sandbox
-from tinymlaas.contract.pool_messages import MAX_TAIL, PoolTask, TaskEnd, TaskStatus
+from tinymlaas.contract.job.pool_messages import MAX_TAIL, PoolTask, TaskEnd, TaskStatus
 from tinymlaas.contract.progress import Silent
 from tinymlaas.system import fork_server, guardian
 from tinymlaas.system.fork_server import last_log_line, launch

@@ -7,7 +7,7 @@ from contextlib import AbstractContextManager, nullcontext
 from dataclasses import dataclass
 from typing import Protocol
 
-from tinymlaas.contract.pool_messages import TaskEnd, TaskSent
+from tinymlaas.contract.job.pool_messages import TaskEnd, TaskSent
 
 
 class TaskTrace(Protocol):

@@ -18,9 +18,9 @@ from tests.fuzz.graphs.tflite_graph import TfliteGraph
 from tests.integration.compiler.operators.simulate import CORES
 from tests.support import libraries
 from tests.unit.compiler.operators.running import Oracle
-from tinymlaas.contract.compiler import Compiled, CompileTask
 from tinymlaas.contract.device import CapabilityClass, Core, FloatAbi, Fpu
 from tinymlaas.contract.errors import Rejection, UnsupportedModel
+from tinymlaas.contract.module.compiler import Compiled, CompileTask
 from tinymlaas.models.summary import inspect
 from tinymlaas.sandbox import job_files
 from tinymlaas.toolchain.static_library import build_library

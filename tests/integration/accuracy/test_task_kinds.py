@@ -13,9 +13,9 @@ from ai_edge_litert.interpreter import Interpreter, OpResolverType
 
 from tests.integration.accuracy.task_kinds import RECIPES, GeneratedTask
 from tinymlaas.contract.errors import UsageError
-from tinymlaas.contract.evaluation import Criteria
-from tinymlaas.contract.quantisation import Quantised
-from tinymlaas.contract.sensor import Sensor
+from tinymlaas.contract.front_ends.sensor import Sensor
+from tinymlaas.contract.models.evaluation import Criteria
+from tinymlaas.contract.results.quantisation import Quantised
 from tinymlaas.evaluate.limits import check_default_limits, main_metrics
 from tinymlaas.models.onnx.ort import ort
 from tinymlaas.samples.readers import encode_npz

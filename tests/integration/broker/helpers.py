@@ -11,7 +11,7 @@ import pika
 from tinymlaas.broker.consumer import Consumer, Subscription
 from tinymlaas.broker.lock import LockQueues
 from tinymlaas.broker.publisher import Message, Publisher
-from tinymlaas.contract.delivery import Delivery
+from tinymlaas.contract.job.delivery import Delivery
 
 SECONDS = 60.0
 

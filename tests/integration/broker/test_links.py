@@ -28,7 +28,7 @@ from tinymlaas.broker.publisher import Message, Publisher
 from tinymlaas.broker.scheduler_source import SchedulerSource
 from tinymlaas.broker.subscriptions import event_subscription, for_kills
 from tinymlaas.broker.topology import REQUEST_DELIVERIES, TASK_DELIVERIES, Names, Queue, topology
-from tinymlaas.contract.delivery import Delivery, Reply
+from tinymlaas.contract.job.delivery import Delivery, Reply
 from tinymlaas.farm.services.rabbitmq import RabbitMQ
 
 

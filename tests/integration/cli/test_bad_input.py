@@ -7,7 +7,7 @@ import pytest
 
 from tests.integration.cli.models import BAD, small_onnx, write
 from tests.integration.cli.runner import Cli
-from tinymlaas.contract.report import CompileResult
+from tinymlaas.contract.results.report import CompileResult
 
 BOARD = "microbit"  # 256 KiB of flash, so that large.onnx cannot fit
 

@@ -14,7 +14,7 @@ import pytest
 from tests.integration.cli.models import small_onnx, write
 from tests.integration.cli.runner import Cli, Ran
 from tests.unit.project.project import PLUGIN
-from tinymlaas.contract.report import CompileResult
+from tinymlaas.contract.results.report import CompileResult
 from tinymlaas.targets import catalog
 
 # One candidate, where the choice does not matter: the race has tests of its own.

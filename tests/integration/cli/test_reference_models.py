@@ -7,7 +7,7 @@ import pytest
 
 from benchmarks import mlperf
 from tests.integration.cli.runner import Cli
-from tinymlaas.contract.compiler import ESTIMATE_ERROR
+from tinymlaas.contract.module.compiler import ESTIMATE_ERROR
 
 MODELS = mlperf.FOLDER
 BOARD = "nucleo-l4r5zi"

@@ -17,7 +17,7 @@ from tests.support.detection import FEATURES, tone_model
 from tests.unit.compiler.onnx_networks import Net
 from tests.unit.compiler.stream.networks import recurrent_cell
 from tests.unit.models.tflite.test_signatures import signed
-from tinymlaas.contract.options import OPTIONS, flag
+from tinymlaas.contract.requests.options import OPTIONS, flag
 
 ONE_BUILD = "--board nucleo-l4r5zi --compiler native --option objective=latency"
 

@@ -9,10 +9,10 @@ import pytest
 from onnx import TensorProto, helper
 
 from tinymlaas.cli.fit_times import add_times
-from tinymlaas.contract.fit import Verdict
-from tinymlaas.contract.options import Options
 from tinymlaas.contract.progress import Silent
-from tinymlaas.contract.report import CompileResult
+from tinymlaas.contract.requests.options import Options
+from tinymlaas.contract.results.fit import Verdict
+from tinymlaas.contract.results.report import CompileResult
 from tinymlaas.scheduler.fitting import fit_from_result
 from tinymlaas.targets import catalog
 

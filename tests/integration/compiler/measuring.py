@@ -6,8 +6,8 @@ import tempfile
 from dataclasses import dataclass
 from pathlib import Path
 
-from tinymlaas.contract.compiler import CompileTask
 from tinymlaas.contract.errors import UnsupportedModel
+from tinymlaas.contract.module.compiler import CompileTask
 from tinymlaas.models.numerics import compare
 from tinymlaas.models.reference import open_reference
 from tinymlaas.models.sample_inputs import golden_inputs

@@ -11,8 +11,8 @@ from tests.integration.compiler.measuring import measure
 from tests.unit.compiler.onnx_networks import Net
 from tests.unit.graph.from_onnx.test_decompositions import decoder, transformer
 from tinymlaas.client.compilation import compile_here
-from tinymlaas.contract.options import Options
-from tinymlaas.contract.report import CandidateStatus
+from tinymlaas.contract.requests.options import Options
+from tinymlaas.contract.results.report import CandidateStatus
 from tinymlaas.settings import Settings
 from tinymlaas.workers.compilers.native import plugin as native
 

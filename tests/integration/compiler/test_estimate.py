@@ -8,7 +8,7 @@ import pytest
 
 from tests.integration.compiler.operators.simulate import NAME, compile_for
 from tests.unit.compiler.onnx_networks import Net
-from tinymlaas.contract.compiler import ESTIMATE_ERROR
+from tinymlaas.contract.module.compiler import ESTIMATE_ERROR
 from tinymlaas.sandbox import job_files
 from tinymlaas.targets import catalog
 from tinymlaas.toolchain.board_fit import link

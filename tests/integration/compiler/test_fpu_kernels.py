@@ -11,7 +11,7 @@ import pytest
 from tests.integration.compiler.operators.simulate import CORES, compile_for, simulate
 from tests.unit.compiler.onnx_networks import Net, samples
 from tests.unit.compiler.operators.running import HOST, Module
-from tinymlaas.contract.model import ModelFormat
+from tinymlaas.contract.models.model import ModelFormat
 from tinymlaas.models.reference import open_reference
 from tinymlaas.toolchain.cflags import machine_flags
 from tinymlaas.toolchain.cross_compilers import toolchain_for

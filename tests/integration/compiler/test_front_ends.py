@@ -17,8 +17,8 @@ from tinymlaas.compiler.build import assemble
 from tinymlaas.compiler.layers.steps import Program, Value
 from tinymlaas.compiler.passes.front_end import prepend_feature_extraction
 from tinymlaas.compiler.switches import parse
-from tinymlaas.contract.compiler import ArenaPlan, ArenaTensor, Compiled
-from tinymlaas.contract.features import FrontEnd, front_end
+from tinymlaas.contract.front_ends.features import FrontEnd, front_end
+from tinymlaas.contract.module.compiler import ArenaPlan, ArenaTensor, Compiled
 from tinymlaas.contract.tensors import Quantization, TensorSpec
 from tinymlaas.samples.features.extraction import Extractor
 from tinymlaas.sandbox import job_files

@@ -14,7 +14,7 @@ import pytest
 import tinymlaas
 from tests.integration.compiler.test_front_ends import computed
 from tests.unit.samples.features.test_image import FORMATS
-from tinymlaas.contract.image_front_end import ImageFrontEnd, image_front_end
+from tinymlaas.contract.front_ends.image_front_end import ImageFrontEnd, image_front_end
 from tinymlaas.contract.tensors import Quantization, TensorSpec
 from tinymlaas.samples.features.image import preprocess
 

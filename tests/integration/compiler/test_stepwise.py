@@ -17,7 +17,7 @@ from tests.unit.graph.from_onnx.test_quantised_onnx import FORMS
 from tinymlaas.compiler import pipeline
 from tinymlaas.compiler.layers import ConvLayer, DequantizeLayer
 from tinymlaas.contract.errors import VerificationError
-from tinymlaas.contract.manifest import PARTLY_STEPWISE, STEPWISE, Level
+from tinymlaas.contract.module.manifest import PARTLY_STEPWISE, STEPWISE, Level
 from tinymlaas.module.archive import read_archive
 from tinymlaas.module.exports.example import build_example
 from tinymlaas.module.golden_vectors import decode_golden, split_samples

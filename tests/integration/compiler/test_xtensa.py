@@ -18,7 +18,7 @@ from tests.unit.compiler.operators.schema import Model
 from tests.unit.compiler.test_float_layers import ALL
 from tinymlaas.compiler.memory import kernel_choice
 from tinymlaas.contract.device import CapabilityClass, Core, Fpu
-from tinymlaas.contract.stand_in import OTHER_CORE, XTENSA_MACHINE
+from tinymlaas.contract.module.stand_in import OTHER_CORE, XTENSA_MACHINE
 from tinymlaas.sandbox import job_files
 from tinymlaas.targets import xtensa
 from tinymlaas.toolchain.static_library import build_library

@@ -13,7 +13,7 @@ from typing import Any
 from tests.support.farm import FarmProcess
 from tests.support.ports import reserve_port
 from tinymlaas.client.fleet import Fleet
-from tinymlaas.contract.fleet import DeviceStatus, RolloutPlan, RolloutStatus
+from tinymlaas.contract.fleets.fleet import DeviceStatus, RolloutPlan, RolloutStatus
 from tinymlaas.devices.simulation import Devices
 from tinymlaas.signing.keys import LocalSigner, PublicKey
 from tinymlaas.storage.directory import DirectoryStore

@@ -20,7 +20,7 @@ from tests.unit.project.project import ROOT
 from tinymlaas.client.devices.fleet_images import ImageMaker
 from tinymlaas.client.fleet import Fleet
 from tinymlaas.contract.errors import Rejection
-from tinymlaas.contract.fleet import (
+from tinymlaas.contract.fleets.fleet import (
     DeviceCounts,
     DeviceFacts,
     DeviceList,

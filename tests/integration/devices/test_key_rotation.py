@@ -11,7 +11,7 @@ from tests.integration.devices.fleets import Site
 from tests.unit.devices import images
 from tests.unit.devices.owners import Owner, ReadyMaker
 from tinymlaas.client.fleet import Fleet
-from tinymlaas.contract.fleet import DeviceCounts, RolloutPlan
+from tinymlaas.contract.fleets.fleet import DeviceCounts, RolloutPlan
 
 AT_ONCE = RolloutPlan(groups=("100%",))
 

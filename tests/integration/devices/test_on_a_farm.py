@@ -18,7 +18,7 @@ from tinymlaas.client import modules
 from tinymlaas.client.module_tools import images
 from tinymlaas.contract.digest import sha256
 from tinymlaas.contract.errors import ToolchainError
-from tinymlaas.contract.fleet import DeviceCounts, RolloutChanged
+from tinymlaas.contract.fleets.fleet import DeviceCounts, RolloutChanged
 from tinymlaas.devices.simulation import Devices
 from tinymlaas.module import image
 

@@ -17,7 +17,7 @@ from tests.integration.devices.lines import Line, relay
 from tests.unit.devices import images
 from tests.unit.devices.test_firmware_file import mcuboot_image
 from tinymlaas.contract.errors import UsageError
-from tinymlaas.contract.fleet import DeviceCounts, RolloutPlan
+from tinymlaas.contract.fleets.fleet import DeviceCounts, RolloutPlan
 from tinymlaas.module.image import HEADER_BYTES, Image
 from tinymlaas.signing.keys import LocalSigner
 

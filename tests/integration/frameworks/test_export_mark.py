@@ -7,7 +7,7 @@ import pytest
 
 import tinymlaas
 from tinymlaas.client import modules
-from tinymlaas.contract.export_check import NOT_CHECKED, ExportCheck
+from tinymlaas.contract.module.export_check import NOT_CHECKED, ExportCheck
 from tinymlaas.models import user_names
 from tinymlaas.models.export_mark import add_mark, read_check
 from tinymlaas.models.summary import inspect

@@ -17,8 +17,8 @@ from tinymlaas.client.model_tools import compression
 from tinymlaas.compression.judging import measure_loss
 from tinymlaas.contract.codes import Code
 from tinymlaas.contract.errors import UnsupportedModel
-from tinymlaas.contract.options import Options
 from tinymlaas.contract.progress import Silent
+from tinymlaas.contract.requests.options import Options
 from tinymlaas.models.reference import TfliteReference
 from tinymlaas.models.state_pairs import declare_state
 from tinymlaas.models.summary import inspect

@@ -15,7 +15,7 @@ from tinymlaas.client.inputs.model_files import read_model, serialise_model
 from tinymlaas.client.orders import load_job_model
 from tinymlaas.contract.codes import fields_of
 from tinymlaas.contract.errors import InvalidModel, UnsupportedModel, UsageError
-from tinymlaas.contract.options import Options
+from tinymlaas.contract.requests.options import Options
 from tinymlaas.models import user_names
 from tinymlaas.models.export_mark import read_check
 from tinymlaas.models.file_check import check_format

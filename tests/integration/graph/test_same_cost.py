@@ -15,7 +15,7 @@ from tests.integration.compiler.operators.simulate import NAME, compile_for
 from tests.unit.compiler.onnx_networks import Net, quantised, samples
 from tests.unit.samples.readers.files import npz
 from tinymlaas.compiler.integer_io import with_integer_io
-from tinymlaas.contract.evaluation import Criteria
+from tinymlaas.contract.models.evaluation import Criteria
 from tinymlaas.graph.from_onnx.reading import OnnxModel
 from tinymlaas.sandbox import job_files
 from tinymlaas.targets import catalog

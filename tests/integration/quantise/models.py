@@ -9,7 +9,7 @@ import numpy as np
 
 from tests.unit.project.project import DIGITS
 from tinymlaas import sandbox
-from tinymlaas.contract.quantisation import Activations, QuantisationOutcome
+from tinymlaas.contract.results.quantisation import Activations, QuantisationOutcome
 from tinymlaas.sandbox import job_files
 from tinymlaas.storage.memory import MemoryStore
 from tinymlaas.workers.build.quantised_model import Request, quantise_with_cache

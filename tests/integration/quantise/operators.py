@@ -13,7 +13,7 @@ import numpy as np
 
 from tests.unit.samples.readers.files import npz
 from tinymlaas.contract.errors import UnsupportedModel
-from tinymlaas.contract.quantisation import Activations
+from tinymlaas.contract.results.quantisation import Activations
 from tinymlaas.frameworks import libraries
 from tinymlaas.models.tflite.model import read_tflite
 from tinymlaas.workers.build.quantised_model import Request, quantise

@@ -8,8 +8,8 @@ from tests.integration.quantise.test_onnx_translation import chain, normal, step
 from tests.unit.compiler.operators.running import UNOPTIMISED, compiled
 from tests.unit.samples.readers.files import npz
 from tinymlaas.compiler.supported import tflite_operators
-from tinymlaas.contract.model import ModelFormat
-from tinymlaas.contract.quantisation import Activations
+from tinymlaas.contract.models.model import ModelFormat
+from tinymlaas.contract.results.quantisation import Activations
 from tinymlaas.contract.tensors import DType
 from tinymlaas.graph.operators import OPERATORS
 from tinymlaas.models.reference import open_reference

@@ -13,8 +13,8 @@ from onnx import helper, numpy_helper
 from sklearn.metrics import recall_score
 
 from tests.support.optional import needs
-from tinymlaas.contract.evaluation import Criteria
-from tinymlaas.contract.stream import StreamRequest
+from tinymlaas.contract.front_ends.stream import StreamRequest
+from tinymlaas.contract.models.evaluation import Criteria
 from tinymlaas.evaluate.limits import check_default_limits
 from tinymlaas.samples.readers import encode_npz
 from tinymlaas.samples.user_files.excerpts import UserFile

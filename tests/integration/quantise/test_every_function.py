@@ -11,8 +11,8 @@ from tests.unit.compiler.stream import running as streams
 from tests.unit.samples.readers.files import npz
 from tinymlaas.compiler.layers.float32 import FloatLayer
 from tinymlaas.compiler.switches import parse
-from tinymlaas.contract.evaluation import Criteria
-from tinymlaas.contract.model import ModelFormat
+from tinymlaas.contract.models.evaluation import Criteria
+from tinymlaas.contract.models.model import ModelFormat
 from tinymlaas.graph.convert import convert_and_check
 from tinymlaas.graph.from_onnx.table import NOT_IN_TFLITE
 from tinymlaas.graph.operators import OPERATORS

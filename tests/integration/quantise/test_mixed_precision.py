@@ -14,9 +14,9 @@ from tests.integration.quantise import fragile_models as fragile
 from tests.integration.quantise.test_onnx_translation import step
 from tests.unit.samples.readers.files import npz
 from tinymlaas.contract.errors import UsageError
-from tinymlaas.contract.evaluation import Criteria
-from tinymlaas.contract.model import ModelFormat
-from tinymlaas.contract.quantisation import Activations
+from tinymlaas.contract.models.evaluation import Criteria
+from tinymlaas.contract.models.model import ModelFormat
+from tinymlaas.contract.results.quantisation import Activations
 from tinymlaas.contract.tensors import DType
 from tinymlaas.models import state_pairs
 from tinymlaas.models.onnx.ort import ort

@@ -8,8 +8,8 @@ from onnx import helper
 
 from tests.integration.quantise.models import onnx_model
 from tests.unit.samples.readers.files import npz
-from tinymlaas.contract.evaluation import Criteria
-from tinymlaas.contract.quantisation import Activations
+from tinymlaas.contract.models.evaluation import Criteria
+from tinymlaas.contract.results.quantisation import Activations
 from tinymlaas.models.tflite.model import read_tflite
 from tinymlaas.workers.build.quantised_model import Request, quantise
 

@@ -11,8 +11,8 @@ from tests.unit.project.project import DIGITS, ROOT
 from tests.unit.samples.readers.files import npz
 from tinymlaas.contract.digest import sha256
 from tinymlaas.contract.errors import UsageError
-from tinymlaas.contract.model import ModelFormat
-from tinymlaas.contract.quantisation import Activations, FloatFormat
+from tinymlaas.contract.models.model import ModelFormat
+from tinymlaas.contract.results.quantisation import Activations, FloatFormat
 from tinymlaas.contract.tensors import DType
 from tinymlaas.models.summary import inspect
 from tinymlaas.storage.memory import MemoryStore

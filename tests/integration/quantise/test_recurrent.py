@@ -21,8 +21,8 @@ from tests.unit.samples.readers.files import npz
 from tinymlaas.compiler.layers.loop import LoopLayer
 from tinymlaas.compiler.pipeline import to_c, to_program, unroll_while_loops
 from tinymlaas.compiler.switches import parse
-from tinymlaas.contract.model import ModelFormat
-from tinymlaas.contract.quantisation import Activations
+from tinymlaas.contract.models.model import ModelFormat
+from tinymlaas.contract.results.quantisation import Activations
 from tinymlaas.graph import convert, float_run, from_tflite, to_onnx
 from tinymlaas.graph.dequantise import to_float
 from tinymlaas.graph.loops import reroll_loops, unroll_loops

@@ -9,8 +9,8 @@ from pathlib import Path
 
 from tests.integration.scheduler.services import Laptop
 from tinymlaas.client.running.profiles import board_of, profile_of
-from tinymlaas.contract.options import Options
-from tinymlaas.contract.report import CandidateReport, CandidateStatus, Objective
+from tinymlaas.contract.requests.options import Options
+from tinymlaas.contract.results.report import CandidateReport, CandidateStatus, Objective
 from tinymlaas.module.archive import read_archive
 
 NUMBERS = {

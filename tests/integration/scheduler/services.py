@@ -10,7 +10,7 @@ from benchmarks import mlperf
 from tests.unit.models.builders import float_onnx
 from tests.unit.project.project import PLUGIN
 from tinymlaas.client.compilation import CompileOutcome, compile_here
-from tinymlaas.contract.options import Options
+from tinymlaas.contract.requests.options import Options
 from tinymlaas.settings import Settings
 
 MLPERF = mlperf.FOLDER

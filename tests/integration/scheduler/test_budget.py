@@ -8,9 +8,9 @@ import pytest
 from tests.integration.scheduler.services import relu, service, slow
 from tests.unit.project.project import PLUGIN
 from tinymlaas.contract.errors import UsageError
-from tinymlaas.contract.history import RaceRecord
-from tinymlaas.contract.options import Options
-from tinymlaas.contract.report import CandidateReport, CandidateStatus, ResultStatus
+from tinymlaas.contract.requests.options import Options
+from tinymlaas.contract.results.history import RaceRecord
+from tinymlaas.contract.results.report import CandidateReport, CandidateStatus, ResultStatus
 from tinymlaas.storage import keys
 from tinymlaas.storage.directory import DirectoryStore
 

@@ -17,9 +17,14 @@ from tests.integration.scheduler.measuring import (
 from tests.integration.scheduler.services import MLPERF, Laptop
 from tests.integration.workers.build.networks import five_layers
 from tinymlaas.contract.compiler_names import PACKED
-from tinymlaas.contract.manifest import Level
-from tinymlaas.contract.options import Options
-from tinymlaas.contract.report import CandidateReport, CandidateStatus, Objective, ResultStatus
+from tinymlaas.contract.module.manifest import Level
+from tinymlaas.contract.requests.options import Options
+from tinymlaas.contract.results.report import (
+    CandidateReport,
+    CandidateStatus,
+    Objective,
+    ResultStatus,
+)
 
 BOARD = "nucleo-l4r5zi"
 BOARDS = (BOARD, "rpi-pico", "mps3-an547", "esp32-c3-devkitm-1")

@@ -8,8 +8,8 @@ import pytest
 
 from tests.integration.scheduler.services import MLPERF, Laptop
 from tests.integration.workers.build.networks import five_layers
-from tinymlaas.contract.options import Options
-from tinymlaas.contract.report import CandidateReport, CompileResult, name_of
+from tinymlaas.contract.requests.options import Options
+from tinymlaas.contract.results.report import CandidateReport, CompileResult, name_of
 
 LEFT_OUT = re.compile(r"(native/[\w =]+) \((?:the same code as ([^)]+)|at least ([\d,]+) cycles)")
 

@@ -9,8 +9,8 @@ from onnx import helper
 
 from tests.integration.scheduler.services import service
 from tests.unit.models.builders import float_onnx
-from tinymlaas.contract.options import Options
-from tinymlaas.contract.report import CandidateReport, Objective
+from tinymlaas.contract.requests.options import Options
+from tinymlaas.contract.results.report import CandidateReport, Objective
 
 SIZES = (8, 6, 4)
 

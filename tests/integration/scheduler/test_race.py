@@ -12,10 +12,15 @@ from tests.integration.scheduler.services import Laptop, planted, relu
 from tests.unit.compiler.onnx_networks import Net
 from tests.unit.project.project import DIGITS, PLUGIN
 from tinymlaas.contract.errors import UsageError
-from tinymlaas.contract.manifest import Level
-from tinymlaas.contract.options import Options
-from tinymlaas.contract.race import Limits, Race
-from tinymlaas.contract.report import CandidateReport, CandidateStatus, Objective, ResultStatus
+from tinymlaas.contract.module.manifest import Level
+from tinymlaas.contract.requests.options import Options
+from tinymlaas.contract.requests.race import Limits, Race
+from tinymlaas.contract.results.report import (
+    CandidateReport,
+    CandidateStatus,
+    Objective,
+    ResultStatus,
+)
 from tinymlaas.scheduler.race_rules import make_compile_result
 
 BOARD = "nucleo-l4r5zi"

@@ -13,7 +13,7 @@ import tinymlaas
 from tests.unit.project.project import DIGITS
 from tinymlaas.client.running.profiles import board_of
 from tinymlaas.contract.errors import Rejection
-from tinymlaas.contract.report import CandidateReport, CandidateStatus
+from tinymlaas.contract.results.report import CandidateReport, CandidateStatus
 from tinymlaas.module.archive import read_archive
 
 MODEL = DIGITS / "digits.onnx"

@@ -4,7 +4,7 @@ import numpy as np
 import pytest
 
 from tests.unit.toolchain.handmade import M4F, NAME, TARGETS, body
-from tinymlaas.contract.timing import CACHE_BYTES
+from tinymlaas.contract.module.timing import CACHE_BYTES
 from tinymlaas.verify import run as running
 
 _TURNS = "uint32_t n = *(uint32_t *)arena;"

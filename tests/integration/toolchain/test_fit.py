@@ -14,7 +14,7 @@ from tests.unit.toolchain.handmade import (
 )
 from tinymlaas.contract.device import MemoryKind
 from tinymlaas.contract.errors import CompilerCrashed, ToolchainError
-from tinymlaas.contract.manifest import Level
+from tinymlaas.contract.module.manifest import Level
 from tinymlaas.toolchain.board_fit import ModuleDoesNotFit, link
 
 

@@ -21,7 +21,7 @@ from tests.unit.toolchain.handmade import (
     tensor,
 )
 from tinymlaas.contract.device import Core
-from tinymlaas.contract.manifest import Level
+from tinymlaas.contract.module.manifest import Level
 from tinymlaas.contract.tensors import DType
 from tinymlaas.verify.machines import CannotSimulate
 from tinymlaas.verify.run import RunFailed, link_and_run, run_module

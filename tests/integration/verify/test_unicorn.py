@@ -21,10 +21,10 @@ from tests.integration.toolchain.test_run import integer_samples, number
 from tests.support.optional import needs
 from tests.unit.project.project import ROOT
 from tests.unit.toolchain.handmade import DENSE, INTEGER, LOOP, M4F, NAME, STACK, TARGETS, body
-from tinymlaas.contract.compiler import CompiledLayer
 from tinymlaas.contract.device import CapabilityClass, Core, FloatAbi, Fpu
 from tinymlaas.contract.errors import ToolNotInstalled, UsageError
-from tinymlaas.contract.timing import WORK_PATH
+from tinymlaas.contract.module.compiler import CompiledLayer
+from tinymlaas.contract.module.timing import WORK_PATH
 from tinymlaas.module.archive import read_archive
 from tinymlaas.module.archive_layout import header_path, library_path
 from tinymlaas.module.golden_vectors import decode_golden, split_samples

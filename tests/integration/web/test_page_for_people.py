@@ -25,7 +25,7 @@ from tests.unit.web.status.evaluations import EVALUATED
 from tests.unit.web.status.facts import order
 from tinymlaas import Client
 from tinymlaas.client.reports.page import render_report
-from tinymlaas.contract.messages import CompileOrder
+from tinymlaas.contract.job.messages import CompileOrder
 from tinymlaas.module.archive import read_archive
 from tinymlaas.storage.memory import MemoryStore
 from tinymlaas.system import guardian

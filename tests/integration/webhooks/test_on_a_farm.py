@@ -20,7 +20,7 @@ from tests.support.stub_compiler import FAST, install, model
 from tests.support.waiting import until
 from tinymlaas import HttpClient
 from tinymlaas.contract.digest import sha256
-from tinymlaas.contract.fleet import (
+from tinymlaas.contract.fleets.fleet import (
     Command,
     RolloutDetail,
     RolloutImage,

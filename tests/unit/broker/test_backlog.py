@@ -11,7 +11,7 @@ import pytest
 
 from tinymlaas.broker import consumer
 from tinymlaas.broker.consumer import Consumer, Subscription
-from tinymlaas.contract.delivery import Delivery
+from tinymlaas.contract.job.delivery import Delivery
 
 
 class Loop:

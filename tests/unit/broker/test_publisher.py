@@ -15,7 +15,7 @@ from tinymlaas.broker.farm_publisher import FarmPublisher
 from tinymlaas.broker.publisher import Message, Publisher
 from tinymlaas.broker.scheduler_source import SchedulerSource
 from tinymlaas.broker.topology import Names
-from tinymlaas.contract.delivery import AckToken, Delivery
+from tinymlaas.contract.job.delivery import AckToken, Delivery
 
 
 @pytest.mark.parametrize("most", [("_WAITING", 2), ("_WAITING_BYTES", 2)])

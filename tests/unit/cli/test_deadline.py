@@ -4,8 +4,8 @@ from pathlib import Path
 
 from tinymlaas.client.reports.hints import next_steps
 from tinymlaas.contract.codes import Code
-from tinymlaas.contract.options import Options
-from tinymlaas.contract.report import CompileResult
+from tinymlaas.contract.requests.options import Options
+from tinymlaas.contract.results.report import CompileResult
 
 
 def test_missed_deadline_does_not_suggest_running_doctor() -> None:

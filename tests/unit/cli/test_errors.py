@@ -5,7 +5,7 @@ import typer
 
 from tinymlaas.cli.errors import explain
 from tinymlaas.contract.errors import StoreError, TinymlaasError, UsageError
-from tinymlaas.contract.report import ResultStatus
+from tinymlaas.contract.results.report import ResultStatus
 
 
 @pytest.mark.parametrize(

@@ -5,7 +5,7 @@ import pytest
 from tests.unit.cli.parsing import commands, parse, root
 from tinymlaas.cli.examples import EXAMPLES
 from tinymlaas.cli.options import parse_boards
-from tinymlaas.contract.options import OPTIONS, Options, flag
+from tinymlaas.contract.requests.options import OPTIONS, Options, flag
 from tinymlaas.targets import catalog
 
 LINES = [(name, line) for name, examples in EXAMPLES.items() for line in examples.values()]

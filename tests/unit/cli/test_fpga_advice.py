@@ -8,10 +8,15 @@ import pytest
 
 from tinymlaas.client.model_tools.chip_check import check_chip
 from tinymlaas.client.reports.hints import next_steps
-from tinymlaas.contract.chips import Chip
 from tinymlaas.contract.errors import ReasonCode
-from tinymlaas.contract.options import Options
-from tinymlaas.contract.report import CandidateReport, CandidateStatus, CompileResult, ResultStatus
+from tinymlaas.contract.module.chips import Chip
+from tinymlaas.contract.requests.options import Options
+from tinymlaas.contract.results.report import (
+    CandidateReport,
+    CandidateStatus,
+    CompileResult,
+    ResultStatus,
+)
 from tinymlaas.targets import catalog, check
 
 PROFILE = catalog.find("colorlight-i5").path.read_text()

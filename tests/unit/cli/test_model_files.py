@@ -18,7 +18,7 @@ from tinymlaas.client.inputs.model_files import read_model
 from tinymlaas.client.orders import make_farm_order
 from tinymlaas.contract.digest import sha256
 from tinymlaas.contract.errors import UsageError
-from tinymlaas.contract.options import Options
+from tinymlaas.contract.requests.options import Options
 from tinymlaas.models.onnx import external_data as onnx_external_data
 from tinymlaas.models.summary import inspect
 

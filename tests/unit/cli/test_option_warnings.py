@@ -5,7 +5,7 @@ import pytest
 from tests.unit.cli.parsing import commands, parse, root
 from tinymlaas.cli import option_warnings
 from tinymlaas.cli.options import _separate_class_names
-from tinymlaas.contract.options import Options
+from tinymlaas.contract.requests.options import Options
 
 COMPILE = "compile m.onnx --board host"
 

@@ -13,7 +13,7 @@ from tinymlaas.client.gate.config import ModelEntry
 from tinymlaas.client.orders import make_farm_order
 from tinymlaas.contract import quantities as read
 from tinymlaas.contract.errors import UsageError
-from tinymlaas.contract.options import OPTIONS, Options, flag, unalias
+from tinymlaas.contract.requests.options import OPTIONS, Options, flag, unalias
 from tinymlaas.web.api.job_routes import NewJob
 
 TYPED = {

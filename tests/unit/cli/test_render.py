@@ -9,9 +9,9 @@ from tests.unit.scheduler.facts import summary_of
 from tinymlaas.cli.output import Output
 from tinymlaas.cli.render import reports as render
 from tinymlaas.client import report_text
-from tinymlaas.contract.manifest import Level, RegionUse
-from tinymlaas.contract.model import ModelSummary, OperatorUse
-from tinymlaas.contract.report import (
+from tinymlaas.contract.models.model import ModelSummary, OperatorUse
+from tinymlaas.contract.module.manifest import Level, RegionUse
+from tinymlaas.contract.results.report import (
     CandidateReport,
     CandidateStatus,
     CompileResult,

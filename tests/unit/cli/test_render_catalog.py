@@ -3,7 +3,7 @@
 from tests.unit.cli.test_render import shown
 from tests.unit.scheduler.facts import compiler
 from tinymlaas.cli.render.catalog import boards_table, compilers_table
-from tinymlaas.contract.compiler import OperatorSupport
+from tinymlaas.contract.module.compiler import OperatorSupport
 from tinymlaas.targets import catalog, xtensa
 
 

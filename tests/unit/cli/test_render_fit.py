@@ -3,8 +3,8 @@
 from tests.unit.cli.test_render import shown
 from tinymlaas.cli.render.fit import board_fits
 from tinymlaas.contract.device import Core
-from tinymlaas.contract.fit import BoardFit, FitReport, Verdict
-from tinymlaas.contract.manifest import Level
+from tinymlaas.contract.module.manifest import Level
+from tinymlaas.contract.results.fit import BoardFit, FitReport, Verdict
 
 
 def board(name: str, verdict: Verdict, **more: object) -> BoardFit:

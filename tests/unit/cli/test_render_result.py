@@ -11,9 +11,14 @@ import pytest
 from tinymlaas.cli.output import Output
 from tinymlaas.cli.render import result as render_result
 from tinymlaas.client.reports import summary as summary_rows
-from tinymlaas.contract.compression import Loss, Measure
-from tinymlaas.contract.manifest import Level, RegionUse
-from tinymlaas.contract.report import CandidateReport, CandidateStatus, CompileResult, ResultStatus
+from tinymlaas.contract.module.compression import Loss, Measure
+from tinymlaas.contract.module.manifest import Level, RegionUse
+from tinymlaas.contract.results.report import (
+    CandidateReport,
+    CandidateStatus,
+    CompileResult,
+    ResultStatus,
+)
 from tinymlaas.targets import catalog
 
 BOARD = catalog.get("nucleo-l4r5zi")

@@ -9,9 +9,9 @@ import pytest
 from tests.integration.cli.models import small_onnx, write
 from tests.unit.models.tflite.test_signatures import signed
 from tinymlaas.client.reports import hints as compile_hints
-from tinymlaas.contract.compressed_modules import suggest_compressing
-from tinymlaas.contract.options import Options
-from tinymlaas.contract.report import CompileResult
+from tinymlaas.contract.module.compressed_modules import suggest_compressing
+from tinymlaas.contract.requests.options import Options
+from tinymlaas.contract.results.report import CompileResult
 from tinymlaas.targets import profile_files
 
 

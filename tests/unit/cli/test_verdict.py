@@ -5,7 +5,7 @@ import json
 import pytest
 
 from tinymlaas.cli.output import Output
-from tinymlaas.contract.report import (
+from tinymlaas.contract.results.report import (
     CandidateReport,
     CandidateStatus,
     CompileResult,

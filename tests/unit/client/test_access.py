@@ -7,12 +7,12 @@ import time
 import pytest
 
 from tinymlaas.broker.link import Reconnector
-from tinymlaas.client.errors import FarmBusy, Refused
 from tinymlaas.client.farms.connection import BrokerConnection
 from tinymlaas.client.farms.remote import RemoteFarm
 from tinymlaas.client.jobs.access import JobAccess
+from tinymlaas.contract.client_errors import FarmBusy, Refused
 from tinymlaas.contract.errors import StoreError
-from tinymlaas.contract.messages import (
+from tinymlaas.contract.job.messages import (
     CompileOrder,
     CompileRequested,
     JobEnd,

@@ -17,16 +17,16 @@ from tests.unit.cli.test_options import from_command_line, from_http, from_pytho
 from tinymlaas.client.inputs.class_files import classes_of, encoding_note
 from tinymlaas.client.orders import make_farm_order
 from tinymlaas.contract import wire
-from tinymlaas.contract.classes import (
+from tinymlaas.contract.errors import UsageError
+from tinymlaas.contract.job.messages import MAX_INLINE
+from tinymlaas.contract.models.classes import (
     MAX_BYTES,
     MAX_CLASSES,
     as_labels_argument,
     names_json_bytes,
     read_classes,
 )
-from tinymlaas.contract.errors import UsageError
-from tinymlaas.contract.messages import MAX_INLINE
-from tinymlaas.contract.options import Options
+from tinymlaas.contract.requests.options import Options
 from tinymlaas.scheduler.admission import Admission, NotAdmitted, Policy
 
 NAMES = ("cat", "big dog", "möwe")

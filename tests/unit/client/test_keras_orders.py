@@ -6,7 +6,7 @@ import zipfile
 import numpy as np
 
 from tinymlaas.client.orders import make_farm_order
-from tinymlaas.contract.options import Options
+from tinymlaas.contract.requests.options import Options
 from tinymlaas.samples.user_files.excerpts import UserFile
 
 

@@ -10,7 +10,7 @@ import pytest
 from tests.unit.storage.stored_modules import BUILDER, Stored, store_module
 from tinymlaas.client.audit.new_signatures import sign_pinned
 from tinymlaas.contract.errors import UsageError, VerificationError
-from tinymlaas.contract.store_report import SigningReport
+from tinymlaas.contract.results.store_report import SigningReport
 from tinymlaas.signing import dsse, key_folder, own_keyring
 from tinymlaas.signing.provenance import pool_builder
 from tinymlaas.signing.verify import VerifiedModule, verify_module

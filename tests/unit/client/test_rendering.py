@@ -11,10 +11,10 @@ from tinymlaas.cli.output import Output
 from tinymlaas.cli.render import jobs as render_jobs
 from tinymlaas.cli.watch import _progress_bar_amounts, display_status_changes
 from tinymlaas.client import report_text
-from tinymlaas.contract.job_status import JobStatus, finished_job_status, unfinished_job_status
-from tinymlaas.contract.messages import JobEnd, JobStanding, JobState
-from tinymlaas.contract.queue_messages import PoolQueue, QueueReport, TenantQueue
-from tinymlaas.contract.report import CompileResult, ResultStatus
+from tinymlaas.contract.job.job_status import JobStatus, finished_job_status, unfinished_job_status
+from tinymlaas.contract.job.messages import JobEnd, JobStanding, JobState
+from tinymlaas.contract.job.queue_messages import PoolQueue, QueueReport, TenantQueue
+from tinymlaas.contract.results.report import CompileResult, ResultStatus
 
 QUEUED = JobStatus(job_id="j", tenant="t", status=JobState.QUEUED)
 WAITS = QUEUED.model_copy(

@@ -13,7 +13,7 @@ from tests.unit.compiler.operators.running import HOST, Module
 from tests.unit.compiler.test_float_layers import checked
 from tinymlaas.compiler.switches import parse
 from tinymlaas.contract.device import CapabilityClass, Core
-from tinymlaas.contract.model import ModelFormat
+from tinymlaas.contract.models.model import ModelFormat
 from tinymlaas.workers.compilers.native.compile_model import build
 
 Form = Callable[[np.ndarray], np.ndarray]

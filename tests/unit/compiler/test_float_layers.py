@@ -18,7 +18,7 @@ from tests.unit.compiler.operators.schema import Model, T
 from tinymlaas.compiler.lower.lowering import lower
 from tinymlaas.contract.device import CapabilityClass, Core
 from tinymlaas.contract.errors import UnsupportedModel
-from tinymlaas.contract.model import ModelFormat
+from tinymlaas.contract.models.model import ModelFormat
 from tinymlaas.graph.from_onnx.reading import OnnxModel
 from tinymlaas.models.reference import open_reference
 from tinymlaas.models.summary import inspect

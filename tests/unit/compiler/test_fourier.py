@@ -10,7 +10,7 @@ from tests.unit.compiler.onnx_networks import Net
 from tests.unit.compiler.operators.running import HOST, Module
 from tests.unit.compiler.test_float_layers import layers
 from tinymlaas.compiler.switches import parse
-from tinymlaas.contract.model import ModelFormat
+from tinymlaas.contract.models.model import ModelFormat
 from tinymlaas.models.reference import OnnxReference
 from tinymlaas.models.summary import inspect
 from tinymlaas.workers.compilers.native.compile_model import build

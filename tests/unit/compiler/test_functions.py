@@ -16,7 +16,7 @@ from tests.unit.compiler.operators.schema import Model, T
 from tests.unit.compiler.test_float_layers import checked, layers
 from tinymlaas.compiler.lower.lowering import lower
 from tinymlaas.contract.errors import UnsupportedModel
-from tinymlaas.contract.model import ModelFormat
+from tinymlaas.contract.models.model import ModelFormat
 from tinymlaas.graph.from_onnx.reading import OnnxModel
 from tinymlaas.workers.compilers.native.with_tvm import generate
 

@@ -12,7 +12,7 @@ from tests.unit.compiler.operators.running import HOST, Module
 from tinymlaas.compiler.layers.float32 import QuantizeRowsLayer
 from tinymlaas.compiler.passes.summation_order import keep_summation_order
 from tinymlaas.contract.device import CapabilityClass, Core
-from tinymlaas.contract.model import ModelFormat
+from tinymlaas.contract.models.model import ModelFormat
 from tinymlaas.workers.compilers.native.with_tvm import generate
 
 # The C for these is plain, so this machine can run it.

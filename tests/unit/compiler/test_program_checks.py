@@ -21,7 +21,7 @@ from tinymlaas.compiler.memory.layout_check import check_layout
 from tinymlaas.compiler.memory.planner import plan
 from tinymlaas.compiler.switches import Switches
 from tinymlaas.contract.errors import Failure
-from tinymlaas.contract.model import ModelFormat
+from tinymlaas.contract.models.model import ModelFormat
 from tinymlaas.workers.compilers.native.compile_model import build as build_tflite
 from tinymlaas.workers.compilers.native.with_tvm import generate
 

@@ -9,7 +9,7 @@ from tests.unit.compression.networks import npz
 from tinymlaas.compression.request import Request
 from tinymlaas.compression.search import search_variants
 from tinymlaas.contract.codes import Code
-from tinymlaas.contract.compression import Goal
+from tinymlaas.contract.module.compression import Goal
 from tinymlaas.models.quantising import quantised
 from tinymlaas.models.reference import open_reference
 from tinymlaas.models.summary import summarise

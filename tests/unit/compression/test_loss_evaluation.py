@@ -4,8 +4,8 @@ import numpy as np
 import pytest
 
 from tinymlaas.compression import judging
-from tinymlaas.contract.compression import Measure
-from tinymlaas.contract.evaluation import Criteria, MetricLimit
+from tinymlaas.contract.models.evaluation import Criteria, MetricLimit
+from tinymlaas.contract.module.compression import Measure
 from tinymlaas.evaluate.meanings import Context
 
 

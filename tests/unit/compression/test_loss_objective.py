@@ -9,8 +9,8 @@ from tinymlaas.compression.network import OutputKind, from_graph
 from tinymlaas.compression.request import Request
 from tinymlaas.compression.search import search_variants
 from tinymlaas.compression.task import load_task
-from tinymlaas.contract.compression import Goal, Measure
-from tinymlaas.contract.evaluation import Criteria, Meaning
+from tinymlaas.contract.models.evaluation import Criteria, Meaning
+from tinymlaas.contract.module.compression import Goal, Measure
 from tinymlaas.graph import from_tflite
 from tinymlaas.targets import catalog
 

@@ -12,8 +12,8 @@ from tinymlaas.compression.network import from_graph
 from tinymlaas.compression.request import Request
 from tinymlaas.compression.search import search_variants
 from tinymlaas.compression.variation import Augmentation
-from tinymlaas.contract.compression import Goal
 from tinymlaas.contract.errors import UnsupportedModel
+from tinymlaas.contract.module.compression import Goal
 from tinymlaas.graph import constant, from_tflite, indices
 from tinymlaas.graph.operators import OPERATORS, WEIGHTED
 from tinymlaas.models.onnx.ort import ort

@@ -15,9 +15,9 @@ from tests.unit.compression.networks import (
 )
 from tinymlaas.compression.request import Request, Watcher
 from tinymlaas.compression.search import search_variants
-from tinymlaas.contract.compression import Goal, Measure
 from tinymlaas.contract.errors import UsageError
-from tinymlaas.contract.model import ModelFormat
+from tinymlaas.contract.models.model import ModelFormat
+from tinymlaas.contract.module.compression import Goal, Measure
 from tinymlaas.graph import Tensor, to_tflite
 from tinymlaas.models.onnx.ort import ort
 from tinymlaas.targets import catalog

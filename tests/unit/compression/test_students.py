@@ -26,12 +26,12 @@ from tinymlaas.compression.students import StudentSearch
 from tinymlaas.compression.task import load_task
 from tinymlaas.compression.time_axis import TimeLayout, find_time_layout
 from tinymlaas.compression.variation import Augmentation
-from tinymlaas.contract.compression import MIN_STUDENT_SAMPLES
 from tinymlaas.contract.errors import UsageError
-from tinymlaas.contract.evaluation import Criteria, MetricLimit, MetricName
-from tinymlaas.contract.feature_keys import Features
-from tinymlaas.contract.jobs import Inspection
-from tinymlaas.contract.model import ModelFormat
+from tinymlaas.contract.front_ends.feature_keys import Features
+from tinymlaas.contract.job.jobs import Inspection
+from tinymlaas.contract.models.evaluation import Criteria, MetricLimit, MetricName
+from tinymlaas.contract.models.model import ModelFormat
+from tinymlaas.contract.module.compression import MIN_STUDENT_SAMPLES
 from tinymlaas.graph import from_tflite, to_tflite
 from tinymlaas.models.onnx.ort import ort
 from tinymlaas.models.summary import summarise

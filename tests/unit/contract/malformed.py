@@ -10,7 +10,7 @@ from collections.abc import Callable, Iterator
 from typing import Any
 
 from tinymlaas.contract.digest import sha256
-from tinymlaas.contract.messages import CompileOrder, CompileRequested, Payload
+from tinymlaas.contract.job.messages import CompileOrder, CompileRequested, Payload
 
 MODEL = b"a model"
 

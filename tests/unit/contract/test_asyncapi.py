@@ -22,8 +22,8 @@ from tinymlaas.broker.topology import (
     sender_routing_key,
 )
 from tinymlaas.contract import wire
-from tinymlaas.contract.messages import Event, JobState
-from tinymlaas.contract.pool_messages import TaskStatus
+from tinymlaas.contract.job.messages import Event, JobState
+from tinymlaas.contract.job.pool_messages import TaskStatus
 
 API = yaml.safe_load((ROOT / "asyncapi.yaml").read_text())
 MESSAGES = API["components"]["messages"]

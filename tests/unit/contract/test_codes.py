@@ -20,17 +20,17 @@ from tinymlaas import code_of
 from tinymlaas.contract.additions import EACH
 from tinymlaas.contract.coded_model import CodedModel
 from tinymlaas.contract.codes import GENERAL_CODES, Code, fields_of
-from tinymlaas.contract.compiler_check import CompilerTest
-from tinymlaas.contract.compressed_modules import suggest_compressing
-from tinymlaas.contract.detection import DetectionReport
 from tinymlaas.contract.errors import Rejection, TooBigToAddress, UsageError
-from tinymlaas.contract.feature_reports import FeatureCheck
-from tinymlaas.contract.fit import BoardFit
-from tinymlaas.contract.image_report import ImageReport
-from tinymlaas.contract.job_status import JobStatus
-from tinymlaas.contract.messages import Event, JobEnd, JobEnded
-from tinymlaas.contract.report import CompileResult, VerifyReport
-from tinymlaas.contract.spelling import HTTP
+from tinymlaas.contract.front_ends.feature_reports import FeatureCheck
+from tinymlaas.contract.job.job_status import JobStatus
+from tinymlaas.contract.job.messages import Event, JobEnd, JobEnded
+from tinymlaas.contract.module.compressed_modules import suggest_compressing
+from tinymlaas.contract.requests.spelling import HTTP
+from tinymlaas.contract.results.compiler_check import CompilerTest
+from tinymlaas.contract.results.detection import DetectionReport
+from tinymlaas.contract.results.fit import BoardFit
+from tinymlaas.contract.results.image_report import ImageReport
+from tinymlaas.contract.results.report import CompileResult, VerifyReport
 from tinymlaas.contract.wire import MalformedMessage, parse
 from tinymlaas.sandbox import decoder, encoder
 

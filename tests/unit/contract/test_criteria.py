@@ -9,10 +9,10 @@ import pytest
 
 from tinymlaas.client.orders import make_farm_order
 from tinymlaas.contract.errors import UsageError
-from tinymlaas.contract.evaluation import Criteria, Meaning, MetricLimit, MetricName
-from tinymlaas.contract.messages import CompileOrder, JobEnd, JobEnded, JobState
-from tinymlaas.contract.options import Options, flag
-from tinymlaas.contract.pool_messages import PoolTask, TaskSent
+from tinymlaas.contract.job.messages import CompileOrder, JobEnd, JobEnded, JobState
+from tinymlaas.contract.job.pool_messages import PoolTask, TaskSent
+from tinymlaas.contract.models.evaluation import Criteria, Meaning, MetricLimit, MetricName
+from tinymlaas.contract.requests.options import Options, flag
 from tinymlaas.samples.user_files.excerpts import UserFile
 from tinymlaas.scheduler.work_items import quantisation_item
 

@@ -15,8 +15,8 @@ from tests.unit.module import modules, test_record
 from tinymlaas.client.audit import evidence
 from tinymlaas.contract.digest import sha256
 from tinymlaas.contract.errors import TinymlaasError, VerificationError
-from tinymlaas.contract.messages import CompileRequested, JobChanged, JobEnded
-from tinymlaas.contract.module_record import RECORD_PATH
+from tinymlaas.contract.job.messages import CompileRequested, JobChanged, JobEnded
+from tinymlaas.contract.module.module_record import RECORD_PATH
 from tinymlaas.contract.wire import MalformedMessage, parse, parse_stored
 from tinymlaas.module import stored_zip
 from tinymlaas.module.archive import MANIFEST_PATH, decode_manifest, read_archive

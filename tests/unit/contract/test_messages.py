@@ -12,7 +12,7 @@ from pydantic import ValidationError
 from scripts.schemas import FOLDER
 from tests.unit.contract.malformed import MODEL, sound
 from tinymlaas.contract.digest import sha256
-from tinymlaas.contract.messages import (
+from tinymlaas.contract.job.messages import (
     MAX_INLINE,
     CompileRequested,
     JobEnd,

@@ -16,8 +16,8 @@ from scripts.schemas import FOLDER, SCHEMAS
 from tests.support.optional import optional
 from tests.unit.project.project import ROOT
 from tinymlaas.contract.base import Model
-from tinymlaas.contract.manifest import Level
-from tinymlaas.contract.report import RunReport
+from tinymlaas.contract.module.manifest import Level
+from tinymlaas.contract.results.report import RunReport
 
 RELEASED = "0f2ca88"
 PRINTED = {"CandidateReport": {"verdict"}}  # by --json alone, and only of one that is near

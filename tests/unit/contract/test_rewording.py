@@ -18,14 +18,14 @@ from tests.unit.scheduler.world import BOARD, World, ended
 from tinymlaas.client.doctor import trial_jobs
 from tinymlaas.client.reports.summary import notes_to_show
 from tinymlaas.contract.codes import Code, code_of, fields_of
-from tinymlaas.contract.compiler import Estimate, SitsOut
-from tinymlaas.contract.delivery import Reply
 from tinymlaas.contract.errors import DoesNotFit, Failure
-from tinymlaas.contract.fleet import KEY_REVOKED, Command, RolloutDetail, RolloutSummary
-from tinymlaas.contract.job_status import unfinished_job_status
-from tinymlaas.contract.messages import JobChanged, JobEnded, JobName, JobState
-from tinymlaas.contract.race import Limits, Race
-from tinymlaas.contract.report import CandidateReport, CompileResult, Objective
+from tinymlaas.contract.fleets.fleet import KEY_REVOKED, Command, RolloutDetail, RolloutSummary
+from tinymlaas.contract.job.delivery import Reply
+from tinymlaas.contract.job.job_status import unfinished_job_status
+from tinymlaas.contract.job.messages import JobChanged, JobEnded, JobName, JobState
+from tinymlaas.contract.module.compiler import Estimate, SitsOut
+from tinymlaas.contract.requests.race import Limits, Race
+from tinymlaas.contract.results.report import CandidateReport, CompileResult, Objective
 from tinymlaas.contract.wire import parse_stored
 from tinymlaas.scheduler.race_rules import make_compile_result
 from tinymlaas.workers.build.size_estimate import check_estimate_fits

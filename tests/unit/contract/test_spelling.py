@@ -9,10 +9,10 @@ from tests.unit.project.project import ROOT
 from tinymlaas.client.gate.config import ModelEntry
 from tinymlaas.client.orders import make_farm_order
 from tinymlaas.client.python_interface import with_cli_flags
-from tinymlaas.contract.compressed_modules import suggest_compressing
 from tinymlaas.contract.errors import UsageError
-from tinymlaas.contract.evaluation import Meaning
-from tinymlaas.contract.spelling import HTTP, PYTHON, TOML
+from tinymlaas.contract.models.evaluation import Meaning
+from tinymlaas.contract.module.compressed_modules import suggest_compressing
+from tinymlaas.contract.requests.spelling import HTTP, PYTHON, TOML
 
 
 @pytest.mark.parametrize(

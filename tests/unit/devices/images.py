@@ -6,8 +6,8 @@ import os
 from dataclasses import replace
 from pathlib import Path
 
-from tinymlaas.contract.compiler import ArenaTensor
 from tinymlaas.contract.device import CapabilityClass, Core
+from tinymlaas.contract.module.compiler import ArenaTensor
 from tinymlaas.contract.tensors import DType, TensorSpec
 from tinymlaas.module import image
 from tinymlaas.module.image import HEADER_BYTES, Image

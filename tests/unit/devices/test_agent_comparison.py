@@ -15,7 +15,7 @@ from tests.unit.devices import images
 from tests.unit.devices.bench import SIGNER, Device
 from tests.unit.devices.test_agent_trial import with_tensor
 from tests.unit.devices.updater_device import UpdaterDevice
-from tinymlaas.contract.device_report import decode_state
+from tinymlaas.contract.fleets.device_report import decode_state
 from tinymlaas.module.image import Image
 
 UINT8 = 2

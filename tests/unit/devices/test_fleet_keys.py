@@ -21,9 +21,9 @@ from tinymlaas.cli.output import Output
 from tinymlaas.client.devices import fleet_keys
 from tinymlaas.client.fleet import Fleet
 from tinymlaas.client.module_tools import images
-from tinymlaas.contract.device_keys import DeviceKeys, FleetKeys
 from tinymlaas.contract.errors import Failure, UsageError, VerificationError
-from tinymlaas.contract.fleet import DeviceFacts, DeviceList, DeviceStatus, RolloutOrder
+from tinymlaas.contract.fleets.device_keys import DeviceKeys, FleetKeys
+from tinymlaas.contract.fleets.fleet import DeviceFacts, DeviceList, DeviceStatus, RolloutOrder
 from tinymlaas.module import image
 from tinymlaas.signing import image_signature, key_folder, key_list
 from tinymlaas.signing.keys import LocalSigner, PublicKey

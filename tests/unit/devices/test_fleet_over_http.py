@@ -13,7 +13,7 @@ from tinymlaas import HttpClient, RolloutPlan
 from tinymlaas.client import UnknownRollout
 from tinymlaas.client.fleet import Fleet
 from tinymlaas.contract.errors import Rejection
-from tinymlaas.contract.fleet import (
+from tinymlaas.contract.fleets.fleet import (
     DeviceFacts,
     DeviceList,
     DeviceProgress,

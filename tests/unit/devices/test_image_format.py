@@ -9,9 +9,9 @@ import subprocess
 import pytest
 
 from tests.unit.project.project import ROOT
-from tinymlaas.contract.compiler import ArenaTensor
 from tinymlaas.contract.device import CapabilityClass
 from tinymlaas.contract.errors import VerificationError
+from tinymlaas.contract.module.compiler import ArenaTensor
 from tinymlaas.contract.tensors import TensorSpec
 from tinymlaas.devices.simulation import AGENT
 from tinymlaas.module import image

@@ -9,7 +9,7 @@ import pytest
 from tinymlaas.client.devices.key_table import Columns, KeyFormat, read
 from tinymlaas.client.fleet import Fleet
 from tinymlaas.contract.errors import UsageError
-from tinymlaas.contract.fleet import ImportedKeys
+from tinymlaas.contract.fleets.fleet import ImportedKeys
 from tinymlaas.storage.fleet_store import FleetStore
 from tinymlaas.storage.memory import MemoryStore
 

@@ -14,11 +14,17 @@ from pathlib import Path
 import pytest
 from pydantic import ValidationError
 
-from tinymlaas.client.errors import UnknownDevice
 from tinymlaas.client.fleet import Fleet
 from tinymlaas.contract import wire
+from tinymlaas.contract.client_errors import UnknownDevice
 from tinymlaas.contract.errors import StoreError, UsageError
-from tinymlaas.contract.fleet import DeviceFacts, DeviceList, DeviceStatus, Enrolled, Enrolment
+from tinymlaas.contract.fleets.fleet import (
+    DeviceFacts,
+    DeviceList,
+    DeviceStatus,
+    Enrolled,
+    Enrolment,
+)
 from tinymlaas.storage import paged_document
 from tinymlaas.storage.directory import DirectoryStore
 from tinymlaas.storage.fleet_store import DeviceEntry, FleetStore

@@ -8,8 +8,8 @@ from collections.abc import Callable
 import pytest
 
 from tinymlaas.cli.rollout_view import explain_unsuccessful_rollout, state_lines
-from tinymlaas.contract.field import Counters
-from tinymlaas.contract.fleet import (
+from tinymlaas.contract.fleets.field import Counters
+from tinymlaas.contract.fleets.fleet import (
     Command,
     DeviceCounts,
     DeviceFacts,

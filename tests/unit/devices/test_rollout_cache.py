@@ -7,7 +7,7 @@ import time
 from pathlib import Path
 
 from tests.unit.devices.test_rollout import IMAGE
-from tinymlaas.contract.fleet import Gates, RolloutOrder, RolloutStatus
+from tinymlaas.contract.fleets.fleet import Gates, RolloutOrder, RolloutStatus
 from tinymlaas.devices.registry import Registry
 from tinymlaas.devices.rollout_cache import RolloutCache
 from tinymlaas.storage.directory import DirectoryStore

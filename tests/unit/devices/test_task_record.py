@@ -8,8 +8,8 @@ import pytest
 
 from tests.unit.devices import images
 from tests.unit.devices.bench import SIGNER
-from tinymlaas.contract.evaluation import Criteria, OutputMeaning
-from tinymlaas.contract.report import find_task
+from tinymlaas.contract.models.evaluation import Criteria, OutputMeaning
+from tinymlaas.contract.results.report import find_task
 from tinymlaas.module import image, image_meaning
 from tinymlaas.module.image import Image
 

@@ -8,8 +8,8 @@ import subprocess
 from pathlib import Path
 
 from tests.unit.devices.bench import SIGNER
-from tinymlaas.contract.device_report import DeviceReport, decode_report
-from tinymlaas.contract.field import AnswerComparison
+from tinymlaas.contract.fleets.device_report import DeviceReport, decode_report
+from tinymlaas.contract.fleets.field import AnswerComparison
 from tinymlaas.devices.simulation import AGENT
 from tinymlaas.signing.keys import LocalSigner
 

@@ -15,7 +15,7 @@ import yaml
 from scripts import reference, reference_cli, reference_environment, reference_messages
 from scripts.schemas import SCHEMAS
 from tests.unit.project.project import ROOT
-from tinymlaas.contract.messages import CompileRequested
+from tinymlaas.contract.job.messages import CompileRequested
 from tinymlaas.contract.wire import MAX_TRUSTED_BYTES, parse
 from tinymlaas.farm.up import METRICS_PREFIX
 

@@ -12,10 +12,10 @@ import numpy as np
 import pytest
 
 from tests.support.detection import plain_score
-from tinymlaas.contract.detection import parse_event_limits
 from tinymlaas.contract.errors import UsageError
-from tinymlaas.contract.options import Options
-from tinymlaas.contract.stream import Stream, StreamRequest, Window
+from tinymlaas.contract.front_ends.stream import Stream, StreamRequest, Window
+from tinymlaas.contract.requests.options import Options
+from tinymlaas.contract.results.detection import parse_event_limits
 from tinymlaas.contract.tensors import Quantization, TensorSpec
 from tinymlaas.evaluate import intervals, tuning
 from tinymlaas.evaluate.event_classes import DetectorClasses, background_classes

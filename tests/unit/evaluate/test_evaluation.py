@@ -5,7 +5,7 @@ import pytest
 from sklearn import metrics as sklearn
 
 from tinymlaas.contract.errors import UsageError
-from tinymlaas.contract.evaluation import Evaluation, Meaning, MetricLimit, MetricName
+from tinymlaas.contract.models.evaluation import Evaluation, Meaning, MetricLimit, MetricName
 from tinymlaas.evaluate import intervals, limits, text
 from tinymlaas.evaluate.evaluation import evaluate
 from tinymlaas.evaluate.meanings import Context, infer_meanings

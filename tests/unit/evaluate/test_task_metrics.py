@@ -8,8 +8,8 @@ from tests.integration.accuracy.task_kinds import RECIPES
 from tests.support.outside_metrics import coco_map, peak_f1
 from tests.unit.evaluate.test_evaluation import metric, of, softmax
 from tinymlaas.contract.codes import Code
-from tinymlaas.contract.evaluation import Evaluation, Meaning, MetricLimit, TaskName
-from tinymlaas.contract.heads import Head
+from tinymlaas.contract.models.evaluation import Evaluation, Meaning, MetricLimit, TaskName
+from tinymlaas.contract.models.heads import Head
 from tinymlaas.evaluate import limits, text
 from tinymlaas.evaluate.classes import estimate_accuracy_loss
 from tinymlaas.evaluate.evaluation import evaluate

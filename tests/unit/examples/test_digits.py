@@ -7,7 +7,7 @@ import numpy as np
 import pytest
 
 from tests.unit.project.project import DIGITS
-from tinymlaas.contract.model import ModelFormat
+from tinymlaas.contract.models.model import ModelFormat
 from tinymlaas.models.reference import open_reference
 from tinymlaas.models.summary import inspect
 

@@ -16,7 +16,7 @@ import pytest
 
 from tests.support.http_api import SECONDS
 from tests.support.waiting import until
-from tinymlaas.contract.job_status import JobStatus
+from tinymlaas.contract.job.job_status import JobStatus
 from tinymlaas.farm import http_server
 from tinymlaas.farm.http_server import HttpServer
 from tinymlaas.web.api import tokens

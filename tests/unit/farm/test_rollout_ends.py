@@ -8,7 +8,7 @@ from unittest.mock import Mock
 
 from tests.support.waiting import until
 from tinymlaas.broker.errors import QueueRefused
-from tinymlaas.contract.fleet import (
+from tinymlaas.contract.fleets.fleet import (
     RolloutDetail,
     RolloutImage,
     RolloutOrder,

@@ -11,7 +11,7 @@ from onnx import TensorProto, helper, numpy_helper
 
 from tests.unit.models.builders import cnn, onnx_model, tiny_onnx, tiny_tflite
 from tinymlaas.contract.errors import InvalidModel
-from tinymlaas.contract.model import ModelFormat
+from tinymlaas.contract.models.model import ModelFormat
 from tinymlaas.models.file_check import check_format
 from tinymlaas.models.model_limits import ModelLimits
 from tinymlaas.models.onnx import checks as onnx_checks

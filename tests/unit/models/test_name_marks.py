@@ -1,6 +1,6 @@
 """The names of classes and tensors that travel in a model's file and in a module's archive."""
 
-from tinymlaas.contract.module_record import ModuleRecord
+from tinymlaas.contract.module.module_record import ModuleRecord
 from tinymlaas.contract.tensors import DType, TensorSpec
 from tinymlaas.models import class_names, user_names
 from tinymlaas.models.class_names import UserClassNames

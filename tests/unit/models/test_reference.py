@@ -10,7 +10,7 @@ from onnx import TensorProto, helper
 from benchmarks import mlperf
 from tests.unit.models.builders import onnx_model, tflite_builder, tiny_onnx, tiny_tflite
 from tinymlaas.contract.errors import InvalidModel, UnsupportedModel
-from tinymlaas.contract.model import ModelFormat
+from tinymlaas.contract.models.model import ModelFormat
 from tinymlaas.contract.tensors import DType
 from tinymlaas.models.reference import open_reference
 

@@ -20,7 +20,7 @@ from tests.unit.models.builders import (
 )
 from tinymlaas.contract.digest import sha256
 from tinymlaas.contract.errors import Rejection, UnsupportedModel
-from tinymlaas.contract.model import ModelFormat, ModelSummary
+from tinymlaas.contract.models.model import ModelFormat, ModelSummary
 from tinymlaas.contract.tensors import DType, Quantization
 from tinymlaas.models.memory_estimate import (
     STACK_BYTES,

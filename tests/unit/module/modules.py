@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from tinymlaas.contract.compiler import ArenaPlan, ArenaTensor
 from tinymlaas.contract.device import CapabilityClass, Core, MemoryKind, MemoryRegion
-from tinymlaas.contract.manifest import (
+from tinymlaas.contract.module.compiler import ArenaPlan, ArenaTensor
+from tinymlaas.contract.module.manifest import (
     CompilerUsed,
     Footprint,
     Level,

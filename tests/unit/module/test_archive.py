@@ -7,7 +7,7 @@ import pytest
 from tests.unit.module import modules
 from tinymlaas.contract.digest import sha256
 from tinymlaas.contract.errors import Failure, VerificationError
-from tinymlaas.contract.manifest import MODULE_FORMAT
+from tinymlaas.contract.module.manifest import MODULE_FORMAT
 from tinymlaas.module import stored_zip
 from tinymlaas.module.archive import (
     MANIFEST_PATH,

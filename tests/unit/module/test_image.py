@@ -7,9 +7,9 @@ from dataclasses import replace
 
 import pytest
 
-from tinymlaas.contract.compiler import ArenaTensor
 from tinymlaas.contract.device import CapabilityClass, Core, Fpu, Mve
 from tinymlaas.contract.errors import VerificationError
+from tinymlaas.contract.module.compiler import ArenaTensor
 from tinymlaas.contract.tensors import DType, Quantization, TensorSpec
 from tinymlaas.module import image
 from tinymlaas.signing import dsse, image_signature

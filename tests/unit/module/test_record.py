@@ -10,7 +10,7 @@ import pytest
 from tests.unit.module import modules
 from tinymlaas.client.outputs.side_files import write_side_files
 from tinymlaas.contract.errors import UsageError, VerificationError
-from tinymlaas.contract.module_record import RECORD_PATH, BuildFacts, JobFacts, ModuleRecord
+from tinymlaas.contract.module.module_record import RECORD_PATH, BuildFacts, JobFacts, ModuleRecord
 from tinymlaas.module import stored_zip
 from tinymlaas.module.archive import Archive, read_archive, write_archive
 from tinymlaas.module.archive_layout import pack

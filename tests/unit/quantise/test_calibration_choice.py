@@ -6,7 +6,7 @@ import numpy as np
 import pytest
 
 from tinymlaas.contract.errors import UsageError
-from tinymlaas.contract.stream import StreamRequest
+from tinymlaas.contract.front_ends.stream import StreamRequest
 from tinymlaas.contract.tensors import DType, TensorSpec
 from tinymlaas.quantise.calibration import MAX_SAMPLES, load_calibration
 from tinymlaas.quantise.glitches import find_outlier_samples

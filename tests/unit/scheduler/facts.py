@@ -1,10 +1,10 @@
 """Examples of a model, a compiler and a board, as the scheduler sees them."""
 
-from tinymlaas.contract.compiler import CompilerDescription, OperatorSupport
 from tinymlaas.contract.device import CapabilityClass, Core, MemoryKind, MemoryRegion
-from tinymlaas.contract.jobs import Inspection
-from tinymlaas.contract.model import ModelFormat, ModelSummary, OperatorUse
-from tinymlaas.contract.quantisation import OutputError, QuantisationReport
+from tinymlaas.contract.job.jobs import Inspection
+from tinymlaas.contract.models.model import ModelFormat, ModelSummary, OperatorUse
+from tinymlaas.contract.module.compiler import CompilerDescription, OperatorSupport
+from tinymlaas.contract.results.quantisation import OutputError, QuantisationReport
 from tinymlaas.contract.tensors import DType
 
 FLASH = MemoryRegion(name="flash", kind=MemoryKind.FLASH, origin=0, length=1000)

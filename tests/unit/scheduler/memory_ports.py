@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections import deque
 
-from tinymlaas.contract.delivery import Reply
+from tinymlaas.contract.job.delivery import Reply
 from tinymlaas.scheduler.ports import Confirmed
 
 

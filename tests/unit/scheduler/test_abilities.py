@@ -12,13 +12,13 @@ from tests.unit.scheduler import world as simulated
 from tests.unit.scheduler.facts import compiler, inspection, summary
 from tests.unit.scheduler.test_compiler_selection import raced
 from tests.unit.scheduler.world import World, request
-from tinymlaas.contract.abilities import Abilities, default_abilities
-from tinymlaas.contract.compiler import CompilerDescription, ConditionalVariant
-from tinymlaas.contract.jobs import Outcome
-from tinymlaas.contract.pool_messages import WorkerSeen, WorkerStanding
-from tinymlaas.contract.race import Limits, Race
-from tinymlaas.contract.report import CandidateReport, Objective
-from tinymlaas.contract.stream import Stream, StreamRequest, Window
+from tinymlaas.contract.front_ends.stream import Stream, StreamRequest, Window
+from tinymlaas.contract.job.jobs import Outcome
+from tinymlaas.contract.job.pool_messages import WorkerSeen, WorkerStanding
+from tinymlaas.contract.module.abilities import Abilities, default_abilities
+from tinymlaas.contract.module.compiler import CompilerDescription, ConditionalVariant
+from tinymlaas.contract.requests.race import Limits, Race
+from tinymlaas.contract.results.report import CandidateReport, Objective
 from tinymlaas.contract.tensors import DType
 from tinymlaas.contract.wire import parse
 from tinymlaas.scheduler.candidates import make_build_work_items

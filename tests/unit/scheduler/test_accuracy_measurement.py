@@ -7,10 +7,10 @@ from typing import Any
 import pytest
 
 from tests.unit.scheduler.world import World, ended, request
-from tinymlaas.contract.delivery import AckToken
-from tinymlaas.contract.messages import CompileRequested, JobName, JobState, Payload
-from tinymlaas.contract.race import Limits, Race
-from tinymlaas.contract.report import CandidateStatus
+from tinymlaas.contract.job.delivery import AckToken
+from tinymlaas.contract.job.messages import CompileRequested, JobName, JobState, Payload
+from tinymlaas.contract.requests.race import Limits, Race
+from tinymlaas.contract.results.report import CandidateStatus
 
 DATA = Payload.of(b"labelled", "a", "secret.npz")
 

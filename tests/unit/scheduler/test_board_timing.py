@@ -8,14 +8,14 @@ from collections import Counter
 import pytest
 
 from tests.unit.scheduler.world import Worker, World, board, built, ended, request
-from tinymlaas.contract.board_times import PROTOCOL, BoardOffer, BoardTime, BoardTimes
-from tinymlaas.contract.delivery import Reply
 from tinymlaas.contract.device import Timing
-from tinymlaas.contract.jobs import Outcome
-from tinymlaas.contract.messages import JobEnded, JobName
-from tinymlaas.contract.pool_messages import TaskStatus, WorkerSeen, WorkerStanding
-from tinymlaas.contract.race import Limits, Race
-from tinymlaas.contract.timing import Work
+from tinymlaas.contract.job.delivery import Reply
+from tinymlaas.contract.job.jobs import Outcome
+from tinymlaas.contract.job.messages import JobEnded, JobName
+from tinymlaas.contract.job.pool_messages import TaskStatus, WorkerSeen, WorkerStanding
+from tinymlaas.contract.module.board_times import PROTOCOL, BoardOffer, BoardTime, BoardTimes
+from tinymlaas.contract.module.timing import Work
+from tinymlaas.contract.requests.race import Limits, Race
 from tinymlaas.contract.wire import MAX_TRUSTED_BYTES, parse
 from tinymlaas.scheduler.admission import Policy
 

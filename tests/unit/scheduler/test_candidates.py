@@ -2,16 +2,20 @@ import pytest
 from pydantic import ValidationError
 
 from tests.unit.scheduler.facts import BOARD, compiler, inspection, summary
-from tinymlaas.contract.anomaly import AnomalyScore
-from tinymlaas.contract.compiler import CompilerDescription, ConditionalVariant, OperatorSupport
 from tinymlaas.contract.device import CapabilityClass, Core
 from tinymlaas.contract.errors import UsageError
-from tinymlaas.contract.jobs import ModuleSettings
-from tinymlaas.contract.model import ModelFormat, OperatorUse
-from tinymlaas.contract.pool_messages import WorkerSeen, WorkerStanding
-from tinymlaas.contract.report import CandidateReport, Objective
-from tinymlaas.contract.sensor import Sensor
-from tinymlaas.contract.stream import HeaderDetector
+from tinymlaas.contract.front_ends.sensor import Sensor
+from tinymlaas.contract.front_ends.stream import HeaderDetector
+from tinymlaas.contract.job.jobs import ModuleSettings
+from tinymlaas.contract.job.pool_messages import WorkerSeen, WorkerStanding
+from tinymlaas.contract.models.model import ModelFormat, OperatorUse
+from tinymlaas.contract.module.anomaly import AnomalyScore
+from tinymlaas.contract.module.compiler import (
+    CompilerDescription,
+    ConditionalVariant,
+    OperatorSupport,
+)
+from tinymlaas.contract.results.report import CandidateReport, Objective
 from tinymlaas.contract.tensors import DType
 from tinymlaas.contract.wire import parse
 from tinymlaas.scheduler.candidates import (

@@ -1,6 +1,6 @@
 import pytest
 
-from tinymlaas.contract.report import (
+from tinymlaas.contract.results.report import (
     CandidateReport,
     CandidateStatus,
     Objective,

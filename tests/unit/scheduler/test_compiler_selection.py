@@ -7,11 +7,11 @@ import pytest
 from tests.integration.workers.compilers.tflm import fake_tree
 from tests.unit.scheduler.facts import compiler, summary_of
 from tests.unit.scheduler.world import World, request
-from tinymlaas.contract.compiler import SitsOut
-from tinymlaas.contract.jobs import Inspection, Outcome
-from tinymlaas.contract.model import OperatorUse
-from tinymlaas.contract.pool_messages import WorkerSeen, WorkerStanding
-from tinymlaas.contract.report import CandidateReport
+from tinymlaas.contract.job.jobs import Inspection, Outcome
+from tinymlaas.contract.job.pool_messages import WorkerSeen, WorkerStanding
+from tinymlaas.contract.models.model import OperatorUse
+from tinymlaas.contract.module.compiler import SitsOut
+from tinymlaas.contract.results.report import CandidateReport
 from tinymlaas.contract.wire import parse
 from tinymlaas.scheduler.candidates import make_build_work_items
 from tinymlaas.scheduler.pools import KnownPools

@@ -9,19 +9,13 @@ from typing import Any
 import pytest
 
 from tests.unit.scheduler.world import BOARD, MODEL, Worker, World, built, ended, request
-from tinymlaas.contract.compiler import OwnMemory
-from tinymlaas.contract.compressed_modules import suggest_compressing
-from tinymlaas.contract.compression import Form, LayerChange, Loss, Measure, Student
-from tinymlaas.contract.coverage import Coverage, SampleCheck
-from tinymlaas.contract.delivery import AckToken
 from tinymlaas.contract.device import MemoryKind
 from tinymlaas.contract.digest import sha256
 from tinymlaas.contract.errors import ReasonCode
-from tinymlaas.contract.evaluation import Evaluation, Interval, Metric
-from tinymlaas.contract.jobs import Outcome
-from tinymlaas.contract.messages import CompileRequested, JobEnded, JobName, JobState, Payload
-from tinymlaas.contract.model import ModelSummary
-from tinymlaas.contract.pool_messages import (
+from tinymlaas.contract.job.delivery import AckToken
+from tinymlaas.contract.job.jobs import Outcome
+from tinymlaas.contract.job.messages import CompileRequested, JobEnded, JobName, JobState, Payload
+from tinymlaas.contract.job.pool_messages import (
     BuildTask,
     CompressedForm,
     CompressionOutcome,
@@ -31,7 +25,13 @@ from tinymlaas.contract.pool_messages import (
     TaskSent,
     TaskStatus,
 )
-from tinymlaas.contract.report import CandidateStatus
+from tinymlaas.contract.models.evaluation import Evaluation, Interval, Metric
+from tinymlaas.contract.models.model import ModelSummary
+from tinymlaas.contract.module.compiler import OwnMemory
+from tinymlaas.contract.module.compressed_modules import suggest_compressing
+from tinymlaas.contract.module.compression import Form, LayerChange, Loss, Measure, Student
+from tinymlaas.contract.module.coverage import Coverage, SampleCheck
+from tinymlaas.contract.results.report import CandidateStatus
 from tinymlaas.targets import catalog
 
 LAYER = LayerChange(layer="1", operator="Conv", channels_before=8, channels=4)

@@ -5,9 +5,9 @@ from __future__ import annotations
 import pytest
 
 from tests.unit.scheduler.world import World, request
-from tinymlaas.contract.delivery import AckToken
-from tinymlaas.contract.messages import JobName, JobState
-from tinymlaas.contract.pool_messages import (
+from tinymlaas.contract.job.delivery import AckToken
+from tinymlaas.contract.job.messages import JobName, JobState
+from tinymlaas.contract.job.pool_messages import (
     PoolTask,
     TaskEnd,
     TaskStatus,

@@ -9,12 +9,12 @@ import pytest
 from tests.unit.scheduler.facts import BOARD, compiler, inspection, summary
 from tests.unit.scheduler.test_choice import report
 from tests.unit.scheduler.world import MODEL, World, request
-from tinymlaas.contract.compiler import CompilerDescription
-from tinymlaas.contract.delivery import AckToken
-from tinymlaas.contract.messages import JobEnd, JobName, JobState
-from tinymlaas.contract.pool_messages import PoolTask, TaskStatus
-from tinymlaas.contract.race import Limits, Race
-from tinymlaas.contract.report import CandidateReport, CandidateStatus
+from tinymlaas.contract.job.delivery import AckToken
+from tinymlaas.contract.job.messages import JobEnd, JobName, JobState
+from tinymlaas.contract.job.pool_messages import PoolTask, TaskStatus
+from tinymlaas.contract.module.compiler import CompilerDescription
+from tinymlaas.contract.requests.race import Limits, Race
+from tinymlaas.contract.results.report import CandidateReport, CandidateStatus
 from tinymlaas.scheduler.candidates import Candidate, make_job
 from tinymlaas.scheduler.race_history import core_kind_digest, make_record
 from tinymlaas.scheduler.race_rules import EarlyEndRules

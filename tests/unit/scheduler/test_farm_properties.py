@@ -10,9 +10,9 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from tests.unit.scheduler.world import World, request
-from tinymlaas.contract.delivery import AckToken, Delivery
-from tinymlaas.contract.messages import JobName, JobState, Payload
-from tinymlaas.contract.pool_messages import PoolTask
+from tinymlaas.contract.job.delivery import AckToken, Delivery
+from tinymlaas.contract.job.messages import JobName, JobState, Payload
+from tinymlaas.contract.job.pool_messages import PoolTask
 from tinymlaas.scheduler.admission import Policy
 
 

@@ -10,9 +10,14 @@ import pytest
 from tests.unit.contract.test_asyncapi import payload
 from tests.unit.scheduler.facts import compiler
 from tests.unit.scheduler.world import World, request
-from tinymlaas.contract.delivery import AckToken, Delivery, Reply
-from tinymlaas.contract.messages import JobChanged, JobName, JobStanding, JobState
-from tinymlaas.contract.queue_messages import FarmView, QueueAsked, QueueQuestion, QueueStatusReply
+from tinymlaas.contract.job.delivery import AckToken, Delivery, Reply
+from tinymlaas.contract.job.messages import JobChanged, JobName, JobStanding, JobState
+from tinymlaas.contract.job.queue_messages import (
+    FarmView,
+    QueueAsked,
+    QueueQuestion,
+    QueueStatusReply,
+)
 from tinymlaas.scheduler import effects as do
 from tinymlaas.scheduler.admission import Policy
 from tinymlaas.scheduler.effects import PublishStatus

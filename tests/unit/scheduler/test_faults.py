@@ -7,9 +7,9 @@ from collections.abc import Callable
 import pytest
 
 from tests.unit.scheduler.world import World, request
-from tinymlaas.contract.delivery import AckToken, Reply
-from tinymlaas.contract.messages import JobName
-from tinymlaas.contract.pool_messages import TaskStatus
+from tinymlaas.contract.job.delivery import AckToken, Reply
+from tinymlaas.contract.job.messages import JobName
+from tinymlaas.contract.job.pool_messages import TaskStatus
 from tinymlaas.scheduler import planner
 from tinymlaas.scheduler.actions import Actions
 from tinymlaas.scheduler.builds import Builds

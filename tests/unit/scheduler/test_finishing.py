@@ -6,9 +6,9 @@ import pytest
 
 from tests.unit.scheduler.world import Worker, World, board, built, ended, request
 from tinymlaas.contract.digest import sha256
-from tinymlaas.contract.jobs import Outcome
-from tinymlaas.contract.messages import Calibration, JobEnded, JobState, Payload
-from tinymlaas.contract.pool_messages import TaskStatus
+from tinymlaas.contract.job.jobs import Outcome
+from tinymlaas.contract.job.messages import Calibration, JobEnded, JobState, Payload
+from tinymlaas.contract.job.pool_messages import TaskStatus
 from tinymlaas.contract.prepared import Prepared
 from tinymlaas.contract.wire import parse
 

@@ -2,11 +2,11 @@ import pytest
 
 from tests.unit.scheduler.facts import BOARD, compiler
 from tests.unit.scheduler.test_choice import BUILT, REJECTED, VERIFIED, report
-from tinymlaas.contract.compiler import Estimate
 from tinymlaas.contract.device import DeviceProfile
-from tinymlaas.contract.fit import Verdict
-from tinymlaas.contract.manifest import Level
-from tinymlaas.contract.report import CandidateReport, CompileResult, ResultStatus
+from tinymlaas.contract.module.compiler import Estimate
+from tinymlaas.contract.module.manifest import Level
+from tinymlaas.contract.results.fit import Verdict
+from tinymlaas.contract.results.report import CandidateReport, CompileResult, ResultStatus
 from tinymlaas.scheduler.candidates import Candidate
 from tinymlaas.scheduler.fitting import (
     CandidateEstimate,

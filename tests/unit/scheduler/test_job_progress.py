@@ -6,9 +6,9 @@ import json
 
 from tests.unit.scheduler.test_quantised_variants import calibrated
 from tests.unit.scheduler.world import World, request
-from tinymlaas.contract.delivery import AckToken, Reply
-from tinymlaas.contract.job_status import finished_job_status, unfinished_job_status
-from tinymlaas.contract.messages import (
+from tinymlaas.contract.job.delivery import AckToken, Reply
+from tinymlaas.contract.job.job_status import finished_job_status, unfinished_job_status
+from tinymlaas.contract.job.messages import (
     JobChanged,
     JobEnded,
     JobName,

@@ -6,11 +6,11 @@ import json
 
 from tests.unit.scheduler.facts import compiler
 from tests.unit.scheduler.world import Worker, World, built, ended, request
-from tinymlaas.contract.compiler import FIRST_CORES
 from tinymlaas.contract.device import Core
-from tinymlaas.contract.jobs import Outcome
-from tinymlaas.contract.pool_messages import TaskStatus, WorkerSeen, WorkerStanding
-from tinymlaas.contract.timing import Times
+from tinymlaas.contract.job.jobs import Outcome
+from tinymlaas.contract.job.pool_messages import TaskStatus, WorkerSeen, WorkerStanding
+from tinymlaas.contract.module.compiler import FIRST_CORES
+from tinymlaas.contract.module.timing import Times
 from tinymlaas.contract.wire import parse
 from tinymlaas.scheduler.measured_times import with_stored_times
 

@@ -10,10 +10,10 @@ from tests.unit.scheduler import world as worlds
 from tests.unit.scheduler.facts import compiler
 from tests.unit.scheduler.farm import Farm
 from tests.unit.scheduler.world import SERVICE, START, World, board, ended, request
-from tinymlaas.contract.delivery import Reply
-from tinymlaas.contract.messages import JobChanged, JobName, JobStanding, JobState
-from tinymlaas.contract.pool_messages import TaskStatus
-from tinymlaas.contract.report import CandidateStatus
+from tinymlaas.contract.job.delivery import Reply
+from tinymlaas.contract.job.messages import JobChanged, JobName, JobStanding, JobState
+from tinymlaas.contract.job.pool_messages import TaskStatus
+from tinymlaas.contract.results.report import CandidateStatus
 from tinymlaas.scheduler.admission import Policy
 from tinymlaas.scheduler.core import Core
 from tinymlaas.scheduler.in_memory import SystemClock

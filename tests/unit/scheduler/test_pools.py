@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from tests.unit.scheduler.facts import compiler
 from tests.unit.scheduler.world import SERVICE, World, request
-from tinymlaas.contract.delivery import Reply
-from tinymlaas.contract.messages import JobName, JobState
-from tinymlaas.contract.pool_messages import PREPARE_POOL, PoolDescription, WorkerStanding
+from tinymlaas.contract.job.delivery import Reply
+from tinymlaas.contract.job.messages import JobName, JobState
+from tinymlaas.contract.job.pool_messages import PREPARE_POOL, PoolDescription, WorkerStanding
 from tinymlaas.scheduler.admission import Policy
 
 

@@ -13,14 +13,14 @@ from tests.unit.scheduler.facts import quantisation
 from tests.unit.scheduler.world import World, built, ended, request
 from tinymlaas.compression.judging import summarise_loss
 from tinymlaas.contract.digest import sha256
-from tinymlaas.contract.evaluation import Evaluation, MetricLimit, MetricName
-from tinymlaas.contract.jobs import Outcome
-from tinymlaas.contract.messages import JobEnd, JobEnded, JobState, Payload
-from tinymlaas.contract.own_arithmetic import OwnArithmetic
-from tinymlaas.contract.pool_messages import JudgeTask, QuantiseTask
-from tinymlaas.contract.quantisation import LayerPrecision, QuantisationOutcome
-from tinymlaas.contract.race import Limits
-from tinymlaas.contract.report import CandidateReport, CandidateStatus, name_of
+from tinymlaas.contract.job.jobs import Outcome
+from tinymlaas.contract.job.messages import JobEnd, JobEnded, JobState, Payload
+from tinymlaas.contract.job.pool_messages import JudgeTask, QuantiseTask
+from tinymlaas.contract.models.evaluation import Evaluation, MetricLimit, MetricName
+from tinymlaas.contract.module.own_arithmetic import OwnArithmetic
+from tinymlaas.contract.requests.race import Limits
+from tinymlaas.contract.results.quantisation import LayerPrecision, QuantisationOutcome
+from tinymlaas.contract.results.report import CandidateReport, CandidateStatus, name_of
 from tinymlaas.contract.tensors import DType
 from tinymlaas.evaluate.evaluation import evaluate
 from tinymlaas.evaluate.meanings import Context

@@ -8,17 +8,17 @@ import pytest
 
 from tests.unit.scheduler.facts import quantisation
 from tests.unit.scheduler.world import MODEL, World, ended, request
-from tinymlaas.contract.delivery import AckToken
-from tinymlaas.contract.messages import (
+from tinymlaas.contract.job.delivery import AckToken
+from tinymlaas.contract.job.messages import (
     Calibration,
     CompileRequested,
     JobName,
     JobState,
     Payload,
 )
-from tinymlaas.contract.pool_messages import PREPARE_POOL, TaskStatus
-from tinymlaas.contract.quantisation import FloatFormat, QuantisationOutcome
-from tinymlaas.contract.report import CandidateStatus
+from tinymlaas.contract.job.pool_messages import PREPARE_POOL, TaskStatus
+from tinymlaas.contract.results.quantisation import FloatFormat, QuantisationOutcome
+from tinymlaas.contract.results.report import CandidateStatus
 
 SAMPLES = Payload.of(b"samples", "a")
 UNSUPPORTED = {"refused": True, "unsupported": True, "reasons": ("Einsum has no integer form",)}

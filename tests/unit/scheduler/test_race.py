@@ -9,9 +9,9 @@ from hypothesis import strategies as st
 
 from tests.unit.scheduler.facts import quantisation, summary
 from tests.unit.scheduler.test_choice import BUILT, FAILED, REJECTED, VERIFIED, report
-from tinymlaas.contract.messages import CompileOrder, JobState, Payload
-from tinymlaas.contract.race import NEAR, Limits, Race
-from tinymlaas.contract.report import (
+from tinymlaas.contract.job.messages import CompileOrder, JobState, Payload
+from tinymlaas.contract.requests.race import NEAR, Limits, Race
+from tinymlaas.contract.results.report import (
     CandidateReport,
     CandidateStatus,
     Objective,

@@ -3,9 +3,9 @@ import pytest
 from tests.unit.scheduler.facts import BOARD, compiler, inspection, summary
 from tests.unit.scheduler.test_choice import FAILED, REJECTED, VERIFIED, report
 from tinymlaas.contract.digest import sha256
-from tinymlaas.contract.history import RaceRecord
-from tinymlaas.contract.jobs import CandidateJob
-from tinymlaas.contract.report import CandidateReport, CandidateStatus, Objective
+from tinymlaas.contract.job.jobs import CandidateJob
+from tinymlaas.contract.results.history import RaceRecord
+from tinymlaas.contract.results.report import CandidateReport, CandidateStatus, Objective
 from tinymlaas.contract.tensors import DType
 from tinymlaas.scheduler.candidates import Candidate, make_job
 from tinymlaas.scheduler.race_history import (

@@ -7,9 +7,9 @@ from typing import Any
 import pytest
 
 from tests.unit.scheduler.world import World, request
-from tinymlaas.contract.delivery import AckToken, Delivery
-from tinymlaas.contract.messages import Event, JobName, StatusAsked
-from tinymlaas.contract.queue_messages import QueueAsked, QueueQuestion
+from tinymlaas.contract.job.delivery import AckToken, Delivery
+from tinymlaas.contract.job.messages import Event, JobName, StatusAsked
+from tinymlaas.contract.job.queue_messages import QueueAsked, QueueQuestion
 from tinymlaas.scheduler.effects import Refuse
 from tinymlaas.scheduler.inbox import MessageDispatcher
 

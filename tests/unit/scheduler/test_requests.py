@@ -9,10 +9,10 @@ from pathlib import Path
 import pytest
 from pydantic import TypeAdapter
 
-from tinymlaas.contract.delivery import AckToken, Delivery
-from tinymlaas.contract.messages import BoardName, CompileOrder, Payload
-from tinymlaas.contract.options import Options
+from tinymlaas.contract.job.delivery import AckToken, Delivery
+from tinymlaas.contract.job.messages import BoardName, CompileOrder, Payload
 from tinymlaas.contract.patterns import BOARD
+from tinymlaas.contract.requests.options import Options
 from tinymlaas.contract.wire import MalformedMessage
 from tinymlaas.scheduler.in_memory import SystemClock
 from tinymlaas.scheduler.jobs import read_order

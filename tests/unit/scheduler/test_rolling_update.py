@@ -8,8 +8,8 @@ import pytest
 
 from tests.unit.scheduler.facts import compiler
 from tests.unit.scheduler.world import SERVICE, Worker, World, ended, request
-from tinymlaas.contract.messages import JobState
-from tinymlaas.contract.pool_messages import PREPARE_POOL, TaskStatus
+from tinymlaas.contract.job.messages import JobState
+from tinymlaas.contract.job.pool_messages import PREPARE_POOL, TaskStatus
 from tinymlaas.scheduler.admission import Policy
 
 NEW = "service-2"

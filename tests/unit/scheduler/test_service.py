@@ -16,9 +16,9 @@ from tests.unit.scheduler.farm import Farm, scheduler
 from tests.unit.scheduler.memory_ports import MemoryPublisher
 from tests.unit.scheduler.world import MODEL, SERVICE, board, request
 from tinymlaas.broker.errors import BrokerUnavailable, QueueRefused
-from tinymlaas.contract.delivery import AckToken, Reply
 from tinymlaas.contract.digest import sha256
-from tinymlaas.contract.messages import (
+from tinymlaas.contract.job.delivery import AckToken, Reply
+from tinymlaas.contract.job.messages import (
     CancelRequested,
     JobEnded,
     JobName,
@@ -26,7 +26,7 @@ from tinymlaas.contract.messages import (
     Payload,
     StatusAsked,
 )
-from tinymlaas.contract.pool_messages import (
+from tinymlaas.contract.job.pool_messages import (
     PREPARE_POOL,
     TaskKilled,
 )

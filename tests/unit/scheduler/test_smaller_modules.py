@@ -3,9 +3,9 @@
 import pytest
 
 from tests.unit.scheduler.test_choice import VERIFIED, report
-from tinymlaas.contract.manifest import RegionUse
-from tinymlaas.contract.race import Limits
-from tinymlaas.contract.report import Objective
+from tinymlaas.contract.module.manifest import RegionUse
+from tinymlaas.contract.requests.race import Limits
+from tinymlaas.contract.results.report import Objective
 from tinymlaas.scheduler.candidates import list_candidates
 from tinymlaas.scheduler.race_rules import make_compile_result
 from tinymlaas.scheduler.smaller_modules import smaller_module_notes

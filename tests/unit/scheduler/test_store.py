@@ -7,9 +7,9 @@ import pytest
 from tests.unit.scheduler.world import SERVICE, request
 from tinymlaas.contract.digest import sha256
 from tinymlaas.contract.errors import StoreError
-from tinymlaas.contract.jobs import Outcome
-from tinymlaas.contract.messages import JobEnd, JobEnded, JobState
-from tinymlaas.contract.report import (
+from tinymlaas.contract.job.jobs import Outcome
+from tinymlaas.contract.job.messages import JobEnd, JobEnded, JobState
+from tinymlaas.contract.results.report import (
     CandidateReport,
     CandidateStatus,
     CompileResult,

@@ -7,10 +7,10 @@ from __future__ import annotations
 import pytest
 
 from tests.unit.scheduler.world import SERVICE, World, request
-from tinymlaas.contract.delivery import AckToken, Delivery
 from tinymlaas.contract.digest import sha256
-from tinymlaas.contract.jobs import Inspection, Outcome
-from tinymlaas.contract.messages import (
+from tinymlaas.contract.job.delivery import AckToken, Delivery
+from tinymlaas.contract.job.jobs import Inspection, Outcome
+from tinymlaas.contract.job.messages import (
     CancelRequested,
     CompileOrder,
     JobEnd,
@@ -21,7 +21,7 @@ from tinymlaas.contract.messages import (
     StatusAsked,
     upload_key,
 )
-from tinymlaas.contract.report import (
+from tinymlaas.contract.results.report import (
     CandidateReport,
     CandidateStatus,
     CompileResult,

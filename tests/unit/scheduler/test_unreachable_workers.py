@@ -7,8 +7,8 @@ from collections.abc import Iterable
 import pytest
 
 from tests.unit.scheduler.world import SERVICE, World, request
-from tinymlaas.contract.messages import JobState
-from tinymlaas.contract.pool_messages import (
+from tinymlaas.contract.job.messages import JobState
+from tinymlaas.contract.job.pool_messages import (
     PoolTask,
     TaskEnd,
     TaskStanding,

@@ -7,8 +7,8 @@ import pytest
 from tests.unit.scheduler import world as simulated
 from tests.unit.scheduler.test_compiler_selection import farm, raced
 from tests.unit.scheduler.world import World
-from tinymlaas.contract.race import Limits, Race
-from tinymlaas.contract.report import CandidateReport, name_of
+from tinymlaas.contract.requests.race import Limits, Race
+from tinymlaas.contract.results.report import CandidateReport, name_of
 
 VARIANTS = {"native": {"variants": ({"objective": "latency"}, {"objective": "flash"})}}
 

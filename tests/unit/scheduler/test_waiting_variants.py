@@ -8,11 +8,11 @@ from tests.unit.scheduler import world as simulated
 from tests.unit.scheduler.facts import compiler
 from tests.unit.scheduler.test_compiler_selection import notes, raced
 from tests.unit.scheduler.world import World
-from tinymlaas.contract.abilities import Abilities
-from tinymlaas.contract.compiler import ConditionalVariant
-from tinymlaas.contract.jobs import Outcome, VariantEstimate
-from tinymlaas.contract.race import Limits, Race
-from tinymlaas.contract.report import CandidateStatus, Objective
+from tinymlaas.contract.job.jobs import Outcome, VariantEstimate
+from tinymlaas.contract.module.abilities import Abilities
+from tinymlaas.contract.module.compiler import ConditionalVariant
+from tinymlaas.contract.requests.race import Limits, Race
+from tinymlaas.contract.results.report import CandidateStatus, Objective
 from tinymlaas.contract.tensors import DType
 from tinymlaas.scheduler import jobs
 

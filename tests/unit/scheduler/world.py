@@ -16,22 +16,19 @@ from datetime import UTC, datetime, timedelta
 from typing import Any
 
 from tests.unit.scheduler.facts import BOARD, compiler, inspection, quantisation, summary
-from tinymlaas.contract.board_times import BoardTime
-from tinymlaas.contract.compiler import CompilerDescription
-from tinymlaas.contract.delivery import AckToken, Delivery
 from tinymlaas.contract.device import DeviceProfile
 from tinymlaas.contract.digest import sha256
 from tinymlaas.contract.errors import UnknownBoard
-from tinymlaas.contract.history import RaceRecord
-from tinymlaas.contract.jobs import Outcome
-from tinymlaas.contract.messages import (
+from tinymlaas.contract.job.delivery import AckToken, Delivery
+from tinymlaas.contract.job.jobs import Outcome
+from tinymlaas.contract.job.messages import (
     CompileOrder,
     CompileRequested,
     JobEnd,
     JobEnded,
     Payload,
 )
-from tinymlaas.contract.pool_messages import (
+from tinymlaas.contract.job.pool_messages import (
     PREPARE_POOL,
     BuildTask,
     JudgeTask,
@@ -45,8 +42,11 @@ from tinymlaas.contract.pool_messages import (
     TaskStatus,
     WorkerStanding,
 )
-from tinymlaas.contract.quantisation import QuantisationOutcome
-from tinymlaas.contract.report import CandidateReport, CandidateStatus
+from tinymlaas.contract.module.board_times import BoardTime
+from tinymlaas.contract.module.compiler import CompilerDescription
+from tinymlaas.contract.results.history import RaceRecord
+from tinymlaas.contract.results.quantisation import QuantisationOutcome
+from tinymlaas.contract.results.report import CandidateReport, CandidateStatus
 from tinymlaas.contract.tensors import DType
 from tinymlaas.contract.wire import MAX_TRUSTED_BYTES, parse
 from tinymlaas.scheduler import effects as do

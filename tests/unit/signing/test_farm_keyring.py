@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from tinymlaas.contract.faults import Cause, StoreFault
+from tinymlaas.contract.job.faults import Cause, StoreFault
 from tinymlaas.signing import own_keyring
 from tinymlaas.signing.farm_keyring import FarmKeyring
 from tinymlaas.signing.provenance import pool_builder

@@ -7,7 +7,7 @@ from datetime import UTC, datetime, timedelta
 
 from tests.unit.module import modules
 from tinymlaas.contract.digest import sha256
-from tinymlaas.contract.module_record import ModuleRecord
+from tinymlaas.contract.module.module_record import ModuleRecord
 from tinymlaas.module.archive_layout import pack
 from tinymlaas.module.record import encode_record
 from tinymlaas.signing.keys import LocalSigner, Signer

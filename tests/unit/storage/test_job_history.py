@@ -10,8 +10,8 @@ from unittest.mock import Mock
 import pytest
 
 from tinymlaas.contract.errors import UsageError
-from tinymlaas.contract.job_filter import parse_job_filter
-from tinymlaas.contract.queue_messages import EndLine
+from tinymlaas.contract.job.job_filter import parse_job_filter
+from tinymlaas.contract.job.queue_messages import EndLine
 from tinymlaas.storage import job_history
 from tinymlaas.storage.memory import MemoryStore
 

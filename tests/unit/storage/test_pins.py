@@ -14,7 +14,7 @@ from tests.unit.storage.stored_modules import SIGNER, keys_in, store_module, swe
 from tinymlaas.client.audit.affected import search
 from tinymlaas.client.fleet import Fleet
 from tinymlaas.contract.errors import UsageError
-from tinymlaas.contract.fleet import DeviceFacts, DeviceList, DeviceStatus
+from tinymlaas.contract.fleets.fleet import DeviceFacts, DeviceList, DeviceStatus
 from tinymlaas.storage import fleet_store, keys, pins
 from tinymlaas.storage.directory import DirectoryStore
 from tinymlaas.storage.fleet_store import FleetStore

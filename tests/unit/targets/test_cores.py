@@ -17,7 +17,7 @@ PACKAGE = Path(generated.__file__).parents[1]
 MAY_NAME = {
     "targets/cores.py",
     "contract/core_names.py",  # generated from it
-    "contract/compiler.py",  # the cores of the first release, for its readers
+    "contract/module/compiler.py",  # the cores of the first release, for its readers
     "contract/names.py",  # macros that C compilers predefine
     "sandbox/seccomp.py",  # this machine's processor, as Linux names it
     "cli/comparison.py",  # a board that is called as its core

@@ -10,7 +10,7 @@ import pytest
 from tinymlaas.client.orders import make_order
 from tinymlaas.contract.device import Core, DeviceProfile, FloatAbi, Fpu, MemoryKind
 from tinymlaas.contract.errors import InvalidBoard, UnknownBoard, UsageError
-from tinymlaas.contract.options import Options
+from tinymlaas.contract.requests.options import Options
 from tinymlaas.targets import catalog, check, derived_profiles, families, profile_text
 from tinymlaas.targets.overrides import Overrides
 

@@ -3,7 +3,6 @@
 from dataclasses import dataclass
 from pathlib import Path
 
-from tinymlaas.contract.compiler import ArenaPlan, ArenaTensor, Compiled
 from tinymlaas.contract.device import (
     CapabilityClass,
     Core,
@@ -13,6 +12,7 @@ from tinymlaas.contract.device import (
     MemoryRegion,
     Mve,
 )
+from tinymlaas.contract.module.compiler import ArenaPlan, ArenaTensor, Compiled
 from tinymlaas.contract.tensors import DType, Quantization, TensorSpec
 from tinymlaas.toolchain.static_library import Library, build_library
 

@@ -7,10 +7,10 @@ import pytest
 
 from tests.unit.graph.from_onnx.test_selection import FLOAT, model, node
 from tests.unit.toolchain.handmade import compiled, tensor
-from tinymlaas.contract.anomaly import AnomalyThreshold, find_reconstruction_output
 from tinymlaas.contract.errors import UsageError
-from tinymlaas.contract.evaluation import Interval
-from tinymlaas.contract.options import Options
+from tinymlaas.contract.models.evaluation import Interval
+from tinymlaas.contract.module.anomaly import AnomalyThreshold, find_reconstruction_output
+from tinymlaas.contract.requests.options import Options
 from tinymlaas.contract.tensors import DType, Quantization
 from tinymlaas.models.summary import inspect
 from tinymlaas.toolchain import c_interface

@@ -7,8 +7,8 @@ import pytest
 from tests.unit.compiler.operators.test_dilation_uint8_and_detection import detector
 from tests.unit.graph.from_onnx.test_selection import FLOAT, INT, model, node
 from tests.unit.toolchain.handmade import compiled
-from tinymlaas.contract.classes import find_classification_output
-from tinymlaas.contract.compiler import ArenaTensor
+from tinymlaas.contract.models.classes import find_classification_output
+from tinymlaas.contract.module.compiler import ArenaTensor
 from tinymlaas.contract.tensors import DType, Quantization, TensorSpec
 from tinymlaas.models.summary import inspect
 from tinymlaas.toolchain import c_interface

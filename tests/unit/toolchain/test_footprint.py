@@ -2,7 +2,7 @@ import pytest
 
 from tests.unit.toolchain.handmade import memory, region
 from tinymlaas.contract.device import CapabilityClass, Core, MemoryKind
-from tinymlaas.contract.manifest import Level
+from tinymlaas.contract.module.manifest import Level
 from tinymlaas.toolchain.elf_image import ModuleBytes, Section
 from tinymlaas.toolchain.footprint import (
     ModuleDoesNotFit,

@@ -10,7 +10,7 @@ from sklearn import metrics
 
 from tests.unit.module.modules import manifest
 from tests.unit.samples.readers.files import int8, spec
-from tinymlaas.contract.evaluation import Evaluation, Meaning
+from tinymlaas.contract.models.evaluation import Evaluation, Meaning
 from tinymlaas.contract.tensors import DType, TensorSpec
 from tinymlaas.models.quantising import quantised, to_real_values
 from tinymlaas.samples.readers import ModelTensors, Samples

@@ -6,7 +6,7 @@ import re
 from pathlib import Path
 
 from tests.unit.project.project import DIGITS
-from tinymlaas.contract.options import OPTIONS, flag
+from tinymlaas.contract.requests.options import OPTIONS, flag
 from tinymlaas.web.api.job_routes import NewJob
 from tinymlaas.web.app import files
 from tinymlaas.web.app.form import render_page

@@ -10,8 +10,8 @@ from rich.table import Table
 from rich.text import Text
 
 from tinymlaas.client.report_text import format_3_digits, number, unused_accelerator
-from tinymlaas.contract.manifest import Level
-from tinymlaas.contract.report import CompileResult
+from tinymlaas.contract.module.manifest import Level
+from tinymlaas.contract.results.report import CompileResult
 
 
 def render_board_comparison(results: dict[str, CompileResult]) -> Iterator[RenderableType]:

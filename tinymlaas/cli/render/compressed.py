@@ -10,8 +10,8 @@ from rich.table import Table
 from rich.text import Text
 
 from tinymlaas.client import report_text
-from tinymlaas.contract.compression import LayerChange
-from tinymlaas.contract.report import CompileResult, name_of
+from tinymlaas.contract.module.compression import LayerChange
+from tinymlaas.contract.results.report import CompileResult, name_of
 
 
 def best_variant_layer_table(result: CompileResult) -> Iterator[RenderableType]:

@@ -15,8 +15,8 @@ from tinymlaas.cli.render.compressed import layer_changes_table
 from tinymlaas.cli.render.evaluation import evaluation_table
 from tinymlaas.client.report_text import format_in_millions
 from tinymlaas.contract.compiler_names import NATIVE, PACKED
-from tinymlaas.contract.compressed_modules import loss_text
-from tinymlaas.contract.compression import CompressionReport, Form, Goal
+from tinymlaas.contract.module.compressed_modules import loss_text
+from tinymlaas.contract.module.compression import CompressionReport, Form, Goal
 from tinymlaas.evaluate.text import describe_assumed_meanings
 
 

@@ -12,7 +12,13 @@ from rich.text import Text
 
 from tinymlaas.cli.render.evaluation import evaluation_table
 from tinymlaas.cli.terminal import printable
-from tinymlaas.contract.detection import DetectionReport, Finding, Mistake, OperatingPoint, Origin
+from tinymlaas.contract.results.detection import (
+    DetectionReport,
+    Finding,
+    Mistake,
+    OperatingPoint,
+    Origin,
+)
 from tinymlaas.evaluate.text import format_number, percent, time_text
 
 _ROWS = 10

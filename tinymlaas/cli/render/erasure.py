@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Iterator
 
-from tinymlaas.contract.erasure_report import ErasedPart, ErasureReport
+from tinymlaas.contract.results.erasure_report import ErasedPart, ErasureReport
 from tinymlaas.storage.erasure import ErasurePlan
 
 _SHARED = "shared"

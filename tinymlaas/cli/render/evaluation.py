@@ -7,7 +7,7 @@ from rich.console import RenderableType
 from rich.table import Table
 from rich.text import Text
 
-from tinymlaas.contract.evaluation import Evaluation
+from tinymlaas.contract.models.evaluation import Evaluation
 from tinymlaas.evaluate import text
 
 

@@ -11,8 +11,8 @@ from rich.table import Table
 from rich.text import Text
 
 from tinymlaas.client.report_text import format_3_digits, format_in_millions, number
-from tinymlaas.contract.fit import BoardFit, FitReport, Verdict
-from tinymlaas.contract.manifest import Level
+from tinymlaas.contract.module.manifest import Level
+from tinymlaas.contract.results.fit import BoardFit, FitReport, Verdict
 
 _STYLES = {Verdict.FITS: "green", Verdict.TIGHT: "yellow"}
 _ABLE = (Verdict.FITS, Verdict.TIGHT)

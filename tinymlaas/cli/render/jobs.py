@@ -12,12 +12,12 @@ from rich.text import Text
 
 from tinymlaas.client import report_text
 from tinymlaas.contract.errors import one_line
-from tinymlaas.contract.job_status import FetchedModule, JobStatus
-from tinymlaas.contract.messages import JobState
-from tinymlaas.contract.queue_messages import JobLine, JobList, QueueReport
-from tinymlaas.contract.report import CompileResult, ResultStatus
-from tinymlaas.contract.store_report import StoreReport
-from tinymlaas.contract.usage import Usage
+from tinymlaas.contract.job.job_status import FetchedModule, JobStatus
+from tinymlaas.contract.job.messages import JobState
+from tinymlaas.contract.job.queue_messages import JobLine, JobList, QueueReport
+from tinymlaas.contract.job.usage import Usage
+from tinymlaas.contract.results.report import CompileResult, ResultStatus
+from tinymlaas.contract.results.store_report import StoreReport
 
 _UNFINISHED = (JobState.QUEUED, JobState.PLANNING, JobState.COMPILING)
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from rich import box
 from rich.table import Table
 
-from tinymlaas.contract.key_report import KeysReport
+from tinymlaas.contract.results.key_report import KeysReport
 
 _BUILDER = "urn:tinymlaas:builder:"
 

@@ -10,7 +10,7 @@ from rich.table import Table
 from rich.text import Text
 
 from tinymlaas.client.report_text import format_error
-from tinymlaas.contract.manifest import LayerNumerics, Layers
+from tinymlaas.contract.module.manifest import LayerNumerics, Layers
 
 
 def layer_table(rows: Iterable[LayerNumerics], found: Layers) -> RenderableType:

@@ -9,7 +9,7 @@ from rich.console import RenderableType
 from rich.table import Table
 from rich.text import Text
 
-from tinymlaas.contract.measurement import CodePlace, Measurement
+from tinymlaas.contract.module.measurement import CodePlace, Measurement
 
 _PLACES = {
     CodePlace.RAM: "RAM at {:#x}, so without the flash's wait states (--flash includes them)",

@@ -10,7 +10,7 @@ from rich.table import Table
 from rich.text import Text
 
 from tinymlaas.client.report_text import LAYER_PROFILE_COLUMNS, layer_profile_cells
-from tinymlaas.contract.timing import ModuleProfile
+from tinymlaas.contract.module.timing import ModuleProfile
 
 
 def layer_profile_table(profile: ModuleProfile) -> Iterator[RenderableType]:

@@ -24,7 +24,9 @@ from tinymlaas.client.reports.quantisation import (
     loss_line,
     mixed_rows,
 )
-from tinymlaas.contract.manifest import (
+from tinymlaas.contract.front_ends.stream import Hit
+from tinymlaas.contract.models.model import ModelSummary
+from tinymlaas.contract.module.manifest import (
     NOT_VERIFIED,
     PARTLY_STEPWISE,
     STEPWISE,
@@ -32,10 +34,10 @@ from tinymlaas.contract.manifest import (
     SectionUse,
     Verification,
 )
-from tinymlaas.contract.model import ModelSummary
-from tinymlaas.contract.own_arithmetic import EVALUATED, UNDECIDED
-from tinymlaas.contract.quantisation import QuantisationReport
-from tinymlaas.contract.report import (
+from tinymlaas.contract.module.own_arithmetic import EVALUATED, UNDECIDED
+from tinymlaas.contract.module.timing import ModelCheck
+from tinymlaas.contract.results.quantisation import QuantisationReport
+from tinymlaas.contract.results.report import (
     NEAR,
     NOT_APPLICABLE,
     CandidateReport,
@@ -45,9 +47,7 @@ from tinymlaas.contract.report import (
     RunReport,
     name_of,
 )
-from tinymlaas.contract.stream import Hit
 from tinymlaas.contract.tensors import TensorSpec
-from tinymlaas.contract.timing import ModelCheck
 from tinymlaas.evaluate.text import describe_assumed_meanings
 
 _SAMPLES_SHOWN, _VALUES_SHOWN, _WRONG_SHOWN = 5, 5, 20

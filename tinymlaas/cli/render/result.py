@@ -12,9 +12,9 @@ from tinymlaas.contract.compiler_names import (
     NATIVE,
 )
 from tinymlaas.contract.device import DeviceProfile
+from tinymlaas.contract.module.stand_in import OTHER_CORE, XTENSA_MACHINE
 from tinymlaas.contract.names import symbol_prefix
-from tinymlaas.contract.report import CompileResult
-from tinymlaas.contract.stand_in import OTHER_CORE, XTENSA_MACHINE
+from tinymlaas.contract.results.report import CompileResult
 from tinymlaas.system.host import command_line
 from tinymlaas.targets.core_record import CoreFamily
 from tinymlaas.targets.cores import cores_in_families

@@ -18,10 +18,10 @@ from tinymlaas.client.module_tools.model_origin import GivenFiles, list_needed_o
 from tinymlaas.contract.base import Model
 from tinymlaas.contract.digest import sha256
 from tinymlaas.contract.errors import Rejection, UsageError, VerificationError
-from tinymlaas.contract.manifest import Verification
-from tinymlaas.contract.module_record import RECORD_PATH
+from tinymlaas.contract.module.manifest import Verification
+from tinymlaas.contract.module.module_record import RECORD_PATH
 from tinymlaas.contract.progress import Progress
-from tinymlaas.contract.rebuild import RebuildReport
+from tinymlaas.contract.results.rebuild import RebuildReport
 from tinymlaas.contract.wire import parse_stored
 from tinymlaas.module import stored_zip
 from tinymlaas.module.record import read_record

@@ -12,7 +12,7 @@ from datetime import datetime
 from pathlib import Path
 
 from tinymlaas.contract.errors import UsageError, VerificationError
-from tinymlaas.contract.store_report import SigningReport
+from tinymlaas.contract.results.store_report import SigningReport
 from tinymlaas.signing import dsse, key_folder
 from tinymlaas.signing.keyring import KeyEntry, Keyring, KeyStatus
 from tinymlaas.signing.own_keyring import read_keyring

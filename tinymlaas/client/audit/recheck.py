@@ -10,11 +10,11 @@ from pathlib import Path
 from tinymlaas.client.audit.affected import Module
 from tinymlaas.client.modules import installed_compiler
 from tinymlaas.contract.base import Model
-from tinymlaas.contract.compiler import CompileTask
 from tinymlaas.contract.digest import sha256
 from tinymlaas.contract.errors import TinymlaasError
-from tinymlaas.contract.jobs import CandidateJob, Inspection
-from tinymlaas.contract.manifest import Level, ModuleManifest
+from tinymlaas.contract.job.jobs import CandidateJob, Inspection
+from tinymlaas.contract.module.compiler import CompileTask
+from tinymlaas.contract.module.manifest import Level, ModuleManifest
 from tinymlaas.contract.progress import Progress, Silent
 from tinymlaas.contract.tensors import TensorSpec
 from tinymlaas.contract.wire import parse_stored

@@ -9,13 +9,6 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 
 from tinymlaas.client.conformance.models import MODELS, make_samples
-from tinymlaas.contract.compiler import (
-    ESTIMATE_ERROR,
-    INTERFACE_VERSION,
-    CompilerDescription,
-    CompileTask,
-)
-from tinymlaas.contract.compiler_check import CompilerCheck, CompilerTest, Mark
 from tinymlaas.contract.device import CapabilityClass, Core, DeviceProfile
 from tinymlaas.contract.digest import sha256
 from tinymlaas.contract.errors import (
@@ -26,9 +19,16 @@ from tinymlaas.contract.errors import (
     UsageError,
     one_line,
 )
-from tinymlaas.contract.jobs import CandidateJob, Inspection
+from tinymlaas.contract.job.jobs import CandidateJob, Inspection
+from tinymlaas.contract.module.compiler import (
+    ESTIMATE_ERROR,
+    INTERFACE_VERSION,
+    CompilerDescription,
+    CompileTask,
+)
 from tinymlaas.contract.progress import Progress, Silent
-from tinymlaas.contract.report import CandidateReport, CandidateStatus, candidate_name
+from tinymlaas.contract.results.compiler_check import CompilerCheck, CompilerTest, Mark
+from tinymlaas.contract.results.report import CandidateReport, CandidateStatus, candidate_name
 from tinymlaas.models.model_limits import DEFAULT_LIMITS
 from tinymlaas.module.archive import Archive, read_archive
 from tinymlaas.module.source_list import symbols_header

@@ -16,18 +16,23 @@ from tinymlaas.client.detect import sources
 from tinymlaas.client.detect.playback import Player, seconds_to_hops
 from tinymlaas.client.outputs.delivery import check_file, write_module
 from tinymlaas.client.python_interface import python_interface
-from tinymlaas.contract.detection import DetectionReport, EventLimit, Origin, parse_event_limits
 from tinymlaas.contract.errors import UsageError
-from tinymlaas.contract.evaluation import MetricName
-from tinymlaas.contract.options import Options, Samples
-from tinymlaas.contract.progress import Progress, Silent
-from tinymlaas.contract.quantities import parse, parse_seconds
-from tinymlaas.contract.stream import (
+from tinymlaas.contract.front_ends.stream import (
     MAX_SMOOTHED,
     Detector,
     HeaderDetector,
     scores_index,
     window_of,
+)
+from tinymlaas.contract.models.evaluation import MetricName
+from tinymlaas.contract.progress import Progress, Silent
+from tinymlaas.contract.quantities import parse, parse_seconds
+from tinymlaas.contract.requests.options import Options, Samples
+from tinymlaas.contract.results.detection import (
+    DetectionReport,
+    EventLimit,
+    Origin,
+    parse_event_limits,
 )
 from tinymlaas.evaluate import tuning
 from tinymlaas.evaluate.event_classes import DetectorClasses, background_classes

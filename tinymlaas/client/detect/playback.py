@@ -12,8 +12,8 @@ import numpy as np
 
 from tinymlaas.client.detect.sources import Source
 from tinymlaas.contract.errors import UsageError
-from tinymlaas.contract.manifest import ModuleManifest
-from tinymlaas.contract.stream import window_of
+from tinymlaas.contract.front_ends.stream import window_of
+from tinymlaas.contract.module.manifest import ModuleManifest
 from tinymlaas.evaluate.events import LabelledClip, LabelledEvent
 from tinymlaas.models.quantising import quantised
 from tinymlaas.samples.readers import ModelTensors, Samples

@@ -15,10 +15,10 @@ from dataclasses import dataclass
 from typing import Any
 
 from tinymlaas.client.devices import fleet_identities
-from tinymlaas.client.errors import UnknownDevice
-from tinymlaas.contract import device_conditions
+from tinymlaas.contract.client_errors import UnknownDevice
 from tinymlaas.contract.errors import UsageError
-from tinymlaas.contract.fleet import (
+from tinymlaas.contract.fleets import device_conditions
+from tinymlaas.contract.fleets.fleet import (
     ABSENT_SECONDS,
     BOARD_LABEL,
     MAX_DEVICES,

@@ -6,9 +6,15 @@ import contextlib
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Protocol
 
-from tinymlaas.client.errors import UnknownRollout
+from tinymlaas.contract.client_errors import UnknownRollout
 from tinymlaas.contract.errors import VerificationError
-from tinymlaas.contract.fleet import DeviceProgress, RolloutOrder, RolloutState, RolloutStatus, Step
+from tinymlaas.contract.fleets.fleet import (
+    DeviceProgress,
+    RolloutOrder,
+    RolloutState,
+    RolloutStatus,
+    Step,
+)
 from tinymlaas.module import image
 from tinymlaas.module.image import Image
 from tinymlaas.storage.port import ObjectDamaged

@@ -11,13 +11,13 @@ from typing import TYPE_CHECKING, Any, Protocol
 from tinymlaas.client.jobs import module_download
 from tinymlaas.client.module_tools import images
 from tinymlaas.client.orders import Source
-from tinymlaas.contract.device_keys import FleetKeys
 from tinymlaas.contract.errors import Failure, Rejection, ToolchainError
-from tinymlaas.contract.fleet import DeviceFacts, RolloutPlan
-from tinymlaas.contract.job_status import JobStatus
-from tinymlaas.contract.messages import JobState
-from tinymlaas.contract.options import Samples
-from tinymlaas.contract.report import CandidateStatus, Objective
+from tinymlaas.contract.fleets.device_keys import FleetKeys
+from tinymlaas.contract.fleets.fleet import DeviceFacts, RolloutPlan
+from tinymlaas.contract.job.job_status import JobStatus
+from tinymlaas.contract.job.messages import JobState
+from tinymlaas.contract.requests.options import Samples
+from tinymlaas.contract.results.report import CandidateStatus, Objective
 from tinymlaas.module import image
 from tinymlaas.module.archive import Archive
 from tinymlaas.module.image import Image

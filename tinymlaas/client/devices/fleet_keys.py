@@ -8,9 +8,9 @@ from datetime import UTC, datetime
 from pathlib import Path
 from typing import Protocol
 
-from tinymlaas.contract.device_keys import DeviceKeys, FleetKeys, KeyGroup
 from tinymlaas.contract.errors import UsageError, VerificationError
-from tinymlaas.contract.fleet import DeviceFacts, RolloutList, RolloutOrder
+from tinymlaas.contract.fleets.device_keys import DeviceKeys, FleetKeys, KeyGroup
+from tinymlaas.contract.fleets.fleet import DeviceFacts, RolloutList, RolloutOrder
 from tinymlaas.settings import from_environment
 from tinymlaas.signing import key_list
 from tinymlaas.signing.image_keys import OWN, ImageKeys, load_signer_file

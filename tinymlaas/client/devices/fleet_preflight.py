@@ -12,11 +12,10 @@ from typing import Protocol
 import numpy as np
 
 from tinymlaas.client.devices.fleet_history import find_earlier_rollout
-from tinymlaas.client.errors import UnknownRollout
+from tinymlaas.contract.client_errors import UnknownRollout
 from tinymlaas.contract.errors import Failure, Rejection, UsageError
-from tinymlaas.contract.evaluation import Evaluation, Meaning, Metric
-from tinymlaas.contract.field import LIMITS, Signal
-from tinymlaas.contract.fleet import (
+from tinymlaas.contract.fleets.field import LIMITS, Signal
+from tinymlaas.contract.fleets.fleet import (
     DeviceFacts,
     DeviceProgress,
     RolloutList,
@@ -24,7 +23,8 @@ from tinymlaas.contract.fleet import (
     RolloutPlan,
     RolloutStatus,
 )
-from tinymlaas.contract.options import Samples as GivenSamples
+from tinymlaas.contract.models.evaluation import Evaluation, Meaning, Metric
+from tinymlaas.contract.requests.options import Samples as GivenSamples
 from tinymlaas.evaluate.evaluation import evaluate, stack_outputs
 from tinymlaas.evaluate.limits import main_metrics
 from tinymlaas.evaluate.meanings import Context, infer_meanings

@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 from tinymlaas.client.devices import fleet_keys
-from tinymlaas.contract.device_report import (
+from tinymlaas.contract.errors import Rejection, VerificationError
+from tinymlaas.contract.fleets.device_report import (
     ON_TRIAL,
     TESTING,
     Action,
@@ -13,8 +14,7 @@ from tinymlaas.contract.device_report import (
     decode_report,
     decode_trusted_keys,
 )
-from tinymlaas.contract.errors import Rejection, VerificationError
-from tinymlaas.contract.fleet import MODULE_FAULTS, Fault
+from tinymlaas.contract.fleets.fleet import MODULE_FAULTS, Fault
 from tinymlaas.signing import key_list
 from tinymlaas.storage.fleet_store import FleetStore
 

@@ -12,13 +12,13 @@ from enum import Enum
 
 from tinymlaas.client.client import Client
 from tinymlaas.client.doctor import sample_model
-from tinymlaas.client.errors import FarmBusy, NotFinished
 from tinymlaas.client.http.client import HttpClient
 from tinymlaas.client.job_client import Job, JobClient
 from tinymlaas.client.jobs.module_download import Module, load
 from tinymlaas.client.jobs.timeouts import run_within
 from tinymlaas.client.python_interface import with_cli_flags
 from tinymlaas.contract.accelerators import COMPILER_OF
+from tinymlaas.contract.client_errors import FarmBusy, NotFinished
 from tinymlaas.contract.codes import Code
 from tinymlaas.contract.compiler_names import NATIVE, choice_selecting_only
 from tinymlaas.contract.errors import (
@@ -28,10 +28,10 @@ from tinymlaas.contract.errors import (
     TinymlaasError,
     UsageError,
 )
-from tinymlaas.contract.job_status import JobStatus
-from tinymlaas.contract.messages import JobState
-from tinymlaas.contract.pool_messages import PREPARE_POOL
-from tinymlaas.contract.report import CandidateStatus, name_of
+from tinymlaas.contract.job.job_status import JobStatus
+from tinymlaas.contract.job.messages import JobState
+from tinymlaas.contract.job.pool_messages import PREPARE_POOL
+from tinymlaas.contract.results.report import CandidateStatus, name_of
 from tinymlaas.settings import API_URL_VARIABLE, farm_from_environment, valid_tenant
 from tinymlaas.signing.provenance import builder_name, pool_builder
 from tinymlaas.targets import catalog

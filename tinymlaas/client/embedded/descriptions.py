@@ -9,10 +9,10 @@ from collections.abc import Iterable
 
 from pydantic import ValidationError
 
-from tinymlaas.contract.compiler import CompilerDescription
 from tinymlaas.contract.digest import digest_of
 from tinymlaas.contract.errors import StoreError
-from tinymlaas.contract.pool_messages import PoolDescription
+from tinymlaas.contract.job.pool_messages import PoolDescription
+from tinymlaas.contract.module.compiler import CompilerDescription
 from tinymlaas.contract.wire import parse_stored
 from tinymlaas.storage import keys
 from tinymlaas.storage.port import ObjectStore

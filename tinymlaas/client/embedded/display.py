@@ -5,10 +5,10 @@ from __future__ import annotations
 import itertools
 from collections.abc import Callable
 
-from tinymlaas.contract.messages import JobEnded
-from tinymlaas.contract.pool_messages import BuildTask, TaskEnd
+from tinymlaas.contract.job.messages import JobEnded
+from tinymlaas.contract.job.pool_messages import BuildTask, TaskEnd
 from tinymlaas.contract.progress import Progress, Silent
-from tinymlaas.contract.report import (
+from tinymlaas.contract.results.report import (
     CandidateReport,
     candidate_name,
     name_of,

@@ -19,13 +19,11 @@ from tinymlaas.client.embedded.local_store import LocalStore
 from tinymlaas.client.embedded.task_logs import run_task
 from tinymlaas.client.embedded.workers import SOURCE, Workers
 from tinymlaas.client.jobs.events import EventDispatcher
-from tinymlaas.contract.board_times import MeasureTask
-from tinymlaas.contract.delivery import Reply
 from tinymlaas.contract.digest import digest_of
 from tinymlaas.contract.errors import Failure, StoreError, UsageError
-from tinymlaas.contract.evaluation import Criteria
-from tinymlaas.contract.messages import CompileOrder, Event
-from tinymlaas.contract.pool_messages import (
+from tinymlaas.contract.job.delivery import Reply
+from tinymlaas.contract.job.messages import CompileOrder, Event
+from tinymlaas.contract.job.pool_messages import (
     PREPARE_POOL,
     InspectTask,
     JudgeTask,
@@ -37,6 +35,8 @@ from tinymlaas.contract.pool_messages import (
     WorkerSeen,
     WorkerStanding,
 )
+from tinymlaas.contract.models.evaluation import Criteria
+from tinymlaas.contract.module.board_times import MeasureTask
 from tinymlaas.contract.progress import Progress, Silent
 from tinymlaas.module.source_digest import identify_tools, service_digest
 from tinymlaas.samples.user_files.excerpts import UserFile

@@ -6,13 +6,13 @@ import contextlib
 from collections.abc import Callable, Mapping, Sequence
 
 from tinymlaas import sandbox
-from tinymlaas.contract.board_times import BoardTime, TimingConditions
 from tinymlaas.contract.errors import StoreError
-from tinymlaas.contract.history import RaceRecord
-from tinymlaas.contract.jobs import Inspection, Outcome
-from tinymlaas.contract.messages import CompileOrder, JobEnded
-from tinymlaas.contract.pool_messages import PoolDescription
-from tinymlaas.contract.timing import Times
+from tinymlaas.contract.job.jobs import Inspection, Outcome
+from tinymlaas.contract.job.messages import CompileOrder, JobEnded
+from tinymlaas.contract.job.pool_messages import PoolDescription
+from tinymlaas.contract.module.board_times import BoardTime, TimingConditions
+from tinymlaas.contract.module.timing import Times
+from tinymlaas.contract.results.history import RaceRecord
 from tinymlaas.scheduler.measured_times import with_stored_times
 from tinymlaas.scheduler.ports import OrderFacts
 from tinymlaas.scheduler.race_history import read_race_records, store_race_record

@@ -6,7 +6,7 @@ import contextlib
 from collections.abc import Callable
 from pathlib import Path
 
-from tinymlaas.contract.pool_messages import PoolTask, TaskEnd, TaskStatus
+from tinymlaas.contract.job.pool_messages import PoolTask, TaskEnd, TaskStatus
 from tinymlaas.system import files, fork_server, guardian
 
 _KEPT = 50

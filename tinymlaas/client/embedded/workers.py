@@ -6,7 +6,7 @@ import itertools
 import threading
 from collections.abc import Callable
 
-from tinymlaas.contract.pool_messages import (
+from tinymlaas.contract.job.pool_messages import (
     PoolTask,
     RollCalled,
     TaskEnd,

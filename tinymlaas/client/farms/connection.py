@@ -21,7 +21,7 @@ from tinymlaas.broker.publisher import Message, Publisher
 from tinymlaas.broker.topology import CANCEL_KEY, COMPILE_KEY, STATUS_KEY, Names, sender_routing_key
 from tinymlaas.client.jobs.events import EventDispatcher, EventKey, Inbox
 from tinymlaas.contract.errors import UsageError
-from tinymlaas.contract.messages import CancelRequested, CompileRequested, Event
+from tinymlaas.contract.job.messages import CancelRequested, CompileRequested, Event
 
 _SLICE_SECONDS = 1.0
 _CONFIRM_SECONDS = 5.0

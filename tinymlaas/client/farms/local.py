@@ -15,10 +15,10 @@ from tinymlaas.client.outputs.written_modules import OutputGuard
 from tinymlaas.contract.accelerators import COMPILER_OF
 from tinymlaas.contract.compiler_names import RACES
 from tinymlaas.contract.errors import InvalidBoard, UnknownBoard, UsageError
-from tinymlaas.contract.messages import CompileOrder, CompileRequested, Event
+from tinymlaas.contract.job.messages import CompileOrder, CompileRequested, Event
 from tinymlaas.contract.names import module_name
-from tinymlaas.contract.options import Options
 from tinymlaas.contract.progress import Progress
+from tinymlaas.contract.requests.options import Options
 from tinymlaas.scheduler.service import QueueRole
 from tinymlaas.settings import LOCAL_TENANT, Settings
 from tinymlaas.signing.provenance import LOCAL_BUILDER

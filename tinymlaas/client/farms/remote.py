@@ -12,8 +12,8 @@ from tinymlaas.client.farms.connection import BrokerConnection
 from tinymlaas.client.orders import Source, make_farm_order
 from tinymlaas.client.outputs.written_modules import OutputGuard, farm_overwrite_guard
 from tinymlaas.contract.digest import sha256
-from tinymlaas.contract.messages import CompileOrder
-from tinymlaas.contract.options import Options
+from tinymlaas.contract.job.messages import CompileOrder
+from tinymlaas.contract.requests.options import Options
 from tinymlaas.settings import FarmSettings, from_environment
 from tinymlaas.signing.trust import Trust, default_trust
 from tinymlaas.storage import keys

@@ -11,8 +11,8 @@ from typing import TYPE_CHECKING, Any
 from tinymlaas.client.features.extraction import is_log, read_recording, signal_features
 from tinymlaas.client.python_interface import python_interface
 from tinymlaas.contract.errors import UsageError
-from tinymlaas.contract.feature_keys import Definition, Features
-from tinymlaas.contract.feature_reports import FeatureCheck
+from tinymlaas.contract.front_ends.feature_keys import Definition, Features
+from tinymlaas.contract.front_ends.feature_reports import FeatureCheck
 from tinymlaas.system.inputs import read_input
 
 if TYPE_CHECKING:

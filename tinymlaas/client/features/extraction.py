@@ -13,10 +13,10 @@ from typing import TYPE_CHECKING, Any
 from pydantic import ValidationError
 
 from tinymlaas.contract.errors import UsageError
-from tinymlaas.contract.feature_keys import Definition, Features, known_keys
-from tinymlaas.contract.features import parse_features
-from tinymlaas.contract.image_front_end import ImageFrontEnd
-from tinymlaas.contract.image_keys import ImageFeatures
+from tinymlaas.contract.front_ends.feature_keys import Definition, Features, known_keys
+from tinymlaas.contract.front_ends.features import parse_features
+from tinymlaas.contract.front_ends.image_front_end import ImageFrontEnd
+from tinymlaas.contract.front_ends.image_keys import ImageFeatures
 from tinymlaas.contract.tensors import TensorSpec
 from tinymlaas.contract.toml_text import NotToml, load_toml
 from tinymlaas.contract.wire import format_error
@@ -187,7 +187,7 @@ def read_recording(
     Raises:
         UsageError: it cannot be read, or is no recording for these features.
     """
-    from tinymlaas.contract.options import Options, flag
+    from tinymlaas.contract.requests.options import Options, flag
     from tinymlaas.samples.readers.logs import ColumnSelection
     from tinymlaas.samples.readers.python_objects import pack_samples
     from tinymlaas.samples.readers.recordings import read_log

@@ -11,8 +11,8 @@ from typing import TYPE_CHECKING, Any
 from tinymlaas.client.features.extraction import read_recording, signal_features
 from tinymlaas.client.python_interface import python_interface
 from tinymlaas.contract.errors import Failure, UsageError
-from tinymlaas.contract.feature_keys import Definition, Features
-from tinymlaas.contract.feature_reports import WrittenFeatures
+from tinymlaas.contract.front_ends.feature_keys import Definition, Features
+from tinymlaas.contract.front_ends.feature_reports import WrittenFeatures
 from tinymlaas.contract.progress import Progress, Silent
 from tinymlaas.contract.text import path_text
 from tinymlaas.system import guardian

@@ -15,7 +15,7 @@ from tinymlaas.client.gate.history import Repository
 from tinymlaas.client.gate.verdict import CheckReport, Figures, Row, regressions, untimed_notes
 from tinymlaas.client.python_interface import with_cli_flags
 from tinymlaas.contract.errors import Failure, Rejection, UsageError
-from tinymlaas.contract.messages import JobState
+from tinymlaas.contract.job.messages import JobState
 from tinymlaas.contract.progress import Progress, Silent
 from tinymlaas.contract.wire import parse_stored
 from tinymlaas.evaluate.mistakes import warn_of_chance

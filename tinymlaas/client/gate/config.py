@@ -18,11 +18,11 @@ from pydantic import (
 
 from tinymlaas.client.inputs.class_files import is_list_of_names
 from tinymlaas.contract.base import Model
-from tinymlaas.contract.detection import EventLimit, parse_event_limits
 from tinymlaas.contract.errors import UsageError
-from tinymlaas.contract.options import is_class_name_list
-from tinymlaas.contract.options_model import build_options_model
 from tinymlaas.contract.quantities import parse_hourly_rate, parse_seconds, parse_share, parse_size
+from tinymlaas.contract.requests.options import is_class_name_list
+from tinymlaas.contract.requests.options_model import build_options_model
+from tinymlaas.contract.results.detection import EventLimit, parse_event_limits
 from tinymlaas.contract.toml_text import NotToml, load_toml
 from tinymlaas.contract.wire import format_error
 from tinymlaas.system.inputs import read_input

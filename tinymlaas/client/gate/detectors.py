@@ -8,9 +8,9 @@ from pathlib import Path
 from tinymlaas.client import Job
 from tinymlaas.client.gate.config import Config
 from tinymlaas.client.gate.verdict import Figures
-from tinymlaas.contract.detection import DetectionReport, Origin
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.progress import Progress
+from tinymlaas.contract.results.detection import DetectionReport, Origin
 from tinymlaas.module.archive import read_archive
 from tinymlaas.module.record import read_record
 from tinymlaas.system import guardian

@@ -8,7 +8,7 @@ from collections.abc import Iterable, Iterator
 from tinymlaas.client.gate.config import AllowedRegressions
 from tinymlaas.contract.base import Model, omittable
 from tinymlaas.contract.errors import one_line
-from tinymlaas.contract.evaluation import MetricName
+from tinymlaas.contract.models.evaluation import MetricName
 from tinymlaas.evaluate.text import format_value
 
 _ROUNDING = 1e-9

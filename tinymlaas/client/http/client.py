@@ -15,7 +15,6 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Unpack
 from urllib.parse import urlencode
 
-from tinymlaas.client.errors import NoModule, Refused, UnknownJob
 from tinymlaas.client.http.events import follow
 from tinymlaas.client.http.requests import Body, Errors, Requests, multipart
 from tinymlaas.client.job_client import PATIENCE_SECONDS, Job, JobClient
@@ -27,14 +26,15 @@ from tinymlaas.client.orders import Source, deadline_seconds, make_http_order, t
 from tinymlaas.client.outputs.delivery import check_directory
 from tinymlaas.client.outputs.written_modules import farm_overwrite_guard
 from tinymlaas.client.python_interface import python_interface, with_cli_flags
+from tinymlaas.contract.client_errors import NoModule, Refused, UnknownJob
 from tinymlaas.contract.device import DeviceProfile
 from tinymlaas.contract.errors import UsageError, VerificationError
-from tinymlaas.contract.job_filter import When, parse_job_filter
-from tinymlaas.contract.job_status import FetchedModule, JobStatus
-from tinymlaas.contract.messages import CompileOrder
-from tinymlaas.contract.options import Options, unalias
-from tinymlaas.contract.queue_messages import MAX_LISTED, FarmCompilers, JobList
-from tinymlaas.contract.usage import Usage
+from tinymlaas.contract.job.job_filter import When, parse_job_filter
+from tinymlaas.contract.job.job_status import FetchedModule, JobStatus
+from tinymlaas.contract.job.messages import CompileOrder
+from tinymlaas.contract.job.queue_messages import MAX_LISTED, FarmCompilers, JobList
+from tinymlaas.contract.job.usage import Usage
+from tinymlaas.contract.requests.options import Options, unalias
 from tinymlaas.module.stored_zip import MAX_ARCHIVE_BYTES
 from tinymlaas.settings import API_URL_VARIABLE, KEYRING_VARIABLE, from_environment
 from tinymlaas.signing import dsse, known_farms

@@ -7,8 +7,8 @@ import threading
 import time
 from collections.abc import Iterator
 
-from tinymlaas.client.errors import FarmUnavailable, NotFinished
 from tinymlaas.client.http.requests import ErrorBody, Errors, Requests
+from tinymlaas.contract.client_errors import FarmUnavailable, NotFinished
 from tinymlaas.contract.errors import Failure
 
 _SLICE_SECONDS = 0.25  # Windows interrupts no wait for Ctrl-C

@@ -13,14 +13,14 @@ from urllib.parse import quote, urlencode
 
 from tinymlaas.client.devices import firmware_file, fleet_keys
 from tinymlaas.client.devices.fleet_devices import SEED_BYTES
-from tinymlaas.client.errors import UnknownDevice, UnknownRollout
 from tinymlaas.client.fleet import next_image_version, select_rollout_devices
 from tinymlaas.client.http.events import follow
 from tinymlaas.client.http.requests import Body, Errors, Requests, multipart
-from tinymlaas.contract.device_keys import FleetKeys
-from tinymlaas.contract.device_report import ReportAnswer
+from tinymlaas.contract.client_errors import UnknownDevice, UnknownRollout
 from tinymlaas.contract.errors import UsageError
-from tinymlaas.contract.fleet import (
+from tinymlaas.contract.fleets.device_keys import FleetKeys
+from tinymlaas.contract.fleets.device_report import ReportAnswer
+from tinymlaas.contract.fleets.fleet import (
     Command,
     DeviceList,
     DeviceStatus,
@@ -32,13 +32,13 @@ from tinymlaas.contract.fleet import (
     RolloutPlan,
     RolloutStatus,
 )
-from tinymlaas.contract.report import Objective
+from tinymlaas.contract.results.report import Objective
 from tinymlaas.module import image
 
 if TYPE_CHECKING:
     from tinymlaas.client.devices.fleet_images import ImageMaker
     from tinymlaas.client.orders import Source
-from tinymlaas.contract.options import Samples
+from tinymlaas.contract.requests.options import Samples
 
 _OF_A_DEVICE: Errors = {HTTPStatus.NOT_FOUND: UnknownDevice}
 _OF_A_ROLLOUT: Errors = {HTTPStatus.NOT_FOUND: UnknownRollout}

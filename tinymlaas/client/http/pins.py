@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from http import HTTPStatus
 
-from tinymlaas.client.errors import NoModule, UnknownJob
 from tinymlaas.client.http.requests import Body, Errors, Requests
 from tinymlaas.client.pins import check_request
-from tinymlaas.contract.pins import Pin, PinList
+from tinymlaas.contract.client_errors import NoModule, UnknownJob
+from tinymlaas.contract.job.pins import Pin, PinList
 
 _PATH = "/v1/pins"
 _ERRORS: Errors = {HTTPStatus.NOT_FOUND: UnknownJob, HTTPStatus.CONFLICT: NoModule}

@@ -18,10 +18,10 @@ from urllib.parse import urlsplit
 
 from pydantic import ValidationError
 
-from tinymlaas.client.errors import FarmBusy, FarmUnavailable
 from tinymlaas.client.http.opener import USER_AGENT, opener_for
 from tinymlaas.client.http.tokens import Token, token_source
 from tinymlaas.contract.base import Model
+from tinymlaas.contract.client_errors import FarmBusy, FarmUnavailable
 from tinymlaas.contract.coded_model import CodedModel, Sentences
 from tinymlaas.contract.errors import Failure, Rejection, TinymlaasError, UsageError
 from tinymlaas.contract.wire import parse_stored

@@ -18,8 +18,8 @@ from pathlib import Path
 from typing import Any
 from urllib.parse import quote, urlsplit
 
-from tinymlaas.client.errors import FarmUnavailable
 from tinymlaas.client.http.opener import USER_AGENT, opener_for
+from tinymlaas.contract.client_errors import FarmUnavailable
 from tinymlaas.contract.errors import TinymlaasError, UsageError
 from tinymlaas.contract.text import decode
 from tinymlaas.settings import API_AUDIENCE_VARIABLE, API_TOKEN_FILE_VARIABLE, API_TOKEN_VARIABLE

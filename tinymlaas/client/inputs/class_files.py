@@ -5,8 +5,8 @@ from __future__ import annotations
 import os
 from pathlib import Path
 
-from tinymlaas.contract.classes import MAX_CLASS_TEXT_CHARS, decode_class_file, read_classes
 from tinymlaas.contract.errors import UsageError
+from tinymlaas.contract.models.classes import MAX_CLASS_TEXT_CHARS, decode_class_file, read_classes
 from tinymlaas.contract.text import looks_like_cp1252, path_text
 from tinymlaas.system.inputs import read_input
 

@@ -6,7 +6,7 @@ from collections.abc import Iterator, Sequence
 from pathlib import Path
 
 from tinymlaas.client.inputs.class_files import classes_of
-from tinymlaas.contract.options import Options, Samples
+from tinymlaas.contract.requests.options import Options, Samples
 from tinymlaas.samples.user_files.excerpts import UserFile
 
 DATA = "data"

@@ -16,15 +16,15 @@ from typing import NamedTuple, Protocol
 from pydantic import ValidationError
 
 from tinymlaas.broker.errors import BrokerError, BrokerUnavailable
-from tinymlaas.client.errors import FarmBusy, JobLost, NoScheduler, Refused, UnknownJob
 from tinymlaas.client.jobs.events import EventKey, Inbox, is_refusal, refusal_error
 from tinymlaas.client.jobs.timeouts import run_within
 from tinymlaas.client.orders import Source
 from tinymlaas.client.outputs.written_modules import OutputGuard
+from tinymlaas.contract.client_errors import FarmBusy, JobLost, NoScheduler, Refused, UnknownJob
 from tinymlaas.contract.errors import StoreError, UsageError
-from tinymlaas.contract.faults import StoreFault
-from tinymlaas.contract.job_status import JobStatus, finished_job_status, unfinished_job_status
-from tinymlaas.contract.messages import (
+from tinymlaas.contract.job.faults import StoreFault
+from tinymlaas.contract.job.job_status import JobStatus, finished_job_status, unfinished_job_status
+from tinymlaas.contract.job.messages import (
     CompileOrder,
     CompileRequested,
     Event,
@@ -35,8 +35,8 @@ from tinymlaas.contract.messages import (
     JobStanding,
     StatusAsked,
 )
-from tinymlaas.contract.options import Options
 from tinymlaas.contract.patterns import JOB_ID
+from tinymlaas.contract.requests.options import Options
 from tinymlaas.contract.wire import parse_stored
 from tinymlaas.signing.trust import Trust
 from tinymlaas.storage import keys

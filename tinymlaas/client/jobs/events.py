@@ -11,10 +11,10 @@ from collections import OrderedDict, defaultdict
 from collections.abc import Iterator
 from dataclasses import dataclass
 
-from tinymlaas.client.errors import FarmBusy, Refused
+from tinymlaas.contract.client_errors import FarmBusy, Refused
 from tinymlaas.contract.errors import Failure
-from tinymlaas.contract.messages import Event, JobChanged, JobEnded
-from tinymlaas.contract.queue_messages import QueueStatusReply
+from tinymlaas.contract.job.messages import Event, JobChanged, JobEnded
+from tinymlaas.contract.job.queue_messages import QueueStatusReply
 from tinymlaas.contract.wire import (
     MAX_TRUSTED_BYTES,
     MalformedMessage,

@@ -6,13 +6,13 @@ from collections.abc import Callable, Iterable
 from datetime import UTC, datetime, timedelta
 from functools import partial
 
-from tinymlaas.client.errors import NoScheduler
 from tinymlaas.client.jobs.access import Farm
 from tinymlaas.client.jobs.timeouts import run_within
+from tinymlaas.contract.client_errors import NoScheduler
 from tinymlaas.contract.errors import InvalidBoard, StoreError, UnknownBoard, UsageError
-from tinymlaas.contract.job_filter import JobFilter
-from tinymlaas.contract.queue_messages import MAX_LISTED, EndLine, FarmView, JobList
-from tinymlaas.contract.usage import Amounts, Usage, month_of
+from tinymlaas.contract.job.job_filter import JobFilter
+from tinymlaas.contract.job.queue_messages import MAX_LISTED, EndLine, FarmView, JobList
+from tinymlaas.contract.job.usage import Amounts, Usage, month_of
 from tinymlaas.storage import job_history
 from tinymlaas.storage.ledger import read_ledger
 from tinymlaas.storage.port import PagedStore

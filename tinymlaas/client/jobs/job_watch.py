@@ -13,13 +13,13 @@ import time
 from collections.abc import Iterator
 
 from tinymlaas.broker.errors import BrokerUnavailable
-from tinymlaas.client.errors import NotFinished
 from tinymlaas.client.jobs.access import JobAccess
 from tinymlaas.client.jobs.events import EventKey, Inbox, ReceivedEvent, refusal_error
-from tinymlaas.contract.faults import StoreFault
-from tinymlaas.contract.job_status import JobStatus, unfinished_job_status
-from tinymlaas.contract.messages import JobEnded, JobState
-from tinymlaas.contract.queue_messages import QueueStatusReply
+from tinymlaas.contract.client_errors import NotFinished
+from tinymlaas.contract.job.faults import StoreFault
+from tinymlaas.contract.job.job_status import JobStatus, unfinished_job_status
+from tinymlaas.contract.job.messages import JobEnded, JobState
+from tinymlaas.contract.job.queue_messages import QueueStatusReply
 from tinymlaas.storage.port import StoreUnavailable
 
 LOOK_SECONDS = 5.0  # from the first question to the second, and between those that go unanswered

@@ -8,19 +8,19 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass, replace
 from pathlib import Path
 
-from tinymlaas.client.errors import NoModule
 from tinymlaas.client.jobs.access import Farm
 from tinymlaas.client.outputs.delivery import check_directory, image_name, write_file, write_module
 from tinymlaas.client.outputs.side_files import write_side_files
 from tinymlaas.client.outputs.written_modules import OutputGuard
+from tinymlaas.contract.client_errors import NoModule
 from tinymlaas.contract.compiler_names import pools_of
 from tinymlaas.contract.errors import VerificationError
-from tinymlaas.contract.job_status import FetchedModule, JobStatus
-from tinymlaas.contract.messages import CompileOrder, JobState
-from tinymlaas.contract.module_record import JobFacts
+from tinymlaas.contract.job.job_status import FetchedModule, JobStatus
+from tinymlaas.contract.job.messages import CompileOrder, JobState
+from tinymlaas.contract.module.module_record import JobFacts
 from tinymlaas.contract.names import symbol_prefix
 from tinymlaas.contract.patterns import BOARD
-from tinymlaas.contract.report import find_task
+from tinymlaas.contract.results.report import find_task
 from tinymlaas.module.archive import Archive
 from tinymlaas.module.record import has_record, read_record
 from tinymlaas.signing import dsse

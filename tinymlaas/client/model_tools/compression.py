@@ -11,17 +11,17 @@ from tinymlaas.client.inputs.model_files import read_model
 from tinymlaas.client.model_tools.quantisation import check_output
 from tinymlaas.compression import judging, sandboxed
 from tinymlaas.compression.request import CompressedVariant, Request, Result
-from tinymlaas.contract.compressed_modules import describe_student, loss_text, percent
-from tinymlaas.contract.compression import CompressionReport, Form, Goal
 from tinymlaas.contract.device import DeviceProfile, MemoryKind
 from tinymlaas.contract.errors import UsageError
-from tinymlaas.contract.features import GivenFeatures
-from tinymlaas.contract.jobs import Inspection
-from tinymlaas.contract.model import ModelFormat
-from tinymlaas.contract.options import Options
+from tinymlaas.contract.front_ends.features import GivenFeatures
+from tinymlaas.contract.front_ends.sensor import Sensor
+from tinymlaas.contract.front_ends.stream import StreamRequest
+from tinymlaas.contract.job.jobs import Inspection
+from tinymlaas.contract.models.model import ModelFormat
+from tinymlaas.contract.module.compressed_modules import describe_student, loss_text, percent
+from tinymlaas.contract.module.compression import CompressionReport, Form, Goal
 from tinymlaas.contract.progress import Progress
-from tinymlaas.contract.sensor import Sensor
-from tinymlaas.contract.stream import StreamRequest
+from tinymlaas.contract.requests.options import Options
 from tinymlaas.contract.text import path_text
 from tinymlaas.models.model_limits import DEFAULT_LIMITS
 from tinymlaas.models.state_pairs import may_declare_state

@@ -9,12 +9,12 @@ from pathlib import Path
 from tinymlaas.client.inputs.model_files import read_model
 from tinymlaas.client.outputs.delivery import check_directory
 from tinymlaas.contract.errors import Failure, UsageError
-from tinymlaas.contract.evaluation import Criteria
-from tinymlaas.contract.model import ModelSummary
-from tinymlaas.contract.options import FeatureKeys
+from tinymlaas.contract.front_ends.sensor import Sensor
+from tinymlaas.contract.models.evaluation import Criteria
+from tinymlaas.contract.models.model import ModelSummary
 from tinymlaas.contract.progress import Progress, Silent
-from tinymlaas.contract.quantisation import Activations, QuantisationReport, Quantised
-from tinymlaas.contract.sensor import Sensor
+from tinymlaas.contract.requests.options import FeatureKeys
+from tinymlaas.contract.results.quantisation import Activations, QuantisationReport, Quantised
 from tinymlaas.contract.text import path_text
 from tinymlaas.evaluate.limits import Findings, check_by_default
 from tinymlaas.models.model_limits import DEFAULT_LIMITS

@@ -6,13 +6,13 @@ from collections.abc import Sequence
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 
-from tinymlaas.contract.compiler import CompilerDescription
 from tinymlaas.contract.compiler_names import AUTO
 from tinymlaas.contract.device import CapabilityClass, DeviceProfile
 from tinymlaas.contract.errors import Rejection
-from tinymlaas.contract.jobs import Inspection
-from tinymlaas.contract.options import Options
-from tinymlaas.contract.report import Objective
+from tinymlaas.contract.job.jobs import Inspection
+from tinymlaas.contract.module.compiler import CompilerDescription
+from tinymlaas.contract.requests.options import Options
+from tinymlaas.contract.results.report import Objective
 from tinymlaas.scheduler.candidates import (
     Candidate,
     chosen_compilers,

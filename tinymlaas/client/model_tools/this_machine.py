@@ -7,14 +7,14 @@ from pathlib import Path
 
 from tinymlaas.client.inputs.model_files import read_model
 from tinymlaas.contract.base import Model, omittable
-from tinymlaas.contract.compiler import CompilerDescription
 from tinymlaas.contract.device import DeviceProfile
 from tinymlaas.contract.digest import sha256
-from tinymlaas.contract.jobs import Inspection
+from tinymlaas.contract.front_ends.stream import StreamRequest
+from tinymlaas.contract.job.jobs import Inspection
+from tinymlaas.contract.module.compiler import CompilerDescription
 from tinymlaas.contract.names import module_name, symbol_prefix
-from tinymlaas.contract.options import Options
 from tinymlaas.contract.progress import Progress, Silent
-from tinymlaas.contract.stream import StreamRequest
+from tinymlaas.contract.requests.options import Options
 from tinymlaas.models.model_limits import DEFAULT_LIMITS
 from tinymlaas.module.source_digest import service_digest
 from tinymlaas.scheduler.fitting import CandidateEstimate

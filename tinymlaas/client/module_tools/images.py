@@ -11,8 +11,8 @@ from typing import TYPE_CHECKING
 from tinymlaas.client.outputs.delivery import check_directory
 from tinymlaas.contract.digest import sha256
 from tinymlaas.contract.errors import Failure, Rejection, UsageError
-from tinymlaas.contract.image_report import ImageReport
-from tinymlaas.contract.module_record import OutputTask
+from tinymlaas.contract.module.module_record import OutputTask
+from tinymlaas.contract.results.image_report import ImageReport
 from tinymlaas.module import image
 from tinymlaas.module.archive import Archive
 from tinymlaas.module.image import Image

@@ -13,9 +13,9 @@ from tinymlaas.client.inputs.model_files import read_model
 from tinymlaas.client.inputs.sample_files import read_samples_each_way
 from tinymlaas.contract.digest import digest_of, sha256
 from tinymlaas.contract.errors import Failure, Rejection, UsageError
-from tinymlaas.contract.module_record import ModuleRecord, OriginStep
-from tinymlaas.contract.pool_messages import PREPARE_POOL, ModelFile, PoolTask, QuantiseTask
-from tinymlaas.contract.rebuild import Difference
+from tinymlaas.contract.job.pool_messages import PREPARE_POOL, ModelFile, PoolTask, QuantiseTask
+from tinymlaas.contract.module.module_record import ModuleRecord, OriginStep
+from tinymlaas.contract.results.rebuild import Difference
 from tinymlaas.contract.wire import parse_stored
 from tinymlaas.models.model_limits import DEFAULT_LIMITS
 from tinymlaas.module.archive import Archive

@@ -11,21 +11,26 @@ from tinymlaas.client.module_tools.model_origin import (
     find_built_model,
     open_given_file,
 )
-from tinymlaas.contract.anomaly import (
-    AnomalyScore,
-    find_reconstruction_output,
-)
 from tinymlaas.contract.base import Model
 from tinymlaas.contract.compiler_names import NATIVE, PORTABLE, TFLM, TFLM_SOURCE, WITH_TVM
 from tinymlaas.contract.digest import sha256
 from tinymlaas.contract.errors import Failure, Rejection, UsageError
-from tinymlaas.contract.jobs import CandidateJob, ModuleSettings, Outcome, compressed_action_digest
-from tinymlaas.contract.model import ModelSummary
-from tinymlaas.contract.module_record import JobFacts, ModuleRecord
+from tinymlaas.contract.front_ends.stream import HeaderDetector
+from tinymlaas.contract.job.jobs import (
+    CandidateJob,
+    ModuleSettings,
+    Outcome,
+    compressed_action_digest,
+)
+from tinymlaas.contract.models.model import ModelSummary
+from tinymlaas.contract.module.anomaly import (
+    AnomalyScore,
+    find_reconstruction_output,
+)
+from tinymlaas.contract.module.module_record import JobFacts, ModuleRecord
 from tinymlaas.contract.progress import Progress, Silent
-from tinymlaas.contract.rebuild import Difference, RebuildReport
-from tinymlaas.contract.report import CandidateStatus
-from tinymlaas.contract.stream import HeaderDetector
+from tinymlaas.contract.results.rebuild import Difference, RebuildReport
+from tinymlaas.contract.results.report import CandidateStatus
 from tinymlaas.module.archive import Archive, read_archive
 from tinymlaas.module.archive_layout import MODEL_PATH
 from tinymlaas.module.makers import list_build_components

@@ -11,7 +11,7 @@ from tinymlaas.client.outputs.delivery import image_name
 from tinymlaas.client.running import profiles
 from tinymlaas.contract.digest import sha256
 from tinymlaas.contract.errors import UsageError
-from tinymlaas.contract.manifest import Verification
+from tinymlaas.contract.module.manifest import Verification
 from tinymlaas.contract.progress import Progress
 from tinymlaas.module import image
 from tinymlaas.module.archive import Archive

@@ -6,8 +6,8 @@ import contextlib
 from pathlib import Path
 
 from tinymlaas.client.outputs.delivery import write_file
-from tinymlaas.contract.module_record import JobFacts
-from tinymlaas.contract.options import Options
+from tinymlaas.contract.module.module_record import JobFacts
+from tinymlaas.contract.requests.options import Options
 from tinymlaas.module.archive import Archive
 from tinymlaas.module.former_places import encode_side_files
 from tinymlaas.module.record import has_record

@@ -86,7 +86,7 @@ class _SpinnerProgress:
 
 def _result_symbol(how: str) -> str:
     """Return the tick, cross or dash for a finished step, given the text of how it ended."""
-    from tinymlaas.contract.report import NOT_APPLICABLE, CandidateStatus
+    from tinymlaas.contract.results.report import NOT_APPLICABLE, CandidateStatus
 
     bad = (CandidateStatus.REJECTED, CandidateStatus.FAILED, CandidateStatus.SKIPPED)
     return "–" if how == NOT_APPLICABLE else "✗" if how.startswith(bad) else "✓"

@@ -10,16 +10,16 @@ from typing import TYPE_CHECKING
 from tinymlaas.contract.accelerators import FPGA
 from tinymlaas.contract.codes import Code
 from tinymlaas.contract.errors import ReasonCode, TinymlaasError
-from tinymlaas.contract.options import Options
+from tinymlaas.contract.requests.options import Options
 from tinymlaas.contract.text import path_text
 from tinymlaas.settings.sandbox import has_job_runner
 from tinymlaas.system.host import command_line
 
 if TYPE_CHECKING:
     from tinymlaas.contract.device import DeviceProfile
-    from tinymlaas.contract.job_status import JobStatus
-    from tinymlaas.contract.model import ModelSummary
-    from tinymlaas.contract.report import CandidateReport, CompileResult
+    from tinymlaas.contract.job.job_status import JobStatus
+    from tinymlaas.contract.models.model import ModelSummary
+    from tinymlaas.contract.results.report import CandidateReport, CompileResult
     from tinymlaas.samples.user_files.excerpts import UserFile
 
 _TRY_INT8 = "add --int8 --calibration SAMPLES.npz"
@@ -28,7 +28,7 @@ _FLOAT32_BYTES = 4  # a float32 tensor takes four times the bytes of an int8 ten
 
 def hints_for_failed_job(job: JobStatus) -> Iterator[str]:
     """Yield hints for a farm job that failed or was rejected, without reading its model."""
-    from tinymlaas.contract.messages import JobState
+    from tinymlaas.contract.job.messages import JobState
 
     found = {report.cause for report in job.candidates}
     if job.status is JobState.FAILED and ReasonCode.NOT_INSTALLED in found:
@@ -52,7 +52,7 @@ def next_steps(
     result: CompileResult, model: Path | UserFile, options: Options, board: str
 ) -> Iterator[str]:
     """Yield hints on what to try when a compile gave no module. `options` must be checked."""
-    from tinymlaas.contract.report import ResultStatus
+    from tinymlaas.contract.results.report import ResultStatus
 
     quantised = options.calibration is not None
     found = {report.cause for report in result.candidates}

@@ -8,8 +8,8 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
-from tinymlaas.contract.report import CompileResult
-from tinymlaas.contract.timing import LayerProfile, ModuleProfile
+from tinymlaas.contract.module.timing import LayerProfile, ModuleProfile
+from tinymlaas.contract.results.report import CompileResult
 
 _THROUGH = " to "  # joins the first and the last operator of layers that run as one
 

@@ -15,9 +15,9 @@ from tinymlaas.client.reports.layer_names import rename_layers
 from tinymlaas.client.reports.templating import Templates, sanitise
 from tinymlaas.client.running.profiles import profile_of
 from tinymlaas.contract.device import DeviceProfile
-from tinymlaas.contract.report import CompileResult
-from tinymlaas.contract.spelling import PYTHON
-from tinymlaas.contract.timing import ModuleProfile
+from tinymlaas.contract.module.timing import ModuleProfile
+from tinymlaas.contract.requests.spelling import PYTHON
+from tinymlaas.contract.results.report import CompileResult
 from tinymlaas.module.archive import Archive
 
 _MAX_LAYERS = 40

@@ -19,8 +19,8 @@ from tinymlaas.client.running.profiles import profile_of
 from tinymlaas.contract.compiler_names import pools_of
 from tinymlaas.contract.device import DeviceProfile
 from tinymlaas.contract.errors import UnknownBoard
-from tinymlaas.contract.messages import CompileOrder
-from tinymlaas.contract.report import CompileResult
+from tinymlaas.contract.job.messages import CompileOrder
+from tinymlaas.contract.results.report import CompileResult
 from tinymlaas.contract.tensors import TensorSpec
 from tinymlaas.models import class_names
 from tinymlaas.module.archive import Archive, read_archive

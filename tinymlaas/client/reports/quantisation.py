@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from tinymlaas.contract.evaluation import Evaluation, MetricName
-from tinymlaas.contract.quantisation import QuantisationReport
-from tinymlaas.contract.report import MIXED
+from tinymlaas.contract.models.evaluation import Evaluation, MetricName
+from tinymlaas.contract.results.quantisation import QuantisationReport
+from tinymlaas.contract.results.report import MIXED
 from tinymlaas.evaluate import text
 from tinymlaas.evaluate.limits import overall_loss
 

@@ -8,9 +8,16 @@ from collections.abc import Mapping
 from os import PathLike
 from typing import Any
 
-from tinymlaas.contract.classes import as_json, names_json_bytes
-from tinymlaas.contract.messages import CompileOrder
-from tinymlaas.contract.options import BOARD, FEATURES, FILES, OPTIONS, Options, to_arguments
+from tinymlaas.contract.job.messages import CompileOrder
+from tinymlaas.contract.models.classes import as_json, names_json_bytes
+from tinymlaas.contract.requests.options import (
+    BOARD,
+    FEATURES,
+    FILES,
+    OPTIONS,
+    Options,
+    to_arguments,
+)
 from tinymlaas.targets.profile_text import as_toml
 
 _MAX_INLINE_CLASSES_BYTES = 1000

@@ -8,8 +8,8 @@ from typing import Any
 
 from tinymlaas.client import report_text
 from tinymlaas.client.reports.trade_chart import lay_out_chart
-from tinymlaas.contract.evaluation import Evaluation
-from tinymlaas.contract.report import CandidateReport, CompileResult, name_of
+from tinymlaas.contract.models.evaluation import Evaluation
+from tinymlaas.contract.results.report import CandidateReport, CompileResult, name_of
 from tinymlaas.evaluate import text
 
 _ROWS, _WHY = 200, 100

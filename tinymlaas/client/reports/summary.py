@@ -23,16 +23,21 @@ from tinymlaas.contract.compiler_names import (
     INTERFACE_OPTIONS,
     STEPS,
 )
-from tinymlaas.contract.compressed_modules import loss_text
-from tinymlaas.contract.compression import Loss, Measure
-from tinymlaas.contract.coverage import Coverage
 from tinymlaas.contract.device import DeviceProfile
-from tinymlaas.contract.evaluation import Evaluation
-from tinymlaas.contract.manifest import Level, ModuleManifest
-from tinymlaas.contract.quantisation import QuantisationReport
-from tinymlaas.contract.report import CandidateReport, CandidateStatus, CompileResult, name_of
-from tinymlaas.contract.stand_in import OTHER_CORE
-from tinymlaas.contract.timing import WorstCase
+from tinymlaas.contract.models.evaluation import Evaluation
+from tinymlaas.contract.module.compressed_modules import loss_text
+from tinymlaas.contract.module.compression import Loss, Measure
+from tinymlaas.contract.module.coverage import Coverage
+from tinymlaas.contract.module.manifest import Level, ModuleManifest
+from tinymlaas.contract.module.stand_in import OTHER_CORE
+from tinymlaas.contract.module.timing import WorstCase
+from tinymlaas.contract.results.quantisation import QuantisationReport
+from tinymlaas.contract.results.report import (
+    CandidateReport,
+    CandidateStatus,
+    CompileResult,
+    name_of,
+)
 from tinymlaas.evaluate.text import describe_main_figures, headline
 
 # The notes that list candidates, or that repeat a line of the summary.

@@ -10,7 +10,7 @@ from jinja2 import Environment, FileSystemLoader, StrictUndefined
 from markupsafe import Markup
 
 from tinymlaas.client import report_text
-from tinymlaas.contract.report import NOT_APPLICABLE, name_of
+from tinymlaas.contract.results.report import NOT_APPLICABLE, name_of
 
 FOLDER = Path(__file__).parent
 STYLE_SHEET = FOLDER / "static" / "style.css"

@@ -6,7 +6,7 @@ from math import log10
 from typing import Any
 
 from tinymlaas.client import report_text
-from tinymlaas.contract.report import CandidateReport
+from tinymlaas.contract.results.report import CandidateReport
 
 # The drawing area within the template's viewBox of 640 × 280.
 _LEFT, _RIGHT, _TOP, _BOTTOM = 64, 620, 16, 230

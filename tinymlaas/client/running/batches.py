@@ -11,7 +11,7 @@ from pathlib import Path
 import numpy as np
 
 from tinymlaas.contract.codes import Code, about_file
-from tinymlaas.contract.manifest import ModuleManifest
+from tinymlaas.contract.module.manifest import ModuleManifest
 from tinymlaas.contract.progress import Progress
 from tinymlaas.contract.text import path_text
 from tinymlaas.evaluate.truth import join_truths

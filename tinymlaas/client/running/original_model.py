@@ -8,8 +8,8 @@ from pathlib import Path
 from tinymlaas.client.inputs.model_files import read_model
 from tinymlaas.contract.digest import sha256
 from tinymlaas.contract.errors import UsageError
-from tinymlaas.contract.manifest import ModuleManifest
-from tinymlaas.contract.messages import MAX_FILE_BYTES
+from tinymlaas.contract.job.messages import MAX_FILE_BYTES
+from tinymlaas.contract.module.manifest import ModuleManifest
 from tinymlaas.contract.progress import Silent
 from tinymlaas.contract.tensors import TensorSpec
 from tinymlaas.models.arrays import Array

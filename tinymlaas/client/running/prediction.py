@@ -13,8 +13,8 @@ import numpy as np
 
 from tinymlaas.client.running.batches import BatchRunner
 from tinymlaas.contract.errors import UsageError
-from tinymlaas.contract.evaluation import TaskName
-from tinymlaas.contract.heads import Head
+from tinymlaas.contract.models.evaluation import TaskName
+from tinymlaas.contract.models.heads import Head
 from tinymlaas.contract.progress import Silent
 from tinymlaas.contract.tensors import TensorSpec
 from tinymlaas.evaluate.evaluation import stack_outputs

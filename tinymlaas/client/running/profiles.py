@@ -8,7 +8,7 @@ from pathlib import Path
 
 from tinymlaas.contract.device import DeviceProfile
 from tinymlaas.contract.errors import Rejection, UsageError
-from tinymlaas.contract.timing import (
+from tinymlaas.contract.module.timing import (
     LayerProfile,
     LayerWork,
     ModelCheck,

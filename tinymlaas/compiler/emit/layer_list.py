@@ -11,7 +11,7 @@ from tinymlaas.compiler.layers.loop import LoopLayer
 from tinymlaas.compiler.layers.strips import StripsLayer
 from tinymlaas.compiler.memory.arena import live_bytes
 from tinymlaas.compiler.switches import Switches
-from tinymlaas.contract.compiler import MAX_LAYER_NAME_CHARS, CompiledLayer
+from tinymlaas.contract.module.compiler import MAX_LAYER_NAME_CHARS, CompiledLayer
 
 
 def layer_list(module: Module, switches: Switches) -> tuple[CompiledLayer, ...]:

@@ -8,8 +8,8 @@ from typing import TYPE_CHECKING
 from tinymlaas.compiler.layers import Layer
 from tinymlaas.compiler.layers.float32 import FloatLayer, Floats
 from tinymlaas.compiler.strides import Shape
-from tinymlaas.contract.features import FrontEnd
-from tinymlaas.contract.image_front_end import ImageFrontEnd
+from tinymlaas.contract.front_ends.features import FrontEnd
+from tinymlaas.contract.front_ends.image_front_end import ImageFrontEnd
 from tinymlaas.contract.tensors import DType
 
 if TYPE_CHECKING:

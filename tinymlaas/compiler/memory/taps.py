@@ -12,7 +12,7 @@ from tinymlaas.compiler.layers import LutLayer
 from tinymlaas.compiler.layers.steps import Program
 from tinymlaas.compiler.layers.strips import StripsLayer
 from tinymlaas.compiler.memory.arena import Layout
-from tinymlaas.contract.compiler import ArenaTensor, Tap
+from tinymlaas.contract.module.compiler import ArenaTensor, Tap
 from tinymlaas.contract.tensors import TensorSpec
 from tinymlaas.graph import TensorSource
 

@@ -6,8 +6,8 @@ import numpy as np
 
 from tinymlaas.compiler.layers.features import CameraLayer, FrontEndLayer
 from tinymlaas.compiler.layers.steps import Program, Step, Value
-from tinymlaas.contract.features import AnyFrontEnd
-from tinymlaas.contract.image_front_end import FRAME_POINTER_BYTES, ImageFrontEnd
+from tinymlaas.contract.front_ends.features import AnyFrontEnd
+from tinymlaas.contract.front_ends.image_front_end import FRAME_POINTER_BYTES, ImageFrontEnd
 from tinymlaas.contract.tensors import DType
 
 

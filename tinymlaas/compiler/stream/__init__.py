@@ -1,4 +1,4 @@
-"""Turns a model's program into a streaming one, fed one hop at a time; see `contract.stream`."""
+"""Turns a model's program into a streaming one, fed one hop at a time."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from tinymlaas.compiler.layers import ReshapeLayer
 from tinymlaas.compiler.layers.steps import Program, Step, Value
 from tinymlaas.compiler.stream.feedback import append_state_feedback, prepend_variable_resets
 from tinymlaas.compiler.stream.sliding import Plan
-from tinymlaas.contract.stream import Stream
+from tinymlaas.contract.front_ends.stream import Stream
 from tinymlaas.contract.tensors import DType
 
 

@@ -10,8 +10,8 @@ from tinymlaas.compiler.layers.steps import Program
 from tinymlaas.compiler.stream.sliding import Plan
 from tinymlaas.compiler.stream.timeline import Obstacle
 from tinymlaas.contract.errors import UsageError
-from tinymlaas.contract.model import ModelSummary
-from tinymlaas.contract.stream import StreamRequest, Window
+from tinymlaas.contract.front_ends.stream import StreamRequest, Window
+from tinymlaas.contract.models.model import ModelSummary
 from tinymlaas.contract.tensors import DType, TensorSpec
 
 _MAX_NAME_CHARS = 60

@@ -9,7 +9,7 @@ import numpy as np
 
 from tinymlaas.compiler.layers import Layer, LutLayer, ReshapeLayer
 from tinymlaas.compiler.layers.steps import Program, Step
-from tinymlaas.contract.stream import Stream
+from tinymlaas.contract.front_ends.stream import Stream
 from tinymlaas.contract.tensors import TensorSpec
 
 

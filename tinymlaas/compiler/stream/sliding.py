@@ -25,7 +25,7 @@ from tinymlaas.compiler.stream.timeline import (
     ceil_div,
 )
 from tinymlaas.compiler.strides import Shape
-from tinymlaas.contract.stream import Window
+from tinymlaas.contract.front_ends.stream import Window
 from tinymlaas.contract.tensors import TensorSpec
 
 

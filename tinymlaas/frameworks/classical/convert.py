@@ -14,8 +14,8 @@ from typing import Any
 import numpy as np
 
 from tinymlaas.contract.errors import Rejection, TinymlaasError, UnsupportedModel, UsageError
-from tinymlaas.contract.evaluation import Meaning
-from tinymlaas.contract.sensor import Sensor
+from tinymlaas.contract.front_ends.sensor import Sensor
+from tinymlaas.contract.models.evaluation import Meaning
 from tinymlaas.contract.tensors import TensorSpec
 from tinymlaas.frameworks.classical import probes, sklearn_export, step_names, tree_estimators
 from tinymlaas.frameworks.classical.comparison import Comparison, Prediction

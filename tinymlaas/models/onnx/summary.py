@@ -8,7 +8,7 @@ from math import prod
 from typing import Any
 
 from tinymlaas.contract.errors import UnsupportedModel
-from tinymlaas.contract.model import ModelFormat, ModelSummary
+from tinymlaas.contract.models.model import ModelFormat, ModelSummary
 from tinymlaas.contract.tensors import DType, TensorSpec
 from tinymlaas.models.memory_estimate import TensorUse, estimated_flash, estimated_ram, fused_ram
 from tinymlaas.models.needed_weights import OperatorTensors, needed_weight_bytes

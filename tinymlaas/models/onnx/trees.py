@@ -11,7 +11,7 @@ from typing import Any
 import numpy as np
 
 from tinymlaas.contract.errors import UnsupportedModel
-from tinymlaas.contract.model import TreeSummary
+from tinymlaas.contract.models.model import TreeSummary
 from tinymlaas.models.onnx.ml_operators import add_post_transform
 from tinymlaas.models.onnx.node_fields import Node
 from tinymlaas.models.onnx.nodes import Builder, Writer

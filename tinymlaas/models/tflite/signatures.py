@@ -9,7 +9,7 @@ from difflib import get_close_matches
 from typing import Any
 
 from tinymlaas.contract.errors import UsageError
-from tinymlaas.contract.model import ModelSummary
+from tinymlaas.contract.models.model import ModelSummary
 from tinymlaas.models.static_shapes import StaticModel
 from tinymlaas.models.tflite.editing import pack, unpack
 from tinymlaas.models.tflite.model import TfliteModel, read_tflite

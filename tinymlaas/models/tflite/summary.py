@@ -7,7 +7,7 @@ from collections.abc import Iterable, Sequence
 from dataclasses import replace
 from math import prod
 
-from tinymlaas.contract.model import ModelFormat, ModelSummary
+from tinymlaas.contract.models.model import ModelFormat, ModelSummary
 from tinymlaas.contract.tensors import DType, Quantization, TensorSpec
 from tinymlaas.models.memory_estimate import TensorUse, estimated_flash, estimated_ram, fused_ram
 from tinymlaas.models.needed_weights import OperatorTensors, needed_weight_bytes

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from tinymlaas.contract.model import STATEFUL_OPERATORS
+from tinymlaas.contract.models.model import STATEFUL_OPERATORS
 from tinymlaas.contract.tensors import DType
 from tinymlaas.models.tflite.model import TfliteGraph, TfliteOperator
 

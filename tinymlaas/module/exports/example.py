@@ -8,7 +8,7 @@ from functools import partial
 from math import isfinite
 
 from tinymlaas.contract.device import MemoryKind
-from tinymlaas.contract.manifest import ModuleManifest
+from tinymlaas.contract.module.manifest import ModuleManifest
 from tinymlaas.contract.tensors import TensorSpec
 from tinymlaas.models.tolerance import (
     FLOATS,

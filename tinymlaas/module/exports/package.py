@@ -13,8 +13,8 @@ from jinja2 import Environment, FileSystemLoader, StrictUndefined
 from tinymlaas.contract.accelerators import ETHOS_U, FPGA, GPU
 from tinymlaas.contract.compiler_names import ALIGNED_ONLY_FLAG, FAST_SECTION
 from tinymlaas.contract.errors import UsageError
-from tinymlaas.contract.manifest import Level, ModuleManifest
-from tinymlaas.contract.stand_in import ESP_NN_MACRO
+from tinymlaas.contract.module.manifest import Level, ModuleManifest
+from tinymlaas.contract.module.stand_in import ESP_NN_MACRO
 from tinymlaas.module.archive import Archive
 from tinymlaas.module.exports.example import build_example
 from tinymlaas.module.exports.external_memory import describe_external_memory

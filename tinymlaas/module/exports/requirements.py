@@ -8,7 +8,7 @@ from dataclasses import dataclass
 
 from tinymlaas.contract.compiler_names import ALIGNED_ONLY_FLAG, FAST_REGION
 from tinymlaas.contract.device import Fpu, MemoryRegion, Mve
-from tinymlaas.contract.manifest import ModuleManifest
+from tinymlaas.contract.module.manifest import ModuleManifest
 from tinymlaas.targets.cores import record_of
 
 # A string, which the weights may be, is matched so that it cannot begin a comment.

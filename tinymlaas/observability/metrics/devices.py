@@ -8,8 +8,8 @@ from prometheus_client import Counter
 from prometheus_client.core import GaugeMetricFamily
 from prometheus_client.registry import Collector
 
-from tinymlaas.contract.field import FieldReport, Verdict
-from tinymlaas.contract.fleet import (
+from tinymlaas.contract.fleets.field import FieldReport, Verdict
+from tinymlaas.contract.fleets.fleet import (
     DeviceCounts,
     Fault,
     Hold,

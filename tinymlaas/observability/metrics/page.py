@@ -20,7 +20,7 @@ from prometheus_client.exposition import choose_encoder
 from prometheus_client.registry import Collector
 
 from tinymlaas import __version__
-from tinymlaas.contract.faults import Cause, Fault
+from tinymlaas.contract.job.faults import Cause, Fault
 from tinymlaas.observability.metrics import table
 from tinymlaas.observability.metrics.table import Metric
 

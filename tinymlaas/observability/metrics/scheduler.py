@@ -6,11 +6,11 @@ import re
 from collections import Counter as Count
 from collections.abc import Callable, Iterable, Mapping
 
-from tinymlaas.contract.board_times import TimingOutcome
-from tinymlaas.contract.load import PoolLoad, TenantLoad
-from tinymlaas.contract.messages import JobState
-from tinymlaas.contract.pool_messages import PREPARE_POOL, TaskEnd, TaskStatus
-from tinymlaas.contract.report import CandidateStatus
+from tinymlaas.contract.job.load import PoolLoad, TenantLoad
+from tinymlaas.contract.job.messages import JobState
+from tinymlaas.contract.job.pool_messages import PREPARE_POOL, TaskEnd, TaskStatus
+from tinymlaas.contract.module.board_times import TimingOutcome
+from tinymlaas.contract.results.report import CandidateStatus
 from tinymlaas.observability.metrics import table
 from tinymlaas.observability.metrics.page import FarmMetrics
 from tinymlaas.observability.metrics.worker import task_outcome_label

@@ -12,8 +12,8 @@ from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily
 from prometheus_client.core import Metric as Family
 from prometheus_client.registry import Collector
 
-from tinymlaas.contract.board_times import BoardOffer
-from tinymlaas.contract.pool_messages import TaskEnd, TaskStatus
+from tinymlaas.contract.job.pool_messages import TaskEnd, TaskStatus
+from tinymlaas.contract.module.board_times import BoardOffer
 from tinymlaas.observability import process_tree
 from tinymlaas.observability.metrics import table
 from tinymlaas.observability.metrics.page import FarmMetrics

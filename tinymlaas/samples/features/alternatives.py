@@ -6,7 +6,7 @@ from collections.abc import Iterator, Sequence
 from math import ceil
 from typing import Any, get_args
 
-from tinymlaas.contract.feature_keys import Definition, Library
+from tinymlaas.contract.front_ends.feature_keys import Definition, Library
 
 Keys = dict[str, Any]
 """Keys of a features file. In a change, None removes a key."""

@@ -9,7 +9,7 @@ from typing import Any
 
 import numpy as np
 
-from tinymlaas.contract.feature_keys import Definition
+from tinymlaas.contract.front_ends.feature_keys import Definition
 from tinymlaas.contract.tensors import DType, Quantization, TensorSpec
 from tinymlaas.models.arrays import Array
 

@@ -15,8 +15,8 @@ import numpy as np
 from pydantic import ValidationError
 
 from tinymlaas.contract.errors import UsageError
-from tinymlaas.contract.feature_keys import Definition, Features
-from tinymlaas.contract.feature_reports import TOLERANCE, FeatureChange, FeatureCheck
+from tinymlaas.contract.front_ends.feature_keys import Definition, Features
+from tinymlaas.contract.front_ends.feature_reports import TOLERANCE, FeatureChange, FeatureCheck
 from tinymlaas.models.arrays import Array
 from tinymlaas.samples.features import alternatives
 from tinymlaas.samples.features.agreement import Agreement, fit_line, layouts, measure_agreement

@@ -9,9 +9,9 @@ from functools import lru_cache
 import numpy as np
 
 from tinymlaas.contract.errors import UsageError
-from tinymlaas.contract.feature_keys import Definition
-from tinymlaas.contract.features import AnyFrontEnd, FrontEnd
-from tinymlaas.contract.image_front_end import ImageFrontEnd
+from tinymlaas.contract.front_ends.feature_keys import Definition
+from tinymlaas.contract.front_ends.features import AnyFrontEnd, FrontEnd
+from tinymlaas.contract.front_ends.image_front_end import ImageFrontEnd
 from tinymlaas.contract.tensors import TensorSpec
 from tinymlaas.models.arrays import Array
 from tinymlaas.samples.features.conversion import for_frames

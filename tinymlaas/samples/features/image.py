@@ -12,8 +12,8 @@ from dataclasses import dataclass
 import numpy as np
 
 from tinymlaas.contract.errors import UsageError
-from tinymlaas.contract.image_front_end import ImageFrontEnd
-from tinymlaas.contract.image_keys import ImageFeatures, Span
+from tinymlaas.contract.front_ends.image_front_end import ImageFrontEnd
+from tinymlaas.contract.front_ends.image_keys import ImageFeatures, Span
 from tinymlaas.contract.tensors import DType, Quantization, TensorSpec
 from tinymlaas.models.arrays import Array
 from tinymlaas.models.quantising import quantised

@@ -8,7 +8,7 @@ from typing import Any
 
 import numpy as np
 
-from tinymlaas.contract.feature_keys import Definition
+from tinymlaas.contract.front_ends.feature_keys import Definition
 from tinymlaas.models.arrays import Array
 from tinymlaas.samples.features import tables
 from tinymlaas.samples.features.arithmetic import ARITHMETICS

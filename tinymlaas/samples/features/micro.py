@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import numpy as np
 
-from tinymlaas.contract.feature_keys import Definition
+from tinymlaas.contract.front_ends.feature_keys import Definition
 from tinymlaas.models.arrays import Array
 from tinymlaas.samples.features import micro_tables
 from tinymlaas.samples.features.arithmetic import ARITHMETICS, bit_length, isqrt

@@ -10,7 +10,7 @@ from typing import Any
 
 import numpy as np
 
-from tinymlaas.contract.feature_keys import Definition
+from tinymlaas.contract.front_ends.feature_keys import Definition
 from tinymlaas.models.arrays import Array
 
 _F = np.float32

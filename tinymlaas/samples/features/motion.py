@@ -10,7 +10,7 @@ from math import log2, sqrt
 
 import numpy as np
 
-from tinymlaas.contract.feature_keys import Definition
+from tinymlaas.contract.front_ends.feature_keys import Definition
 from tinymlaas.models.arrays import Array
 from tinymlaas.samples.features import tables
 from tinymlaas.samples.features.arithmetic import ARITHMETICS, isqrt

@@ -7,7 +7,7 @@ from math import factorial
 
 import numpy as np
 
-from tinymlaas.contract.feature_keys import Definition
+from tinymlaas.contract.front_ends.feature_keys import Definition
 from tinymlaas.models.arrays import Array
 
 _COSINES = {"hann": 0.5, "hamming": 0.46, "rectangular": 0.0, "povey": 0.5}

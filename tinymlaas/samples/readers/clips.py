@@ -10,8 +10,8 @@ import numpy as np
 
 from tinymlaas.contract.codes import Code, about_file
 from tinymlaas.contract.errors import UsageError
-from tinymlaas.contract.features import FrontEnd
-from tinymlaas.contract.stream import Window
+from tinymlaas.contract.front_ends.features import FrontEnd
+from tinymlaas.contract.front_ends.stream import Window
 from tinymlaas.contract.tensors import DType, TensorSpec
 from tinymlaas.models.arrays import Array
 from tinymlaas.samples.readers.naming import ANONYMOUS, FOLDERS_NAME_CLASSES, LABELS

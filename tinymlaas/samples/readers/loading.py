@@ -10,10 +10,10 @@ from math import prod
 import numpy as np
 
 from tinymlaas.contract.errors import UsageError
-from tinymlaas.contract.features import AnyFrontEnd, FrontEnd
-from tinymlaas.contract.heads import Head
-from tinymlaas.contract.image_front_end import ImageFrontEnd
-from tinymlaas.contract.sensor import Sensor
+from tinymlaas.contract.front_ends.features import AnyFrontEnd, FrontEnd
+from tinymlaas.contract.front_ends.image_front_end import ImageFrontEnd
+from tinymlaas.contract.front_ends.sensor import Sensor
+from tinymlaas.contract.models.heads import Head
 from tinymlaas.contract.tensors import TensorSpec
 from tinymlaas.evaluate.truth import Truth, take_truth
 from tinymlaas.models import column_names

@@ -13,7 +13,7 @@ import numpy as np
 
 from tinymlaas.contract.codes import Code, about_file
 from tinymlaas.contract.errors import UsageError
-from tinymlaas.contract.stream import Window
+from tinymlaas.contract.front_ends.stream import Window
 from tinymlaas.contract.tensors import TensorSpec
 from tinymlaas.models.arrays import Array
 from tinymlaas.samples.readers import naming

@@ -11,10 +11,10 @@ from dataclasses import dataclass, replace
 
 import numpy as np
 
-from tinymlaas.contract.features import AnyFrontEnd, FrontEnd
-from tinymlaas.contract.model import ModelSummary
-from tinymlaas.contract.sensor import Sensor
-from tinymlaas.contract.stream import Stream, window_of
+from tinymlaas.contract.front_ends.features import AnyFrontEnd, FrontEnd
+from tinymlaas.contract.front_ends.sensor import Sensor
+from tinymlaas.contract.front_ends.stream import Stream, window_of
+from tinymlaas.contract.models.model import ModelSummary
 from tinymlaas.contract.tensors import TensorSpec
 from tinymlaas.models.arrays import Array
 from tinymlaas.models.quantising import to_real_values

@@ -14,7 +14,7 @@ from tinymlaas.contract.errors import UsageError, one_line
 from tinymlaas.samples.features.image import encode_camera_frame
 
 if TYPE_CHECKING:
-    from tinymlaas.contract.image_keys import ImageFeatures
+    from tinymlaas.contract.front_ends.image_keys import ImageFeatures
     from tinymlaas.models.arrays import Array
 
 MAX_PIXELS = 80_000_000

@@ -16,7 +16,7 @@ from tinymlaas.evaluate.truth import NO_BOX
 from tinymlaas.samples.readers.picture_files import MAX_PIXELS
 
 if TYPE_CHECKING:
-    from tinymlaas.contract.image_keys import ImageFeatures
+    from tinymlaas.contract.front_ends.image_keys import ImageFeatures
     from tinymlaas.models.arrays import Array
 
 _TURNED = (5, 6, 7, 8)  # the EXIF orientations that exchange width and height

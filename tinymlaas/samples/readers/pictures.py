@@ -10,7 +10,11 @@ from typing import TYPE_CHECKING
 import numpy as np
 
 from tinymlaas.contract.errors import UsageError
-from tinymlaas.contract.image_front_end import ImageFrontEnd, image_front_end, sizes_by_layout
+from tinymlaas.contract.front_ends.image_front_end import (
+    ImageFrontEnd,
+    image_front_end,
+    sizes_by_layout,
+)
 from tinymlaas.contract.tensors import DType, TensorSpec
 from tinymlaas.models.arrays import Array
 from tinymlaas.samples.readers import naming
@@ -241,7 +245,7 @@ def _infer_image_front_end(spec: TensorSpec, name: str) -> tuple[ImageFrontEnd, 
     Raises:
         UsageError: the input is not an image, or its type does not show how pixels are scaled.
     """
-    from tinymlaas.contract.image_keys import MAX_FRAME_BYTES, ImageFeatures
+    from tinymlaas.contract.front_ends.image_keys import MAX_FRAME_BYTES, ImageFeatures
 
     images = set(sizes_by_layout(spec.shape).values())
     if len(images) != 1 or 3 * prod(min(images)[:2]) > MAX_FRAME_BYTES:

@@ -9,7 +9,7 @@ from math import prod
 import numpy as np
 
 from tinymlaas.contract.errors import UsageError
-from tinymlaas.contract.stream import Window
+from tinymlaas.contract.front_ends.stream import Window
 from tinymlaas.contract.tensors import TensorSpec
 from tinymlaas.evaluate.truth import take_truth
 from tinymlaas.models.arrays import Array

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import numpy as np
 
-from tinymlaas.contract.features import FrontEnd
+from tinymlaas.contract.front_ends.features import FrontEnd
 from tinymlaas.models.arrays import Array
 
 _NOTABLE = 0.01  # of the numbers

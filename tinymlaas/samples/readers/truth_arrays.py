@@ -8,7 +8,7 @@ from math import prod
 import numpy as np
 
 from tinymlaas.contract.errors import UsageError
-from tinymlaas.contract.image_front_end import sizes_by_layout
+from tinymlaas.contract.front_ends.image_front_end import sizes_by_layout
 from tinymlaas.contract.tensors import TensorSpec
 from tinymlaas.evaluate.truth import NO_BOX, Truth, TruthKind
 from tinymlaas.models.arrays import Array

@@ -7,7 +7,7 @@ from enum import StrEnum
 
 from tinymlaas.contract.device import CapabilityClass, Counter, DeviceProfile
 from tinymlaas.contract.errors import UsageError
-from tinymlaas.contract.manifest import ModuleManifest
+from tinymlaas.contract.module.manifest import ModuleManifest
 from tinymlaas.module.archive import Archive
 from tinymlaas.module.archive_layout import header_path, library_path
 from tinymlaas.module.golden_vectors import decode_golden, split_samples

@@ -7,7 +7,7 @@ from collections.abc import Sequence
 from pathlib import Path
 
 from tinymlaas.contract.device import Counter
-from tinymlaas.contract.manifest import ModuleManifest
+from tinymlaas.contract.module.manifest import ModuleManifest
 from tinymlaas.module.archive_layout import library_path
 
 _FRAGMENT = """\

@@ -6,7 +6,7 @@ from collections.abc import Collection, Sequence
 from dataclasses import replace
 
 from tinymlaas.contract.errors import VerificationError
-from tinymlaas.contract.manifest import Level
+from tinymlaas.contract.module.manifest import Level
 from tinymlaas.contract.progress import Progress, Silent
 from tinymlaas.contract.tensors import DType, TensorSpec
 from tinymlaas.verify import harness_streams

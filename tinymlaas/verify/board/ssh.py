@@ -13,7 +13,7 @@ from collections.abc import Mapping
 
 from tinymlaas import sandbox
 from tinymlaas.contract.errors import Failure, UsageError
-from tinymlaas.contract.manifest import Level
+from tinymlaas.contract.module.manifest import Level
 from tinymlaas.sandbox import WorkKind
 from tinymlaas.system import tools
 from tinymlaas.verify import harness_streams

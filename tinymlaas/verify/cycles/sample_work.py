@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from statistics import fmean
 
-from tinymlaas.contract.timing import SampleWork, Work
+from tinymlaas.contract.module.timing import SampleWork, Work
 from tinymlaas.verify.harness_streams import Sample
 
 _STEADY = 0.05  # a time that varies by less than this share is stated as one number

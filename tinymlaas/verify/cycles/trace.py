@@ -11,9 +11,9 @@ from dataclasses import dataclass
 from heapq import nlargest
 from pathlib import Path
 
-from tinymlaas.contract.compiler import CompiledLayer
 from tinymlaas.contract.device import Core
-from tinymlaas.contract.timing import (
+from tinymlaas.contract.module.compiler import CompiledLayer
+from tinymlaas.contract.module.timing import (
     CACHE_BYTES,
     LINE_BYTES,
     FlashReads,

@@ -6,7 +6,7 @@
  *   may be empty; then the address of each layer's function.
  * Its text goes to "trace.out". For each call, what runs before the first layer and then each layer
  * has:
- *   "layer ADDRESS UNALIGNED" and five times SIZES counts (see FlashReads in contract/timing.py),
+ *   "layer ADDRESS UNALIGNED" and five times SIZES counts (see FlashReads in contract/module/timing.py),
  *   and SIZES counts of the arena's lines that miss a cache;
  *   then "ADDRESS EXECUTED JUMPED" for each instruction. The last line is "end".
  *

@@ -7,7 +7,7 @@ import struct
 from collections.abc import Collection, Iterator, Sequence
 from dataclasses import dataclass
 
-from tinymlaas.contract.measurement import CodePlace, MeasuredLayer, Measurement
+from tinymlaas.contract.module.measurement import CodePlace, MeasuredLayer, Measurement
 from tinymlaas.contract.progress import Progress, Silent
 from tinymlaas.module import image as image_format
 from tinymlaas.module.image import Image

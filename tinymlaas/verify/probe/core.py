@@ -16,7 +16,7 @@ from functools import partial
 from typing import NamedTuple
 
 from tinymlaas.contract.device import CapabilityClass
-from tinymlaas.contract.measurement import CycleCounter
+from tinymlaas.contract.module.measurement import CycleCounter
 from tinymlaas.verify.probe.errors import BoardNeedsReset, BoardUnavailable, ModuleFailed
 from tinymlaas.verify.probe.remote import Disconnected, GdbClient, GdbError
 

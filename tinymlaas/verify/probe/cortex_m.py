@@ -10,7 +10,7 @@ import struct
 from functools import partial
 
 from tinymlaas.contract.device import CapabilityClass, Fpu, Mve
-from tinymlaas.contract.measurement import CycleCounter
+from tinymlaas.contract.module.measurement import CycleCounter
 from tinymlaas.targets.cores import non_custom_cores, record_of
 from tinymlaas.verify.probe import stub_code
 from tinymlaas.verify.probe.core import HaltedCore, StubResults

@@ -9,7 +9,7 @@ import contextlib
 from functools import partial
 
 from tinymlaas.contract.device import Fpu
-from tinymlaas.contract.measurement import CycleCounter
+from tinymlaas.contract.module.measurement import CycleCounter
 from tinymlaas.targets.cores import record_of
 from tinymlaas.verify.probe import stub_code
 from tinymlaas.verify.probe.core import CpuFault, HaltedCore, StubResults

@@ -11,7 +11,7 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from functools import partial
 
-from tinymlaas.contract.measurement import CycleCounter, MeasuredLayer
+from tinymlaas.contract.module.measurement import CycleCounter, MeasuredLayer
 from tinymlaas.verify.probe import counter_wraps
 from tinymlaas.verify.probe.core import HaltedCore, NotEnoughBreakpoints, TimedCall
 from tinymlaas.verify.probe.errors import ModuleFailed

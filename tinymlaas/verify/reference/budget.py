@@ -5,11 +5,11 @@ The budget counts operations and not time, so that builds are reproducible.
 
 from __future__ import annotations
 
-from tinymlaas.contract.compiler import CompileTask
 from tinymlaas.contract.compiler_names import PACKED
 from tinymlaas.contract.device import CapabilityClass, Fpu
-from tinymlaas.contract.model import ModelSummary
-from tinymlaas.contract.stream import window_of
+from tinymlaas.contract.front_ends.stream import window_of
+from tinymlaas.contract.models.model import ModelSummary
+from tinymlaas.contract.module.compiler import CompileTask
 from tinymlaas.contract.tensors import DType
 from tinymlaas.targets.cores import record_of
 

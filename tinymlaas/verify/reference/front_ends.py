@@ -6,8 +6,8 @@ from collections.abc import Sequence
 
 import numpy as np
 
-from tinymlaas.contract.features import AnyFrontEnd
-from tinymlaas.contract.image_front_end import ImageFrontEnd
+from tinymlaas.contract.front_ends.features import AnyFrontEnd
+from tinymlaas.contract.front_ends.image_front_end import ImageFrontEnd
 from tinymlaas.models.arrays import Array
 from tinymlaas.models.reference import Reference
 

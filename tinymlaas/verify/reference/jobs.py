@@ -10,9 +10,9 @@ from itertools import chain, count, islice
 import numpy as np
 
 from tinymlaas.contract.errors import Rejection, UnsupportedModel
-from tinymlaas.contract.features import FrontEnd
-from tinymlaas.contract.model import ModelFormat
-from tinymlaas.contract.stream import Stream
+from tinymlaas.contract.front_ends.features import FrontEnd
+from tinymlaas.contract.front_ends.stream import Stream
+from tinymlaas.contract.models.model import ModelFormat
 from tinymlaas.models.arrays import Array
 from tinymlaas.models.numerics import QUANTIZED_STEPS, QUANTIZED_TOLERANCE, float_tolerances
 from tinymlaas.models.reference import Reference

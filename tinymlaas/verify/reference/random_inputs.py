@@ -11,7 +11,7 @@ from math import prod
 
 import numpy as np
 
-from tinymlaas.contract.model import ModelSummary
+from tinymlaas.contract.models.model import ModelSummary
 from tinymlaas.contract.tensors import DType, TensorSpec
 from tinymlaas.models.arrays import Array
 from tinymlaas.models.sample_inputs import INDEX_LIMIT, edge_inputs, golden_inputs

@@ -13,7 +13,7 @@ from collections.abc import Callable, Sequence
 import numpy as np
 
 from tinymlaas.contract.errors import Rejection
-from tinymlaas.contract.model import ModelFormat
+from tinymlaas.contract.models.model import ModelFormat
 from tinymlaas.models.arrays import Array
 from tinymlaas.models.numerics import WORST, is_discrete
 from tinymlaas.models.reference import Place, Reference, open_reference

@@ -17,7 +17,7 @@ from typing import Any
 import numpy as np
 
 from tinymlaas.contract.errors import InvalidModel, Rejection, UnsupportedModel
-from tinymlaas.contract.model import ModelFormat, ModelSummary
+from tinymlaas.contract.models.model import ModelFormat, ModelSummary
 from tinymlaas.contract.tensors import DType
 from tinymlaas.models.arrays import Array
 from tinymlaas.models.library_output import first_line

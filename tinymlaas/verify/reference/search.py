@@ -9,7 +9,7 @@ from itertools import islice, zip_longest
 import numpy as np
 
 from tinymlaas.contract.errors import UnsupportedModel
-from tinymlaas.contract.model import ModelSummary
+from tinymlaas.contract.models.model import ModelSummary
 from tinymlaas.contract.tensors import TensorSpec
 from tinymlaas.models.arrays import Array
 from tinymlaas.models.numerics import compare, is_discrete, is_within, tolerances

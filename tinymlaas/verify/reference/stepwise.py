@@ -12,7 +12,7 @@ from typing import Any
 
 import numpy as np
 
-from tinymlaas.contract.compiler import Tap
+from tinymlaas.contract.module.compiler import Tap
 from tinymlaas.models.arrays import Array
 from tinymlaas.models.onnx.graph import names_read_by
 from tinymlaas.models.onnx.quantised import ROUNDING, STATIC_ROUNDING

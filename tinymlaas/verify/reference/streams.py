@@ -9,7 +9,7 @@ from collections.abc import Iterable, Iterator, Sequence
 
 import numpy as np
 
-from tinymlaas.contract.stream import Stream
+from tinymlaas.contract.front_ends.stream import Stream
 from tinymlaas.contract.tensors import TensorSpec
 from tinymlaas.models.arrays import Array
 from tinymlaas.models.reference import Reference

@@ -7,7 +7,7 @@ from typing import Any
 
 import numpy as np
 
-from tinymlaas.contract.model import ModelSummary
+from tinymlaas.contract.models.model import ModelSummary
 from tinymlaas.models.arrays import Array
 from tinymlaas.models.tflite.model import TfliteOperator, read_tflite
 from tinymlaas.verify.reference.hints import Hints, Tracer

@@ -6,7 +6,7 @@ from collections.abc import Mapping, Sequence
 from functools import partial
 from pathlib import Path
 
-from tinymlaas.contract.evaluation import Meaning, MetricLimit
+from tinymlaas.contract.models.evaluation import Meaning, MetricLimit
 from tinymlaas.module.archive import read_archive
 from tinymlaas.samples.readers.labels import confusion_counts
 from tinymlaas.samples.user_files.excerpts import UserFile

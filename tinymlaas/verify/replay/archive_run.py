@@ -12,10 +12,10 @@ from pathlib import Path
 from tinymlaas.contract.accelerators import GPU
 from tinymlaas.contract.compiler_names import FAST_REGION
 from tinymlaas.contract.errors import UsageError, VerificationError
-from tinymlaas.contract.heads import Head
-from tinymlaas.contract.image_front_end import ImageFrontEnd
-from tinymlaas.contract.manifest import Level, Verification
-from tinymlaas.contract.measurement import Measurement
+from tinymlaas.contract.front_ends.image_front_end import ImageFrontEnd
+from tinymlaas.contract.models.heads import Head
+from tinymlaas.contract.module.manifest import Level, Verification
+from tinymlaas.contract.module.measurement import Measurement
 from tinymlaas.contract.progress import Progress
 from tinymlaas.contract.tensors import TensorSpec
 from tinymlaas.models.arrays import Array

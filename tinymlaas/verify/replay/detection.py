@@ -8,8 +8,14 @@ from itertools import pairwise
 import numpy as np
 
 from tinymlaas.contract.errors import UsageError
-from tinymlaas.contract.manifest import ModuleManifest
-from tinymlaas.contract.stream import MAX_SMOOTHED, Detector, Hit, scores_index, window_of
+from tinymlaas.contract.front_ends.stream import (
+    MAX_SMOOTHED,
+    Detector,
+    Hit,
+    scores_index,
+    window_of,
+)
+from tinymlaas.contract.module.manifest import ModuleManifest
 from tinymlaas.evaluate.hits import SmoothedScores, StreamScores
 from tinymlaas.models.arrays import Array
 

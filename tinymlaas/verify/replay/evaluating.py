@@ -7,9 +7,15 @@ from collections.abc import Mapping, Sequence
 import numpy as np
 
 from tinymlaas.contract.codes import Code, about_file, fields_of
-from tinymlaas.contract.evaluation import Evaluation, Meaning, Metric, MetricLimit, MetricName
-from tinymlaas.contract.manifest import ModuleManifest
-from tinymlaas.contract.stream import scores_index, window_of
+from tinymlaas.contract.front_ends.stream import scores_index, window_of
+from tinymlaas.contract.models.evaluation import (
+    Evaluation,
+    Meaning,
+    Metric,
+    MetricLimit,
+    MetricName,
+)
+from tinymlaas.contract.module.manifest import ModuleManifest
 from tinymlaas.evaluate.evaluation import evaluate, stack_outputs
 from tinymlaas.evaluate.event_classes import background_classes
 from tinymlaas.evaluate.meanings import Context, infer_meanings

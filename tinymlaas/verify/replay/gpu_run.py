@@ -8,7 +8,7 @@ from statistics import median
 
 from tinymlaas.contract.accelerators import GPU
 from tinymlaas.contract.errors import UsageError, VerificationError
-from tinymlaas.contract.manifest import Level, Verification
+from tinymlaas.contract.module.manifest import Level, Verification
 from tinymlaas.models.library_output import suppress_output
 from tinymlaas.module.archive import Archive
 from tinymlaas.module.golden_vectors import decode_golden, split_samples

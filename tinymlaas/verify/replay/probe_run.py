@@ -6,10 +6,10 @@ from collections.abc import Collection, Sequence
 
 from tinymlaas.contract.codes import Code
 from tinymlaas.contract.device import DeviceProfile
-from tinymlaas.contract.manifest import Level, Verification
-from tinymlaas.contract.measurement import CodePlace, Measurement
+from tinymlaas.contract.module.manifest import Level, Verification
+from tinymlaas.contract.module.measurement import CodePlace, Measurement
+from tinymlaas.contract.module.timing import ModuleWork, Work
 from tinymlaas.contract.progress import Progress, Silent
-from tinymlaas.contract.timing import ModuleWork, Work
 from tinymlaas.module.archive import Archive
 from tinymlaas.module.golden_vectors import decode_golden, split_samples
 from tinymlaas.module.image import Image

@@ -9,8 +9,8 @@ from pathlib import Path
 
 from tinymlaas import sandbox
 from tinymlaas.contract.errors import UsageError
-from tinymlaas.contract.manifest import ModuleManifest
-from tinymlaas.contract.stream import window_of
+from tinymlaas.contract.front_ends.stream import window_of
+from tinymlaas.contract.module.manifest import ModuleManifest
 from tinymlaas.samples.readers import ModelTensors, Samples
 from tinymlaas.samples.readers.clips import CutSettings
 from tinymlaas.samples.readers.folders import AT_ONCE

@@ -7,7 +7,7 @@ from dataclasses import replace
 from pathlib import Path
 
 from tinymlaas import sandbox
-from tinymlaas.contract.timing import Times
+from tinymlaas.contract.module.timing import Times
 from tinymlaas.module.archive import Archive, read_archive
 from tinymlaas.sandbox import WorkKind
 from tinymlaas.storage import keys

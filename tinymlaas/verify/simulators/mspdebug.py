@@ -9,8 +9,8 @@ from itertools import pairwise
 from statistics import fmean
 
 from tinymlaas.contract.device import MemoryKind, MemoryRegion
-from tinymlaas.contract.model import ModelSummary
-from tinymlaas.contract.timing import ModuleWork, Work
+from tinymlaas.contract.models.model import ModelSummary
+from tinymlaas.contract.module.timing import ModuleWork, Work
 from tinymlaas.system import tools
 from tinymlaas.targets.msp430_multiplier import CLASSIC_ADDRESS, multiplier_address
 from tinymlaas.toolchain import linker_scripts

@@ -12,7 +12,7 @@ from dataclasses import replace
 from itertools import dropwhile
 from pathlib import Path
 
-from tinymlaas.contract.timing import ModuleWork, Work
+from tinymlaas.contract.module.timing import ModuleWork, Work
 from tinymlaas.system import tools
 from tinymlaas.toolchain.cross_compilers import toolchain_for
 from tinymlaas.toolchain.firmware import LinkOverflow

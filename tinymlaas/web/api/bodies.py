@@ -21,11 +21,11 @@ from starlette.requests import Request
 
 from tinymlaas.client.inputs.uploads import wrap_upload
 from tinymlaas.contract.base import Model
-from tinymlaas.contract.classes import decode_class_file
 from tinymlaas.contract.errors import RetryableFailure, UsageError
-from tinymlaas.contract.options import OPTIONS, REPEATABLE, unalias
-from tinymlaas.contract.options_model import OptionsModel
+from tinymlaas.contract.models.classes import decode_class_file
 from tinymlaas.contract.quantities import parse
+from tinymlaas.contract.requests.options import OPTIONS, REPEATABLE, unalias
+from tinymlaas.contract.requests.options_model import OptionsModel
 from tinymlaas.contract.text import decode_leniently, parse_encoding_name
 from tinymlaas.samples.user_files.excerpts import UserFile
 from tinymlaas.web.api import body_limits

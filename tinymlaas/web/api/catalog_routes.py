@@ -11,8 +11,8 @@ from pydantic import Field
 from tinymlaas.contract.base import Model, omittable
 from tinymlaas.contract.device import Core, DeviceProfile
 from tinymlaas.contract.errors import InvalidBoard, UnknownBoard
-from tinymlaas.contract.options import Options
-from tinymlaas.contract.queue_messages import FarmCompilers
+from tinymlaas.contract.job.queue_messages import FarmCompilers
+from tinymlaas.contract.requests.options import Options
 from tinymlaas.module.exports.systems import SYSTEMS
 from tinymlaas.settings import KEYRING_VARIABLE
 from tinymlaas.targets import catalog

@@ -10,7 +10,7 @@ from fastapi.exceptions import RequestValidationError
 from starlette.exceptions import HTTPException
 from starlette.requests import ClientDisconnect
 
-from tinymlaas.client.errors import UnknownDevice, UnknownJob, UnknownRollout
+from tinymlaas.contract.client_errors import UnknownDevice, UnknownJob, UnknownRollout
 from tinymlaas.contract.coded_model import CodedModel, Sentences
 from tinymlaas.contract.errors import (
     FarmBusy,

@@ -11,13 +11,13 @@ from fastapi import Path, Query, Response
 from pydantic import ConfigDict, Field
 
 from tinymlaas.client.devices.fleet_devices import MAX_VALUE, SEED_BYTES
-from tinymlaas.client.errors import NotFinished
 from tinymlaas.client.fleet import Fleet
 from tinymlaas.contract.base import Model
-from tinymlaas.contract.device_keys import FleetKeys, NewKeyList
-from tinymlaas.contract.device_report import NewReport, ReportAnswer
+from tinymlaas.contract.client_errors import NotFinished
 from tinymlaas.contract.errors import UsageError
-from tinymlaas.contract.fleet import (
+from tinymlaas.contract.fleets.device_keys import FleetKeys, NewKeyList
+from tinymlaas.contract.fleets.device_report import NewReport, ReportAnswer
+from tinymlaas.contract.fleets.fleet import (
     MAX_DEVICES,
     Command,
     DeviceList,

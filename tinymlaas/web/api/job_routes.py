@@ -14,7 +14,11 @@ from fastapi import Path, Query, Response
 from pydantic import AfterValidator, Field
 
 from tinymlaas.client import Client
-from tinymlaas.client.errors import (
+from tinymlaas.client.jobs.access import checked_job_id
+from tinymlaas.client.jobs.trace_context import is_valid_traceparent
+from tinymlaas.client.python_interface import with_cli_flags
+from tinymlaas.contract.base import SECONDS, Model, omittable
+from tinymlaas.contract.client_errors import (
     FarmBusy,
     NoModule,
     NoScheduler,
@@ -22,25 +26,21 @@ from tinymlaas.client.errors import (
     Refused,
     UnknownJob,
 )
-from tinymlaas.client.jobs.access import checked_job_id
-from tinymlaas.client.jobs.trace_context import is_valid_traceparent
-from tinymlaas.client.python_interface import with_cli_flags
-from tinymlaas.contract.base import SECONDS, Model, omittable
 from tinymlaas.contract.device import DeviceProfile
 from tinymlaas.contract.errors import TinymlaasError, UnknownBoard, UsageError
-from tinymlaas.contract.job_status import JobStatus
-from tinymlaas.contract.messages import (
+from tinymlaas.contract.job.job_status import JobStatus
+from tinymlaas.contract.job.messages import (
     CandidateStanding,
     CompileOrder,
     JobEnd,
     JobState,
 )
-from tinymlaas.contract.options import Options, flag
-from tinymlaas.contract.options_model import build_options_model
+from tinymlaas.contract.job.queue_messages import MAX_LISTED, JobList
+from tinymlaas.contract.job.usage import Usage
 from tinymlaas.contract.patterns import JOB_ID
 from tinymlaas.contract.prepared import Prepared
-from tinymlaas.contract.queue_messages import MAX_LISTED, JobList
-from tinymlaas.contract.usage import Usage
+from tinymlaas.contract.requests.options import Options, flag
+from tinymlaas.contract.requests.options_model import build_options_model
 from tinymlaas.storage.job_history import CURSOR
 from tinymlaas.targets import catalog
 from tinymlaas.targets.overrides import Overrides

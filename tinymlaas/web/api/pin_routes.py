@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from fastapi import Response
 
-from tinymlaas.contract.pins import Pin, PinList, PinRequest
+from tinymlaas.contract.job.pins import Pin, PinList, PinRequest
 from tinymlaas.web.api.routing import Call, as_json, make_router
 
 router = make_router("jobs")

@@ -25,7 +25,7 @@ from starlette.types import Message, Receive, Scope, Send
 from tinymlaas.client import Client
 from tinymlaas.contract.base import Model
 from tinymlaas.contract.errors import RetryableFailure, TinymlaasError, UsageError
-from tinymlaas.contract.usage import MonthlyLimits
+from tinymlaas.contract.job.usage import MonthlyLimits
 from tinymlaas.web.api.access_file import AREAS
 from tinymlaas.web.api.bodies import BodyReader, collect_fields
 from tinymlaas.web.api.errors import JSON, ApiError, HttpError, as_http_error, error_body

@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 
 from tinymlaas.contract.codes import with_default_code
-from tinymlaas.contract.job_status import JobStatus
-from tinymlaas.contract.spelling import HTTP
+from tinymlaas.contract.job.job_status import JobStatus
+from tinymlaas.contract.requests.spelling import HTTP
 
 
 def respell(messages: Iterable[str], request_headers: Mapping[str, str]) -> tuple[str, ...]:

@@ -9,8 +9,8 @@ from pathlib import Path
 
 from jinja2 import Environment
 
-from tinymlaas.contract import options
-from tinymlaas.contract.options import OPTIONS, Option, flag
+from tinymlaas.contract.requests import options
+from tinymlaas.contract.requests.options import OPTIONS, Option, flag
 
 _SECTION_OF_GROUP: dict[str | None, str] = {
     options.BOARD: "Board",

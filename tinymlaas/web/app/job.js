@@ -5,7 +5,7 @@ import { $, badge, cell, element, fill, text } from "./dom.js";
 import { drawEvaluation } from "./evaluation.js";
 import { hint } from "./hints.js";
 
-const ROUNDING = 1e-4; // as in tinymlaas/contract/report.py
+const ROUNDING = 1e-4; // as in tinymlaas/contract/results/report.py
 const NOT_APPLICABLE = ["other-format", "needs-int8"];
 
 export const isFinal = (job) => !["queued", "planning", "compiling"].includes(job.status);

@@ -15,9 +15,9 @@ from urllib.parse import parse_qs
 
 from tinymlaas.client.reports.templating import STYLE_SHEET, Templates, format_iso_time
 from tinymlaas.contract.errors import StoreError
-from tinymlaas.contract.messages import JobChanged, JobEnded
+from tinymlaas.contract.job.messages import JobChanged, JobEnded
+from tinymlaas.contract.job.queue_messages import QueueStatusReply
 from tinymlaas.contract.patterns import JOB_ID, TENANT
-from tinymlaas.contract.queue_messages import QueueStatusReply
 from tinymlaas.storage.port import StoreUnavailable
 from tinymlaas.system.recent_values import RecentValues
 from tinymlaas.web.status import access, views

@@ -7,11 +7,11 @@ from typing import Any
 from tinymlaas.client import report_text
 from tinymlaas.client.reports.result_views import candidate_table_values
 from tinymlaas.client.reports.templating import format_clock_time
-from tinymlaas.contract.job_status import finished_job_status
-from tinymlaas.contract.messages import JobChanged, JobEnded, JobState
-from tinymlaas.contract.pool_messages import describe_missing_kernels
-from tinymlaas.contract.queue_messages import FarmView
-from tinymlaas.contract.report import CompileResult, ResultStatus
+from tinymlaas.contract.job.job_status import finished_job_status
+from tinymlaas.contract.job.messages import JobChanged, JobEnded, JobState
+from tinymlaas.contract.job.pool_messages import describe_missing_kernels
+from tinymlaas.contract.job.queue_messages import FarmView
+from tinymlaas.contract.results.report import CompileResult, ResultStatus
 
 _LOG_LINES = 200
 _LOG_COLUMNS = 2000

@@ -8,7 +8,7 @@ from tinymlaas.compiler.pipeline import to_c, to_graph, to_program, unroll_while
 from tinymlaas.compiler.switches import Switches
 from tinymlaas.contract.device import CapabilityClass
 from tinymlaas.contract.errors import UnsupportedModel
-from tinymlaas.contract.model import ModelFormat, ModelSummary
+from tinymlaas.contract.models.model import ModelFormat, ModelSummary
 from tinymlaas.workers.compilers.cmsis_nn import arm_kernels
 from tinymlaas.workers.compilers.cmsis_nn.calls import batch_matmul
 from tinymlaas.workers.compilers.source_trees.arm_tree import CmsisNnTree

@@ -7,17 +7,17 @@ from pathlib import Path
 from tinymlaas.compiler.lower.onnx_operators import INTEGER_OPERATORS
 from tinymlaas.compiler.lower.table import BEYOND_TFLM, LOOPS, OPERATORS
 from tinymlaas.compiler.switches import OPTIONS, compile_task_options, parse
-from tinymlaas.contract.abilities import Abilities
-from tinymlaas.contract.compiler import (
+from tinymlaas.contract.device import Core
+from tinymlaas.contract.errors import UnsupportedModel
+from tinymlaas.contract.models.model import ModelFormat
+from tinymlaas.contract.module.abilities import Abilities
+from tinymlaas.contract.module.compiler import (
     Compiled,
     CompilerDescription,
     CompileTask,
     OperatorSupport,
     Support,
 )
-from tinymlaas.contract.device import Core
-from tinymlaas.contract.errors import UnsupportedModel
-from tinymlaas.contract.model import ModelFormat
 from tinymlaas.contract.tensors import DType
 from tinymlaas.toolchain.cross_compilers import why_cannot_link
 from tinymlaas.workers.compilers.source_trees import arm_tree

@@ -5,8 +5,8 @@ from __future__ import annotations
 from importlib.metadata import version
 from pathlib import Path
 
-from tinymlaas.contract.compiler import Compiled, CompilerDescription, CompileTask
 from tinymlaas.contract.device import Core
+from tinymlaas.contract.module.compiler import Compiled, CompilerDescription, CompileTask
 from tinymlaas.workers.compilers.plugin_program import serve
 
 _DTYPES = ("float32", "int8", "uint8", "int16", "int32", "int64", "bool")

@@ -10,8 +10,8 @@ from typing import Any
 import numpy as np
 import onnx
 
-from tinymlaas.contract.compiler import ArenaPlan, Compiled, CompileTask
 from tinymlaas.contract.errors import UnsupportedModel
+from tinymlaas.contract.module.compiler import ArenaPlan, Compiled, CompileTask
 from tinymlaas.workers.compilers.plugin_program import Arena
 
 _ALIGNMENT = 16

@@ -17,7 +17,7 @@ from tinymlaas.compiler.pipeline import add_stream_and_features, to_graph, to_pr
 from tinymlaas.compiler.switches import Switches
 from tinymlaas.contract.device import CapabilityClass, MemoryKind
 from tinymlaas.contract.errors import UnsupportedModel
-from tinymlaas.contract.model import ModelFormat, ModelSummary
+from tinymlaas.contract.models.model import ModelFormat, ModelSummary
 from tinymlaas.graph import Graph, Tensor
 from tinymlaas.workers.compilers.ethos_u import vela
 from tinymlaas.workers.compilers.ethos_u.masking import mask_operators, unmask_operators

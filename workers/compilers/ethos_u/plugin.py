@@ -9,9 +9,10 @@ from pathlib import Path
 from tinymlaas.compiler.placed import CACHE_LINE, no_streaming_note
 from tinymlaas.compiler.supported import exact_tflite_operators, tflite_operators
 from tinymlaas.compiler.switches import parse
-from tinymlaas.contract.abilities import Abilities
 from tinymlaas.contract.accelerators import ETHOS_U
-from tinymlaas.contract.compiler import (
+from tinymlaas.contract.models.model import ModelFormat
+from tinymlaas.contract.module.abilities import Abilities
+from tinymlaas.contract.module.compiler import (
     AcceleratorWork,
     ArenaPlan,
     Compiled,
@@ -20,7 +21,6 @@ from tinymlaas.contract.compiler import (
     OperatorSupport,
     Support,
 )
-from tinymlaas.contract.model import ModelFormat
 from tinymlaas.contract.tensors import DType
 from tinymlaas.graph.convert import unroll_tflite_loops
 from tinymlaas.targets.core_record import CoreFamily

@@ -8,9 +8,9 @@ from importlib.metadata import version
 from pathlib import Path
 
 from tinymlaas.contract.accelerators import FPGA
-from tinymlaas.contract.chips import Ran, RunTask
-from tinymlaas.contract.compiler import Compiled, CompilerDescription, CompileTask
 from tinymlaas.contract.digest import digest_of
+from tinymlaas.contract.module.chips import Ran, RunTask
+from tinymlaas.contract.module.compiler import Compiled, CompilerDescription, CompileTask
 from tinymlaas.workers.compilers.plugin_program import serve
 
 OPERATORS = """

@@ -10,8 +10,8 @@ from importlib.metadata import version
 from math import inf
 from pathlib import Path
 
-from tinymlaas.contract.compiler import ArenaPlan, Compiled, CompileTask, OwnMemory, Resource
 from tinymlaas.contract.errors import UnsupportedModel
+from tinymlaas.contract.module.compiler import ArenaPlan, Compiled, CompileTask, OwnMemory, Resource
 from tinymlaas.workers.compilers.fpga import tflite_file
 from tinymlaas.workers.compilers.fpga.board import Board, read_fpga_board
 from tinymlaas.workers.compilers.fpga.lowering import lower

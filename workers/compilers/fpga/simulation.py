@@ -7,7 +7,7 @@ import re
 import tempfile
 from pathlib import Path
 
-from tinymlaas.contract.chips import Ran, RunTask
+from tinymlaas.contract.module.chips import Ran, RunTask
 from tinymlaas.workers.compilers.fpga.compile_model import CLOCK_FILE
 from tinymlaas.workers.compilers.fpga.sources import FOLDER, VERILOG
 from tinymlaas.workers.compilers.fpga.tools import run_tool

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import jinja2
 
-from tinymlaas.contract.compiler import ArenaTensor, CompileTask
+from tinymlaas.contract.module.compiler import ArenaTensor, CompileTask
 from tinymlaas.workers.compilers.fpga.board import Board, Pll
 from tinymlaas.workers.compilers.fpga.layers import Kind
 from tinymlaas.workers.compilers.fpga.lowering import InputOrOutput, Network

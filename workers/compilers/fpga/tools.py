@@ -11,8 +11,8 @@ from collections.abc import Sequence
 from importlib.metadata import entry_points
 from pathlib import Path
 
-from tinymlaas.contract.compiler import Resource
 from tinymlaas.contract.errors import UnsupportedModel
+from tinymlaas.contract.module.compiler import Resource
 from tinymlaas.workers.compilers.fpga import yosys_path
 from tinymlaas.workers.compilers.fpga.board import Board
 

@@ -9,9 +9,12 @@ from tinymlaas.compiler.lower.onnx_operators import FLOAT_OPERATORS, INTEGER_OPE
 from tinymlaas.compiler.lower.table import BEYOND_INTEGERS, BEYOND_TFLM, LOOPS, OPERATORS
 from tinymlaas.compiler.memory.taps import describe_debug_copies
 from tinymlaas.compiler.switches import compile_task_options, parse
-from tinymlaas.contract.abilities import Abilities
 from tinymlaas.contract.accelerators import GPU
-from tinymlaas.contract.compiler import (
+from tinymlaas.contract.device import Core
+from tinymlaas.contract.errors import UnsupportedModel
+from tinymlaas.contract.models.model import ModelFormat
+from tinymlaas.contract.module.abilities import Abilities
+from tinymlaas.contract.module.compiler import (
     ArenaPlan,
     ArenaTensor,
     Compiled,
@@ -20,9 +23,6 @@ from tinymlaas.contract.compiler import (
     OperatorSupport,
     Support,
 )
-from tinymlaas.contract.device import Core
-from tinymlaas.contract.errors import UnsupportedModel
-from tinymlaas.contract.model import ModelFormat
 from tinymlaas.contract.tensors import DType
 from tinymlaas.sandbox import job_files
 

@@ -6,7 +6,7 @@ import importlib.util
 from importlib.metadata import version
 from pathlib import Path
 
-from tinymlaas.contract.compiler import Compiled, CompilerDescription, CompileTask
+from tinymlaas.contract.module.compiler import Compiled, CompilerDescription, CompileTask
 from tinymlaas.workers.compilers.iree.llvm_targets import CORES
 from tinymlaas.workers.compilers.plugin_program import serve
 

@@ -12,9 +12,9 @@ from pathlib import Path
 from iree.compiler import ir
 from iree.compiler.tools.binaries import find_tool
 
-from tinymlaas.contract.compiler import ArenaPlan, ArenaTensor, Compiled, CompileTask
 from tinymlaas.contract.errors import UnsupportedModel
-from tinymlaas.contract.model import ModelFormat
+from tinymlaas.contract.models.model import ModelFormat
+from tinymlaas.contract.module.compiler import ArenaPlan, ArenaTensor, Compiled, CompileTask
 from tinymlaas.workers.compilers.iree import importers
 from tinymlaas.workers.compilers.iree.host_program import ALIGNMENT, HostProgram, packed_weights
 from tinymlaas.workers.compilers.iree.llvm_targets import llvm_target

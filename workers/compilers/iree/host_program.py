@@ -12,8 +12,8 @@ from typing import Any
 import numpy as np
 from iree.compiler import ir
 
-from tinymlaas.contract.compiler import ArenaTensor
 from tinymlaas.contract.errors import UnsupportedModel
+from tinymlaas.contract.module.compiler import ArenaTensor
 from tinymlaas.workers.compilers.plugin_program import Arena
 
 ALIGNMENT = 64  # IREE's kernels rely on it for every buffer

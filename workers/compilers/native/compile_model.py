@@ -13,7 +13,7 @@ from tinymlaas.compiler.pipeline import (
 from tinymlaas.compiler.switches import Switches
 from tinymlaas.contract.device import CapabilityClass
 from tinymlaas.contract.errors import UnsupportedModel
-from tinymlaas.contract.model import ModelFormat, ModelSummary
+from tinymlaas.contract.models.model import ModelFormat, ModelSummary
 
 
 def build(

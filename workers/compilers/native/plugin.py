@@ -16,16 +16,6 @@ from tinymlaas.compiler.lower.onnx_operators import (
 from tinymlaas.compiler.lower.table import OPERATORS
 from tinymlaas.compiler.supported import exact_tflite_operators, tflite_operators
 from tinymlaas.compiler.switches import OPTIONS, compile_task_options, parse
-from tinymlaas.contract.abilities import Abilities
-from tinymlaas.contract.compiler import (
-    Compiled,
-    CompilerDescription,
-    CompileTask,
-    ConditionalVariant,
-    Estimate,
-    OperatorSupport,
-    Support,
-)
 from tinymlaas.contract.compiler_names import (
     MEMORIES,
     MULTIPLIER,
@@ -37,7 +27,17 @@ from tinymlaas.contract.compiler_names import (
 )
 from tinymlaas.contract.device import Core
 from tinymlaas.contract.errors import UnsupportedModel
-from tinymlaas.contract.model import ModelFormat
+from tinymlaas.contract.models.model import ModelFormat
+from tinymlaas.contract.module.abilities import Abilities
+from tinymlaas.contract.module.compiler import (
+    Compiled,
+    CompilerDescription,
+    CompileTask,
+    ConditionalVariant,
+    Estimate,
+    OperatorSupport,
+    Support,
+)
 from tinymlaas.contract.tensors import DType
 from tinymlaas.targets.cores import RECORDS, record_of
 from tinymlaas.toolchain.cross_compilers import why_cannot_link

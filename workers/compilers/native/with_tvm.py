@@ -23,7 +23,7 @@ from tinymlaas.compiler.pipeline import add_stream_and_features, to_c
 from tinymlaas.compiler.switches import Switches, parse
 from tinymlaas.contract.device import CapabilityClass
 from tinymlaas.contract.errors import UnsupportedModel
-from tinymlaas.contract.model import ModelFormat, ModelSummary
+from tinymlaas.contract.models.model import ModelFormat, ModelSummary
 from tinymlaas.contract.tensors import DType
 from tinymlaas.workers.compilers.tvm.model_parts import Parts, open_model_parts
 

@@ -6,8 +6,8 @@ from importlib.metadata import PackageNotFoundError, version
 from pathlib import Path
 
 from tinymlaas.contract.accelerators import K230_KPU
-from tinymlaas.contract.chips import Ran, RunTask
-from tinymlaas.contract.compiler import Compiled, CompilerDescription, CompileTask
+from tinymlaas.contract.module.chips import Ran, RunTask
+from tinymlaas.contract.module.compiler import Compiled, CompilerDescription, CompileTask
 from tinymlaas.workers.compilers.nncase.runtime import describe_missing_dotnet
 from tinymlaas.workers.compilers.plugin_program import serve
 

@@ -5,9 +5,9 @@ from __future__ import annotations
 from importlib.metadata import version
 from pathlib import Path
 
-from tinymlaas.contract.compiler import ArenaPlan, Compiled, CompileTask, Resource
 from tinymlaas.contract.errors import UnsupportedModel
-from tinymlaas.contract.model import ModelFormat
+from tinymlaas.contract.models.model import ModelFormat
+from tinymlaas.contract.module.compiler import ArenaPlan, Compiled, CompileTask, Resource
 from tinymlaas.workers.compilers.nncase.runtime import call_nncase
 from tinymlaas.workers.compilers.plugin_program import Arena, print_progress, read_samples
 from tinymlaas.workers.compilers.sdk_example import render_example

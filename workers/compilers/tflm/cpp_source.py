@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import dataclass
 
-from tinymlaas.contract.compiler import ArenaTensor
+from tinymlaas.contract.module.compiler import ArenaTensor
 
 _PER_LINE = 20
 

@@ -5,8 +5,12 @@ from __future__ import annotations
 from dataclasses import replace
 from pathlib import Path
 
-from tinymlaas.contract.abilities import Abilities
-from tinymlaas.contract.compiler import (
+from tinymlaas.contract.compiler_names import TFLM_ARM, TFLM_REFERENCE, TFLM_SOURCE
+from tinymlaas.contract.device import Core
+from tinymlaas.contract.errors import UnsupportedModel
+from tinymlaas.contract.models.model import ModelFormat
+from tinymlaas.contract.module.abilities import Abilities
+from tinymlaas.contract.module.compiler import (
     ArenaPlan,
     ArenaTensor,
     Compiled,
@@ -17,10 +21,6 @@ from tinymlaas.contract.compiler import (
     Support,
     Unlinked,
 )
-from tinymlaas.contract.compiler_names import TFLM_ARM, TFLM_REFERENCE, TFLM_SOURCE
-from tinymlaas.contract.device import Core
-from tinymlaas.contract.errors import UnsupportedModel
-from tinymlaas.contract.model import ModelFormat
 from tinymlaas.contract.tensors import DType, TensorSpec
 from tinymlaas.models.tflite import tflm_host
 from tinymlaas.models.tflite.model import read_tflite

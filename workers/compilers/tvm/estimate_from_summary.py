@@ -16,9 +16,9 @@ from collections.abc import Callable
 from dataclasses import dataclass
 
 from tinymlaas.compiler.switches import parse
-from tinymlaas.contract.compiler import CompileTask, Estimate
 from tinymlaas.contract.device import Fpu
-from tinymlaas.contract.model import ModelSummary
+from tinymlaas.contract.models.model import ModelSummary
+from tinymlaas.contract.module.compiler import CompileTask, Estimate
 from tinymlaas.contract.tensors import DType
 from tinymlaas.models.memory_estimate import STACK_BYTES
 from tinymlaas.targets.core_record import CoreFamily

@@ -10,7 +10,7 @@ from tinymlaas.compiler.build import BuiltModule
 from tinymlaas.compiler.pipeline import add_stream_and_features, to_c
 from tinymlaas.compiler.switches import parse
 from tinymlaas.contract.device import CapabilityClass
-from tinymlaas.contract.model import ModelFormat, ModelSummary
+from tinymlaas.contract.models.model import ModelFormat, ModelSummary
 from tinymlaas.workers.compilers.tvm.model_parts import open_model_parts
 from tinymlaas.workers.compilers.tvm.supplied_steps import TvmPartCompiler
 

@@ -11,7 +11,7 @@ from tinymlaas.compiler.layers.steps import Program
 from tinymlaas.compiler.pipeline import to_program
 from tinymlaas.compiler.switches import Switches
 from tinymlaas.contract.errors import UnsupportedModel
-from tinymlaas.contract.model import ModelFormat
+from tinymlaas.contract.models.model import ModelFormat
 from tinymlaas.graph import Operator, Tensor, from_tflite
 from tinymlaas.graph.from_onnx.reading import OnnxModel
 from tinymlaas.models.onnx.graph_walk import Rewriter

@@ -5,8 +5,9 @@ from __future__ import annotations
 from pathlib import Path
 
 from tinymlaas.compiler.switches import compile_task_options
-from tinymlaas.contract.abilities import Abilities
-from tinymlaas.contract.compiler import (
+from tinymlaas.contract.errors import UnsupportedModel
+from tinymlaas.contract.module.abilities import Abilities
+from tinymlaas.contract.module.compiler import (
     Compiled,
     CompilerDescription,
     CompileTask,
@@ -14,7 +15,6 @@ from tinymlaas.contract.compiler import (
     SitsOut,
     Support,
 )
-from tinymlaas.contract.errors import UnsupportedModel
 from tinymlaas.targets.cores import non_custom_cores
 from tinymlaas.toolchain.cross_compilers import why_cannot_link
 from tinymlaas.workers.compilers.tvm import estimate_from_summary, release

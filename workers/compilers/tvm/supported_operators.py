@@ -8,8 +8,8 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from tinymlaas.contract.compiler import CompileTask, OperatorSupport
-from tinymlaas.contract.model import ModelFormat
+from tinymlaas.contract.models.model import ModelFormat
+from tinymlaas.contract.module.compiler import CompileTask, OperatorSupport
 from tinymlaas.contract.tensors import DType
 
 # ONNX operators that TVM's importer converts and that can become C. Left out are operators whose

@@ -6,8 +6,8 @@ from importlib.metadata import version
 from pathlib import Path
 
 from tinymlaas.contract.accelerators import XCORE_VPU
-from tinymlaas.contract.chips import Ran, RunTask
-from tinymlaas.contract.compiler import CompilerDescription
+from tinymlaas.contract.module.chips import Ran, RunTask
+from tinymlaas.contract.module.compiler import CompilerDescription
 from tinymlaas.workers.compilers.plugin_program import serve
 from tinymlaas.workers.compilers.xmos.compile_model import PACKAGE, compile_model
 

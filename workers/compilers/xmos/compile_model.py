@@ -12,8 +12,8 @@ import tempfile
 from importlib.metadata import version
 from pathlib import Path
 
-from tinymlaas.contract.compiler import ArenaPlan, Compiled, CompileTask, Resource
 from tinymlaas.contract.errors import UnsupportedModel
+from tinymlaas.contract.module.compiler import ArenaPlan, Compiled, CompileTask, Resource
 from tinymlaas.workers.compilers.plugin_program import Arena
 from tinymlaas.workers.compilers.sdk_example import render_example
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from importlib.metadata import version
 from pathlib import Path
 
-from tinymlaas.contract.chips import Ran, RunTask
+from tinymlaas.contract.module.chips import Ran, RunTask
 from tinymlaas.workers.compilers.plugin_program import read_samples
 from tinymlaas.workers.compilers.xmos.compile_model import (
     PACKAGE,

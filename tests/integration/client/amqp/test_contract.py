@@ -16,9 +16,9 @@ from tests.support.waiting import until
 from tinymlaas import Client
 from tinymlaas.client import NoModule, NotFinished, Refused, UnknownJob, modules
 from tinymlaas.contract.errors import Rejection, UsageError
-from tinymlaas.contract.messages import JobState
-from tinymlaas.contract.race import Limits, Race
-from tinymlaas.contract.report import CandidateStatus
+from tinymlaas.contract.job.messages import JobState
+from tinymlaas.contract.requests.race import Limits, Race
+from tinymlaas.contract.results.report import CandidateStatus
 from tinymlaas.settings import Settings
 from tinymlaas.settings.sandbox import UNSAFE_VARIABLE, configure_sandbox
 

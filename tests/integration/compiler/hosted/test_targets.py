@@ -21,7 +21,7 @@ from tests.support.sshd import sshd
 from tests.unit.compiler.operators.running import Oracle
 from tests.unit.project.project import DIGITS
 from tinymlaas.cli.plot import _make_figure
-from tinymlaas.contract.report import CompileResult
+from tinymlaas.contract.results.report import CompileResult
 from tinymlaas.targets.profile_files import PROFILES
 
 MODEL = DIGITS / "digits_int8.tflite"

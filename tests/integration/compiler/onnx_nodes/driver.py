@@ -11,9 +11,9 @@ import numpy as np
 from tests.integration.workers.compilers.tvm.node_cases import NodeCase
 from tinymlaas.client.compilation import compile_here
 from tinymlaas.contract.errors import Failure, Rejection
-from tinymlaas.contract.model import ModelFormat
-from tinymlaas.contract.options import Options
-from tinymlaas.contract.report import CandidateStatus
+from tinymlaas.contract.models.model import ModelFormat
+from tinymlaas.contract.requests.options import Options
+from tinymlaas.contract.results.report import CandidateStatus
 from tinymlaas.models.reference import open_reference
 from tinymlaas.module.archive import read_archive
 from tinymlaas.settings import Settings

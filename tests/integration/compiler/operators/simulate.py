@@ -11,9 +11,9 @@ from pathlib import Path
 
 import numpy as np
 
-from tinymlaas.contract.compiler import Compiled, CompileTask
 from tinymlaas.contract.device import CapabilityClass, Core, FloatAbi, Fpu, Mve
-from tinymlaas.contract.model import ModelFormat
+from tinymlaas.contract.models.model import ModelFormat
+from tinymlaas.contract.module.compiler import Compiled, CompileTask
 from tinymlaas.models.summary import summarise
 from tinymlaas.sandbox import job_files
 from tinymlaas.toolchain.static_library import build_library

@@ -23,8 +23,8 @@ from tests.unit.compiler.operators.random_cases import describe, draw, merged, v
 from tests.unit.compiler.operators.running import Oracle
 from tests.unit.compiler.operators.schema import Model
 from tests.unit.workers.compilers.cmsis_nn.test_arm_kernels import PADDINGS, padded
-from tinymlaas.contract.compiler import CompileTask
-from tinymlaas.contract.model import ModelFormat
+from tinymlaas.contract.models.model import ModelFormat
+from tinymlaas.contract.module.compiler import CompileTask
 from tinymlaas.models.summary import summarise
 from tinymlaas.sandbox import job_files
 from tinymlaas.toolchain.static_library import build_library

@@ -26,7 +26,7 @@ from tests.unit.compiler.operators.random_cases import values
 from tests.unit.compiler.operators.running import Oracle, assert_equal, compiled
 from tests.unit.compiler.operators.schema import Model, T
 from tests.unit.compiler.test_functions import assert_near, curves
-from tinymlaas.contract.model import ModelFormat
+from tinymlaas.contract.models.model import ModelFormat
 from tinymlaas.models.reference import open_reference
 
 Random = np.random.Generator

@@ -18,8 +18,8 @@ from tests.support.optional import optional
 from tests.unit.project.project import ROOT
 from tinymlaas import HttpClient
 from tinymlaas.client import modules
-from tinymlaas.contract.job_status import JobStatus
-from tinymlaas.contract.messages import JobState
+from tinymlaas.contract.job.job_status import JobStatus
+from tinymlaas.contract.job.messages import JobState
 from tinymlaas.signing.provenance import pool_builder
 from tinymlaas.system import guardian
 from tinymlaas.workers.compilers.source_trees.arm_tree import CmsisNnTree

@@ -21,7 +21,7 @@ from tests.unit.project.project import ROOT
 from tinymlaas import Client
 from tinymlaas.client import Job, modules
 from tinymlaas.client.modules import SignaturePolicy
-from tinymlaas.contract.messages import JobState
+from tinymlaas.contract.job.messages import JobState
 
 SECONDS = 300.0
 DIGITS = ROOT / "examples" / "digits" / "digits.onnx"

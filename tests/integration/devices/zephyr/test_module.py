@@ -17,8 +17,8 @@ from tests.integration.devices.fleets import Site
 from tests.integration.devices.zephyr import device
 from tests.integration.devices.zephyr.device import Client, Firmware
 from tests.unit.devices import images
-from tinymlaas.contract.device_report import decode_report
-from tinymlaas.contract.fleet import DeviceCounts
+from tinymlaas.contract.fleets.device_report import decode_report
+from tinymlaas.contract.fleets.fleet import DeviceCounts
 from tinymlaas.devices import flash_layout
 from tinymlaas.devices.simulation import AGENT
 from tinymlaas.module.image import Image

@@ -20,7 +20,7 @@ from tests.support.waiting import until
 from tests.unit.project.project import ROOT
 from tinymlaas import Client
 from tinymlaas.client import Refused
-from tinymlaas.contract.messages import JobState
+from tinymlaas.contract.job.messages import JobState
 from tinymlaas.system import guardian
 
 _JOBS = 12

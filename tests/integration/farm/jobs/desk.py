@@ -16,8 +16,8 @@ from tests.support.farm import FarmProcess, RunningFarm
 from tinymlaas.broker.consumer import Consumer, Subscription
 from tinymlaas.broker.publisher import Message, Publisher
 from tinymlaas.broker.topology import CANCEL_KEY, COMPILE_KEY, Names, sender_routing_key
-from tinymlaas.contract.delivery import Delivery
-from tinymlaas.contract.messages import (
+from tinymlaas.contract.job.delivery import Delivery
+from tinymlaas.contract.job.messages import (
     CancelRequested,
     CompileOrder,
     CompileRequested,

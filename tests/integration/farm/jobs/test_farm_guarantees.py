@@ -12,8 +12,8 @@ from tests.support.stub_compiler import Stub
 from tests.support.waiting import alive
 from tests.unit.contract.malformed import kinds
 from tinymlaas.broker.topology import CANCEL_KEY, COMPILE_KEY, sender_routing_key
-from tinymlaas.contract.messages import JobState
-from tinymlaas.contract.report import CandidateStatus
+from tinymlaas.contract.job.messages import JobState
+from tinymlaas.contract.results.report import CandidateStatus
 
 WORKERS = 2
 

@@ -13,9 +13,9 @@ from tests.support.farm import farm
 from tests.support.stub_compiler import Stub, install
 from tests.support.waiting import alive
 from tests.unit.project.project import DIGITS
-from tinymlaas.contract.messages import Calibration, CompileOrder, JobEnd, JobState, Payload
-from tinymlaas.contract.race import Limits, Race
-from tinymlaas.contract.report import CandidateReport, CandidateStatus
+from tinymlaas.contract.job.messages import Calibration, CompileOrder, JobEnd, JobState, Payload
+from tinymlaas.contract.requests.race import Limits, Race
+from tinymlaas.contract.results.report import CandidateReport, CandidateStatus
 from tinymlaas.scheduler.race_history import read_race_records
 
 BOARD = "nucleo-l4r5zi"

@@ -20,7 +20,7 @@ import pika
 
 from tests.support import waiting
 from tests.unit.project.project import ROOT
-from tinymlaas.contract.messages import (
+from tinymlaas.contract.job.messages import (
     CancelRequested,
     CompileOrder,
     CompileRequested,

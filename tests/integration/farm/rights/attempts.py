@@ -16,7 +16,7 @@ from botocore.exceptions import ClientError
 from pika.exceptions import AMQPConnectionError, ChannelClosedByBroker
 
 from tinymlaas.broker.topology import CANCEL_KEY, COMPILE_KEY, STATUS_KEY, Names
-from tinymlaas.contract.delivery import tenant_queue_prefix
+from tinymlaas.contract.job.delivery import tenant_queue_prefix
 from tinymlaas.storage import keys
 
 _REFUSED, _LOCKED = 403, 405

@@ -22,7 +22,7 @@ from tinymlaas.broker.topology import (
     STATUS_KEY,
     sender_routing_key,
 )
-from tinymlaas.contract.delivery import Delivery
+from tinymlaas.contract.job.delivery import Delivery
 
 ROLES = ("tenant-acme", "worker-cc", "worker-prepare")
 SCHEDULER = "scheduler"

@@ -15,8 +15,8 @@ import pytest
 from tests.support import processes
 from tinymlaas.broker.connection import connect
 from tinymlaas.broker.consumer import Consumer, Subscription
-from tinymlaas.contract.delivery import Delivery
 from tinymlaas.contract.errors import Failure
+from tinymlaas.contract.job.delivery import Delivery
 from tinymlaas.farm.services import seaweedfs
 from tinymlaas.farm.services.ports import COMPANION, reuse_or_pick_port
 from tinymlaas.farm.services.process import ServerProcess

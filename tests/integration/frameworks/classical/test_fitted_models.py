@@ -18,7 +18,7 @@ from tinymlaas.client.inputs.model_files import read_model, serialise_model
 from tinymlaas.client.orders import make_http_order
 from tinymlaas.compiler.switches import parse
 from tinymlaas.contract.errors import InvalidModel, UnsupportedModel, UsageError
-from tinymlaas.contract.options import Options
+from tinymlaas.contract.requests.options import Options
 from tinymlaas.contract.tensors import DType, TensorSpec
 from tinymlaas.frameworks.classical.files import convert_file
 from tinymlaas.frameworks.classical.sklearn_export import import_skl2onnx

@@ -10,7 +10,7 @@ import pytest
 from tests.integration.cli.runner import Cli
 from tests.integration.module.exports import builds
 from tests.integration.module.exports.test_systems import assert_golden, exported
-from tinymlaas.contract.stand_in import AS_SOURCE, ON_XTENSA, OTHER_CORE, XTENSA_MACHINE
+from tinymlaas.contract.module.stand_in import AS_SOURCE, ON_XTENSA, OTHER_CORE, XTENSA_MACHINE
 from tinymlaas.targets import xtensa
 
 DIGITS = Path(__file__).parents[4] / "examples/digits"

@@ -14,7 +14,7 @@ from tests.support.collector import Collector, Received
 from tests.support.farm import FarmProcess, farm
 from tests.support.stub_compiler import Stub, install
 from tinymlaas.broker.topology import COMPILE_KEY, sender_routing_key
-from tinymlaas.contract.messages import CompileOrder, CompileRequested, JobEnded, JobState
+from tinymlaas.contract.job.messages import CompileOrder, CompileRequested, JobEnded, JobState
 from tinymlaas.contract.wire import parse
 from tinymlaas.storage import keys
 

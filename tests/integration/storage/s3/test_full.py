@@ -11,7 +11,7 @@ from tests.support import running
 from tests.support.full_store import FULL_DISK, QUOTAS, full_store
 from tests.support.waiting import until
 from tests.unit.storage.stored_modules import sweep_years_later
-from tinymlaas.contract.faults import Cause
+from tinymlaas.contract.job.faults import Cause
 from tinymlaas.farm.services import seaweedfs
 from tinymlaas.storage import keys
 from tinymlaas.storage.port import StoreFull

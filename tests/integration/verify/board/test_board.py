@@ -18,7 +18,7 @@ from tests.unit.project.project import DIGITS, ROOT
 from tinymlaas.client import modules
 from tinymlaas.client.running import profiles
 from tinymlaas.contract.errors import Failure, UsageError, VerificationError
-from tinymlaas.contract.manifest import Level
+from tinymlaas.contract.module.manifest import Level
 from tinymlaas.module.archive import Archive, read_archive
 from tinymlaas.module.golden_vectors import decode_golden, split_samples
 from tinymlaas.signing.provenance import ExternalParameters

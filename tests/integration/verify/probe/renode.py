@@ -21,7 +21,7 @@ from tests.integration.verify.probe.images import COUNT, known_image, order
 from tests.integration.verify.probe.scenarios import Bench
 from tests.support.probe.boards import SimulatedBoard, firmware
 from tests.support.waiting import until
-from tinymlaas.contract.measurement import CycleCounter
+from tinymlaas.contract.module.measurement import CycleCounter
 from tinymlaas.contract.progress import Silent
 from tinymlaas.targets import catalog
 from tinymlaas.verify.probe import timing

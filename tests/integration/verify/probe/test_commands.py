@@ -24,7 +24,7 @@ from tests.support.probe.boards import QemuBoard, qemu_board
 from tests.unit.models.builders import tiny_onnx
 from tests.unit.project.project import DIGITS, ROOT
 from tinymlaas.client.jobs import module_download
-from tinymlaas.contract.job_status import JobStatus
+from tinymlaas.contract.job.job_status import JobStatus
 from tinymlaas.contract.progress import Silent
 from tinymlaas.signing.keys import LocalSigner
 from tinymlaas.signing.provenance import LOCAL_BUILDER

@@ -12,7 +12,7 @@ import pytest
 from tests.integration.verify.probe.images import COUNT, HANG, known_image, order
 from tests.integration.verify.probe.scenarios import Bench, Later
 from tests.support.probe.boards import QemuBoard, qemu_board
-from tinymlaas.contract.measurement import CodePlace, CycleCounter
+from tinymlaas.contract.module.measurement import CodePlace, CycleCounter
 from tinymlaas.targets import catalog
 from tinymlaas.verify.probe.connection import ProbeSetup, connect
 from tinymlaas.verify.probe.errors import BoardNeedsReset, BoardUnavailable, WrongBoard

@@ -16,7 +16,7 @@ from tests.integration.verify.probe.scenarios import Bench, Later
 from tests.support.probe import servers
 from tests.support.probe.boards import QemuBoard, qemu_board
 from tests.support.probe.chip import AccessPorts
-from tinymlaas.contract.measurement import CodePlace
+from tinymlaas.contract.module.measurement import CodePlace
 from tinymlaas.verify.probe.connection import ProbeSetup
 from tinymlaas.verify.probe.errors import (
     BoardNeedsReset,

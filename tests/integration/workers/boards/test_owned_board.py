@@ -20,8 +20,8 @@ from tests.support.ports import reserve_port
 from tests.support.probe import servers
 from tests.support.probe.boards import qemu_board
 from tests.unit.project.project import DIGITS
-from tinymlaas.contract.board_times import PROTOCOL, MeasureTask
-from tinymlaas.contract.pool_messages import PoolTask, TaskEnd, TaskStatus
+from tinymlaas.contract.job.pool_messages import PoolTask, TaskEnd, TaskStatus
+from tinymlaas.contract.module.board_times import PROTOCOL, MeasureTask
 from tinymlaas.storage.directory import DirectoryStore
 from tinymlaas.storage.memory import MemoryStore
 from tinymlaas.targets import catalog

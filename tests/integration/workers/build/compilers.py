@@ -1,7 +1,9 @@
 """Compilers of a few lines, right and wrong, for the model y = relu(x @ w) of small_onnx."""
 
 from tests.integration.cli.models import small_onnx
-from tinymlaas.contract.compiler import (
+from tinymlaas.contract.device import Core
+from tinymlaas.contract.errors import CompilerCrashed
+from tinymlaas.contract.module.compiler import (
     ArenaPlan,
     ArenaTensor,
     Compiled,
@@ -10,8 +12,6 @@ from tinymlaas.contract.compiler import (
     Estimate,
     Support,
 )
-from tinymlaas.contract.device import Core
-from tinymlaas.contract.errors import CompilerCrashed
 from tinymlaas.workers.compilers.interface import Output
 
 RIGHT = "sum > 0 ? sum : 0"

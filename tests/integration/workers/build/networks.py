@@ -15,7 +15,7 @@ from tests.unit.compiler.operators.networks import (
 from tests.unit.compiler.operators.options import FullyConnectedOptions
 from tests.unit.compiler.operators.schema import Model, T
 from tinymlaas.contract.digest import sha256
-from tinymlaas.contract.jobs import CandidateJob, Inspection, Outcome
+from tinymlaas.contract.job.jobs import CandidateJob, Inspection, Outcome
 from tinymlaas.contract.progress import Silent
 from tinymlaas.models.summary import inspect
 from tinymlaas.scheduler.candidates import Candidate, make_job

@@ -16,7 +16,7 @@ from tests.integration.cli.models import small_onnx
 from tests.integration.workers.build.compilers import RIGHT, Handmade
 from tests.integration.workers.build.networks import five_layers
 from tests.unit.models.builders import onnx_model
-from tinymlaas.contract.compiler import Compiled, CompileTask
+from tinymlaas.contract.module.compiler import Compiled, CompileTask
 from tinymlaas.models.summary import inspect
 from tinymlaas.models.tflite.editing import pack, unpack
 from tinymlaas.workers.compilers.built_in_compiler import BuiltInCompiler

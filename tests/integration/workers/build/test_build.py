@@ -10,14 +10,14 @@ import pytest
 
 from tests.integration.cli.models import small_onnx
 from tests.integration.workers.build.compilers import RIGHT, Handmade
-from tinymlaas.contract.compiler import Estimate
 from tinymlaas.contract.device import CapabilityClass
 from tinymlaas.contract.digest import sha256
 from tinymlaas.contract.errors import CompilerCrashed, UnsupportedModel, VerificationError
-from tinymlaas.contract.jobs import CandidateJob, Inspection, Outcome
-from tinymlaas.contract.manifest import Level
+from tinymlaas.contract.job.jobs import CandidateJob, Inspection, Outcome
+from tinymlaas.contract.module.compiler import Estimate
+from tinymlaas.contract.module.manifest import Level
 from tinymlaas.contract.progress import Silent
-from tinymlaas.contract.report import CandidateStatus
+from tinymlaas.contract.results.report import CandidateStatus
 from tinymlaas.contract.tensors import DType, Quantization
 from tinymlaas.models.summary import inspect
 from tinymlaas.module.archive import read_archive

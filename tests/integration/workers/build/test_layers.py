@@ -13,10 +13,10 @@ from tests.integration.cli.runner import Cli
 from tests.integration.workers.build.networks import BOARD, build_with, five_layers
 from tinymlaas.compiler import pipeline
 from tinymlaas.compiler.layers.steps import Program, Step
-from tinymlaas.contract.compiler import CompilerDescription, CompileTask
 from tinymlaas.contract.errors import CompilerCrashed
-from tinymlaas.contract.manifest import Layers
-from tinymlaas.contract.report import CandidateStatus
+from tinymlaas.contract.module.compiler import CompilerDescription, CompileTask
+from tinymlaas.contract.module.manifest import Layers
+from tinymlaas.contract.results.report import CandidateStatus
 from tinymlaas.module.archive import read_archive
 from tinymlaas.sandbox import job_files
 from tinymlaas.storage import keys

@@ -15,10 +15,10 @@ from tests.integration.workers.build.networks import build_with
 from tests.integration.workers.build.planted import CASES, FLOAT, Case
 from tests.unit.models.builders import onnx_model
 from tinymlaas.client.audit import affected, recheck
-from tinymlaas.contract.coverage import SampleCheck
 from tinymlaas.contract.errors import Failure
+from tinymlaas.contract.module.coverage import SampleCheck
 from tinymlaas.contract.progress import Silent
-from tinymlaas.contract.report import CandidateStatus
+from tinymlaas.contract.results.report import CandidateStatus
 from tinymlaas.models.summary import inspect
 from tinymlaas.samples.readers import encode_npz
 from tinymlaas.samples.user_files.excerpts import UserFile

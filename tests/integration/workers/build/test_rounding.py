@@ -14,7 +14,7 @@ from tests.integration.workers.compilers.tvm.tflite_models import Op, Tensor, bu
 from tests.unit.compiler.onnx_networks import Net
 from tinymlaas.client.audit import affected, recheck
 from tinymlaas.contract.progress import Silent
-from tinymlaas.contract.report import CandidateStatus
+from tinymlaas.contract.results.report import CandidateStatus
 from tinymlaas.models.summary import inspect
 from tinymlaas.module.archive import read_archive
 from tinymlaas.module.golden_vectors import decode_golden

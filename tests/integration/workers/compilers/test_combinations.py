@@ -17,7 +17,7 @@ from tests.integration.scheduler.services import service
 from tests.support.optional import needs
 from tests.unit.compiler.onnx_networks import Net
 from tests.unit.workers.compilers.cmsis_nn.test_arm_kernels import tree
-from tinymlaas.contract.options import Options
+from tinymlaas.contract.requests.options import Options
 from tinymlaas.graph.convert import convert_and_check
 from tinymlaas.models.onnx.ort import ort
 from tinymlaas.models.summary import inspect

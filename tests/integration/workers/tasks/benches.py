@@ -5,8 +5,8 @@ from __future__ import annotations
 from pathlib import Path
 
 from tests.integration.workers.build.compilers import Handmade
-from tinymlaas.contract.compiler import CompilerDescription, OperatorSupport
-from tinymlaas.contract.model import ModelFormat
+from tinymlaas.contract.models.model import ModelFormat
+from tinymlaas.contract.module.compiler import CompilerDescription, OperatorSupport
 from tinymlaas.contract.progress import Silent
 from tinymlaas.contract.tensors import DType
 from tinymlaas.signing.key_folder import signing_key

@@ -12,8 +12,14 @@ from tests.integration.cli.models import small_onnx
 from tests.integration.workers.tasks.benches import open_bench
 from tests.support.waiting import until
 from tests.unit.scheduler.memory_ports import MemoryPools, MemoryPublisher
-from tinymlaas.contract.messages import CompileOrder, CompileRequested, JobEnded, JobState, Payload
-from tinymlaas.contract.pool_messages import PREPARE_POOL
+from tinymlaas.contract.job.messages import (
+    CompileOrder,
+    CompileRequested,
+    JobEnded,
+    JobState,
+    Payload,
+)
+from tinymlaas.contract.job.pool_messages import PREPARE_POOL
 from tinymlaas.contract.wire import parse
 from tinymlaas.module.archive import read_archive
 from tinymlaas.scheduler.admission import Policy

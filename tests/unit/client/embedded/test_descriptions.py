@@ -8,7 +8,7 @@ import pytest
 
 from tests.unit.scheduler.facts import compiler
 from tinymlaas.client.embedded import descriptions
-from tinymlaas.contract.compiler import CompilerDescription
+from tinymlaas.contract.module.compiler import CompilerDescription
 from tinymlaas.storage import keys
 from tinymlaas.storage.memory import MemoryStore
 

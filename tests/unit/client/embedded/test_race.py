@@ -16,9 +16,9 @@ from tinymlaas import Client
 from tinymlaas.client.embedded import engine
 from tinymlaas.contract.digest import digest_of, sha256
 from tinymlaas.contract.errors import Failure
-from tinymlaas.contract.jobs import CandidateJob, Outcome
-from tinymlaas.contract.messages import CompileOrder, Payload
-from tinymlaas.contract.report import CandidateReport, CandidateStatus
+from tinymlaas.contract.job.jobs import CandidateJob, Outcome
+from tinymlaas.contract.job.messages import CompileOrder, Payload
+from tinymlaas.contract.results.report import CandidateReport, CandidateStatus
 from tinymlaas.contract.tensors import DType
 from tinymlaas.samples.user_files.excerpts import UserFile
 from tinymlaas.scheduler.candidates import BuildSettings, make_candidate_jobs

@@ -12,7 +12,7 @@ import pytest
 from tinymlaas.client.embedded.task_logs import run_task
 from tinymlaas.client.embedded.workers import Workers
 from tinymlaas.contract.digest import sha256
-from tinymlaas.contract.pool_messages import (
+from tinymlaas.contract.job.pool_messages import (
     InspectTask,
     ModelFile,
     PoolTask,

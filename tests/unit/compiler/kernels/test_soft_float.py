@@ -14,7 +14,7 @@ import pytest
 from tests.unit.compiler.onnx_networks import Net
 from tests.unit.compiler.operators.running import OPTIMISED, Module
 from tinymlaas.contract.device import CapabilityClass, Core, Fpu, MemoryKind, MemoryRegion
-from tinymlaas.contract.model import ModelFormat
+from tinymlaas.contract.models.model import ModelFormat
 from tinymlaas.models.reference import open_reference
 from tinymlaas.workers.compilers.native.with_tvm import generate
 

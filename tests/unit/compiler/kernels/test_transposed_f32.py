@@ -9,7 +9,7 @@ from tests.unit.compiler.onnx_networks import Net
 from tests.unit.compiler.operators.running import HOST, UNOPTIMISED, Module
 from tinymlaas.compiler.switches import parse
 from tinymlaas.contract.errors import UnsupportedModel
-from tinymlaas.contract.model import ModelFormat
+from tinymlaas.contract.models.model import ModelFormat
 from tinymlaas.models.onnx.ort import ort
 from tinymlaas.models.summary import inspect
 from tinymlaas.workers.compilers.native.compile_model import build

@@ -15,7 +15,7 @@ from tinymlaas.compiler.kernels.classical import tree_table
 from tinymlaas.compiler.kernels.common.code import define_c_array
 from tinymlaas.compiler.switches import parse
 from tinymlaas.contract.device import CapabilityClass, Core
-from tinymlaas.contract.model import ModelFormat
+from tinymlaas.contract.models.model import ModelFormat
 from tinymlaas.models.onnx.ort import ort
 from tinymlaas.models.summary import fix_shapes
 from tinymlaas.workers.compilers.native.compile_model import build

@@ -11,7 +11,7 @@ from tests.unit.compiler.operators.networks import KIND
 from tests.unit.compiler.operators.running import HOST, UNOPTIMISED, Module, Oracle, compiled
 from tests.unit.compiler.operators.schema import Model, T
 from tinymlaas.compiler.build import BuiltModule
-from tinymlaas.contract.model import ModelFormat
+from tinymlaas.contract.models.model import ModelFormat
 from tinymlaas.workers.compilers.native.with_tvm import generate
 
 RNG = np.random.default_rng(0)

@@ -9,7 +9,7 @@ import pytest
 from tests.unit.compiler.memory.tall_networks import Branching, Network
 from tests.unit.compiler.memory.test_strips import TARGETS, built, check
 from tinymlaas.contract.errors import UsageError
-from tinymlaas.contract.timing import CACHE_BYTES, FlashReads, Work
+from tinymlaas.contract.module.timing import CACHE_BYTES, FlashReads, Work
 from tinymlaas.scheduler.board_options import board_options
 from tinymlaas.scheduler.candidates import list_candidates
 from tinymlaas.targets import catalog, speed

@@ -25,7 +25,7 @@ from tests.unit.compiler.operators.random_cases import draw, values
 from tests.unit.compiler.operators.running import Oracle, assert_equal, compiled
 from tests.unit.compiler.operators.schema import Model, Op, T
 from tinymlaas.compiler.lower.table import BEYOND_TFLM, MOVES, OPERATORS
-from tinymlaas.contract.model import ModelFormat
+from tinymlaas.contract.models.model import ModelFormat
 from tinymlaas.contract.tensors import DType
 from tinymlaas.models.summary import summarise
 

@@ -15,7 +15,7 @@ from tests.support.optional import needs
 from tests.unit.compiler.operators.running import HOST, Module
 from tests.unit.compiler.tflite_files import HybridFile
 from tinymlaas.contract.errors import UnsupportedModel
-from tinymlaas.contract.model import ModelFormat
+from tinymlaas.contract.models.model import ModelFormat
 from tinymlaas.workers.compilers.native.with_tvm import generate
 
 needs("ai_edge_litert", "models")

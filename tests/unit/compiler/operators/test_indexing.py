@@ -9,7 +9,7 @@ from tests.unit.compiler.operators.running import OPTIMISED, Oracle, assert_equa
 from tinymlaas.compiler.lower.lowering import lower
 from tinymlaas.compiler.lower.table import FURTHER
 from tinymlaas.contract.errors import UnsupportedModel
-from tinymlaas.contract.model import ModelFormat
+from tinymlaas.contract.models.model import ModelFormat
 from tinymlaas.contract.tensors import DType
 from tinymlaas.graph import Affine, Graph, Tensor, constant, indices, to_tflite
 from tinymlaas.graph.operators import traits

@@ -24,7 +24,7 @@ from tests.unit.compiler.operators.schema import Model, Op, T
 from tinymlaas.compiler.lower.lowering import lower
 from tinymlaas.compiler.lower.table import OPERATORS
 from tinymlaas.contract.errors import UnsupportedModel
-from tinymlaas.contract.model import ModelFormat
+from tinymlaas.contract.models.model import ModelFormat
 from tinymlaas.contract.tensors import DType
 from tinymlaas.graph import from_tflite
 from tinymlaas.models.model_limits import ModelLimits

@@ -17,7 +17,7 @@ from tests.unit.compiler.operators.running import UNOPTIMISED, Module, Oracle, a
 from tests.unit.compiler.operators.schema import Model, Op, T
 from tinymlaas.compiler.build import BuiltModule
 from tinymlaas.contract.device import CapabilityClass, Core
-from tinymlaas.contract.model import ModelFormat
+from tinymlaas.contract.models.model import ModelFormat
 from tinymlaas.models.summary import summarise
 from tinymlaas.workers.compilers.native.with_tvm import generate
 

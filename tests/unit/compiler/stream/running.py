@@ -10,9 +10,9 @@ import numpy as np
 
 from tests.support import libraries
 from tinymlaas.compiler.wrapper import wrap_compiled_network
-from tinymlaas.contract.compiler import CompileTask
 from tinymlaas.contract.device import CapabilityClass, Core
-from tinymlaas.contract.stream import StreamRequest
+from tinymlaas.contract.front_ends.stream import StreamRequest
+from tinymlaas.contract.module.compiler import CompileTask
 from tinymlaas.contract.tensors import TensorSpec
 from tinymlaas.models.summary import inspect
 from tinymlaas.sandbox import job_files

@@ -8,8 +8,8 @@ from pathlib import Path
 import numpy as np
 
 from tests.unit.compiler.onnx_networks import Net
-from tinymlaas.contract.model import ModelSummary
-from tinymlaas.contract.stream import StreamRequest, Window
+from tinymlaas.contract.front_ends.stream import StreamRequest, Window
+from tinymlaas.contract.models.model import ModelSummary
 from tinymlaas.contract.tensors import DType, TensorSpec
 from tinymlaas.models.summary import inspect
 from tinymlaas.samples.readers import ModelTensors

@@ -14,8 +14,8 @@ from tests.unit.compiler.stream.networks import Causal, onnx_network, tflite_net
 from tests.unit.compiler.stream.running import Module, ending, recording
 from tinymlaas import read_features
 from tinymlaas.contract.errors import Rejection, UsageError
-from tinymlaas.contract.jobs import Inspection
-from tinymlaas.contract.stream import StreamRequest, window_of
+from tinymlaas.contract.front_ends.stream import StreamRequest, window_of
+from tinymlaas.contract.job.jobs import Inspection
 from tinymlaas.models.onnx.ort import ort
 from tinymlaas.models.summary import inspect
 from tinymlaas.workers.build.stream_inspection import add_stream_summary

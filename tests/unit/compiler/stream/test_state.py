@@ -16,7 +16,7 @@ from tests.unit.compiler.operators.schema import Model, T
 from tests.unit.compiler.operators.test_state import streaming
 from tests.unit.compiler.stream.running import Module, ending, recording
 from tinymlaas.contract.errors import UsageError
-from tinymlaas.contract.model import ModelFormat, ModelSummary
+from tinymlaas.contract.models.model import ModelFormat, ModelSummary
 from tinymlaas.contract.tensors import DType, TensorSpec
 from tinymlaas.models import state_pairs
 from tinymlaas.models.onnx.ort import ort

@@ -11,9 +11,9 @@ from tests.unit.cli.test_too_large_hints import LARGE
 from tests.unit.compiler.operators.running import HOST, UNOPTIMISED, Module
 from tinymlaas.client.reports import hints
 from tinymlaas.compiler.switches import Switches
-from tinymlaas.contract.classes import find_classification_output
 from tinymlaas.contract.errors import UnsupportedModel, UsageError
-from tinymlaas.contract.options import Options
+from tinymlaas.contract.models.classes import find_classification_output
+from tinymlaas.contract.requests.options import Options
 from tinymlaas.models import class_names
 from tinymlaas.models.reference import OnnxReference
 from tinymlaas.models.summary import inspect

@@ -17,7 +17,7 @@ from tests.unit.compiler.stream import running as streams
 from tests.unit.compiler.test_float_layers import WAYS, layers
 from tinymlaas.compiler.switches import parse
 from tinymlaas.contract.errors import UnsupportedModel
-from tinymlaas.contract.model import ModelFormat
+from tinymlaas.contract.models.model import ModelFormat
 from tinymlaas.models.reference import open_reference
 from tinymlaas.models.summary import inspect
 from tinymlaas.workers.compilers.native.compile_model import build

@@ -13,7 +13,7 @@ from tests.unit.compiler.onnx_networks import NETWORKS, Net
 from tests.unit.compiler.operators.running import HOST, Module
 from tests.unit.compiler.test_float_layers import checked, layers
 from tinymlaas.compiler.layers.float32 import ConvolutionF32
-from tinymlaas.contract.model import ModelFormat
+from tinymlaas.contract.models.model import ModelFormat
 from tinymlaas.graph.from_onnx.reading import OnnxModel
 from tinymlaas.models.reference import open_reference
 from tinymlaas.workers.compilers.native.with_tvm import generate

@@ -29,7 +29,7 @@ from tests.unit.compiler.test_float_layers import layers
 from tinymlaas.compiler.lower.onnx_operators import INTEGER_OPERATORS
 from tinymlaas.compiler.switches import parse
 from tinymlaas.contract.errors import UnsupportedModel
-from tinymlaas.contract.model import ModelFormat
+from tinymlaas.contract.models.model import ModelFormat
 from tinymlaas.graph import Graph
 from tinymlaas.graph.from_onnx.reading import OnnxModel
 from tinymlaas.graph.operators import VALID

@@ -6,7 +6,7 @@ import numpy as np
 import pytest
 from onnx import TensorProto, helper, numpy_helper
 
-from tinymlaas.contract.quantisation import Activations
+from tinymlaas.contract.results.quantisation import Activations
 from tinymlaas.graph import float_run
 from tinymlaas.graph.from_onnx.reading import translate
 from tinymlaas.quantise.integer_model import simplify

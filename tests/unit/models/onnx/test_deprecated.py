@@ -8,7 +8,7 @@ import pytest
 
 from tests.integration.workers.compilers.tvm.onnx_models import build
 from tests.unit.compiler.onnx_networks import Net, samples
-from tinymlaas.contract.model import ModelFormat
+from tinymlaas.contract.models.model import ModelFormat
 from tinymlaas.graph.from_onnx.reading import OnnxModel
 from tinymlaas.models.reference import open_reference
 from tinymlaas.models.summary import inspect

@@ -10,7 +10,7 @@ from onnx import TensorProto, helper
 from tests.integration.workers.compilers.tvm.onnx_models import reference
 from tests.support.random_trees import Ensembles
 from tinymlaas.contract.errors import InvalidModel, UnsupportedModel
-from tinymlaas.contract.model import ModelFormat, TreeSummary
+from tinymlaas.contract.models.model import ModelFormat, TreeSummary
 from tinymlaas.graph.from_onnx.decompositions.trees import REWRITES
 from tinymlaas.models import missing_values
 from tinymlaas.models.onnx.graph_walk import Rewriter

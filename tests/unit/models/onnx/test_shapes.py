@@ -9,7 +9,7 @@ from onnx import TensorProto, helper
 
 from tests.unit.models.builders import cnn, onnx_model, tiny_onnx
 from tinymlaas.contract.errors import InvalidModel, Rejection, UnsupportedModel, UsageError
-from tinymlaas.contract.model import ModelFormat
+from tinymlaas.contract.models.model import ModelFormat
 from tinymlaas.models.onnx.shapes import infer
 from tinymlaas.models.reference import open_reference
 from tinymlaas.models.summary import fix_shapes

@@ -11,7 +11,7 @@ from onnx import TensorProto, helper, numpy_helper
 
 from tests.integration.workers.compilers.tvm.onnx_models import reference
 from tinymlaas.contract.errors import InvalidModel, UnsupportedModel
-from tinymlaas.contract.model import ModelFormat
+from tinymlaas.contract.models.model import ModelFormat
 from tinymlaas.models.equivalence import check_same_outputs
 from tinymlaas.models.onnx.ort import ort
 from tinymlaas.models.reference import open_reference

@@ -7,7 +7,7 @@ import pytest
 from ai_edge_litert import schema_py_generated as schema
 
 from tests.unit.models.builders import FLOAT, INT32, INT64, TfliteBuilder
-from tinymlaas.contract.model import ModelFormat
+from tinymlaas.contract.models.model import ModelFormat
 from tinymlaas.models.reference import open_reference
 from tinymlaas.models.summary import fix_shapes
 from tinymlaas.models.tflite.model import constant_bytes, read_tflite

@@ -6,7 +6,7 @@ from ai_edge_litert import schema_py_generated as schema
 
 from tests.unit.models.builders import INT32, TfliteBuilder, tflite_builder, tiny_tflite
 from tinymlaas.contract.errors import UnsupportedModel, UsageError
-from tinymlaas.contract.model import ModelFormat
+from tinymlaas.contract.models.model import ModelFormat
 from tinymlaas.models.file_check import check_format
 from tinymlaas.models.model_limits import DEFAULT_LIMITS
 from tinymlaas.models.reference import open_reference

@@ -10,7 +10,7 @@ from ai_edge_litert import schema_py_generated as schema
 
 from tests.unit.models.builders import TfliteBuilder, pack, tiny_onnx, tiny_tflite
 from tinymlaas.contract.errors import UsageError
-from tinymlaas.contract.model import ModelFormat
+from tinymlaas.contract.models.model import ModelFormat
 from tinymlaas.models.reference import open_reference
 from tinymlaas.models.summary import inspect
 from tinymlaas.models.tflite.model import read_tflite

@@ -22,7 +22,7 @@ from tests.unit.observability.metrics.shipped import (
     recordings,
 )
 from tests.unit.project.project import ROOT
-from tinymlaas.contract.field import FieldReport
+from tinymlaas.contract.fleets.field import FieldReport
 from tinymlaas.observability.metrics import DeviceMetrics
 
 ACTIVE = "tinymlaas_scheduler_active"

@@ -10,8 +10,8 @@ from tinymlaas import sandbox
 from tinymlaas.broker.errors import BrokerUnavailable, NotRouted
 from tinymlaas.broker.farm_publisher import FarmPublisher
 from tinymlaas.broker.publisher import Confirmed, Message
-from tinymlaas.contract.delivery import Reply
 from tinymlaas.contract.errors import CompilerCrashed, RetryableFailure
+from tinymlaas.contract.job.delivery import Reply
 from tinymlaas.contract.progress import Silent
 from tinymlaas.sandbox import WorkKind
 from tinymlaas.signing.keys import LocalSigner

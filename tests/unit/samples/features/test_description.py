@@ -11,9 +11,9 @@ from tests.support.feature_libraries import CASES, WAKE_WORD, signal_for, sound
 from tinymlaas import Features, UsageError, compute_features, read_features
 from tinymlaas.client.gate.config import read_config
 from tinymlaas.client.orders import make_farm_order
-from tinymlaas.contract.features import front_end
-from tinymlaas.contract.messages import CompileOrder
-from tinymlaas.contract.options import Options
+from tinymlaas.contract.front_ends.features import front_end
+from tinymlaas.contract.job.messages import CompileOrder
+from tinymlaas.contract.requests.options import Options
 from tinymlaas.contract.tensors import Quantization, TensorSpec
 from tinymlaas.module.notice import notice
 from tinymlaas.samples.features.extraction import Extractor

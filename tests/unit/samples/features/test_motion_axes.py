@@ -7,7 +7,7 @@ import pytest
 from scipy.signal import welch
 
 from tinymlaas import Features, UsageError, compute_features, read_features
-from tinymlaas.contract.features import front_end
+from tinymlaas.contract.front_ends.features import front_end
 from tinymlaas.contract.tensors import TensorSpec
 from tinymlaas.samples.readers import ModelTensors, load
 from tinymlaas.samples.user_files.excerpts import Excerpt, ExcerptReader

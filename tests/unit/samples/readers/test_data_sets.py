@@ -16,8 +16,8 @@ from tests.unit.samples.readers.files import spec
 from tinymlaas import read_features, write_features
 from tinymlaas.client.detect.sources import find_recordings
 from tinymlaas.contract.errors import UsageError
-from tinymlaas.contract.sensor import Sensor
-from tinymlaas.contract.stream import StreamRequest, Window
+from tinymlaas.contract.front_ends.sensor import Sensor
+from tinymlaas.contract.front_ends.stream import StreamRequest, Window
 from tinymlaas.quantise.calibration import load_calibration
 from tinymlaas.samples.readers import ModelTensors, check_file
 from tinymlaas.samples.readers.clips import CutSettings

@@ -12,9 +12,9 @@ import pytest
 
 from tinymlaas import compute_features, read_features
 from tinymlaas.contract.errors import UsageError
-from tinymlaas.contract.features import front_end
-from tinymlaas.contract.sensor import Sensor
-from tinymlaas.contract.stream import StreamRequest, Window
+from tinymlaas.contract.front_ends.features import front_end
+from tinymlaas.contract.front_ends.sensor import Sensor
+from tinymlaas.contract.front_ends.stream import StreamRequest, Window
 from tinymlaas.contract.tensors import DType, TensorSpec
 from tinymlaas.quantise.calibration import load_calibration
 from tinymlaas.samples.readers import ModelTensors, load_samples

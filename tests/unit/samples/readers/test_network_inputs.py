@@ -6,7 +6,7 @@ import numpy as np
 from numpy.lib.stride_tricks import sliding_window_view
 
 from tests.unit.scheduler.facts import summary_of
-from tinymlaas.contract.stream import Stream, StreamRequest, Window
+from tinymlaas.contract.front_ends.stream import Stream, StreamRequest, Window
 from tinymlaas.contract.tensors import DType, TensorSpec
 from tinymlaas.quantise.calibration import MAX_SAMPLES, from_recording
 from tinymlaas.samples.readers.network_inputs import collect_inputs, history_in_calls

@@ -13,7 +13,7 @@ from PIL import Image
 
 import tinymlaas
 from tinymlaas.contract.errors import UsageError
-from tinymlaas.contract.image_front_end import image_front_end
+from tinymlaas.contract.front_ends.image_front_end import image_front_end
 from tinymlaas.contract.tensors import Quantization, TensorSpec
 from tinymlaas.samples.features.image import ImageExtractor
 from tinymlaas.samples.readers import (

@@ -9,7 +9,7 @@ import pytest
 
 from tinymlaas.client.features.extraction import compute_features, read_features
 from tinymlaas.contract.errors import UsageError
-from tinymlaas.contract.stream import StreamRequest, Window
+from tinymlaas.contract.front_ends.stream import StreamRequest, Window
 from tinymlaas.contract.tensors import DType, TensorSpec
 from tinymlaas.quantise.calibration import load_calibration
 from tinymlaas.samples.readers import ModelTensors, load_samples

@@ -13,9 +13,9 @@ from scipy.io import wavfile
 
 from tests.support.feature_libraries import sound
 from tinymlaas import UsageError, compute_features, read_features, read_wav
-from tinymlaas.contract.features import front_end
-from tinymlaas.contract.sensor import Sensor
-from tinymlaas.contract.stream import Window
+from tinymlaas.contract.front_ends.features import front_end
+from tinymlaas.contract.front_ends.sensor import Sensor
+from tinymlaas.contract.front_ends.stream import Window
 from tinymlaas.contract.tensors import TensorSpec
 from tinymlaas.samples.readers import ModelTensors, encode_npz, load
 from tinymlaas.samples.readers.clips import CutSettings

@@ -8,7 +8,7 @@ import pytest
 
 from tinymlaas.cli import jobs as cli_jobs
 from tinymlaas.contract.errors import UsageError
-from tinymlaas.contract.options import Options
+from tinymlaas.contract.requests.options import Options
 from tinymlaas.contract.tensors import DType, Quantization, TensorSpec
 from tinymlaas.samples.readers import accuracy, check_file, load_samples
 

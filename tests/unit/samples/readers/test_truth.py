@@ -12,8 +12,8 @@ import pytest
 from PIL import Image
 
 from tinymlaas.contract.errors import UsageError
-from tinymlaas.contract.image_front_end import image_front_end
-from tinymlaas.contract.image_keys import ImageFeatures
+from tinymlaas.contract.front_ends.image_front_end import image_front_end
+from tinymlaas.contract.front_ends.image_keys import ImageFeatures
 from tinymlaas.contract.tensors import DType, TensorSpec
 from tinymlaas.samples.features.image import ImagePlan
 from tinymlaas.samples.readers import ModelTensors, encode_npz, load

@@ -10,8 +10,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 from pydantic import TypeAdapter
 
-from tinymlaas.contract.compiler import CIdentifier
 from tinymlaas.contract.errors import UsageError
+from tinymlaas.contract.module.compiler import CIdentifier
 from tinymlaas.contract.names import TAKEN, module_name, symbol_prefix, to_identifier
 
 IDENTIFIER = TypeAdapter(CIdentifier)

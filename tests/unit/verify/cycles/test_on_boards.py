@@ -5,10 +5,9 @@ import json
 import pytest
 
 from tests.unit.scheduler.test_choice import VERIFIED, report
-from tinymlaas.contract.coverage import SampleCheck
 from tinymlaas.contract.device import Timing
 from tinymlaas.contract.errors import ReasonCode
-from tinymlaas.contract.messages import (
+from tinymlaas.contract.job.messages import (
     CompileOrder,
     JobEnd,
     JobEnded,
@@ -16,9 +15,10 @@ from tinymlaas.contract.messages import (
     Payload,
     upload_key,
 )
-from tinymlaas.contract.race import Limits
-from tinymlaas.contract.report import Objective
-from tinymlaas.contract.timing import CACHE_BYTES, FlashReads, Work
+from tinymlaas.contract.module.coverage import SampleCheck
+from tinymlaas.contract.module.timing import CACHE_BYTES, FlashReads, Work
+from tinymlaas.contract.requests.race import Limits
+from tinymlaas.contract.results.report import Objective
 from tinymlaas.contract.wire import MalformedMessage, parse
 from tinymlaas.scheduler.jobs import CandidateRow
 from tinymlaas.scheduler.race_rules import broken_limits, make_compile_result, rank

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from tinymlaas.contract.manifest import Level
-from tinymlaas.contract.measurement import CodePlace, Measurement
+from tinymlaas.contract.module.manifest import Level
+from tinymlaas.contract.module.measurement import CodePlace, Measurement
 from tinymlaas.verify.replay.archive_run import merge_runs
 from tinymlaas.verify.run_job import RunResult
 

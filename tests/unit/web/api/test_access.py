@@ -29,7 +29,7 @@ from tests.support.http_api import Http
 from tests.unit.web.api.test_requests import ACME, LAB, served
 from tinymlaas.cli.farm import app
 from tinymlaas.contract.errors import RetryableFailure, UsageError
-from tinymlaas.contract.job_status import JobStatus
+from tinymlaas.contract.job.job_status import JobStatus
 from tinymlaas.web.api import application, tokens
 from tinymlaas.web.api.access_file import SCOPES, OidcRule, read_access, with_new_token
 from tinymlaas.web.api.grant import BadToken

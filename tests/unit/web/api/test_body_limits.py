@@ -10,10 +10,10 @@ import pytest
 
 from tests.support.http_api import Http
 from tests.unit.web.api.test_requests import ACME, MODEL, served, typed
-from tinymlaas.client.errors import NoScheduler
 from tinymlaas.client.http.requests import multipart
-from tinymlaas.contract.classes import MAX_CLASSES
-from tinymlaas.contract.fleet import ImportedKeys
+from tinymlaas.contract.client_errors import NoScheduler
+from tinymlaas.contract.fleets.fleet import ImportedKeys
+from tinymlaas.contract.models.classes import MAX_CLASSES
 
 ORDER = {"model": {"content": "eA=="}, "board": "host"}
 NAMES = tuple(f"Tür {number}" for number in range(MAX_CLASSES - 1000))

@@ -14,7 +14,7 @@ import pytest
 
 from tests.support.http_api import Http
 from tests.unit.web.api.test_requests import ACME, served, typed
-from tinymlaas.client.errors import NoScheduler
+from tinymlaas.contract.client_errors import NoScheduler
 from tinymlaas.contract.digest import sha256
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.web.api import bodies

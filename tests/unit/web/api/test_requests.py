@@ -17,15 +17,15 @@ from tests.support.http_api import SECONDS, Http
 from tests.unit.farm.test_web import get, spoken
 from tinymlaas import Client, HttpClient
 from tinymlaas.client.devices.fleet_devices import Devices
-from tinymlaas.client.errors import FarmBusy, NoScheduler, NotFinished
 from tinymlaas.client.http import requests
 from tinymlaas.client.inputs.uploads import Upload
 from tinymlaas.client.orders import make_farm_order
+from tinymlaas.contract.client_errors import FarmBusy, NoScheduler, NotFinished
 from tinymlaas.contract.errors import StoreError, UsageError
-from tinymlaas.contract.job_status import JobStatus
-from tinymlaas.contract.options import Options
-from tinymlaas.contract.queue_messages import JobList
-from tinymlaas.contract.race import Limits, Race
+from tinymlaas.contract.job.job_status import JobStatus
+from tinymlaas.contract.job.queue_messages import JobList
+from tinymlaas.contract.requests.options import Options
+from tinymlaas.contract.requests.race import Limits, Race
 from tinymlaas.farm.http_server import serve
 from tinymlaas.storage.fleet_store import FleetStore
 from tinymlaas.storage.memory import MemoryStore

@@ -13,11 +13,11 @@ from pydantic import ValidationError
 from tests.support.http_api import Http
 from tests.unit.cli.test_options import NATIVE, TYPED
 from tests.unit.web.api.test_requests import ACME, MODEL, served
-from tinymlaas.client.errors import NoScheduler
 from tinymlaas.client.orders import deadline_seconds, make_farm_order
+from tinymlaas.contract.client_errors import NoScheduler
 from tinymlaas.contract.errors import UsageError
-from tinymlaas.contract.options import OPTIONS, Options
-from tinymlaas.contract.stream import MAX_STATES
+from tinymlaas.contract.front_ends.stream import MAX_STATES
+from tinymlaas.contract.requests.options import OPTIONS, Options
 from tinymlaas.targets import catalog
 from tinymlaas.web.api import application
 from tinymlaas.web.api.bodies import MAX_FORM_FIELDS, File

@@ -31,7 +31,7 @@ from tests.unit.web.api.test_requests import ACME, served
 from tinymlaas import HttpClient
 from tinymlaas.client import FarmUnavailable
 from tinymlaas.contract.errors import RetryableFailure, UsageError
-from tinymlaas.contract.job_status import JobStatus
+from tinymlaas.contract.job.job_status import JobStatus
 from tinymlaas.web.api import oidc, own_cluster, tokens
 from tinymlaas.web.api.access_file import read_access
 from tinymlaas.web.api.grant import BadToken, Grant

@@ -8,9 +8,9 @@ import numpy as np
 
 from tests.unit.scheduler.facts import quantisation
 from tests.unit.web.status.facts import report
-from tinymlaas.contract.compression import Loss, Measure
-from tinymlaas.contract.evaluation import Meaning
-from tinymlaas.contract.report import CompileResult, ResultStatus
+from tinymlaas.contract.models.evaluation import Meaning
+from tinymlaas.contract.module.compression import Loss, Measure
+from tinymlaas.contract.results.report import CompileResult, ResultStatus
 from tinymlaas.evaluate.evaluation import evaluate
 from tinymlaas.evaluate.meanings import Context
 

@@ -7,8 +7,7 @@ from datetime import UTC, datetime
 from typing import Any
 
 from tinymlaas.contract.digest import sha256
-from tinymlaas.contract.manifest import Level, RegionUse, SectionUse
-from tinymlaas.contract.messages import (
+from tinymlaas.contract.job.messages import (
     CandidateStanding,
     CompileOrder,
     JobChanged,
@@ -21,7 +20,7 @@ from tinymlaas.contract.messages import (
     Payload,
     StatusAsked,
 )
-from tinymlaas.contract.queue_messages import (
+from tinymlaas.contract.job.queue_messages import (
     EndLine,
     FarmView,
     JobLine,
@@ -30,7 +29,8 @@ from tinymlaas.contract.queue_messages import (
     QueueStatusReply,
     TenantQueue,
 )
-from tinymlaas.contract.report import (
+from tinymlaas.contract.module.manifest import Level, RegionUse, SectionUse
+from tinymlaas.contract.results.report import (
     CandidateReport,
     CandidateStatus,
     CompileResult,

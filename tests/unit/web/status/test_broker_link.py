@@ -6,7 +6,7 @@ import pytest
 
 from tinymlaas.broker.publisher import Message
 from tinymlaas.broker.topology import Names
-from tinymlaas.contract.queue_messages import QueueAsked
+from tinymlaas.contract.job.queue_messages import QueueAsked
 from tinymlaas.contract.wire import parse
 from tinymlaas.web.status import status_client as asking
 

@@ -14,8 +14,8 @@ from tests.unit.models.builders import tiny_onnx
 from tinymlaas import sandbox
 from tinymlaas.contract.digest import sha256
 from tinymlaas.contract.errors import CompilerCrashed, UnsupportedModel
-from tinymlaas.contract.jobs import Inspection
-from tinymlaas.contract.model import ModelFormat
+from tinymlaas.contract.job.jobs import Inspection
+from tinymlaas.contract.models.model import ModelFormat
 from tinymlaas.contract.progress import Silent
 from tinymlaas.models.model_limits import DEFAULT_LIMITS, ModelLimits
 from tinymlaas.models.summary import InspectedModel, inspect

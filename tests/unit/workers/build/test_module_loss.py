@@ -7,8 +7,8 @@ import numpy as np
 import pytest
 
 from tinymlaas.compression import judging
-from tinymlaas.contract.compression import Measure
-from tinymlaas.contract.evaluation import Criteria, Meaning, MetricName
+from tinymlaas.contract.models.evaluation import Criteria, Meaning, MetricName
+from tinymlaas.contract.module.compression import Measure
 from tinymlaas.evaluate.meanings import Context, infer_meanings
 from tinymlaas.workers.build.module_loss import decode_outputs, encode_original_outputs
 

@@ -18,7 +18,7 @@ from tests.unit.models.builders import onnx_model
 from tinymlaas import sandbox
 from tinymlaas.contract.digest import sha256
 from tinymlaas.contract.errors import CompilerCrashed
-from tinymlaas.contract.jobs import CandidateJob, Inspection
+from tinymlaas.contract.job.jobs import CandidateJob, Inspection
 from tinymlaas.models.summary import inspect
 from tinymlaas.module.golden_vectors import Vectors
 from tinymlaas.scheduler.candidates import Candidate, make_job

@@ -11,9 +11,9 @@ import pytest
 from tests.integration.workers.compilers.plugins.cases import task_of
 from tests.support import processes
 from tests.support.waiting import until
-from tinymlaas.contract.compiler import Estimate
 from tinymlaas.contract.errors import CompilerCrashed, UnsupportedModel, UsageError
-from tinymlaas.contract.model import ModelFormat
+from tinymlaas.contract.models.model import ModelFormat
+from tinymlaas.contract.module.compiler import Estimate
 from tinymlaas.workers.compilers import external_compiler
 from tinymlaas.workers.compilers.interface import Output
 from tinymlaas.workers.compilers.registry import discover, get_pool_compiler

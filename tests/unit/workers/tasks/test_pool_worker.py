@@ -19,8 +19,8 @@ from tests.unit.scheduler.facts import BOARD, compiler, inspection, summary
 from tests.unit.workers.tasks.benches import open_bench
 from tinymlaas.contract.digest import sha256
 from tinymlaas.contract.errors import StoreError
-from tinymlaas.contract.jobs import Outcome
-from tinymlaas.contract.pool_messages import (
+from tinymlaas.contract.job.jobs import Outcome
+from tinymlaas.contract.job.pool_messages import (
     PREPARE_POOL,
     BuildTask,
     InspectTask,
@@ -37,7 +37,7 @@ from tinymlaas.contract.pool_messages import (
     TaskStatus,
     WorkerSeen,
 )
-from tinymlaas.contract.report import CandidateReport, CandidateStatus
+from tinymlaas.contract.results.report import CandidateReport, CandidateStatus
 from tinymlaas.contract.tensors import DType
 from tinymlaas.contract.wire import MAX_TRUSTED_BYTES, MalformedMessage, parse
 from tinymlaas.scheduler.candidates import Candidate, make_job

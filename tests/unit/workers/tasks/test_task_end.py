@@ -9,9 +9,9 @@ import pytest
 from tests.unit.workers.tasks.test_pool_worker import build_task
 from tinymlaas.contract.digest import sha256
 from tinymlaas.contract.errors import StoreError
-from tinymlaas.contract.jobs import Inspection, Outcome
-from tinymlaas.contract.pool_messages import PoolTask, TaskEnd, TaskStatus
-from tinymlaas.contract.report import CandidateReport, CandidateStatus
+from tinymlaas.contract.job.jobs import Inspection, Outcome
+from tinymlaas.contract.job.pool_messages import PoolTask, TaskEnd, TaskStatus
+from tinymlaas.contract.results.report import CandidateReport, CandidateStatus
 from tinymlaas.storage import keys
 from tinymlaas.storage.memory import MemoryStore
 from tinymlaas.workers.tasks.task_end import validate_task_end

@@ -14,7 +14,7 @@ from tinymlaas.compiler.kernels.common.code import KernelCode
 from tinymlaas.compiler.kernels.common.geometry import geometry_of
 from tinymlaas.compiler.kernels.common.templates import render, render_shared
 from tinymlaas.compiler.layers import ConvLayer, DepthwiseLayer, Layer
-from tinymlaas.contract.stand_in import ESP_NN_MACRO
+from tinymlaas.contract.module.stand_in import ESP_NN_MACRO
 
 _ALIGNMENT = 16  # of the S3's vector loads
 _MAX_DIMENSION = 0xFFFF  # esp-nn keeps sizes in 16 bits

@@ -23,7 +23,7 @@ from tests.unit.compiler.operators.test_mlperf import content
 from tests.unit.graph.test_quantised_conversion import trained
 from tests.unit.project.project import ROOT
 from tests.unit.workers.compilers.fpga.running import compiled
-from tinymlaas.contract.manifest import STEPWISE
+from tinymlaas.contract.module.manifest import STEPWISE
 from tinymlaas.module.archive import read_archive
 from tinymlaas.system import guardian
 from tinymlaas.workers.compilers.fpga.tools import run_tool

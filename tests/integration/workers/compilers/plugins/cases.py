@@ -7,10 +7,10 @@ from pathlib import Path
 import numpy as np
 
 from tests.unit.scheduler.facts import summary_of
-from tinymlaas.contract.compiler import CompileTask
 from tinymlaas.contract.device import CapabilityClass, Core
 from tinymlaas.contract.digest import sha256
-from tinymlaas.contract.model import ModelFormat, OperatorUse
+from tinymlaas.contract.models.model import ModelFormat, OperatorUse
+from tinymlaas.contract.module.compiler import CompileTask
 from tinymlaas.contract.tensors import DType, TensorSpec
 from tinymlaas.sandbox import job_files
 from tinymlaas.workers.compilers.interface import Output

@@ -18,8 +18,8 @@ from tests.integration.workers.compilers.plugins.test_chips import SIMULATOR, bo
 from tests.integration.workers.compilers.plugins.vendor import times
 from tests.unit.models.builders import float_onnx
 from tests.unit.project.project import ROOT
-from tinymlaas.contract.messages import JobEnd, JobEnded
-from tinymlaas.contract.report import CompileResult
+from tinymlaas.contract.job.messages import JobEnd, JobEnded
+from tinymlaas.contract.results.report import CompileResult
 from tinymlaas.module.archive import read_archive
 
 EXAMPLE = ROOT / "examples/npu"

@@ -19,8 +19,8 @@ from tests.unit.models.builders import tiny_tflite
 from tests.unit.workers.compilers.test_external_compiler import plugin
 from tinymlaas import Client
 from tinymlaas.client.conformance.models import MODELS
-from tinymlaas.contract.compiler import CompileTask
 from tinymlaas.contract.device import CapabilityClass, Core
+from tinymlaas.contract.module.compiler import CompileTask
 from tinymlaas.models.summary import inspect
 from tinymlaas.module.archive import read_archive
 from tinymlaas.settings import Settings

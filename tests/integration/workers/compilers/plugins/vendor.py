@@ -10,7 +10,7 @@ from onnx.helper import make_node
 
 from tests.integration.workers.build.networks import build_with
 from tests.unit.models.builders import float_onnx
-from tinymlaas.contract.jobs import Outcome
+from tinymlaas.contract.job.jobs import Outcome
 from tinymlaas.module.archive import Archive, read_archive
 from tinymlaas.storage import keys
 from tinymlaas.workers.compilers.external_compiler import load

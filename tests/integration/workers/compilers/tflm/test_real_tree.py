@@ -22,8 +22,8 @@ from tests.unit.compiler.operators import test_weighted_operators as weighted
 from tests.unit.compiler.operators.random_cases import merged, values
 from tests.unit.compiler.operators.running import Oracle, assert_equal
 from tests.unit.compiler.operators.schema import Model, T
-from tinymlaas.contract.compiler import CompileTask
-from tinymlaas.contract.model import ModelFormat
+from tinymlaas.contract.models.model import ModelFormat
+from tinymlaas.contract.module.compiler import CompileTask
 from tinymlaas.models.summary import summarise
 from tinymlaas.sandbox import job_files
 from tinymlaas.targets import catalog

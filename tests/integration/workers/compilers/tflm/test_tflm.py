@@ -9,8 +9,8 @@ from tests.integration.workers.compilers.tflm import fake_tree
 from tests.support.optional import needs
 from tests.unit.compiler.operators.options import FullyConnectedOptions
 from tests.unit.compiler.operators.schema import Model, T
-from tinymlaas.contract.compiler import ArenaTensor
 from tinymlaas.contract.errors import ToolchainError, UnsupportedModel
+from tinymlaas.contract.module.compiler import ArenaTensor
 from tinymlaas.contract.tensors import DType, TensorSpec
 from tinymlaas.models.tflite import tflm_host
 from tinymlaas.workers.compilers.tflm import source_tree

@@ -8,7 +8,7 @@ import pytest
 from benchmarks import mlperf
 from tests.integration.workers.compilers.tvm import harness
 from tinymlaas.contract.device import CapabilityClass, Core
-from tinymlaas.contract.model import ModelFormat
+from tinymlaas.contract.models.model import ModelFormat
 from tinymlaas.workers.compilers.native.with_tvm import generate
 
 FOLDER = mlperf.FOLDER

@@ -10,7 +10,7 @@ from tests.integration.workers.compilers.tvm import harness
 from tests.integration.workers.compilers.tvm.onnx_models import build, reference
 from tinymlaas.contract.device import CapabilityClass, Core
 from tinymlaas.contract.errors import UnsupportedModel
-from tinymlaas.contract.model import ModelFormat
+from tinymlaas.contract.models.model import ModelFormat
 from tinymlaas.models.summary import inspect
 from tinymlaas.workers.compilers.native.with_tvm import generate
 

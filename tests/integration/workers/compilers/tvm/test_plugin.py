@@ -13,14 +13,14 @@ from onnx import helper
 
 from tests.integration.workers.compilers.tvm.onnx_models import build
 from tests.unit.scheduler.facts import summary_of
-from tinymlaas.contract.compiler import (
+from tinymlaas.contract.device import CapabilityClass, Core
+from tinymlaas.contract.digest import sha256
+from tinymlaas.contract.models.model import ModelFormat, OperatorUse
+from tinymlaas.contract.module.compiler import (
     Compiled,
     CompileTask,
     Unsupported,
 )
-from tinymlaas.contract.device import CapabilityClass, Core
-from tinymlaas.contract.digest import sha256
-from tinymlaas.contract.model import ModelFormat, OperatorUse
 from tinymlaas.contract.tensors import DType, TensorSpec
 from tinymlaas.workers.compilers.sandbox_jobs import compile_folder
 from tinymlaas.workers.compilers.tvm import plugin

@@ -15,7 +15,7 @@ from tests.integration.workers.compilers.tvm import harness
 from tests.integration.workers.compilers.tvm.onnx_models import build, reference
 from tinymlaas.contract.device import CapabilityClass, Core, FloatAbi, Fpu
 from tinymlaas.contract.errors import UnsupportedModel
-from tinymlaas.contract.model import ModelFormat
+from tinymlaas.contract.models.model import ModelFormat
 from tinymlaas.workers.compilers.native.with_tvm import generate
 from tinymlaas.workers.compilers.tvm import elf_object
 from tinymlaas.workers.compilers.tvm.generate import generate as generate_with_tvm_alone

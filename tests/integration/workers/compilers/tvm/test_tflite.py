@@ -11,7 +11,7 @@ from tests.unit.models.tflite.test_checks import sparse
 from tinymlaas.compiler.lower.lowering import lower
 from tinymlaas.contract.device import CapabilityClass, Core
 from tinymlaas.contract.errors import UnsupportedModel
-from tinymlaas.contract.model import ModelFormat
+from tinymlaas.contract.models.model import ModelFormat
 from tinymlaas.contract.tensors import DType
 from tinymlaas.graph import from_tflite
 from tinymlaas.models.summary import summarise

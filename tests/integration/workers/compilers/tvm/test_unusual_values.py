@@ -13,7 +13,7 @@ from tests.integration.workers.compilers.tvm.tflite_models import Op, Tensor
 from tinymlaas.compiler.layers import ExternalCallLayer
 from tinymlaas.contract.device import CapabilityClass, Core
 from tinymlaas.contract.errors import UnsupportedModel
-from tinymlaas.contract.model import ModelFormat
+from tinymlaas.contract.models.model import ModelFormat
 from tinymlaas.workers.compilers.native.with_tvm import generate
 
 HOST = CapabilityClass(core=Core.HOST)

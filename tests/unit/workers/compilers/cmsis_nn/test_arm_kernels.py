@@ -24,10 +24,10 @@ from tinymlaas.compiler.kernels.common.library import library_file_paths
 from tinymlaas.compiler.kernels.product.float32 import CoreTraits
 from tinymlaas.compiler.layers import DenseLayer, Requantisation
 from tinymlaas.compiler.switches import Switches
-from tinymlaas.contract.compiler import Compiled, CompileTask
 from tinymlaas.contract.device import CapabilityClass, Core, Mve
 from tinymlaas.contract.errors import ToolchainError, UnsupportedModel, UsageError
-from tinymlaas.contract.report import Objective
+from tinymlaas.contract.module.compiler import Compiled, CompileTask
+from tinymlaas.contract.results.report import Objective
 from tinymlaas.sandbox import job_files
 from tinymlaas.scheduler.candidates import list_candidates
 from tinymlaas.toolchain.static_library import build_library

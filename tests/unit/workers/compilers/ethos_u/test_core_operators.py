@@ -21,8 +21,8 @@ from tests.unit.compiler.operators.test_dilation_uint8_and_detection import (
 from tests.unit.compiler.test_loops import looping
 from tests.unit.workers.compilers.ethos_u.graphs import SHAPE, layer
 from tests.unit.workers.compilers.ethos_u.running import Module
-from tinymlaas.contract.compiler import CompileTask
-from tinymlaas.contract.model import ModelFormat
+from tinymlaas.contract.models.model import ModelFormat
+from tinymlaas.contract.module.compiler import CompileTask
 from tinymlaas.models.sample_inputs import golden_inputs
 from tinymlaas.models.summary import inspect
 from tinymlaas.targets import catalog

@@ -22,9 +22,9 @@ from tests.unit.compiler.stream.networks import (
 from tests.unit.compiler.stream.running import ending, recording
 from tests.unit.compiler.stream.test_state import sequence_classifier
 from tests.unit.workers.compilers.ethos_u.running import Module
-from tinymlaas.contract.features import front_end
-from tinymlaas.contract.model import ModelSummary
-from tinymlaas.contract.stream import StreamRequest
+from tinymlaas.contract.front_ends.features import front_end
+from tinymlaas.contract.front_ends.stream import StreamRequest
+from tinymlaas.contract.models.model import ModelSummary
 from tinymlaas.models.summary import inspect
 from tinymlaas.workers.build.stream_inspection import add_stream_summary
 

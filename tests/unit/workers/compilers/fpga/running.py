@@ -8,9 +8,9 @@ from pathlib import Path
 import numpy as np
 
 from tests.unit.compiler.operators.running import Oracle
-from tinymlaas.contract.chips import Ran, RunTask
-from tinymlaas.contract.compiler import Compiled, CompileTask
-from tinymlaas.contract.model import ModelFormat
+from tinymlaas.contract.models.model import ModelFormat
+from tinymlaas.contract.module.chips import Ran, RunTask
+from tinymlaas.contract.module.compiler import Compiled, CompileTask
 from tinymlaas.models.summary import summarise
 from tinymlaas.targets import catalog
 from tinymlaas.toolchain import c_interface

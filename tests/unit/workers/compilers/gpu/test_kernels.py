@@ -23,8 +23,8 @@ from tests.unit.compiler.operators.random_cases import Case, draw, merged, value
 from tests.unit.compiler.operators.running import HOST, Oracle, assert_equal
 from tests.unit.compiler.operators.schema import Model, T
 from tests.unit.workers.compilers.ethos_u.graphs import GRAPHS
-from tinymlaas.contract.compiler import Compiled, CompileTask
 from tinymlaas.contract.errors import UnsupportedModel
+from tinymlaas.contract.module.compiler import Compiled, CompileTask
 from tinymlaas.models.summary import inspect
 from tinymlaas.toolchain import c_interface
 from tinymlaas.workers.compilers.gpu import plugin

@@ -12,10 +12,10 @@ from tests.unit.compiler.operators.options import AddOptions, Pool2DOptions
 from tests.unit.compiler.operators.running import HOST
 from tests.unit.compiler.operators.schema import Model, T
 from tinymlaas.compiler.switches import Switches
-from tinymlaas.contract.compiler import Compiled, CompileTask, Unsupported
 from tinymlaas.contract.device import Core
 from tinymlaas.contract.errors import InvalidModel, UnsupportedModel
-from tinymlaas.contract.model import ModelFormat
+from tinymlaas.contract.models.model import ModelFormat
+from tinymlaas.contract.module.compiler import Compiled, CompileTask, Unsupported
 from tinymlaas.contract.tensors import DType
 from tinymlaas.graph import from_tflite
 from tinymlaas.models.summary import summarise

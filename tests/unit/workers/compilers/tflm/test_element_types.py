@@ -11,7 +11,7 @@ from tests.unit.compiler.operators.options import (
 )
 from tests.unit.compiler.operators.running import Oracle
 from tests.unit.compiler.operators.schema import Model, T
-from tinymlaas.contract.model import ModelFormat
+from tinymlaas.contract.models.model import ModelFormat
 from tinymlaas.contract.tensors import DType
 from tinymlaas.models.summary import summarise
 from tinymlaas.models.tflite.tflm_operators import OPERATORS

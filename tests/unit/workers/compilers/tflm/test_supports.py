@@ -3,8 +3,8 @@
 from pathlib import Path
 
 from tests.unit.workers.compilers.native.test_plugin import small, task_of
-from tinymlaas.contract.compiler import CompileTask
-from tinymlaas.contract.model import OperatorUse
+from tinymlaas.contract.models.model import OperatorUse
+from tinymlaas.contract.module.compiler import CompileTask
 from tinymlaas.contract.tensors import DType
 from tinymlaas.workers.compilers.tflm import plugin
 

@@ -4,7 +4,7 @@ import inspect
 
 import pytest
 
-from tinymlaas.contract.model import ModelFormat
+from tinymlaas.contract.models.model import ModelFormat
 from tinymlaas.contract.tensors import DType
 from tinymlaas.workers.compilers.tvm import supported_operators
 from tinymlaas.workers.compilers.tvm.onnx_rewrites import REWRITES

@@ -1,0 +1,1 @@
+"""Devices, their reports and keys, and rollouts."""

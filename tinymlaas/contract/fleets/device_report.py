@@ -1,0 +1,239 @@
+"""Decodes the report that a device's agent writes, and defines the answer to it.
+
+Over LwM2M, DTLS vouches for the device, and the report is only its state. Over any other transport
+it also has the device's properties, a rising number and an HMAC. docs/device-image-format.md has
+the layout, and `tinymlaas/devices/agent/updater.c` the same in C.
+"""
+
+from __future__ import annotations
+
+import hmac
+import math
+import re
+import struct
+from dataclasses import dataclass
+from enum import StrEnum
+from typing import Annotated
+
+from pydantic import Field
+
+from tinymlaas.contract.base import Model
+from tinymlaas.contract.errors import VerificationError
+from tinymlaas.contract.fleets.device_keys import DeviceKeys
+from tinymlaas.contract.fleets.field import AnswerComparison, Moments
+from tinymlaas.contract.patterns import DEVICE
+
+MAX_REPORT_BYTES = 2048
+TESTING, ON_TRIAL = 1, 2
+"""The phases of a new module."""
+TEXTS = (
+    *("name", "maker", "model", "serial", "firmware", "board", "core", "system", "peripherals"),
+    *("built_for", "module", "module_interface"),
+)
+"""The texts of a report in their order, named as in `DeviceFacts`."""
+
+_MAGIC, _TAG_BYTES = b"TMLS", 16
+_HEAD = struct.Struct("<4s8I6BH")
+_STATE = struct.Struct("<4B4I")
+_COUNTERS_BYTES = 84
+_COMPARISON = struct.Struct("<I5H2Bf48H20f")
+_COMPARING, _NO_ROOM = 1, 2
+_MAX_FLOAT = 3e38
+
+
+@dataclass(frozen=True)
+class DeviceState:
+    """All that changes while a firmware runs; the fields are those of `struct slots_report`.
+
+    `counters` are not decoded, and `version` is that of the module that runs.
+    """
+
+    phase: int
+    has_former: int
+    fault: int
+    result: int
+    floor: int
+    fault_version: int
+    scaled: int
+    keys_version: int
+    version: int
+    counters: bytes
+    comparison: AnswerComparison | None
+
+    @property
+    def standing(self) -> tuple[int, ...]:
+        """The part of the state that inferences do not change."""
+        faults = self.fault, self.fault_version
+        return self.version, self.phase, self.floor, self.scaled, self.keys_version, *faults
+
+
+@dataclass(frozen=True)
+class DeviceReport:
+    """A report that came by another transport than LwM2M; `is_signed_by` checks it.
+
+    `number` rises from report to report. The device holds `received` bytes of the image with
+    `received_version`, and has begun `attempts` images since its start, modulo 256.
+    """
+
+    data: bytes
+    number: tuple[int, int]
+    arena_bytes: int
+    slot_bytes: int
+    stack_bytes: int
+    lifetime: int
+    received: int
+    received_version: int
+    fpu: int
+    mve: int
+    dsp: int
+    float_abi: int
+    attempts: int
+    state: DeviceState
+    keys: bytes
+    texts: dict[str, bytes]
+
+    @property
+    def name(self) -> str:
+        """The name of the device that claims to have written it."""
+        return self.texts["name"].decode(errors="replace")
+
+    def is_signed_by(self, key: str) -> bool:
+        """Return whether the holder of this key, in hexadecimal, has written the report."""
+        tag = hmac.digest(bytes.fromhex(key), self.data[:-_TAG_BYTES], "sha256")[:_TAG_BYTES]
+        return bool(key) and hmac.compare_digest(tag, self.data[-_TAG_BYTES:])
+
+
+class LastReport(Model):
+    """The `number` of a device's latest report, and the id of the key that signed it."""
+
+    number: tuple[int, int]
+    key_id: str
+
+    @classmethod
+    def of(cls, report: DeviceReport, key: str) -> LastReport:
+        """Return the record of a report that this key has signed."""
+        key_id = hmac.digest(bytes.fromhex(key), b"key id", "sha256")[:8].hex()
+        return cls(number=report.number, key_id=key_id)
+
+    def is_older_than(self, other: LastReport) -> bool:
+        """Return whether `other` is news. A device with a new key may begin to count again."""
+        return self.key_id != other.key_id or self.number < other.number
+
+
+class NewReport(Model):
+    """What ``tinymlaas_updater_report`` has written on a device, in hexadecimal."""
+
+    report: Annotated[str, Field(pattern=r"^([0-9a-fA-F]{2})+$", max_length=2 * MAX_REPORT_BYTES)]
+
+
+class Action(StrEnum):
+    """What a device is to do after its report."""
+
+    NONE = "none"
+    FETCH = "fetch"
+    KEYS = "keys"
+    BACK = "back"
+
+
+class ReportAnswer(Model):
+    """What the `device` that has reported is to do.
+
+    fetch: write the `image` with this SHA-256, which has `version` and `bytes`, from `offset` on,
+    and activate it with the argument `changing`. keys: trust the `key_list`, in hexadecimal.
+    back: return to the former module, if the one with `version` still runs.
+    """
+
+    device: str
+    action: Action = Action.NONE
+    version: int = 0
+    image: str = ""
+    bytes: int = 0
+    offset: int = 0
+    changing: bool = False
+    key_list: str = ""
+
+
+def decode_state(data: bytes) -> DeviceState | None:
+    """Return the state in a report, or None if it is too short. A newer agent may append more."""
+    end = _STATE.size + _COUNTERS_BYTES
+    if len(data) < end:
+        return None
+    counters = data[_STATE.size : end]
+    version = int.from_bytes(counters[:4], "little")
+    compares = len(data) >= end + _COMPARISON.size
+    comparison = _decode_comparison(data[end:], version) if compares else None
+    names = DeviceState.__dataclass_fields__
+    numbers = dict(zip(names, _STATE.unpack_from(data), strict=False))
+    return DeviceState(**numbers, version=version, counters=counters, comparison=comparison)
+
+
+def _decode_comparison(data: bytes, version: int) -> AnswerComparison:
+    numbers = _COMPARISON.unpack_from(data)
+    former, series, compared, skipped, failed, changed, state, elements = numbers[:8]
+    # The squares of very large outputs overflow a device's floats.
+    step, *sums = (x if math.isfinite(x) else _MAX_FLOAT for x in (numbers[8], *numbers[57:]))
+    elements = elements if compared else 0
+    return AnswerComparison(
+        version=version,
+        former=former,
+        series=series,
+        running=bool(state & _COMPARING),
+        no_room=bool(state & _NO_ROOM),
+        compared=compared if elements else 0,
+        skipped=skipped,
+        failed=failed,
+        changed=changed,
+        elements=elements,
+        step=step,
+        former_classes=numbers[9:25],
+        classes=numbers[25:41],
+        kept=numbers[41:57],
+        values=tuple(Moments(*sums[5 * row : 5 * row + 5]) for row in range(min(elements, 4))),
+    )
+
+
+def decode_report(data: bytes) -> DeviceReport:
+    """Return the content of a report, without checking who wrote it.
+
+    Raises:
+        VerificationError: it is no report.
+    """
+    problem = VerificationError("this is not a whole report of tinymlaas_updater_report")
+    if not (_HEAD.size < len(data) <= MAX_REPORT_BYTES and data.startswith(_MAGIC)):
+        raise problem
+    _, sequence, count, *numbers, key_bytes, state_bytes = _HEAD.unpack_from(data)
+    keys_at = _HEAD.size + state_bytes
+    state = decode_state(data[_HEAD.size : keys_at])
+    texts = data[keys_at + key_bytes : -_TAG_BYTES].split(b"\0")
+    if state is None or len(texts) < len(TEXTS):
+        raise problem
+    report = DeviceReport(
+        data=data,
+        number=(sequence, count),
+        **dict(zip([*DeviceReport.__dataclass_fields__][2:], numbers, strict=False)),
+        state=state,
+        keys=data[keys_at : keys_at + key_bytes],
+        texts=dict(zip(TEXTS, texts, strict=False)),
+    )
+    if not re.fullmatch(DEVICE, report.name):
+        raise VerificationError(
+            "the report names no device: set the port's endpoint to its name, which has 1 to 120 "
+            "printable ASCII characters and no blank"
+        )
+    return report
+
+
+def decode_trusted_keys(value: object) -> DeviceKeys | None:
+    """Parse the keys that a device reports; return None if they are malformed.
+
+    The value is a 4-byte little-endian version followed by 8-byte key ids. The first id is the root
+    key's, and is all zeros if the device has no root key.
+    """
+    if not isinstance(value, bytes) or len(value) not in range(20, 77, 8):
+        return None
+    root, *keys = (value[at : at + 8] for at in range(4, len(value), 8))
+    return DeviceKeys(
+        version=int.from_bytes(value[:4], "little"),
+        root=root.hex() if any(root) else "",
+        keys=tuple(key.hex() for key in keys),
+    )

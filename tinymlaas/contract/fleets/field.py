@@ -1,0 +1,231 @@
+"""Defines the statistics that devices report on their module, and when a new version is worse."""
+
+from __future__ import annotations
+
+from enum import StrEnum
+from typing import NamedTuple
+
+from tinymlaas.contract.base import Model, omittable
+from tinymlaas.contract.models.evaluation import Meaning
+
+
+class Counters(Model):
+    """A device's statistics for one module `version`: inferences, errors, resets and timings.
+
+    A device's totals count from the module's activation, at the time `since` (0 if that is not
+    known), `until` they last changed. In a single reading, all but `resets` and `crashes` count
+    from the start of its `series`. `saturated` inferences had an input that was clipped or not
+    finite. Durations are in microseconds, and 0 without a clock. `classes` (the best output, modulo
+    16) and `confidence` (its probability, in eighths) are histograms, for which the device took the
+    first output to have this `meaning`.
+    """
+
+    version: int = 0
+    inferences: int = 0
+    errors: int = 0
+    saturated: int = 0
+    mean_us: int = 0
+    max_us: int = 0
+    resets: int = 0
+    crashes: int = 0
+    classes: tuple[int, ...] = ()
+    confidence: tuple[int, ...] = ()
+    series: int = omittable(0)
+    meaning: Meaning | None = omittable(None)
+    since: float = omittable(0.0)
+    until: float = omittable(0.0)
+
+
+class FieldReport(Counters):
+    """The counters of `devices` that run one version, taken together; histograms in inferences."""
+
+    devices: int = 0
+
+    @property
+    def class_shares(self) -> list[float]:
+        """The share of the devices' inferences that predicted each class."""
+        return _normalise_histogram(self.classes)
+
+    @property
+    def confidence_shares(self) -> list[float]:
+        """The share of the devices' inferences in each bin of the confidence histogram."""
+        return _normalise_histogram(self.confidence)
+
+    @property
+    def mean_confidence(self) -> float:
+        """The mean score of the predicted class, from the histogram's bin centres."""
+        shares = self.confidence_shares
+        return sum(share * (at + 0.5) / len(shares) for at, share in enumerate(shares))
+
+    @property
+    def classes_told(self) -> str:
+        """The predicted classes and their shares, most frequent first: ``3: 60%, 0: 40%``."""
+        ranked = sorted(enumerate(self.class_shares), key=lambda item: -item[1])
+        return ", ".join(f"{at}: {share:.0%}" for at, share in ranked if share >= 0.005)
+
+    @property
+    def confidence_told(self) -> str:
+        """The confidence histogram as text, the highest bin first: ``0.88-1.00: 90%``."""
+        shares = self.confidence_shares
+        return ", ".join(
+            f"{at / len(shares):.2f}-{(at + 1) / len(shares):.2f}: {share:.0%}"
+            for at, share in reversed(list(enumerate(shares)))
+            if share >= 0.005
+        )
+
+
+def _normalise_histogram(histogram: tuple[int, ...]) -> list[float]:
+    total = sum(histogram)
+    return [count / total for count in histogram] if total else []
+
+
+class Moments(NamedTuple):
+    """The means and variances of two modules' outputs, and the mean of their squared difference."""
+
+    former_mean: float
+    former_variance: float
+    mean: float
+    variance: float
+    squared_difference: float
+
+
+class AnswerComparison(Model):
+    """How the modules `version` and `former` have answered the same inputs on one device.
+
+    Both have answered `compared` inputs, and put `changed` of them into different classes. Only the
+    new module has `failed` on others. `skipped` inputs repeated the last, or the former module
+    failed on them. Where that one gave its class a probability of 3/4 or more, `former_classes`
+    counts that class, `classes` the new module's, and `kept` the class if they agree; modulo 16.
+
+    The first output has `elements` (255 stands for more), and element n counts in row n modulo 4 of
+    `values`. `step` is the former output's scale. The counts begin at 0 with each `series`. The
+    device is still `running` both modules, or has `no_room` for that in its arena. The server
+    notes when it began (`since`), and when the counts last grew (`until`).
+    """
+
+    version: int = 0
+    former: int = 0
+    series: int = 0
+    running: bool = False
+    no_room: bool = False
+    compared: int = 0
+    skipped: int = 0
+    failed: int = 0
+    changed: int = 0
+    elements: int = 0
+    step: float = 0.0
+    former_classes: tuple[int, ...] = ()
+    classes: tuple[int, ...] = ()
+    kept: tuple[int, ...] = ()
+    values: tuple[Moments, ...] = ()
+    since: float = 0.0
+    until: float = 0.0
+
+    @property
+    def is_fruitless(self) -> bool:
+        """Whether there is nothing to judge or wait for: no input is compared, or only one."""
+        answered = self.compared + self.failed
+        return answered < 2 and (not answered or self.skipped > 1 or not self.running)
+
+
+class Signal(StrEnum):
+    """A statistic by which a rollout's new module can be judged worse than the previous one."""
+
+    ERRORS = "errors"
+    CRASHES = "crashes"
+    RESETS = "resets"
+    TIME = "time"
+    SATURATED = "saturated"
+    CONFIDENCE = "confidence"
+    CLASSES = "classes"
+    RATES = "rates"
+    VALUES = "values"
+
+
+LIMITS = {
+    Signal.ERRORS: 0.01,  # rise of the share of inferences
+    Signal.CRASHES: 0.02,  # share of devices that crash more than before
+    Signal.RESETS: 0.2,  # share of devices that reset much more than before
+    Signal.TIME: 1.0,  # rise of the mean, relative to the former
+    Signal.SATURATED: 0.25,  # rise of the share of inferences
+    Signal.CONFIDENCE: 0.25,  # fall of the mean score
+    Signal.CLASSES: 0.25,  # share of inferences that have moved to another class
+    Signal.RATES: 0.45,  # fall of one class, relative to its former rate, or the inverse rise
+    Signal.VALUES: 0.6,  # typical difference on the same input, relative to the former spread
+}
+"""By how much a version may be worse, unless a rollout's plan says otherwise."""
+ANSWER_SIGNALS = (Signal.CLASSES, Signal.RATES, Signal.VALUES)
+"""The signals that tell whether a module gives the former one's answers."""
+
+
+class Verdict(StrEnum):
+    """The result of comparing a rollout's module with the previous one, on device statistics."""
+
+    NO_WORSE = "no-worse"
+    WORSE = "worse"
+    NOT_ENOUGH = "not-enough-evidence"
+
+
+class Evidence(Model):
+    """How a rollout's module compares with the previous one in the latest group of devices.
+
+    `why` says what is worse, or what is missing. The `signals` were compared over `inferences` of
+    `devices` that run the module. `controls` ran the previous one during the same hours; without
+    any, devices are compared only with their own past. The rollout may be `waiting` for more
+    evidence. `unjudged` counts the groups that passed without enough.
+
+    `paired_devices` have run both modules on the same `paired_inputs`. `values` is set if that
+    signal was compared: older versions would refuse it among the `signals`.
+    """
+
+    verdict: Verdict
+    why: str = ""
+    signals: tuple[Signal, ...] = ()
+    devices: int = 0
+    controls: int = 0
+    inferences: int = 0
+    waiting: bool = False
+    unjudged: int = 0
+    paired_devices: int = omittable(0)
+    paired_inputs: int = omittable(0)
+    values: bool = omittable(False)
+
+    @property
+    def summary(self) -> str:
+        """The verdict on a rollout's module as text, with the devices and inferences behind it."""
+        control = f"{self.controls:,} in the control" if self.controls else "no control"
+        devices = f"devices: {self.devices:,} updated, {control}"
+        basis = f" (inferences compared: {self.inferences:,}; {devices})"
+        if self.paired_devices:
+            basis = (
+                f" (inputs that both modules ran: {self.paired_inputs:,}; devices: "
+                f"{self.paired_devices:,})"
+            )
+        signals = [*self.signals, *[Signal.VALUES] * self.values]
+        passed = f"no worse in {', '.join(signals)}"
+        if not set(signals) & set(ANSWER_SIGNALS):  # an older server gives that verdict too
+            passed = "not enough evidence: its answers were not compared"
+        text = {
+            Verdict.NO_WORSE: passed,
+            Verdict.WORSE: f"worse: {self.why}",
+            Verdict.NOT_ENOUGH: f"not enough evidence: {self.why}",
+        }[self.verdict] + (basis if self.devices or self.paired_devices else "")
+        if self.verdict is Verdict.NO_WORSE and self.why:
+            text += f"; {self.why}"
+        if self.unjudged:
+            text += f"; groups let through without enough evidence: {self.unjudged}"
+        return text
+
+
+class Watch(Model):
+    """The state of the statistical test of a rollout's current group against the old module.
+
+    It was tested `looks` times since it began or came to be `at_gate`, last at this `size` of the
+    counts. An earlier group may have passed against a control group (`controlled`), or `unjudged`.
+    """
+
+    at_gate: bool = False
+    looks: int = 0
+    size: int = 0
+    controlled: bool = False
+    unjudged: int = 0

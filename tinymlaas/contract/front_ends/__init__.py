@@ -1,0 +1,1 @@
+"""Features, streams and sensors: what comes before a model's network."""

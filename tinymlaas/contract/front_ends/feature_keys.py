@@ -1,0 +1,421 @@
+"""Defines the settings of audio and motion features, and their defaults in each audio library."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from math import ceil, floor
+from typing import Annotated, Any, Literal, get_args
+
+from pydantic import Field, model_validator
+
+from tinymlaas.contract.base import WHOLE, Model, omittable
+from tinymlaas.contract.front_ends.feature_names import (
+    THEIR_NAMES,
+    default_window_and_hop,
+    translate_keys,
+)
+
+Kind = Literal["spectrogram", "log-mel", "mfcc", "micro", "motion"]
+Library = Literal[
+    "librosa", "torchaudio", "tf.signal", "tf.raw_ops", "kaldi", "python_speech_features"
+]
+
+# With these, no sum of the fixed-point kernels overflows.
+_Length = Annotated[int, WHOLE, Field(ge=4, le=4096)]
+_Bands = Annotated[int, WHOLE, Field(ge=1, le=256)]
+_Samples = Annotated[int, WHOLE, Field(ge=1, le=1 << 24)]
+_Number = Annotated[float, Field(ge=-1e6, le=1e6)]
+_Size = Annotated[float, Field(ge=0, le=1e6)]
+_Positive = Annotated[float, Field(ge=1e-9, le=1e6)]
+_Share = Annotated[float, Field(ge=0, le=1)]
+
+_COMMON = "kind sample_rate window hop low high scale offset clip layout samples continuous"
+_SPECTRUM = (
+    "like fft window_function periodic center pad preemphasis power log log_floor log_offset "
+    "top_db relative arithmetic normalize full_scale subtract_mean deltas delta_window delta_axis "
+    "mean std"
+)
+_MEL = f"{_SPECTRUM} bands mel_scale mel_norm remove_dc"
+_KEYS = {
+    "spectrogram": _SPECTRUM,
+    "log-mel": _MEL,
+    "mfcc": f"{_MEL} coefficients lifter energy energy_floor",
+    "micro": "bands smoothing_bits even_smoothing odd_smoothing min_signal_remaining pcan "
+    "pcan_strength pcan_offset gain_bits scale_shift tables arithmetic mean std",
+    "motion": "fft axes resolution log_floor arithmetic",
+}
+_LIBRARIES = {
+    "spectrogram": ("librosa", "torchaudio", "tf.signal", "tf.raw_ops"),
+    "log-mel": ("librosa", "torchaudio", "tf.signal", "kaldi", "python_speech_features"),
+    "mfcc": get_args(Library),
+}
+_REQUIRED = {
+    "tf.raw_ops": ("window", "hop"),
+    "tf.signal": ("window", "hop"),
+    "motion": ("window", "axes", "resolution"),
+}
+_DEFAULTS: dict[str, dict[str, Any]] = {
+    "librosa": {"fft": 2048, "hop": 512, "center": True, "mel_scale": "slaney", "mel_norm": True},
+    "torchaudio": {"fft": 400, "center": True, "pad": "reflect"},
+    "tf.signal": {"bands": 20, "low": 125.0, "high": 3800.0, "power": 1, "log": "ln"},
+    "tf.raw_ops": {"bands": 40, "low": 20.0, "high": 4000.0, "power": 1, "log": "ln"},
+    "kaldi": {
+        **{"bands": 23, "low": 20.0, "window_function": "povey", "periodic": False, "log": "ln"},
+        **{"preemphasis": 0.97, "remove_dc": True, "pad": "symmetric", "full_scale": 32768.0},
+    },
+    "python_speech_features": {
+        **{"fft": 512, "bands": 26, "window_function": "rectangular", "periodic": False},
+        **{"log": "ln", "preemphasis": 0.97, "full_scale": 32768.0},
+    },
+    "micro": {
+        **{"window": 480, "hop": 160, "bands": 40, "low": 125.0, "high": 7500.0},
+        **{"scale": 1 / 25.6, "arithmetic": "fixed"},
+    },
+    "motion": {"log": "log10", "log_floor": 1e-10},
+}
+_MFCCS = {
+    "librosa": 20,
+    "torchaudio": 40,
+    "tf.raw_ops": 13,
+    "kaldi": 13,
+    "python_speech_features": 13,
+}
+_LIFTERED = ("kaldi", "python_speech_features")
+# The last two are the epsilons of float32 and float64.
+_LOG_FLOORS = {"tf.raw_ops": 1e-12, "kaldi": 2.0**-23, "python_speech_features": 2.0**-52}
+_WHOLE_CLIP = ("center", "top_db", "relative", "normalize", "subtract_mean")
+MOMENTS = 2
+"""The features of an axis of motion before its spectrum: mean and standard deviation."""
+
+
+class Features(Model):
+    """How features are computed from a sensor's samples; see docs/reference/front-ends.md.
+
+    Lengths are in samples. A key that is left out has the default of the library that they are
+    `like`. As in the libraries, ``top_db=None`` and ``mel_norm=None`` mean ``False``.
+    """
+
+    kind: Kind
+    sample_rate: _Positive
+    like: Library | None = omittable(None)
+    window: _Length | None = omittable(None)
+    hop: _Samples | None = omittable(None)
+    fft: _Length | None = omittable(None)
+    bands: _Bands | None = omittable(None)
+    coefficients: _Bands | None = omittable(None)
+    low: _Size | None = omittable(None)
+    high: _Size | None = omittable(None)
+    window_function: Literal["hann", "hamming", "rectangular", "povey"] | None = omittable(None)
+    periodic: bool | None = omittable(None)
+    center: bool | None = omittable(None)
+    pad: Literal["constant", "reflect", "symmetric"] | None = omittable(None)
+    preemphasis: Annotated[float, Field(ge=0, le=0.9999)] | None = omittable(None)
+    power: Literal[1, 2] | None = omittable(None)
+    mel_scale: Literal["htk", "slaney"] | None = omittable(None)
+    mel_norm: bool | None = omittable(None)
+    log: Literal["db", "ln", "log10", "none"] | None = omittable(None)
+    log_floor: _Size | None = omittable(None)
+    log_offset: _Size | None = omittable(None)
+    top_db: Literal[False] | Annotated[float, Field(gt=0, le=300)] | None = omittable(None)
+    relative: bool | None = omittable(None)
+    axes: Annotated[int, WHOLE, Field(ge=1, le=64)] | None = omittable(None)
+    resolution: _Positive | tuple[_Positive, ...] | None = omittable(None)
+    smoothing_bits: Annotated[int, WHOLE, Field(ge=6, le=14)] | None = omittable(None)
+    even_smoothing: _Share | None = omittable(None)
+    odd_smoothing: _Share | None = omittable(None)
+    min_signal_remaining: _Share | None = omittable(None)
+    pcan: bool | None = omittable(None)
+    pcan_strength: _Share | None = omittable(None)
+    pcan_offset: _Positive | None = omittable(None)
+    gain_bits: Annotated[int, WHOLE, Field(ge=18, le=30)] | None = omittable(None)
+    scale_shift: Annotated[int, WHOLE, Field(ge=0, le=10)] | None = omittable(None)
+    tables: Literal["tflm", "tensorflow"] | None = omittable(None)
+    scale: _Number | None = omittable(None)
+    offset: _Number | None = omittable(None)
+    clip: tuple[_Number, _Number] | None = omittable(None)
+    layout: Literal["frames-first", "bands-first"] | None = omittable(None)
+    samples: _Samples | None = omittable(None)
+    continuous: bool | None = omittable(None)
+    arithmetic: Literal["float", "fixed"] | None = omittable(None)
+    normalize: Literal[False, "peak", "max"] | None = omittable(None)
+    full_scale: Annotated[float, Field(ge=1e-3, le=1e6)] | None = omittable(None)
+    remove_dc: bool | None = omittable(None)
+    lifter: Annotated[float, Field(ge=0, le=1000)] | None = omittable(None)
+    energy: bool | None = omittable(None)
+    energy_floor: _Size | None = omittable(None)
+    subtract_mean: bool | None = omittable(None)
+    deltas: Annotated[int, WHOLE, Field(ge=0, le=2)] | None = omittable(None)
+    delta_window: Annotated[int, WHOLE, Field(ge=3, le=31)] | None = omittable(None)
+    delta_axis: Literal["features", "first", "last"] | None = omittable(None)
+    mean: _Number | tuple[_Number, ...] | None = omittable(None)
+    std: _Positive | tuple[_Positive, ...] | None = omittable(None)
+
+    @model_validator(mode="before")
+    @classmethod
+    def _translate_library_keys(cls, given: Any) -> Any:
+        return translate_keys(given) if isinstance(given, dict) else given
+
+    @model_validator(mode="after")
+    def _check_consistency(self) -> Features:
+        given = self._explicit_settings()
+        if others := sorted(given.keys() - {*_COMMON.split(), *_KEYS[self.kind].split()}):
+            raise ValueError(
+                f"{others[0]} is no key of the kind {self.kind}: remove it from the features"
+            )
+        libraries = _LIBRARIES.get(self.kind)
+        if libraries and self.like not in libraries:
+            *first, last = (f'"{name}"' for name in libraries)
+            raise ValueError(
+                "the features need the library that computed them in training; "
+                f"say whose definition it is: like = {', '.join(first)} or {last}"
+            )
+        if self.like != "kaldi" and (
+            others := sorted(given.keys() & {"remove_dc", "energy_floor"})
+        ):
+            raise ValueError(f'{others[0]} needs like = "kaldi": only Kaldi features have it')
+        for key in _REQUIRED.get(self.like or self.kind, ()):
+            if key not in given:
+                raise ValueError(
+                    f"{self.like or self.kind} needs the key {key} in the features file"
+                )
+        if isinstance(self.resolution, tuple) and len(self.resolution) != self.axes:
+            raise ValueError(f"give one resolution, or one for each of the {self.axes} axes")
+        if fault := self.definition.fault():
+            raise ValueError(fault)
+        return self
+
+    def _explicit_settings(self) -> dict[str, Any]:
+        return {key: value for key, value in self if value is not None}
+
+    @property
+    def definition(self) -> Definition:
+        """These feature settings with all defaults filled in."""
+        source = self.like or self.kind
+        keys = self._defaults() | self._explicit_settings()
+        for key in ("layout", "samples", "delta_axis"):
+            keys.pop(key, None)
+        if isinstance(each := self.resolution, tuple):
+            alike = len(set(each)) == 1
+            keys |= {"resolution": each[0]} if alike else {"resolution": 1.0, "by_axis": each}
+        window: int = keys.setdefault("window", keys.get("fft", 0))
+        power_of_two = 1 << (window - 1).bit_length()
+        keys.setdefault("fft", min(window, 32) if self.kind == "motion" else power_of_two)
+        if (source, self.kind) == ("librosa", "spectrogram"):
+            keys.setdefault("hop", window // 4)
+        keys.setdefault("hop", window if self.kind == "motion" else window // 2)
+        half = self.sample_rate / 2
+        keys.setdefault("high", floor(half) if source == "torchaudio" else half)
+        decibels = keys.get("log", "db") == "db"
+        if not keys.keys() & {"log_floor", "log_offset"}:
+            if source in _LOG_FLOORS:
+                keys["log_floor"] = _LOG_FLOORS[source]
+            elif keys.get("log") != "none":
+                keys |= {"log_floor": 1e-10} if decibels else {"log_offset": 1e-6}
+        if decibels and (source == "librosa" or (source, self.kind) == ("torchaudio", "mfcc")):
+            keys.setdefault("top_db", 80.0)
+        if self.kind == "mfcc":
+            bands = keys.get("bands", Definition.bands)
+            keys.setdefault("coefficients", min(_MFCCS.get(source, bands), bands))
+        if source == "kaldi":
+            keys["frame_preemphasis"] = keys.pop("preemphasis")
+        if self.kind == "spectrogram":
+            keys["bands"] = len(Definition(**keys).bins)
+        return Definition(**keys)
+
+    def _defaults(self) -> dict[str, Any]:
+        source = self.like or self.kind
+        keys = _DEFAULTS[source] | default_window_and_hop(source, self.sample_rate)
+        if source == "librosa":
+            keys["delta_window"] = 9
+        if self.normalize:
+            keys["full_scale"] = 1.0
+        if self.kind == "mfcc" and source in _LIFTERED:
+            keys |= {"lifter": 22.0, "energy": True}
+        if self.kind == "spectrogram":
+            keys.pop("hop", None)
+            keys |= {"low": 0.0, "high": self.sample_rate / 2, "log": "none"}
+            keys["power"] = 2 if source == "torchaudio" else 1
+        return keys
+
+
+def known_keys() -> list[str]:
+    """Return the keys of a features file, including the audio libraries' names for them."""
+    return [*dict.fromkeys((*Features.model_fields, *THEIR_NAMES))]
+
+
+@dataclass(frozen=True)
+class Definition:
+    """Feature settings with a value for every key; a `top_db` or `coefficients` of 0 is none.
+
+    `resolution` is the scale of the module's input. If the axes differ, it is 1 and `by_axis` has
+    theirs. Kaldi's pre-emphasis stays within each frame, and is `frame_preemphasis` here. The
+    `bands` of a spectrogram are its bins.
+    """
+
+    kind: Kind
+    sample_rate: float
+    window: int
+    hop: int
+    fft: int
+    high: float
+    like: Library | None = None
+    bands: int = 128
+    coefficients: int = 0
+    low: float = 0.0
+    window_function: str = "hann"
+    periodic: bool = True
+    center: bool = False
+    pad: str = "constant"
+    preemphasis: float = 0.0
+    power: int = 2
+    mel_scale: str = "htk"
+    mel_norm: bool = False
+    log: str = "db"
+    log_floor: float = 0.0
+    log_offset: float = 0.0
+    top_db: float = 0.0
+    relative: bool = False
+    axes: int = 1
+    resolution: float = 1 / 32768
+    smoothing_bits: int = 10
+    even_smoothing: float = 0.025
+    odd_smoothing: float = 0.06
+    min_signal_remaining: float = 0.05
+    pcan: bool = True
+    pcan_strength: float = 0.95
+    pcan_offset: float = 80.0
+    gain_bits: int = 21
+    scale_shift: int = 6
+    tables: str = "tflm"
+    scale: float = 1.0
+    offset: float = 0.0
+    clip: tuple[float, float] | None = None
+    continuous: bool = False
+    arithmetic: str = "float"
+    normalize: str | bool = False
+    full_scale: float = 1.0
+    remove_dc: bool = False
+    frame_preemphasis: float = 0.0
+    lifter: float = 0.0
+    energy: bool = False
+    energy_floor: float = 0.0
+    subtract_mean: bool = False
+    deltas: int = 0
+    delta_window: int = 5
+    mean: float | tuple[float, ...] = 0.0
+    std: float | tuple[float, ...] = 1.0
+    by_axis: tuple[float, ...] = ()
+
+    @property
+    def resolutions(self) -> tuple[float, ...]:
+        """The size of one integer step of the motion sensor on each axis, in the user's units."""
+        return self.by_axis or (self.resolution,) * self.axes
+
+    @property
+    def span(self) -> int:
+        """The audio samples that one frame covers: the FFT size in librosa and torchaudio.
+
+        These two centre the window in the FFT. In other libraries it is the window's length.
+        """
+        return self.fft if self.like in ("librosa", "torchaudio") else self.window
+
+    @property
+    def padding(self) -> int:
+        """The number of samples padded before an audio clip; except in Kaldi, also after it."""
+        if self.center and self.like == "kaldi":
+            return self.window // 2 - self.hop // 2
+        return self.span // 2 if self.center else 0
+
+    @property
+    def start(self) -> int:
+        """The offset of the first analysis window from the first sample of a clip or a call."""
+        first = self.hop - self.span if self.continuous else -self.padding
+        return first + (self.span - self.window) // 2
+
+    @property
+    def bins(self) -> range:
+        """The bins of the FFT that are features of motion or of a spectrogram."""
+        each = self.fft / self.sample_rate
+        first, last = ceil(round(self.low * each, 6)), floor(round(self.high * each, 6))
+        return range(max(first, 1) if self.kind == "motion" else first, last + 1)
+
+    @property
+    def width(self) -> int:
+        """The number of feature values in one frame."""
+        if self.kind == "motion":
+            return self.axes * (MOMENTS + len(self.bins))
+        return self.plane * (1 + self.deltas)
+
+    @property
+    def plane(self) -> int:
+        """The number of feature values in one frame of audio, not counting their deltas."""
+        return self.coefficients or self.bands
+
+    def frames(self, samples: int) -> int:
+        """Return the number of feature frames computed from a clip of `samples` samples."""
+        if self.continuous:
+            return samples // self.hop
+        if self.pad != "constant" and samples <= self.padding:
+            return 0
+        if self.center and self.like == "kaldi":
+            return (samples + self.hop // 2) // self.hop if samples >= self.window else 0
+        if self.like == "python_speech_features":  # it fills the last frame with zeros
+            return max(-((self.window - samples - 2 * self.padding) // self.hop), 0) + 1
+        return max((samples + 2 * self.padding - self.span) // self.hop + 1, 0)
+
+    @property
+    def fewest_frames(self) -> int:
+        """The minimum number of frames in a clip: librosa's deltas need a whole window."""
+        return self.delta_window if self.deltas and self.like == "librosa" else 1
+
+    def fault(self) -> str | None:
+        """Return a message on feature settings that contradict each other, or None."""
+        half, motion = self.sample_rate / 2, self.kind == "motion"
+        whole = " and ".join(f"{key} = false" for key in _WHOLE_CLIP if getattr(self, key))
+        cuts = motion or self.like == "python_speech_features"
+        lengths = {len(each) for each in (self.mean, self.std) if isinstance(each, tuple)}
+        faults = (
+            (
+                not 4 <= self.window <= 4096 or self.hop < 1,
+                f"give window and hop: at this rate they would be {self.window} and {self.hop}",
+            ),
+            (not cuts and self.window > self.fft, f"window is longer than fft, {self.fft}"),
+            (motion and self.fft > self.window, "fft is longer than window"),
+            (self.high > half, f"high, {self.high:g} Hz, is above half the sample rate"),
+            (self.low >= self.high, f"low must be below high, {self.high:g} Hz"),
+            (
+                (motion or self.kind == "spectrogram") and not self.bins,
+                "no bin of the FFT lies between low and high",
+            ),
+            (self.coefficients > self.bands, f"there are only {self.bands} bands for coefficients"),
+            (self.top_db and self.log != "db", 'top_db needs log = "db"'),
+            (
+                self.log == "none"
+                and (self.coefficients or self.relative or self.deltas or self.subtract_mean),
+                "mfcc, relative, deltas and subtract_mean need a logarithm: set log",
+            ),
+            (self.log == "none" and self.log_offset, "log_offset needs a logarithm: set log"),
+            (
+                self.energy and (self.top_db or self.relative),
+                "energy cannot be combined with top_db or relative",
+            ),
+            (self.delta_window % 2 == 0, "delta_window counts frames on both sides: make it odd"),
+            (
+                lengths - {self.width},
+                f"give one mean and one std, or one for each of a frame's {self.width} features",
+            ),
+            (
+                self.continuous and self.deltas,
+                "deltas need later frames, which a stream does not have yet: compute them inside "
+                "the model",
+            ),
+            (self.clip and self.clip[0] >= self.clip[1], "write clip = [least, most]"),
+            (self.kind == "micro" and self.arithmetic != "fixed", "micro is always fixed point"),
+            (self.kind == "micro" and self.high >= half, "micro needs high below half the rate"),
+            (
+                self.continuous and whole,
+                f"a stream has no whole clip to pad or to find the maximum of: set {whole}, "
+                "and train with that",
+            ),
+        )
+        return next((text for wrong, text in faults if wrong), None)

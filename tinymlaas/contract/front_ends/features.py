@@ -1,0 +1,270 @@
+"""Defines the front end: what a module computes from a sensor's samples before its network."""
+
+from __future__ import annotations
+
+from itertools import accumulate
+from math import ceil, floor
+from operator import mul
+from typing import TYPE_CHECKING, Annotated, Any
+
+from pydantic import Field
+from pydantic_core import core_schema
+
+from tinymlaas.contract.base import Model
+from tinymlaas.contract.errors import UsageError
+from tinymlaas.contract.front_ends.image_front_end import ImageFrontEnd, image_schema
+from tinymlaas.contract.tensors import DType, Quantization, TensorSpec
+
+_FED = (DType.FLOAT32, DType.INT8, DType.UINT8, DType.INT16)
+
+
+def parse_features(keys: object) -> Features | ImageFeatures:
+    """Validate the settings `keys` as audio, motion or image features.
+
+    Raises:
+        ValidationError: a key is wrong.
+    """
+    from tinymlaas.contract.front_ends.image_keys import ImageFeatures, is_image
+
+    return ImageFeatures.model_validate(keys) if is_image(keys) else _parse_signal_features(keys)
+
+
+def _parse_signal_features(keys: object) -> Features:
+    from tinymlaas.contract.front_ends.feature_keys import Features
+
+    return Features.model_validate(keys)
+
+
+class _LazyFeaturesValidator:
+    """Validates a field as features, and imports their large models only when one is given."""
+
+    def __init__(self, *, images: bool) -> None:
+        self._images = images
+
+    def __get_pydantic_core_schema__(self, *_: object) -> core_schema.CoreSchema:
+        return core_schema.no_info_plain_validator_function(
+            parse_features if self._images else _parse_signal_features
+        )
+
+    def __get_pydantic_json_schema__(self, *_: object) -> Any:
+        keys = {"kind": {"type": "string"}, "sample_rate": {"type": "number"}}
+        signal = {
+            "description": "The keys of a features file: see docs/reference/front-ends.md.",
+            **{"type": "object", "properties": keys, "required": [*keys]},
+        }
+        return {"anyOf": [signal, image_schema()]} if self._images else signal
+
+
+if TYPE_CHECKING:
+    from tinymlaas.contract.front_ends.feature_keys import Definition, Features
+    from tinymlaas.contract.front_ends.image_keys import ImageFeatures
+
+    GivenFeatures = Features | ImageFeatures
+    _SignalFeatures = Features
+else:
+    GivenFeatures = Annotated[Any, _LazyFeaturesValidator(images=True)]
+    _SignalFeatures = Annotated[Any, _LazyFeaturesValidator(images=False)]
+
+
+class FrontEnd(Model):
+    """A module's feature extraction: it computes `frames` of `features` for the input `feeds`.
+
+    Here `features` always has `layout`, `samples`, `continuous` and `arithmetic`.
+    """
+
+    features: _SignalFeatures
+    frames: Annotated[int, Field(ge=1)]
+    feeds: TensorSpec
+
+    @property
+    def samples(self) -> int:
+        """The number of sensor samples, per axis, that one call of the module takes."""
+        return self.features.samples or 0
+
+    @property
+    def continuous(self) -> bool:
+        """Whether each call of the module continues the signal of the previous call."""
+        return bool(self.features.continuous)
+
+    @property
+    def has_floats(self) -> bool:
+        """Whether the module's feature extraction uses any floating-point arithmetic."""
+        linear = self.features.definition.log == "none"
+        return self.features.arithmetic == "float" or self.feeds.dtype is DType.FLOAT32 or linear
+
+    @property
+    def strides(self) -> tuple[int, int, int]:
+        """The strides of frame, delta order and feature in the network's input, in elements."""
+        found, frames, axis = self.features.definition, self.frames, self.features.delta_axis
+        planes = 1 + found.deltas
+        plane, bands_first = found.width // planes, self.features.layout == "bands-first"
+        if axis == "last":
+            return (planes, 1, frames * planes) if bands_first else (found.width, 1, planes)
+        if bands_first:
+            return 1, plane * frames, frames
+        return (plane, plane * frames, 1) if axis == "first" else (found.width, plane, 1)
+
+    @property
+    def work(self) -> int:
+        """The approximate number of multiplications in one call of the feature extraction."""
+        found = self.features.definition
+        points = max(found.fft, 2 * found.window if found.kind == "motion" else 0) * found.axes
+        left, each = found.fft, 4  # a stage takes about half its radix for each point
+        for factor in range(2, found.fft + 1):
+            while left % factor == 0:
+                left, each = left // factor, each + (factor + 1) // 2
+        return self.frames * points * each
+
+    @property
+    def input(self) -> TensorSpec:
+        """The module's input tensor: the sensor's raw int16 samples."""
+        found = self.features.definition
+        motion = found.kind == "motion"
+        return TensorSpec(
+            name="motion" if motion else "audio",
+            shape=(1, self.samples, found.axes) if motion else (1, self.samples),
+            dtype=DType.INT16,
+            quantization=Quantization(scale=found.resolution, zero_point=0),
+        )
+
+    @property
+    def described(self) -> str:
+        """A sentence for the user on the samples the module takes and the features it computes."""
+        features, found = self.features, self.features.definition
+        new = "new " if self.continuous else ""
+        return (
+            f"the module takes {self.samples:,} {new}int16 samples at "
+            f"{found.sample_rate:,g} Hz and computes {self.frames} × {found.width} {found.kind} "
+            f"features{f' like {found.like}' if found.like else ''}, in "
+            f"{'fixed point' if features.arithmetic == 'fixed' else 'float'}"
+        )
+
+
+AnyFrontEnd = FrontEnd | ImageFrontEnd
+
+
+def front_end(features: Features, feeds: TensorSpec, *, continuous: bool, fpu: bool) -> FrontEnd:
+    """Return the feature extraction that fills a network's input tensor.
+
+    `continuous` and `fpu` decide the settings that the user has left open.
+
+    Raises:
+        UsageError: the features cannot fill that input.
+    """
+    found = features.definition
+    name = f"the model's input '{feeds.name[:80]}', {'×'.join(map(str, feeds.shape))},"
+    if feeds.dtype not in _FED:
+        raise UsageError(f"features: {name} is {feeds.dtype}, not float32, int8, uint8 or int16")
+    frames = feeds.size // found.width
+    axis, plane = _delta_axis(features, feeds, name)
+    width = found.width if plane is feeds else found.plane
+    settled: dict[str, Any] = {
+        "delta_axis": axis,
+        "layout": _infer_input_layout(features, plane, width, name),
+        "continuous": continuous if features.continuous is None else features.continuous,
+        "arithmetic": features.arithmetic or (found.arithmetic if fpu else "fixed"),
+    }
+    found = features.model_copy(update=settled).definition
+    if fault := found.fault():
+        raise UsageError(f"features: {fault}")
+    # Only a stated length shows that several axes are meant to count consecutive frames.
+    if features.samples is None or found.frames(features.samples) != frames:
+        _reject_extra_axes(plane, width, settled["layout"], name)
+    if frames < found.fewest_frames:
+        raise UsageError(
+            f"features: {name} has {frames} frames, and librosa's deltas need delta_window, "
+            f"{found.delta_window}"
+        )
+    settled["samples"] = _samples_per_clip(found, frames, features.samples, name)
+    return FrontEnd(features=features.model_copy(update=settled), frames=frames, feeds=feeds)
+
+
+def _delta_axis(features: Features, feeds: TensorSpec, name: str) -> tuple[str | None, TensorSpec]:
+    """Return where the input keeps the deltas, and the input's shape for one order of them.
+
+    The place is "first" or "last" for an axis of their own, "features" if they extend each frame,
+    and None without deltas. In the last two cases `feeds` is returned unchanged.
+    """
+    planes, axis = 1 + features.definition.deltas, features.delta_axis
+    if planes == 1:
+        return None, feeds
+    sizes = [size for size in feeds.shape if size != 1]
+    if axis is None:
+        ends = {"first": sizes[0], "last": sizes[-1]} if len(sizes) > 2 else {}
+        fits = [end for end, size in ends.items() if size == planes]
+        if len(fits) > 1:
+            raise UsageError(
+                f'features: {name} fits both places for deltas: set delta_axis = "first" or "last"'
+            )
+        axis = ("first" if "first" in fits else "last") if fits else "features"
+    if axis == "features":
+        return axis, feeds
+    if feeds.size % features.definition.width or (
+        len(sizes) > 2 and sizes[0 if axis == "first" else -1] != planes
+    ):
+        raise UsageError(
+            f"features: {name} does not hold {planes} planes of {features.definition.plane} "
+            f"features on its {axis} axis"
+        )
+    rest = (
+        (sizes[1:] if axis == "first" else sizes[:-1]) if len(sizes) > 2 else [feeds.size // planes]
+    )
+    return axis, feeds.model_copy(update={"shape": tuple(rest)})
+
+
+def _infer_input_layout(features: Features, feeds: TensorSpec, width: int, name: str) -> str:
+    sizes = [size for size in feeds.shape if size != 1]
+    if not feeds.size or feeds.size % width:
+        fits = []
+    elif len(sizes) < 2 or feeds.size == width:
+        fits = ["frames-first", "bands-first"]
+    else:
+        ends = (("frames-first", sizes[::-1]), ("bands-first", sizes))
+        fits = [layout for layout, end in ends if width in accumulate(end, mul)]
+    if not fits or features.layout not in (None, *fits):
+        how = f", {features.layout}" if features.layout else ""
+        raise UsageError(f"features: {name} does not hold frames of {width} features{how}")
+    # These two return bands first and `compute_features` frames first: either may have been used.
+    open_ = features.like in ("librosa", "torchaudio") and feeds.size > width > 1
+    if len(fits) > 1 and open_ and features.layout is None:
+        raise UsageError(
+            f'features: {name} can be read in two ways: set layout = "bands-first", as '
+            f'{features.like} returns them, or "frames-first"'
+        )
+    return features.layout or fits[0]
+
+
+def _reject_extra_axes(feeds: TensorSpec, width: int, layout: str, name: str) -> None:
+    """Reject a model input that has more than one axis besides those of a feature frame."""
+    sizes = [size for size in feeds.shape if size != 1]
+    inner_first = sizes[::-1] if layout == "frames-first" else sizes
+    totals = accumulate(inner_first, mul)
+    others = [size for size, total in zip(inner_first, totals, strict=True) if total > width]
+    if len(others) > 1:
+        raise UsageError(
+            f"features: {name} has several planes of frames, such as deltas or microphones, but "
+            f"the features are one plane of {width} for each frame: set deltas, or compute the "
+            "others inside the model; if the planes do follow each other in time, set samples to "
+            "their whole length"
+        )
+
+
+def _samples_per_clip(found: Definition, frames: int, given: int | None, name: str) -> int:
+    """Return the samples per clip that give `frames` frames, preferring whole seconds."""
+    if found.continuous:
+        samples = frames * found.hop
+    else:
+        least = max((frames - 1) * found.hop + found.span - 2 * found.padding, 1)
+        # Libraries that pad their last frame need fewer samples, so the second below may fit too.
+        near = (floor(least / found.sample_rate), ceil(least / found.sample_rate))
+        seconds = [round(each * found.sample_rate) for each in near if each]
+        whole = [each for each in seconds if found.frames(each) == frames]
+        samples = given or (whole[0] if whole and found.kind != "motion" and frames > 1 else least)
+    if found.frames(samples) != frames:
+        raise UsageError(
+            f"features: {samples:,} samples give {found.frames(samples):,} frames, but {name} "
+            f"takes {frames:,}: change samples or hop"
+        )
+    if samples * found.axes > 1 << 24:
+        raise UsageError(f"features: {name} would take {samples:,} samples: make hop smaller")
+    return samples

@@ -1,0 +1,201 @@
+"""Defines the front end that fills a model's input from a camera's frame."""
+
+from __future__ import annotations
+
+from math import prod
+from typing import TYPE_CHECKING, Annotated, Any, Literal
+
+from pydantic_core import core_schema
+
+from tinymlaas.contract.base import Model
+from tinymlaas.contract.errors import UsageError
+from tinymlaas.contract.tensors import DType, TensorSpec
+
+FRAME_POINTER_BYTES = 32
+"""The arena bytes reserved before the frame. They are zero, or point to an external frame."""
+_FED = (DType.FLOAT32, DType.INT8, DType.UINT8, DType.INT16)
+_LAYOUTS = ("channels-last", "channels-first")
+_MAX_SIDE = 4096
+_WORK = {"nearest": 4, "bilinear": 20}  # the cost of one input value, in multiplications
+_NOTABLE = 0.1  # a mismatch beyond this share of the pixels' range is reported
+
+
+def image_schema() -> dict[str, Any]:
+    """Return the JSON Schema of `ImageFeatures` in messages."""
+    return {
+        "description": "The keys of a features file for images: see docs/reference/front-ends.md.",
+        "type": "object",
+        "properties": {"kind": {"type": "string", "const": "image"}},
+        "required": ["kind"],
+    }
+
+
+class _LazyImageFeaturesValidator:
+    """Validates a field as `ImageFeatures`, and imports that model only when one is given."""
+
+    def __get_pydantic_core_schema__(self, *_: object) -> core_schema.CoreSchema:
+        def validated(value: object) -> ImageFeatures:
+            from tinymlaas.contract.front_ends.image_keys import ImageFeatures
+
+            return ImageFeatures.model_validate(value)
+
+        return core_schema.no_info_plain_validator_function(validated)
+
+    def __get_pydantic_json_schema__(self, *_: object) -> Any:
+        return image_schema()
+
+
+if TYPE_CHECKING:
+    from tinymlaas.contract.front_ends.image_keys import ImageFeatures
+
+    _Keys = ImageFeatures
+else:
+    _Keys = Annotated[Any, _LazyImageFeaturesValidator()]
+
+
+class ImageFrontEnd(Model):
+    """A module's preprocessing, which turns a camera frame into the network input `feeds`.
+
+    Here `features` always has `input_width`, `input_height`, `channels` and `layout`.
+    """
+
+    features: _Keys
+    feeds: TensorSpec
+
+    @property
+    def continuous(self) -> Literal[False]:
+        """Always false: no state is carried from one frame to the next."""
+        return False
+
+    @property
+    def work(self) -> int:
+        """The approximate cost of preprocessing one camera frame, in multiplications."""
+        return self.feeds.size * _WORK[self.features.interpolation]
+
+    @property
+    def input(self) -> TensorSpec:
+        """The module's input: the bytes of a frame."""
+        return TensorSpec(name="frame", shape=(1, *self.features.frame_shape), dtype=DType.UINT8)
+
+    @property
+    def described(self) -> str:
+        """A note for the user on how a frame is converted, with a warning on bad scaling."""
+        keys = self.features
+        down, along = keys.spans
+        read = "all of it"
+        if (down.read, along.read) != (keys.height, keys.width):
+            read = f"its middle {along.read}×{down.read} pixels"
+        bordered = (down.filled, along.filled) != (keys.input_height, keys.input_width)
+        return (
+            f"the module takes a frame of {keys.width}×{keys.height} {keys.format} pixels, and "
+            f"makes the model's {keys.input_width}×{keys.input_height} {keys.channels} input from "
+            f"{read} ({keys.interpolation}{', with borders' if bordered else ''})"
+            f"{self._pixel_range_warning()}"
+        )
+
+    def _pixel_range_warning(self) -> str:
+        """Return a remark if the scaled pixels overflow the input's range, or use little of it."""
+        keys, steps = self.features, self.feeds.quantization
+        if self.feeds.dtype is DType.FLOAT32:
+            return ""
+        count = 1 << 8 * self.feeds.dtype.itemsize
+        first = 0 if self.feeds.dtype is DType.UINT8 else -count // 2
+        scale, zero = (steps.scale, steps.zero_point) if steps else (1, 0)
+        least, most = (first - zero) * scale, (first + count - 1 - zero) * scale
+        ends = [
+            (pixel - keys.mean[at % len(keys.mean)]) / keys.deviation[at % len(keys.deviation)]
+            for at in range(keys.depth)
+            for pixel in (0, 255)
+        ]
+        low, high = min(ends), max(ends)
+        clipped = max(least - low, high - most) > _NOTABLE * (high - low)
+        coarse = (high - low) / scale < 255 * (1 - 2 * _NOTABLE)
+        if not clipped and not coarse:
+            return ""
+        return (
+            f"; check mean and deviation: they give values from {low:.3g} to {high:.3g}, but the "
+            f"model's input holds {least:.3g} to {most:.3g}"
+        )
+
+
+def image_front_end(features: ImageFeatures, feeds: TensorSpec) -> ImageFrontEnd:
+    """Return the camera preprocessing for a network's input, with defaults from its shape.
+
+    Raises:
+        UsageError: the input is no such image, or can be read as two.
+    """
+    name = f"the model's input '{feeds.name[:80]}', {'×'.join(map(str, feeds.shape))},"
+    if feeds.dtype not in _FED:
+        raise UsageError(f"features: {name} is {feeds.dtype}, not float32, int8, uint8 or int16")
+    readings = (
+        _fitting_layouts(features, feeds) if features.input_width else sizes_by_layout(feeds.shape)
+    )
+    if not readings:
+        if features.input_width:
+            raise UsageError(
+                f"features: {name} is no image that is {features.input_width} pixels wide and "
+                f"{features.input_height} high: change input_width and input_height"
+            )
+        raise UsageError(
+            f"features: {name} is not one image of 1 or 3 channels, with sides of up to "
+            f"{_MAX_SIDE:,} pixels; if it is a flattened one, set input_width and input_height"
+        )
+    fitting = [
+        (layout, (height, width, depth))
+        for layout, (height, width, depth) in readings.items()
+        if features.layout in (None, layout) and (not features.channels or features.depth == depth)
+    ]
+    if not fitting:
+        layout, (_, _, depth) = next(iter(readings.items()))
+        raise UsageError(
+            f"features: {name} is {layout} with {'one channel' if depth == 1 else 'three'}: change "
+            "layout and channels, or leave them out"
+        )
+    layout, (height, width, depth) = fitting[0]
+    if any(each != (height, width, 1) for _, each in fitting[1:]):
+        raise UsageError(
+            f'features: {name} can be read in two ways: set layout = "channels-last" or '
+            '"channels-first"'
+        )
+    channels = features.channels or ("grey" if depth == 1 else "rgb")
+    settled = features.model_copy(
+        update={
+            "input_height": height,
+            "input_width": width,
+            "channels": channels,
+            "layout": layout,
+        }
+    )
+    if fault := settled.fault():
+        raise UsageError(f"features: {fault}")
+    return ImageFrontEnd(features=settled, feeds=feeds)
+
+
+def sizes_by_layout(shape: tuple[int, ...]) -> dict[str, tuple[int, int, int]]:
+    """Return the height, width and channels that `shape` has in each layout that it fits."""
+    sizes = [size for size in shape if size != 1]
+    if not all(0 < size <= _MAX_SIDE for size in sizes):
+        return {}
+    if len(sizes) == 2:
+        return dict.fromkeys(_LAYOUTS, (sizes[0], sizes[1], 1))
+    found = {}
+    if len(sizes) == 3 and sizes[2] == 3:
+        found["channels-last"] = (sizes[0], sizes[1], 3)
+    if len(sizes) == 3 and sizes[0] == 3:
+        found["channels-first"] = (sizes[1], sizes[2], 3)
+    return found
+
+
+def _fitting_layouts(features: ImageFeatures, feeds: TensorSpec) -> dict[str, tuple[int, int, int]]:
+    """Return the layouts in which `feeds` is an image of the stated size, perhaps flattened."""
+    size = features.input_height or 0, features.input_width or 0
+    depth, left = divmod(feeds.size, prod(size))
+    if left or depth not in (1, 3):
+        return {}
+    sizes = [each for each in feeds.shape if each != 1]
+    orders = zip(_LAYOUTS, ((*size, depth), (depth, *size)), strict=True)
+    return {
+        layout: (*size, depth)
+        for layout, order in orders
+        if len(sizes) < 2 or sizes == [each for each in order if each != 1]
+    }

@@ -1,0 +1,1 @@
+"""The messages and records of jobs, between clients, the scheduler and workers."""

@@ -1,0 +1,104 @@
+"""Defines the filter for listing jobs, and parses it from the user's arguments."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterable, Mapping
+from datetime import UTC, datetime, timedelta
+
+from pydantic import AwareDatetime, ValidationError
+
+from tinymlaas.contract.base import Model
+from tinymlaas.contract.errors import UsageError
+from tinymlaas.contract.job.messages import JobState, Labels
+from tinymlaas.contract.quantities import parse, parse_age
+from tinymlaas.contract.requests.options import read_labels
+from tinymlaas.contract.wire import format_error
+
+When = datetime | timedelta | str
+"""A time with its zone, a day of UTC, or how long ago: ``2026-01-31``, ``12h``."""
+_YEARS = range(1970, 3000)
+
+
+class JobFilter(Model):
+    """A filter for listing jobs by `states`, `board`, `labels` and the time when they ended.
+
+    A job must have all `labels`, and have ended from `since` to before `until`. A field that is not
+    given excludes no job.
+    """
+
+    states: tuple[JobState, ...] = ()
+    board: str | None = None
+    labels: Labels = {}
+    since: AwareDatetime | None = None
+    until: AwareDatetime | None = None
+
+    def matches(self, state: JobState, board: str | None, labels: Mapping[str, str]) -> bool:
+        """Return whether a job with this state, board and labels passes the filter, time aside."""
+        return (
+            (not self.states or state in self.states)
+            and (self.board is None or self.board.lower() == (board or "").lower())
+            and self.labels.items() <= labels.items()
+        )
+
+    def has_time(self, time: datetime) -> bool:
+        """Return whether a job that ended at `time` is within the filter's time range."""
+        return (self.since or time) <= time and (self.until is None or time < self.until)
+
+    @property
+    def can_match_unfinished(self) -> bool:
+        """Whether the job filter can match a job that has not finished."""
+        return self.until is None and not (self.states and all(s.final for s in self.states))
+
+
+def parse_job_filter(
+    now: datetime,
+    state: Iterable[str] | str = (),
+    board: str | None = None,
+    labels: object = None,
+    since: When | None = None,
+    until: When | None = None,
+) -> JobFilter:
+    """Parse a user's arguments into a filter for listing jobs.
+
+    Raises:
+        UsageError: an argument is malformed.
+    """
+    try:
+        return JobFilter(
+            states=parse(_parse_states, state, "state"),
+            board=(board or "").strip() or None,
+            labels=parse(read_labels, labels or {}, "label"),
+            since=parse(lambda value: _parse_time(value, now), since, "since") if since else None,
+            until=parse(lambda value: _parse_time(value, now), until, "until") if until else None,
+        )
+    except ValidationError as error:
+        raise UsageError(format_error(error)) from None
+
+
+def _parse_states(given: Iterable[str] | str) -> tuple[JobState, ...]:
+    words = (given if isinstance(given, str) else ",".join(given)).lower().replace(",", " ").split()
+    if not set(words) <= set(JobState):
+        raise ValueError(f"write {', '.join(JobState)}: these are the states of a job")
+    return tuple(map(JobState, dict.fromkeys(words)))
+
+
+def _parse_time(value: When, now: datetime) -> datetime:
+    if isinstance(value, str):
+        value = _parse_time_text(value.strip())
+    found = now - value if isinstance(value, timedelta) else value
+    if found.tzinfo is None:
+        raise ValueError("say the time zone, as in 2026-01-31T12:00:00Z")
+    year = min(max(found.year, _YEARS[0]), _YEARS[-1])  # no job ends outside these
+    return found.astimezone(UTC) if year == found.year else datetime(year, 1, 1, tzinfo=UTC)
+
+
+def _parse_time_text(text: str) -> datetime | timedelta:
+    if not re.match(r"\d{4}-", text):
+        return parse_age(text)
+    # In a query a "+" that was not escaped arrives as a space.
+    text = re.sub(r"(:\d\d(?:\.\d+)?) (\d\d:?\d\d)$", r"\1+\2", text.upper())
+    try:
+        return datetime.fromisoformat(text if ":" in text else f"{text}T00:00Z")
+    except ValueError:
+        raise ValueError("write 2026-01-31, 2026-01-31T12:00:00Z, or an age as in 12h") from None

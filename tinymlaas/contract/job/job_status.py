@@ -1,0 +1,117 @@
+"""Defines a job's status, as clients return it and `submit`, `status` and `fetch` print it."""
+
+from __future__ import annotations
+
+from tinymlaas.contract.base import Model, omittable
+from tinymlaas.contract.coded_model import CodedModel, Sentences
+from tinymlaas.contract.digest import Sha256
+from tinymlaas.contract.job.messages import JobEnd, JobId, JobStanding, JobState, TenantName
+from tinymlaas.contract.results.quantisation import QuantisationReport
+from tinymlaas.contract.results.report import CandidateReport
+
+
+class Submitted(Model):
+    """A submitted compile job; `replays` is the earlier job whose order it repeats, if any."""
+
+    job_id: JobId
+    tenant: TenantName
+    replays: JobId | None = None
+
+
+class JobStatus(CodedModel):
+    """The status of a waiting, running or finished job.
+
+    Waiting: `position` is the number of jobs before it, `waits_for` the cause, and
+    `estimate_seconds` the expected wait.
+
+    Running: `pool`, `candidate`, `stage`, `percent` and the last log `line` are the latest progress
+    of any of its tasks. `candidates_done` of `candidates_total` are finished.
+
+    Finished: `reasons`, and if it was compiled, the fields of ``compile --json``. `module` is the
+    archive's key in the store, `location` its address, `log` the digest of a failed task's log.
+
+    `labels` are those that the job was given, in any state.
+    """
+
+    job_id: JobId
+    tenant: TenantName
+    status: JobState
+    position: int | None = None
+    waits_for: Sentences = ()
+    estimate_seconds: float | None = None
+    pool: str | None = None
+    candidate: str | None = None
+    stage: str | None = None
+    percent: int | None = None
+    line: str | None = None
+    candidates_done: int | None = None
+    candidates_total: int | None = None
+    reasons: Sentences = ()
+    board: str | None = None
+    module: str | None = None
+    location: str | None = None
+    action_digest: str | None = None
+    chosen: int | None = None
+    candidates: tuple[CandidateReport, ...] = ()
+    quantisation: QuantisationReport | None = None
+    log: Sha256 | None = None
+    notes: Sentences = omittable(())
+    labels: dict[str, str] = omittable({})
+
+    @property
+    def final(self) -> bool:
+        """True if the job has ended."""
+        return self.status.final
+
+
+class FetchedModule(Model):
+    """A module that was fetched and verified: its files, and the SHA-256 of the signer's key."""
+
+    job_id: JobId
+    tenant: TenantName
+    module: str
+    provenance: str
+    signer: Sha256
+
+
+def unfinished_job_status(standing: JobStanding, state: JobState) -> JobStatus:
+    """Return the status of an unfinished job that is in `state`."""
+    return JobStatus(
+        job_id=standing.job_id,
+        tenant=standing.tenant,
+        status=state,
+        position=standing.position,
+        waits_for=standing.waits_for,
+        estimate_seconds=standing.estimate_seconds,
+        pool=standing.pool,
+        candidate=standing.candidate,
+        stage=standing.stage,
+        percent=standing.percent,
+        line=standing.line,
+        candidates_done=standing.candidates_done,
+        candidates_total=standing.candidates_total,
+        reasons=standing.reasons,
+        labels=standing.labels or {},
+    )
+
+
+def finished_job_status(end: JobEnd, store: str, notes: tuple[str, ...] = ()) -> JobStatus:
+    """Return the status of a job that has ended; `store` is the base URL of its module."""
+    result = end.result
+    module = result.module if result else None
+    return JobStatus(
+        job_id=end.job_id,
+        tenant=end.tenant,
+        status=end.state,
+        reasons=end.reasons or (result.reasons if result else ()),
+        board=end.board,
+        module=module,
+        location=f"{store}/{module}" if module else None,
+        action_digest=result.action_digest if result else None,
+        chosen=result.chosen if result else None,
+        candidates=result.candidates if result else (),
+        quantisation=result.quantisation if result else None,
+        log=end.log,
+        notes=notes,
+        labels=end.labels,
+    )

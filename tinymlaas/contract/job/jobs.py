@@ -1,0 +1,167 @@
+"""Defines a candidate to build and its outcome, as scheduler and workers exchange them."""
+
+from __future__ import annotations
+
+from tinymlaas.contract.base import Model, omittable
+from tinymlaas.contract.coded_model import CodedModel, Sentences
+from tinymlaas.contract.device import CapabilityClass, Fpu, MemoryKind
+from tinymlaas.contract.digest import Sha256, digest_of
+from tinymlaas.contract.errors import UsageError
+from tinymlaas.contract.front_ends.features import AnyFrontEnd, GivenFeatures, front_end
+from tinymlaas.contract.front_ends.image_front_end import image_front_end
+from tinymlaas.contract.front_ends.sensor import Sensor
+from tinymlaas.contract.front_ends.stream import HeaderDetector, window_of
+from tinymlaas.contract.models.model import ModelSummary
+from tinymlaas.contract.module.anomaly import AnomalyScore
+from tinymlaas.contract.module.compiler import CompileTask
+from tinymlaas.contract.requests.wire_options import BuildOptions
+from tinymlaas.contract.results.report import CandidateReport
+
+
+class Inspection(CodedModel):
+    """The result of inspecting a model.
+
+    `source_digest` names the given file, `static_digest` the model with all dynamic dimensions
+    fixed; they are equal if it has none. Both are stored as blobs. `notes` tell the user what was
+    assumed, and what that costs. `signature` is the requested one. The weights of a `packable`
+    model take so few values that a module is smaller if it holds them packed. A `binary`
+    model names two classes itself, and has one score for both. A `converted` one was given as a
+    model of Keras or TensorFlow. `signature_names` are those of inputs and outputs in a TFLite
+    signature, by the tensors' own.
+    """
+
+    source_digest: Sha256
+    static_digest: Sha256
+    summary: ModelSummary
+    notes: Sentences = omittable(())
+    signature: str | None = omittable(None)
+    packable: bool | None = omittable(None)
+    binary: bool | None = omittable(None)
+    converted: bool | None = omittable(None)
+    signature_names: dict[str, str] = omittable({})
+
+    def with_features(
+        self, features: GivenFeatures | None, target: CapabilityClass | None = None
+    ) -> Inspection:
+        """Return the inspected model with feature extraction placed before its first input.
+
+        The features are computed in fixed point if `target` has no FPU.
+
+        Raises:
+            UsageError: they cannot fill the model's first input.
+        """
+        summary = self.summary
+        if features is None:
+            return self
+        if not summary.inputs:
+            raise UsageError("features: the model has no input")
+        if features.kind == "image":
+            camera = image_front_end(features, summary.inputs[0])
+            ram = target.capacity(MemoryKind.RAM) if target else None
+            if ram is not None and camera.input.nbytes >= ram:  # no smaller model would help
+                raise UsageError(
+                    f"features: a frame takes {camera.input.nbytes:,} B, and the board has {ram:,} "
+                    "B of RAM: have the camera deliver smaller frames, or add external RAM to the "
+                    "board's profile"
+                )
+            return self._with_front_end(camera)
+        if summary.stream is not None and features.continuous is False:
+            raise UsageError("features: a stream is continuous: take out continuous = false")
+        # Variables are how converters keep a stream's state; an LSTM may well see whole clips.
+        variables = any(use.name == "ASSIGN_VARIABLE" for use in summary.operators)
+        made = front_end(
+            features,
+            summary.inputs[0],
+            continuous=variables or summary.stream is not None,
+            fpu=target is None or target.core.hosted or target.fpu is not Fpu.NONE,
+        )
+        window = window_of(summary.stream, None)
+        flat = window is not None and window.hop == made.feeds.size != made.frames
+        if flat and (stream := summary.stream) is not None:
+            # One hop may fit both layouts alike, where the whole row leaves the order open.
+            front_end(features, stream.inputs[stream.given[0]], continuous=True, fpu=True)
+        if window is not None and not (0 in window.inputs and (flat or window.hop == made.frames)):
+            raise UsageError(
+                f"features: the stream's axis of time, {window.axis}, does not count frames of "
+                f"{features.definition.width} features: set --time-axis"
+            )
+        return self._with_front_end(made)
+
+    def _with_front_end(self, made: AnyFrontEnd) -> Inspection:
+        notes = (*self.notes, made.described)
+        return self.model_copy(update={"summary": self.summary.behind(made), "notes": notes})
+
+
+class ModuleSettings(BuildOptions):
+    """What an order asks of every module, whichever compiler builds it."""
+
+    classes: tuple[str, ...] = omittable(())
+    anomaly: AnomalyScore | None = omittable(None)
+    sensor: Sensor | None = omittable(None)
+    detector: HeaderDetector | None = omittable(None)
+    logit: bool = omittable(False)
+
+    def action_facts(self) -> dict[str, object]:
+        """Return the settings' part of an action digest; those with their default have none."""
+        facts = self.model_dump(mode="json", exclude={"anomaly"})
+        return facts | ({"normal samples": self.anomaly.samples} if self.anomaly else {})
+
+
+class CandidateJob(Model):
+    """One candidate to build. `action_digest` hashes everything that can change the result.
+
+    If the model was `compressed_from` another, the module includes it, since the user does not have
+    it. With `logit`, the header splits two `classes` at 0 instead of 0.5. `calibration` is
+    the file of samples for a compiler that quantises the model itself.
+    """
+
+    action_digest: Sha256
+    task: CompileTask
+    compiler: str
+    source_digest: Sha256
+    static_digest: Sha256
+    shapes: dict[str, tuple[int, ...]] = {}
+    signature: str | None = omittable(None)
+    classes: tuple[str, ...] = omittable(())
+    compressed_from: Sha256 | None = omittable(None)
+    anomaly: AnomalyScore | None = omittable(None)
+    sensor: Sensor | None = omittable(None)
+    detector: HeaderDetector | None = omittable(None)
+    logit: bool = omittable(False)
+    calibration: Sha256 | None = omittable(None)
+    signature_names: dict[str, str] = omittable({})
+
+
+def compressed_action_digest(action_digest: str, original: str) -> str:
+    """Return the cache key of a build whose module includes a model compressed from `original`.
+
+    Files that differ in a comment are compressed to the same bytes, but their provenance differs.
+    """
+    return digest_of({"with its model": action_digest, "compressed from": original})
+
+
+class VariantEstimate(Model):
+    """A compiler's estimate, without a build, for a candidate that has other `options`."""
+
+    options: dict[str, str]
+    same_code: bool = False
+    cycles_at_least: int = 0
+    too_large_to_run: bool = False
+
+
+class Outcome(Model):
+    """The result of building a candidate, stored under its report's action digest.
+
+    `archive_digest` names the module archive; it is None for a rejected candidate. `variants`
+    are estimates of other candidates, by which a race may leave these out.
+    """
+
+    report: CandidateReport
+    archive_digest: Sha256 | None = None
+    variants: tuple[VariantEstimate, ...] = omittable(())
+
+    def is_valid_for(self, pool: str, action_digest: str) -> bool:
+        """Return whether a stored build outcome is consistent, and is for this pool and build."""
+        report = self.report
+        same = (report.action_digest, report.module_digest) == (action_digest, self.archive_digest)
+        return same and pool == report.compiler

@@ -1,0 +1,741 @@
+"""Defines the messages between clients and the farm: CloudEvents 1.0 in structured JSON mode.
+
+https://github.com/cloudevents/spec/blob/v1.0.2/cloudevents/formats/json-format.md. Unknown
+attributes of the envelope are ignored, as the specification demands. Unknown fields in `data` are
+errors.
+"""
+
+from __future__ import annotations
+
+import base64
+import binascii
+import contextlib
+import re
+from datetime import datetime
+from enum import StrEnum
+from typing import Annotated, Any, ClassVar, Literal, Self
+
+from pydantic import (
+    AfterValidator,
+    AwareDatetime,
+    BeforeValidator,
+    ConfigDict,
+    Field,
+    TypeAdapter,
+    ValidationError,
+    model_validator,
+)
+from pydantic_core import to_json
+
+from tinymlaas.contract.additions import EACH, Fields, extract, merge_into
+from tinymlaas.contract.base import WHOLE, Model, omittable
+from tinymlaas.contract.coded_model import CodedModel, CodeEntry, Sentences, attach_codes
+from tinymlaas.contract.device import DeviceProfile
+from tinymlaas.contract.digest import Sha256, sha256
+from tinymlaas.contract.front_ends.features import GivenFeatures
+from tinymlaas.contract.front_ends.sensor import Columns, Sensor
+from tinymlaas.contract.front_ends.stream import (
+    Axis,
+    HeaderDetector,
+    Hop,
+    Rate,
+    StatePairs,
+    StreamRequest,
+)
+from tinymlaas.contract.models.classes import read_classes
+from tinymlaas.contract.models.evaluation import EVERY_OUTPUT, Criteria, Meaning, Meanings
+from tinymlaas.contract.module.compiler import CIdentifier
+from tinymlaas.contract.patterns import (
+    COMPILER_CHOICE,
+    JOB_ID,
+    LABEL,
+    MAX_LABEL_CHARS,
+    MAX_LABELS,
+    OPTION_NAME,
+    OPTION_VALUE,
+    TENANT,
+)
+from tinymlaas.contract.prepared import Prepared
+from tinymlaas.contract.requests.race import Race
+from tinymlaas.contract.requests.wire_options import ORDER_OPTIONS, OrderOptions
+from tinymlaas.contract.results.quantisation import NEWER_IN_QUANTISATION, Activations
+from tinymlaas.contract.results.report import (
+    CandidateReport,
+    CandidateStatus,
+    CompileResult,
+    Objective,
+)
+from tinymlaas.contract.wire import MAX_TRUSTED_BYTES, MalformedMessage, loads
+
+MAX_INLINE = 48 * 1024 - 1  # bytes of a file inside a message; larger ones are uploaded
+MAX_FILE_BYTES = 64 * 1024 * 1024  # limit for uploaded files
+_INLINE_CHARACTERS = 4 * (MAX_INLINE // 3 + 1)
+_MAX_BOARD_CHARS = 64
+LOWEST, HIGHEST = 0, 9
+
+TenantName = Annotated[str, Field(pattern=rf"^{TENANT}$")]
+JobId = Annotated[str, Field(pattern=rf"^{JOB_ID}$")]
+Traceparent = Annotated[str, Field(pattern=r"^00-[0-9a-f]{32}-[0-9a-f]{16}-[0-9a-f]{2}$")]
+Priority = Annotated[int, Field(ge=LOWEST, le=HIGHEST), WHOLE]
+CompilerChoice = Annotated[str, Field(pattern=rf"^{COMPILER_CHOICE}$")]
+# Only queues made for replies. With another name, the farm would publish into its own queues.
+_REPLY_QUEUES = (
+    r"reply\.[A-Za-z0-9_.-]{1,120}",
+    r"amq\.gen-[A-Za-z0-9_-]{1,80}",
+    rf"tenant\.{TENANT}\.[A-Za-z0-9_.-]{{1,120}}",
+)
+ReplyQueue = Annotated[str, Field(pattern=f"^({'|'.join(_REPLY_QUEUES)})$")]
+FileName = Annotated[str, Field(pattern=r"^[A-Za-z0-9_][A-Za-z0-9_.-]{0,79}$")]
+OptionName = Annotated[str, Field(pattern=rf"^{OPTION_NAME}$")]
+OptionValue = Annotated[str, Field(pattern=rf"^{OPTION_VALUE}$")]
+LabelName = Annotated[str, Field(pattern=rf"^{LABEL}$")]
+LabelValue = Annotated[str, Field(min_length=1, max_length=MAX_LABEL_CHARS)]
+Labels = Annotated[dict[LabelName, LabelValue], Field(max_length=MAX_LABELS)]
+Budget = Annotated[float, Field(gt=0, le=366 * 86_400, allow_inf_nan=False)]  # seconds
+TensorName = Annotated[str, Field(min_length=1, max_length=200)]
+Dimension = Annotated[int, Field(ge=1, le=2**31 - 1), WHOLE]
+Shape = Annotated[tuple[Dimension, ...], Field(max_length=8)]
+
+
+def _parse_rfc3339_time(value: object) -> object:
+    """Parse an RFC 3339 time. Pydantic would also accept seconds, which are refused here."""
+    if isinstance(value, str) and "T" in value.upper():
+        with contextlib.suppress(ValueError):
+            return datetime.fromisoformat(value.upper())
+    if isinstance(value, datetime):
+        return value
+    raise ValueError("must be an RFC 3339 date and time with its offset")
+
+
+def _check_board_name(board: str) -> str:
+    if len(board) > _MAX_BOARD_CHARS:
+        raise ValueError(f"a board's name has at most {_MAX_BOARD_CHARS} characters")
+    if board.lower().endswith(".toml"):
+        raise ValueError("board must be a name: send your own profile as JSON in the field device")
+    return board
+
+
+_WORDS = r"[^./\\\x00-\x1f\x7f]+"  # one dot or slash may join them, as in Teensy 4.1
+BoardName = Annotated[
+    str,
+    Field(pattern=rf"^[A-Za-z0-9]([./]?{_WORDS}([./]{_WORDS})*)?\.?$"),
+    AfterValidator(_check_board_name),
+]
+DeadlineSeconds = Annotated[float, Field(gt=0, le=36_500 * 86_400)]
+Deadline = Annotated[AwareDatetime, BeforeValidator(_parse_rfc3339_time)]
+
+
+class JobState(StrEnum):
+    """The state of a job. All states from `done` on are final."""
+
+    QUEUED = "queued"
+    PLANNING = "planning"
+    COMPILING = "compiling"
+    DONE = "done"
+    FAILED = "failed"
+    REJECTED = "rejected"
+    CANCELLED = "cancelled"
+    QUARANTINED = "quarantined"
+
+    @property
+    def final(self) -> bool:
+        """Whether the job has ended."""
+        return self not in (JobState.QUEUED, JobState.PLANNING, JobState.COMPILING)
+
+    @property
+    def repeatable(self) -> bool:
+        """Whether a job that ended in this state runs again if it is submitted again."""
+        return self in (JobState.FAILED, JobState.QUARANTINED)
+
+
+def _accept_json_media_type(value: object) -> object:
+    """Accept any JSON media type (RFC 9110, 8.3.1). A missing type means JSON too."""
+    if value is None:
+        return _JSON
+    kind, *parameters = str(value).lower().replace(" ", "").split(";")
+    utf8 = all(each in {"", "charset=utf-8", 'charset="utf-8"'} for each in parameters)
+    return _JSON if utf8 and (kind == _JSON or kind.endswith("+json")) else value
+
+
+def _normalise_traceparent(value: object) -> object:
+    """Reduce a W3C traceparent of any version to version 00; return None if it is invalid."""
+    found = _TRACE.match(value) if isinstance(value, str) else None
+    return f"00-{found[1]}" if found else None
+
+
+def _validate_tracestate(value: object) -> object:
+    """Return a W3C tracestate if it is valid, and otherwise None: no job depends on it."""
+    return value if isinstance(value, str) and _STATE.fullmatch(value) else None
+
+
+_JSON = "application/json"
+_TRACE = re.compile(r"(?!ff)[0-9a-f]{2}-([0-9a-f]{32}-[0-9a-f]{16}-[0-9a-f]{2})(?:-|$)")
+_STATE = re.compile(r"[ -~]{0,512}")
+ContentType = Annotated[Literal["application/json"], BeforeValidator(_accept_json_media_type)]
+Tracestate = Annotated[str, Field(pattern=r"^[ -~]{0,512}$")]
+
+
+class Event(Model):
+    """The CloudEvents envelope of every message. `time` is when it was sent.
+
+    `traceparent` is W3C trace context. An invalid one is ignored, as a job does not depend on it.
+    """
+
+    model_config = ConfigDict(frozen=True, extra="ignore", protected_namespaces=())
+    TYPE: ClassVar[str]
+
+    specversion: Literal["1.0"] = "1.0"
+    id: Annotated[str, Field(pattern=r"^[!-~]{1,128}$")]
+    source: Annotated[str, Field(pattern=r"^[!-~]{1,200}$")]
+    type: str
+    time: AwareDatetime | None = None
+    datacontenttype: ContentType = "application/json"
+    traceparent: Annotated[Traceparent | None, BeforeValidator(_normalise_traceparent)] = None
+    tracestate: Annotated[Tracestate | None, BeforeValidator(_validate_tracestate)] = None
+
+    def to_json(self) -> bytes:
+        """Return the message as JSON."""
+        return self.model_dump_json().encode()
+
+
+class ExtendedEvent(Event):
+    """An event whose `data` has fields (`NEWER`) that older versions would refuse.
+
+    For backward compatibility, they are sent as JSON in the string `additions` of the envelope,
+    where older readers ignore them.
+    """
+
+    NEWER: ClassVar[Fields]
+
+    data: Any
+    additions: str | None = omittable(None)
+
+    def to_json(self) -> bytes:
+        """Return the message as JSON."""
+        newer = extract(self.data, self.NEWER)
+        if newer is None:
+            return super().to_json()
+        sent = self.model_copy(update={"additions": to_json(newer).decode()})
+        return sent.model_dump_json(exclude={"data": self.NEWER}).encode()
+
+    @model_validator(mode="after")
+    def _merge_newer_fields(self) -> Self:
+        if self.additions is None:
+            return self
+        try:
+            newer = loads(self.additions.encode(), MAX_TRUSTED_BYTES)
+        except MalformedMessage as error:
+            raise ValueError(f"additions: {error}") from None
+        data = merge_into(self.data, self.NEWER, newer)
+        return self.model_copy(update={"data": data, "additions": None})
+
+
+_NEWER_IN_ORDER: Fields = {
+    "device": {"timing": True, "flash": True},
+    "labels": True,
+    "prepared": True,
+}
+_NEWER_LIMITS = dict.fromkeys(("loss", "metrics", "accept_loss", "seconds"), True)
+# Older schedulers have to refuse these in a request, but older clients must read the answers.
+_NEWER_IN_ANSWERED_ORDER: Fields = {
+    "race": {"limits": _NEWER_LIMITS},
+    **dict.fromkeys(("meanings", "anomaly_score", "columns", "detector", "measure"), True),
+    "student": True,
+    **dict.fromkeys(ORDER_OPTIONS, True),
+}
+_NEWER_IN_REPORT = dict.fromkeys(
+    (
+        *("cycles", "milliseconds", "microjoules", "cycle_level", "coverage", "reason_code"),
+        *("chip", "own_memory", "emulated", "mixed", "shortfalls", "doubts", "evaluation"),
+        *("anomaly_threshold", "on_board", "codes", "own_arithmetic"),
+        *("worst_case", "built_digest", "finish_digest"),
+    ),
+    True,
+)
+
+
+class Payload(Model):
+    """A model or sample file of a job: uploaded (`reference`) or in the message (`inline`).
+
+    A reference is ``tenants/<tenant>/blobs/<sha256>``, the place to which the tenant has uploaded
+    the file. `inline` is base64 and holds files below 48 KiB. `filename` is used in error messages
+    only.
+    """
+
+    digest: Sha256
+    reference: Annotated[str, Field(max_length=200)] | None = None
+    inline: Annotated[str, Field(max_length=_INLINE_CHARACTERS)] | None = None
+    filename: FileName = "model"
+
+    @model_validator(mode="after")
+    def _check_reference_xor_inline(self) -> Payload:
+        if (self.reference is None) == (self.inline is None):
+            raise ValueError("give either reference or inline for a file, not both or neither")
+        if self.inline is not None and sha256(self.content()) != self.digest:
+            raise ValueError("the SHA-256 of inline does not match the digest of the file")
+        return self
+
+    def content(self) -> bytes:
+        """Decode and return the bytes of a file that is embedded in the message.
+
+        Raises:
+            ValueError: there is none, it is not base64, or it is too large.
+        """
+        try:
+            data = base64.b64decode((self.inline or "").encode(), validate=True)
+        except (binascii.Error, UnicodeEncodeError):
+            raise ValueError("inline is not base64: encode the file's content that way") from None
+        if not 0 < len(data) <= MAX_INLINE:
+            raise ValueError(f"inline has {len(data)} bytes; 1 to {MAX_INLINE} are allowed")
+        return data
+
+    @staticmethod
+    def of(data: bytes, tenant: str, filename: str = "model") -> Payload:
+        """Wrap a file's bytes for a message: embedded if small, otherwise as a store reference."""
+        digest = sha256(data)
+        if 0 < len(data) <= MAX_INLINE:
+            inline = base64.b64encode(data).decode()
+            return Payload(digest=digest, inline=inline, filename=filename)
+        return Payload(digest=digest, reference=upload_key(tenant, digest), filename=filename)
+
+
+def upload_key(tenant: str, digest: str) -> str:
+    """Return the place in the store to which `tenant` uploads a file."""
+    return f"tenants/{tenant}/blobs/{digest}"
+
+
+class Calibration(Model):
+    """The samples (.npz) to quantise a float model with; both variants are then compiled.
+
+    With `only`, just the quantised variant is compiled.
+    """
+
+    samples: Payload
+    activations: Activations = Activations.INT8
+    only: bool = False
+
+
+class CompileOrder(OrderOptions):
+    """What a client wants compiled, and for which device.
+
+    - Give either `board`, a name or part number as the command line takes it, or `device`, a whole
+      profile. Older schedulers take only small letters, digits and hyphens as `board`.
+    - `name` is the prefix of the module's symbols.
+    - `compiler` is ``auto``, the name of a compiler, or a compiler and kernels as ``name/kernels``.
+    - `race` sets limits and weights, if `objective` alone is not enough.
+    - `first` ends the job with the first verified candidate within the limits.
+    - `budget` ends the job that many seconds after its first build has begun.
+    - `data` are labelled samples (.npz) to measure the accuracy of verified candidates. A limit on
+      the accuracy needs them.
+    - `priority` 9 goes first among the tenant's own jobs.
+    - `reply` is a queue that gets the result, in addition to the topic exchange.
+    - `signature` selects a signature of a TFLite model. Older schedulers refuse it.
+    - `sequence` says that the samples of `data` continue each other, so that a module with state is
+      not reset between them. Older schedulers refuse it.
+    - `labels` are the user's own, to find the job by; they do not change the work.
+    - `classes` are the names of the model's classes, for the header. Older schedulers refuse them.
+    - `stream` is the number of new steps of time, on `time_axis`, that a call of the module takes.
+      `state` maps inputs to the outputs with their next values, and is empty to have them
+      recognised. `rate` is the steps a second. Older schedulers refuse all four.
+    - `features` are computed in the module, before the model. Older schedulers refuse them.
+    - `meanings` say what the outputs are, by name or for all (``*``). Older schedulers refuse them.
+    - `anomaly_score` puts an autoencoder's score into the header, with a threshold from the samples
+      of `calibration`. Older schedulers refuse it.
+    - `detector` has a detector's settings, for the header. Older schedulers refuse it.
+    - `columns` are those of a table that the model takes, by heading or by number from 1. Older
+      schedulers refuse them.
+    - `measure` has the best candidates timed on a real board, which decides the race. Older
+      schedulers refuse it.
+    - `student` is a smaller model that is trained in the model's place. It and `fastest` need a
+      limit on the loss. Older schedulers refuse both.
+    - `prepared` has facts about the files for the module's record. Older schedulers ignore it.
+    """
+
+    tenant: TenantName
+    name: CIdentifier = "model"
+    model: Payload
+    calibration: Calibration | None = None
+    data: Payload | None = None
+    board: BoardName | None = None
+    device: DeviceProfile | None = None
+    compiler: CompilerChoice = "auto"
+    objective: Objective = Objective.LATENCY
+    race: Race = Race()
+    first: bool = False
+    budget: Budget | None = None
+    shapes: Annotated[dict[TensorName, Shape], Field(max_length=64)] = {}
+    options: Annotated[dict[OptionName, OptionValue], Field(max_length=32)] = {}
+    priority: Priority = 4
+    deadline: Deadline | None = None
+    reply: ReplyQueue | None = None
+    signature: TensorName | None = omittable(None)
+    sequence: bool = omittable(False)
+    labels: Labels | None = omittable(None)
+    classes: Annotated[tuple[str, ...], AfterValidator(read_classes)] | None = omittable(None)
+    stream: Annotated[Hop, WHOLE] | None = omittable(None)
+    time_axis: Annotated[Axis, WHOLE] | None = omittable(None)
+    state: StatePairs | None = omittable(None)
+    rate: Rate | None = omittable(None)
+    features: GivenFeatures | None = omittable(None)
+    meanings: Meanings | None = omittable(None)
+    anomaly_score: bool = omittable(False)
+    columns: Columns | None = omittable(None)
+    detector: HeaderDetector | None = omittable(None)
+    measure: bool = omittable(False)
+    student: Payload | None = omittable(None)
+    prepared: Prepared | None = omittable(None)
+
+    @model_validator(mode="after")
+    def _check_consistency(self) -> CompileOrder:
+        if (self.board is None) == (self.device is None):
+            raise ValueError("give either board or device: a board's name, or a whole profile")
+        if self.race.limits.accuracy is not None and self.data is None:
+            raise ValueError("a minimum accuracy needs labelled samples: add data")
+        if self.race.limits.metrics and not self.has_samples:
+            raise ValueError("a limit on a metric needs samples to measure it on: add data")
+        if self.anomaly_score and self.calibration is None:
+            raise ValueError("an anomaly score needs normal samples: add calibration")
+        if self.time_axis is not None and self.stream is None:
+            raise ValueError("an axis of time needs a hop: add stream, the time steps per call")
+        camera = self.features is not None and self.features.kind == "image"
+        if camera and (self.stream is not None or self.state is not None):
+            raise ValueError("features of an image cannot be combined with --stream or --state")
+        if self.race.limits.loss is not None or self.always_compresses:
+            self._check_compressible()
+        for payload in self.payloads():
+            expected = upload_key(self.tenant, payload.digest)
+            if payload.reference is not None and payload.reference != expected:
+                raise ValueError(
+                    f"a reference must be tenants/{self.tenant}/blobs/ and the digest: files of "
+                    "other tenants and other places are not read"
+                )
+        return self
+
+    def _check_compressible(self) -> None:
+        if self.race.limits.loss is None:
+            raise ValueError("fastest and student need a limit on the loss: add max_loss")
+        if self.wants_fastest and (self.objective is not Objective.LATENCY or self.race.weights):
+            raise ValueError("fastest cannot be combined with another objective than latency")
+        if self.calibration is None:
+            raise ValueError("a limit on the loss needs samples to compress with: add calibration")
+        if self.calibration.activations is not Activations.INT8:
+            raise ValueError("compressed models are int8: leave out activations, or max_loss")
+        if self.against_max_loss:
+            raise ValueError(
+                "max_loss cannot be combined with sequence, since a model that keeps its state in "
+                "variables cannot be compressed: export the state as inputs and outputs, and add "
+                "state"
+            )
+
+    @property
+    def wants_fastest(self) -> bool:
+        """Whether the order asks for the fastest module within its limit on the loss."""
+        return bool(dict(self)["fastest"])
+
+    @property
+    def always_compresses(self) -> bool:
+        """Whether the model is compressed even if it meets all limits as it is."""
+        return self.wants_fastest or self.student is not None
+
+    @property
+    def against_max_loss(self) -> str | None:
+        """The name of the order's field that cannot be combined with ``max_loss``, or None."""
+        return "sequence" if self.sequence and self.streaming is None else None
+
+    @property
+    def criteria(self) -> Criteria:
+        """The order's settings for evaluating the model: output meanings and metric limits."""
+        limits = self.race.limits
+        implied = {EVERY_OUTPUT: Meaning.RECONSTRUCTION} if self.anomaly_score else {}
+        return Criteria(
+            meanings=self.meanings or implied,
+            limits=limits.metrics or (),
+            accept_loss=limits.accept_loss,
+        )
+
+    @property
+    def needs_labels(self) -> bool:
+        """Whether one of the order's limits, such as on accuracy, needs labelled samples."""
+        compared = self.calibration is not None
+        return self.race.limits.accuracy is not None or self.criteria.need_labels(compared=compared)
+
+    @property
+    def has_samples(self) -> bool:
+        """Whether the order includes the user's samples, to run each verified module on."""
+        return self.data is not None or self.calibration is not None
+
+    @property
+    def streaming(self) -> StreamRequest | None:
+        """The order's settings for a streaming module, or None if it asks for none."""
+        return StreamRequest.of(self.stream, self.time_axis, self.state, self.features)
+
+    @property
+    def sensor(self) -> Sensor | None:
+        """The columns and rate of the user's recordings; None if the order gives neither.
+
+        The rate is left out for an order with features, since these state their own.
+        """
+        rate = self.rate if self.streaming is not None and self.features is None else None
+        if rate is None and self.columns is None:
+            return None
+        return Sensor(columns=self.columns, rate=rate)
+
+    @property
+    def float_races(self) -> bool:
+        """Whether the original float model is compiled too, and not only its quantised variant."""
+        return self.calibration is None or not self.calibration.only
+
+    def payloads(self) -> tuple[Payload, ...]:
+        """Return the order's files: the model, any calibration and test samples, any student."""
+        samples = self.calibration.samples if self.calibration else None
+        return tuple(filter(None, (self.model, samples, self.data, self.student)))
+
+    def by_reference(self) -> CompileOrder:
+        """Return the order with its embedded files replaced by references to the store.
+
+        The files must be stored by the time that the order is used.
+        """
+        if all(payload.inline is None for payload in self.payloads()):
+            return self
+        changes: dict[str, object] = {"model": self._payload_as_reference(self.model)}
+        if self.calibration is not None:
+            samples = self._payload_as_reference(self.calibration.samples)
+            changes["calibration"] = self.calibration.model_copy(update={"samples": samples})
+        if self.data is not None:
+            changes["data"] = self._payload_as_reference(self.data)
+        if self.student is not None:
+            changes["student"] = self._payload_as_reference(self.student)
+        return self.model_copy(update=changes)
+
+    def mark(self) -> str:
+        """Return a 32-digit fingerprint that is the same for all orders of the same work.
+
+        The reply queue, the deadline, and how files are sent make no difference. Nor do `labels`,
+        `prepared` and the device's `timing` and `flash`, which an older scheduler never sees.
+        """
+        device = self.device and self.device.model_copy(update={"timing": None, "flash": None})
+        order = self.by_reference().model_copy(update={"device": device})
+        return sha256(order.asked("reply", "deadline", "labels", "prepared"))[:32]
+
+    def asked(self, *but: str) -> bytes:
+        """Serialise the compile order as JSON, without default values or the fields in `but`."""
+        return self.model_dump_json(exclude_defaults=True, exclude={*but}).encode()
+
+    def _payload_as_reference(self, payload: Payload) -> Payload:
+        where = upload_key(self.tenant, payload.digest)
+        return payload.model_copy(update={"inline": None, "reference": where})
+
+
+class CompileRequested(ExtendedEvent):
+    """A client's request to compile a model. The client chooses its `id`, the job's id.
+
+    `deadlineseconds` count from when the scheduler reads the request, whatever the client's clock
+    says, and start again when another scheduler takes over. The order's `deadline` is the same
+    moment by the client's clock, for schedulers that do not know `deadlineseconds`.
+
+    `promised` marks the copy of a request whose sender waits no longer for "try later". Over a
+    limit it ends as a failed job, with a record.
+    """
+
+    TYPE: ClassVar[str] = "tinymlaas.compile.request.v1"
+    NEWER: ClassVar[Fields] = _NEWER_IN_ORDER
+    type: Literal["tinymlaas.compile.request.v1"] = "tinymlaas.compile.request.v1"
+    id: JobId
+    deadlineseconds: DeadlineSeconds | None = None
+    promised: bool = omittable(False)
+    data: CompileOrder
+
+    def submission_id(self) -> str:
+        """Return an id for this submission of the request, derived from `source` and `time`."""
+        return sha256(f"{self.source} {self.time and self.time.timestamp()}".encode())[:12]
+
+
+class JobName(Model):
+    """Identifies the job of a status query or cancellation, and the queue for the reply.
+
+    With `details`, the reply includes `JobDetails`.
+    """
+
+    tenant: TenantName
+    job_id: JobId
+    reply: ReplyQueue | None = None
+    details: bool = False
+
+
+class CancelRequested(Event):
+    """A client's request to cancel a job."""
+
+    TYPE: ClassVar[str] = "tinymlaas.job.cancel.v1"
+    type: Literal["tinymlaas.job.cancel.v1"] = "tinymlaas.job.cancel.v1"
+    data: JobName
+
+
+class StatusAsked(Event):
+    """A client's query for a job's status, answered by a `JobChanged` on its reply queue."""
+
+    TYPE: ClassVar[str] = "tinymlaas.job.query.v1"
+    type: Literal["tinymlaas.job.query.v1"] = "tinymlaas.job.query.v1"
+    data: JobName
+
+
+class CandidateStanding(Model):
+    """The status of one candidate build of an unfinished job.
+
+    `status` is None until it is finished, and `running` is true while it is being built or
+    measured. Once it is finished, `report` has its figures; why it won or lost is only known when
+    the job has ended. While it runs, `stage`, `percent`, the log's last `line` and its `tail` are
+    the progress of its task.
+    """
+
+    name: str
+    status: CandidateStatus | None = None
+    running: bool = False
+    report: CandidateReport | None = omittable(None)
+    stage: str | None = omittable(None)
+    percent: int | None = omittable(None)
+    line: str | None = omittable(None)
+    tail: str | None = omittable(None)
+
+
+class JobDetails(Model):
+    """The details of an unfinished job: its order, age, candidates and latest log lines.
+
+    The order refers to all files in the store. `seconds` is the job's age, and `tail` the end of
+    the log of a running task.
+    """
+
+    order: CompileOrder
+    seconds: float
+    candidates: tuple[CandidateStanding, ...] = ()
+    tail: str | None = None
+
+
+class JobStanding(CodedModel):
+    """The status of an unfinished job.
+
+    `position` is the number of jobs before it. `waits_for` says in words what it waits for.
+    `estimate_seconds` is a guess of when its present tasks end, from earlier ones of their kind, or
+    None. `stage`, `percent` and `line` are the latest progress of any work for the job, done by
+    `pool` for `candidate`. `candidate` is None if that work is for all candidates. While candidates
+    are built, `candidates_done` of `candidates_total` are finished. `details` are only sent if
+    asked for. `labels` are those of the job's order.
+    """
+
+    tenant: TenantName
+    job_id: JobId
+    state: JobState | None
+    position: int | None = None
+    waits_for: Sentences = ()
+    estimate_seconds: float | None = None
+    pool: str | None = None
+    candidate: str | None = None
+    stage: str | None = None
+    percent: int | None = None
+    line: str | None = None
+    candidates_done: int | None = None
+    candidates_total: int | None = None
+    reasons: Sentences = ()
+    details: JobDetails | None = None
+    labels: Labels | None = omittable(None)
+
+
+class JobChanged(ExtendedEvent):
+    """The status of a job, sent after a change or as an answer. It may be lost.
+
+    `additions` is JSON with the job's `labels` and its candidates' reports and progress, which
+    older readers would refuse in `data`.
+    """
+
+    TYPE: ClassVar[str] = "tinymlaas.job.state.v1"
+    NEWER: ClassVar[Fields] = {
+        "labels": True,
+        "codes": True,
+        "details": {
+            "candidates": {
+                EACH: dict.fromkeys(("report", "stage", "percent", "line", "tail"), True)
+            },
+            "order": _NEWER_IN_ANSWERED_ORDER,
+        },
+    }
+    type: Literal["tinymlaas.job.state.v1"] = "tinymlaas.job.state.v1"
+    data: JobStanding
+
+
+class JobEnd(CodedModel):
+    """The final result of a compile job. `result` is what ``compile --json`` prints.
+
+    Its `module` is the module's key in the store. `log` is the digest of the log of a failed build.
+    `order` is the order with references to all files, so that it can be sent again.
+    """
+
+    tenant: TenantName
+    job_id: JobId
+    state: JobState
+    reasons: Sentences = ()
+    result: CompileResult | None = None
+    board: str | None = None
+    log: Sha256 | None = None
+    order: CompileOrder | None = None
+
+    @property
+    def labels(self) -> dict[str, str]:
+        """The labels that the job was given."""
+        return (self.order and self.order.labels) or {}
+
+
+class JobEnded(ExtendedEvent):
+    """The final event of a job, which is also stored as its record. A repetition has the same `id`.
+
+    `notes` are the notes of the result, as a JSON array in a string, since CloudEvents has no
+    lists. They are part of the envelope, where older readers ignore them. The event may also be the
+    refusal of a request. Then `subject` is the id in that request, even if it is not a valid job
+    id. `additions` is JSON in the shape of `data`, with the fields that older readers would refuse
+    there: each candidate's `cycles`, `milliseconds`, `microjoules`, `cycle_level`, `coverage` and
+    `reason_code`, and the order's `labels` and its device's `timing`. The job took `milliseconds`
+    since its request was read, and workers spent `buildmilliseconds` on it.
+
+    `notecodes` are the codes of the notes, as a JSON array like `codes` in a string.
+
+    With `retryafter` the farm is busy, or the request has expired: the state is `failed`, but no
+    job was made and nothing is stored. Send the same request again after that many seconds. A job
+    that is `failed` or `quarantined` runs again if its request is sent again, and its new end has
+    another `id`; `sendings` names the requests that such an end answers.
+    """
+
+    TYPE: ClassVar[str] = "tinymlaas.job.result.v1"
+    NEWER: ClassVar[Fields] = {
+        "order": {**_NEWER_IN_ORDER, **_NEWER_IN_ANSWERED_ORDER},
+        "result": {
+            "candidates": {EACH: {**_NEWER_IN_REPORT, "compression": True, "loss": True}},
+            "quantisation": NEWER_IN_QUANTISATION,
+            "codes": True,
+        },
+        "codes": True,
+    }
+    type: Literal["tinymlaas.job.result.v1"] = "tinymlaas.job.result.v1"
+    data: JobEnd
+    notes: str | None = omittable(None)
+    notecodes: str | None = omittable(None)
+    subject: Annotated[str, Field(max_length=200)] | None = omittable(None)
+    retryafter: Annotated[int, Field(ge=0)] | None = omittable(None)
+    sendings: str | None = omittable(None)
+    milliseconds: Annotated[int, Field(ge=0)] | None = omittable(None)
+    buildmilliseconds: Annotated[int, Field(ge=0)] | None = omittable(None)
+
+    @property
+    def user_notes(self) -> tuple[str, ...]:
+        """The finished job's notes for the user, parsed from `notes`; empty if that is invalid."""
+        try:
+            codes = _CODES.validate_json(self.notecodes or "[]", extra="ignore")
+            return attach_codes(_NOTES.validate_json(self.notes or "[]"), codes)
+        except ValidationError:
+            return ()
+
+
+_NOTES = TypeAdapter(tuple[str, ...])
+_CODES = TypeAdapter(tuple[CodeEntry, ...], config=ConfigDict(defer_build=True))
+
+
+def routing_key(tenant: str, job_id: str, state: JobState) -> str:
+    """Return the topic under which a job's events are published."""
+    return f"{tenant}.{job_id}.{state}"

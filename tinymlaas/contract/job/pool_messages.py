@@ -1,0 +1,464 @@
+"""Defines the messages between the scheduler and worker pools; CloudEvents as in `messages`."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from enum import StrEnum
+from typing import Annotated, ClassVar, Literal
+
+from pydantic import Field
+
+from tinymlaas.contract.additions import Fields
+from tinymlaas.contract.base import Model, omittable
+from tinymlaas.contract.coded_model import CodedModel, Sentences
+from tinymlaas.contract.compiler_names import NATIVE
+from tinymlaas.contract.device import CapabilityClass, Timing
+from tinymlaas.contract.digest import Sha256
+from tinymlaas.contract.front_ends.features import GivenFeatures
+from tinymlaas.contract.front_ends.sensor import Sensor
+from tinymlaas.contract.front_ends.stream import StreamRequest
+from tinymlaas.contract.job.faults import Fault
+from tinymlaas.contract.job.jobs import CandidateJob, Inspection, Outcome
+from tinymlaas.contract.job.messages import Event, ExtendedEvent, Shape, TensorName, Traceparent
+from tinymlaas.contract.models.evaluation import Criteria, Evaluation
+from tinymlaas.contract.module.board_times import BoardOffer, BoardTimes, MeasureTask
+from tinymlaas.contract.module.compiler import CompilerDescription
+from tinymlaas.contract.module.compression import Form, Goal, Loss
+from tinymlaas.contract.module.coverage import SampleCheck
+from tinymlaas.contract.module.module_record import JobFacts
+from tinymlaas.contract.module.timing import Times
+from tinymlaas.contract.patterns import POOL
+from tinymlaas.contract.results.quantisation import (
+    NEWER_IN_QUANTISATION,
+    Activations,
+    QuantisationOutcome,
+)
+
+PoolName = Annotated[str, Field(pattern=rf"^{POOL}$")]
+WorkerName = Annotated[str, Field(pattern=r"^[A-Za-z0-9][A-Za-z0-9_.@-]{0,99}$")]
+TaskId = Annotated[str, Field(pattern=r"^[0-9a-f]{32}$")]
+
+Awaited = Annotated[str, Field(max_length=2000)]
+
+PREPARE_POOL = "prepare"  # inspects and quantises models; the other pools are named as compilers
+
+MAX_LINKS = 32  # to the traces of the jobs that share one task
+MAX_TAIL = 2000  # characters of a running task's log that are reported
+
+
+class ModelFile(Model):
+    """A model or sample file in the farm's store, by digest. Workers do not learn its tenant."""
+
+    digest: Sha256
+    filename: str = "model"
+
+
+class InspectTask(Model):
+    """A worker task that validates a model, fixes its dynamic shapes and summarises it.
+
+    With `compare_on`, it instead compares a Keras or TensorFlow model with its conversion on these
+    files of samples, whose columns `sensor` chooses. Older workers ignore both, and inspect.
+    """
+
+    kind: Literal["inspect"] = "inspect"
+    model: ModelFile
+    shapes: dict[TensorName, Shape] = {}
+    signature: TensorName | None = omittable(None)
+    stream: StreamRequest | None = omittable(None)
+    compare_on: tuple[ModelFile, ...] | None = omittable(None)
+    sensor: Sensor | None = omittable(None)
+
+
+class Compressing(Model):
+    """A request to compress a model until it meets `goal` on `target`.
+
+    The original is also run on the evaluation samples: `data`, or else a part of the calibration
+    samples. Without a goal it is only run. A `student` is trained, and compressed in its place.
+    With the board's `timing`, estimated cycles include the waits for its flash.
+    """
+
+    data: ModelFile | None = None
+    target: CapabilityClass | None = None
+    goal: Goal | None = None
+    student: ModelFile | None = omittable(None)
+    timing: Timing | None = omittable(None)
+
+
+class CompressedForm(Model):
+    """One compressed variant of a model, which is in the store, and its inspection."""
+
+    form: Form
+    inspection: Inspection
+
+
+class CompressionOutcome(CodedModel):
+    """The result of compressing a model: its variants (`forms`), the most accurate first.
+
+    The blob `checking` has the original's outputs. `played` confirms that the task's features and
+    stream were applied; older workers ignore them. `plain` is the variant that is only quantised.
+    """
+
+    checking: Sha256
+    forms: tuple[CompressedForm, ...] = ()
+    notes: Sentences = ()
+    played: bool = omittable(False)
+    plain: Form | None = omittable(None)
+
+
+class Measuring(Model):
+    """A request to measure a module's accuracy loss against the original's stored outputs.
+
+    `checking` is the blob with those outputs, and `most` is the limit on the loss.
+    """
+
+    checking: Sha256
+    most: float
+
+
+class MeasuredLoss(CodedModel):
+    """A module's loss, and its largest difference from the original as a share of the range.
+
+    `played` confirms that the module's features and stream were taken into account.
+    """
+
+    loss: Loss
+    max_error: float
+    remarks: Sentences = ()
+    played: bool = omittable(False)
+
+
+class QuantiseTask(Model):
+    """A worker task that quantises a float model or, with `compressing`, compresses it.
+
+    `classes` are the names that the user gave to the model's classes. Samples may be labelled with
+    them. Older workers ignore them, and accept only numbers or the model's own names as labels.
+
+    The result is evaluated by the `criteria`, on `data` if there is any, and otherwise on the
+    `samples`. Older workers ignore both.
+    """
+
+    kind: Literal["quantise"] = "quantise"
+    model: ModelFile
+    samples: ModelFile
+    activations: Activations
+    shapes: dict[TensorName, Shape] = {}
+    signature: TensorName | None = omittable(None)
+    features: GivenFeatures | None = omittable(None)
+    compressing: Compressing | None = omittable(None)
+    stream: StreamRequest | None = omittable(None)
+    classes: tuple[str, ...] | None = omittable(None)
+    criteria: Criteria | None = omittable(None)
+    data: ModelFile | None = omittable(None)
+    sensor: Sensor | None = omittable(None)
+
+
+class BuildTask(Model):
+    """A worker task that builds one candidate, with exactly this compiler `version` and `build`."""
+
+    kind: Literal["build"] = "build"
+    job: CandidateJob
+    version: str
+    build: str
+
+
+class Comparing(Model):
+    """A request to compare a module's outputs with the reference's on sample `files`.
+
+    `job` built the module. With `only`, its accuracy is not measured.
+    """
+
+    job: CandidateJob
+    files: Annotated[tuple[ModelFile, ...], Field(min_length=1, max_length=2)]
+    only: bool = False
+
+
+class JudgeTask(Model):
+    """Run a finished `module` on the user's samples, on the machine that verified it.
+
+    A module with state is reset before each sample, unless they are a `sequence`.
+    The `criteria` are for its evaluation, also when `measuring`. Older workers ignore them.
+    """
+
+    kind: Literal["judge"] = "judge"
+    module: Sha256
+    samples: ModelFile
+    sequence: bool = omittable(False)
+    comparing: Comparing | None = omittable(None)
+    measuring: Measuring | None = omittable(None)
+    criteria: Criteria | None = omittable(None)
+
+
+class TimeTask(Model):
+    """A worker task that times `modules` which run on the worker's own processor, in turns."""
+
+    kind: Literal["time"] = "time"
+    modules: tuple[Sha256, ...]
+
+
+class FinishTask(Model):
+    """A worker task that adds a job's `facts` to the record of the `module` that `job` has built.
+
+    It compiles nothing. Its outcome names the new archive, which the pool has signed.
+    """
+
+    kind: Literal["finish"] = "finish"
+    job: CandidateJob
+    module: Sha256
+    facts: JobFacts
+
+
+Work = Annotated[
+    InspectTask | QuantiseTask | BuildTask | JudgeTask | TimeTask | MeasureTask | FinishTask,
+    Field(discriminator="kind"),
+]
+
+
+class PoolTask(Model):
+    """A task for a pool. `action` identifies the result, `task_id` this dispatch.
+
+    `service` is the version of tinymlaas's own build steps; a worker of another version must not
+    answer for this action. `seconds` is the wall-clock limit. A task is `suspect` if workers died
+    while running it: it is then tried once per dispatch instead of twice. `links` are the trace
+    contexts of further jobs that wait for it.
+    """
+
+    task_id: TaskId
+    action: Sha256
+    pool: PoolName
+    service: str
+    seconds: Annotated[float, Field(gt=0)]
+    suspect: bool = False
+    work: Work
+    links: Annotated[tuple[Traceparent, ...], Field(max_length=MAX_LINKS)] = ()
+
+
+class TaskSent(ExtendedEvent):
+    """The scheduler sends a task to a pool."""
+
+    TYPE: ClassVar[str] = "tinymlaas.pool.task.v1"
+    NEWER: ClassVar[Fields] = {
+        "work": {
+            **dict.fromkeys(("classes", "comparing", "compressing", "measuring"), True),
+            **dict.fromkeys(("criteria", "data", "sensor", "compare_on"), True),
+            "job": dict.fromkeys(
+                ("compressed_from", "sensor", "logit", "calibration", "signature_names"), True
+            ),
+        }
+    }
+    type: Literal["tinymlaas.pool.task.v1"] = "tinymlaas.pool.task.v1"
+    data: PoolTask
+
+
+class TaskKill(Model):
+    """Identifies a worker task to cancel, because no job waits for it any more."""
+
+    task_id: TaskId
+    action: Sha256
+
+
+class TaskKilled(Event):
+    """The scheduler tells all workers of a pool to give up a task."""
+
+    TYPE: ClassVar[str] = "tinymlaas.pool.kill.v1"
+    type: Literal["tinymlaas.pool.kill.v1"] = "tinymlaas.pool.kill.v1"
+    data: TaskKill
+
+
+class TaskStatus(StrEnum):
+    """How a task ended.
+
+    done: it has an outcome, which may be a rejection. failed: an internal error. retry: an internal
+    error that may be temporary. killed: no job needed it. stale: the worker has another version of
+    the compiler or the service. suspect: not run, because it was delivered too often without
+    finishing; the scheduler determines why. quarantined: the scheduler found that it kills workers.
+    """
+
+    DONE = "done"
+    FAILED = "failed"
+    RETRY = "retry"
+    KILLED = "killed"
+    STALE = "stale"
+    SUSPECT = "suspect"
+    QUARANTINED = "quarantined"
+
+
+class TaskEnd(CodedModel):
+    """The result of a task.
+
+    `refused` means that a task other than a build rejected its input; with `unsupported`, the model
+    is valid but cannot be brought into the requested form. `cached` means that the store had the
+    outcome. `log` is the blob with the tools' output. `waits_for` names the service that was away,
+    if that is why the task is to be retried, or the `fault` that the operator has to mend first.
+    `signer` is the fingerprint of the key by which the worker has signed the outcome's module.
+    `evaluation` is that of a module on the user's samples, without the original.
+    `board_times` are the result of a `MeasureTask`, and `compared_samples` that of an
+    `InspectTask` with `compare_on`.
+    """
+
+    task_id: TaskId
+    action: Sha256
+    pool: PoolName
+    worker: WorkerName
+    status: TaskStatus
+    reasons: Sentences = ()
+    refused: bool = False
+    unsupported: bool = False
+    cached: bool = False
+    seconds: float = 0.0
+    log: Sha256 | None = None
+    outcome: Outcome | None = None
+    inspection: Inspection | None = None
+    quantisation: QuantisationOutcome | None = None
+    accuracy: Annotated[float, Field(ge=0, le=1)] | None = None
+    times: Times | None = omittable(None)
+    check: SampleCheck | None = omittable(None)
+    compression: CompressionOutcome | None = omittable(None)
+    loss: MeasuredLoss | None = omittable(None)
+    waits_for: Awaited | None = omittable(None)
+    fault: Fault | None = omittable(None)
+    signer: Sha256 | None = omittable(None)
+    evaluation: Evaluation | None = omittable(None)
+    board_times: BoardTimes | None = omittable(None)
+    compared_samples: Annotated[int, Field(ge=0, le=1 << 32)] | None = omittable(None)
+
+
+class TaskEnded(ExtendedEvent):
+    """A worker has finished with a task; sent again after a redelivery."""
+
+    TYPE: ClassVar[str] = "tinymlaas.pool.outcome.v1"
+    NEWER: ClassVar[Fields] = {
+        "outcome": {
+            "report": {
+                **dict.fromkeys(("work", "coverage", "reason_code", "chip", "own_memory"), True),
+                **dict.fromkeys(("emulated", "anomaly_threshold", "codes", "own_arithmetic"), True),
+                "sample_work": True,
+                "built_digest": True,
+            }
+        },
+        "check": True,
+        "evaluation": True,
+        "board_times": True,
+        "compared_samples": True,
+        "quantisation": {"report": NEWER_IN_QUANTISATION},
+        "compression": True,
+        "loss": True,
+        "inspection": dict.fromkeys(
+            ("packable", "binary", "converted", "codes", "signature_names"), True
+        ),
+        "codes": True,
+        "waits_for": True,
+        "fault": True,
+        "signer": True,
+    }
+    type: Literal["tinymlaas.pool.outcome.v1"] = "tinymlaas.pool.outcome.v1"
+    data: TaskEnd
+
+
+class TaskStanding(Model):
+    """A running task's progress: `stage`, percent if known, the log's last line and its tail.
+
+    `attempt` counts the deliveries of this dispatch.
+    """
+
+    task_id: TaskId
+    action: Sha256
+    pool: PoolName
+    worker: WorkerName
+    attempt: Annotated[int, Field(ge=1)]
+    stage: str
+    percent: Annotated[int, Field(ge=0, le=100)] | None = None
+    line: str | None = None
+    tail: Annotated[str, Field(max_length=MAX_TAIL)] | None = None
+
+
+class TaskProgressed(Event):
+    """The progress of a running task. It may be lost."""
+
+    TYPE: ClassVar[str] = "tinymlaas.pool.progress.v1"
+    type: Literal["tinymlaas.pool.progress.v1"] = "tinymlaas.pool.progress.v1"
+    data: TaskStanding
+
+
+class WorkerStanding(Model):
+    """A live worker and the `action` that it runs, None if it is idle.
+
+    `leaving` marks its last heartbeat: it drains and takes no more tasks. `native` is ignored:
+    earlier workers offered with it to build for that pool. `waits_for` names a service that is away
+    for it. `signer` is the fingerprint of its signing key. A worker that cannot start sends a
+    single heartbeat, with `leaving` and the `fault`. A worker that owns a `board` reports `leaving`
+    for as long as the board does not work.
+    """
+
+    pool: PoolName
+    worker: WorkerName
+    service: str
+    description: CompilerDescription | None = None
+    native: CompilerDescription | None = omittable(None)
+    action: Sha256 | None = None
+    task_id: TaskId | None = None
+    leaving: bool = False
+    waits_for: Awaited | None = omittable(None)
+    fault: Fault | None = omittable(None)
+    signer: Sha256 | None = omittable(None)
+    board: BoardOffer | None = omittable(None)
+
+
+class WorkerSeen(ExtendedEvent):
+    """A worker's heartbeat."""
+
+    TYPE: ClassVar[str] = "tinymlaas.pool.hello.v1"
+    NEWER: ClassVar[Fields] = {
+        "description": dict.fromkeys(
+            ("conditional_variants", "added_cores", "sits_out", "abilities"), True
+        ),
+        "native": True,
+        "board": True,
+        "waits_for": True,
+        "fault": True,
+        "signer": True,
+    }
+    type: Literal["tinymlaas.pool.hello.v1"] = "tinymlaas.pool.hello.v1"
+    data: WorkerStanding
+
+
+def missing_kernels(description: CompilerDescription | None) -> dict[str, str]:
+    """Return the kernel libraries that a pool cannot build with, each with the reason.
+
+    Those of `native` do not count: it builds without them.
+    """
+    return {} if description is None or description.name == NATIVE else description.unavailable
+
+
+def describe_missing_kernels(missing: Mapping[str, str]) -> list[str]:
+    """Return a sentence for each reason why a pool cannot build with some kernel libraries."""
+    by_reason: dict[str, list[str]] = {}
+    for kernels, reason in missing.items():
+        by_reason.setdefault(reason, []).append(kernels)
+    return [
+        f"cannot build with the kernels {' and '.join(names)}: {reason}"
+        for reason, names in by_reason.items()
+    ]
+
+
+class RollCall(Model):
+    """Names the worker pool whose workers are asked to send a heartbeat now."""
+
+    pool: PoolName
+
+
+class RollCalled(Event):
+    """A newly active scheduler asks all workers of a pool for a heartbeat."""
+
+    TYPE: ClassVar[str] = "tinymlaas.pool.rollcall.v1"
+    type: Literal["tinymlaas.pool.rollcall.v1"] = "tinymlaas.pool.rollcall.v1"
+    data: RollCall
+
+
+class PoolDescription(Model):
+    """A worker pool's compiler description, stored for times when it has no workers."""
+
+    pool: PoolName
+    service: str
+    description: CompilerDescription | None = None
+    native: CompilerDescription | None = omittable(None)
+    board: BoardOffer | None = omittable(None)

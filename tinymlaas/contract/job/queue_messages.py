@@ -1,0 +1,202 @@
+"""Defines the query for a farm's queue, and its answer; CloudEvents as in `messages`."""
+
+from __future__ import annotations
+
+from datetime import datetime
+from typing import Annotated, ClassVar, Literal
+
+from pydantic import AwareDatetime, ConfigDict, Field
+
+from tinymlaas.contract.additions import EACH, Fields
+from tinymlaas.contract.base import Model, omittable
+from tinymlaas.contract.job.messages import (
+    Event,
+    ExtendedEvent,
+    JobEnded,
+    JobId,
+    JobState,
+    ReplyQueue,
+    TenantName,
+)
+from tinymlaas.contract.job.pool_messages import PoolName
+from tinymlaas.contract.module.compiler import CompilerDescription
+from tinymlaas.contract.results.report import name_of
+
+MAX_LISTED = 200  # jobs in one answer, and as many that have ended
+_REASON = 200  # characters of a reason
+Count = Annotated[int, Field(ge=0)]
+
+
+class QueueQuestion(Model):
+    """A query for a farm's queue: where to reply, how many jobs to list, and which `tenant`'s.
+
+    Without `reply`, the answer goes to the message's `reply_to`; older schedulers need `reply`.
+    """
+
+    reply: ReplyQueue | None = None
+    jobs: Annotated[int, Field(ge=0, le=MAX_LISTED)] = 0
+    tenant: TenantName | None = None
+
+
+class QueueAsked(Event):
+    """A client's question about the queue. The answer comes on its reply queue.
+
+    `jobfilter` is JSON with any of `states`, `board` and `labels`: only such jobs are listed. Older
+    schedulers ignore it.
+    """
+
+    TYPE: ClassVar[str] = "tinymlaas.queue.query.v1"
+    type: Literal["tinymlaas.queue.query.v1"] = "tinymlaas.queue.query.v1"
+    data: QueueQuestion
+    jobfilter: str | None = omittable(None)
+
+
+class TenantQueue(Model):
+    """One tenant's unfinished jobs by state."""
+
+    tenant: TenantName
+    jobs: dict[JobState, Count]
+
+
+class PoolQueue(Model):
+    """The load of one worker pool: its live and `busy` workers, and its tasks and jobs.
+
+    `sent` counts tasks that run or are on their way to a worker, and `waiting` the jobs that wait
+    for the pool. `seconds` is the average time of a task, and `oldest_seconds` the age of the
+    oldest waiting job. `missing_kernels` maps the kernel libraries that the pool cannot build with
+    to the reason, such as a source tree that it lacks.
+    """
+
+    pool: PoolName
+    workers: Count = 0
+    busy: Count = 0
+    sent: Count = 0
+    waiting: Count = 0
+    seconds: float | None = None
+    oldest_seconds: float | None = None
+    missing_kernels: dict[str, str] = omittable({})
+
+
+class QueueOverview(Model):
+    """The active scheduler's counts of jobs, updated once a second."""
+
+    tenants: tuple[TenantQueue, ...] = ()
+    pools: tuple[PoolQueue, ...] = ()
+
+
+class JobLine(Model):
+    """A summary of an unfinished job that is `seconds` old; other fields as in `JobStanding`."""
+
+    tenant: TenantName
+    job_id: JobId
+    state: JobState
+    name: str
+    board: str | None = None
+    seconds: float
+    waits_for: str = ""
+    candidate: str | None = None
+    stage: str | None = None
+    percent: int | None = None
+    candidates_done: int | None = None
+    candidates_total: int | None = None
+    labels: dict[str, str] = omittable({})
+
+
+class EndLine(Model):
+    """A job that has ended at `time`, `seconds` after its request came; `candidate` was chosen.
+
+    `seconds` is 0 in the records of earlier versions.
+    """
+
+    tenant: TenantName
+    job_id: JobId
+    state: JobState
+    name: str
+    board: str | None = None
+    time: AwareDatetime
+    seconds: float
+    candidate: str | None = None
+    reason: str = ""
+    labels: dict[str, str] = omittable({})
+
+
+def summarise(record: JobEnded, otherwise: datetime) -> EndLine:
+    """Summarise a finished job's record for a job list; `otherwise` is the default time."""
+    end, result = record.data, record.data.result
+    chosen = result.candidates[result.chosen] if result and result.chosen is not None else None
+    reasons = end.reasons or (result.reasons if result else ())
+    return EndLine(
+        tenant=end.tenant,
+        job_id=end.job_id,
+        state=end.state,
+        name=end.order.name if end.order else "",
+        board=end.board,
+        time=record.time or otherwise,
+        seconds=(record.milliseconds or 0) / 1000,
+        candidate=name_of(chosen) if chosen else None,
+        reason=reasons[0][:_REASON] if reasons else "",
+        labels=end.labels,
+    )
+
+
+class FarmView(QueueOverview):
+    """The counts of jobs, with lists of unfinished and finished ones.
+
+    `jobs` has running jobs before waiting ones. `ended` has the latest that finished under this
+    `scheduler`, newest first.
+    """
+
+    scheduler: str = ""
+    jobs: tuple[JobLine, ...] = ()
+    ended: tuple[EndLine, ...] = ()
+
+
+class QueueStatusReply(ExtendedEvent):
+    """The scheduler's reply to a query for the queue; its `id` is that of the query."""
+
+    model_config = ConfigDict(title="QueueTold")  # generated clients are named after the title
+    TYPE: ClassVar[str] = "tinymlaas.queue.state.v1"
+    NEWER: ClassVar[Fields] = {"pools": {EACH: {"missing_kernels": True}}}
+    type: Literal["tinymlaas.queue.state.v1"] = "tinymlaas.queue.state.v1"
+    data: FarmView
+
+
+class JobList(Model):
+    """The output of ``jobs --json``: a tenant's unfinished and finished jobs.
+
+    Running jobs come before waiting ones, and the latest finished job comes first. If there is a
+    `next`, it is the cursor of a page with earlier jobs, even if this page is short. `notes` say if
+    jobs are missing.
+    """
+
+    tenant: TenantName
+    jobs: tuple[JobLine, ...] = ()
+    ended: tuple[EndLine, ...] = ()
+    next: str | None = omittable(None)
+    notes: tuple[str, ...] = omittable(())
+
+
+class FarmCompiler(Model):
+    """A compiler's pool; `description` is None if the pool has never had a worker."""
+
+    pool: PoolName
+    workers: Count
+    description: CompilerDescription | None
+
+
+class FarmCompilers(Model):
+    """The compilers of a farm."""
+
+    compilers: tuple[FarmCompiler, ...]
+
+
+class QueueReport(QueueOverview):
+    """What ``queue --json`` prints: the scheduler's counts and the broker's.
+
+    `scheduler` is False if none answered. `unread` counts requests that wait in the broker, `dead`
+    the dead letters by queue.
+    """
+
+    scheduler: bool
+    unread: Count
+    dead: dict[str, Count]

@@ -1,0 +1,1 @@
+"""A model's summary, its classes, and how its answers are evaluated."""

@@ -1,0 +1,203 @@
+"""Checks the names of a model's classes, and matches them with its outputs.
+
+`contract.models.class_texts` parses the formats that people keep names in.
+"""
+
+from __future__ import annotations
+
+import json
+import re
+from collections.abc import Iterable, Mapping, Sequence
+from itertools import islice
+from typing import TYPE_CHECKING, Any
+
+from tinymlaas.contract.errors import UsageError
+from tinymlaas.contract.models.class_texts import NUMBER, NumberedNames, parse_class_names
+from tinymlaas.contract.text import decode_with_encoding, looks_like_cp1252
+
+if TYPE_CHECKING:
+    from tinymlaas.contract.models.model import ModelSummary
+    from tinymlaas.contract.tensors import TensorSpec
+
+MAX_CLASSES, MAX_CLASS_NAME_CHARS = 4096, 200
+MAX_BYTES = (
+    200_000  # see `names_json_bytes`; the names and the rest of an order must fit into a message
+)
+MAX_CLASS_TEXT_CHARS = 1 << 20
+MAX_SEPARATORS = 200_000  # each begins a part that takes memory; this is 48 for each class
+_SEPARATORS = "\n\v\f\r\x1c\x1d\x1e\x85\u2028\u2029\t,;'\"([{"
+_TOO_MANY = f"give up to {MAX_CLASSES:,} names, of {MAX_BYTES:,} bytes in all"
+_MAX_NAMES_SHOWN = 12
+# Behind these, outputs have the best few classes, however many there are.
+_DETECTING = ("CUSTOM.TFLite_Detection_PostProcess", "NonMaxSuppression")
+_CHOOSING = (*_DETECTING, "TopK", "TOPK_V2")
+# An SVM's class comes from votes; without probabilities it need not have the highest score.
+_UNSCORED = (*_DETECTING, "ai.onnx.ml.SVMClassifier")
+
+
+def read_classes(value: object) -> tuple[str, ...]:
+    """Return class names in class order, from a text, a list, or a number-to-name mapping.
+
+    Raises:
+        ValueError: there are none or too many, or their numbers are not clear.
+    """
+    if isinstance(value, str):
+        if len(value) > MAX_CLASS_TEXT_CHARS or sum(map(value.count, _SEPARATORS)) > MAX_SEPARATORS:
+            raise ValueError(f"the text is too long: {_TOO_MANY}")
+        value = parse_class_names(value)
+    if isinstance(value, Mapping):
+        value = _sort_by_class_number(_class_number_and_name(*each) for each in value.items())
+    elif isinstance(value, NumberedNames):
+        value = _sort_by_class_number(value)
+    elif type(value) in (set, frozenset):
+        raise ValueError("a set has no order: give a list, in the order of the model's scores")
+    if not isinstance(value, Iterable) or isinstance(value, bytes):
+        raise ValueError("give a file with a class name on each line, or names as in yes,no")
+    names = tuple(_validate_class_name(*each) for each in enumerate(islice(value, MAX_CLASSES + 1)))
+    if not names:
+        raise ValueError("there are no names in it: give one name for each class of the model")
+    if len(names) > MAX_CLASSES or names_json_bytes(names) > MAX_BYTES:
+        raise ValueError(_TOO_MANY)
+    return names
+
+
+def decode_class_file(data: bytes, encoding: str | None = None) -> str:
+    """Decode a file of class names, which is Unicode unless the user states an `encoding`.
+
+    Only Windows-1252 is guessed, because nearly any bytes are valid in every code page.
+
+    Raises:
+        ValueError: it is not text in that encoding; the message gives the next step.
+    """
+    if data.startswith((b"PK\x03\x04", b"\xd0\xcf\x11\xe0")):
+        raise ValueError('it is a spreadsheet or an archive: save the names as "CSV UTF-8" or text')
+    if encoding is None and looks_like_cp1252(data):
+        encoding = "cp1252"
+    try:
+        return decode_with_encoding(data, encoding)
+    except UnicodeError:
+        raise ValueError(
+            f"it is not {encoding or 'UTF-8'} text: save it as UTF-8, or state its encoding, as in "
+            "--labels-encoding cp1252 (Western European), cp1251 (Cyrillic), gbk or shift_jis"
+        ) from None
+
+
+def names_json_bytes(names: Sequence[str]) -> int:
+    """Return the bytes that `names` take in a message: those of a JSON list in UTF-8."""
+    return len(json.dumps(names, ensure_ascii=False, separators=(",", ":")).encode())
+
+
+def abbreviate_names(names: Sequence[str]) -> str:
+    """Return `names` in quotes for a message; of many, only the first few and the last."""
+    if len(names) <= _MAX_NAMES_SHOWN:
+        return ", ".join(map(repr, names))
+    return ", ".join([*map(repr, names[:4]), "…", *map(repr, names[-2:])])
+
+
+def as_labels_argument(names: Sequence[str]) -> str:
+    """Return a value for ``--labels`` that is read as exactly these names.
+
+    It lists them between commas where that is unambiguous, and is a JSON list otherwise.
+    """
+    if len(names) > 1 and all(re.fullmatch(r"\w[\w .+-]*", name) for name in names):
+        return ",".join(names)
+    return as_json(names)
+
+
+def as_json(names: Sequence[str]) -> str:
+    """Return `names` as a JSON list that can be copied: invisible characters are escaped."""
+    text = json.dumps(names, ensure_ascii=False)
+    return "".join(c if c.isprintable() else json.dumps(c)[1:-1] for c in text)
+
+
+def _validate_class_name(number: int, value: Any) -> str:
+    plain = value.item() if getattr(value, "ndim", None) == 0 else value  # one of NumPy's
+    if not isinstance(plain, str | int | float):
+        raise ValueError(f"a class name must be a text, not a {type(plain).__name__}")
+    name = str(plain).strip()
+    if not name:
+        raise ValueError(f"the name of class {number} is empty: remove it, or name that class")
+    if re.search("[\ud800-\udfff]", name):  # how Python keeps an argument's undecodable bytes
+        raise ValueError(f"the name of class {number} is not UTF-8 text")
+    if len(name) > MAX_CLASS_NAME_CHARS or re.search("[\0-\x1f\x7f]", name):
+        raise ValueError(
+            f"a class name has 1 to {MAX_CLASS_NAME_CHARS} characters on a line, not {name[:40]!a}"
+        )
+    return name
+
+
+def _class_number_and_name(key: object, value: object) -> tuple[int, object]:
+    if isinstance(value, list | tuple) and value and re.fullmatch(NUMBER, str(key)):
+        value = value[-1]  # ImageNet's has an identifier, then the name
+    for number, name in ((key, value), (value, key))[:: 1 if isinstance(value, str) else -1]:
+        if re.fullmatch(NUMBER, str(number)):
+            return int(str(number)), name
+    raise ValueError(f"{str(key)[:40]!a} has no class number")
+
+
+def _sort_by_class_number(pairs: Iterable[tuple[int, object]]) -> list[object]:
+    """Sort class names by their numbers, from 0 or 1; a skipped number becomes its own name."""
+    names: dict[int, object] = {}
+    for number, name in pairs:
+        if number in names:
+            raise ValueError(f"class {number} is given twice")
+        names[number] = name
+    if names and (min(names) > 1 or max(names) > MAX_CLASSES):
+        raise ValueError(f"number the classes from 0 or 1, and up to {MAX_CLASSES:,}")
+    numbers = range(min(names, default=0), max(names, default=-1) + 1)
+    return [names.get(number, number) for number in numbers]
+
+
+def find_scores_output(outputs: Sequence[TensorSpec], count: int) -> int | None:
+    """Return which output has a score for each of `count` classes in its last axis, if any.
+
+    One real number is the probability of the second of two classes.
+    """
+    real = [(n, t) for n, t in enumerate(outputs) if t.quantization or "float" in t.dtype]
+    rows = [n for n, t in real if t.size == count]
+    rows += [n for n, t in real if t.shape[-1:] == (count,)]
+    rows += [n for n, t in real if t.size == 1 and count == 2]
+    return next(iter(rows), None)
+
+
+def find_classification_output(summary: ModelSummary, count: int) -> int | None:
+    """Return the output whose highest score is the model's class, if there is one.
+
+    Boxes or their count may have as many numbers as there are classes by chance. Integers of the
+    same size beside them are the indices of TopK, or the verdict on a score that is no probability.
+    """
+    outputs = summary.outputs
+    found = find_scores_output(outputs, count)
+    if found is None or any(use.name in _UNSCORED for use in summary.operators):
+        return None
+    whole = {each.size for each in outputs if not each.quantization and "int" in each.dtype}
+    return None if outputs[found].size in whole else found
+
+
+def check_classes(names: Sequence[str], summary: ModelSummary) -> None:
+    """Check that there is one class name per model score, unless the model outputs class ids.
+
+    Raises:
+        UsageError: their count is not the model's.
+    """
+    if not any(use.name in _CHOOSING for use in summary.operators):
+        check_names_match_scores(names, summary.outputs)
+
+
+def check_names_match_scores(names: Sequence[str], outputs: Sequence[TensorSpec]) -> None:
+    """Reject class `names` if the model has score outputs, but none with one score per name.
+
+    Raises:
+        UsageError: their count is not the model's.
+    """
+    if not names or find_scores_output(outputs, len(names)) is not None:
+        return
+    real = [each for each in outputs if each.quantization or "float" in each.dtype]
+    if not real or any(len(names) in each.shape[1:] for each in real):
+        return
+    has = " and ".join(f"{each.name[:80]!a} has shape {each.shape}" for each in real[:4])
+    counted = "1 name" if len(names) == 1 else f"{len(names)} names"
+    raise UsageError(
+        f"--labels has {counted}, but output {has}: give one name for each score, "
+        "also for a class such as background or unknown"
+    )

@@ -1,0 +1,71 @@
+"""Tells from a model's last operators whether it ends in scores from 0 to 1, or in raw numbers."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from enum import StrEnum
+from typing import TYPE_CHECKING
+
+from tinymlaas.contract.models.classes import find_classification_output
+from tinymlaas.contract.models.evaluation import EVERY_OUTPUT, Meaning
+
+if TYPE_CHECKING:
+    from tinymlaas.contract.models.model import ModelSummary
+    from tinymlaas.contract.tensors import TensorSpec
+
+_SIGMOIDS = frozenset(("Sigmoid", "HardSigmoid", "LOGISTIC"))
+_SQUASHING = _SIGMOIDS | {"Softmax", "SOFTMAX"}
+_SIGNED = frozenset(
+    ("Gemm", "MatMul", "Conv", "ConvTranspose", "QLinearConv", "QLinearMatMul", "Tanh",
+     "FULLY_CONNECTED", "BATCH_MATMUL", "CONV_2D", "DEPTHWISE_CONV_2D", "TRANSPOSE_CONV", "TANH")
+)  # fmt: skip
+# These only move, scale or average numbers, so the operator before them decides.
+_PASSING = frozenset(
+    ("Identity", "Constant", "Cast", "Reshape", "Flatten", "Squeeze", "Unsqueeze", "Transpose",
+     "QuantizeLinear", "DequantizeLinear", "Add", "Sub", "Mul", "BatchNormalization", "Resize",
+     "ReduceMean", "GlobalAveragePool", "AveragePool", "CAST", "RESHAPE", "SQUEEZE", "EXPAND_DIMS",
+     "TRANSPOSE", "QUANTIZE", "DEQUANTIZE", "ADD", "SUB", "MUL", "MEAN", "AVERAGE_POOL_2D",
+     "RESIZE_BILINEAR", "RESIZE_NEAREST_NEIGHBOR")
+)  # fmt: skip
+
+
+class Head(StrEnum):
+    """What a model ends in: a sigmoid, a layer whose results have either sign, or another one."""
+
+    SIGMOID = "sigmoid"
+    SIGNED = "signed"
+    OTHER = "other"
+
+
+def find_head(summary: ModelSummary) -> Head | None:
+    """Return what all outputs of a model end in; None if they may differ."""
+    uses = (use for use in summary.operators if use.name not in _PASSING)
+    last = max(uses, key=lambda use: max(use.indices), default=None)
+    signed = last is not None and last.name in _SIGNED
+    if len(summary.outputs) > 1:
+        squashed = any(use.name in _SQUASHING for use in summary.operators)
+        return Head.SIGNED if signed and not squashed else None
+    if last is not None and last.name in _SIGMOIDS:
+        return Head.SIGMOID
+    return Head.SIGNED if signed and all(map(_can_be_negative, summary.outputs)) else Head.OTHER
+
+
+def find_binary_score(summary: ModelSummary, classes: int) -> TensorSpec | None:
+    """Return the output whose one number tells two `classes` apart, if there is one."""
+    scored = find_classification_output(summary, classes) if classes == 2 else None
+    return None if scored is None or summary.outputs[scored].size != 1 else summary.outputs[scored]
+
+
+def ends_in_one_logit(summary: ModelSummary, classes: int, stated: Mapping[str, Meaning]) -> bool:
+    """Return whether a model tells two `classes` apart by one logit, and not by a probability."""
+    if (score := find_binary_score(summary, classes)) is None:
+        return False
+    if (meaning := stated.get(score.name, stated.get(EVERY_OUTPUT))) is not None:
+        return meaning is Meaning.LOGITS
+    return find_head(summary) is Head.SIGNED
+
+
+def _can_be_negative(output: TensorSpec) -> bool:
+    """Return False for integers whose range begins at 0, as it does after a fused ReLU."""
+    least = 0 if output.dtype.startswith("u") else -(1 << 8 * output.dtype.itemsize - 1)
+    return output.quantization is None or output.quantization.zero_point > least

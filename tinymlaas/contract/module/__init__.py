@@ -1,0 +1,1 @@
+"""A module: the compiler's task, the manifest, and what was measured on it."""

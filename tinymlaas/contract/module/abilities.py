@@ -1,0 +1,127 @@
+"""Defines the optional capabilities that a compiler plugin declares in its description."""
+
+from __future__ import annotations
+
+from typing import Annotated
+
+from pydantic import Field, model_validator
+
+from tinymlaas.contract.base import Model, omittable
+from tinymlaas.contract.compiler_names import NATIVE, PORTABLE, TFLM, TFLM_SOURCE, WITH_TVM
+from tinymlaas.contract.models.model import ModelSummary
+
+
+class Abilities(Model):
+    """What the scheduler may ask of a compiler. Everything is off unless it is declared.
+
+    `features`, `streams` and `state` say that it builds the front end (``--features``), the sliding
+    window (``--stream``) and the fed-back state (``--state``) that a task's summary describes.
+    A compiler that is `wrapped` gets only the bare network where it lacks one of these, and
+    tinymlaas adds C for them around its functions.
+
+    An `integers_only` compiler is not asked to compile a model without integer operators.
+    With `converted_int8`, a compiler that reads int8 only as TFLite is given quantised ONNX
+    models, converted to int8 TFLite with their own scales.
+
+    `ram_limit` says that it takes the option ``max-ram``, a number of bytes to stay within.
+    `packed_weights` says that it takes the option ``packing=huffman``. With `drops_weights`, a
+    module may be much smaller than its model's weights. `sizes_compression` says that the sizes
+    that ``--max-loss`` predicts are those of its modules. With `own_memory`, weights and tensors
+    lie in the accelerator's own memory, and `Compiled` says how much of that they need.
+
+    `emulates_integers` says that it computes the layers of a quantised model in float. Such a
+    module is only chosen if no integer kernels are usable.
+
+    `spare_kernels` maps a kernel library to another one, and is built only if that refuses the
+    model. `source_kernels` give source code that cannot be linked or measured here, so a race
+    builds them only if nothing else takes the model. The builds of a `quick` compiler start last.
+    With `compares_variants`, its estimates have a `code_digest` and `cycles_at_least`, by which a
+    race leaves out variants that cannot win.
+
+    `own_arithmetic` says that its chip does not round as the model's format prescribes. Its modules
+    are then judged by their loss in the model's task, and are never ``verified``. That also holds
+    for a compiler that quantises for itself: it gets the float model, and up to
+    `calibration_samples` of the user's samples.
+    """
+
+    features: bool = omittable(False)
+    streams: bool = omittable(False)
+    state: bool = omittable(False)
+    wrapped: bool = omittable(False)
+    integers_only: bool = omittable(False)
+    converted_int8: bool = omittable(False)
+    ram_limit: bool = omittable(False)
+    packed_weights: bool = omittable(False)
+    drops_weights: bool = omittable(False)
+    sizes_compression: bool = omittable(False)
+    own_memory: bool = omittable(False)
+    emulates_integers: bool = omittable(False)
+    spare_kernels: Annotated[dict[str, str], Field(max_length=16)] = omittable({})
+    source_kernels: Annotated[tuple[str, ...], Field(max_length=16)] = omittable(())
+    quick: bool = omittable(False)
+    compares_variants: bool = omittable(False)
+    own_arithmetic: bool = omittable(False)
+    calibration_samples: Annotated[int, Field(ge=0, le=10_000)] = omittable(0)
+
+    @model_validator(mode="after")
+    def _check_calibration(self) -> Abilities:
+        others = (self.features, self.streams, self.state, self.wrapped, self.integers_only)
+        if self.calibration_samples and any(others):
+            raise ValueError(
+                "calibration_samples are for a plain float network: leave out features, streams, "
+                "state, wrapped and integers_only"
+            )
+        return self
+
+    @property
+    def judged_by_loss(self) -> bool:
+        """Whether its modules are judged by their loss in the task, and not by a tolerance."""
+        return self.own_arithmetic or self.calibration_samples > 0
+
+    def lacking(self, summary: ModelSummary) -> tuple[str, ...]:
+        """Return which of the job's --features, --stream and --state the compiler lacks."""
+        return () if self.wrapped else self._missing_ability_reasons(summary)
+
+    def needs_wrapper(self, summary: ModelSummary) -> bool:
+        """Return whether tinymlaas must add feature or streaming code around the network."""
+        return self.wrapped and bool(self._missing_ability_reasons(summary))
+
+    def _missing_ability_reasons(self, summary: ModelSummary) -> tuple[str, ...]:
+        stream = summary.stream
+        windowed = stream is not None and stream.window is not None
+        needs = (
+            ("--features", summary.front_end is not None, self.features),
+            ("--stream", windowed, self.streams),
+            ("--state", stream is not None and (bool(stream.state) or not windowed), self.state),
+        )
+        return tuple(flag for flag, needed, able in needs if needed and not able)
+
+    def emulates(self, summary: ModelSummary) -> bool:
+        """Return whether the compiler would compute this model's integer layers in float."""
+        return self.emulates_integers and summary.quantised
+
+
+_UNDECLARED = {
+    NATIVE: Abilities.model_construct(
+        features=True,
+        streams=True,
+        state=True,
+        ram_limit=True,
+        packed_weights=True,
+        drops_weights=True,
+        sizes_compression=True,
+        spare_kernels={WITH_TVM: PORTABLE},
+        quick=True,
+    ),
+    TFLM: Abilities.model_construct(source_kernels=(TFLM_SOURCE,)),
+}
+NONE = Abilities.model_construct()
+
+
+def default_abilities(compiler: str) -> Abilities:
+    """Return the abilities of a compiler whose description has none.
+
+    Workers from before abilities were declared still run in farms that are being upgraded, and
+    schedulers then knew two compilers by their names. This table never grows.
+    """
+    return _UNDECLARED.get(compiler, NONE)

@@ -1,0 +1,151 @@
+"""Defines a model compression's goals, its changes to each layer, and the accuracy lost."""
+
+from __future__ import annotations
+
+from enum import StrEnum
+from typing import Literal
+
+from tinymlaas.contract.base import Model, omittable
+from tinymlaas.contract.coded_model import CodedModel, Sentences
+from tinymlaas.contract.models.evaluation import Evaluation, MetricName
+from tinymlaas.contract.module.compiler import OwnMemory
+
+USUAL_LOSS = 0.01
+"""What a compression aims at if no loss is given."""
+MIN_STUDENT_SAMPLES = 1000
+"""With fewer, a new network loses much more: a keyword spotter twice as much with 400."""
+
+
+class Goal(Model):
+    """What a compressed module must meet, beside the memory of its board; None is no limit.
+
+    `max_loss` is a share: 0.01 is one point of accuracy. `options` are those of our compiler that
+    the user has fixed. `plain_instructions` are those of the uncompressed int8 module, if it has
+    run; they correct the estimates.
+
+    `own_memory` is what the uncompressed int8 model needs of an accelerator's own memory. If it is
+    given, `flash_bytes` limit that memory instead, and so do the `flash_bytes` of the forms.
+
+    `fastest` asks for the least time within `max_loss`, and not the least loss within the limits.
+    """
+
+    flash_bytes: int | None = None
+    ram_bytes: int | None = None
+    instructions: int | None = None
+    max_loss: float | None = None
+    objective: Literal["latency", "flash", "ram"] = "latency"
+    options: dict[str, str] = {}
+    plain_instructions: int | None = None
+    own_memory: OwnMemory | None = omittable(None)
+    fastest: bool = omittable(False)
+
+
+class Measure(StrEnum):
+    """What a loss is a share of.
+
+    accuracy: the original's share of right answers minus the compressed model's. disagreement: the
+    share of samples that the two put into different classes. error: the RMS difference of their
+    outputs, divided by the range of the original's; of several outputs or values the worst.
+    """
+
+    ACCURACY = "accuracy"
+    DISAGREEMENT = "disagreement"
+    ERROR = "error"
+
+
+class Loss(Model):
+    """A compressed model's loss of quality on held-out `samples`, with a 95% confidence interval.
+
+    The samples were used neither for fitting nor for choosing. The accuracies are known only with
+    labels. The loss is one metric of the `evaluation`, which older versions leave out.
+
+    If the loss is that of a task's own `metric`, such as mAP, `measure` is the nearest of its kind.
+    """
+
+    measure: Measure
+    value: float
+    low: float
+    high: float
+    samples: int
+    original_accuracy: float | None = None
+    accuracy: float | None = None
+    evaluation: Evaluation | None = omittable(None)
+    metric: MetricName | None = omittable(None)
+
+
+class LayerChange(Model):
+    """How compression changed one layer; `layer` is its place in the user's model file.
+
+    `bits` is the width that holds any of its weights, and `coded_bits` their mean length if they
+    are packed. `whole` says why none of its channels could be removed.
+    """
+
+    layer: str
+    operator: str
+    channels_before: int
+    channels: int
+    weights_before: int = 0
+    weights: int = 0
+    bits: int | None = None
+    coded_bits: float | None = None
+    distilled: bool = False
+    whole: str | None = None
+
+
+class Student(Model):
+    """Says that a variant is a new network, which learnt from so many of the user's `samples`.
+
+    It was `generated`, or else given by the user. `labels` says that the samples' labels corrected
+    the original's answers, and `recordings` that raw recordings were varied before their features.
+    """
+
+    samples: int
+    generated: bool
+    labels: bool = False
+    recordings: bool = False
+
+
+class Form(Model):
+    """One compressed variant of a model, with sizes and speed estimated for the native compiler.
+
+    The estimates assume `options`, and `fits` is based on them. `expected_loss` comes from the
+    samples set aside for choosing, and only ranks the variants. `loss` is a measurement, if the
+    variant has been evaluated. `feature_cycles` are the front end's part of the `cycles`.
+    """
+
+    name: str
+    options: dict[str, str]
+    flash_bytes: int
+    ram_bytes: int
+    instructions: int
+    cycles: int
+    fits: bool
+    expected_loss: float
+    layers: tuple[LayerChange, ...] = ()
+    loss: Loss | None = None
+    student: Student | None = omittable(None)
+    feature_cycles: int = omittable(0)
+
+    @property
+    def feature_share(self) -> float:
+        """The front end's estimated share of the time."""
+        return round(min(self.feature_cycles / max(self.cycles, 1), 1.0), 3)
+
+
+class CompressionReport(CodedModel):
+    """The output of `tinymlaas compress --json`.
+
+    `written` is the variant in the file `model`, `plain` the one with all channels and 8 bits, and
+    `others` are the rest. `met` says that `written` is estimated to fit and loses no more than
+    allowed; otherwise `reasons` say why not. `judge` is the interpreter that measured the losses.
+    """
+
+    model: str
+    board: str
+    met: bool
+    written: Form
+    plain: Form | None = None
+    others: tuple[Form, ...] = ()
+    judge: str | None = None
+    reasons: Sentences = ()
+    notes: Sentences = ()

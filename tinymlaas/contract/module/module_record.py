@@ -1,0 +1,122 @@
+"""Defines a module's record: what it means, and where it came from.
+
+To add a fact, add a field to `BuildFacts` if it shapes the header or the code, and otherwise to
+`JobFacts`. Readers ignore the fields that they do not know.
+"""
+
+from __future__ import annotations
+
+from pydantic import JsonValue
+
+from tinymlaas.contract.base import Model, omittable
+from tinymlaas.contract.device import DeviceProfile
+from tinymlaas.contract.digest import Sha256
+from tinymlaas.contract.front_ends.sensor import Sensor
+from tinymlaas.contract.front_ends.stream import HeaderDetector
+from tinymlaas.contract.models.evaluation import Meaning, TaskName
+from tinymlaas.contract.module.anomaly import AnomalyThreshold
+from tinymlaas.contract.module.export_check import ExportCheck
+from tinymlaas.contract.module.own_arithmetic import OwnArithmetic
+from tinymlaas.contract.tensors import Quantization
+
+RECORD_PATH = "record.json"
+QUANTISED, COMPRESSED, DISTILLED = "quantised", "compressed", "distilled"
+
+
+class OutputTask(Model):
+    """The `meaning` of a module's first output, and its `task` if samples have shown that."""
+
+    meaning: Meaning
+    task: TaskName | None = None
+
+
+class OriginStep(Model):
+    """A step that has made a new model, whose SHA-256 is `result`.
+
+    `kind` is ``quantised``, ``compressed`` or ``distilled``. `parameters` are those of the worker's
+    task, with which `rebuild` repeats the step.
+    """
+
+    kind: str
+    result: Sha256
+    parameters: dict[str, JsonValue]
+
+
+class Origin(Model):
+    """The SHA-256 of each file that a job was given, and the `steps` to the model that was built.
+
+    If the client has made `model` of another file, such as a pickle, that is `converted_from`. A
+    farm never sees that file, and takes the client's word.
+    """
+
+    model: Sha256
+    converted_from: Sha256 | None = omittable(None)
+    calibration: Sha256 | None = omittable(None)
+    data: Sha256 | None = omittable(None)
+    student: Sha256 | None = omittable(None)
+    steps: tuple[OriginStep, ...] = omittable(())
+
+
+class JobFacts(Model):
+    """What only a job knows of its module. Jobs that differ in no more than this share builds.
+
+    `headings` are those of the job's table of samples, and give the order of another's columns.
+    `meanings` are those that were stated for outputs, by name or for all (``*``). `board` is the
+    profile, if the job gave one in place of a board's name. Without an `origin`, the manifest's
+    model is all that the job was given.
+    """
+
+    headings: tuple[str, ...] = omittable(())
+    task: OutputTask | None = omittable(None)
+    meanings: dict[str, Meaning] = omittable({})
+    board: DeviceProfile | None = omittable(None)
+    origin: Origin | None = omittable(None)
+
+
+class BuildFacts(Model):
+    """What a build knows of its module.
+
+    `classes` are the names in the header, and `own_classes` the model's, if these differ.
+    `tensor_names` are the user's names for inputs and outputs, by those in the manifest. With
+    `logit`, one score splits two classes at 0. With `from_float`, the model was quantised here and
+    samples are in the float model's numbers. With `missing_values` they may hold NaN. `scales` are
+    those of inputs and outputs that only an ONNX model's operators state. `export` says how the
+    model was compared with its framework. The archive holds a model that was `compressed_from`
+    another.
+    """
+
+    classes: tuple[str, ...] = omittable(())
+    own_classes: tuple[str, ...] = omittable(())
+    tensor_names: dict[str, str] = omittable({})
+    logit: bool = omittable(False)
+    from_float: bool = omittable(False)
+    missing_values: bool = omittable(False)
+    scales: dict[str, Quantization] = omittable({})
+    sensor: Sensor | None = omittable(None)
+    detector: HeaderDetector | None = omittable(None)
+    anomaly_threshold: AnomalyThreshold | None = omittable(None)
+    own_arithmetic: OwnArithmetic | None = omittable(None)
+    export: ExportCheck | None = omittable(None)
+    compressed_from: Sha256 | None = omittable(None)
+
+
+class ModuleRecord(JobFacts, BuildFacts):
+    """``record.json`` of a module's archive: what the module means, and where it came from."""
+
+    @property
+    def job_facts(self) -> JobFacts:
+        """The part of the record that was added after the build."""
+        return JobFacts(**{name: getattr(self, name) for name in JobFacts.model_fields})
+
+    @property
+    def sources(self) -> dict[str, str]:
+        """The SHA-256 of each file besides the built model, by its name in the provenance."""
+        origin, own = self.origin, self.own_arithmetic
+        found = {"compressed-from": self.compressed_from, "calibration": own and own.calibration}
+        if origin is not None:
+            found["converted-from"] = origin.converted_from
+            if any(step.kind == QUANTISED for step in origin.steps):
+                found["quantised-from"] = origin.model
+            found["calibration"] = origin.calibration or found["calibration"]
+            found |= {"data": origin.data, "student": origin.student}
+        return {name: digest for name, digest in found.items() if digest}

@@ -1,0 +1,163 @@
+"""Defines the types for the work of an inference and for its time.
+
+The work (cycles and flash reads) is the same on all boards with the same core. The time depends on
+the board.
+"""
+
+from __future__ import annotations
+
+from typing import Annotated
+
+from pydantic import Field
+
+from tinymlaas.contract.base import Model, omittable
+from tinymlaas.contract.module.manifest import Level
+
+CACHE_BYTES = (0, *(8 << step for step in range(15)))
+"""The sizes of cache for which misses are counted."""
+LINE_BYTES = (8, 16, 32)
+"""The widths of flash for which misses of constants are counted."""
+WORK_PATH = "verify/work.json"
+"""The path of `ModuleWork` in a module's archive."""
+NATIVE_MACHINES = ("host", "node")
+"""The machines that run modules at their real speed, so that time can be measured."""
+
+Count = Annotated[int, Field(ge=0, le=1 << 60)]
+ByCache = Annotated[
+    tuple[Count, ...], Field(min_length=len(CACHE_BYTES), max_length=len(CACHE_BYTES))
+]
+
+
+class FlashReads(Model):
+    """The flash reads that miss a cache, for each cache size: 0, 8, 16, 32 … 131,072 bytes.
+
+    `code_bytes` are instructions, `jumps` are taken branches to such instructions. `lines` are
+    reads of constants, for a flash that is 8, 16 and 32 bytes wide.
+    """
+
+    code_bytes: ByCache
+    jumps: ByCache
+    lines: tuple[ByCache, ByCache, ByCache]
+
+
+class Work(Model):
+    """The work of executed code. `cycles` are core cycles, assuming memory without wait states.
+
+    `instructions` are None where the simulator counts the cycles itself (AVR), `flash` where
+    reads are not traced (AVR, MSP430). The core also waits for `accelerator_cycles` of an NPU.
+    `arena_lines` are the lines of 32 bytes of the arena that miss a cache of each size; they are
+    counted only for a module with two memories, whose arena is in the slow one.
+    """
+
+    cycles: Count
+    instructions: Count | None = None
+    flash: FlashReads | None = None
+    accelerator_cycles: Count = omittable(0)
+    arena_lines: ByCache | None = omittable(None)
+
+    @property
+    def level(self) -> Level:
+        """How the cycle count was obtained: from a simulator, or from a model of the core."""
+        return Level.SIMULATED if self.instructions is None else Level.MODELLED
+
+
+class LayerWork(Model):
+    """One layer of a module; see `LayerProfile`.
+
+    `function` is the layer's C function, and `calls` says how often one inference calls it.
+    """
+
+    operator: str
+    name: str
+    macs: Count
+    flash_bytes: Count
+    ram_bytes: Count
+    work: Work
+    function: str = omittable("")
+    calls: Count = omittable(1)
+
+
+class ModuleWork(Model):
+    """The cycles and flash reads of one inference, on the module's first test vector.
+
+    `layers` are empty if the compiler names none. If the inference runs in steps, `long_steps` are
+    those with the most cycles and those with the most reads of slow memory. Which of them is the
+    longest depends on the board.
+    """
+
+    total: Work
+    layers: tuple[LayerWork, ...] = ()
+    long_steps: tuple[Work, ...] = omittable(())
+
+
+class SampleWork(Model):
+    """The work of a module on `samples` inputs, which are the user's if `given`, or else generated.
+
+    An inference takes `mean_factor` times the cycles of `total` on average. The slowest takes
+    `worst_factor` times those of one of `slowest`; which one depends on the board.
+    """
+
+    total: Work
+    slowest: Annotated[tuple[Work, ...], Field(min_length=1, max_length=16)]
+    samples: Count = 1
+    given: bool = False
+    mean_factor: Annotated[float, Field(ge=0, le=1e9)] = 1.0
+    worst_factor: Annotated[float, Field(ge=0, le=1e9)] = 1.0
+
+
+class WorstCase(Model):
+    """The time of the slowest of `samples` inputs: the user's if `given`, or else generated."""
+
+    cycles: int
+    milliseconds: float | None
+    samples: int
+    given: bool
+
+
+class Times(Model):
+    """The fastest inference time of each module, by module digest, all measured in one run."""
+
+    milliseconds: dict[str, Annotated[float, Field(gt=0, le=1e9)]]
+
+
+class LayerProfile(Model):
+    """The cycles, MACs and memory of one layer of a module on a board.
+
+    `operator` is its kind and index in the model, `name` the name of its output there.
+    `flash_bytes` are its own code and constants, without kernels that layers share. `ram_bytes` is
+    the part of the arena that is in use while it runs.
+    """
+
+    operator: str
+    name: str
+    cycles: int
+    instructions: int | None
+    macs: int
+    macs_per_cycle: float
+    flash_bytes: int
+    ram_bytes: int
+
+
+class ModuleProfile(Model):
+    """The time and energy of one inference on `board`; `wait_cycles` are memory stalls."""
+
+    board: str
+    level: Level
+    cycles: int
+    wait_cycles: int
+    instructions: int | None
+    milliseconds: float | None
+    microjoules: float | None
+    layers: tuple[LayerProfile, ...] = ()
+
+
+class ModelCheck(Model):
+    """The modelled time compared with a measured one; `error` is relative to the measured time.
+
+    With `correction` in the `timing` of the board's profile, the two are equal.
+    """
+
+    board: str
+    modelled_milliseconds: float
+    error: float
+    correction: float

@@ -1,0 +1,1 @@
+"""The options of a job, and how each interface spells them."""

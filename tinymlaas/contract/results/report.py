@@ -1,0 +1,482 @@
+"""Defines the reports that users get: on candidates, compiles, verifications and runs."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Mapping
+from enum import StrEnum
+from typing import Annotated, Any
+
+from pydantic import BeforeValidator, ConfigDict, Field
+
+from tinymlaas.contract.base import Model, omittable
+from tinymlaas.contract.coded_model import CodedModel, Sentence, Sentences
+from tinymlaas.contract.compiler_names import PACKED, RAM_LIMIT
+from tinymlaas.contract.errors import ReasonCode
+from tinymlaas.contract.front_ends.stream import Hit, StreamTime
+from tinymlaas.contract.models.evaluation import EVERY_OUTPUT, Evaluation, Meaning
+from tinymlaas.contract.module.anomaly import AnomalyThreshold
+from tinymlaas.contract.module.board_times import BoardTime
+from tinymlaas.contract.module.chips import Chip
+from tinymlaas.contract.module.compiler import OwnMemory
+from tinymlaas.contract.module.compressed_modules import Compression
+from tinymlaas.contract.module.compression import Loss
+from tinymlaas.contract.module.coverage import Coverage, SampleCheck
+from tinymlaas.contract.module.export_check import ExportCheck
+from tinymlaas.contract.module.manifest import (
+    LayerNumerics,
+    Level,
+    RegionUse,
+    SectionUse,
+    Verification,
+)
+from tinymlaas.contract.module.measurement import Measurement
+from tinymlaas.contract.module.module_record import OutputTask
+from tinymlaas.contract.module.own_arithmetic import EVALUATED, UNDECIDED, OwnArithmetic
+from tinymlaas.contract.module.stand_in import OTHER_CORE
+from tinymlaas.contract.module.timing import ModelCheck, ModuleProfile, SampleWork, Work, WorstCase
+from tinymlaas.contract.requests.objective import Objective as Objective  # noqa: PLC0414 - its former place
+from tinymlaas.contract.results.quantisation import QuantisationReport
+from tinymlaas.contract.tensors import Quantization
+
+
+class CandidateStatus(StrEnum):
+    """How a candidate ended.
+
+    verified: ran and computed the right numbers. built: could not be run on its core, or has its
+    own arithmetic. rejected: cannot work; see the reasons. failed: an internal error. skipped: not
+    started or not finished, because time was up or another was good enough.
+    """
+
+    VERIFIED = "verified"
+    BUILT = "built"
+    REJECTED = "rejected"
+    FAILED = "failed"
+    SKIPPED = "skipped"
+
+
+NEAR = "near"
+"""The status shown for a verified candidate whose outputs are only close to the reference's."""
+NOT_APPLICABLE = "n/a"
+"""The status shown for a compiler that does not read the model's format."""
+MIXED = "mixed"
+"""Stands for the type of a quantised model that keeps some layers in a wider one."""
+ROUNDING = 1e-4
+"""The largest error, as a share of the output's range, that counts as float32 rounding."""
+
+# What schedulers said before there were reason codes. Their records stay in stores.
+_FORMERLY: dict[tuple[str, ...], ReasonCode] = {
+    ("does not read onnx models",): ReasonCode.NEEDS_INT8,
+    ("does not read float onnx models",): ReasonCode.NEEDS_INT8,
+    ("does not read tflite models",): ReasonCode.OTHER_FORMAT,
+}
+_PRINTED = (NEAR, EVALUATED, UNDECIDED)
+_VERDICT = {
+    "enum": list(_PRINTED),
+    "description": "In place of the status `verified` where the outputs are only near the "
+    "reference's, and of `built` for a module with `own_arithmetic`. Only in what ``--json`` "
+    "prints, and only there.",
+    "title": "Verdict",
+    "type": "string",
+}
+
+
+def _drop_printed_verdict(value: object) -> object:
+    """Accept and drop the verdict that ``--json`` has printed; it is computed again."""
+    return None if value in _PRINTED else value
+
+
+def _add_verdict_to_schema(schema: dict[str, Any]) -> None:
+    schema["properties"]["verdict"] = _VERDICT
+
+
+class CandidateReport(CodedModel):
+    """The result of one candidate build of a model. Unknown sizes and counts are None.
+
+    `size_level` says how flash, arena, sections and RAM (except the stack) were obtained. `level`
+    says the same for stack, instructions and errors, or for the sizes if the module was not run.
+    The errors are against the model that was compiled. If the job quantised it (`quantised`),
+    `quantisation_error` is its largest difference from the original, as a share of the output's
+    range. `accuracy` is measured on labelled samples, as `level` says; None without labels.
+    `estimated_flash_bytes` and `estimated_ram_bytes` were predicted before compiling. `sandbox` is
+    what the compiler ran in: ``bubblewrap``, or ``none`` if a user asked for that.
+
+    `reason_code` is the kind of its `reasons`. It is left out if they have none, and by older
+    versions.
+
+    `built_digest` is the SHA-256 of the archive as it was built. The winner's `module_digest`
+    differs from it if the job has added facts to its record, in the action `finish_digest`.
+
+    `coverage` says on how many inputs the errors were measured, and whether that check is weak.
+    `chip` is set for a vendor's accelerator or core, and says who has run the module.
+    `own_memory` is set if weights and tensors lie in that chip, also if they do not fit there.
+    `mixed` is true if the job's quantised model keeps some layers in a wider type.
+    `emulated` is true if the module computes the layers of a quantised model in float.
+    `own_arithmetic` is set if the module is judged by its loss in the task, and has that loss.
+    `anomaly_threshold` is the one in the module's header, if the order asked for an anomaly score.
+
+    `cycles`, `milliseconds` and `microjoules` are for one inference on the job's board, obtained as
+    `cycle_level` says, and left out if unknown. A worker does not know the board: it reports
+    `work`, from which the scheduler computes them. Linux and WebAssembly have a time but no cycles.
+    For a stream an inference is a hop, and `real_time` is set if the rate of its data is known.
+    If an inference can run in steps, the scheduler likewise computes `longest_step_cycles` from
+    the worker's `long_steps`.
+    If the time depends on the input, it is the mean of the samples in the worker's `sample_work`,
+    and `worst_case` is that of the slowest.
+    `on_board` is set if the cycles were counted on a real board, and names it and its clock.
+
+    `compression` is set if the job compressed the model. `loss` is against the original. It is
+    measured only with a limit on it, for a candidate that would otherwise win or is the nearest.
+
+    `shortfalls` keep it from winning: the limits on metrics that it breaks, and the damage that
+    quantising has done. `doubts` say what there are too few samples to tell. `evaluation` is that
+    of the module alone on labelled samples; only the chosen candidate has it.
+
+    `pareto` is true if no other verified candidate is at least as good in flash, RAM and speed and
+    better in one. `lost` says in one line why it was not chosen (empty if `reasons` say it, and for
+    the winner). `won` says why it was chosen (empty for all others).
+
+    `verdict` is computed, and never stored or sent, because older versions refuse unknown fields.
+    """
+
+    model_config = ConfigDict(json_schema_extra=_add_verdict_to_schema)
+
+    compiler: str
+    kernels: str
+    options: dict[str, str] = {}
+    status: CandidateStatus
+    reasons: Sentences = ()
+    reason_code: ReasonCode | None = omittable(None)
+    action_digest: str | None = None
+    module_digest: str | None = None
+    built_digest: str | None = omittable(None)
+    finish_digest: str | None = omittable(None)
+    cached: bool = False
+    sandbox: str | None = None
+    flash_bytes: int | None = None
+    ram_bytes: int | None = None
+    stack_bytes: int | None = None
+    arena_bytes: int | None = None
+    instructions: int | None = None
+    cycles: int | None = omittable(None)
+    milliseconds: float | None = omittable(None)
+    microjoules: float | None = omittable(None)
+    cycle_level: Level | None = omittable(None)
+    on_board: BoardTime | None = omittable(None)
+    real_time: StreamTime | None = omittable(None)
+    work: Work | None = omittable(None)
+    long_steps: Annotated[tuple[Work, ...], Field(max_length=16)] = omittable(())
+    longest_step_cycles: int | None = omittable(None)
+    sample_work: SampleWork | None = omittable(None)
+    worst_case: WorstCase | None = omittable(None)
+    max_abs_error: float | None = None
+    max_rel_error: float | None = None
+    bit_exact: bool | None = None
+    coverage: Coverage | None = omittable(None)
+    machine: str | None = None
+    chip: Chip | None = omittable(None)
+    own_memory: OwnMemory | None = omittable(None)
+    emulated: bool | None = omittable(None)
+    own_arithmetic: OwnArithmetic | None = omittable(None)
+    anomaly_threshold: AnomalyThreshold | None = omittable(None)
+    level: Level | None = None
+    size_level: Level | None = None
+    sections: tuple[SectionUse, ...] = ()
+    regions: tuple[RegionUse, ...] = ()
+    quantised: bool = False
+    mixed: bool = omittable(False)
+    quantisation_error: float | None = None
+    accuracy: float | None = None
+    compression: Compression | None = omittable(None)
+    loss: Loss | None = omittable(None)
+    shortfalls: Sentences | None = omittable(None)
+    doubts: Sentences | None = omittable(None)
+    evaluation: Evaluation | None = omittable(None)
+    estimated_flash_bytes: int | None = None
+    estimated_ram_bytes: int | None = None
+    pareto: bool = False
+    lost: Sentence = ""
+    won: Sentence = ""
+    printed: Annotated[None, BeforeValidator(_drop_printed_verdict)] = Field(
+        default=None, validation_alias="verdict", exclude=True, repr=False
+    )
+
+    def with_samples(self, check: SampleCheck) -> CandidateReport:
+        """Return the report with a `check` on the user's samples added to its errors and work."""
+        coverage = self.coverage and self.coverage.with_samples(check)
+        found: dict[str, object] = {"coverage": coverage}
+        if self.own_arithmetic is not None:
+            found["own_arithmetic"] = self.own_arithmetic.model_copy(update={"loss": check.loss})
+        if check.samples:
+            found["sample_work"] = check.work
+        if (numerics := check.numerics) is not None:
+            found["bit_exact"] = bool(self.bit_exact) and numerics.bit_exact
+            if numerics.max_rel_error > (self.max_rel_error or 0.0):
+                found |= numerics.model_dump(include={"max_abs_error", "max_rel_error"})
+        return self.model_copy(update=found)
+
+    @property
+    def worst_milliseconds(self) -> float | None:
+        """The longest that an inference is known to take, which a limit on the time is held to."""
+        worst = self.worst_case.milliseconds if self.worst_case else None
+        return max(self.milliseconds, worst) if self.milliseconds and worst else self.milliseconds
+
+    @property
+    def equal(self) -> bool:
+        """Whether the module's outputs match the reference exactly, or within float32 rounding."""
+        error = self.max_rel_error
+        return bool(self.bit_exact) or (error is not None and error <= ROUNDING)
+
+    @property
+    def checked(self) -> bool:
+        """Whether the module's C code gave correct outputs, on its own core or a substitute."""
+        ran = self.machine == OTHER_CORE or self.own_arithmetic is not None
+        built = self.status is CandidateStatus.BUILT
+        return (built and ran) or self.status is CandidateStatus.VERIFIED
+
+    @property
+    def verdict(self) -> str:
+        """The candidate's status for users; ``near`` if its outputs are only close to correct.
+
+        A module with its own arithmetic is ``evaluated`` or ``undecided``.
+        """
+        if self.own_arithmetic is not None and self.status is CandidateStatus.BUILT:
+            return self.own_arithmetic.verdict
+        near = self.status is CandidateStatus.VERIFIED and not self.equal
+        return NEAR if near else self.status.value
+
+    @property
+    def cause(self) -> ReasonCode | None:
+        """Why the candidate was rejected or failed: `reason_code`, inferred for older records."""
+        if self.reason_code is not None or self.status is not CandidateStatus.REJECTED:
+            return self.reason_code
+        sized = (self.flash_bytes, self.estimated_flash_bytes) != (None, None)
+        return ReasonCode.TOO_LARGE if sized else _FORMERLY.get(self.reasons)
+
+    @property
+    def applicable(self) -> bool:
+        """False if the candidate's compiler cannot read the model's format."""
+        return self.cause not in (ReasonCode.OTHER_FORMAT, ReasonCode.NEEDS_INT8)
+
+    @property
+    def label(self) -> str:
+        """The candidate's status in tables: its verdict, or ``n/a`` for an unreadable format."""
+        return self.verdict if self.applicable else NOT_APPLICABLE
+
+
+def to_json_output(value: Model) -> dict[str, Any]:
+    """Return a report as ``--json`` prints it, adding verdicts that are not the status."""
+    if isinstance(value, Comparison):
+        return {"boards": {name: to_json_output(result) for name, result in value.boards.items()}}
+    fields: dict[str, Any] = json.loads(value.model_dump_json())
+    reports = getattr(value, "candidates", ())
+    for report, written in zip(reports, fields.get("candidates", ()), strict=True):
+        if isinstance(report, CandidateReport) and report.verdict in _PRINTED:
+            written["verdict"] = report.verdict
+    return fields
+
+
+def error_against_original(report: CandidateReport) -> float | None:
+    """Return the measured error against the original model, as a share of the output's range.
+
+    For a quantised candidate it is the sum of the errors of quantising and compiling, each the
+    largest difference on its own samples and over its own range: an estimate, not a bound for other
+    inputs.
+    """
+    if report.max_rel_error is None or (report.quantised and report.quantisation_error is None):
+        return None
+    return report.max_rel_error + (report.quantisation_error or 0.0)
+
+
+def find_task(
+    chosen: CandidateReport | None, stated: Mapping[str, Meaning], output: str
+) -> OutputTask | None:
+    """Return what a job's samples have shown of the first `output`, or else what was `stated`.
+
+    The result is None if the job has only guessed.
+    """
+    evaluation = chosen and (chosen.evaluation or (chosen.loss and chosen.loss.evaluation))
+    if evaluation and evaluation.outputs and not (first := evaluation.outputs[0]).unclear:
+        return OutputTask(meaning=first.meaning, task=first.task)
+    meaning = stated.get(output, stated.get(EVERY_OUTPUT))
+    return OutputTask(meaning=meaning) if meaning else None
+
+
+def candidate_name(
+    compiler: str,
+    kernels: str,
+    options: Mapping[str, str],
+    *,
+    quantised: bool = False,
+    mixed: bool = False,
+    whole: bool = False,
+    compression: Compression | None = None,
+) -> str:
+    """Return a candidate's display name: its compiler, kernels and distinguishing options.
+
+    With `whole`, all options are shown, since a vendor's variants for its chip may differ in any.
+    """
+    name = compiler if kernels in ("", "generated") else f"{compiler}/{kernels}"
+    for option, value in options.items():
+        if option == "objective" or value in ("winograd", "esp-nn"):
+            name += f" {value}"
+        elif (option, value) in PACKED.items():
+            name += " packed"
+        elif (
+            value == "off" or whole or option == RAM_LIMIT or (option, value) == ("weights", "ram")
+        ):
+            name += f" {option}={value}"
+    if compression is not None:
+        return f"{name} {compression.name}"
+    if mixed:
+        return f"{name} {MIXED}"
+    return f"{name} int8" if quantised else name
+
+
+def name_of(report: CandidateReport) -> str:
+    """Return a candidate's display name, without options if it was rejected before a build."""
+    by_facts = report.status is CandidateStatus.REJECTED and report.action_digest is None
+    options = {} if by_facts else report.options
+    return candidate_name(
+        report.compiler,
+        report.kernels,
+        options,
+        quantised=report.quantised,
+        mixed=report.mixed,
+        whole=bool(report.chip),
+        compression=report.compression,
+    )
+
+
+class ResultStatus(StrEnum):
+    """How a job ended."""
+
+    DONE = "done"
+    REJECTED = "rejected"
+    FAILED = "failed"
+
+
+class CompileResult(CodedModel):
+    """What `tinymlaas compile --json` prints.
+
+    `module` is the archive's path, `chosen` an index into `candidates`. `quantisation` is set if
+    the job quantised the model, unless a compressed form was chosen; its `model` is the float
+    file's name.
+    `notes` say what was assumed in reading the model, and are left out if empty. `profile` is set
+    with ``--profile``. `hints` say what to try if there is no module.
+    """
+
+    status: ResultStatus
+    reasons: Sentences = ()
+    module: str | None = None
+    action_digest: str | None = None
+    chosen: int | None = None
+    candidates: tuple[CandidateReport, ...] = ()
+    quantisation: QuantisationReport | None = None
+    notes: Sentences = omittable(())
+    profile: ModuleProfile | None = omittable(None)
+    hints: Sentences = omittable(())
+
+    def with_compared_samples(self, samples: int) -> CompileResult:
+        """Return the result with the count of the user's `samples` in each check of the export.
+
+        A module's own record lacks it, since modules do not depend on these samples.
+        """
+
+        def count(report: CandidateReport) -> CandidateReport:
+            if report.coverage is None or report.coverage.export is None:
+                return report
+            export = report.coverage.export.model_copy(update={"samples": samples})
+            coverage = report.coverage.model_copy(update={"export": export})
+            return report.model_copy(update={"coverage": coverage})
+
+        if not samples:
+            return self
+        return self.model_copy(update={"candidates": tuple(map(count, self.candidates))})
+
+
+class Comparison(Model):
+    """What `tinymlaas compile --board a,b --json` prints: the result by the name of each board."""
+
+    boards: dict[str, CompileResult]
+
+
+class ErrorReport(CodedModel):
+    """What a command prints with ``--json`` when it fails: a status and error messages."""
+
+    status: ResultStatus
+    reasons: Sentences
+
+
+class VerifyReport(CodedModel):
+    """What `tinymlaas verify --json` prints; `verification` is None for a module never run.
+
+    `signer` is the first of `signers`, the fingerprints of the distinct accepted keys; `builder` is
+    the builder that they signed for. `remarks` are lines that a user should read. `layers` are all
+    tensors compared, with ``--layers``. `model_check` is there if a board was timed, with
+    ``--serial``. `export` is what the module records of the comparison with its model's framework.
+    """
+
+    DEFAULT_CODE = "module-note"
+
+    status: str = "ok"
+    signer: str
+    signers: tuple[str, ...] = ()
+    builder: str = ""
+    remarks: Sentences = ()
+    rerun: bool
+    verification: Verification | None
+    layers: tuple[LayerNumerics, ...] = ()
+    model_check: ModelCheck | None = omittable(None)
+    export: ExportCheck | None = omittable(None)
+
+
+class FileRun(Model):
+    """The results of `tinymlaas run` for one `file` of a folder of samples.
+
+    Its outputs are the `samples` entries that start at index `first`. `label` and `predicted` are
+    set if there is an accuracy: the classes' names, or their numbers.
+    """
+
+    file: str
+    first: int
+    samples: int
+    label: str | None = None
+    predicted: str | None = None
+
+
+class RunReport(CodedModel):
+    """What `tinymlaas run --json` prints.
+
+    `accuracy` is the share of samples whose class is the label: that of the largest score, the
+    class number that the model gives, or class 1 from a single probability of 0.5 up. It is None
+    without labels, and for a model that is no classifier. `instructions` is the largest count of
+    one sample. `remarks` are lines that a user should read, and are left out if there are none.
+    For a stream, `samples` are hops, and `hits` is set if a detector was given. `labelled` counts
+    the clips that `accuracy` is about, if each took several hops. `files` are those of a folder.
+
+    `outputs` are as the module stores them. If any is quantised, `output_quantization` has the
+    scale and zero point of each, or None: the real value is (integer - zero point) * scale.
+    `evaluation` is set if there are labels, an original model or stated meanings.
+    `milliseconds`, `cycles`, `clock_hz`, `timed_by` and `measurement` come from a board, as in a
+    `Verification`.
+    """
+
+    samples: int
+    accuracy: float | None
+    instructions: int | None
+    stack_bytes: int | None
+    machine: str
+    level: Level
+    outputs: tuple[tuple[tuple[float, ...], ...], ...]
+    remarks: Sentences = omittable(())
+    hits: tuple[Hit, ...] | None = omittable(None)
+    labelled: int | None = omittable(None)
+    files: tuple[FileRun, ...] = omittable(())
+    output_quantization: tuple[Quantization | None, ...] | None = omittable(None)
+    evaluation: Evaluation | None = omittable(None)
+    milliseconds: float | None = omittable(None)
+    cycles: int | None = omittable(None)
+    clock_hz: int | None = omittable(None)
+    timed_by: str = omittable("")
+    measurement: Measurement | None = omittable(None)
