@@ -7,7 +7,6 @@ from pathlib import Path
 from typing import Any
 
 from tinymlaas.client.devices import fleet_devices
-from tinymlaas.client.features import extraction
 from tinymlaas.client.gate import config
 from tinymlaas.client.http import tokens
 from tinymlaas.contract import patterns, wire
@@ -26,6 +25,7 @@ from tinymlaas.samples.readers import file_formats, folders, loading, picture_fi
 from tinymlaas.samples.user_files import excerpts
 from tinymlaas.signing import dsse, keyring, trust
 from tinymlaas.targets import check
+from tinymlaas.tools.features import extraction
 from tinymlaas.web.api import application, bodies, body_limits, export_routes
 from tinymlaas.web.status import http
 from tinymlaas.webhooks import registry

@@ -6,10 +6,7 @@ import json
 import sys
 from pathlib import Path
 
-from tinymlaas.client.audit.affected import Affected
-from tinymlaas.client.audit.evidence import Evidence
 from tinymlaas.client.gate.verdict import CheckReport
-from tinymlaas.client.outputs.exporting import Exports
 from tinymlaas.contract.base import Model
 from tinymlaas.contract.device import DeviceProfile
 from tinymlaas.contract.fleets.device_keys import FleetKeys
@@ -81,6 +78,9 @@ from tinymlaas.contract.webhooks import (
     WebhookList,
 )
 from tinymlaas.signing.keyring import Keyring
+from tinymlaas.tools.audit.affected import Affected
+from tinymlaas.tools.audit.evidence import Evidence
+from tinymlaas.tools.outputs.exporting import Exports
 
 FOLDER = Path(__file__).parents[1] / "tinymlaas" / "contract" / "schemas"
 SCHEMAS: dict[str, type[Model]] = {

@@ -13,15 +13,9 @@ if TYPE_CHECKING:
     from tinymlaas.client.client import Client
     from tinymlaas.client.compilation import compile
     from tinymlaas.client.compiled_model import CompiledModel, load
-    from tinymlaas.client.detect.evaluation import evaluate_detector
-    from tinymlaas.client.features.comparison import check_features
-    from tinymlaas.client.features.extraction import compute_features, read_features, read_wav
-    from tinymlaas.client.features.training_files import write_features
     from tinymlaas.client.fleet import Fleet
     from tinymlaas.client.http.client import HttpClient
     from tinymlaas.client.job_client import Job, JobClient
-    from tinymlaas.client.modules import run_samples
-    from tinymlaas.client.outputs.exporting import Export
     from tinymlaas.contract.client_errors import (
         FarmBusy,
         FarmUnavailable,
@@ -71,6 +65,12 @@ if TYPE_CHECKING:
         RunReport,
     )
     from tinymlaas.storage.port import StoreUnavailable
+    from tinymlaas.tools.detect.evaluation import evaluate_detector
+    from tinymlaas.tools.features.comparison import check_features
+    from tinymlaas.tools.features.extraction import compute_features, read_features, read_wav
+    from tinymlaas.tools.features.training_files import write_features
+    from tinymlaas.tools.modules import run_samples
+    from tinymlaas.tools.outputs.exporting import Export
 
 __version__ = "0.3.0"
 
@@ -115,18 +115,18 @@ _MODULES = (
     "tinymlaas.client.compilation",
     "tinymlaas.client.http.client",
     "tinymlaas.client.fleet",
-    "tinymlaas.client.modules",
-    "tinymlaas.client.detect.evaluation",
-    "tinymlaas.client.outputs.exporting",
+    "tinymlaas.tools.modules",
+    "tinymlaas.tools.detect.evaluation",
+    "tinymlaas.tools.outputs.exporting",
 )
 _OF_FEATURES = (
     *("Features", "ImageFeatures", "read_features", "compute_features", "read_wav"),
     *("check_features", "FeatureCheck", "write_features", "WrittenFeatures"),
 )
 _FEATURE_MODULES = (
-    "tinymlaas.client.features.extraction",
-    "tinymlaas.client.features.comparison",
-    "tinymlaas.client.features.training_files",
+    "tinymlaas.tools.features.extraction",
+    "tinymlaas.tools.features.comparison",
+    "tinymlaas.tools.features.training_files",
 )
 
 # In a clone these are links to folders beside this one.

@@ -35,6 +35,10 @@ _MOVED = {
         "queue_messages usage"
     ),
     ("contract", "contract.fleets"): "device_conditions device_keys device_report field fleet",
+    ("client", "tools"): (
+        "audit detect features inputs model_tools module_tools modules outputs python_interface "
+        "running"
+    ),
 }
 _PRESENT_NAMES = {
     "models.samples": "samples.readers",

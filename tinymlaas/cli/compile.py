@@ -219,17 +219,17 @@ def _ota_warnings(result: CompileResult) -> list[str]:
         return []
     if result.candidates[result.chosen].compiler in image.COMPILERS:
         return []
-    from tinymlaas.client.module_tools.images import find_ota_obstacle
     from tinymlaas.module.archive import read_archive
+    from tinymlaas.tools.module_tools.images import find_ota_obstacle
 
     reason = find_ota_obstacle(read_archive(Path(result.module).read_bytes()))
     return [f"this module cannot be installed over the air: {reason}"] if reason else []
 
 
 def _profile(output: Output, module: str, board: DeviceProfile) -> ModuleProfile | None:
-    from tinymlaas.client.running.profiles import profile_of
     from tinymlaas.module.archive import read_archive
     from tinymlaas.targets.cores import record_of
+    from tinymlaas.tools.running.profiles import profile_of
 
     archive = read_archive(Path(module).read_bytes())
     found = profile_of(archive, board)
@@ -285,7 +285,7 @@ def _print_and_write_result(
 
 
 def _check_report_path(file: Path | None) -> None:
-    from tinymlaas.client.outputs.delivery import check_report_path
+    from tinymlaas.tools.outputs.delivery import check_report_path
 
     if file is not None:
         check_report_path(file, "--report")
@@ -301,8 +301,8 @@ def _write_report(
     if file is None or done.order is None:
         return
     from tinymlaas.client.compiled_model import JobRecord
-    from tinymlaas.client.outputs.delivery import write_file
     from tinymlaas.client.reports.reproduction import find_typed_values
+    from tinymlaas.tools.outputs.delivery import write_file
 
     typed = find_typed_values(*given)
     job = JobRecord(done.result, done.order, typed, done.layer_names, farm, done.job_id)

@@ -19,7 +19,7 @@ def compilers(context: typer.Context, as_json: JsonOption = False) -> None:
     if context.invoked_subcommand is not None:
         return
     from tinymlaas.cli.render import catalog as render_catalog
-    from tinymlaas.client.model_tools import this_machine
+    from tinymlaas.tools.model_tools import this_machine
 
     output = Output(as_json)
     found = this_machine.list_compilers()

@@ -72,10 +72,10 @@ def compress(
     from tinymlaas.cli import compression_plot
     from tinymlaas.cli.plot import check_plot_path
     from tinymlaas.cli.render import compression as render
-    from tinymlaas.client.model_tools import compression
-    from tinymlaas.client.model_tools.quantisation import write_model
     from tinymlaas.targets import catalog
     from tinymlaas.targets.overrides import Overrides
+    from tinymlaas.tools.model_tools import compression
+    from tinymlaas.tools.model_tools.quantisation import write_model
 
     assumed, board = board is None, _USUAL_BOARD if board is None else board
     shown, options = Output(as_json), options.checked(flag)

@@ -110,8 +110,8 @@ def detect(
     from tinymlaas.cli import detection_plot
     from tinymlaas.cli.plot import check_plot_path
     from tinymlaas.cli.render import detection as render
-    from tinymlaas.client.detect.evaluation import evaluate_detector
-    from tinymlaas.client.python_interface import with_cli_flags
+    from tinymlaas.tools.detect.evaluation import evaluate_detector
+    from tinymlaas.tools.python_interface import with_cli_flags
 
     out = Output(as_json)
     check_plot_path(plot)

@@ -12,10 +12,10 @@ from tinymlaas.cli.arguments import JsonOption, KeyOption, ModulePath
 from tinymlaas.cli.output import Output
 
 if TYPE_CHECKING:
-    from tinymlaas.client.outputs.exporting import Export
     from tinymlaas.contract.device import Core
     from tinymlaas.contract.results.report import CompileResult
     from tinymlaas.module.exports.systems import BuildSystem
+    from tinymlaas.tools.outputs.exporting import Export
 
 SYSTEMS = "arduino, zephyr, cmsis-pack, esp-idf, platformio, cmake, stm32cubeide or micropython"
 
@@ -38,10 +38,10 @@ def export(
 
     The module is verified first.
     """
-    from tinymlaas.client import modules
-    from tinymlaas.client.outputs import exporting as writing
     from tinymlaas.module.exports.package import Metadata
     from tinymlaas.module.exports.systems import find_build_systems
+    from tinymlaas.tools import modules
+    from tinymlaas.tools.outputs import exporting as writing
 
     output = Output(as_json)
     wanted, release = find_build_systems(systems), Metadata(version.removeprefix("v"), license)
@@ -76,9 +76,9 @@ def export_compiled(output: Output, result: CompileResult, systems: Sequence[Bui
     """Export a newly compiled module as a library for each build system, beside its archive."""
     if result.module is None or not systems:
         return
-    from tinymlaas.client.outputs import exporting as writing
     from tinymlaas.module.archive import read_archive
     from tinymlaas.module.exports.package import Metadata
+    from tinymlaas.tools.outputs import exporting as writing
 
     module = Path(result.module)
     archive = read_archive(module.read_bytes())

@@ -155,8 +155,8 @@ def token(
     ] = "90d",
 ) -> None:
     """Make a token of the HTTP API, and print it once; the file gets only its digest."""
-    from tinymlaas.client.outputs.delivery import write_file
     from tinymlaas.contract.quantities import parse
+    from tinymlaas.tools.outputs.delivery import write_file
     from tinymlaas.web.api.access_file import to_expiry, with_new_token
 
     scopes = [each for text in scope for each in text.replace(",", " ").split()]

@@ -54,8 +54,8 @@ def check(
 
     If they differ, it looks for the settings that make them match, and the exit status is 2.
     """
-    from tinymlaas.client.features.comparison import check_features
-    from tinymlaas.client.python_interface import with_cli_flags
+    from tinymlaas.tools.features.comparison import check_features
+    from tinymlaas.tools.python_interface import with_cli_flags
 
     shown, report = (
         Output(as_json),
@@ -89,8 +89,8 @@ def write(
     as_json: JsonOption = False,
 ) -> None:
     """Write the features of a folder of recordings to an .npz file, for training."""
-    from tinymlaas.client.features.training_files import write_features
-    from tinymlaas.client.python_interface import with_cli_flags
+    from tinymlaas.tools.features.training_files import write_features
+    from tinymlaas.tools.python_interface import with_cli_flags
 
     shown, target = Output(as_json), output or Path(f"{folder.resolve().name}.npz")
     with shown.progress() as progress:

@@ -20,10 +20,10 @@ from tinymlaas.contract.errors import TinymlaasError, UsageError
 from tinymlaas.contract.requests.options import Options, flag
 
 if TYPE_CHECKING:
-    from tinymlaas.client.model_tools.this_machine import LocalMachine
     from tinymlaas.contract.device import DeviceProfile
     from tinymlaas.contract.progress import Progress
     from tinymlaas.contract.results.fit import BoardFit
+    from tinymlaas.tools.model_tools.this_machine import LocalMachine
 
 
 @job_options("compiler", "shapes", "options", "signature", "clock", "max_time")
@@ -52,11 +52,11 @@ def fit(
     """
     from tinymlaas.cli.fit_times import add_times
     from tinymlaas.cli.render.fit import board_fits
-    from tinymlaas.client.model_tools.this_machine import LocalMachine
     from tinymlaas.contract.results.fit import FitReport, Verdict
     from tinymlaas.contract.tensors import DType
     from tinymlaas.scheduler.fitting import sort_board_fits
     from tinymlaas.targets import catalog
+    from tinymlaas.tools.model_tools.this_machine import LocalMachine
 
     output = Output(as_json)
     silence_logs()
@@ -101,9 +101,9 @@ def fit(
 def _compare_boards(model: Path, options: Options, boards: str | None, output: Output) -> None:
     from tinymlaas.cli.comparison import CLASSES, compile_for_boards
     from tinymlaas.cli.render.comparison import render_board_comparison
-    from tinymlaas.client.model_tools.this_machine import LocalMachine
     from tinymlaas.contract.results.fit import FitReport
     from tinymlaas.scheduler.fitting import fit_from_result
+    from tinymlaas.tools.model_tools.this_machine import LocalMachine
 
     LocalMachine().inspect(model, options)  # a bad model is refused once, not for each board
     names = CLASSES if boards is None else parse_boards(boards)

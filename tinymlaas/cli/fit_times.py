@@ -12,7 +12,6 @@ from dataclasses import replace
 from pathlib import Path
 
 from tinymlaas.client.compilation import compile_here
-from tinymlaas.client.running.profiles import profile_of
 from tinymlaas.contract.compiler_names import NATIVE
 from tinymlaas.contract.device import DeviceProfile
 from tinymlaas.contract.errors import TinymlaasError
@@ -21,6 +20,7 @@ from tinymlaas.contract.requests.options import Options
 from tinymlaas.contract.results.fit import BoardFit, Verdict
 from tinymlaas.module.archive import Archive, read_archive
 from tinymlaas.scheduler.fitting import apply_time_limit
+from tinymlaas.tools.running.profiles import profile_of
 
 
 def core_group_key(profile: DeviceProfile) -> str:

@@ -35,8 +35,8 @@ def image(
 
     The module is verified first, and the image is run in the simulator.
     """
-    from tinymlaas.client import modules
-    from tinymlaas.client.module_tools import images
+    from tinymlaas.tools import modules
+    from tinymlaas.tools.module_tools import images
 
     lines = Output(as_json)
     try:

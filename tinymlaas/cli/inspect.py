@@ -12,7 +12,7 @@ from tinymlaas.contract.requests.options import Options, flag
 def inspect(model: ModelPath, options: Options, as_json: JsonOption = False) -> None:
     """Show a model's operators, tensors, work and size."""
     from tinymlaas.cli.render import reports as render
-    from tinymlaas.client.model_tools.this_machine import LocalMachine
+    from tinymlaas.tools.model_tools.this_machine import LocalMachine
 
     output = Output(as_json)
     found = LocalMachine().inspect(model, options.checked(flag))

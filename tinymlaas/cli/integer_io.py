@@ -28,7 +28,7 @@ def integer_io(
 
     They take a quarter of the RAM. The module's header has their scales and zero points.
     """
-    from tinymlaas.client.model_tools import quantisation
+    from tinymlaas.tools.model_tools import quantisation
 
     shown, target = Output(as_json), output or Path(f"{model.stem}_int8_io.onnx")
     quantisation.check_output(target)

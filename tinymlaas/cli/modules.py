@@ -41,11 +41,11 @@ from tinymlaas.contract.requests.options import Options, flag
 from tinymlaas.settings.sandbox import require_job_runner
 
 if TYPE_CHECKING:
-    from tinymlaas.client.module_tools.probe_runs import ProbeRunner
-    from tinymlaas.client.modules import CheckedModule
     from tinymlaas.contract.module.manifest import Verification
     from tinymlaas.contract.module.measurement import Measurement
     from tinymlaas.contract.results.report import VerifyReport
+    from tinymlaas.tools.module_tools.probe_runs import ProbeRunner
+    from tinymlaas.tools.modules import CheckedModule
     from tinymlaas.verify.probe.connection import ProbeSetup
 
 _HITS = "Hits in a stream"
@@ -149,9 +149,9 @@ def run(
     """
     from tinymlaas.cli.render import reports as render
     from tinymlaas.cli.render.evaluation import evaluation_table
-    from tinymlaas.client import modules
-    from tinymlaas.client.python_interface import with_cli_flags
     from tinymlaas.contract.front_ends.stream import Detector
+    from tinymlaas.tools import modules
+    from tinymlaas.tools.python_interface import with_cli_flags
     from tinymlaas.verify.replay.archive_run import make_serial_runner
 
     output = Output(as_json)
@@ -208,7 +208,7 @@ def _set_up_probe(
     yes: bool,
 ) -> ProbeRunner:
     """Prepare to run a module through a debug probe, then ask for consent to use the board."""
-    from tinymlaas.client.module_tools.probe_runs import ProbeRunner
+    from tinymlaas.tools.module_tools.probe_runs import ProbeRunner
 
     runs = ProbeRunner(checked, module, connection, board, profile=profile)
     confirm_board_use(connection.safety_warning(checked.archive.manifest.target, runs.device), yes)
@@ -312,8 +312,8 @@ def verify(
     The module's outputs are computed again only with --rerun, or on a board.
     """
     from tinymlaas.cli.render import reports as render
-    from tinymlaas.client import modules
-    from tinymlaas.client.running import profiles
+    from tinymlaas.tools import modules
+    from tinymlaas.tools.running import profiles
 
     patience = parse(parse_positive_seconds, timeout, "--timeout")
     link = (gdb, probe, probe_id, probe_target, flash, ram_address, patience)
@@ -394,7 +394,7 @@ def _show_verification(found: Verification | None, how: str, output: Output) -> 
 def _compare_layers(checked: CheckedModule, model: Path | None, name: str, output: Output) -> None:
     require_job_runner()
     from tinymlaas.cli.render import layers as render_layers
-    from tinymlaas.client.module_tools import layer_comparison
+    from tinymlaas.tools.module_tools import layer_comparison
 
     with output.progress() as progress:
         found = layer_comparison.compare_layers(checked, model, progress)
@@ -446,7 +446,7 @@ def bundle(
 
     The module is verified first.
     """
-    from tinymlaas.client import modules
+    from tinymlaas.tools import modules
 
     lines = Output()
     demands = modules.SignaturePolicy(
@@ -484,7 +484,7 @@ def harness(
 
     Without --as, it writes sources for a firmware of your own.
     """
-    from tinymlaas.client import modules
+    from tinymlaas.tools import modules
 
     output = Output()
     checked = modules.verify(module, key)
@@ -521,9 +521,9 @@ def rebuild(
 
     It prints that the module is identical, or what differs.
     """
-    from tinymlaas.client import modules
-    from tinymlaas.client.module_tools import module_rebuild
-    from tinymlaas.client.module_tools.model_origin import GivenFiles
+    from tinymlaas.tools import modules
+    from tinymlaas.tools.module_tools import module_rebuild
+    from tinymlaas.tools.module_tools.model_origin import GivenFiles
 
     output = Output(as_json)
     checked = modules.verify(

@@ -86,8 +86,8 @@ def with_class_names(options: Options, output: Output) -> Options:
     """
     if options.classes is None:
         return options
-    from tinymlaas.client.inputs.class_files import classes_of, encoding_note
     from tinymlaas.contract.models.classes import abbreviate_names
+    from tinymlaas.tools.inputs.class_files import classes_of, encoding_note
 
     names = classes_of(options.classes, options.classes_encoding)
     if note := encoding_note(options.classes, options.classes_encoding):

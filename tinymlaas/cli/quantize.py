@@ -54,8 +54,8 @@ def quantize(
     on --data or else on the calibration samples, or if it breaks a --limit.
     """
     from tinymlaas.cli.render import reports as render
-    from tinymlaas.client.model_tools import quantisation
     from tinymlaas.evaluate.mistakes import warn_of_chance
+    from tinymlaas.tools.model_tools import quantisation
 
     shown = Output(as_json)
     target = output or quantisation.default_output_path(model, activations)

@@ -19,7 +19,6 @@ from tinymlaas.client.jobs.job_watch import JobWatcher
 from tinymlaas.client.jobs.trace_context import current_traceparent, is_valid_traceparent
 from tinymlaas.client.keywords import Keywords
 from tinymlaas.client.orders import Source, deadline_seconds, takes_options
-from tinymlaas.client.python_interface import python_interface, with_cli_flags
 from tinymlaas.contract.client_errors import NoScheduler, NotFinished, Refused
 from tinymlaas.contract.device import DeviceProfile
 from tinymlaas.contract.errors import UsageError
@@ -54,6 +53,7 @@ from tinymlaas.signing.trust import MAX_KEY_BYTES
 from tinymlaas.storage import keys
 from tinymlaas.storage.port import ObjectNotFound
 from tinymlaas.system.inputs import read_input
+from tinymlaas.tools.python_interface import python_interface, with_cli_flags
 
 if TYPE_CHECKING:
     from tinymlaas.client.fleet import Fleet

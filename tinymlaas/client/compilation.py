@@ -17,15 +17,10 @@ from tinymlaas.client.compiled_model import (
     load_compiled_model,
     to_compile_result,
 )
-from tinymlaas.client.inputs.model_files import ModelFile
 from tinymlaas.client.jobs import module_download
 from tinymlaas.client.keywords import Keywords
 from tinymlaas.client.orders import Source, load_job_model, takes_options
-from tinymlaas.client.outputs.delivery import check_directory
-from tinymlaas.client.outputs.side_files import find_headings
-from tinymlaas.client.outputs.written_modules import OutputGuard
 from tinymlaas.client.progress.automatic import open_progress
-from tinymlaas.client.python_interface import python_interface, warn, with_cli_flags
 from tinymlaas.client.reports.reproduction import find_typed_values
 from tinymlaas.contract.client_errors import FarmUnavailable
 from tinymlaas.contract.codes import Code, with_text
@@ -50,6 +45,11 @@ from tinymlaas.system import sandbox_choice
 from tinymlaas.targets import catalog, external_memory
 from tinymlaas.targets.external_memory import find_lacking_memory
 from tinymlaas.targets.overrides import Overrides
+from tinymlaas.tools.inputs.model_files import ModelFile
+from tinymlaas.tools.outputs.delivery import check_directory
+from tinymlaas.tools.outputs.side_files import find_headings
+from tinymlaas.tools.outputs.written_modules import OutputGuard
+from tinymlaas.tools.python_interface import python_interface, warn, with_cli_flags
 
 if TYPE_CHECKING:
     from tinymlaas.client.http.client import HttpClient

@@ -9,8 +9,6 @@ from typing import TYPE_CHECKING, Any, Protocol, runtime_checkable
 
 from pydantic import PrivateAttr
 
-from tinymlaas.client.outputs.delivery import check_report_path, write_file
-from tinymlaas.client.python_interface import python_interface, warn
 from tinymlaas.contract.device import DeviceProfile
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.job.job_status import FetchedModule, JobStatus
@@ -23,10 +21,12 @@ from tinymlaas.module.record import read_record
 from tinymlaas.signing.provenance import envelope_name
 from tinymlaas.system.sandbox_choice import get_choice, takes_choice, use_sandbox
 from tinymlaas.targets.speed import with_estimated_time
+from tinymlaas.tools.outputs.delivery import check_report_path, write_file
+from tinymlaas.tools.python_interface import python_interface, warn
 
 if TYPE_CHECKING:
-    from tinymlaas.client.outputs.exporting import Export
     from tinymlaas.client.reports.module_display import ModuleDisplay
+    from tinymlaas.tools.outputs.exporting import Export
 
 _STATUS = {JobState.DONE: ResultStatus.DONE, JobState.REJECTED: ResultStatus.REJECTED}
 _ESTIMATOR_METHODS = {
@@ -177,8 +177,8 @@ class CompiledModel:
             UsageError: there is no such output, or the samples do not go with the module.
             Failure: no simulator here runs the module.
         """
-        from tinymlaas.client.modules import installed_compiler
-        from tinymlaas.client.running import prediction
+        from tinymlaas.tools.modules import installed_compiler
+        from tinymlaas.tools.running import prediction
 
         content = self._require_content()
         measured = (self.report, self.report.loss, self.result.quantisation)
@@ -216,9 +216,9 @@ class CompiledModel:
             UsageError: there is no such system, it cannot build the module, or a file that would be
                 replaced was edited.
         """
-        from tinymlaas.client.outputs import exporting
         from tinymlaas.module.exports.package import Metadata
         from tinymlaas.module.exports.systems import find_build_systems
+        from tinymlaas.tools.outputs import exporting
 
         if "," in system:
             raise UsageError("give one build system, and call `export` again for another")
@@ -300,8 +300,8 @@ def load(
         UsageError: the file is missing or is no module, or `board` has another core.
         VerificationError: no trusted key has signed the module, or it was changed.
     """
-    from tinymlaas.client.modules import verify
-    from tinymlaas.client.running.profiles import board_of
+    from tinymlaas.tools.modules import verify
+    from tinymlaas.tools.running.profiles import board_of
 
     for name, value in (("path", path), ("key", key or "")):
         if not isinstance(value, str | PathLike):
@@ -336,7 +336,7 @@ def load_fetched_module(
     fetched: FetchedModule, status: JobStatus, order: CompileOrder | None, client: object
 ) -> CompiledModel:
     """Return the module that `client` has just fetched and verified, with its job's figures."""
-    from tinymlaas.client.running.profiles import board_of
+    from tinymlaas.tools.running.profiles import board_of
 
     path, result = Path(fetched.module), to_compile_result(status, fetched.module, None)
     archive = read_archive(path.read_bytes())

@@ -9,7 +9,6 @@ from typing import TYPE_CHECKING, Protocol, Self, Unpack, runtime_checkable
 
 from tinymlaas.client.keywords import Keywords
 from tinymlaas.client.orders import Source
-from tinymlaas.client.python_interface import python_interface
 from tinymlaas.contract.device import DeviceProfile
 from tinymlaas.contract.job.job_filter import When
 from tinymlaas.contract.job.job_status import FetchedModule, JobStatus
@@ -17,6 +16,7 @@ from tinymlaas.contract.job.messages import CompileOrder
 from tinymlaas.contract.job.queue_messages import JobList
 from tinymlaas.contract.job.usage import Usage
 from tinymlaas.system.sandbox_choice import takes_choice
+from tinymlaas.tools.python_interface import python_interface
 
 if TYPE_CHECKING:
     from tinymlaas.client.compiled_model import CompiledModel

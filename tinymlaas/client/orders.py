@@ -14,11 +14,6 @@ from typing import TYPE_CHECKING, Any, Protocol, TypeVar
 
 from pydantic import ValidationError
 
-from tinymlaas.client.inputs.class_files import classes_of
-from tinymlaas.client.inputs.model_files import ModelFile, load_model
-from tinymlaas.client.inputs.sample_files import DATA, open_job_samples
-from tinymlaas.client.inputs.saved_models import is_keras_or_saved_model
-from tinymlaas.client.inputs.uploads import Upload
 from tinymlaas.contract.device import DeviceProfile
 from tinymlaas.contract.errors import InvalidBoard, UnknownBoard, UsageError
 from tinymlaas.contract.job.messages import (
@@ -44,6 +39,11 @@ from tinymlaas.targets import catalog
 from tinymlaas.targets.overrides import Overrides
 from tinymlaas.targets.plausibility import fill_defaults
 from tinymlaas.targets.profile_files import file_of
+from tinymlaas.tools.inputs.class_files import classes_of
+from tinymlaas.tools.inputs.model_files import ModelFile, load_model
+from tinymlaas.tools.inputs.sample_files import DATA, open_job_samples
+from tinymlaas.tools.inputs.saved_models import is_keras_or_saved_model
+from tinymlaas.tools.inputs.uploads import Upload
 
 _FILE_NAME = 80
 _MODEL = "model"
@@ -215,7 +215,7 @@ def _build_order(
     if isinstance(model, ModelFile) and model.meanings and samples and not options.meanings:
         facts["meanings"] = dict(model.meanings)
     if options.features is not None:
-        from tinymlaas.client.features.extraction import read_features
+        from tinymlaas.tools.features.extraction import read_features
 
         facts["features"] = read_features(options.features)
     if options.classes is not None:

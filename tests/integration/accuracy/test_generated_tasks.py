@@ -13,12 +13,12 @@ import pytest
 
 from tests.integration.accuracy.judge import Figure, Judge
 from tests.integration.accuracy.tasks import KINDS, Task, task_of
-from tinymlaas.client.model_tools import compression, quantisation
 from tinymlaas.compression.request import Request
 from tinymlaas.compression.search import search_variants
 from tinymlaas.contract.module.compression import Goal
 from tinymlaas.samples.user_files.excerpts import Excerpt
 from tinymlaas.targets import catalog
+from tinymlaas.tools.model_tools import compression, quantisation
 from tinymlaas.workers.build import quantised_model
 
 BOARD = catalog.get("nucleo-l4r5zi")

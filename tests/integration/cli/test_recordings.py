@@ -11,10 +11,10 @@ from scipy.io import wavfile
 from tests.integration.cli.runner import Cli
 from tests.support.detection import FEATURES, sound, tone_model, write_wav
 from tests.unit.compiler.onnx_networks import Net
-from tinymlaas.client import modules
-from tinymlaas.client.running import batches
 from tinymlaas.contract.progress import Progress
 from tinymlaas.samples.readers import folders
+from tinymlaas.tools import modules
+from tinymlaas.tools.running import batches
 from tinymlaas.verify.replay import recordings
 
 HOP = 320

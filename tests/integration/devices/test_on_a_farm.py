@@ -14,13 +14,13 @@ from tests.integration.workers.build.networks import five_layers
 from tests.support.farm import farm
 from tinymlaas import Client, HttpClient, RolloutPlan
 from tinymlaas.broker.connection import connect
-from tinymlaas.client import modules
-from tinymlaas.client.module_tools import images
 from tinymlaas.contract.digest import sha256
 from tinymlaas.contract.errors import ToolchainError
 from tinymlaas.contract.fleets.fleet import DeviceCounts, RolloutChanged
 from tinymlaas.devices.simulation import Devices
 from tinymlaas.module import image
+from tinymlaas.tools import modules
+from tinymlaas.tools.module_tools import images
 
 TOKEN = "the-token-of-the-tenant"
 

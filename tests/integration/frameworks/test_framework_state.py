@@ -12,8 +12,6 @@ from onnx import TensorProto, helper, numpy_helper
 
 import tinymlaas
 from tests.integration.quantise.models import with_tensorflow
-from tinymlaas.client.inputs.model_files import serialise_model
-from tinymlaas.client.model_tools import compression
 from tinymlaas.compression.judging import measure_loss
 from tinymlaas.contract.codes import Code
 from tinymlaas.contract.errors import UnsupportedModel
@@ -25,6 +23,8 @@ from tinymlaas.models.summary import inspect
 from tinymlaas.module.archive import read_archive
 from tinymlaas.quantise.deviation import run_quantised
 from tinymlaas.targets import catalog
+from tinymlaas.tools.inputs.model_files import serialise_model
+from tinymlaas.tools.model_tools import compression
 from tinymlaas.verify.replay.archive_run import run_archive
 
 CALLS = 1000

@@ -11,7 +11,6 @@ import pytest
 
 import tinymlaas
 from tests.integration.cli.runner import Cli
-from tinymlaas.client.inputs.model_files import read_model, serialise_model
 from tinymlaas.client.orders import load_job_model
 from tinymlaas.contract.codes import fields_of
 from tinymlaas.contract.errors import InvalidModel, UnsupportedModel, UsageError
@@ -22,6 +21,7 @@ from tinymlaas.models.file_check import check_format
 from tinymlaas.models.reference import OnnxReference
 from tinymlaas.models.summary import inspect
 from tinymlaas.module.archive import read_archive
+from tinymlaas.tools.inputs.model_files import read_model, serialise_model
 from tinymlaas.verify.replay.archive_run import run_archive
 
 pytestmark = pytest.mark.slow

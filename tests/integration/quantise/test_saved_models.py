@@ -12,9 +12,9 @@ from tests.integration.quantise.models import quantised, with_tensorflow
 from tests.support.farm import farm
 from tests.support.optional import needs
 from tests.unit.samples.readers.files import npz
-from tinymlaas.client.inputs.saved_models import pack
 from tinymlaas.contract.errors import InvalidModel, UnsupportedModel
 from tinymlaas.graph import from_tflite
+from tinymlaas.tools.inputs.saved_models import pack
 
 needs("tensorflow", "quantize")
 

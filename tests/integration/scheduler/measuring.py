@@ -8,10 +8,10 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from tests.integration.scheduler.services import Laptop
-from tinymlaas.client.running.profiles import board_of, profile_of
 from tinymlaas.contract.requests.options import Options
 from tinymlaas.contract.results.report import CandidateReport, CandidateStatus, Objective
 from tinymlaas.module.archive import read_archive
+from tinymlaas.tools.running.profiles import board_of, profile_of
 
 NUMBERS = {
     Objective.LATENCY: "cycles",

@@ -6,7 +6,6 @@ from pathlib import Path
 
 import pytest
 
-from tinymlaas.client.model_tools.chip_check import check_chip
 from tinymlaas.client.reports.hints import next_steps
 from tinymlaas.contract.errors import ReasonCode
 from tinymlaas.contract.module.chips import Chip
@@ -18,6 +17,7 @@ from tinymlaas.contract.results.report import (
     ResultStatus,
 )
 from tinymlaas.targets import catalog, check
+from tinymlaas.tools.model_tools.chip_check import check_chip
 
 PROFILE = catalog.find("colorlight-i5").path.read_text()
 

@@ -136,7 +136,7 @@ READS_TEXT = re.compile(
 )
 NO_WORDING = {
     "tinymlaas/client/compilation.py",  # puts the user's file name in place of the farm's
-    "tinymlaas/client/features/training_files.py",  # takes a file's name off, to group by the rest
+    "tinymlaas/tools/features/training_files.py",  # takes a file's name off, to group by the rest
     "tinymlaas/client/gate/checking.py",  # takes a scratch folder out of paths
     "tinymlaas/samples/readers/data_sets.py",  # takes a file's name off, to group by the rest
     "tinymlaas/sandbox/zygotes.py",  # reads what bubblewrap prints

@@ -8,11 +8,11 @@ import tinymlaas
 from tests.unit.project.project import ROOT
 from tinymlaas.client.gate.config import ModelEntry
 from tinymlaas.client.orders import make_farm_order
-from tinymlaas.client.python_interface import with_cli_flags
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.models.evaluation import Meaning
 from tinymlaas.contract.module.compressed_modules import suggest_compressing
 from tinymlaas.contract.requests.spelling import HTTP, PYTHON, TOML
+from tinymlaas.tools.python_interface import with_cli_flags
 
 
 @pytest.mark.parametrize(

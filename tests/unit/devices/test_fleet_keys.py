@@ -20,7 +20,6 @@ from tinymlaas.cli import device_keys
 from tinymlaas.cli.output import Output
 from tinymlaas.client.devices import fleet_keys
 from tinymlaas.client.fleet import Fleet
-from tinymlaas.client.module_tools import images
 from tinymlaas.contract.errors import Failure, UsageError, VerificationError
 from tinymlaas.contract.fleets.device_keys import DeviceKeys, FleetKeys
 from tinymlaas.contract.fleets.fleet import DeviceFacts, DeviceList, DeviceStatus, RolloutOrder
@@ -30,6 +29,7 @@ from tinymlaas.signing.keys import LocalSigner, PublicKey
 from tinymlaas.signing.remote_signer import RemoteSigner
 from tinymlaas.storage.fleet_store import FleetStore
 from tinymlaas.storage.memory import MemoryStore
+from tinymlaas.tools.module_tools import images
 
 
 @pytest.fixture

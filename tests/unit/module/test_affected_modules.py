@@ -5,13 +5,13 @@ from __future__ import annotations
 import pytest
 
 from tests.unit.module import modules
-from tinymlaas.client.audit.affected import parse_version_range, search
-from tinymlaas.client.module_tools.module_rebuild import compiler_and_kernels_of
 from tinymlaas.contract.digest import sha256
 from tinymlaas.module.archive import read_archive
 from tinymlaas.module.archive_layout import pack
 from tinymlaas.storage import keys
 from tinymlaas.storage.memory import MemoryStore
+from tinymlaas.tools.audit.affected import parse_version_range, search
+from tinymlaas.tools.module_tools.module_rebuild import compiler_and_kernels_of
 
 OURS, TVMS = b"static void net_run_l0(void) {}", b"static void k0_sin(float *a) {}"
 RECORDS = {

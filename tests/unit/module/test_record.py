@@ -8,7 +8,6 @@ from pathlib import Path
 import pytest
 
 from tests.unit.module import modules
-from tinymlaas.client.outputs.side_files import write_side_files
 from tinymlaas.contract.errors import UsageError, VerificationError
 from tinymlaas.contract.module.module_record import RECORD_PATH, BuildFacts, JobFacts, ModuleRecord
 from tinymlaas.module import stored_zip
@@ -19,6 +18,7 @@ from tinymlaas.signing.keys import LocalSigner
 from tinymlaas.signing.provenance import Builder, build_statement
 from tinymlaas.signing.verify import trusted_key, verify_module
 from tinymlaas.targets import catalog, profile_text
+from tinymlaas.tools.outputs.side_files import write_side_files
 
 BOARD = catalog.get("nucleo-f446re").model_copy(update={"clock_hz": 80_000_000})
 THRESHOLD = {"value": 0.5, "output": 0, "samples": 400}

@@ -11,7 +11,6 @@ from tests.unit.devices.images import signed
 from tests.unit.devices.test_fleet_client import M55
 from tests.unit.devices.test_image_format import IMAGE
 from tests.unit.storage.stored_modules import SIGNER, keys_in, store_module, sweep_years_later
-from tinymlaas.client.audit.affected import search
 from tinymlaas.client.fleet import Fleet
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.fleets.fleet import DeviceFacts, DeviceList, DeviceStatus
@@ -22,6 +21,7 @@ from tinymlaas.storage.keys import Key
 from tinymlaas.storage.memory import MemoryStore
 from tinymlaas.storage.pins import PinStore
 from tinymlaas.storage.port import ObjectStore
+from tinymlaas.tools.audit.affected import search
 
 
 def roll_out(store: ObjectStore, tenant: str, model: str, version: int = 4) -> tuple[Fleet, str]:

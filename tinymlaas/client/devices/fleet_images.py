@@ -9,7 +9,6 @@ from dataclasses import replace
 from typing import TYPE_CHECKING, Any, Protocol
 
 from tinymlaas.client.jobs import module_download
-from tinymlaas.client.module_tools import images
 from tinymlaas.client.orders import Source
 from tinymlaas.contract.errors import Failure, Rejection, ToolchainError
 from tinymlaas.contract.fleets.device_keys import FleetKeys
@@ -30,6 +29,7 @@ from tinymlaas.storage import keys
 from tinymlaas.storage.port import ObjectNotFound
 from tinymlaas.system.host import NeedsLinux
 from tinymlaas.targets.reported import profile_of
+from tinymlaas.tools.module_tools import images
 
 if TYPE_CHECKING:
     from tinymlaas.client.devices.fleet_preflight import RolloutSource

@@ -16,7 +16,6 @@ from tinymlaas.client.http.client import HttpClient
 from tinymlaas.client.job_client import Job, JobClient
 from tinymlaas.client.jobs.module_download import Module, load
 from tinymlaas.client.jobs.timeouts import run_within
-from tinymlaas.client.python_interface import with_cli_flags
 from tinymlaas.contract.accelerators import COMPILER_OF
 from tinymlaas.contract.client_errors import FarmBusy, NotFinished
 from tinymlaas.contract.codes import Code
@@ -35,6 +34,7 @@ from tinymlaas.contract.results.report import CandidateStatus, name_of
 from tinymlaas.settings import API_URL_VARIABLE, farm_from_environment, valid_tenant
 from tinymlaas.signing.provenance import builder_name, pool_builder
 from tinymlaas.targets import catalog
+from tinymlaas.tools.python_interface import with_cli_flags
 
 LABELS = {"tinymlaas": "doctor"}
 _BOARDS = ("mps2-an386", "host")  # the second is for compilers that have no Cortex-M4

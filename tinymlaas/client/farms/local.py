@@ -8,10 +8,8 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from tinymlaas.client.embedded.engine import REPLY, InProcessFarm
-from tinymlaas.client.inputs.model_files import ModelFile
 from tinymlaas.client.jobs.events import EventDispatcher, EventKey, Inbox
 from tinymlaas.client.orders import Source, make_order
-from tinymlaas.client.outputs.written_modules import OutputGuard
 from tinymlaas.contract.accelerators import COMPILER_OF
 from tinymlaas.contract.compiler_names import RACES
 from tinymlaas.contract.errors import InvalidBoard, UnknownBoard, UsageError
@@ -28,6 +26,8 @@ from tinymlaas.signing.verify import TrustedKey
 from tinymlaas.storage import keys
 from tinymlaas.storage.port import ObjectNotFound
 from tinymlaas.targets import catalog
+from tinymlaas.tools.inputs.model_files import ModelFile
+from tinymlaas.tools.outputs.written_modules import OutputGuard
 from tinymlaas.workers.compilers.built_in_table import BUILT_IN
 
 if TYPE_CHECKING:

@@ -10,7 +10,6 @@ from typing import TYPE_CHECKING
 
 from tinymlaas.client.farms.connection import BrokerConnection
 from tinymlaas.client.orders import Source, make_farm_order
-from tinymlaas.client.outputs.written_modules import OutputGuard, farm_overwrite_guard
 from tinymlaas.contract.digest import sha256
 from tinymlaas.contract.job.messages import CompileOrder
 from tinymlaas.contract.requests.options import Options
@@ -18,6 +17,7 @@ from tinymlaas.settings import FarmSettings, from_environment
 from tinymlaas.signing.trust import Trust, default_trust
 from tinymlaas.storage import keys
 from tinymlaas.storage.retention import MIN_RETENTION
+from tinymlaas.tools.outputs.written_modules import OutputGuard, farm_overwrite_guard
 
 if TYPE_CHECKING:
     from tinymlaas.storage.s3 import S3Store

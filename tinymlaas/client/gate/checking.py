@@ -13,7 +13,6 @@ from tinymlaas.client.gate.config import Config, ModelEntry, read_config, read_t
 from tinymlaas.client.gate.detectors import DetectorEvaluator, detection_notes, with_detection
 from tinymlaas.client.gate.history import Repository
 from tinymlaas.client.gate.verdict import CheckReport, Figures, Row, regressions, untimed_notes
-from tinymlaas.client.python_interface import with_cli_flags
 from tinymlaas.contract.errors import Failure, Rejection, UsageError
 from tinymlaas.contract.job.messages import JobState
 from tinymlaas.contract.progress import Progress, Silent
@@ -24,6 +23,7 @@ from tinymlaas.system import guardian
 from tinymlaas.targets import catalog
 from tinymlaas.targets.overrides import Overrides
 from tinymlaas.targets.profile_files import file_of
+from tinymlaas.tools.python_interface import with_cli_flags
 
 RowKey = tuple[str, str]  # a model's label, and a board
 

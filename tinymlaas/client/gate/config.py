@@ -16,7 +16,6 @@ from pydantic import (
     model_validator,
 )
 
-from tinymlaas.client.inputs.class_files import is_list_of_names
 from tinymlaas.contract.base import Model
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.quantities import parse_hourly_rate, parse_seconds, parse_share, parse_size
@@ -27,6 +26,7 @@ from tinymlaas.contract.toml_text import NotToml, load_toml
 from tinymlaas.contract.wire import format_error
 from tinymlaas.system.inputs import read_input
 from tinymlaas.targets.profile_files import file_of
+from tinymlaas.tools.inputs.class_files import is_list_of_names
 
 _MAX_FILE_BYTES = 1 << 20
 

@@ -52,7 +52,7 @@ class DetectorEvaluator:
         """
         if (asked := self._asked.get(key)) is None:
             return None
-        from tinymlaas.client.detect.evaluation import Request, measure_detector
+        from tinymlaas.tools.detect.evaluation import Request, measure_detector
 
         with guardian.scratch_folder("check") as scratch:
             archive = read_archive(Path(job.fetch(scratch).module).read_bytes())

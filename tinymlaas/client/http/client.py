@@ -23,9 +23,6 @@ from tinymlaas.client.jobs.access import checked_job_id
 from tinymlaas.client.jobs.trace_context import current_traceparent, is_valid_traceparent
 from tinymlaas.client.keywords import Keywords
 from tinymlaas.client.orders import Source, deadline_seconds, make_http_order, takes_options
-from tinymlaas.client.outputs.delivery import check_directory
-from tinymlaas.client.outputs.written_modules import farm_overwrite_guard
-from tinymlaas.client.python_interface import python_interface, with_cli_flags
 from tinymlaas.contract.client_errors import NoModule, Refused, UnknownJob
 from tinymlaas.contract.device import DeviceProfile
 from tinymlaas.contract.errors import UsageError, VerificationError
@@ -43,6 +40,9 @@ from tinymlaas.signing.trust import MAX_KEY_BYTES, Trust, default_trust
 from tinymlaas.storage import keys
 from tinymlaas.storage.port import ObjectNotFound, verify_read_bytes
 from tinymlaas.system.inputs import read_input
+from tinymlaas.tools.outputs.delivery import check_directory
+from tinymlaas.tools.outputs.written_modules import farm_overwrite_guard
+from tinymlaas.tools.python_interface import python_interface, with_cli_flags
 
 if TYPE_CHECKING:
     from tinymlaas.client.http.fleet import HttpFleet

@@ -19,7 +19,6 @@ from tinymlaas.broker.errors import BrokerError, BrokerUnavailable
 from tinymlaas.client.jobs.events import EventKey, Inbox, is_refusal, refusal_error
 from tinymlaas.client.jobs.timeouts import run_within
 from tinymlaas.client.orders import Source
-from tinymlaas.client.outputs.written_modules import OutputGuard
 from tinymlaas.contract.client_errors import FarmBusy, JobLost, NoScheduler, Refused, UnknownJob
 from tinymlaas.contract.errors import StoreError, UsageError
 from tinymlaas.contract.job.faults import StoreFault
@@ -41,6 +40,7 @@ from tinymlaas.contract.wire import parse_stored
 from tinymlaas.signing.trust import Trust
 from tinymlaas.storage import keys
 from tinymlaas.storage.port import ObjectNotFound, ObjectStore, StoreUnavailable
+from tinymlaas.tools.outputs.written_modules import OutputGuard
 
 SOURCE = "tinymlaas/client"
 _REMEMBERED = 10_000

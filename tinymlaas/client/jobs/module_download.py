@@ -9,9 +9,6 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 
 from tinymlaas.client.jobs.access import Farm
-from tinymlaas.client.outputs.delivery import check_directory, image_name, write_file, write_module
-from tinymlaas.client.outputs.side_files import write_side_files
-from tinymlaas.client.outputs.written_modules import OutputGuard
 from tinymlaas.contract.client_errors import NoModule
 from tinymlaas.contract.compiler_names import pools_of
 from tinymlaas.contract.errors import VerificationError
@@ -33,6 +30,9 @@ from tinymlaas.system import tool_paths
 from tinymlaas.system.host import is_linux
 from tinymlaas.targets.core_record import CoreFamily
 from tinymlaas.targets.cores import family_of, record_of
+from tinymlaas.tools.outputs.delivery import check_directory, image_name, write_file, write_module
+from tinymlaas.tools.outputs.side_files import write_side_files
+from tinymlaas.tools.outputs.written_modules import OutputGuard
 
 _NO_FACTS = JobFacts()
 Read = Callable[[keys.Key], bytes]

@@ -13,12 +13,12 @@ from tinymlaas.client.report_text import LAYER_PROFILE_COLUMNS, layer_profile_ce
 from tinymlaas.client.reports import summary
 from tinymlaas.client.reports.layer_names import rename_layers
 from tinymlaas.client.reports.templating import Templates, sanitise
-from tinymlaas.client.running.profiles import profile_of
 from tinymlaas.contract.device import DeviceProfile
 from tinymlaas.contract.module.timing import ModuleProfile
 from tinymlaas.contract.requests.spelling import PYTHON
 from tinymlaas.contract.results.report import CompileResult
 from tinymlaas.module.archive import Archive
+from tinymlaas.tools.running.profiles import profile_of
 
 _MAX_LAYERS = 40
 _MAX_NAME_CHARS = 60

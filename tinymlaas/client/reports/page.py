@@ -15,7 +15,6 @@ from tinymlaas.client.reports.layer_names import rename_layers
 from tinymlaas.client.reports.reproduction import reproduce_order
 from tinymlaas.client.reports.result_views import candidate_table_values
 from tinymlaas.client.reports.templating import FOLDER, Templates
-from tinymlaas.client.running.profiles import profile_of
 from tinymlaas.contract.compiler_names import pools_of
 from tinymlaas.contract.device import DeviceProfile
 from tinymlaas.contract.errors import UnknownBoard
@@ -31,6 +30,7 @@ from tinymlaas.storage import keys
 from tinymlaas.storage.accuracies import Accuracy, read_stored_accuracy
 from tinymlaas.storage.port import ObjectNotFound, ObjectStore
 from tinymlaas.targets import catalog
+from tinymlaas.tools.running.profiles import profile_of
 
 POLICY = "default-src 'none'; style-src 'unsafe-inline'; base-uri 'none'; form-action 'none'"
 _MAX_CLASSES = 20  # in a matrix; with more, this many of the most frequent mistakes are listed

@@ -99,9 +99,7 @@ def read_clock(manifest: ModuleManifest, file: UserFile, ends: ModelTensors) -> 
 def _load_sample_file(
     file: UserFile, ends: ModelTensors, cut: CutSettings, *, sandboxed: bool
 ) -> LoadResult:
-    if not (
-        sandboxed and is_linux()
-    ):  # others have no sandbox; see `client.modules.prepare_to_run`
+    if not (sandboxed and is_linux()):  # others have no sandbox; see `tools.modules.prepare_to_run`
         return file.read(lambda excerpt: load_recording_part(excerpt, file.name, ends, cut))[0]
     return file.read(
         lambda excerpt: sandbox.call(

@@ -19,7 +19,6 @@ from starlette.datastructures import FormData, UploadFile
 from starlette.formparsers import MultiPartException, MultiPartParser
 from starlette.requests import Request
 
-from tinymlaas.client.inputs.uploads import wrap_upload
 from tinymlaas.contract.base import Model
 from tinymlaas.contract.errors import RetryableFailure, UsageError
 from tinymlaas.contract.models.classes import decode_class_file
@@ -28,6 +27,7 @@ from tinymlaas.contract.requests.options import OPTIONS, REPEATABLE, unalias
 from tinymlaas.contract.requests.options_model import OptionsModel
 from tinymlaas.contract.text import decode_leniently, parse_encoding_name
 from tinymlaas.samples.user_files.excerpts import UserFile
+from tinymlaas.tools.inputs.uploads import wrap_upload
 from tinymlaas.web.api import body_limits
 from tinymlaas.web.api.errors import JSON, HttpError
 from tinymlaas.web.api.json_files import JsonFiles, decode_base64

@@ -10,7 +10,6 @@ from fastapi import Path, Query, Response
 from pydantic import Field
 
 from tinymlaas.client.jobs import module_download
-from tinymlaas.client.outputs.exporting import export_as_file
 from tinymlaas.contract.base import Model
 from tinymlaas.contract.errors import Rejection, UsageError, VerificationError
 from tinymlaas.module.archive import Archive
@@ -19,6 +18,7 @@ from tinymlaas.module.exports.systems import SYSTEMS, find_build_systems
 from tinymlaas.settings import KEYRING_VARIABLE, from_environment
 from tinymlaas.signing.trust import default_trust
 from tinymlaas.storage import keys
+from tinymlaas.tools.outputs.exporting import export_as_file
 from tinymlaas.web.api.job_routes import ZIP, Id
 from tinymlaas.web.api.routing import Call, make_router, media_type_arguments, respond
 from tinymlaas.web.status.http import Busy, HttpResponse

@@ -16,7 +16,6 @@ from pydantic import AfterValidator, Field
 from tinymlaas.client import Client
 from tinymlaas.client.jobs.access import checked_job_id
 from tinymlaas.client.jobs.trace_context import is_valid_traceparent
-from tinymlaas.client.python_interface import with_cli_flags
 from tinymlaas.contract.base import SECONDS, Model, omittable
 from tinymlaas.contract.client_errors import (
     FarmBusy,
@@ -44,6 +43,7 @@ from tinymlaas.contract.requests.options_model import build_options_model
 from tinymlaas.storage.job_history import CURSOR
 from tinymlaas.targets import catalog
 from tinymlaas.targets.overrides import Overrides
+from tinymlaas.tools.python_interface import with_cli_flags
 from tinymlaas.web.api.bodies import File
 from tinymlaas.web.api.catalog_routes import LINES
 from tinymlaas.web.api.errors import HttpError

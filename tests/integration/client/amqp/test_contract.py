@@ -14,13 +14,14 @@ from tests.integration.client.amqp.farms import SECONDS, submit
 from tests.support.stub_compiler import FAST, install, model
 from tests.support.waiting import until
 from tinymlaas import Client
-from tinymlaas.client import NoModule, NotFinished, Refused, UnknownJob, modules
+from tinymlaas.client import NoModule, NotFinished, Refused, UnknownJob
 from tinymlaas.contract.errors import Rejection, UsageError
 from tinymlaas.contract.job.messages import JobState
 from tinymlaas.contract.requests.race import Limits, Race
 from tinymlaas.contract.results.report import CandidateStatus
 from tinymlaas.settings import Settings
 from tinymlaas.settings.sandbox import UNSAFE_VARIABLE, configure_sandbox
+from tinymlaas.tools import modules
 
 
 @pytest.fixture(params=["farm", "local"])

@@ -27,7 +27,6 @@ from tests.integration.workers.compilers.tflm import fake_tree
 from tests.support.optional import optional
 from tests.unit.project.project import DIGITS, ROOT
 from tinymlaas import Client
-from tinymlaas.client import modules
 from tinymlaas.contract.device import Core
 from tinymlaas.contract.job.messages import JobState
 from tinymlaas.system import guardian
@@ -35,6 +34,7 @@ from tinymlaas.targets import catalog
 from tinymlaas.targets.xtensa import rv32_stand_in_target
 from tinymlaas.toolchain import float_abi
 from tinymlaas.toolchain.cross_compilers import toolchain_for
+from tinymlaas.tools import modules
 
 # Building all eleven images takes too long. node/test_node.py builds and runs three of them.
 pytestmark = [pytest.mark.slow, pytest.mark.exhaustive]

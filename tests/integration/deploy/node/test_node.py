@@ -25,11 +25,11 @@ from tests.integration.deploy.node.node import TOOLS, Node, opened
 from tests.support.optional import optional
 from tests.unit.project.project import DIGITS, ROOT
 from tinymlaas import HttpClient
-from tinymlaas.client import modules
 from tinymlaas.contract.job.messages import JobState
 from tinymlaas.signing import key_folder
 from tinymlaas.signing.provenance import pool_builder
 from tinymlaas.system import guardian
+from tinymlaas.tools import modules
 
 pytestmark = pytest.mark.slow
 

@@ -17,11 +17,11 @@ from tests.integration.deploy.node.node import opened
 from tests.support.optional import optional
 from tests.unit.project.project import ROOT
 from tinymlaas import HttpClient
-from tinymlaas.client import modules
 from tinymlaas.contract.job.job_status import JobStatus
 from tinymlaas.contract.job.messages import JobState
 from tinymlaas.signing.provenance import pool_builder
 from tinymlaas.system import guardian
+from tinymlaas.tools import modules
 from tinymlaas.workers.compilers.source_trees.arm_tree import CmsisNnTree
 from tinymlaas.workers.compilers.tflm.source_tree import TflmTree
 

@@ -19,9 +19,10 @@ from tests.integration.deploy.pods.manifests import Cluster, Object, chosen, loa
 from tests.integration.deploy.pods.pods import RunningPod
 from tests.unit.project.project import ROOT
 from tinymlaas import Client
-from tinymlaas.client import Job, modules
-from tinymlaas.client.modules import SignaturePolicy
+from tinymlaas.client import Job
 from tinymlaas.contract.job.messages import JobState
+from tinymlaas.tools import modules
+from tinymlaas.tools.modules import SignaturePolicy
 
 SECONDS = 300.0
 DIGITS = ROOT / "examples" / "digits" / "digits.onnx"

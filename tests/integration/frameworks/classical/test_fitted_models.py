@@ -14,7 +14,6 @@ import pytest
 
 import tinymlaas
 from tests.unit.compiler.operators.running import HOST, UNOPTIMISED, Module
-from tinymlaas.client.inputs.model_files import read_model, serialise_model
 from tinymlaas.client.orders import make_http_order
 from tinymlaas.compiler.switches import parse
 from tinymlaas.contract.errors import InvalidModel, UnsupportedModel, UsageError
@@ -27,6 +26,7 @@ from tinymlaas.models.export_mark import read_check
 from tinymlaas.models.reference import OnnxReference
 from tinymlaas.models.summary import inspect
 from tinymlaas.samples.readers import load_samples
+from tinymlaas.tools.inputs.model_files import read_model, serialise_model
 from tinymlaas.workers.compilers.native.compile_model import build
 
 for _name in ("skl2onnx", "xgboost", "lightgbm", "catboost", "pandas"):

@@ -10,10 +10,10 @@ import numpy as np
 import pytest
 
 from tests.unit.compiler.operators.running import HOST, UNOPTIMISED, Module
-from tinymlaas.client.inputs.model_files import serialise_model
 from tinymlaas.compiler.switches import Switches
 from tinymlaas.contract.errors import Rejection
 from tinymlaas.models.summary import inspect
+from tinymlaas.tools.inputs.model_files import serialise_model
 from tinymlaas.workers.compilers.native.compile_model import build
 
 for _name in ("skl2onnx", "xgboost", "lightgbm", "catboost", "pandas"):

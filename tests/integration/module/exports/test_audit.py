@@ -11,9 +11,6 @@ import pytest
 
 from tests.integration.cli.runner import Cli
 from tests.integration.module.exports.conftest import MODELS, Modules
-from tinymlaas.client import modules as client_modules
-from tinymlaas.client.audit import affected, evidence
-from tinymlaas.client.module_tools.model_origin import GivenFiles
 from tinymlaas.contract.digest import sha256
 from tinymlaas.contract.errors import UsageError, VerificationError
 from tinymlaas.contract.progress import Silent
@@ -24,6 +21,9 @@ from tinymlaas.signing.permission import EVIDENCE_TYPE, SigningPolicy, SigningRe
 from tinymlaas.signing.provenance import LOCAL_BUILDER, pool_builder
 from tinymlaas.storage import keys
 from tinymlaas.storage.memory import MemoryStore
+from tinymlaas.tools import modules as client_modules
+from tinymlaas.tools.audit import affected, evidence
+from tinymlaas.tools.module_tools.model_origin import GivenFiles
 
 
 @pytest.fixture(scope="module")

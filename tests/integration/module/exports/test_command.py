@@ -13,11 +13,11 @@ from tests.integration.cli.runner import Cli
 from tests.integration.module.exports.conftest import M4, MODELS, Modules
 from tests.integration.module.exports.test_systems import exported
 from tests.unit.project.project import ROOT
-from tinymlaas.client.outputs.exporting import export
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.module.archive import read_archive
 from tinymlaas.module.exports.package import Metadata, make_files
 from tinymlaas.module.exports.systems import find_build_systems
+from tinymlaas.tools.outputs.exporting import export
 
 
 def test_export_uses_the_users_version_and_licence(

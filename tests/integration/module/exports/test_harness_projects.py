@@ -21,12 +21,12 @@ from tests.integration.module.exports.conftest import AVR, C3, M4, Modules
 from tests.integration.verify.board.boards import on_tcp
 from tests.unit.compiler.stream.test_state import two_lstms
 from tests.unit.project.project import DIGITS, ROOT
-from tinymlaas.client import modules as client
-from tinymlaas.client.running import profiles
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.module.archive import Archive, read_archive
 from tinymlaas.module.archive_layout import write_to_new_folder
 from tinymlaas.targets import catalog, machines
+from tinymlaas.tools import modules as client
+from tinymlaas.tools.running import profiles
 from tinymlaas.verify.board.harness_export import Transport, write_harness_export
 from tinymlaas.verify.board.harness_project import find_build_system, project_files
 from tinymlaas.verify.board.platformio_boards import PLATFORMIO_BOARDS

@@ -18,11 +18,11 @@ from examples.motion.simulation import run_sketch
 from tests.integration.cli.runner import Cli
 from tests.integration.module.exports import builds
 from tests.integration.module.exports.conftest import AVR, C3, M4, Modules
-from tinymlaas.client.outputs.exporting import export
 from tinymlaas.module.archive import read_archive
 from tinymlaas.module.exports.package import Metadata
 from tinymlaas.module.exports.systems import find_build_systems
 from tinymlaas.module.golden_vectors import decode_golden
+from tinymlaas.tools.outputs.exporting import export
 
 slow = pytest.mark.slow
 each_model = pytest.mark.parametrize(

@@ -15,8 +15,6 @@ from tests.integration.verify.board.wires import Wire, babbling, silent
 from tests.integration.workers.build.networks import build_with, five_layers
 from tests.support.optional import optional
 from tests.unit.project.project import DIGITS, ROOT
-from tinymlaas.client import modules
-from tinymlaas.client.running import profiles
 from tinymlaas.contract.errors import Failure, UsageError, VerificationError
 from tinymlaas.contract.module.manifest import Level
 from tinymlaas.module.archive import Archive, read_archive
@@ -24,6 +22,8 @@ from tinymlaas.module.golden_vectors import decode_golden, split_samples
 from tinymlaas.signing.provenance import ExternalParameters
 from tinymlaas.storage import keys
 from tinymlaas.targets import catalog
+from tinymlaas.tools import modules
+from tinymlaas.tools.running import profiles
 from tinymlaas.verify.board.harness_export import Transport, write_harness_export
 from tinymlaas.verify.board.protocol import BoardFailed
 from tinymlaas.verify.replay import archive_run

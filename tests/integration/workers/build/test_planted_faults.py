@@ -14,7 +14,6 @@ from tests.integration.workers.build import planted
 from tests.integration.workers.build.networks import build_with
 from tests.integration.workers.build.planted import CASES, FLOAT, Case
 from tests.unit.models.builders import onnx_model
-from tinymlaas.client.audit import affected, recheck
 from tinymlaas.contract.errors import Failure
 from tinymlaas.contract.module.coverage import SampleCheck
 from tinymlaas.contract.progress import Silent
@@ -24,6 +23,7 @@ from tinymlaas.samples.readers import encode_npz
 from tinymlaas.samples.user_files.excerpts import UserFile
 from tinymlaas.signing.keys import LocalSigner
 from tinymlaas.storage import keys
+from tinymlaas.tools.audit import affected, recheck
 from tinymlaas.verify.reference.runners import ModelFiles
 from tinymlaas.workers.build.build_stages import Evidence, Stages
 from tinymlaas.workers.build.candidate import BuildTools

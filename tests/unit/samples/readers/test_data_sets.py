@@ -14,7 +14,6 @@ import pytest
 
 from tests.unit.samples.readers.files import spec
 from tinymlaas import read_features, write_features
-from tinymlaas.client.detect.sources import find_recordings
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.front_ends.sensor import Sensor
 from tinymlaas.contract.front_ends.stream import StreamRequest, Window
@@ -23,6 +22,7 @@ from tinymlaas.samples.readers import ModelTensors, check_file
 from tinymlaas.samples.readers.clips import CutSettings
 from tinymlaas.samples.readers.folders import open_samples
 from tinymlaas.samples.readers.recordings import load_recording_part, split_into_calls
+from tinymlaas.tools.detect.sources import find_recordings
 
 XYZ = np.random.default_rng(0).integers(-79, 79, (200, 3)) / 8
 CLASSES = ("walk", "sit")

@@ -6,9 +6,9 @@ from pathlib import Path
 
 import pytest
 
-from tinymlaas.client.outputs import written_modules
-from tinymlaas.client.outputs.written_modules import OutputGuard
 from tinymlaas.contract.errors import UsageError
+from tinymlaas.tools.outputs import written_modules
+from tinymlaas.tools.outputs.written_modules import OutputGuard
 
 
 @pytest.fixture

@@ -18,7 +18,6 @@ from tests.unit.farm.test_web import get, spoken
 from tinymlaas import Client, HttpClient
 from tinymlaas.client.devices.fleet_devices import Devices
 from tinymlaas.client.http import requests
-from tinymlaas.client.inputs.uploads import Upload
 from tinymlaas.client.orders import make_farm_order
 from tinymlaas.contract.client_errors import FarmBusy, NoScheduler, NotFinished
 from tinymlaas.contract.errors import StoreError, UsageError
@@ -31,6 +30,7 @@ from tinymlaas.storage.fleet_store import FleetStore
 from tinymlaas.storage.memory import MemoryStore
 from tinymlaas.storage.port import StoreUnavailable
 from tinymlaas.targets import catalog
+from tinymlaas.tools.inputs.uploads import Upload
 from tinymlaas.web.api import application, bodies, job_routes, tokens
 from tinymlaas.web.api.application import Api
 from tinymlaas.web.api.job_routes import NewJob

@@ -1,0 +1,245 @@
+"""Finds the stored modules that were built by, or contain code of, given compiler versions."""
+
+from __future__ import annotations
+
+import contextlib
+import re
+from collections import defaultdict
+from collections.abc import Callable, Iterable
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+
+from packaging.specifiers import InvalidSpecifier, SpecifierSet
+from packaging.version import InvalidVersion, Version
+
+from tinymlaas.contract.base import Model, omittable
+from tinymlaas.contract.compiler_names import NATIVE, PORTABLE, WITH_TVM
+from tinymlaas.contract.digest import sha256
+from tinymlaas.contract.errors import UsageError, VerificationError
+from tinymlaas.contract.job.messages import MAX_FILE_BYTES
+from tinymlaas.module.archive import read_archive
+from tinymlaas.module.makers import Maker, list_build_components
+from tinymlaas.module.record import read_record
+from tinymlaas.samples.user_files.excerpts import UserFile
+from tinymlaas.signing import dsse
+from tinymlaas.storage import keys
+from tinymlaas.storage.keys import Key
+from tinymlaas.storage.port import ObjectDamaged, ObjectNotFound, ObjectStore
+from tinymlaas.tools.outputs.delivery import check_directory, write_file, write_module
+
+_READERS = 8
+_MAX_FILE_BYTES = 1 << 40
+_SUFFIXES = {"quantised-from": "original", "compressed-from": "original"}
+_LATER = re.compile(r"(\d+(?:\.\d+)*)\+later\b")
+
+
+class Module(Model):
+    """A compiled module in the store, and the compilers that built it.
+
+    `digest` is the SHA-256 of its file, and `tenants` are the tenants whose jobs received it.
+    `compiler`, `kernels` and `version` are copied from its manifest. `made_by` lists the compilers
+    that really built it or whose code is in it; `remark` says what an older manifest gets wrong.
+    `sources` has the SHA-256 of the user's other files, by their names in the provenance.
+    """
+
+    digest: str
+    key: str
+    name: str
+    model_digest: str
+    core: str
+    compiler: str
+    kernels: str
+    version: str
+    build: str
+    tenants: tuple[str, ...]
+    made_by: tuple[Maker, ...] = omittable(())
+    remark: str = omittable("")
+    sources: dict[str, str] = omittable({})
+
+
+class Affected(Model):
+    """The output of `tinymlaas affected --json`: the stored modules of a given compiler version.
+
+    `compilers` lists every compiler that built one of the `searched` modules. Nothing is known
+    about the `unreadable` modules.
+    """
+
+    store: str
+    searched: int
+    modules: tuple[Module, ...]
+    compilers: tuple[str, ...]
+    unreadable: tuple[str, ...]
+
+
+def parse_version_range(text: str) -> Callable[[str], bool]:
+    """Return a predicate that tests whether a version is in the pip-style range `text`.
+
+    ``0.27`` stands for all 0.27 releases. A version that cannot be parsed is in every range,
+    because reporting too many modules is safer than missing one. For the same reason
+    ``6.0.0+later`` may be that release or any later one.
+
+    Raises:
+        UsageError: `text` is no range.
+    """
+    wanted = re.sub(r"(?<=[\w*])\s+(?=[<>=!~])", ",", text.strip()).removeprefix("v")
+    numbers_only = not re.search("[a-z+]", wanted)
+    if wanted[:1].isdigit():
+        wanted = f"=={wanted.removesuffix('.*')}{'.*' if numbers_only else ''}"
+    try:
+        specifiers = SpecifierSet(wanted, prereleases=True)
+    except InvalidSpecifier:
+        raise UsageError(f"--version {text[:80]}: write 0.27, '<0.28' or '>=0.26,<0.28'") from None
+
+    def within(version: str) -> bool:
+        try:
+            parsed = Version(version)
+        except InvalidVersion:
+            return True
+        # To pip, 0.28.dev0 is not below 0.28, and 0.27.post1 is not 0.27.
+        forms = (version, parsed.base_version) if numbers_only else (version,)
+        return all(
+            parsed < Version(each.version)
+            if each.operator == "<"
+            else any(each.filter(forms, True))
+            for each in specifiers
+        )
+
+    # If a range holds a later version, it holds one of its bounds or what follows right after it.
+    bounds = [Version(each) for each in re.findall(r"\d+(?:\.\d+)*", wanted) if "+" not in wanted]
+    edges = [edge for each in bounds for edge in (each, Version(f"{each}.0.0.0.1"))]
+
+    def may_be_within(version: str) -> bool:
+        later = _LATER.match(version)
+        return within(version) or (
+            later is not None and any(e >= Version(later[1]) and within(str(e)) for e in edges)
+        )
+
+    return may_be_within
+
+
+def search(store: ObjectStore, where: str, compiler: str, version: str, build: str) -> Affected:
+    """Return the stored modules built by `compiler` (or ``compiler/kernels``) in a version range.
+
+    An empty `compiler` matches all compilers. `build` is a prefix of the compiler build's digest.
+
+    Raises:
+        UsageError: `version` is no range.
+        StoreError: the store cannot be listed or read.
+    """
+    within = parse_version_range(version)
+    copies: defaultdict[str, list[Key]] = defaultdict(list)
+    for prefix in ("modules/", "tenants/"):  # a tenant's copy may outlive the shared one
+        for info in store.list(prefix):
+            if info.key.path.endswith("/module.zip"):
+                copies[info.key.sha256 or ""].append(info.key)
+    with ThreadPoolExecutor(_READERS) as pool:
+        read = dict(
+            zip(copies, pool.map(lambda c: _read_module(store, c), copies.values()), strict=True)
+        )
+    known = sorted(filter(None, read.values()), key=lambda module: (module.name, module.digest))
+    return Affected(
+        store=where,
+        searched=len(read),
+        modules=tuple(
+            module
+            for module in known
+            if _uses(module, compiler.lower(), within) and module.build.startswith(build.lower())
+        ),
+        compilers=tuple(
+            sorted({f"{by.name} {by.version}" for each in known for by in each.made_by})
+        ),
+        unreadable=tuple(digest for digest, module in read.items() if module is None),
+    )
+
+
+def list_digests_of(path: Path) -> set[str]:
+    """Return the digests that a job may have given to the model or the samples at `path`.
+
+    Nothing is converted or parsed, but a folder is packed.
+
+    Raises:
+        UsageError: it cannot be read.
+    """
+    from tinymlaas.samples.readers.zipped_folders import is_folder_or_zipped
+    from tinymlaas.tools.inputs.sample_files import read_samples_each_way
+    from tinymlaas.tools.inputs.saved_models import pack
+
+    found = set() if path.is_dir() else {UserFile.at(path, "file", _MAX_FILE_BYTES).digest}
+    if path.is_dir():
+        with contextlib.suppress(UsageError):  # it is no SavedModel
+            found.add(sha256(pack(path, MAX_FILE_BYTES)))
+    for is_data in (False, True) if is_folder_or_zipped(path) else ():
+        with contextlib.suppress(UsageError):  # it holds no samples
+            found.update(each.digest for each in read_samples_each_way(path, (), is_data=is_data))
+    if not found:
+        raise UsageError(f"--from {path}: the folder holds neither a SavedModel nor samples")
+    return found
+
+
+def keep_made_from(found: Affected, digests: set[str]) -> Affected:
+    """Return those of the `found` modules that were made from a file with one of the `digests`."""
+    kept = (m for m in found.modules if digests & {m.model_digest, *m.sources.values()})
+    return found.model_copy(update={"modules": tuple(kept)})
+
+
+def write_modules(store: ObjectStore, modules: Iterable[Module], directory: Path) -> None:
+    """Write each module, its provenance, its model and its sources, as far as the store has them.
+
+    Nothing is verified. The files are named after the start of the module's digest.
+
+    Raises:
+        UsageError: `directory` cannot be written.
+        StoreError: the store cannot be read.
+    """
+    check_directory(directory)
+    for module in modules:
+        path = directory / f"{module.digest[:16]}.zip"
+        listed = store.list(f"{module.key.rpartition('/')[0]}/provenance/")
+        with contextlib.suppress(ObjectNotFound):
+            envelopes = dsse.join_envelopes(store.get(info.key) for info in listed)
+            write_module(store.get(Key(module.key)), envelopes, path)
+            write_file(path.with_suffix(".model"), store.get(keys.blob(module.model_digest)))
+        for name, digest in module.sources.items():
+            with contextlib.suppress(ObjectNotFound):
+                content = store.get(keys.blob(digest))
+                write_file(path.with_suffix(f".{_SUFFIXES.get(name, name)}"), content)
+
+
+def _uses(module: Module, compiler: str, within: Callable[[str], bool]) -> bool:
+    """Return whether `compiler` built the module, has code in it, or is named in its manifest."""
+    kernels = module.kernels.partition(" ")[0]  # without their version
+    if compiler in ("", module.compiler, f"{module.compiler}/{kernels}"):
+        own = (each.version for each in module.made_by if each.name == module.compiler)
+        return within(next(own, module.version))
+    first, *_ = module.made_by
+    today = f"{NATIVE}/{WITH_TVM if module.made_by[1:] else PORTABLE}"  # of an older record
+    if first.name == NATIVE and compiler == today:
+        return within(first.version)
+    return any(each.name == compiler and within(each.version) for each in module.made_by)
+
+
+def _read_module(store: ObjectStore, copies: list[Key]) -> Module | None:
+    for key in copies:
+        try:
+            archive = read_archive(store.get(key))
+            sources = read_record(archive).sources
+        except (ObjectNotFound, ObjectDamaged, VerificationError):
+            continue
+        manifest, used = archive.manifest, archive.manifest.compiler
+        made_by, remark = list_build_components(archive)
+        return Module(
+            digest=archive.digest,
+            key=key.path,
+            name=manifest.name,
+            model_digest=manifest.model_digest,
+            core=manifest.target.core,
+            compiler=used.name,
+            kernels=used.kernels.partition(" ")[0],
+            version=used.version,
+            build=used.build,
+            tenants=tuple(k.path.split("/")[1] for k in copies if k.path.startswith("tenants/")),
+            made_by=made_by,
+            remark=remark,
+            sources=sources,
+        )
+    return None

@@ -1,0 +1,227 @@
+"""Verifies stored modules again, with the current rules and reference interpreters."""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Iterator
+from enum import StrEnum
+from pathlib import Path
+
+from tinymlaas.contract.base import Model
+from tinymlaas.contract.digest import sha256
+from tinymlaas.contract.errors import TinymlaasError
+from tinymlaas.contract.job.jobs import CandidateJob, Inspection
+from tinymlaas.contract.module.compiler import CompileTask
+from tinymlaas.contract.module.manifest import Level, ModuleManifest
+from tinymlaas.contract.progress import Progress, Silent
+from tinymlaas.contract.tensors import TensorSpec
+from tinymlaas.contract.wire import parse_stored
+from tinymlaas.models.class_names import PLACE
+from tinymlaas.module.archive import Archive, read_archive
+from tinymlaas.module.golden_vectors import decode_golden, split_samples
+from tinymlaas.module.record import read_record
+from tinymlaas.module.source_digest import service_digest
+from tinymlaas.signing import dsse
+from tinymlaas.signing.provenance import decode_statement
+from tinymlaas.storage import keys
+from tinymlaas.storage.memory import MemoryStore
+from tinymlaas.storage.port import ObjectNotFound, ObjectStore
+from tinymlaas.tools.audit.affected import Module
+from tinymlaas.tools.modules import installed_compiler
+from tinymlaas.verify.reference import budget
+from tinymlaas.verify.reference.runners import ModelFiles
+from tinymlaas.verify.replay.archive_run import run_archive
+from tinymlaas.verify.run_job import RunFailed, RunTimedOut
+from tinymlaas.workers.build.model_inspection import ModelSource, inspect_cached
+from tinymlaas.workers.build.output_verification import (
+    OutputMismatch,
+    Verifier,
+    is_its_own_reference,
+)
+from tinymlaas.workers.build.reference_outputs import (
+    fetch_model_files,
+    load_or_compute,
+    make_reference,
+    reference_for_user_samples,
+)
+
+_OVERLAP = "its outputs share bytes with its inputs: read all outputs before you write an input"
+
+
+class Finding(StrEnum):
+    """The result of verifying a stored module again. `unchecked` means it could not be compared."""
+
+    RIGHT = "right"
+    WRONG = "wrong"
+    UNCHECKED = "unchecked"
+
+
+class RecheckedModule(Model):
+    """A stored module that was verified again, with the `reasons` for its finding.
+
+    For a module that is right, the reasons are only remarks.
+    """
+
+    module: Module
+    finding: Finding
+    reasons: tuple[str, ...] = ()
+
+
+class Report(Model):
+    """The output of `tinymlaas recheck --json`. Nothing is known about the `unreadable` modules."""
+
+    store: str
+    modules: tuple[RecheckedModule, ...]
+    unreadable: tuple[str, ...]
+
+
+def recheck(
+    store: ObjectStore, modules: tuple[Module, ...], cache: Path, progress: Progress
+) -> Iterator[RecheckedModule]:
+    """Verify each of the stored `modules` as a new build would be, without writing to the store."""
+    scratch, model = MemoryStore(), ""
+    for number, module in enumerate(sorted(modules, key=lambda each: each.model_digest)):
+        if module.model_digest != model:  # the modules of one model share its references
+            scratch, model = MemoryStore(), module.model_digest
+        progress.stage("modules", f"running {number + 1:,} of {len(modules):,}")
+        try:
+            archive = read_archive(store.get(keys.Key(module.key)))
+            finding, reasons = _recheck_archive(archive, store, scratch, cache)
+        except RunTimedOut as error:
+            finding, reasons = Finding.UNCHECKED, error.reasons
+        except (OutputMismatch, RunFailed) as error:
+            finding, reasons = Finding.WRONG, error.reasons
+        except TinymlaasError as error:
+            finding, reasons = Finding.UNCHECKED, error.reasons
+        yield RecheckedModule(module=module, finding=finding, reasons=reasons)
+    progress.end("modules", "checked")
+
+
+def _recheck_archive(
+    archive: Archive, store: ObjectStore, scratch: ObjectStore, cache: Path
+) -> tuple[Finding, tuple[str, ...]]:
+    manifest = archive.manifest
+    data = _read_source_model(manifest, store)
+    if data is None:
+        return Finding.UNCHECKED, ("the store no longer has its model",)
+    job = _make_job(archive, data, store, scratch)
+    files, summary = fetch_model_files(job, scratch), job.task.summary
+    ends = [each.spec for each in (*manifest.inputs, *manifest.outputs)]
+    # Earlier versions gave an SVM with probabilities no output for its class.
+    added = [each for each in summary.outputs[len(manifest.outputs) :] if each.name.endswith(PLACE)]
+    if [(s.shape, s.dtype) for s in (*ends, *added)] != [
+        (s.shape, s.dtype) for s in (*summary.inputs, *summary.outputs)
+    ]:
+        return Finding.WRONG, ("its input or output shapes differ from the model's",)
+    before = manifest.verification
+    if manifest.compiler.name == "tflm" and (before is None or before.level is Level.HOST):
+        return _check_source_module(archive, job, files, cache)
+    if read_record(archive).own_arithmetic is not None:
+        return Finding.UNCHECKED, ("its chip has its own arithmetic: only your samples judge it",)
+    reference = load_or_compute(job, keys.LOCAL_POOL, scratch, lambda: make_reference(files))
+    reference = reference.head(budget.GOLDEN_SAMPLES + budget.extra_count(summary, manifest.target))
+    ran = run_archive(archive, reference.samples, cache, thorough=True, runners=installed_compiler)
+    exact = before is not None and before.numerics.tolerance == 0
+    judge = Verifier(job, files, None, exact, cache, ran.machine, lambda _: None)
+    expected = split_samples(reference.vectors.outputs, reference.vectors.samples)
+    outputs = [[*own, *rest[len(own) :]] for own, rest in zip(ran.outputs, expected, strict=True)]
+    coverage = judge.reverify(reference, outputs, before.numerics.tolerance if before else 0.0)
+    if is_its_own_reference(job, reference) and reference.facts.second is None:
+        return Finding.UNCHECKED, ("only its own interpreter runs its model",)
+    return Finding.RIGHT, (*coverage.notes, *([_OVERLAP] if _io_overlaps(manifest) else []))
+
+
+def _read_source_model(manifest: ModuleManifest, store: ObjectStore) -> bytes | None:
+    """Return the model that a module was compiled from, or None if the store does not have it.
+
+    Earlier versions kept only the model with fixed shapes in a local store.
+    """
+    digests, inputs = [manifest.model_digest], _network_inputs(manifest)
+    outputs = tuple(each.spec for each in manifest.outputs)
+    for info in store.list(f"models/{keys.checked_digest(manifest.model_digest)}/"):
+        with contextlib.suppress(ObjectNotFound, ValueError):
+            found = parse_stored(store.get(info.key), Inspection)
+            # Of several signatures with the same tensors, none is known to be the module's.
+            if (found.summary.inputs, found.summary.outputs) == (inputs, outputs):
+                digests += [found.static_digest] if found.signature is None else []
+    for digest in digests:
+        with contextlib.suppress(ObjectNotFound):
+            return store.get(keys.blob(digest))
+    return None
+
+
+def _check_source_module(
+    archive: Archive, job: CandidateJob, files: ModelFiles, cache: Path
+) -> tuple[Finding, tuple[str, ...]]:
+    """Check a TFLite Micro source module by comparing its recorded outputs with the reference."""
+    golden = decode_golden(archive.members)
+    if files.summary.stateful:
+        return Finding.UNCHECKED, ("it is source code that keeps state, and cannot be run here",)
+    known = reference_for_user_samples(files, split_samples(golden.inputs, golden.samples))
+    if known.vectors.samples != golden.samples:
+        return Finding.UNCHECKED, ("it is source code, and the reference refuses its inputs",)
+    recorded = split_samples(golden.proven or golden.outputs, golden.samples)
+    Verifier(job, files, None, False, cache, "host", lambda _: None).reverify(known, recorded)
+    return Finding.UNCHECKED, ("it is source code: only its recorded outputs were checked",)
+
+
+def _make_job(
+    archive: Archive, data: bytes, store: ObjectStore, scratch: ObjectStore
+) -> CandidateJob:
+    """Return a build job for the module's model, with the module's input shapes."""
+    manifest = archive.manifest
+    stream = manifest.stream
+    inputs = stream.inputs if stream else _network_inputs(manifest)
+    shapes = {spec.name: spec.shape for spec in inputs if spec.size}
+    source = ModelSource(sha256(data), "its model", lambda: data)
+    signature = _find_tflite_signature(archive, store)
+    found = inspect_cached(
+        source,
+        shapes,
+        service_digest(),
+        scratch,
+        Silent(),
+        signature=signature,
+        stream=stream.asked if stream else None,
+    )
+    task = CompileTask(
+        name=manifest.name,
+        model=f"model.{found.summary.format}",
+        format=found.summary.format,
+        summary=found.summary.behind(manifest.front_end) if manifest.front_end else found.summary,
+        target=manifest.target,
+        kernels=manifest.compiler.kernels.partition(" ")[0],
+    )
+    return CandidateJob(
+        action_digest=manifest.action_digest,
+        task=task,
+        compiler=manifest.compiler.name,
+        source_digest=found.source_digest,
+        static_digest=found.static_digest,
+        signature=signature,
+    )
+
+
+def _network_inputs(manifest: ModuleManifest) -> tuple[TensorSpec, ...]:
+    inputs = tuple(each.spec for each in manifest.inputs)
+    return (manifest.front_end.feeds, *inputs[1:]) if manifest.front_end else inputs
+
+
+def _find_tflite_signature(archive: Archive, store: ObjectStore) -> str | None:
+    """Return which signature (entry point) of a TFLite model the module was compiled from.
+
+    The provenance need not be trusted for this: with a wrong signature the module fails the check.
+    """
+    for info in store.list(keys.envelopes_prefix(archive.digest)):
+        statement = decode_statement(dsse.parse(store.get(info.key).rstrip()).payload)
+        return statement.predicate.build_definition.external_parameters.signature
+    return None
+
+
+def _io_overlaps(manifest: ModuleManifest) -> bool:
+    return any(
+        one.offset < other.offset + other.spec.nbytes
+        and other.offset < one.offset + one.spec.nbytes
+        for one in manifest.inputs
+        for other in manifest.outputs
+    )

@@ -1,0 +1,59 @@
+"""Opens the files, folders and arrays of samples that a job is given."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from pathlib import Path
+
+from tinymlaas.contract.requests.options import Options, Samples
+from tinymlaas.samples.user_files.excerpts import UserFile
+from tinymlaas.tools.inputs.class_files import classes_of
+
+DATA = "data"
+# Samples of a large array or folder that are sent: as many as the quantiser uses.
+_CALIBRATED_WITH = 1000
+
+
+def read_samples_each_way(
+    path: Path, classes: Sequence[str], *, is_data: bool
+) -> Iterator[UserFile]:
+    """Yield the samples at `path` in each way in which a job may have packed them.
+
+    What is packed of a folder depends on the job's options and on its `classes`.
+
+    Raises:
+        UsageError: they cannot be read.
+    """
+    from tinymlaas.samples.readers.zipped_folders import is_folder_or_zipped
+
+    what = DATA if is_data else "calibration file"
+    ways = [(whole, named) for named in {(), tuple(classes)} for whole in {is_data, True}]
+    for whole, named in sorted(ways)[: None if is_folder_or_zipped(path) else 1]:
+        yield open_job_samples(path, what, whole, False, Options(classes=named or None))
+
+
+def open_job_samples(
+    source: Samples, what: str, whole: bool, judged: bool, options: Options
+) -> UserFile:
+    """Return samples for a local job, left in place; the sandbox checks their content later.
+
+    Raises:
+        UsageError: they cannot be read.
+    """
+    from tinymlaas.samples.readers.folders import open_samples
+    from tinymlaas.samples.readers.python_objects import pack_samples
+
+    most = None if whole else _CALIBRATED_WITH
+    if isinstance(source, str | Path):
+        named, labelled = options.classes, judged or what == DATA
+        classes = None if named is None else classes_of(named, options.classes_encoding)
+        return open_samples(
+            Path(source),
+            what,
+            most,
+            labelled=labelled,
+            spread=True,
+            classes=classes,
+            training=what != DATA,
+        )
+    return pack_samples(source, what.removesuffix(" file"), most)

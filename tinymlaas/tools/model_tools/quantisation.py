@@ -1,0 +1,152 @@
+"""Quantises a model file on this machine, and writes the integer model."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Mapping, Sequence
+from pathlib import Path
+
+from tinymlaas.contract.errors import Failure, UsageError
+from tinymlaas.contract.front_ends.sensor import Sensor
+from tinymlaas.contract.models.evaluation import Criteria
+from tinymlaas.contract.models.model import ModelSummary
+from tinymlaas.contract.progress import Progress, Silent
+from tinymlaas.contract.requests.options import FeatureKeys
+from tinymlaas.contract.results.quantisation import Activations, QuantisationReport, Quantised
+from tinymlaas.contract.text import path_text
+from tinymlaas.evaluate.limits import Findings, check_by_default
+from tinymlaas.models.model_limits import DEFAULT_LIMITS
+from tinymlaas.settings import from_environment
+from tinymlaas.settings.sandbox import configure_sandbox
+from tinymlaas.storage import keys
+from tinymlaas.storage.directory import DirectoryStore
+from tinymlaas.system import guardian
+from tinymlaas.tools.inputs.model_files import read_model
+from tinymlaas.tools.outputs.delivery import check_directory
+
+_SILENT = Silent()
+SUFFIX = {Activations.INT8: "int8", Activations.INT16X8: "int16x8"}
+
+
+def quantise_file(
+    model: Path,
+    calibration: Path,
+    activations: Activations = Activations.INT8,
+    shapes: Mapping[str, tuple[int, ...]] | None = None,
+    progress: Progress = _SILENT,
+    signature: str | None = None,
+    features: FeatureKeys | None = None,
+    classes: Sequence[str] = (),
+    *,
+    data: Path | None = None,
+    criteria: Criteria | None = None,
+    columns: Sequence[str] | None = None,
+) -> Quantised:
+    """Quantise the float model in file `model`, or take the result from the store.
+
+    With `features`, the samples may be a sensor's. They may be labelled with the names in
+    `classes`, which the quantised model then keeps. The result is evaluated by the `criteria`, on
+    `data` or else on the calibration samples; `check_quality_limits` says whether to use it.
+
+    Raises:
+        UsageError: a file is not there, or calibration and model do not go together.
+        Rejection: the model is not accepted or has no integer form.
+        Failure: a step of ours broke.
+    """
+    from tinymlaas.quantise.calibration import MAX_SAMPLES
+    from tinymlaas.samples.readers.folders import open_samples
+    from tinymlaas.tools.features.extraction import read_features
+    from tinymlaas.workers.build.quantised_model import Request, quantise_with_cache
+
+    configure_sandbox()
+    store = DirectoryStore(from_environment().store)
+    request = Request(
+        read_model(model, DEFAULT_LIMITS.file_bytes),
+        model.name,
+        open_samples(
+            calibration, "calibration file", MAX_SAMPLES, labelled=False, spread=True, training=True
+        ),
+        calibration.name,
+        activations,
+        shapes,
+        signature,
+        None if features is None else read_features(features),
+        classes=tuple(classes),
+        criteria=criteria or Criteria(),
+        data=open_samples(data, "data file", classes=classes or None) if data else None,
+        data_name=data.name if data else "",
+        sensor=Sensor(columns=tuple(columns)) if columns else None,
+    )
+    outcome = quantise_with_cache(request, store, progress=progress)
+    return Quantised(store.get(keys.blob(outcome.model_digest)), outcome.report)
+
+
+def check_quality_limits(report: QuantisationReport, criteria: Criteria) -> Findings:
+    """Return the limits that a quantised model breaks, and any accuracy loss not accepted."""
+    found = report.evaluation
+    return check_by_default(found, found, criteria.limits, accept_loss=criteria.accept_loss)
+
+
+def check_output(path: Path) -> None:
+    """Refuse a `path` that cannot be written, before any long work.
+
+    Raises:
+        UsageError: it is a folder, or its folder is not there or cannot be written.
+    """
+    check_directory(path.parent)
+    if path.is_dir():
+        raise UsageError(f"cannot write {path}: it is a folder")
+
+
+def write_quantised_model(quantised: Quantised, path: Path) -> QuantisationReport:
+    """Write a quantised model to `path` atomically; return its report, with that path in it.
+
+    Raises:
+        Failure: the file cannot be written.
+    """
+    write_model(quantised.model, path)
+    return quantised.report.model_copy(update={"model": path_text(path)})
+
+
+def write_with_integer_io(
+    model: Path, path: Path, shapes: Mapping[str, tuple[int, ...]]
+) -> ModelSummary:
+    """Write the quantised ONNX `model` to `path` with int8 inputs and outputs; return its summary.
+
+    Raises:
+        Rejection: the model is not there, is not accepted, or has nothing to change.
+        Failure: the file cannot be written.
+    """
+    from tinymlaas import sandbox
+    from tinymlaas.workers.build.model_inspection import inspect_with_integer_io
+
+    configure_sandbox()
+    found = sandbox.call(
+        inspect_with_integer_io,
+        *(read_model(model, DEFAULT_LIMITS.file_bytes), model.name, dict(shapes)),
+        step=sandbox.WorkKind.INSPECT,
+        what="changing the model",
+    )
+    write_model(found.model, path)
+    return found.summary
+
+
+def write_model(model: bytes, path: Path) -> None:
+    """Write a model's file, whole or not at all.
+
+    Raises:
+        Failure: it cannot be written.
+    """
+    try:
+        path.parent.mkdir(parents=True, exist_ok=True)
+        with guardian.scratch_folder("quantise", path.parent) as folder:
+            part = folder / "model"
+            part.write_bytes(model)
+            os.replace(part, path)
+    except OSError as error:
+        raise Failure(f"cannot write {path}: {error.strerror or error}") from None
+
+
+def default_output_path(model: Path, activations: Activations) -> Path:
+    """Return the default path of a quantised model, in the current directory."""
+    return Path(f"{model.stem}_{SUFFIX[activations]}.tflite")

@@ -1,0 +1,153 @@
+"""Links a compiled module into an image that devices can load over the air, and signs it."""
+
+from __future__ import annotations
+
+import contextlib
+import time
+from dataclasses import replace
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+from tinymlaas.contract.digest import sha256
+from tinymlaas.contract.errors import Failure, Rejection, UsageError
+from tinymlaas.contract.module.module_record import OutputTask
+from tinymlaas.contract.results.image_report import ImageReport
+from tinymlaas.module import image
+from tinymlaas.module.archive import Archive
+from tinymlaas.module.image import Image
+from tinymlaas.module.record import read_record
+from tinymlaas.settings import from_environment
+from tinymlaas.settings.sandbox import configure_sandbox, has_job_runner
+from tinymlaas.signing import image_signature
+from tinymlaas.signing.image_keys import ImageKeys
+from tinymlaas.signing.ready import new_key_notice
+from tinymlaas.signing.signer_process import UserSigner
+from tinymlaas.system import files
+from tinymlaas.targets.cores import record_of
+from tinymlaas.tools.outputs.delivery import check_directory
+
+if TYPE_CHECKING:
+    from tinymlaas.signing.keys import PublicKey
+    from tinymlaas.tools.modules import CheckedModule
+    from tinymlaas.workers.build.device_image import UnsignedImage
+
+_MAX_VERSION = (1 << 32) - 1
+
+
+def link_image(archive: Archive, address: int | None = None) -> UnsignedImage:
+    """Link a module into a loadable image on this machine; see `make_image`."""
+    configure_sandbox()
+    from tinymlaas.workers.build.device_image import make_image
+
+    return make_image(archive, from_environment().toolchain_cache, address)
+
+
+def describe_image(made: Image, archive: Archive, known: OutputTask | None) -> Image:
+    """Return an image that says whether its module keeps state, and what its job knew of its task.
+
+    The signer adds this, so that the image in a farm's provenance is the same for every job.
+    """
+    from tinymlaas.module import image_meaning
+    from tinymlaas.module.golden_vectors import decode_golden
+    from tinymlaas.verify.replay.archive_run import may_keep_state
+
+    made = image_meaning.with_inferred_task(made, archive.manifest, decode_golden(archive.members))
+    if known is not None:
+        made = image_meaning.with_meaning(made, known.meaning, known.task)
+    keeps_state = may_keep_state(archive) or archive.manifest.is_streaming
+    return replace(made, stateless=not keeps_state)
+
+
+def find_ota_obstacle(archive: Archive) -> str | None:
+    """Return why a module cannot be updated over the air, although its core supports that.
+
+    The result is None if there is no such reason. If that is not known for the module's compiler, a
+    trial link finds out, provided that the toolchain is installed.
+    """
+    target, compiler = archive.manifest.target, archive.manifest.compiler.name
+    if compiler in image.COMPILERS or target.core.hosted or record_of(target.core).small:
+        return None
+    if known := image.unsupported_reason(target, compiler):
+        return known
+    with contextlib.suppress(Failure, ImportError):  # a farm's client may have no toolchain
+        if has_job_runner():
+            configure_sandbox()
+            from tinymlaas.workers.build.device_image import link_image
+
+            try:
+                link_image(archive, cache=from_environment().toolchain_cache)
+            except Rejection as refusal:
+                return str(refusal)
+    return None
+
+
+def own_public_key() -> tuple[PublicKey, tuple[str, ...]]:
+    """Return the user's public signing key, with a notice if the key was just generated."""
+    signer = UserSigner(from_environment())
+    return signer.public_key, new_key_notice(signer.new_key_report)
+
+
+def sign(made: Image, key: str | None = None) -> tuple[bytes, tuple[str, ...]]:
+    """Sign a module's loadable image; return the encoded file, and notes for the user.
+
+    `key` is a key's name, fingerprint or file, or a signer's socket; by default the user's own key.
+
+    Raises:
+        UsageError: its version is out of range, or there is no such key.
+        VerificationError: the key is revoked.
+    """
+    if not 1 <= made.version <= _MAX_VERSION:
+        raise UsageError(f"an image's version is a whole number from 1 to {_MAX_VERSION:,}")
+    remarks: list[str] = []
+    signer = ImageKeys(from_environment(), remarks).find_signers(key)[0]
+    return image.encode(image_signature.sign(made, signer)), tuple(remarks)
+
+
+def write_image(
+    checked: CheckedModule,
+    target: Path,
+    version: int | None = None,
+    address: int | None = None,
+    *,
+    meaning: str | None = None,
+    sign_with: str | None = None,
+    module: Path | None = None,
+) -> ImageReport:
+    """Write the signed image of a verified module to `target`.
+
+    A device accepts only a higher `version` than it has run; by default it is the time in seconds.
+    `meaning` says what the first output is. By default that is taken from the record of the
+    module, whose file is `module`, or else inferred.
+    `sign_with` is the `key` of `sign`.
+
+    Raises:
+        Rejection: the module cannot be an image.
+        UsageError: the file cannot be written, or `version` is out of range.
+    """
+    from tinymlaas.module import image_meaning
+
+    check_directory(target.parent)
+    stated = None if meaning is None else image_meaning.parse_meaning(meaning)
+    known = read_record(checked.archive, module).task
+    made = link_image(checked.archive, address)
+    version = int(time.time()) if version is None else version
+    versioned = replace(describe_image(made.image, checked.archive, known), version=version)
+    if stated is not None:
+        versioned = image_meaning.with_meaning(versioned, *stated)
+    data, remarks = sign(versioned, sign_with)
+    try:
+        files.replace(target, data, target.parent)
+        target.chmod(0o644)
+    except OSError as error:
+        raise UsageError(f"cannot write {target}: {error.strerror or error}") from None
+    return ImageReport(
+        file=str(target),
+        name=made.image.name,
+        version=version,
+        bytes=len(data),
+        digest=sha256(data),
+        unsigned_digest=sha256(image.encode(made.image)),
+        machine=made.ran.machine,
+        instructions=made.ran.instructions,
+        remarks=(*checked.remarks, *remarks),
+    )

@@ -1,0 +1,209 @@
+"""Gets the model that a module was built from, starting at the files that its user gave."""
+
+from __future__ import annotations
+
+import contextlib
+import json
+from dataclasses import dataclass, replace
+from pathlib import Path
+
+from pydantic import ValidationError
+
+from tinymlaas.contract.digest import digest_of, sha256
+from tinymlaas.contract.errors import Failure, Rejection, UsageError
+from tinymlaas.contract.job.pool_messages import PREPARE_POOL, ModelFile, PoolTask, QuantiseTask
+from tinymlaas.contract.module.module_record import ModuleRecord, OriginStep
+from tinymlaas.contract.results.rebuild import Difference
+from tinymlaas.contract.wire import parse_stored
+from tinymlaas.models.model_limits import DEFAULT_LIMITS
+from tinymlaas.module.archive import Archive
+from tinymlaas.module.archive_layout import MODEL_PATH
+from tinymlaas.module.record import read_record
+from tinymlaas.module.source_digest import service_digest
+from tinymlaas.samples.user_files.excerpts import UserFile
+from tinymlaas.settings import from_environment
+from tinymlaas.storage import keys
+from tinymlaas.storage.directory import DirectoryStore
+from tinymlaas.storage.port import ObjectNotFound
+from tinymlaas.tools.inputs.model_files import read_model
+from tinymlaas.tools.inputs.sample_files import read_samples_each_way
+from tinymlaas.workers.build.candidate import BuildTools
+from tinymlaas.workers.build.quantised_model import SECONDS
+from tinymlaas.workers.tasks.execution import execute_task
+
+
+@dataclass(frozen=True)
+class GivenFiles:
+    """The files that a module was compiled from, as far as its user gives them again."""
+
+    model: Path | None = None
+    calibration: Path | None = None
+    data: Path | None = None
+    student: Path | None = None
+
+
+@dataclass(frozen=True)
+class BuiltModel:
+    """The model to build a module from again.
+
+    If the job made it of another, `step` says how, and `repeated` whether that was done again.
+    `difference` is set if it gave another model this time.
+    """
+
+    data: bytes
+    name: str = "model"
+    step: str | None = None
+    repeated: bool = False
+    difference: Difference | None = None
+
+
+def find_built_model(archive: Archive, given: GivenFiles, bench: BuildTools) -> BuiltModel:
+    """Return the model that `archive` was built from.
+
+    With calibration samples, the job's quantisation or compression is repeated. Otherwise the model
+    comes from the archive, the given file or the store.
+
+    Raises:
+        UsageError: a file is missing or is another one; says which to give.
+        Rejection, Failure: the step cannot be repeated today.
+    """
+    record, digest = read_record(archive), archive.manifest.model_digest
+    step = next(iter(record.origin.steps), None) if record.origin else None
+    original = record.origin.model if record.origin else record.compressed_from or digest
+    held = archive.members.get(MODEL_PATH)
+    if held is not None and sha256(held) != digest:
+        raise UsageError(f"{MODEL_PATH} is not the model that the module was built from")
+    own, name = None, given.model.name if given.model else "model"
+    if given.model is not None and (held is None or record.compressed_from is not None):
+        own = read_model(given.model, DEFAULT_LIMITS.file_bytes)
+        if sha256(own) == digest:
+            return BuiltModel(own, name, step.kind if step else None)
+        if sha256(own) != original:
+            raise UsageError(_explain_other_model(given.model, record))
+    if step is not None and given.calibration is not None:
+        model = UserFile.of(own or _require_stored(original), name)
+        return _repeat_step(step, model, given, record, bench)
+    if step is None:
+        return BuiltModel(held or _require_stored(digest))
+    if (made := held or _read_stored(digest)) is None:
+        raise UsageError(
+            f"the module was built from a {step.kind} model, which the store does not have any "
+            f"more: give {list_needed_options(record)}, as to compile"
+        )
+    return BuiltModel(made, step=step.kind)
+
+
+def list_needed_options(record: ModuleRecord) -> str:
+    """Return the options, with placeholders, that give all files that a rebuild starts from."""
+    words = ["--model MODEL"]
+    if record.origin is not None and record.origin.steps:
+        files = _list_files(_parse_task(record.origin.steps[0]))
+        words += [f"--{option} {option.upper()}" for option in files]
+    elif record.own_arithmetic is not None and record.own_arithmetic.calibration:
+        words.append("--calibration CALIBRATION")
+    return " ".join(words)
+
+
+def open_given_file(option: str, given: GivenFiles, digest: str, record: ModuleRecord) -> UserFile:
+    """Return the file that is given as `option`, which must have this `digest`.
+
+    Raises:
+        UsageError: it is not given, or is another one.
+    """
+    path: Path | None = getattr(given, option)
+    if path is None:
+        raise UsageError(
+            f"the module was made with the file {digest[:12]}…: give that file as --{option}"
+        )
+    if option == "student":
+        ways = iter([UserFile.of(read_model(path, DEFAULT_LIMITS.file_bytes), path.name)])
+    else:
+        ways = read_samples_each_way(path, record.classes, is_data=option == "data")
+    if (found := next((each for each in ways if each.digest == digest), None)) is None:
+        raise UsageError(
+            f"{path} is not the file {digest[:12]}… that the module was made with: give that file "
+            f"as --{option}"
+        )
+    return found
+
+
+def _explain_other_model(path: Path, record: ModuleRecord) -> str:
+    source = record.origin.converted_from if record.origin else None
+    if source is not None and path.is_file() and sha256(path.read_bytes()) == source:
+        return (
+            f"{path} is the module's model, but converts to another graph today: use the versions "
+            "of its libraries, and any files of weights, that it was compiled with"
+        )
+    if record.origin is None and record.from_float:
+        return (
+            f"{path} is not the model that the module was built from, which is an integer model: "
+            "give the file that 'tinymlaas quantise' makes"
+        )
+    return f"{path} is not the model that the module was built from"
+
+
+def _parse_task(step: OriginStep) -> QuantiseTask:
+    try:
+        return parse_stored(json.dumps(step.parameters).encode(), QuantiseTask)
+    except ValidationError:
+        raise UsageError("the module was made by a newer tinymlaas: upgrade tinymlaas") from None
+
+
+def _list_files(task: QuantiseTask) -> dict[str, ModelFile]:
+    """Return the files besides the model that `task` reads, by the options that give them."""
+    asked = task.compressing
+    files = {
+        "calibration": task.samples,
+        "data": asked.data if asked else task.data,
+        "student": asked.student if asked else None,
+    }
+    return {option: file for option, file in files.items() if file is not None}
+
+
+def _repeat_step(
+    step: OriginStep, model: UserFile, given: GivenFiles, record: ModuleRecord, bench: BuildTools
+) -> BuiltModel:
+    """Quantise or compress `model` again, by the task that the job's worker was sent."""
+    work, files = _parse_task(step), {model.digest: model}
+    for option, file in _list_files(work).items():
+        if file.digest not in files:  # one file may serve twice
+            files[file.digest] = open_given_file(option, given, file.digest, record)
+    action = digest_of(step.parameters)
+    task = PoolTask(
+        task_id=action[:32],
+        action=action,
+        pool=PREPARE_POOL,
+        service=service_digest(),
+        seconds=SECONDS,
+        work=work,
+    )
+    end = execute_task(task, "rebuild", replace(bench, given=files))
+    made = (
+        [each.inspection.source_digest for each in end.compression.forms] if end.compression else []
+    )
+    made += [end.quantisation.model_digest] if end.quantisation else []
+    if not made:
+        reasons = end.reasons or (f"no {step.kind} model meets the job's limits today",)
+        raise (Rejection if end.refused or not end.reasons else Failure)(*reasons)
+    digest = step.result if step.result in made else made[0]
+    other = Difference(what=f"the {step.kind} model", before=step.result, now=digest)
+    return BuiltModel(
+        bench.store.get(keys.blob(digest)),
+        step=step.kind,
+        repeated=True,
+        difference=None if digest == step.result else other,
+    )
+
+
+def _read_stored(digest: str) -> bytes | None:
+    with contextlib.suppress(ObjectNotFound):
+        return DirectoryStore(from_environment().store).get(keys.blob(digest))
+    return None
+
+
+def _require_stored(digest: str) -> bytes:
+    if (found := _read_stored(digest)) is None:
+        raise UsageError(
+            f"the store does not have the model {digest[:12]}… any more: give --model FILE"
+        )
+    return found

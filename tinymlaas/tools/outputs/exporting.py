@@ -1,0 +1,131 @@
+"""Writes a module as a build system's package (ZIP or folder), never replacing edited files."""
+
+from __future__ import annotations
+
+import io
+import zipfile
+from collections.abc import Mapping
+from pathlib import Path
+
+from tinymlaas.contract.base import Model
+from tinymlaas.contract.digest import sha256
+from tinymlaas.contract.errors import UsageError
+from tinymlaas.module.archive import Archive
+from tinymlaas.module.exports.package import Metadata, make_files, path_placeholders
+from tinymlaas.module.exports.systems import MICROPYTHON, BuildSystem
+from tinymlaas.system.host import command_line
+from tinymlaas.tools.outputs.delivery import check_directory, write_file
+
+_SUMS = "SHA256SUMS"
+
+
+class Export(Model):
+    """A module exported as a package for a build system, and the command to `install` it."""
+
+    system: str
+    path: str
+    install: str
+
+
+class Exports(Model):
+    """The output of `tinymlaas export --json`: the packages that were written."""
+
+    exports: tuple[Export, ...]
+
+
+def export(archive: Archive, system: BuildSystem, directory: Path, release: Metadata) -> Export:
+    """Write the package of a verified module into `directory`.
+
+    Raises:
+        UsageError: the system cannot build the module, or the package cannot be written.
+    """
+    names = path_placeholders(archive, system, release)
+    if system is MICROPYTHON:
+        files = _make_micropython_files(archive, release)
+    else:
+        files = make_files(archive, system, release)
+    path = directory / system.result.format(**names)
+    if system.zipped_below is None:
+        _write_folder(path, files)
+    else:
+        write_file(path, _zip_files(files, system.zipped_below.format(**names)))
+    install = system.install.format(**names, path=command_line([str(path)]))
+    return Export(system=system.name, path=str(path), install=install)
+
+
+def export_as_file(archive: Archive, system: BuildSystem, release: Metadata) -> tuple[str, bytes]:
+    """Return the name and content of a package as one file: a folder is zipped.
+
+    Raises:
+        UsageError: the system cannot build the module.
+    """
+    files, names = make_files(archive, system, release), path_placeholders(archive, system, release)
+    name = system.result.format(**names)
+    if system.zipped_below is None:
+        return f"{name}.zip", _zip_files(files, f"{name}/")
+    return name, _zip_files(files, system.zipped_below.format(**names))
+
+
+def _make_micropython_files(archive: Archive, release: Metadata) -> dict[str, bytes]:
+    """Link and verify the module's image and the glue on this machine, and pack them."""
+    from tinymlaas.module.exports import micropython
+    from tinymlaas.settings import from_environment
+    from tinymlaas.settings.sandbox import configure_sandbox
+
+    micropython.check_exportable(archive)
+    configure_sandbox()
+    from tinymlaas.workers.build.device_image import link_source, make_image
+
+    cache = from_environment().toolchain_cache
+    made = make_image(archive, cache).image
+    source = micropython.generate_glue(archive, made)
+    glue = link_source(archive, source, micropython.GLUE_SYMBOLS, cache)
+    return micropython.make_files(
+        archive, release, made, micropython.Glue(glue.content, glue.entries)
+    )
+
+
+def _zip_files(files: Mapping[str, bytes], below: str) -> bytes:
+    sink = io.BytesIO()
+    folders = {folder for path in files for folder in Path(below + path).parents[:-1]}
+    with zipfile.ZipFile(sink, "w") as archive:
+        for folder in sorted(
+            folders, key=lambda each: each.parts
+        ):  # Arduino IDE 1 makes none by itself
+            archive.mkdir(folder.as_posix(), 0o755)
+        for path, content in files.items():
+            member = zipfile.ZipInfo(below + path)
+            member.external_attr = 0o100644 << 16
+            archive.writestr(member, content, zipfile.ZIP_DEFLATED)
+        for member in archive.infolist():
+            member.create_system = 3  # Unix, on any system: else these modes mean nothing
+    return sink.getvalue()
+
+
+def _write_folder(folder: Path, files: Mapping[str, bytes]) -> None:
+    """Write a package into a folder, replacing only unedited files of an earlier export."""
+    check_directory(folder)
+    before, now = _read_sums(folder), {path: sha256(content) for path, content in files.items()}
+    for path in sorted(before | now):
+        file = folder / path
+        if file.exists() and sha256(file.read_bytes()) not in (before.get(path), now.get(path)):
+            raise UsageError(
+                f"{file} was changed after it was exported: move it away, or choose another folder "
+                "with -o"
+            )
+    for path in before.keys() - now.keys():
+        (folder / path).unlink(missing_ok=True)
+    for path, content in files.items():
+        write_file(folder / path, content)
+    write_file(folder / _SUMS, "".join(f"{now[path]}  {path}\n" for path in now).encode())
+
+
+def _read_sums(folder: Path) -> dict[str, str]:
+    file = folder / _SUMS
+    lines = file.read_text("utf-8", "replace").splitlines() if file.is_file() else []
+    listed = (line.partition("  ") for line in lines)
+    return {
+        path: digest
+        for digest, _, path in listed
+        if folder.resolve() in (folder / path).resolve().parents
+    }

@@ -1,0 +1,46 @@
+"""Keeps a job's facts beside a module from a farm of an earlier version, which has no record."""
+
+from __future__ import annotations
+
+import contextlib
+from pathlib import Path
+
+from tinymlaas.contract.module.module_record import JobFacts
+from tinymlaas.contract.requests.options import Options
+from tinymlaas.module.archive import Archive
+from tinymlaas.module.former_places import encode_side_files
+from tinymlaas.module.record import has_record
+from tinymlaas.tools.outputs.delivery import write_file
+
+
+def write_side_files(archive: Archive, facts: JobFacts, module: Path) -> None:
+    """Write `facts` beside `module` unless it has a record, and remove files that are outdated.
+
+    Raises:
+        UsageError: a file cannot be written.
+    """
+    kept = JobFacts() if has_record(archive) else facts
+    for path, content in encode_side_files(archive.digest, kept, module).items():
+        if content is not None:
+            write_file(path, content)
+        elif path.is_file():
+            path.unlink(missing_ok=True)
+
+
+def find_headings(options: Options) -> tuple[str, ...]:
+    """Return the headings of a job's first table, unless the job names its columns itself."""
+    given = (each for each in (options.calibration, options.data) if each is not None)
+    return () if options.columns else next(filter(None, map(_read_headings, given)), ())
+
+
+def _read_headings(samples: object) -> tuple[str, ...]:
+    from tinymlaas.samples.readers.python_objects import list_headings
+    from tinymlaas.samples.readers.table_headings import HEAD_BYTES, may_be_table, read_headings
+
+    if not isinstance(samples, str | Path):
+        return list_headings(samples)
+    if Path(samples).is_file():
+        with contextlib.suppress(OSError), Path(samples).open("rb") as file:
+            head = file.read(HEAD_BYTES)
+            return read_headings(head) if may_be_table(head) else ()
+    return ()

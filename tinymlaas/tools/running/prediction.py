@@ -1,0 +1,151 @@
+"""Runs a module on samples in a simulator, and returns its answers as a framework would."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import replace
+from functools import partial
+from os import PathLike
+from pathlib import Path
+from typing import Any
+
+import numpy as np
+
+from tinymlaas.contract.errors import UsageError
+from tinymlaas.contract.models.evaluation import TaskName
+from tinymlaas.contract.models.heads import Head
+from tinymlaas.contract.progress import Silent
+from tinymlaas.contract.tensors import TensorSpec
+from tinymlaas.evaluate.evaluation import stack_outputs
+from tinymlaas.models import class_names
+from tinymlaas.models.arrays import Array
+from tinymlaas.module.archive import Archive
+from tinymlaas.samples.readers import ModelTensors
+from tinymlaas.samples.readers.logs import describe_use_by_position
+from tinymlaas.samples.readers.naming import name_list
+from tinymlaas.samples.readers.network_inputs import real_values
+from tinymlaas.samples.readers.python_objects import (
+    has_headings,
+    list_lost_headings,
+    pack_samples,
+    to_array,
+)
+from tinymlaas.settings import from_environment
+from tinymlaas.settings.sandbox import configure_sandbox
+from tinymlaas.tools.running.batches import BatchRunner
+from tinymlaas.verify.replay import archive_run
+
+_SAMPLES = "samples"
+# The outputs of a converted estimator for which its `predict` has one number a sample.
+_LABEL, _VALUES = "label", "values"
+_ONE_CLASS_TASKS = (None, TaskName.BINARY, TaskName.MULTI_CLASS)
+
+
+def predict(
+    archive: Archive,
+    samples: Any,
+    runners: archive_run.Runners,
+    *,
+    output: str | int | None,
+    sequence: bool,
+    headings: Sequence[str],
+    task: TaskName | None,
+) -> tuple[Any, Sequence[str]]:
+    """Return what `CompiledModel.predict` does, and remarks on how the samples were read.
+
+    `headings` are those of the table that the module was compiled with, and `task` is that of its
+    first output, if it is known.
+
+    Raises:
+        UsageError: there is no such `output`, or the samples do not go with the module.
+    """
+    ends = archive_run.get_io_tensors(archive)
+    ends = replace(ends.with_columns(None, headings), any_labels=True)
+    number = None if output is None else _find_output(ends.outputs, output)
+    is_row = _is_named_row(samples)
+    given = samples.to_frame().T.infer_objects() if is_row else samples
+    configure_sandbox()
+    sequence = sequence or archive.manifest.is_streaming
+    cache = from_environment().toolchain_cache
+    run = partial(archive_run.run_archive, archive, cache=cache, sequence=sequence, runners=runners)
+    pack = partial(pack_samples, name=_SAMPLES, known=ends.column_order)
+    file = Path(given) if isinstance(given, str | PathLike) else pack(given)
+    done = BatchRunner(archive.manifest, ends, run, None, sequence, Silent()).run_on_data(
+        file, None
+    )
+    values = list(map(_to_rows, stack_outputs(done.ran.outputs), ends.outputs))
+    if number is not None:
+        values = [values[number]]
+    elif (classes := _find_classes(values, ends, task)) is not None:
+        values = [classes]
+    if len(done.ran.outputs) == 1 and (is_row or _lacks_batch_axis(given, ends.inputs[0])):
+        values = [each[0] if each.ndim > 1 else each[0].item() for each in values]
+    remarks = list(done.loaded.remarks)
+    remarks += describe_use_by_position(list_lost_headings(given), ends.column_order)
+    if not sequence and len(done.ran.outputs) > 1 and archive.manifest.stateful:
+        remarks.append(
+            "the module keeps state and was reset before each sample: give --sequence if the "
+            "samples form one sequence"
+        )
+    return (values[0] if len(values) == 1 else tuple(values)), remarks
+
+
+def _find_output(outputs: Sequence[TensorSpec], wanted: str | int) -> int:
+    names = [each.name for each in outputs]
+    if wanted in names:
+        return names.index(str(wanted))
+    if isinstance(wanted, int) and 0 <= wanted < len(names):
+        return wanted
+    raise UsageError(
+        f"the module has no output {str(wanted)[:80]!r}: give its number from 0, or one of "
+        f"{name_list([name[:80] for name in names])}"
+    )
+
+
+def _is_named_row(samples: Any) -> bool:
+    """Return whether `samples` is a Series with headings, as `frame.iloc[0]` is."""
+    index = getattr(samples, "index", ()) if hasattr(samples, "to_frame") else ()
+    return len(index) > 1 and all(isinstance(each, str) for each in index)
+
+
+def _lacks_batch_axis(sample: Any, spec: TensorSpec) -> bool:
+    """Return whether the only `sample` was given as it is, and not as a batch of one."""
+    if isinstance(sample, dict):
+        sample = sample.get(spec.name, next(iter(sample.values())))
+    if isinstance(sample, str | bytes | PathLike) or has_headings(sample):
+        return False
+    if isinstance(sample, tuple) and len(sample) == 2 and not np.isscalar(sample[0]):
+        return False  # samples with their truth
+    shape = to_array(sample, _SAMPLES).shape
+    return shape[:1] != (1,) or shape == spec.shape[1:]
+
+
+def _to_rows(stored: Array, spec: TensorSpec) -> Array:
+    """Return an output's real values with a row for each sample, in place of its batch of one."""
+    values = real_values(stored, spec)
+    if spec.size == 1 and (spec.name == _VALUES or _holds_class(spec)):
+        return values.reshape(-1)
+    return values[:, 0] if spec.shape[:1] == (1,) else values
+
+
+def _holds_class(spec: TensorSpec) -> bool:
+    return spec.size == 1 and spec.quantization is None and "int" in spec.dtype
+
+
+def _find_classes(values: Sequence[Array], ends: ModelTensors, task: TaskName | None) -> Any:
+    """Return each sample's class as the user calls it; None if the module is no classifier."""
+    first, names, alone = ends.outputs[0], ends.classes, len(ends.outputs) == 1
+    if first.name.endswith(class_names.PLACE) and names:
+        return np.array(names)[values[0]]
+    if _holds_class(first) and (alone or first.name.endswith(_LABEL)):
+        if not names or class_names.are_output_numbers(names, ends.outputs):
+            return values[0]
+        named = class_names.display_names(names, ends.outputs, set(values[0].tolist()))
+        return np.array([named[number] for number in values[0].tolist()])
+    if not names or not alone or task not in _ONE_CLASS_TASKS:
+        return None
+    scores = values[0].reshape(len(values[0]), -1)
+    if first.size == 1 and len(names) == 2:  # split as the header's `best_class` does
+        second = scores[:, 0] > 0 if ends.head is Head.SIGNED else scores[:, 0] >= 0.5
+        return np.array(names)[second.astype(int)]
+    return np.array(names)[scores.argmax(axis=1)] if first.size == len(names) else None
