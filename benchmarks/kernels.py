@@ -43,13 +43,13 @@ import networks
 import published
 from direct_cmsis import DIRECT, SIZES, SOURCE
 
-from tinymlaas.client import report_text
 from tinymlaas.client.compilation import compile_here
 from tinymlaas.contract.compiler_names import choice_selecting_only
 from tinymlaas.contract.errors import TinymlaasError
 from tinymlaas.contract.requests.options import Options
 from tinymlaas.contract.results.report import CandidateReport, CandidateStatus
 from tinymlaas.module.archive import read_archive
+from tinymlaas.reports import report_text
 from tinymlaas.targets import catalog
 from tinymlaas.tools.model_tools import this_machine
 from tinymlaas.tools.running.profiles import profile_of

@@ -39,11 +39,14 @@ _MOVED = {
         "audit detect features inputs model_tools module_tools modules outputs python_interface "
         "running"
     ),
+    ("client", "reports"): "progress report_text",
+    ("cli", "reports"): "render terminal",
 }
 _PRESENT_NAMES = {
     "models.samples": "samples.readers",
     "client.inputs.frameworks": "frameworks.dispatch",
     "client.errors": "contract.client_errors",
+    "client.reports": "reports",
 } | {
     f"{former}.{name}": f"{present}.{name}"
     for (former, present), names in _MOVED.items()

@@ -47,25 +47,25 @@ def _quantising() -> _Names:
 
 
 def _terminal() -> _Names:
-    from tinymlaas.cli.terminal import console
+    from tinymlaas.reports.terminal import console
 
     return {"console": console, "show": lambda on, *parts: on.print(*parts, sep="\n")}
 
 
 def _render() -> _Names:
-    from tinymlaas.cli.render.reports import compile_result, quantisation
+    from tinymlaas.reports.render.reports import compile_result, quantisation
 
     return _terminal() | _words() | {"compile_result": compile_result, "quantisation": quantisation}
 
 
 def _render_result() -> _Names:
-    from tinymlaas.client.reports.summary import brief
+    from tinymlaas.reports.summary import brief
 
     return {"brief": lambda *given: "\n".join(f"{k:<12}{text}" for k, text in brief(*given))}
 
 
 def _words() -> _Names:
-    from tinymlaas.client.report_text import number
+    from tinymlaas.reports.report_text import number
 
     return {"number": number}
 

@@ -51,7 +51,7 @@ if __name__ == "__main__":
         "tinymlaas.__main__",
         "tinymlaas.client.http.client",
         "tinymlaas.client.http.fleet",
-        "tinymlaas.client.reports.page",
+        "tinymlaas.reports.page",
     ):
         importlib.import_module(door)
     runpy.run_path(str(Path(__file__).with_name("tour.py")), run_name="__main__")

@@ -9,12 +9,13 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
-from tinymlaas.cli import completion, terminal
+from tinymlaas.cli import completion
 from tinymlaas.cli.arguments import JsonOption
 from tinymlaas.cli.options import job_options
 from tinymlaas.cli.output import Output
 from tinymlaas.contract.errors import InvalidBoard, UsageError
 from tinymlaas.contract.requests.options import Options, flag
+from tinymlaas.reports import terminal
 
 if TYPE_CHECKING:
     from tinymlaas.targets.catalog import Board
@@ -26,7 +27,7 @@ app = typer.Typer(help="Boards: list them, show one, check your own profile.", a
 def boards(context: typer.Context, as_json: JsonOption = False) -> None:
     """List the boards known."""
     if context.invoked_subcommand is None:
-        from tinymlaas.cli.render import catalog as render_catalog
+        from tinymlaas.reports.render import catalog as render_catalog
         from tinymlaas.targets import catalog
 
         profiles = catalog.all_boards()
@@ -61,7 +62,7 @@ def boards_show(
     as_json: JsonOption = False,
 ) -> None:
     """Show one board in full; NAME is anything that --board takes."""
-    from tinymlaas.cli.render import catalog as render_catalog
+    from tinymlaas.reports.render import catalog as render_catalog
     from tinymlaas.targets import catalog
     from tinymlaas.targets.overrides import Overrides
 

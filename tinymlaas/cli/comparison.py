@@ -10,7 +10,6 @@ from typing import TYPE_CHECKING
 from tinymlaas.cli.errors import explain
 from tinymlaas.cli.output import Output
 from tinymlaas.client.compilation import compile_anywhere
-from tinymlaas.client.reports.summary import notes_to_show
 from tinymlaas.contract.device import DeviceProfile
 from tinymlaas.contract.errors import TinymlaasError, UsageError
 from tinymlaas.contract.module.manifest import Level
@@ -18,6 +17,7 @@ from tinymlaas.contract.module.timing import NATIVE_MACHINES
 from tinymlaas.contract.progress import PrefixedProgress
 from tinymlaas.contract.requests.options import Options
 from tinymlaas.contract.results.report import CandidateStatus, CompileResult
+from tinymlaas.reports.summary import notes_to_show
 from tinymlaas.settings import from_environment
 from tinymlaas.targets import catalog
 from tinymlaas.targets.overrides import Overrides

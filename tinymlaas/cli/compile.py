@@ -135,9 +135,9 @@ def compile(
         _print_and_write_result(output, result, board, details=details, hints=found.hints)
     else:
         result = done.result
-        from tinymlaas.client.reports.hints import next_steps
-        from tinymlaas.client.reports.summary import notes_to_show
         from tinymlaas.contract.module.compressed_modules import suggest_compressing
+        from tinymlaas.reports.hints import next_steps
+        from tinymlaas.reports.summary import notes_to_show
 
         notes = [each for each in done.remarks if not Code.TRY_COMPRESSING.matches(each)]
         # If there is no module, a compiler that was left out may be the remedy.
@@ -189,8 +189,8 @@ def _compare_boards(
 ) -> int:
     """Compile for several boards and show one table; return the worst exit status."""
     from tinymlaas.cli.comparison import compile_for_boards
-    from tinymlaas.cli.render.comparison import render_board_comparison
     from tinymlaas.contract.results.report import Comparison, ResultStatus
+    from tinymlaas.reports.render.comparison import render_board_comparison
 
     rows = compile_for_boards(model, boards, directory, options, output, farm, details=details)
     results = {row.board.name: row.result for row in rows}
@@ -265,7 +265,7 @@ def _print_and_write_result(
     elif result.module and device:
         _show_briefly(output, result, device)
     if result.profile and result.profile.layers and not output.as_json:
-        from tinymlaas.cli.render.profile import layer_profile_table
+        from tinymlaas.reports.render.profile import layer_profile_table
 
         output.show(*layer_profile_table(result.profile))
     exit_status = {ResultStatus.DONE: 0, ResultStatus.REJECTED: 2}.get(result.status, 1)
@@ -301,7 +301,7 @@ def _write_report(
     if file is None or done.order is None:
         return
     from tinymlaas.client.compiled_model import JobRecord
-    from tinymlaas.client.reports.reproduction import find_typed_values
+    from tinymlaas.reports.reproduction import find_typed_values
     from tinymlaas.tools.outputs.delivery import write_file
 
     typed = find_typed_values(*given)
@@ -312,8 +312,8 @@ def _write_report(
 
 
 def _show_briefly(output: Output, result: CompileResult, device: DeviceProfile) -> None:
-    from tinymlaas.cli.render import result as render_result
-    from tinymlaas.client.reports import summary
+    from tinymlaas.reports import summary
+    from tinymlaas.reports.render import result as render_result
 
     output.facts(summary.brief(result, device, _read_manifest(result)))
     for line in render_result.next_steps(result, device):
@@ -329,8 +329,8 @@ def _read_manifest(result: CompileResult) -> ModuleManifest | None:
 def _show_details(
     output: Output, result: CompileResult, board: str, device: DeviceProfile | None
 ) -> None:
-    from tinymlaas.cli.render import reports as render
-    from tinymlaas.client.reports import summary
+    from tinymlaas.reports import summary
+    from tinymlaas.reports.render import reports as render
 
     for line in render.quantisation(result.quantisation) if result.quantisation else ():
         output.line(line)

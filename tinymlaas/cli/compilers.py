@@ -18,7 +18,7 @@ def compilers(context: typer.Context, as_json: JsonOption = False) -> None:
     """List the compilers and what each can do."""
     if context.invoked_subcommand is not None:
         return
-    from tinymlaas.cli.render import catalog as render_catalog
+    from tinymlaas.reports.render import catalog as render_catalog
     from tinymlaas.tools.model_tools import this_machine
 
     output = Output(as_json)

@@ -71,7 +71,7 @@ def compress(
     """
     from tinymlaas.cli import compression_plot
     from tinymlaas.cli.plot import check_plot_path
-    from tinymlaas.cli.render import compression as render
+    from tinymlaas.reports.render import compression as render
     from tinymlaas.targets import catalog
     from tinymlaas.targets.overrides import Overrides
     from tinymlaas.tools.model_tools import compression

@@ -109,7 +109,7 @@ def detect(
     """
     from tinymlaas.cli import detection_plot
     from tinymlaas.cli.plot import check_plot_path
-    from tinymlaas.cli.render import detection as render
+    from tinymlaas.reports.render import detection as render
     from tinymlaas.tools.detect.evaluation import evaluate_detector
     from tinymlaas.tools.python_interface import with_cli_flags
 

@@ -51,9 +51,9 @@ def fit(
     --max-time leaves out those that take longer; it compiles once for each kind of core.
     """
     from tinymlaas.cli.fit_times import add_times
-    from tinymlaas.cli.render.fit import board_fits
     from tinymlaas.contract.results.fit import FitReport, Verdict
     from tinymlaas.contract.tensors import DType
+    from tinymlaas.reports.render.fit import board_fits
     from tinymlaas.scheduler.fitting import sort_board_fits
     from tinymlaas.targets import catalog
     from tinymlaas.tools.model_tools.this_machine import LocalMachine
@@ -100,8 +100,8 @@ def fit(
 
 def _compare_boards(model: Path, options: Options, boards: str | None, output: Output) -> None:
     from tinymlaas.cli.comparison import CLASSES, compile_for_boards
-    from tinymlaas.cli.render.comparison import render_board_comparison
     from tinymlaas.contract.results.fit import FitReport
+    from tinymlaas.reports.render.comparison import render_board_comparison
     from tinymlaas.scheduler.fitting import fit_from_result
     from tinymlaas.tools.model_tools.this_machine import LocalMachine
 

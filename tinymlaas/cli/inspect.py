@@ -11,7 +11,7 @@ from tinymlaas.contract.requests.options import Options, flag
 @job_options("shapes", "signature")
 def inspect(model: ModelPath, options: Options, as_json: JsonOption = False) -> None:
     """Show a model's operators, tensors, work and size."""
-    from tinymlaas.cli.render import reports as render
+    from tinymlaas.reports.render import reports as render
     from tinymlaas.tools.model_tools.this_machine import LocalMachine
 
     output = Output(as_json)

@@ -141,7 +141,7 @@ def status(
 
     For a finished job it shows all candidates.
     """
-    from tinymlaas.cli.render import jobs as render_jobs
+    from tinymlaas.reports.render import jobs as render_jobs
 
     output = Output(as_json)
     with _open_farm_client(tenant, farm) as client:
@@ -207,7 +207,7 @@ def fetch(
 
     Both are verified.
     """
-    from tinymlaas.cli.render import jobs as render_jobs
+    from tinymlaas.reports.render import jobs as render_jobs
 
     output = Output(as_json)
     with _open_farm_client(tenant, farm) as client:
@@ -263,7 +263,7 @@ def jobs(
     as_json: JsonOption = False,
 ) -> None:
     """List your unfinished and finished jobs."""
-    from tinymlaas.cli.render import jobs as render_jobs
+    from tinymlaas.reports.render import jobs as render_jobs
 
     output = Output(as_json)
     with _open_farm_client(tenant, farm) as client:
@@ -299,7 +299,7 @@ def usage(
     tenant: TenantOption = None, farm: FarmOption = None, as_json: JsonOption = False
 ) -> None:
     """Show your jobs, build time and bytes in each month, and their limits."""
-    from tinymlaas.cli.render import jobs as render_jobs
+    from tinymlaas.reports.render import jobs as render_jobs
 
     output = Output(as_json)
     with _open_farm_client(tenant, farm) as client:
@@ -312,7 +312,7 @@ def usage(
 
 def queue(everybody: AllOption = False, as_json: JsonOption = False) -> None:
     """Show waiting jobs, by tenant and pool."""
-    from tinymlaas.cli.render import jobs as render_jobs
+    from tinymlaas.reports.render import jobs as render_jobs
 
     output = Output(as_json)
     with _open_amqp_client(None) as client:
@@ -327,9 +327,9 @@ def queue(everybody: AllOption = False, as_json: JsonOption = False) -> None:
 
 def _follow_job(output: Output, client: JobClient, job: str, *, quiet: bool, details: bool) -> None:
     """Show a farm job's progress and then its result; exit with 1 if it failed, 2 if not done."""
-    from tinymlaas.cli.render import jobs as render_jobs
     from tinymlaas.cli.watch import display_status_changes
     from tinymlaas.contract.job.messages import JobState
+    from tinymlaas.reports.render import jobs as render_jobs
 
     last = list(display_status_changes(client.watch(job), output, quiet=quiet, details=details))[-1]
     if quiet:
@@ -345,11 +345,11 @@ def _follow_job(output: Output, client: JobClient, job: str, *, quiet: bool, det
 
 
 def _show_job_result(output: Output, found: JobStatus, *, details: bool) -> None:
-    from tinymlaas.cli.render import jobs as render_jobs
-    from tinymlaas.cli.render import reports as render
-    from tinymlaas.client.reports import summary
-    from tinymlaas.client.reports.hints import hints_for_failed_job
     from tinymlaas.contract.job.messages import JobState
+    from tinymlaas.reports import summary
+    from tinymlaas.reports.hints import hints_for_failed_job
+    from tinymlaas.reports.render import jobs as render_jobs
+    from tinymlaas.reports.render import reports as render
 
     warnings = found.quantisation.warnings if found.quantisation else ()
     notes = dict.fromkeys((*found.notes, *warnings))

@@ -136,7 +136,7 @@ def _parse_validity(text: str | None) -> timedelta | None:
 
 
 def _print_keys_report(report: KeysReport, as_json: bool) -> None:
-    from tinymlaas.cli.render import keys as render_keys
+    from tinymlaas.reports.render import keys as render_keys
 
     output = Output(as_json)
     if as_json:

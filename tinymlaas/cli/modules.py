@@ -147,9 +147,9 @@ def run(
 
     Show the first outputs and, with labels or --original, how well it does its job.
     """
-    from tinymlaas.cli.render import reports as render
-    from tinymlaas.cli.render.evaluation import evaluation_table
     from tinymlaas.contract.front_ends.stream import Detector
+    from tinymlaas.reports.render import reports as render
+    from tinymlaas.reports.render.evaluation import evaluation_table
     from tinymlaas.tools import modules
     from tinymlaas.tools.python_interface import with_cli_flags
     from tinymlaas.verify.replay.archive_run import make_serial_runner
@@ -216,7 +216,7 @@ def _set_up_probe(
 
 
 def _show_measurement(found: Measurement | None, cycles: int | None, output: Output) -> None:
-    from tinymlaas.cli.render import measurement
+    from tinymlaas.reports.render import measurement
 
     if found is not None:
         output.show(*measurement.layer_cycles_table(found, cycles))
@@ -311,7 +311,7 @@ def verify(
 
     The module's outputs are computed again only with --rerun, or on a board.
     """
-    from tinymlaas.cli.render import reports as render
+    from tinymlaas.reports.render import reports as render
     from tinymlaas.tools import modules
     from tinymlaas.tools.running import profiles
 
@@ -378,8 +378,8 @@ def _check_single_run_method(places: Mapping[str, object], usual: Iterable[bool]
 
 
 def _show_verification(found: Verification | None, how: str, output: Output) -> None:
-    from tinymlaas.cli.render import layers as render_layers
-    from tinymlaas.cli.render import reports as render
+    from tinymlaas.reports.render import layers as render_layers
+    from tinymlaas.reports.render import reports as render
 
     if found is None:
         output.line("the module was built but not run, so there are no results")
@@ -393,7 +393,7 @@ def _show_verification(found: Verification | None, how: str, output: Output) -> 
 
 def _compare_layers(checked: CheckedModule, model: Path | None, name: str, output: Output) -> None:
     require_job_runner()
-    from tinymlaas.cli.render import layers as render_layers
+    from tinymlaas.reports.render import layers as render_layers
     from tinymlaas.tools.module_tools import layer_comparison
 
     with output.progress() as progress:

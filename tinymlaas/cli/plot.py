@@ -72,8 +72,8 @@ def _make_figure(result: CompileResult, title: str) -> Any:
     from matplotlib.figure import Figure
     from matplotlib.ticker import EngFormatter
 
-    from tinymlaas.client.report_text import best_candidate
     from tinymlaas.contract.module.manifest import Level
+    from tinymlaas.reports.report_text import best_candidate
 
     compressed = best_candidate(result)
     figure = Figure(figsize=(8, 9 if compressed else 5), layout="constrained")

@@ -8,8 +8,8 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
-from tinymlaas.cli import terminal
 from tinymlaas.contract.errors import UsageError
+from tinymlaas.reports import terminal
 
 if TYPE_CHECKING:
     from tinymlaas.verify.probe.connection import ProbeSetup

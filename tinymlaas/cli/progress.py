@@ -5,8 +5,8 @@ from __future__ import annotations
 import sys
 from collections.abc import Iterable
 
-from tinymlaas.cli import terminal
-from tinymlaas.client.progress.condensed import CandidateCount
+from tinymlaas.reports import terminal
+from tinymlaas.reports.progress.condensed import CandidateCount
 
 
 class LineProgress:

@@ -53,8 +53,8 @@ def quantize(
     The result is a TFLite model. It is not written if it is measurably worse than the float model,
     on --data or else on the calibration samples, or if it breaks a --limit.
     """
-    from tinymlaas.cli.render import reports as render
     from tinymlaas.evaluate.mistakes import warn_of_chance
+    from tinymlaas.reports.render import reports as render
     from tinymlaas.tools.model_tools import quantisation
 
     shown = Output(as_json)

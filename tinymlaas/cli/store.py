@@ -51,7 +51,7 @@ def gc(
     as_json: JsonOption = False,
 ) -> None:
     """Remove old, unreferenced objects from the farm's bucket or the local store."""
-    from tinymlaas.cli.render import jobs as render_jobs
+    from tinymlaas.reports.render import jobs as render_jobs
 
     output = Output(as_json)
     age = quantities.parse(quantities.parse_age, older_than, "--older-than")
@@ -187,7 +187,7 @@ def erase(
 ) -> None:
     """Delete a tenant's jobs, files, modules, fleet and webhooks from the farm's bucket."""
     from tinymlaas import settings
-    from tinymlaas.cli.render import erasure as render
+    from tinymlaas.reports.render import erasure as render
     from tinymlaas.storage import erasure
 
     settings.valid_tenant(tenant, "--tenant")

@@ -20,8 +20,6 @@ from tinymlaas.client.compiled_model import (
 from tinymlaas.client.jobs import module_download
 from tinymlaas.client.keywords import Keywords
 from tinymlaas.client.orders import Source, load_job_model, takes_options
-from tinymlaas.client.progress.automatic import open_progress
-from tinymlaas.client.reports.reproduction import find_typed_values
 from tinymlaas.contract.client_errors import FarmUnavailable
 from tinymlaas.contract.codes import Code, with_text
 from tinymlaas.contract.device import DeviceProfile, MemoryKind
@@ -38,6 +36,8 @@ from tinymlaas.contract.results.report import (
     name_of,
 )
 from tinymlaas.module.record import has_record
+from tinymlaas.reports.progress.automatic import open_progress
+from tinymlaas.reports.reproduction import find_typed_values
 from tinymlaas.samples.user_files.excerpts import UserFile
 from tinymlaas.settings import Settings, api_url, from_environment
 from tinymlaas.settings.sandbox import has_job_runner, is_disabled, require_job_runner
@@ -152,7 +152,7 @@ def _check_argument_types(directory: object, farm: object, progress: object) -> 
 
 def _make_error(answer: CompileOutcome, options: Options, board: str) -> TinymlaasError:
     """Return the error for a job that has no module, with the hints of the command line."""
-    from tinymlaas.client.reports.hints import next_steps
+    from tinymlaas.reports.hints import next_steps
 
     result = answer.result
     kind = Rejection if result.status is ResultStatus.REJECTED else Failure

@@ -25,7 +25,7 @@ from tinymlaas.tools.outputs.delivery import check_report_path, write_file
 from tinymlaas.tools.python_interface import python_interface, warn
 
 if TYPE_CHECKING:
-    from tinymlaas.client.reports.module_display import ModuleDisplay
+    from tinymlaas.reports.module_display import ModuleDisplay
     from tinymlaas.tools.outputs.exporting import Export
 
 _STATUS = {JobState.DONE: ResultStatus.DONE, JobState.REJECTED: ResultStatus.REJECTED}
@@ -61,7 +61,7 @@ class JobRecord:
 
     def render_report(self, archive: Archive | None = None) -> bytes:
         """Return the job's report as an HTML page; the local store may lack its `archive`."""
-        from tinymlaas.client.reports.page import render_report
+        from tinymlaas.reports.page import render_report
         from tinymlaas.settings import from_environment
         from tinymlaas.storage.directory import DirectoryStore
         from tinymlaas.storage.keys import LOCAL_POOL
@@ -257,7 +257,7 @@ class CompiledModel:
         printer.text(repr(self) if is_in_container or self._content is None else self.summary())
 
     def _describe(self) -> ModuleDisplay:
-        from tinymlaas.client.reports.module_display import describe_module
+        from tinymlaas.reports.module_display import describe_module
 
         content = self._require_content()
         return describe_module(

@@ -24,9 +24,9 @@ from tests.unit.project.project import DIGITS
 from tests.unit.web.status.evaluations import EVALUATED
 from tests.unit.web.status.facts import order
 from tinymlaas import Client
-from tinymlaas.client.reports.page import render_report
 from tinymlaas.contract.job.messages import CompileOrder
 from tinymlaas.module.archive import read_archive
+from tinymlaas.reports.page import render_report
 from tinymlaas.storage.memory import MemoryStore
 from tinymlaas.system import guardian
 from tinymlaas.targets import catalog

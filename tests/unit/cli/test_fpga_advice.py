@@ -6,7 +6,6 @@ from pathlib import Path
 
 import pytest
 
-from tinymlaas.client.reports.hints import next_steps
 from tinymlaas.contract.errors import ReasonCode
 from tinymlaas.contract.module.chips import Chip
 from tinymlaas.contract.requests.options import Options
@@ -16,6 +15,7 @@ from tinymlaas.contract.results.report import (
     CompileResult,
     ResultStatus,
 )
+from tinymlaas.reports.hints import next_steps
 from tinymlaas.targets import catalog, check
 from tinymlaas.tools.model_tools.chip_check import check_chip
 

@@ -38,7 +38,7 @@ def test_help_loads_no_command() -> None:
     unwanted = HEAVY | {"cryptography", "importlib.metadata", "logging.handlers", "pydantic"}
     assert not unwanted & found
     assert {each for each in found if each.startswith("tinymlaas.cli.")} == {
-        f"tinymlaas.cli.{name}" for name in ("app", "errors", "lazy", "output", "terminal")
+        f"tinymlaas.cli.{name}" for name in ("app", "errors", "lazy", "output")
     }
 
 

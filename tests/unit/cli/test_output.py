@@ -8,8 +8,8 @@ from rich.console import Console
 from rich.progress import Progress as Bar
 
 from tinymlaas.cli.output import Output
-from tinymlaas.client.progress.spinner import _SpinnerProgress
 from tinymlaas.contract.progress import PrefixedProgress
+from tinymlaas.reports.progress.spinner import _SpinnerProgress
 from tinymlaas.targets.catalog import BoardList
 
 

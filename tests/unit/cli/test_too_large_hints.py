@@ -8,10 +8,10 @@ import pytest
 
 from tests.integration.cli.models import small_onnx, write
 from tests.unit.models.tflite.test_signatures import signed
-from tinymlaas.client.reports import hints as compile_hints
 from tinymlaas.contract.module.compressed_modules import suggest_compressing
 from tinymlaas.contract.requests.options import Options
 from tinymlaas.contract.results.report import CompileResult
+from tinymlaas.reports import hints as compile_hints
 from tinymlaas.targets import profile_files
 
 

@@ -16,7 +16,6 @@ from tests.unit.project.project import ROOT
 from tests.unit.scheduler import test_compiler_selection, test_compression, test_operator_faults
 from tests.unit.scheduler.world import BOARD, World, ended
 from tinymlaas.client.doctor import trial_jobs
-from tinymlaas.client.reports.summary import notes_to_show
 from tinymlaas.contract.codes import Code, code_of, fields_of
 from tinymlaas.contract.errors import DoesNotFit, Failure
 from tinymlaas.contract.fleets.fleet import KEY_REVOKED, Command, RolloutDetail, RolloutSummary
@@ -27,6 +26,7 @@ from tinymlaas.contract.module.compiler import Estimate, SitsOut
 from tinymlaas.contract.requests.race import Limits, Race
 from tinymlaas.contract.results.report import CandidateReport, CompileResult, Objective
 from tinymlaas.contract.wire import parse_stored
+from tinymlaas.reports.summary import notes_to_show
 from tinymlaas.scheduler.race_rules import make_compile_result
 from tinymlaas.workers.build.size_estimate import check_estimate_fits
 

@@ -5,13 +5,13 @@ from dataclasses import replace
 import pytest
 
 from tests.unit.scheduler.facts import compiler, inspection, summary
-from tinymlaas.client.report_text import unused_accelerator
 from tinymlaas.contract.device import Core
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.front_ends.stream import Stream, StreamRequest
 from tinymlaas.contract.job.messages import CompileOrder, Payload
 from tinymlaas.contract.module.timing import Work
 from tinymlaas.contract.results.report import CandidateReport, CompileResult
+from tinymlaas.reports.report_text import unused_accelerator
 from tinymlaas.scheduler.candidates import make_build_work_items
 from tinymlaas.scheduler.work_items import candidate_of
 from tinymlaas.targets import catalog, speed

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from tinymlaas.cli.render.catalog import unused_npu_lines
 from tinymlaas.contract.results.report import CandidateReport, CompileResult
+from tinymlaas.reports.render.catalog import unused_npu_lines
 from tinymlaas.scheduler.jobs import CandidateRow, Plan
 from tinymlaas.scheduler.missed_candidates import missed_candidate_notes
 from tinymlaas.targets import catalog

@@ -1,4 +1,4 @@
-// Draws a job's evaluation. Its choice and wording follow `evaluation` in client/reports/result_views.py and
+// Draws a job's evaluation. Its choice and wording follow `evaluation` in reports/result_views.py and
 // tinymlaas/evaluate/text.py; a test holds the page and the report to the same text.
 
 import { $, element, fill, text } from "./dom.js";

@@ -5,7 +5,7 @@ from __future__ import annotations
 from http import HTTPStatus
 from pathlib import Path
 
-from tinymlaas.client.reports.templating import STYLE_SHEET
+from tinymlaas.reports.templating import STYLE_SHEET
 from tinymlaas.web.app.form import render_page
 from tinymlaas.web.status.http import HTML, SECURE, HttpResponse, Request, redirect_to, text_answer
 

@@ -13,12 +13,12 @@ from itertools import islice
 
 from pydantic import ValidationError
 
-from tinymlaas.client.reports.page import POLICY, render_report
 from tinymlaas.contract.client_errors import NoScheduler
 from tinymlaas.contract.job.messages import JobEnd, JobEnded
 from tinymlaas.contract.job.pool_messages import PREPARE_POOL, PoolDescription
 from tinymlaas.contract.job.queue_messages import FarmCompiler, FarmCompilers, QueueReport
 from tinymlaas.contract.wire import parse_stored
+from tinymlaas.reports.page import POLICY, render_report
 from tinymlaas.signing import dsse
 from tinymlaas.storage import keys
 from tinymlaas.storage.port import ObjectDamaged, ObjectNotFound, StreamingStore

@@ -13,11 +13,11 @@ from time import monotonic
 from typing import Any
 from urllib.parse import parse_qs
 
-from tinymlaas.client.reports.templating import STYLE_SHEET, Templates, format_iso_time
 from tinymlaas.contract.errors import StoreError
 from tinymlaas.contract.job.messages import JobChanged, JobEnded
 from tinymlaas.contract.job.queue_messages import QueueStatusReply
 from tinymlaas.contract.patterns import JOB_ID, TENANT
+from tinymlaas.reports.templating import STYLE_SHEET, Templates, format_iso_time
 from tinymlaas.storage.port import StoreUnavailable
 from tinymlaas.system.recent_values import RecentValues
 from tinymlaas.web.status import access, views

@@ -4,14 +4,14 @@ from __future__ import annotations
 
 from typing import Any
 
-from tinymlaas.client import report_text
-from tinymlaas.client.reports.result_views import candidate_table_values
-from tinymlaas.client.reports.templating import format_clock_time
 from tinymlaas.contract.job.job_status import finished_job_status
 from tinymlaas.contract.job.messages import JobChanged, JobEnded, JobState
 from tinymlaas.contract.job.pool_messages import describe_missing_kernels
 from tinymlaas.contract.job.queue_messages import FarmView
 from tinymlaas.contract.results.report import CompileResult, ResultStatus
+from tinymlaas.reports import report_text
+from tinymlaas.reports.result_views import candidate_table_values
+from tinymlaas.reports.templating import format_clock_time
 
 _LOG_LINES = 200
 _LOG_COLUMNS = 2000

@@ -9,7 +9,6 @@ from onnx import helper
 
 from tests.unit.cli.test_too_large_hints import LARGE
 from tests.unit.compiler.operators.running import HOST, UNOPTIMISED, Module
-from tinymlaas.client.reports import hints
 from tinymlaas.compiler.switches import Switches
 from tinymlaas.contract.errors import UnsupportedModel, UsageError
 from tinymlaas.contract.models.classes import find_classification_output
@@ -17,6 +16,7 @@ from tinymlaas.contract.requests.options import Options
 from tinymlaas.models import class_names
 from tinymlaas.models.reference import OnnxReference
 from tinymlaas.models.summary import inspect
+from tinymlaas.reports import hints
 from tinymlaas.samples.readers.labels import accuracy, read_labels
 from tinymlaas.workers.compilers.native.compile_model import build
 

@@ -8,8 +8,8 @@ from types import SimpleNamespace
 import pytest
 
 from tests.unit.verify.probe.test_joined_runs import piece
-from tinymlaas.cli.render import measurement
 from tinymlaas.contract.module.measurement import CycleCounter, MeasuredLayer
+from tinymlaas.reports.render import measurement
 from tinymlaas.verify.probe.core import TimedCall
 from tinymlaas.verify.probe.timing import Stopwatch
 from tinymlaas.verify.replay.archive_run import merge_runs

@@ -13,12 +13,12 @@ import pytest
 
 from tests.unit.devices.test_rollout_evaluation import Counting
 from tests.unit.web.status.facts import ARCHIVE, EVIL, TRACE, Farm, record, report, standing, view
-from tinymlaas.client import report_text
 from tinymlaas.contract.digest import sha256
 from tinymlaas.contract.fleets.fleet import DeviceFacts, DeviceList, DeviceStatus
 from tinymlaas.contract.job.messages import JobState
 from tinymlaas.contract.job.queue_messages import PoolQueue, QueueStatusReply
 from tinymlaas.contract.results.report import CompileResult, ResultStatus
+from tinymlaas.reports import report_text
 from tinymlaas.storage import keys
 from tinymlaas.storage.fleet_store import FleetStore
 from tinymlaas.storage.port import ObjectDamaged

@@ -12,9 +12,9 @@ import typer
 
 from tinymlaas.cli.options import job_options
 from tinymlaas.client.orders import make_farm_order
-from tinymlaas.client.reports.reproduction import reproduce_order
 from tinymlaas.contract.job.messages import CompileOrder
 from tinymlaas.contract.requests.options import OPTIONS, Options
+from tinymlaas.reports.reproduction import reproduce_order
 
 SIGNAL = {"kind": "mfcc", "like": "librosa", "sample_rate": 16000, "log_floor": 1e-9}
 IMAGE = {

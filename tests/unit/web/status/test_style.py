@@ -6,7 +6,7 @@ import re
 
 import pytest
 
-from tinymlaas.client.reports.templating import FOLDER
+from tinymlaas.reports.templating import FOLDER
 
 SHEET = (FOLDER / "static" / "style.css").read_text()
 LIGHT, DARK = re.findall(r":root \{(.*?)\}", SHEET, re.S)

@@ -10,7 +10,6 @@ from rich.console import Group, RenderableType
 from rich.table import Table
 from rich.text import Text
 
-from tinymlaas.client import report_text
 from tinymlaas.contract.errors import one_line
 from tinymlaas.contract.job.job_status import FetchedModule, JobStatus
 from tinymlaas.contract.job.messages import JobState
@@ -18,6 +17,7 @@ from tinymlaas.contract.job.queue_messages import JobLine, JobList, QueueReport
 from tinymlaas.contract.job.usage import Usage
 from tinymlaas.contract.results.report import CompileResult, ResultStatus
 from tinymlaas.contract.results.store_report import StoreReport
+from tinymlaas.reports import report_text
 
 _UNFINISHED = (JobState.QUEUED, JobState.PLANNING, JobState.COMPILING)
 

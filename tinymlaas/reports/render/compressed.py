@@ -9,9 +9,9 @@ from rich.console import RenderableType
 from rich.table import Table
 from rich.text import Text
 
-from tinymlaas.client import report_text
 from tinymlaas.contract.module.compression import LayerChange
 from tinymlaas.contract.results.report import CompileResult, name_of
+from tinymlaas.reports import report_text
 
 
 def best_variant_layer_table(result: CompileResult) -> Iterator[RenderableType]:

@@ -9,8 +9,6 @@ import textwrap
 import pytest
 
 from tinymlaas.cli.output import Output
-from tinymlaas.cli.render import result as render_result
-from tinymlaas.client.reports import summary as summary_rows
 from tinymlaas.contract.module.compression import Loss, Measure
 from tinymlaas.contract.module.manifest import Level, RegionUse
 from tinymlaas.contract.results.report import (
@@ -19,6 +17,8 @@ from tinymlaas.contract.results.report import (
     CompileResult,
     ResultStatus,
 )
+from tinymlaas.reports import summary as summary_rows
+from tinymlaas.reports.render import result as render_result
 from tinymlaas.targets import catalog
 
 BOARD = catalog.get("nucleo-l4r5zi")

@@ -9,9 +9,9 @@ from rich.console import RenderableType
 from rich.table import Table
 from rich.text import Text
 
-from tinymlaas.client.report_text import format_3_digits, number, unused_accelerator
 from tinymlaas.contract.module.manifest import Level
 from tinymlaas.contract.results.report import CompileResult
+from tinymlaas.reports.report_text import format_3_digits, number, unused_accelerator
 
 
 def render_board_comparison(results: dict[str, CompileResult]) -> Iterator[RenderableType]:

@@ -10,9 +10,9 @@ from rich.console import RenderableType
 from rich.table import Table
 from rich.text import Text
 
-from tinymlaas.client.report_text import format_3_digits, format_in_millions, number
 from tinymlaas.contract.module.manifest import Level
 from tinymlaas.contract.results.fit import BoardFit, FitReport, Verdict
+from tinymlaas.reports.report_text import format_3_digits, format_in_millions, number
 
 _STYLES = {Verdict.FITS: "green", Verdict.TIGHT: "yellow"}
 _ABLE = (Verdict.FITS, Verdict.TIGHT)

@@ -7,8 +7,8 @@ import sys
 import threading
 from collections.abc import Iterator
 
-from tinymlaas.client.progress.condensed import CondensedProgress
 from tinymlaas.contract.progress import Progress, Silent
+from tinymlaas.reports.progress.condensed import CondensedProgress
 
 
 @contextlib.contextmanager
@@ -32,14 +32,14 @@ def _choose_display() -> contextlib.AbstractContextManager[Progress] | None:
     if is_child or threading.current_thread() is not threading.main_thread():
         return None
     if _is_in_kernel():
-        from tinymlaas.client.progress.notebook import open_notebook_display
+        from tinymlaas.reports.progress.notebook import open_notebook_display
 
         return open_notebook_display()
     if not _is_terminal():
         return None
     from rich.console import Console
 
-    from tinymlaas.client.progress.spinner import open_spinner_display
+    from tinymlaas.reports.progress.spinner import open_spinner_display
 
     console = Console(stderr=True, markup=False, emoji=False, highlight=False)
     return open_spinner_display(console, capture_output=False) if console.is_interactive else None

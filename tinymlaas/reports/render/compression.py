@@ -11,13 +11,13 @@ from rich.console import RenderableType
 from rich.table import Table
 from rich.text import Text
 
-from tinymlaas.cli.render.compressed import layer_changes_table
-from tinymlaas.cli.render.evaluation import evaluation_table
-from tinymlaas.client.report_text import format_in_millions
 from tinymlaas.contract.compiler_names import NATIVE, PACKED
 from tinymlaas.contract.module.compressed_modules import loss_text
 from tinymlaas.contract.module.compression import CompressionReport, Form, Goal
 from tinymlaas.evaluate.text import describe_assumed_meanings
+from tinymlaas.reports.render.compressed import layer_changes_table
+from tinymlaas.reports.render.evaluation import evaluation_table
+from tinymlaas.reports.report_text import format_in_millions
 
 
 def distinct_variants(report: CompressionReport) -> list[Form]:

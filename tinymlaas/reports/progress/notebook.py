@@ -7,9 +7,9 @@ import threading
 import time
 from collections.abc import Callable, Iterator
 
-from tinymlaas.client.report_text import format_duration
 from tinymlaas.contract.errors import one_line
 from tinymlaas.contract.progress import Progress, Silent
+from tinymlaas.reports.report_text import format_duration
 
 _REFRESH_SECONDS = 0.5  # Jupyter stops forwarding a kernel's messages if they come too fast
 _TEXT = "text/plain"

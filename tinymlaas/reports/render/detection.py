@@ -10,8 +10,6 @@ from rich.console import RenderableType
 from rich.table import Table
 from rich.text import Text
 
-from tinymlaas.cli.render.evaluation import evaluation_table
-from tinymlaas.cli.terminal import printable
 from tinymlaas.contract.results.detection import (
     DetectionReport,
     Finding,
@@ -20,6 +18,8 @@ from tinymlaas.contract.results.detection import (
     Origin,
 )
 from tinymlaas.evaluate.text import format_number, percent, time_text
+from tinymlaas.reports.render.evaluation import evaluation_table
+from tinymlaas.reports.terminal import printable
 
 _ROWS = 10
 _LISTED = 50

@@ -7,8 +7,6 @@ import pytest
 
 from tests.unit.scheduler.facts import summary_of
 from tinymlaas.cli.output import Output
-from tinymlaas.cli.render import reports as render
-from tinymlaas.client import report_text
 from tinymlaas.contract.models.model import ModelSummary, OperatorUse
 from tinymlaas.contract.module.manifest import Level, RegionUse
 from tinymlaas.contract.results.report import (
@@ -18,6 +16,8 @@ from tinymlaas.contract.results.report import (
     ResultStatus,
 )
 from tinymlaas.contract.tensors import DType, TensorSpec
+from tinymlaas.reports import report_text
+from tinymlaas.reports.render import reports as render
 
 
 def shown(monkeypatch, *parts: object, columns: int = 80) -> str:

@@ -6,11 +6,11 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from typing import Any
 
-from tinymlaas.client import report_text
-from tinymlaas.client.reports.trade_chart import lay_out_chart
 from tinymlaas.contract.models.evaluation import Evaluation
 from tinymlaas.contract.results.report import CandidateReport, CompileResult, name_of
 from tinymlaas.evaluate import text
+from tinymlaas.reports import report_text
+from tinymlaas.reports.trade_chart import lay_out_chart
 
 _ROWS, _WHY = 200, 100
 

@@ -9,8 +9,8 @@ from rich.console import RenderableType
 from rich.table import Table
 from rich.text import Text
 
-from tinymlaas.client.report_text import LAYER_PROFILE_COLUMNS, layer_profile_cells
 from tinymlaas.contract.module.timing import ModuleProfile
+from tinymlaas.reports.report_text import LAYER_PROFILE_COLUMNS, layer_profile_cells
 
 
 def layer_profile_table(profile: ModuleProfile) -> Iterator[RenderableType]:

@@ -11,19 +11,6 @@ from rich.console import Group, RenderableType
 from rich.table import Table
 from rich.text import Text
 
-from tinymlaas.cli.render import measurement
-from tinymlaas.cli.render.compressed import best_variant_layer_table
-from tinymlaas.cli.render.evaluation import evaluation_table
-from tinymlaas.cli.terminal import label_value_table, printable
-from tinymlaas.client import report_text
-from tinymlaas.client.report_text import format_in_millions, number
-from tinymlaas.client.reports.quantisation import (
-    assumed_rows,
-    comparison_lines,
-    layer_types,
-    loss_line,
-    mixed_rows,
-)
 from tinymlaas.contract.front_ends.stream import Hit
 from tinymlaas.contract.models.model import ModelSummary
 from tinymlaas.contract.module.manifest import (
@@ -49,6 +36,19 @@ from tinymlaas.contract.results.report import (
 )
 from tinymlaas.contract.tensors import TensorSpec
 from tinymlaas.evaluate.text import describe_assumed_meanings
+from tinymlaas.reports import report_text
+from tinymlaas.reports.quantisation import (
+    assumed_rows,
+    comparison_lines,
+    layer_types,
+    loss_line,
+    mixed_rows,
+)
+from tinymlaas.reports.render import measurement
+from tinymlaas.reports.render.compressed import best_variant_layer_table
+from tinymlaas.reports.render.evaluation import evaluation_table
+from tinymlaas.reports.report_text import format_in_millions, number
+from tinymlaas.reports.terminal import label_value_table, printable
 
 _SAMPLES_SHOWN, _VALUES_SHOWN, _WRONG_SHOWN = 5, 5, 20
 _STYLES = {

@@ -11,10 +11,6 @@ from typing import Any
 from markupsafe import Markup
 
 from tinymlaas import __version__
-from tinymlaas.client.reports.layer_names import rename_layers
-from tinymlaas.client.reports.reproduction import reproduce_order
-from tinymlaas.client.reports.result_views import candidate_table_values
-from tinymlaas.client.reports.templating import FOLDER, Templates
 from tinymlaas.contract.compiler_names import pools_of
 from tinymlaas.contract.device import DeviceProfile
 from tinymlaas.contract.errors import UnknownBoard
@@ -25,6 +21,10 @@ from tinymlaas.models import class_names
 from tinymlaas.module.archive import Archive, read_archive
 from tinymlaas.module.record import class_names_of, read_record
 from tinymlaas.module.source_digest import service_digest
+from tinymlaas.reports.layer_names import rename_layers
+from tinymlaas.reports.reproduction import reproduce_order
+from tinymlaas.reports.result_views import candidate_table_values
+from tinymlaas.reports.templating import FOLDER, Templates
 from tinymlaas.signing import dsse
 from tinymlaas.storage import keys
 from tinymlaas.storage.accuracies import Accuracy, read_stored_accuracy

@@ -9,8 +9,8 @@ from typing import Any
 from jinja2 import Environment, FileSystemLoader, StrictUndefined
 from markupsafe import Markup
 
-from tinymlaas.client import report_text
 from tinymlaas.contract.results.report import NOT_APPLICABLE, name_of
+from tinymlaas.reports import report_text
 
 FOLDER = Path(__file__).parent
 STYLE_SHEET = FOLDER / "static" / "style.css"

@@ -8,13 +8,13 @@ import pytest
 from rich.console import Console
 
 from tinymlaas.cli.output import Output
-from tinymlaas.cli.render import jobs as render_jobs
 from tinymlaas.cli.watch import _progress_bar_amounts, display_status_changes
-from tinymlaas.client import report_text
 from tinymlaas.contract.job.job_status import JobStatus, finished_job_status, unfinished_job_status
 from tinymlaas.contract.job.messages import JobEnd, JobStanding, JobState
 from tinymlaas.contract.job.queue_messages import PoolQueue, QueueReport, TenantQueue
 from tinymlaas.contract.results.report import CompileResult, ResultStatus
+from tinymlaas.reports import report_text
+from tinymlaas.reports.render import jobs as render_jobs
 
 QUEUED = JobStatus(job_id="j", tenant="t", status=JobState.QUEUED)
 WAITS = QUEUED.model_copy(

@@ -8,13 +8,6 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
 
-from tinymlaas.client import report_text
-from tinymlaas.client.reports.quantisation import (
-    assumed_rows,
-    describe_no_loss,
-    loss_line,
-    mixed_rows,
-)
 from tinymlaas.contract.accelerators import GPU_STAND_IN
 from tinymlaas.contract.codes import Code, code_of
 from tinymlaas.contract.compiler_names import (
@@ -39,6 +32,13 @@ from tinymlaas.contract.results.report import (
     name_of,
 )
 from tinymlaas.evaluate.text import describe_main_figures, headline
+from tinymlaas.reports import report_text
+from tinymlaas.reports.quantisation import (
+    assumed_rows,
+    describe_no_loss,
+    loss_line,
+    mixed_rows,
+)
 
 # The notes that list candidates, or that repeat a line of the summary.
 _DETAIL_NOTES = (Code.DID_NOT_RACE.code, Code.COMPRESSED.code)

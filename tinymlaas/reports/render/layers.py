@@ -9,8 +9,8 @@ from rich.console import Group, RenderableType
 from rich.table import Table
 from rich.text import Text
 
-from tinymlaas.client.report_text import format_error
 from tinymlaas.contract.module.manifest import LayerNumerics, Layers
+from tinymlaas.reports.report_text import format_error
 
 
 def layer_table(rows: Iterable[LayerNumerics], found: Layers) -> RenderableType:

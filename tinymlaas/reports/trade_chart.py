@@ -5,8 +5,8 @@ from __future__ import annotations
 from math import log10
 from typing import Any
 
-from tinymlaas.client import report_text
 from tinymlaas.contract.results.report import CandidateReport
+from tinymlaas.reports import report_text
 
 # The drawing area within the template's viewBox of 640 × 280.
 _LEFT, _RIGHT, _TOP, _BOTTOM = 64, 620, 16, 230

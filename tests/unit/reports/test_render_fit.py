@@ -1,10 +1,10 @@
 """The table of boards that can run a model."""
 
-from tests.unit.cli.test_render import shown
-from tinymlaas.cli.render.fit import board_fits
+from tests.unit.reports.test_render import shown
 from tinymlaas.contract.device import Core
 from tinymlaas.contract.module.manifest import Level
 from tinymlaas.contract.results.fit import BoardFit, FitReport, Verdict
+from tinymlaas.reports.render.fit import board_fits
 
 
 def board(name: str, verdict: Verdict, **more: object) -> BoardFit:

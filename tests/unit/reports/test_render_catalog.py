@@ -1,9 +1,9 @@
 """Boards and compilers on a terminal of 80 columns: no name is broken."""
 
-from tests.unit.cli.test_render import shown
+from tests.unit.reports.test_render import shown
 from tests.unit.scheduler.facts import compiler
-from tinymlaas.cli.render.catalog import boards_table, compilers_table
 from tinymlaas.contract.module.compiler import OperatorSupport
+from tinymlaas.reports.render.catalog import boards_table, compilers_table
 from tinymlaas.targets import catalog, xtensa
 
 

@@ -9,15 +9,15 @@ from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
-from tinymlaas.client.report_text import LAYER_PROFILE_COLUMNS, layer_profile_cells
-from tinymlaas.client.reports import summary
-from tinymlaas.client.reports.layer_names import rename_layers
-from tinymlaas.client.reports.templating import Templates, sanitise
 from tinymlaas.contract.device import DeviceProfile
 from tinymlaas.contract.module.timing import ModuleProfile
 from tinymlaas.contract.requests.spelling import PYTHON
 from tinymlaas.contract.results.report import CompileResult
 from tinymlaas.module.archive import Archive
+from tinymlaas.reports import summary
+from tinymlaas.reports.layer_names import rename_layers
+from tinymlaas.reports.report_text import LAYER_PROFILE_COLUMNS, layer_profile_cells
+from tinymlaas.reports.templating import Templates, sanitise
 from tinymlaas.tools.running.profiles import profile_of
 
 _MAX_LAYERS = 40

@@ -10,8 +10,8 @@ from rich.progress import Progress as Bar
 from rich.progress import SpinnerColumn, Task, TaskID, TextColumn, TimeElapsedColumn
 from rich.text import Text
 
-from tinymlaas.client.progress.condensed import CandidateCount
 from tinymlaas.contract.progress import Progress
+from tinymlaas.reports.progress.condensed import CandidateCount
 
 _ENDED_SHOWN = 10  # finished lines to keep; with the running ones they fit on 24 lines
 
