@@ -6,7 +6,6 @@ import re
 from pathlib import Path
 from typing import Any
 
-from tinymlaas.client.devices import fleet_devices
 from tinymlaas.client.gate import config
 from tinymlaas.client.http import tokens
 from tinymlaas.contract import patterns, wire
@@ -18,6 +17,7 @@ from tinymlaas.contract.models import classes
 from tinymlaas.contract.toml_text import MAX_KEY_PARTS
 from tinymlaas.contract.webhooks import WebhookOrder
 from tinymlaas.devices import lwm2m
+from tinymlaas.devices.management import fleet_devices
 from tinymlaas.farm import http_server
 from tinymlaas.models.model_limits import DEFAULT_LIMITS as MODEL
 from tinymlaas.module import archive, stored_zip

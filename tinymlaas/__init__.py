@@ -13,7 +13,6 @@ if TYPE_CHECKING:
     from tinymlaas.client.client import Client
     from tinymlaas.client.compilation import compile
     from tinymlaas.client.compiled_model import CompiledModel, load
-    from tinymlaas.client.fleet import Fleet
     from tinymlaas.client.http.client import HttpClient
     from tinymlaas.client.job_client import Job, JobClient
     from tinymlaas.contract.client_errors import (
@@ -64,6 +63,7 @@ if TYPE_CHECKING:
         ResultStatus,
         RunReport,
     )
+    from tinymlaas.devices.management.fleet import Fleet
     from tinymlaas.storage.port import StoreUnavailable
     from tinymlaas.tools.detect.evaluation import evaluate_detector
     from tinymlaas.tools.features.comparison import check_features
@@ -114,7 +114,7 @@ _MODULES = (
     "tinymlaas.client.compiled_model",
     "tinymlaas.client.compilation",
     "tinymlaas.client.http.client",
-    "tinymlaas.client.fleet",
+    "tinymlaas.devices.management.fleet",
     "tinymlaas.tools.modules",
     "tinymlaas.tools.detect.evaluation",
     "tinymlaas.tools.outputs.exporting",

@@ -41,12 +41,15 @@ _MOVED = {
     ),
     ("client", "reports"): "progress report_text",
     ("cli", "reports"): "render terminal",
+    ("client.devices", "client"): "fleet_images",
+    ("client", "devices.management"): "fleet",
 }
 _PRESENT_NAMES = {
     "models.samples": "samples.readers",
     "client.inputs.frameworks": "frameworks.dispatch",
     "client.errors": "contract.client_errors",
     "client.reports": "reports",
+    "client.devices": "devices.management",
 } | {
     f"{former}.{name}": f"{present}.{name}"
     for (former, present), names in _MOVED.items()

@@ -32,8 +32,8 @@ def agent(
     ] = None,
 ) -> None:
     """Write the C sources that let firmware install modules over the air."""
-    from tinymlaas.client.devices.fleet_keys import keys_for_firmware
     from tinymlaas.devices.export import export_agent_sources, flash_layout_notes
+    from tinymlaas.devices.management.fleet_keys import keys_for_firmware
 
     output = Output()
     remarks: list[str] = []

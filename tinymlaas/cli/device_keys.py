@@ -59,7 +59,7 @@ def format_trusted_keys(reported: DeviceKeys | None) -> str:
 
 
 def _show_fleet_keys(output: Output, found: FleetKeys, as_json: bool) -> None:
-    from tinymlaas.client.devices.fleet_keys import stored_key_lists
+    from tinymlaas.devices.management.fleet_keys import stored_key_lists
 
     if as_json:
         output.json(found)
@@ -76,7 +76,7 @@ def _show_fleet_keys(output: Output, found: FleetKeys, as_json: bool) -> None:
 
 def _find_key_problems(found: FleetKeys) -> tuple[set[str], list[str]]:
     """Return the revoked keys that devices still trust, and warnings about outdated key lists."""
-    from tinymlaas.client.devices.fleet_keys import outdated_key_warnings, revoked_but_trusted
+    from tinymlaas.devices.management.fleet_keys import outdated_key_warnings, revoked_but_trusted
     from tinymlaas.settings import from_environment
     from tinymlaas.signing.image_keys import ImageKeys
 

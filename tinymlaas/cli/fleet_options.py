@@ -17,9 +17,9 @@ from tinymlaas.contract.errors import UsageError
 
 if TYPE_CHECKING:
     from tinymlaas.client import Client
-    from tinymlaas.client.fleet import Fleet
     from tinymlaas.client.http.client import HttpClient
     from tinymlaas.client.http.fleet import HttpFleet
+    from tinymlaas.devices.management.fleet import Fleet
 
 ToOption = Annotated[
     list[str] | None,

@@ -28,8 +28,8 @@ from tinymlaas.contract.requests.options import Options, flag
 from tinymlaas.system.inputs import read_input
 
 if TYPE_CHECKING:
-    from tinymlaas.client.fleet import Fleet
     from tinymlaas.client.http.fleet import HttpFleet
+    from tinymlaas.devices.management.fleet import Fleet
 
 app = typer.Typer(
     help="Roll a module out to many devices.", no_args_is_help=True, add_completion=False

@@ -56,8 +56,8 @@ from tinymlaas.system.inputs import read_input
 from tinymlaas.tools.python_interface import python_interface, with_cli_flags
 
 if TYPE_CHECKING:
-    from tinymlaas.client.fleet import Fleet
     from tinymlaas.client.pins import Pins
+    from tinymlaas.devices.management.fleet import Fleet
 
 _ANSWER_SECONDS = 5.0
 _SOON_SECONDS = 0.5
@@ -145,8 +145,8 @@ class Client(JobClient):
     @property
     def fleet(self) -> Fleet:
         """The interface for managing the tenant's devices and rollouts."""
-        from tinymlaas.client.devices.fleet_images import ImageMaker
-        from tinymlaas.client.fleet import Fleet
+        from tinymlaas.client.fleet_images import ImageMaker
+        from tinymlaas.devices.management.fleet import Fleet
         from tinymlaas.storage.fleet_store import FleetStore
 
         farm = self._farm

@@ -12,8 +12,8 @@ from typing import Any
 
 from tests.support.farm import FarmProcess
 from tests.support.ports import reserve_port
-from tinymlaas.client.fleet import Fleet
 from tinymlaas.contract.fleets.fleet import DeviceStatus, RolloutPlan, RolloutStatus
+from tinymlaas.devices.management.fleet import Fleet
 from tinymlaas.devices.simulation import Devices
 from tinymlaas.signing.keys import LocalSigner, PublicKey
 from tinymlaas.storage.directory import DirectoryStore

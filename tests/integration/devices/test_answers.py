@@ -17,8 +17,7 @@ from tests.integration.devices.fleets import Site
 from tests.unit.devices import images
 from tests.unit.devices.bench import SIGNER
 from tests.unit.project.project import ROOT
-from tinymlaas.client.devices.fleet_images import ImageMaker
-from tinymlaas.client.fleet import Fleet
+from tinymlaas.client.fleet_images import ImageMaker
 from tinymlaas.contract.errors import Rejection
 from tinymlaas.contract.fleets.fleet import (
     DeviceCounts,
@@ -30,6 +29,7 @@ from tinymlaas.contract.fleets.fleet import (
     RolloutPlan,
     RolloutStatus,
 )
+from tinymlaas.devices.management.fleet import Fleet
 from tinymlaas.module import image
 from tinymlaas.module.image import Image
 from tinymlaas.storage.directory import DirectoryStore

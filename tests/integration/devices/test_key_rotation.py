@@ -10,8 +10,8 @@ import pytest
 from tests.integration.devices.fleets import Site
 from tests.unit.devices import images
 from tests.unit.devices.owners import Owner, ReadyMaker
-from tinymlaas.client.fleet import Fleet
 from tinymlaas.contract.fleets.fleet import DeviceCounts, RolloutPlan
+from tinymlaas.devices.management.fleet import Fleet
 
 AT_ONCE = RolloutPlan(groups=("100%",))
 

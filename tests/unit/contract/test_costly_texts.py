@@ -17,13 +17,13 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from tinymlaas.client.devices.fleet_devices import Devices
 from tinymlaas.contract import wire
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.fleets.device_conditions import read_condition
 from tinymlaas.contract.job.messages import CompileRequested
 from tinymlaas.contract.models.classes import MAX_CLASS_TEXT_CHARS, MAX_CLASSES, read_classes
 from tinymlaas.contract.toml_text import MAX_KEY_PARTS, NotToml, load_toml
+from tinymlaas.devices.management.fleet_devices import Devices
 from tinymlaas.storage.fleet_store import FleetStore
 from tinymlaas.storage.memory import MemoryStore
 from tinymlaas.tools.features.extraction import MAX_TOML_BYTES, read_features

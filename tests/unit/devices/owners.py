@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from tinymlaas.client.devices.fleet_images import ImageMaker
+from tinymlaas.client.fleet_images import ImageMaker
 from tinymlaas.module.image import Image
 from tinymlaas.signing import key_folder, own_keyring
 from tinymlaas.signing.keys import LocalSigner, PublicKey

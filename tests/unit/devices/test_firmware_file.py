@@ -14,8 +14,8 @@ from pathlib import Path
 
 import pytest
 
-from tinymlaas.client.devices.firmware_file import prepare, version_of
 from tinymlaas.contract.errors import Rejection
+from tinymlaas.devices.management.firmware_file import prepare, version_of
 
 
 def mcuboot_image(major: int, minor: int, revision: int, build: int = 0) -> bytes:

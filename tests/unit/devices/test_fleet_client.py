@@ -14,9 +14,9 @@ from tests.unit.devices.test_image_format import IMAGE
 from tinymlaas import RolloutPlan
 from tinymlaas.cli.fleet_options import parse_share, split_pairs
 from tinymlaas.client import UnknownDevice, UnknownRollout
-from tinymlaas.client.fleet import Fleet
 from tinymlaas.contract.errors import Rejection, StoreError, UsageError
 from tinymlaas.contract.fleets.fleet import DeviceFacts, DeviceList, DeviceStatus, RolloutDetail
+from tinymlaas.devices.management.fleet import Fleet
 from tinymlaas.signing.keys import LocalSigner
 from tinymlaas.storage.directory import DirectoryStore
 from tinymlaas.storage.fleet_store import FleetStore, list_tenants

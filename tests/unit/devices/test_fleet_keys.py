@@ -18,11 +18,11 @@ from tests.unit.web.api.test_requests import ACME, served
 from tinymlaas import HttpClient
 from tinymlaas.cli import device_keys
 from tinymlaas.cli.output import Output
-from tinymlaas.client.devices import fleet_keys
-from tinymlaas.client.fleet import Fleet
 from tinymlaas.contract.errors import Failure, UsageError, VerificationError
 from tinymlaas.contract.fleets.device_keys import DeviceKeys, FleetKeys
 from tinymlaas.contract.fleets.fleet import DeviceFacts, DeviceList, DeviceStatus, RolloutOrder
+from tinymlaas.devices.management import fleet_keys
+from tinymlaas.devices.management.fleet import Fleet
 from tinymlaas.module import image
 from tinymlaas.signing import image_signature, key_folder, key_list
 from tinymlaas.signing.keys import LocalSigner, PublicKey

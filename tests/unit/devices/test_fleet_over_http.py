@@ -11,7 +11,6 @@ from tests.unit.devices.test_firmware_file import mcuboot_image, uf2
 from tests.unit.web.api.test_requests import ACME, served
 from tinymlaas import HttpClient, RolloutPlan
 from tinymlaas.client import UnknownRollout
-from tinymlaas.client.fleet import Fleet
 from tinymlaas.contract.errors import Rejection
 from tinymlaas.contract.fleets.fleet import (
     DeviceFacts,
@@ -22,6 +21,7 @@ from tinymlaas.contract.fleets.fleet import (
     ImportedKeys,
     RolloutStatus,
 )
+from tinymlaas.devices.management.fleet import Fleet
 from tinymlaas.storage.fleet_store import FleetStore
 from tinymlaas.storage.memory import MemoryStore
 

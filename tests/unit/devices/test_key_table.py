@@ -6,10 +6,10 @@ import base64
 
 import pytest
 
-from tinymlaas.client.devices.key_table import Columns, KeyFormat, read
-from tinymlaas.client.fleet import Fleet
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.fleets.fleet import ImportedKeys
+from tinymlaas.devices.management.fleet import Fleet
+from tinymlaas.devices.management.key_table import Columns, KeyFormat, read
 from tinymlaas.storage.fleet_store import FleetStore
 from tinymlaas.storage.memory import MemoryStore
 

@@ -14,7 +14,6 @@ from pathlib import Path
 import pytest
 from pydantic import ValidationError
 
-from tinymlaas.client.fleet import Fleet
 from tinymlaas.contract import wire
 from tinymlaas.contract.client_errors import UnknownDevice
 from tinymlaas.contract.errors import StoreError, UsageError
@@ -25,6 +24,7 @@ from tinymlaas.contract.fleets.fleet import (
     Enrolled,
     Enrolment,
 )
+from tinymlaas.devices.management.fleet import Fleet
 from tinymlaas.storage import paged_document
 from tinymlaas.storage.directory import DirectoryStore
 from tinymlaas.storage.fleet_store import DeviceEntry, FleetStore

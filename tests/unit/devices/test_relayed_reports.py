@@ -14,10 +14,10 @@ from tests.unit.devices import images
 from tests.unit.devices.test_agent_keys import listing
 from tests.unit.devices.updater_device import KEY, OK, ROOT, SIGNER, UpdaterDevice
 from tests.unit.web.api.test_requests import ACME, served
-from tinymlaas.client.fleet import Fleet
 from tinymlaas.contract.errors import Rejection, VerificationError
 from tinymlaas.contract.fleets.device_report import Action, LastReport, ReportAnswer, decode_report
 from tinymlaas.contract.fleets.fleet import DeviceList
+from tinymlaas.devices.management.fleet import Fleet
 from tinymlaas.devices.registry import Registry
 from tinymlaas.devices.relay import ReportInbox
 from tinymlaas.module.image import Image

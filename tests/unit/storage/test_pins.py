@@ -11,9 +11,9 @@ from tests.unit.devices.images import signed
 from tests.unit.devices.test_fleet_client import M55
 from tests.unit.devices.test_image_format import IMAGE
 from tests.unit.storage.stored_modules import SIGNER, keys_in, store_module, sweep_years_later
-from tinymlaas.client.fleet import Fleet
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.fleets.fleet import DeviceFacts, DeviceList, DeviceStatus
+from tinymlaas.devices.management.fleet import Fleet
 from tinymlaas.storage import fleet_store, keys, pins
 from tinymlaas.storage.directory import DirectoryStore
 from tinymlaas.storage.fleet_store import FleetStore

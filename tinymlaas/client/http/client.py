@@ -111,7 +111,7 @@ class HttpClient(JobClient):
     @property
     def fleet(self) -> HttpFleet:
         """The interface for managing the tenant's devices and rollouts."""
-        from tinymlaas.client.devices.fleet_images import ImageMaker
+        from tinymlaas.client.fleet_images import ImageMaker
         from tinymlaas.client.http.fleet import HttpFleet
 
         maker = ImageMaker(

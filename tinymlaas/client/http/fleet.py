@@ -11,9 +11,6 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 from urllib.parse import quote, urlencode
 
-from tinymlaas.client.devices import firmware_file, fleet_keys
-from tinymlaas.client.devices.fleet_devices import SEED_BYTES
-from tinymlaas.client.fleet import next_image_version, select_rollout_devices
 from tinymlaas.client.http.events import follow
 from tinymlaas.client.http.requests import Body, Errors, Requests, multipart
 from tinymlaas.contract.client_errors import UnknownDevice, UnknownRollout
@@ -33,10 +30,13 @@ from tinymlaas.contract.fleets.fleet import (
     RolloutStatus,
 )
 from tinymlaas.contract.results.report import Objective
+from tinymlaas.devices.management import firmware_file, fleet_keys
+from tinymlaas.devices.management.fleet import next_image_version, select_rollout_devices
+from tinymlaas.devices.management.fleet_devices import SEED_BYTES
 from tinymlaas.module import image
 
 if TYPE_CHECKING:
-    from tinymlaas.client.devices.fleet_images import ImageMaker
+    from tinymlaas.client.fleet_images import ImageMaker
     from tinymlaas.client.orders import Source
 from tinymlaas.contract.requests.options import Samples
 

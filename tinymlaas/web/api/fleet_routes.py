@@ -10,8 +10,6 @@ from typing import Annotated
 from fastapi import Path, Query, Response
 from pydantic import ConfigDict, Field
 
-from tinymlaas.client.devices.fleet_devices import MAX_VALUE, SEED_BYTES
-from tinymlaas.client.fleet import Fleet
 from tinymlaas.contract.base import Model
 from tinymlaas.contract.client_errors import NotFinished
 from tinymlaas.contract.errors import UsageError
@@ -33,6 +31,8 @@ from tinymlaas.contract.fleets.fleet import (
     RolloutSummary,
 )
 from tinymlaas.contract.patterns import DEVICE, IDENTITY, ROLLOUT
+from tinymlaas.devices.management.fleet import Fleet
+from tinymlaas.devices.management.fleet_devices import MAX_VALUE, SEED_BYTES
 from tinymlaas.web.api.bodies import File
 from tinymlaas.web.api.errors import JSON
 from tinymlaas.web.api.routing import (

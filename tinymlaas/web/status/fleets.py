@@ -9,9 +9,9 @@ from collections.abc import Callable
 from datetime import UTC, datetime
 from typing import Any
 
-from tinymlaas.client.devices.fleet_devices import Census
-from tinymlaas.client.fleet import Fleet
 from tinymlaas.contract.digest import sha256
+from tinymlaas.devices.management.fleet import Fleet
+from tinymlaas.devices.management.fleet_devices import Census
 from tinymlaas.storage import fleet_store
 from tinymlaas.storage.port import ObjectStore
 from tinymlaas.system.recent_values import RecentValues

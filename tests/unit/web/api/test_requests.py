@@ -16,7 +16,6 @@ from openapi_spec_validator import OpenAPIV31SpecValidator
 from tests.support.http_api import SECONDS, Http
 from tests.unit.farm.test_web import get, spoken
 from tinymlaas import Client, HttpClient
-from tinymlaas.client.devices.fleet_devices import Devices
 from tinymlaas.client.http import requests
 from tinymlaas.client.orders import make_farm_order
 from tinymlaas.contract.client_errors import FarmBusy, NoScheduler, NotFinished
@@ -25,6 +24,7 @@ from tinymlaas.contract.job.job_status import JobStatus
 from tinymlaas.contract.job.queue_messages import JobList
 from tinymlaas.contract.requests.options import Options
 from tinymlaas.contract.requests.race import Limits, Race
+from tinymlaas.devices.management.fleet_devices import Devices
 from tinymlaas.farm.http_server import serve
 from tinymlaas.storage.fleet_store import FleetStore
 from tinymlaas.storage.memory import MemoryStore

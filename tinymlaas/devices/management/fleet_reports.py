@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from tinymlaas.client.devices import fleet_keys
 from tinymlaas.contract.errors import Rejection, VerificationError
 from tinymlaas.contract.fleets.device_report import (
     ON_TRIAL,
@@ -15,6 +14,7 @@ from tinymlaas.contract.fleets.device_report import (
     decode_trusted_keys,
 )
 from tinymlaas.contract.fleets.fleet import MODULE_FAULTS, Fault
+from tinymlaas.devices.management import fleet_keys
 from tinymlaas.signing import key_list
 from tinymlaas.storage.fleet_store import FleetStore
 

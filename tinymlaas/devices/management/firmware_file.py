@@ -8,8 +8,8 @@ from __future__ import annotations
 import hashlib
 import struct
 
-from tinymlaas.client.devices import firmware_containers
 from tinymlaas.contract.errors import UsageError, VerificationError
+from tinymlaas.devices.management import firmware_containers
 
 _MAGIC = struct.pack("<I", 0x96F3B83D)
 _HEADER = struct.Struct("<8xHHIIBBHI4x")

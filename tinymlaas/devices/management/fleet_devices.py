@@ -14,7 +14,6 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any
 
-from tinymlaas.client.devices import fleet_identities
 from tinymlaas.contract.client_errors import UnknownDevice
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.fleets import device_conditions
@@ -30,6 +29,7 @@ from tinymlaas.contract.fleets.fleet import (
     ImportedKeys,
 )
 from tinymlaas.contract.patterns import DEVICE, LABEL_NAME
+from tinymlaas.devices.management import fleet_identities
 from tinymlaas.storage.fleet_store import (
     ENROLLED,
     LABEL,

@@ -11,8 +11,6 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Protocol
 
-from tinymlaas.client.devices import firmware_file, fleet_history, fleet_keys, fleet_reports
-from tinymlaas.client.devices.fleet_devices import Devices
 from tinymlaas.contract.client_errors import NotFinished, UnknownRollout
 from tinymlaas.contract.digest import sha256
 from tinymlaas.contract.errors import UsageError, VerificationError
@@ -35,6 +33,8 @@ from tinymlaas.contract.fleets.fleet import (
 )
 from tinymlaas.contract.patterns import ROLLOUT
 from tinymlaas.contract.results.report import Objective
+from tinymlaas.devices.management import firmware_file, fleet_history, fleet_keys, fleet_reports
+from tinymlaas.devices.management.fleet_devices import Devices
 from tinymlaas.module import image
 from tinymlaas.module.image import Image
 from tinymlaas.signing import image_signature, key_list
@@ -44,7 +44,7 @@ from tinymlaas.storage.paged_document import BadDocument
 from tinymlaas.storage.port import ObjectNotFound
 
 if TYPE_CHECKING:
-    from tinymlaas.client.devices.fleet_preflight import RolloutSource
+    from tinymlaas.devices.management.fleet_preflight import RolloutSource
 from tinymlaas.contract.requests.options import ModelSource, Samples
 
 _LOOK_SECONDS = 0.25

@@ -32,7 +32,7 @@ from tinymlaas.targets.reported import profile_of
 from tinymlaas.tools.module_tools import images
 
 if TYPE_CHECKING:
-    from tinymlaas.client.devices.fleet_preflight import RolloutSource
+    from tinymlaas.devices.management.fleet_preflight import RolloutSource
 
 # The last two: the farm has made no image, and this machine cannot.
 _NO_IMAGE = (Rejection, ToolchainError, NeedsLinux)
@@ -105,7 +105,7 @@ class ImageMaker:
         samples, devices = calibration if data is None else data, list(devices)
         if samples is None or (data is None and not any(each.version for each in devices)):
             return
-        from tinymlaas.client.devices.fleet_preflight import Candidate, check_before_start
+        from tinymlaas.devices.management.fleet_preflight import Candidate, check_before_start
         from tinymlaas.verify.replay.archive_run import get_io_tensors
 
         archives = ((each, self._archives.get(each.model_digest)) for each in made)

@@ -11,7 +11,6 @@ from typing import Protocol
 
 import numpy as np
 
-from tinymlaas.client.devices.fleet_history import find_earlier_rollout
 from tinymlaas.contract.client_errors import UnknownRollout
 from tinymlaas.contract.errors import Failure, Rejection, UsageError
 from tinymlaas.contract.fleets.field import LIMITS, Signal
@@ -25,6 +24,7 @@ from tinymlaas.contract.fleets.fleet import (
 )
 from tinymlaas.contract.models.evaluation import Evaluation, Meaning, Metric
 from tinymlaas.contract.requests.options import Samples as GivenSamples
+from tinymlaas.devices.management.fleet_history import find_earlier_rollout
 from tinymlaas.evaluate.evaluation import evaluate, stack_outputs
 from tinymlaas.evaluate.limits import main_metrics
 from tinymlaas.evaluate.meanings import Context, infer_meanings
