@@ -6,7 +6,7 @@ import re
 from pathlib import Path
 from typing import Any
 
-from tinymlaas.client.gate import config
+from tinymlaas.checks.gate import config
 from tinymlaas.client.http import tokens
 from tinymlaas.contract import patterns, wire
 from tinymlaas.contract.fleets import device_conditions, fleet

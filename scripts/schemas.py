@@ -6,7 +6,7 @@ import json
 import sys
 from pathlib import Path
 
-from tinymlaas.client.gate.verdict import CheckReport
+from tinymlaas.checks.gate.verdict import CheckReport
 from tinymlaas.contract.base import Model
 from tinymlaas.contract.device import DeviceProfile
 from tinymlaas.contract.fleets.device_keys import FleetKeys

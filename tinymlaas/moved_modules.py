@@ -43,6 +43,7 @@ _MOVED = {
     ("cli", "reports"): "render terminal",
     ("client.devices", "client"): "fleet_images",
     ("client", "devices.management"): "fleet",
+    ("client", "checks"): "conformance doctor gate",
 }
 _PRESENT_NAMES = {
     "models.samples": "samples.readers",

@@ -34,9 +34,9 @@ def check(
 
     It prints a table in Markdown.
     """
+    from tinymlaas.checks.gate import checking, verdict
+    from tinymlaas.checks.gate.config import read_config
     from tinymlaas.client import Client
-    from tinymlaas.client.gate import checking, verdict
-    from tinymlaas.client.gate.config import read_config
     from tinymlaas.contract.requests.spelling import TOML
 
     if base is not None and baseline is not None:

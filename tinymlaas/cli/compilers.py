@@ -49,9 +49,9 @@ def compilers_check(
     as_json: JsonOption = False,
 ) -> None:
     """Test a compiler against the plugin interface."""
+    from tinymlaas.checks.conformance.checks import check
     from tinymlaas.cli.errors import silence_logs
     from tinymlaas.cli.options import parse_boards
-    from tinymlaas.client.conformance.checks import check
     from tinymlaas.contract.results.compiler_check import Mark
 
     output = Output(as_json)

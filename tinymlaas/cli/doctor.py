@@ -14,7 +14,7 @@ from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.quantities import parse, parse_positive_seconds
 
 if TYPE_CHECKING:
-    from tinymlaas.client.doctor.checks import Diagnosis, FarmOptions
+    from tinymlaas.checks.doctor.checks import Diagnosis, FarmOptions
 
 _FARM = {
     None: "not configured (TINYMLAAS_API_URL, or TINYMLAAS_AMQP_URL)",
@@ -53,7 +53,7 @@ def doctor(
     is 0 if their modules verify. Without a farm it is 0 if Cortex-M modules can be built and
     verified here.
     """
-    from tinymlaas.client.doctor.checks import FarmOptions, run_checks
+    from tinymlaas.checks.doctor.checks import FarmOptions, run_checks
 
     if no_jobs and (pool or board):
         raise UsageError("--no-jobs cannot be combined with --pool or --board")

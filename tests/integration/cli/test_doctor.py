@@ -12,7 +12,7 @@ import pytest
 from tests.integration.cli.runner import Cli
 from tests.integration.toolchain.test_own_toolchain import VERSION, toolchain
 from tests.unit.project.project import ROOT
-from tinymlaas.client.doctor import checks
+from tinymlaas.checks.doctor import checks
 from tinymlaas.system import zig
 from tinymlaas.targets import simulator_choice
 

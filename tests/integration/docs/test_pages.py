@@ -21,7 +21,7 @@ from tests.integration.docs.pages import (
     run,
     steps,
 )
-from tests.unit.client.gate.test_gate import commit
+from tests.unit.checks.gate.test_gate import commit
 from tests.unit.project.project import ROOT
 from tinymlaas.system import guardian
 

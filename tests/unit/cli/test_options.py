@@ -8,8 +8,8 @@ from functools import partial
 import pytest
 import typer
 
+from tinymlaas.checks.gate.config import ModelEntry
 from tinymlaas.cli.options import job_options
-from tinymlaas.client.gate.config import ModelEntry
 from tinymlaas.client.orders import make_farm_order
 from tinymlaas.contract import quantities as read
 from tinymlaas.contract.errors import UsageError

@@ -15,7 +15,7 @@ from tests.unit.devices.test_rollout_evaluation import Counting
 from tests.unit.project.project import ROOT
 from tests.unit.scheduler import test_compiler_selection, test_compression, test_operator_faults
 from tests.unit.scheduler.world import BOARD, World, ended
-from tinymlaas.client.doctor import trial_jobs
+from tinymlaas.checks.doctor import trial_jobs
 from tinymlaas.contract.codes import Code, code_of, fields_of
 from tinymlaas.contract.errors import DoesNotFit, Failure
 from tinymlaas.contract.fleets.fleet import KEY_REVOKED, Command, RolloutDetail, RolloutSummary
@@ -137,7 +137,7 @@ READS_TEXT = re.compile(
 NO_WORDING = {
     "tinymlaas/client/compilation.py",  # puts the user's file name in place of the farm's
     "tinymlaas/tools/features/training_files.py",  # takes a file's name off, to group by the rest
-    "tinymlaas/client/gate/checking.py",  # takes a scratch folder out of paths
+    "tinymlaas/checks/gate/checking.py",  # takes a scratch folder out of paths
     "tinymlaas/samples/readers/data_sets.py",  # takes a file's name off, to group by the rest
     "tinymlaas/sandbox/zygotes.py",  # reads what bubblewrap prints
     "tinymlaas/verify/simulators/simavr.py",  # reads what the test firmware prints

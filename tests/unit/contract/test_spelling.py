@@ -6,7 +6,7 @@ import pytest
 
 import tinymlaas
 from tests.unit.project.project import ROOT
-from tinymlaas.client.gate.config import ModelEntry
+from tinymlaas.checks.gate.config import ModelEntry
 from tinymlaas.client.orders import make_farm_order
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.models.evaluation import Meaning

@@ -9,7 +9,7 @@ import pytest
 
 from tests.support.feature_libraries import CASES, WAKE_WORD, signal_for, sound
 from tinymlaas import Features, UsageError, compute_features, read_features
-from tinymlaas.client.gate.config import read_config
+from tinymlaas.checks.gate.config import read_config
 from tinymlaas.client.orders import make_farm_order
 from tinymlaas.contract.front_ends.features import front_end
 from tinymlaas.contract.job.messages import CompileOrder

@@ -16,7 +16,7 @@ from tests.integration.module.exports.test_systems import program_for
 from tests.integration.workers.build.networks import BOARD, build_with
 from tests.integration.workers.compilers.plugins.vendor import vendor
 from tests.unit.project.project import PLUGIN
-from tinymlaas.client.conformance.models import MODELS
+from tinymlaas.checks.conformance.models import MODELS
 from tinymlaas.models.summary import inspect
 from tinymlaas.module.archive import Archive, read_archive
 from tinymlaas.module.archive_layout import write_to_new_folder

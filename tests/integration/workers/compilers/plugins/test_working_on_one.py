@@ -18,7 +18,7 @@ from tests.integration.workers.compilers.plugins.vendor import PLAIN, SCALE, tim
 from tests.unit.models.builders import tiny_tflite
 from tests.unit.workers.compilers.test_external_compiler import plugin
 from tinymlaas import Client
-from tinymlaas.client.conformance.models import MODELS
+from tinymlaas.checks.conformance.models import MODELS
 from tinymlaas.contract.device import CapabilityClass, Core
 from tinymlaas.contract.module.compiler import CompileTask
 from tinymlaas.models.summary import inspect

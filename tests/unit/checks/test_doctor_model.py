@@ -8,7 +8,7 @@ import numpy as np
 import onnx
 from onnx.reference import ReferenceEvaluator
 
-from tinymlaas.client.doctor import sample_model
+from tinymlaas.checks.doctor import sample_model
 
 
 def test_doctor_model_is_a_dense_layer_that_accepts_its_samples() -> None:

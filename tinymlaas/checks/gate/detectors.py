@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Iterator
 from pathlib import Path
 
+from tinymlaas.checks.gate.config import Config
+from tinymlaas.checks.gate.verdict import Figures
 from tinymlaas.client import Job
-from tinymlaas.client.gate.config import Config
-from tinymlaas.client.gate.verdict import Figures
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.progress import Progress
 from tinymlaas.contract.results.detection import DetectionReport, Origin

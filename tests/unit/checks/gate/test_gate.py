@@ -8,9 +8,9 @@ from pathlib import Path
 import pytest
 from markdown_it import MarkdownIt
 
-from tinymlaas.client.gate.config import AllowedRegressions, read_config
-from tinymlaas.client.gate.history import Repository
-from tinymlaas.client.gate.verdict import CheckReport, Figures, Row, markdown, regressions
+from tinymlaas.checks.gate.config import AllowedRegressions, read_config
+from tinymlaas.checks.gate.history import Repository
+from tinymlaas.checks.gate.verdict import CheckReport, Figures, Row, markdown, regressions
 from tinymlaas.contract.errors import UsageError
 
 MODEL = "[[model]]\nfile = 'models\\kws.tflite'\nboard = 'host'\n"

@@ -8,7 +8,7 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass, replace
 from pathlib import Path
 
-from tinymlaas.client.conformance.models import MODELS, make_samples
+from tinymlaas.checks.conformance.models import MODELS, make_samples
 from tinymlaas.contract.device import CapabilityClass, Core, DeviceProfile
 from tinymlaas.contract.digest import sha256
 from tinymlaas.contract.errors import (

@@ -10,8 +10,8 @@ from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, replace
 from enum import Enum
 
+from tinymlaas.checks.doctor import sample_model
 from tinymlaas.client.client import Client
-from tinymlaas.client.doctor import sample_model
 from tinymlaas.client.http.client import HttpClient
 from tinymlaas.client.job_client import Job, JobClient
 from tinymlaas.client.jobs.module_download import Module, load

@@ -286,7 +286,7 @@ def _check_farm(test: FarmOptions) -> tuple[bool, list[Finding]]:
     if url is None and importlib.util.find_spec("pika") is None:
         lack, remedy = "pika is not installed", extras.install_command("client")
         return False, [Finding(area="farm", name="farm", ok=False, detail=lack, remedy=remedy)]
-    from tinymlaas.client.doctor.trial_jobs import Verdict, connect_by_broker, open_http
+    from tinymlaas.checks.doctor.trial_jobs import Verdict, connect_by_broker, open_http
 
     with ExitStack() as opened:
         try:

@@ -8,11 +8,11 @@ from pathlib import Path
 
 from pydantic import ValidationError
 
+from tinymlaas.checks.gate.config import Config, ModelEntry, read_config, read_text
+from tinymlaas.checks.gate.detectors import DetectorEvaluator, detection_notes, with_detection
+from tinymlaas.checks.gate.history import Repository
+from tinymlaas.checks.gate.verdict import CheckReport, Figures, Row, regressions, untimed_notes
 from tinymlaas.client import Client, Job
-from tinymlaas.client.gate.config import Config, ModelEntry, read_config, read_text
-from tinymlaas.client.gate.detectors import DetectorEvaluator, detection_notes, with_detection
-from tinymlaas.client.gate.history import Repository
-from tinymlaas.client.gate.verdict import CheckReport, Figures, Row, regressions, untimed_notes
 from tinymlaas.contract.errors import Failure, Rejection, UsageError
 from tinymlaas.contract.job.messages import JobState
 from tinymlaas.contract.progress import Progress, Silent

@@ -12,7 +12,7 @@ import yaml
 
 from tests.integration.cli.runner import Cli
 from tests.support.stub_compiler import model
-from tests.unit.client.gate.test_gate import commit, git
+from tests.unit.checks.gate.test_gate import commit, git
 from tests.unit.compiler.onnx_networks import Net
 from tests.unit.project.project import ROOT
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from collections.abc import Iterable, Iterator
 
-from tinymlaas.client.gate.config import AllowedRegressions
+from tinymlaas.checks.gate.config import AllowedRegressions
 from tinymlaas.contract.base import Model, omittable
 from tinymlaas.contract.errors import one_line
 from tinymlaas.contract.models.evaluation import MetricName
