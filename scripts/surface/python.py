@@ -101,6 +101,9 @@ class _Reader:
         for name, kind in by_name.items():
             if f"class {name}" not in self.found:
                 self._class(f"class {name}", kind)
+        for kind in classes:  # a later release may have listed a renamed type under its new name
+            if (own := f"class {kind.__name__}") in self.released and own not in self.found:
+                self._class(own, kind)
 
     def _class(self, name: str, kind: Any) -> None:
         self.found[name] = {}
