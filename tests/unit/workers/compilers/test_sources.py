@@ -65,6 +65,8 @@ HARMLESS = (
     "workers.tasks.task_end",  # reports it
     "targets.catalog",  # for warming a cache; a build is given its target
     "targets.speed",  # gives the modelled time that a run through a probe is compared with
+    *("targets.check", "targets.profile_text"),  # for the files beside a finished module
+    "system.broken_imports",  # words a failure, which is never stored
     "module.exports.",  # writes projects around a finished module
     *("system.host", "system.inputs"),  # for reading a user's samples, whose digest counts
     "system.sandbox_choice",  # a module is the same without the sandbox
