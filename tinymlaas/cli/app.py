@@ -48,7 +48,10 @@ _COMMANDS = {
         "bundle": ("modules", "Write a module's signature as a Sigstore bundle, for cosign."),
         "rebuild": ("modules", "Compile a module again from its provenance, and compare."),
         "evidence": ("audit", "Test and rebuild a module; put the results in one signed file."),
-        "affected": ("audit", "List the stored modules that a faulty compiler has made."),
+        "affected": (
+            "audit",
+            "List the stored modules that a faulty compiler, model or data set has made.",
+        ),
         "recheck": ("audit", "Verify the stored modules again; list those that fail."),
     },
     "On a farm": {
