@@ -91,7 +91,8 @@ def read_request(delivery: Delivery, clock: Clock) -> tuple[FarmJob, tuple[bytes
     check_sender(delivery, message.data.tenant, "compile")
     order = _with_resolved_board(message.data.by_reference())
     encoded = order.asked("reply")
-    whole = not (order.deadline or order.device or order.labels is not None)  # the mark omits these
+    omitted = (order.deadline, order.device, order.labels, order.prepared)  # by the mark
+    whole = all(each is None for each in omitted)
     mark = sha256(encoded)[:32] if whole else order.mark()
     now, deadline = clock.seconds(), None
     reply = find_reply_queue(delivery, order.reply)

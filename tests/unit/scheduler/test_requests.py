@@ -15,7 +15,7 @@ from tinymlaas.contract.patterns import BOARD
 from tinymlaas.contract.requests.options import Options
 from tinymlaas.contract.wire import MalformedMessage
 from tinymlaas.scheduler.in_memory import SystemClock
-from tinymlaas.scheduler.jobs import read_order
+from tinymlaas.scheduler.jobs import FarmJob, read_order
 from tinymlaas.scheduler.requests import read_request
 from tinymlaas.targets import board_table, catalog
 from tinymlaas.web.api.job_routes import _board_name_or_profile
@@ -25,11 +25,23 @@ SPELLINGS += ["nrf52840dk/nrf52840", "nucleo_l4r5zi"]
 SPELLINGS += [name.upper() for name in catalog.builtin_board_names()[::8]]
 
 
-def order_for(board: str) -> CompileOrder:
-    data = {"tenant": "acme", "board": board, "model": Payload.of(b"x", "acme").model_dump()}
+def job_for(**fields: object) -> FarmJob:
+    data = {"tenant": "acme", "model": Payload.of(b"x", "acme").model_dump(), **fields}
     event = {"type": "tinymlaas.compile.request.v1", "source": "/test", "id": "job", "data": data}
     delivery = Delivery(AckToken("requests", 0, 1), json.dumps(event).encode())
-    return read_order(read_request(delivery, SystemClock())[0].order)
+    return read_request(delivery, SystemClock())[0]
+
+
+def order_for(board: str) -> CompileOrder:
+    return read_order(job_for(board=board).order)
+
+
+@pytest.mark.parametrize(
+    "more", [{}, {"prepared": {"converted_from": "c" * 64}}, {"prepared": {}}, {"labels": {}}]
+)
+def test_a_request_has_the_mark_of_the_order_in_its_record(more: dict[str, object]) -> None:
+    job = job_for(board="nucleo-f446re", **more)
+    assert job.mark.hex() == read_order(job.order).mark()
 
 
 @pytest.mark.parametrize("board", SPELLINGS)
