@@ -9,7 +9,7 @@ import enum
 import inspect
 import re
 from collections.abc import Iterator
-from typing import Any
+from typing import Any, Protocol
 
 import tinymlaas
 from tinymlaas.contract.requests.options import OPTIONS, Options, flag
@@ -129,7 +129,8 @@ def _described(name: str, thing: Any) -> Iterator[str]:
             members.append((key, member))
         elif inspect.isfunction(function) and not key.startswith(("_", "model_")):
             members.append((_call(key, function), function))
-        elif key == "__init__" and name.endswith("Client"):  # the others are made by the clients
+        elif key == "__init__" and name.endswith("Client") and Protocol not in thing.__bases__:
+            # The other classes are made by the clients.
             members.append((_call(name, function), function))
     if members:
         summaries = ((call, _about(each).partition("\n\n")[0]) for call, each in members)

@@ -12,7 +12,13 @@ import jsonschema
 import pytest
 import yaml
 
-from scripts import reference, reference_cli, reference_environment, reference_messages
+from scripts import (
+    reference,
+    reference_cli,
+    reference_environment,
+    reference_messages,
+    reference_python,
+)
 from scripts.schemas import SCHEMAS
 from tests.unit.project.project import ROOT
 from tinymlaas.contract.job.messages import CompileRequested
@@ -104,3 +110,9 @@ def test_check_detects_a_stale_reference_page(
     assert reference.main(["--check"]) == 0
     (tmp_path / "metrics.md").write_text("# Metrics\n")
     assert reference.main(["--check"]) == 1
+
+
+def test_the_python_page_shows_no_constructor_for_a_protocol() -> None:
+    page = reference_python.page()
+    assert "- `HttpClient(" in page
+    assert "- `JobClient(" not in page
