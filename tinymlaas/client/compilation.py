@@ -35,7 +35,7 @@ from tinymlaas.contract.results.report import (
     ResultStatus,
     name_of,
 )
-from tinymlaas.module.record import has_record
+from tinymlaas.module.record import has_job_facts
 from tinymlaas.reports.progress.automatic import open_progress
 from tinymlaas.reports.reproduction import find_typed_values
 from tinymlaas.samples.user_files.excerpts import UserFile
@@ -235,7 +235,7 @@ def _compile_for_board(
     path, remarks = None, tuple[str, ...]()
     if status.status is JobState.DONE:
         module = farm.module(status, farm.trust(), order)
-        if not has_record(module.verified.archive):
+        if not has_job_facts(module.verified.archive):
             facts = module.facts.model_copy(update={"headings": find_headings(options)})
             module = replace(module, facts=facts)
         written = module_download.write(module, status, directory / module.filename, plan.output)

@@ -82,7 +82,7 @@ def read_facts(archive: Archive, path: Path | None) -> ModuleRecord:
         facts["compressed_from"] = members[_ORIGINAL].decode()
     with contextlib.suppress(KeyError, ValidationError):
         facts["export"] = parse_stored(members[COVERAGE_PATH], Coverage).export
-    return ModuleRecord(**facts, **(_read_side_files(archive, path) if path else {}))
+    return ModuleRecord(**facts, **(read_side_files(archive, path) if path else {}))
 
 
 def _to_class_names(value: object) -> tuple[str, ...]:
@@ -94,7 +94,7 @@ def _parse_member(archive: Archive, member: str, kind: type[M]) -> M:
     return strict_json.parse(archive.members[member], kind, member)
 
 
-def _read_side_files(archive: Archive, path: Path) -> dict[str, Any]:
+def read_side_files(archive: Archive, path: Path) -> dict[str, Any]:
     """Return the facts in the files beside `path`, except in those of another archive."""
     facts: dict[str, Any] = {}
     columns = _parse_side_file(_beside(path, _COLUMNS), _ColumnFile, "--columns")

@@ -15,7 +15,7 @@ from tinymlaas.module.archive import Archive, write_archive
 def read_record(archive: Archive, path: Path | None = None) -> ModuleRecord:
     """Return what a module means and where it came from, whichever version has built it.
 
-    `path` is the module's file, beside which earlier versions kept some of these facts.
+    `path` is the module's file. The job's facts lie beside it if the module holds none.
 
     Raises:
         VerificationError: the record is damaged, or has a required field that is unknown here.
@@ -23,7 +23,15 @@ def read_record(archive: Archive, path: Path | None = None) -> ModuleRecord:
     """
     if not has_record(archive):
         return former_places.read_facts(archive, path)
-    return strict_json.parse(archive.members[RECORD_PATH], ModuleRecord, RECORD_PATH)
+    record = strict_json.parse(archive.members[RECORD_PATH], ModuleRecord, RECORD_PATH)
+    if path is None or record.job_facts != JobFacts():
+        return record
+    return record.model_copy(update=former_places.read_side_files(archive, path))
+
+
+def has_job_facts(archive: Archive) -> bool:
+    """Return whether a job has completed the record; a scheduler of an earlier version does not."""
+    return has_record(archive) and read_record(archive).job_facts != JobFacts()
 
 
 def has_record(archive: Archive) -> bool:

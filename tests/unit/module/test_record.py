@@ -8,7 +8,10 @@ from pathlib import Path
 import pytest
 
 from tests.unit.module import modules
+from tinymlaas.client.jobs.module_download import _find_job_facts
 from tinymlaas.contract.errors import UsageError, VerificationError
+from tinymlaas.contract.job.job_status import JobStatus
+from tinymlaas.contract.job.messages import CompileOrder, Payload
 from tinymlaas.contract.module.module_record import RECORD_PATH, BuildFacts, JobFacts, ModuleRecord
 from tinymlaas.module import stored_zip
 from tinymlaas.module.archive import Archive, read_archive, write_archive
@@ -111,15 +114,25 @@ def test_new_modules_keep_the_members_that_earlier_versions_read() -> None:
         assert json.loads(members[path] or "0") == json.loads(content or "0"), path
 
 
-def test_side_files_are_written_only_for_a_module_without_a_record(tmp_path: Path) -> None:
-    old, path = module_with({}), tmp_path / "net.zip"
+@pytest.mark.parametrize("old_workers", [True, False])
+def test_side_files_are_written_only_if_no_job_has_completed_the_record(
+    old_workers: bool, tmp_path: Path
+) -> None:
+    old, path = module_with({}) if old_workers else built_module(), tmp_path / "net.zip"
     write_side_files(old, FACTS, path)
     assert read_record(old, path).job_facts == FACTS.model_copy(
         update={"meanings": {}, "origin": None}
     )
-    assert read_record(built_module(), path).board is None, "an unsigned file changes no record"
-    write_side_files(built_module(), FACTS, path)
+    finished = read_archive(add_job_facts(built_module(), JobFacts(origin=FACTS.origin)))
+    assert read_record(finished, path).board is None, "an unsigned file changes no job's facts"
+    write_side_files(finished, FACTS, path)
     assert list(tmp_path.iterdir()) == []
+
+
+def test_a_download_takes_the_board_from_the_order_if_no_last_step_has_run() -> None:
+    order = CompileOrder(tenant="acme", device=BOARD, model=Payload.of(b"x", "acme"))
+    job = JobStatus.model_construct(candidates=(), chosen=None)
+    assert _find_job_facts(built_module(), job, order).board == BOARD
 
 
 @pytest.mark.parametrize(("name", "option"), [("task", "--meaning"), ("columns", "--columns")])

@@ -19,7 +19,7 @@ from tinymlaas.contract.names import symbol_prefix
 from tinymlaas.contract.patterns import BOARD
 from tinymlaas.contract.results.report import find_task
 from tinymlaas.module.archive import Archive
-from tinymlaas.module.record import has_record, read_record
+from tinymlaas.module.record import has_job_facts, read_record
 from tinymlaas.signing import dsse
 from tinymlaas.signing.provenance import LOCAL_BUILDER, envelope_name, pool_builder
 from tinymlaas.signing.trust import Trust
@@ -94,7 +94,7 @@ def load(read: Read, job: JobStatus, trust: Trust, order: CompileOrder | None = 
 
 
 def _find_job_facts(archive: Archive, job: JobStatus, order: CompileOrder | None) -> JobFacts:
-    if has_record(archive):
+    if has_job_facts(archive):
         return read_record(archive).job_facts
     chosen = dict(enumerate(job.candidates)).get(-1 if job.chosen is None else job.chosen)
     stated, outputs = order.criteria.meanings if order else {}, archive.manifest.outputs

@@ -1,4 +1,4 @@
-"""Keeps a job's facts beside a module from a farm of an earlier version, which has no record."""
+"""Keeps a job's facts beside a module from a farm whose scheduler is of an earlier version."""
 
 from __future__ import annotations
 
@@ -9,17 +9,17 @@ from tinymlaas.contract.module.module_record import JobFacts
 from tinymlaas.contract.requests.options import Options
 from tinymlaas.module.archive import Archive
 from tinymlaas.module.former_places import encode_side_files
-from tinymlaas.module.record import has_record
+from tinymlaas.module.record import has_job_facts
 from tinymlaas.tools.outputs.delivery import write_file
 
 
 def write_side_files(archive: Archive, facts: JobFacts, module: Path) -> None:
-    """Write `facts` beside `module` unless it has a record, and remove files that are outdated.
+    """Write `facts` beside `module` unless its record has the job's, and remove outdated files.
 
     Raises:
         UsageError: a file cannot be written.
     """
-    kept = JobFacts() if has_record(archive) else facts
+    kept = JobFacts() if has_job_facts(archive) else facts
     for path, content in encode_side_files(archive.digest, kept, module).items():
         if content is not None:
             write_file(path, content)
