@@ -114,15 +114,14 @@ def affected(
     ] = None,
 ) -> None:
     """List the stored modules that a faulty compiler, model or data set has made."""
-    from tinymlaas.tools.audit.affected import keep_made_from, list_digests_of, write_modules
+    from tinymlaas.tools.audit.affected import keep_made_from, write_modules
 
     output = Output(as_json)
     if not compiler and (source is None or version):
         raise UsageError("give --compiler NAME, or --from FILE with a model or samples")
-    digests = None if source is None else list_digests_of(source)
     store, found = _search_stored_modules(local, compiler, version, build)
-    if digests is not None:
-        found = keep_made_from(found, digests)
+    if source is not None:
+        found = keep_made_from(found, source)
     if directory is not None:
         write_modules(store, found.modules, directory)
     if as_json:
@@ -137,6 +136,9 @@ def affected(
             output.notices(
                 (one_line(f"the stored modules were made by {', '.join(found.compilers)}"),)
             )
+    if found.sources_unknown:
+        unknown = f"modules with no record of their sources: {found.sources_unknown:,}"
+        output.notices((f"{unknown}; they are of earlier versions, and may be affected too",))
     output.reasons("error", (f"cannot read module {digest}" for digest in found.unreadable))
     if found.unreadable:
         raise typer.Exit(1)

@@ -2,15 +2,22 @@
 
 from __future__ import annotations
 
+import wave
+from pathlib import Path
+
 import pytest
 
 from tests.unit.module import modules
 from tinymlaas.contract.digest import sha256
+from tinymlaas.contract.module.module_record import ModuleRecord, Origin
+from tinymlaas.contract.requests.options import Options
 from tinymlaas.module.archive import read_archive
 from tinymlaas.module.archive_layout import pack
+from tinymlaas.module.record import encode_record
 from tinymlaas.storage import keys
 from tinymlaas.storage.memory import MemoryStore
-from tinymlaas.tools.audit.affected import parse_version_range, search
+from tinymlaas.tools.audit.affected import keep_made_from, parse_version_range, search
+from tinymlaas.tools.inputs.sample_files import DATA, open_job_samples
 from tinymlaas.tools.module_tools.module_rebuild import compiler_and_kernels_of
 
 OURS, TVMS = b"static void net_run_l0(void) {}", b"static void k0_sin(float *a) {}"
@@ -109,3 +116,19 @@ def test_module_is_rebuilt_by_the_compiler_that_really_made_it(name: str, today:
 )
 def test_post_release_commit_matches_any_later_version(wanted: str, found: bool) -> None:
     assert parse_version_range(wanted)("6.0.0+later.tree.0123456789ab") == found
+
+
+def test_a_folder_is_found_as_it_was_packed_with_a_modules_classes(tmp_path: Path) -> None:
+    for name in ("foot", "a_hand_1", "3 foot b"):
+        with wave.open(str(tmp_path / f"{name}.wav"), "wb") as file:
+            file.setparams((1, 2, 16000, 0, "NONE", ""))
+            file.writeframes(bytes(64))
+    classes = ("foot", "hand")
+    packed = open_job_samples(tmp_path, DATA, True, False, Options(classes=classes))
+    assert packed.digest != open_job_samples(tmp_path, DATA, True, False, Options()).digest
+    record = ModuleRecord(classes=classes, origin=Origin(model="b" * 64, data=packed.digest))
+    new, made = pack(modules.manifest(), modules.MEMBERS | encode_record(record)), MemoryStore()
+    for data in (new, module("ours")):
+        made.put(keys.module_archive(sha256(data)), data)
+    found = keep_made_from(search(made, "", "", "", ""), tmp_path)
+    assert ([each.digest for each in found.modules], found.sources_unknown) == ([sha256(new)], 1)

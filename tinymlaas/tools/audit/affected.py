@@ -19,7 +19,7 @@ from tinymlaas.contract.errors import UsageError, VerificationError
 from tinymlaas.contract.job.messages import MAX_FILE_BYTES
 from tinymlaas.module.archive import read_archive
 from tinymlaas.module.makers import Maker, list_build_components
-from tinymlaas.module.record import read_record
+from tinymlaas.module.record import has_record, read_record
 from tinymlaas.samples.user_files.excerpts import UserFile
 from tinymlaas.signing import dsse
 from tinymlaas.storage import keys
@@ -40,6 +40,7 @@ class Module(Model):
     `compiler`, `kernels` and `version` are copied from its manifest. `made_by` lists the compilers
     that really built it or whose code is in it; `remark` says what an older manifest gets wrong.
     `sources` has the SHA-256 of the user's other files, by their names in the provenance.
+    A module of an earlier version is `without_record` of them. `classes` are those in its header.
     """
 
     digest: str
@@ -55,13 +56,16 @@ class Module(Model):
     made_by: tuple[Maker, ...] = omittable(())
     remark: str = omittable("")
     sources: dict[str, str] = omittable({})
+    without_record: bool = omittable(False)
+    classes: tuple[str, ...] = omittable(())
 
 
 class Affected(Model):
     """The output of `tinymlaas affected --json`: the stored modules of a given compiler version.
 
     `compilers` lists every compiler that built one of the `searched` modules. Nothing is known
-    about the `unreadable` modules.
+    about the `unreadable` modules. With ``--from``, `sources_unknown` counts the modules that are
+    not listed but have no record of their sources.
     """
 
     store: str
@@ -69,6 +73,7 @@ class Affected(Model):
     modules: tuple[Module, ...]
     compilers: tuple[str, ...]
     unreadable: tuple[str, ...]
+    sources_unknown: int = omittable(0)
 
 
 def parse_version_range(text: str) -> Callable[[str], bool]:
@@ -152,10 +157,10 @@ def search(store: ObjectStore, where: str, compiler: str, version: str, build: s
     )
 
 
-def list_digests_of(path: Path) -> set[str]:
+def _list_digests_of(path: Path, class_lists: set[tuple[str, ...]]) -> set[str]:
     """Return the digests that a job may have given to the model or the samples at `path`.
 
-    Nothing is converted or parsed, but a folder is packed.
+    Nothing is converted or parsed, but a folder is packed, also with each of the `class_lists`.
 
     Raises:
         UsageError: it cannot be read.
@@ -170,16 +175,23 @@ def list_digests_of(path: Path) -> set[str]:
             found.add(sha256(pack(path, MAX_FILE_BYTES)))
     for is_data in (False, True) if is_folder_or_zipped(path) else ():
         with contextlib.suppress(UsageError):  # it holds no samples
-            found.update(each.digest for each in read_samples_each_way(path, (), is_data=is_data))
+            ways = read_samples_each_way(path, *class_lists, is_data=is_data)
+            found.update(each.digest for each in ways)
     if not found:
         raise UsageError(f"--from {path}: the folder holds neither a SavedModel nor samples")
     return found
 
 
-def keep_made_from(found: Affected, digests: set[str]) -> Affected:
-    """Return those of the `found` modules that were made from a file with one of the `digests`."""
-    kept = (m for m in found.modules if digests & {m.model_digest, *m.sources.values()})
-    return found.model_copy(update={"modules": tuple(kept)})
+def keep_made_from(found: Affected, path: Path) -> Affected:
+    """Return those of the `found` modules that were made from the model or samples at `path`.
+
+    Raises:
+        UsageError: it cannot be read.
+    """
+    digests = _list_digests_of(path, {m.classes for m in found.modules if "data" in m.sources})
+    kept = tuple(m for m in found.modules if digests & {m.model_digest, *m.sources.values()})
+    unknown = sum(m.without_record for m in found.modules) - sum(m.without_record for m in kept)
+    return found.model_copy(update={"modules": kept, "sources_unknown": unknown})
 
 
 def write_modules(store: ObjectStore, modules: Iterable[Module], directory: Path) -> None:
@@ -222,7 +234,7 @@ def _read_module(store: ObjectStore, copies: list[Key]) -> Module | None:
     for key in copies:
         try:
             archive = read_archive(store.get(key))
-            sources = read_record(archive).sources
+            record = read_record(archive)
         except (ObjectNotFound, ObjectDamaged, VerificationError):
             continue
         manifest, used = archive.manifest, archive.manifest.compiler
@@ -240,6 +252,8 @@ def _read_module(store: ObjectStore, copies: list[Key]) -> Module | None:
             tenants=tuple(k.path.split("/")[1] for k in copies if k.path.startswith("tenants/")),
             made_by=made_by,
             remark=remark,
-            sources=sources,
+            sources=record.sources,
+            without_record=not has_record(archive),
+            classes=record.classes,
         )
     return None

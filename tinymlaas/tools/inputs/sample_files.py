@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from pathlib import Path
 
+from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.requests.options import Options, Samples
 from tinymlaas.samples.user_files.excerpts import UserFile
 from tinymlaas.tools.inputs.class_files import classes_of
@@ -15,21 +16,30 @@ _CALIBRATED_WITH = 1000
 
 
 def read_samples_each_way(
-    path: Path, classes: Sequence[str], *, is_data: bool
+    path: Path, *class_lists: Sequence[str], is_data: bool
 ) -> Iterator[UserFile]:
     """Yield the samples at `path` in each way in which a job may have packed them.
 
-    What is packed of a folder depends on the job's options and on its `classes`.
+    What is packed of a folder depends on the job's options, and on its classes: none, or one of
+    the `class_lists`.
 
     Raises:
-        UsageError: they cannot be read.
+        UsageError: they cannot be read in any way.
     """
     from tinymlaas.samples.readers.zipped_folders import is_folder_or_zipped
 
     what = DATA if is_data else "calibration file"
-    ways = [(whole, named) for named in {(), tuple(classes)} for whole in {is_data, True}]
-    for whole, named in sorted(ways)[: None if is_folder_or_zipped(path) else 1]:
-        yield open_job_samples(path, what, whole, False, Options(classes=named or None))
+    ways: list[tuple[bool, tuple[str, ...]]] = [(False, ()), (True, ())]
+    if is_data:  # only these have labels
+        ways = [(True, named) for named in sorted({(), *map(tuple, class_lists)})]
+    ways, errors = ways[: None if is_folder_or_zipped(path) else 1], []
+    for whole, named in ways:
+        try:
+            yield open_job_samples(path, what, whole, False, Options(classes=named or None))
+        except UsageError as error:
+            errors.append(error)
+    if len(errors) == len(ways):
+        raise errors[0]
 
 
 def open_job_samples(
