@@ -18,7 +18,7 @@ from tinymlaas.contract.wire import parse_stored
 from tinymlaas.models.model_limits import DEFAULT_LIMITS
 from tinymlaas.module.archive import Archive
 from tinymlaas.module.archive_layout import MODEL_PATH
-from tinymlaas.module.record import read_record
+from tinymlaas.module.record import has_record, read_record
 from tinymlaas.module.source_digest import service_digest
 from tinymlaas.samples.user_files.excerpts import UserFile
 from tinymlaas.settings import from_environment
@@ -73,6 +73,7 @@ def find_built_model(archive: Archive, given: GivenFiles, bench: BuildTools) -> 
     held = archive.members.get(MODEL_PATH)
     if held is not None and sha256(held) != digest:
         raise UsageError(f"{MODEL_PATH} is not the model that the module was built from")
+    files = _open_named_files(given, record, is_former=not has_record(archive))
     own, name = None, given.model.name if given.model else "model"
     if given.model is not None and (held is None or record.compressed_from is not None):
         own = read_model(given.model, DEFAULT_LIMITS.file_bytes)
@@ -82,7 +83,7 @@ def find_built_model(archive: Archive, given: GivenFiles, bench: BuildTools) -> 
             raise UsageError(_explain_other_model(given.model, record))
     if step is not None and given.calibration is not None:
         model = UserFile.of(own or _require_stored(original), name)
-        return _repeat_step(step, model, given, record, bench)
+        return _repeat_step(step, model, files, given, record, bench)
     if step is None:
         return BuiltModel(held or _require_stored(digest))
     if (made := held or _read_stored(digest)) is None:
@@ -127,6 +128,31 @@ def open_given_file(option: str, given: GivenFiles, digest: str, record: ModuleR
     return found
 
 
+def _open_named_files(
+    given: GivenFiles, record: ModuleRecord, *, is_former: bool
+) -> list[UserFile]:
+    """Return the given samples and student, which must be those that `record` names.
+
+    A module of an earlier version (`is_former`) may not name its calibration samples.
+    """
+    named, opened = record.sources, []
+    for option in ("calibration", "data", "student"):
+        if (path := getattr(given, option)) is None:
+            continue
+        digest = named.get(option)
+        if digest is None and record.origin is not None and record.origin.steps:
+            twice = _list_files(_parse_task(record.origin.steps[0])).get(option)
+            digest = twice.digest if twice else None  # one file may serve twice
+        if digest is not None:
+            opened.append(open_given_file(option, given, digest, record))
+        elif not (is_former and option == "calibration"):
+            raise UsageError(
+                f"{path} cannot be checked, as the module's record names no such file: leave out "
+                f"--{option}"
+            )
+    return opened
+
+
 def _explain_other_model(path: Path, record: ModuleRecord) -> str:
     source = record.origin.converted_from if record.origin else None
     if source is not None and path.is_file() and sha256(path.read_bytes()) == source:
@@ -161,10 +187,15 @@ def _list_files(task: QuantiseTask) -> dict[str, ModelFile]:
 
 
 def _repeat_step(
-    step: OriginStep, model: UserFile, given: GivenFiles, record: ModuleRecord, bench: BuildTools
+    step: OriginStep,
+    model: UserFile,
+    opened: list[UserFile],
+    given: GivenFiles,
+    record: ModuleRecord,
+    bench: BuildTools,
 ) -> BuiltModel:
     """Quantise or compress `model` again, by the task that the job's worker was sent."""
-    work, files = _parse_task(step), {model.digest: model}
+    work, files = _parse_task(step), {each.digest: each for each in (model, *opened)}
     for option, file in _list_files(work).items():
         if file.digest not in files:  # one file may serve twice
             files[file.digest] = open_given_file(option, given, file.digest, record)
