@@ -3,16 +3,19 @@
 from __future__ import annotations
 
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 
 from tests.unit.module import modules
 from tinymlaas.contract.digest import sha256
 from tinymlaas.contract.errors import UsageError
-from tinymlaas.contract.module.module_record import ModuleRecord, Origin
+from tinymlaas.contract.module.module_record import ModuleRecord, Origin, OriginStep
+from tinymlaas.contract.progress import Silent
 from tinymlaas.module.archive import Archive, read_archive
 from tinymlaas.module.archive_layout import MODEL_PATH, pack
 from tinymlaas.module.record import encode_record
+from tinymlaas.tools.module_tools import layer_comparison
 from tinymlaas.tools.module_tools.model_origin import GivenFiles, find_built_model
 
 MODEL, SAMPLES = b"model", b"1,2\n"
@@ -46,3 +49,18 @@ def test_a_module_without_a_record_takes_what_its_version_took(tmp_path: Path) -
     assert find_with(None, "calibration", SAMPLES, tmp_path) == MODEL
     with pytest.raises(UsageError, match="leave out --data"):
         find_with(None, "data", SAMPLES, tmp_path)
+
+
+def test_comparing_layers_asks_for_no_option_that_verify_lacks(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    for name in ("KEYS", "STORE"):
+        monkeypatch.setenv(f"TINYMLAAS_{name}", str(tmp_path / name))
+    monkeypatch.setattr(layer_comparison, "configure_sandbox", lambda: None)
+    step = OriginStep(kind="quantised", result="b" * 64, parameters={})
+    record = ModuleRecord(origin=Origin(model="a" * 64, steps=(step,)))
+    used = modules.manifest().compiler.model_copy(update={"name": "native", "kernels": "portable"})
+    built = pack(modules.manifest(compiler=used), modules.MEMBERS | encode_record(record))
+    checked = SimpleNamespace(archive=read_archive(built))
+    with pytest.raises(UsageError, match="any more: compile your model again"):
+        layer_comparison.compare_layers(checked, None, Silent())

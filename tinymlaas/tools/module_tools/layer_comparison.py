@@ -50,7 +50,7 @@ def compare_layers(checked: CheckedModule, model: Path | None, progress: Progres
         )
     signer, cache = UserSigner(settings), settings.toolchain_cache
     bench = BuildTools(registry, MemoryStore(), signer, cache, progress)
-    source = find_built_model(archive, GivenFiles(model), bench)
+    source = find_built_model(archive, GivenFiles(model), bench, takes_samples=False)
     job = make_rebuild_job(archive, checked.asked, source, bench)
     golden = decode_golden(archive.members)
     progress.stage("module", "running it")

@@ -57,11 +57,14 @@ class BuiltModel:
     difference: Difference | None = None
 
 
-def find_built_model(archive: Archive, given: GivenFiles, bench: BuildTools) -> BuiltModel:
+def find_built_model(
+    archive: Archive, given: GivenFiles, bench: BuildTools, *, takes_samples: bool = True
+) -> BuiltModel:
     """Return the model that `archive` was built from.
 
     With calibration samples, the job's quantisation or compression is repeated. Otherwise the model
-    comes from the archive, the given file or the store.
+    comes from the archive, the given file or the store. Errors ask for samples only if the
+    user's command `takes_samples`.
 
     Raises:
         UsageError: a file is missing or is another one; says which to give.
@@ -87,9 +90,12 @@ def find_built_model(archive: Archive, given: GivenFiles, bench: BuildTools) -> 
     if step is None:
         return BuiltModel(held or _require_stored(digest))
     if (made := held or _read_stored(digest)) is None:
+        advice = "compile your model again on this machine, and use that module"
+        if takes_samples:
+            advice = f"give {list_needed_options(record)}, as to compile"
         raise UsageError(
             f"the module was built from a {step.kind} model, which the store does not have any "
-            f"more: give {list_needed_options(record)}, as to compile"
+            f"more: {advice}"
         )
     return BuiltModel(made, step=step.kind)
 
