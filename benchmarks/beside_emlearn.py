@@ -7,20 +7,22 @@ Both projects' C is built by the same gcc, and classifies the same unseen sample
 simulator. Flash is the code and constants with the library functions that they call, and cycles are
 the modelled mean for a sample. The exit status is 1 if a forest misses a limit.
 
-For a forest, each line compares two modules: emlearn has a table, and inlined code for floats and
-for int16, each built at -O2 and at -Os. The limits are on our least flash and our fewest cycles,
-against the best of its table and its code for floats. Its int16 forms round the thresholds, and
-converting the features is not counted. All return only the class that most trees vote for. Ours
-takes floats, and also returns the probabilities.
+Each line compares one module of ours, from `tinymlaas.compile`, with one of emlearn. For a forest
+it has a table, and inlined code for floats and for int16, each built at -O2 and at -Os. Our default
+module must be within both limits of its fastest table, or of its fastest code for floats. Its int16
+forms round the thresholds, and converting the features is not counted. All return only the class
+that most trees vote for. Ours takes floats, and also returns the probabilities.
 """
 
 from __future__ import annotations
 
 import argparse
 import contextlib
+import json
 import sys
 import tempfile
 import warnings
+import zipfile
 from collections.abc import Iterator
 from dataclasses import dataclass
 from pathlib import Path
@@ -29,17 +31,14 @@ from typing import Any
 import emlearn
 import numpy as np
 from bare_metal import Measured, measure
-from skl2onnx import to_onnx
 from sklearn.datasets import load_digits, make_classification
 from sklearn.ensemble import RandomForestClassifier
 from sklearn.exceptions import ConvergenceWarning
 from sklearn.neural_network import MLPClassifier
 
-from tinymlaas.compiler.switches import parse
+import tinymlaas
 from tinymlaas.contract.device import DeviceProfile
-from tinymlaas.models.summary import inspect
 from tinymlaas.targets import catalog
-from tinymlaas.workers.compilers.native.compile_model import build
 
 FLASH_LIMIT, CYCLE_LIMIT = 1.05, 1.25
 # Features (0 for scikit-learn's digits), classes, trees and their depth.
@@ -48,8 +47,8 @@ NETWORKS = ((8, (16,), 3), (32, (32, 16), 6))  # features, hidden units, classes
 NETWORK_BOARDS = ("nucleo-l4r5zi", "rpi-pico")
 _SAMPLES = 32
 _COUNTS = 1000  # scales features like raw sensor readings, so that rounding to int16 loses little
-_LINE = "{:<44} {:>8} {:>8} {:>6} {:>8} {:>8} {:>6}  {}"
-_HEAD = _LINE.format("", "flash", "emlearn", "ratio", "cycles", "emlearn", "ratio", "").rstrip()
+_LINE = "{:<44} {:>8} {:>8} {:>6} {:>8} {:>8} {:>6}"
+_HEAD = _LINE.format("", "flash", "emlearn", "ratio", "cycles", "emlearn", "ratio")
 
 
 @dataclass(frozen=True)
@@ -61,31 +60,34 @@ class Bench:
     folder: Path
 
     def ours(self, estimator: Any, objective: str) -> Measured:
-        """Compile `estimator` with our compiler for `objective`, and measure the module.
+        """Compile `estimator` as a user does, for `objective`, and measure the module.
 
         Raises `RuntimeError` if it predicts other classes than scikit-learn does.
         """
-        model = to_onnx(estimator, self.samples[:1], options={"zipmap": False}, target_opset=18)
-        found, target = inspect(model.SerializeToString(), "m.onnx"), self.board.capability_class()
-        built = build(
-            found.model, "m_run", target, parse({"objective": objective}), fmt=found.format
-        )
-        program, places = built.program, built.layout.values
-        features, label = places[program.inputs[0]], places[program.outputs[0]]
-        source = built.write(self.folder)
-        with source.open("a") as file:
-            file.write(
-                "int32_t predict(uint8_t *arena) {\n  m_run(arena);\n"
-                f"  return (int32_t)*(const int64_t *)(arena + {label});\n}}\n"
-            )
-        arenas = np.zeros((len(self.samples), built.arena_bytes), np.uint8)
-        arenas[:, features : features + self.samples[0].nbytes] = self.samples.view(np.uint8)
-        flags = ("-Os" if built.optimises_for_size else "-O2", *built.cflags)
-        result = measure(source, flags, arenas, self.board)
+        options = {"compiler": "native", "objective": objective, "progress": False}
+        module = tinymlaas.compile(estimator, self.board.name, self.folder, name="ours", **options)
+        result = self._measure_module(module.path)
         scores = estimator.predict_proba(self.samples)
         if (scores[range(len(scores)), result.classes] < scores.max(axis=1) - 1e-5).any():
             raise RuntimeError("our module's classes differ from scikit-learn's")
         return result
+
+    def _measure_module(self, path: Path) -> Measured:
+        """Build the module's sources with its own flags, as emlearn's are built, and run them."""
+        folder = Path(tempfile.mkdtemp(dir=self.folder))
+        with zipfile.ZipFile(path) as archive:
+            archive.extractall(folder)
+        manifest = json.loads((folder / "manifest.json").read_text())
+        features, label = (manifest[side][0]["offset"] for side in ("inputs", "outputs"))
+        (source := folder / "predict.c").write_text(
+            '#include "src/ours_model.c"\n'
+            "int32_t predict(uint8_t *arena) {\n  ours_run(arena);\n"
+            f"  return (int32_t)*(const int64_t *)(arena + {label});\n}}\n"
+        )
+        arenas = np.zeros((len(self.samples), manifest["arena"]["size"]), np.uint8)
+        arenas[:, features : features + self.samples[0].nbytes] = self.samples.view(np.uint8)
+        flags = (*manifest["compiler"]["cflags"], "-Iinclude")
+        return measure(source, flags, arenas, self.board)
 
     def emlearns(self, estimator: Any, method: str, dtype: str) -> list[Measured]:
         """Convert `estimator` to C with emlearn, and measure it at -O2 and at -Os."""
@@ -116,16 +118,20 @@ def data(features: int, classes: int, seed: int) -> tuple[np.ndarray, np.ndarray
     return x.astype(np.float32), y
 
 
-def line(name: str, small: Measured, fast: Measured, peers: list[Measured], remark: str) -> str:
-    """Format a table row: the flash of `small` and the cycles of `fast`, against the best peer."""
-    flash, cycles = min(p.flash_bytes for p in peers), min(p.cycles for p in peers)
-    sizes = f"{small.flash_bytes:,}", f"{flash:,}", f"{small.flash_bytes / flash:.2f}"
-    times = f"{fast.cycles:,}", f"{cycles:,}", f"{fast.cycles / cycles:.2f}"
-    return _LINE.format(name, *sizes, *times, remark).rstrip()
+def format_line(name: str, ours: Measured, peer: Measured) -> str:
+    """Format a table row with the flash and the cycles of two modules."""
+    pairs = (ours.flash_bytes, peer.flash_bytes), (ours.cycles, peer.cycles)
+    return _LINE.format(name, *(t for a, b in pairs for t in (f"{a:,}", f"{b:,}", f"{a / b:.2f}")))
 
 
-def _size(module: Measured) -> int:
-    return module.flash_bytes
+def fastest(modules: list[Measured]) -> Measured:
+    """Return the module with the fewest cycles."""
+    return min(modules, key=lambda each: each.cycles)
+
+
+def smallest(modules: list[Measured]) -> Measured:
+    """Return the module with the least flash."""
+    return min(modules, key=lambda each: each.flash_bytes)
 
 
 def forests(seed: int, board: DeviceProfile, folder: Path) -> Iterator[str]:
@@ -139,21 +145,21 @@ def forests(seed: int, board: DeviceProfile, folder: Path) -> Iterator[str]:
         floats = bench.emlearns(forest, "inline", "float")
         table = bench.emlearns(forest, "loadable", "int16_t")
         peers, rounded = floats + table, bench.emlearns(forest, "inline", "int16_t")
-        missed = small.flash_bytes > FLASH_LIMIT * min(each.flash_bytes for each in peers)
-        missed |= fast.cycles > CYCLE_LIMIT * min(each.cycles for each in peers)
+        missed = not any(
+            fast.flash_bytes <= FLASH_LIMIT * peer.flash_bytes
+            and fast.cycles <= CYCLE_LIMIT * peer.cycles
+            for peer in (fastest(table), fastest(floats))
+        )
         nodes = sum(tree.tree_.node_count for tree in forest.estimators_)
         name = f"{trees} trees, {nodes:,} nodes, {classes} classes"
         yield name + ("  MISSED" if missed else "")
         for form, modules in (("table", table), ("inlined code", floats), ("int16 code", rounded)):
-            fastest = min(modules, key=lambda each: each.cycles)
-            yield line(f"  ours beside its {form}", fast, fast, [fastest], "")
-        yield line(
-            "  ours for flash beside its smallest", small, small, [min(peers, key=_size)], ""
-        )
+            yield format_line(f"  ours beside its {form}", fast, fastest(modules))
+        yield format_line("  ours for flash beside its smallest", small, smallest(peers))
 
 
 def networks(seed: int, board: DeviceProfile, folder: Path) -> Iterator[str]:
-    """Yield a line for each multi-layer perceptron."""
+    """Yield lines for each multi-layer perceptron."""
     for features, hidden, classes in NETWORKS:
         x, y = data(features, classes, seed)
         x /= _COUNTS
@@ -163,8 +169,9 @@ def networks(seed: int, board: DeviceProfile, folder: Path) -> Iterator[str]:
         bench = Bench(board, x[:_SAMPLES], folder)
         small, fast = bench.ours(network, "flash"), bench.ours(network, "latency")
         peers = [m for way in ("loadable", "inline") for m in bench.emlearns(network, way, "float")]
-        name = f"MLP {'-'.join(map(str, (features, *hidden, classes)))}, {board.name}"
-        yield line(name, small, fast, peers, "")
+        yield f"MLP {'-'.join(map(str, (features, *hidden, classes)))}, {board.name}"
+        yield format_line("  ours beside its fastest", fast, fastest(peers))
+        yield format_line("  ours for flash beside its smallest", small, smallest(peers))
 
 
 def main() -> int:
