@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import shutil
 from collections.abc import Iterator
+from pathlib import Path
 
 import pytest
 
@@ -14,23 +15,25 @@ from tests.unit.project.project import ROOT
 from tinymlaas.system import guardian
 
 pytestmark = pytest.mark.slow
-EXTRAS = "standalone,sklearn,quantize,torch,examples,plot,probe,devices"
+ENDS = ("highest", "lowest-direct")
 SECONDS = 1800.0
 
 
-@pytest.fixture(scope="module", params=["highest", "lowest-direct"])
+def install_at_one_end(folder: Path, resolution: str, *extras: str) -> Installed:
+    """Return an environment whose packages lie at one end of what pyproject.toml admits."""
+    made = Installed(folder, newest_python() if resolution == "highest" else python(OLDEST))
+    sources = project(folder / "project")
+    words = ("-r", str(sources / "pyproject.toml"), *(f"--extra={each}" for each in extras))
+    made.install("--compile-bytecode", *words, str(sources), resolution=resolution)
+    return made
+
+
+@pytest.fixture(scope="module", params=ENDS)
 def installed(request: pytest.FixtureRequest) -> Iterator[Installed]:
-    """An environment without TVM, whose packages lie at one end of what pyproject.toml admits."""
+    """The frameworks, without TVM, and without the farm, whose bounds are higher."""
+    extras = ("standalone", "sklearn", "quantize", "torch", "examples", "plot", "probe")
     with guardian.scratch_folder("versions") as folder:
-        made = Installed(folder, newest_python() if request.param == "highest" else python(OLDEST))
-        sources = project(folder / "project")
-        words = (
-            "-r",
-            str(sources / "pyproject.toml"),
-            *(f"--extra={e}" for e in EXTRAS.split(",")),
-        )
-        made.install("--compile-bytecode", *words, str(sources), resolution=request.param)
-        yield made
+        yield install_at_one_end(folder, request.param, *extras)
 
 
 def follow_page(page: str, installed: Installed) -> list[str]:
@@ -50,6 +53,8 @@ def test_modules_give_their_frameworks_answers(installed: Installed, name: str) 
     assert installed.run(installed.python, tour, name).count("right:") >= 3
 
 
-@pytest.mark.parametrize("name", ["http.md", "client.md"])
-def test_farm_serves_its_clients(installed: Installed, name: str) -> None:
-    assert follow_page((ROOT / "docs" / name).read_text(encoding="utf-8"), installed) == []
+@pytest.mark.parametrize("resolution", ENDS)
+def test_farm_serves_its_clients(tmp_path: Path, resolution: str) -> None:
+    farm = install_at_one_end(tmp_path, resolution, "devices", "models")
+    for name in ("http.md", "client.md"):
+        assert follow_page((ROOT / "docs" / name).read_text(encoding="utf-8"), farm) == []
