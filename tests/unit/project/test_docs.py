@@ -18,6 +18,7 @@ FOLDERS = "|".join([*packages(), "scripts", "tests", "docs", "examples", "benchm
 @pytest.mark.parametrize("page", PAGES, ids=str)
 def test_documentation_links_resolve(page: Path) -> None:
     text = (ROOT / page).read_text(encoding="utf-8")
+    text = re.sub(r"`[^`\n]+`", "", text)  # a pattern in a code span is no link
     links = [link.split("#")[0] for link in re.findall(r"\]\(([^)\s]+)\)", text)]
     local = [link for link in links if link and not link.startswith(("https:", "http:"))]
     missing = [link for link in local if not (ROOT / page.parent / link).exists()]
