@@ -26,6 +26,8 @@ _READERS = (
 
 def read(root: Path, released: Surface) -> Surface:
     """Return the surface of the tree at `root`. Only once in a process: it imports the tree."""
+    if "tinymlaas" in sys.modules:
+        raise commits.Failed("tinymlaas is already imported, so another tree would be read")
     sys.path.insert(0, str(root))
     with tempfile.TemporaryDirectory() as home:
         tree = Tree(root, Path(home), released)

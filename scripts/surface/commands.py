@@ -17,7 +17,6 @@ import typer
 
 from scripts.surface.listing import Part, plain
 from scripts.surface.tree import Tree
-from tinymlaas.contract.compiler_names import compilers_of, is_former_compiler_name
 
 _PROGRAMS = (
     *(f"tinymlaas.{name}" for name in ("scheduler", "workers", "devices", "signer")),
@@ -98,6 +97,9 @@ def names(tree: Tree) -> Part:
         for option, values in about["options"].items():
             found[f"compiler {about['name']} :: {option}"] = {"accepts": sorted(values)}
     released = tree.released.get("names", {})
+    # Not at the top: whichever tinymlaas is imported first is the one that is read.
+    from tinymlaas.contract.compiler_names import compilers_of, is_former_compiler_name
+
     # An order with a former name of our compiler has its options too, and its former kernels.
     for name in (each["description"]["name"] for each in installed):
         for other in compilers_of(name)[1:]:
