@@ -144,6 +144,13 @@ class Actions:
             if action.sent is None and action.retry_at is None:
                 self._lane_of(action).add(job, need.action)
 
+    def send_next(self, job: FarmJob, digest: str) -> None:
+        """Move the only action that `job` waits for to the front, as the rest of its turn."""
+        action = self._actions.get(digest)
+        if action is not None and action.sent is None and action.retry_at is None:
+            self._lane_of(action).discard(job)
+            self._lane_of(action).ready.appendleft(digest)
+
     def _lane_of(self, action: Action) -> Lane:
         return self.pool(action.need.pool).lane_of(action.need)
 

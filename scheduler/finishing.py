@@ -56,8 +56,9 @@ class LastStep:
                     outdated=lambda record: retries_failure(job, record),
                 )
             )
-        else:
+        else:  # it has waited its turn, and must not wait again behind its tenant's other builds
             shared.wait_for_tasks(job, Phase.BUILDING, [need])
+            shared.actions.send_next(job, need.action)
 
     def on_stored_outcomes_read(self, job: FarmJob, outcomes: Mapping[str, Outcome]) -> None:
         """End `job` if the store has its finished module, or else ask the pool for it."""

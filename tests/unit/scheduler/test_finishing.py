@@ -132,3 +132,13 @@ def test_the_new_digests_travel_where_earlier_clients_ignore_them() -> None:
     assert sent.data == world.events[0].data
     data = world.events[0].to_json().partition(b'"additions"')[0]
     assert not any(name in data for name in (b"built_digest", b"finish_digest", b"prepared"))
+
+
+def test_the_last_step_does_not_wait_behind_the_builds_of_later_jobs() -> None:
+    world = Finishing()
+    world.seconds_of = lambda task: 10.0 if task.work.kind == "build" else 0.1
+    world.beats(100, every=1)
+    for number in range(5):
+        world.submit(request("a", str(number), model=f"model {number}", **LOGITS))
+    world.run(until=90)
+    assert world.list_kinds() == ["build", "finish"] * 5
