@@ -194,7 +194,20 @@ def _read_made_digests(store: AgedStore, result: Key) -> set[str]:
         data = store.get(result)
     except ObjectNotFound:
         return set()
-    return {each.decode() for each in _DIGEST.findall(data)} - read_input_digests(data)
+    named = {each.decode() for each in _DIGEST.findall(data)}
+    return named - read_input_digests(data) - _read_shared_outputs(data)
+
+
+def _read_shared_outputs(data: bytes) -> set[str]:
+    """Return the blob with the original's outputs, if `data` is the result of a training.
+
+    All trainings of one model on the same samples name it, those of other tenants too.
+    """
+    try:
+        document = json.loads(data)
+        return {document["checking"]} if document.get("forms") else set()
+    except (ValueError, KeyError, TypeError, AttributeError):
+        return set()
 
 
 def _is_webhook_delivery(key: Key) -> bool:

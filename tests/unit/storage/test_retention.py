@@ -146,6 +146,31 @@ def test_training_is_kept_with_its_samples_while_its_module_is(why: str | None) 
     assert keys_in(store) - {module.record} == (training | module.evidence if why else set())
 
 
+def test_a_kept_training_does_not_keep_others_on_the_same_model_and_samples() -> None:
+    class Trained(Model):
+        """The fields of a `CompressionOutcome` that name objects."""
+
+        checking: str = sha256(b"outputs")
+        forms: tuple[Derived, ...]
+
+    store, now = MemoryStore(), datetime.now(UTC)
+    modules, files = {}, {}
+    store.put(keys.blob_of(b"outputs"), b"outputs")
+    for name in ("kept", "other"):
+        modules[name] = store_module(store, name, original=sha256(b"float"))
+        student, result = name.encode() * 2, keys.quantisation_outcome(sha256(name.encode()))
+        store.put(keys.blob_of(student), student)
+        trained = Trained(forms=(Derived(model_digest=modules[name].model),))
+        inputs = [sha256(b"samples"), sha256(student)]
+        write_derived_record(store, result, trained, sha256(b"float"), inputs)
+        files[name] = {result, keys.blob_of(student)}
+    store._written = dict.fromkeys(store._written, now - timedelta(days=31))
+    PinStore(store, "acme").add(modules["kept"].digest, "kept", "")
+    sweep(store, timedelta(days=30), now)
+    assert keys_in(store) >= files["kept"] | {keys.blob_of(b"outputs")}
+    assert not keys_in(store) & files["other"]
+
+
 def test_sweep_keeps_content_that_is_written_again_after_the_last_check_of_references() -> None:
     later = datetime.now(UTC) + timedelta(days=2)
 
