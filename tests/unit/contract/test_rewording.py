@@ -139,6 +139,7 @@ NO_WORDING = {
     "tinymlaas/tools/features/training_files.py",  # takes a file's name off, to group by the rest
     "tinymlaas/checks/gate/checking.py",  # takes a scratch folder out of paths
     "tinymlaas/samples/readers/data_sets.py",  # takes a file's name off, to group by the rest
+    "tinymlaas/graph/from_onnx/decompositions/table.py",  # takes the operator's name off
     "tinymlaas/sandbox/zygotes.py",  # reads what bubblewrap prints
     "tinymlaas/verify/simulators/simavr.py",  # reads what the test firmware prints
 }
