@@ -25,6 +25,7 @@ _UNFINISHED = timedelta(days=1)  # an upload that no record names may belong to 
 _RACES, _REFERENCES = "races/", "references/"
 
 _Digests = set[bytes]
+_CONTENT = ("blobs/", "modules/")
 
 
 @dataclass(frozen=True)
@@ -86,9 +87,13 @@ def erase(store: S3Store, shown: ErasurePlan, now: datetime) -> ErasurePlan:
 def find_remains(store: S3Store, erased: ErasurePlan) -> Iterator[str]:
     """Yield a sentence on the versions that the bucket still has of what was `erased`."""
     prefixes, shared = keys.tenant_prefixes(erased.tenant), {i.key.path for i in erased.shared}
+    sizes, unowned = list[int](), 0
     try:
-        versions = store.earlier_versions()
-        sizes = [size for path, size in versions if path.startswith(prefixes) or path in shared]
+        for path, size in store.earlier_versions():
+            if path.startswith(prefixes) or path in shared:
+                sizes.append(size)
+            elif path.startswith(_CONTENT):
+                unowned += 1
     except StoreError as error:
         yield f"any earlier versions of these objects, which could not be counted: {error}"
         return
@@ -96,6 +101,11 @@ def find_remains(store: S3Store, erased: ErasurePlan) -> Iterator[str]:
         yield (
             f"{len(sizes):,} earlier versions of these objects, {sum(sizes):,} B: delete them, or "
             "have a lifecycle rule expire noncurrent versions"
+        )
+    if unowned:  # an earlier run or gc has removed whatever told whose they are
+        yield (
+            f"{unowned:,} earlier versions of other objects below {' and '.join(_CONTENT)}, which "
+            "may hold this tenant's models too"
         )
 
 

@@ -108,7 +108,9 @@ def test_erase_counts_the_versions_that_remain(minio_store: S3Store) -> None:
         f"{len(sizes)} earlier versions of these objects, {sum(sizes):,} B" in report["remains"][0]
     )
     assert not report["compacted"]
-    assert "remains     3 earlier versions" in command(minio_store, *ERASE).stdout, "its own"
+    again = command(minio_store, *ERASE).stdout
+    assert "remains     3 earlier versions" in again, "its own"
+    assert "earlier versions of other objects below blobs/" in again
 
 
 def test_erase_says_that_seaweedfs_keeps_the_bytes_without_its_master(s3_store: S3Store) -> None:
