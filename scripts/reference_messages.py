@@ -86,7 +86,8 @@ def page() -> str:
         (parts if name in CLIENTS else inside).extend(told)
     shared = ["\n## Types\n"]
     for name, schema in sorted(types.found.items()):
-        shared.append(f"\n### {name}\n\n{_prose(schema)}\n{_fields(schema, types)}")
+        told = f"{_prose(schema)}\n{_fields(schema, types)}" if schema else "Any JSON value.\n"
+        shared.append(f"\n### {name}\n\n{told}")
     return "".join([*parts, *inside, *shared])
 
 
