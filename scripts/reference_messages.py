@@ -86,8 +86,8 @@ def page() -> str:
         (parts if name in CLIENTS else inside).extend(told)
     shared = ["\n## Types\n"]
     for name, schema in sorted(types.found.items()):
-        told = f"{_prose(schema)}\n{_fields(schema, types)}" if schema else "Any JSON value.\n"
-        shared.append(f"\n### {name}\n\n{told}")
+        text = f"{_prose(schema)}\n{_fields(schema, types)}" if schema else "Any JSON value.\n"
+        shared.append(f"\n### {name}\n\n{text}")
     return "".join([*parts, *inside, *shared])
 
 
