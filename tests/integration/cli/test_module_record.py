@@ -18,6 +18,7 @@ from tests.integration.cli.runner import Cli, Ran
 from tests.integration.farm.versions.released import released
 from tests.unit.compression.networks import wave_classifier, waves
 from tests.unit.models.tflite.test_signatures import signed
+from tests.unit.project.project import DIGITS
 from tinymlaas.contract.digest import sha256
 from tinymlaas.module import image
 
@@ -266,3 +267,20 @@ def test_modules_pass_between_this_version_and_the_last_without_a_record(cli: Cl
     )
     assert ran["outputs"] == ran_before["outputs"] == succeed(by_position).json["outputs"]
     assert meaning == meaning_before
+
+
+@pytest.mark.slow
+@pytest.mark.no_fork
+@pytest.mark.parametrize("commit", ["0f2ca88", "6a0176d", "43a7133e", "0b1bc9d3"])
+def test_a_module_of_an_earlier_release_answers_as_it_did_there(cli: Cli, commit: str) -> None:
+    samples = DIGITS / "test_digits.npz"
+    with released(commit) as tree:
+        before = {"PYTHONPATH": str(tree)}
+        asked = (DIGITS / "digits_int8.tflite", "--board", "nucleo-l4r5zi", "-o", "old")
+        succeed(cli("compile", *asked, **before))
+        (module,) = (cli.home / "old").glob("*.zip")
+        there = succeed(cli("run", module, samples, "--limit", "20", "--json", **before)).json
+    assert "record.json" not in zipfile.ZipFile(module).namelist()
+    here = succeed(cli("run", module, samples, "--limit", "20", "--json")).json
+    assert (here["outputs"], here["accuracy"]) == (there["outputs"], there["accuracy"])
+    succeed(cli("export", module, "--as", "cmake"))
