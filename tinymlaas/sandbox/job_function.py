@@ -24,9 +24,7 @@ def compute_answer(order: JobRequest, *, limited: bool = True) -> bytes:
         value = getattr(importlib.import_module(module), name)(*arguments)
         return VALUE + encoder.encode(value)
     except MemoryError:
-        most = f": it may use {order.limits.memory >> 20:,} MiB, which {VARIABLE} sets"
-        message = f"{name} ran out of memory{most * limited}"
-        return ERROR + error_transfer.encode(CompilerCrashed(message)).encode()
+        pass  # answered below, once the traceback no longer holds the memory
     except Exception as error:
         if broken := find_broken_import(error):
             return ERROR + error_transfer.encode_broken_import(broken).encode()
@@ -35,3 +33,6 @@ def compute_answer(order: JobRequest, *, limited: bool = True) -> bytes:
         if isinstance(error, ModuleNotFoundError) and extras.extra_for_module(error.name):
             return ERROR + error_transfer.encode_missing_library(str(error.name)).encode()
         raise
+    most = f": it may use {order.limits.memory >> 20:,} MiB, which {VARIABLE} sets"
+    message = f"{name} ran out of memory{most * limited}"
+    return ERROR + error_transfer.encode(CompilerCrashed(message)).encode()
