@@ -91,9 +91,11 @@ class Installed:
         The system's only programs are Python and sh. Only this folder and /tmp are writable.
         """
         python, folder = os.path.realpath(self.python), str(self.folder)
+        prefix = str(Path(python).parents[1])  # it lies below /tmp if the clone does
         return [
             *(shutil.which("bwrap"), "--unshare-user", "--disable-userns", "--uid", "1000"),
             *("--ro-bind", "/", "/", "--dev", "/dev", "--tmpfs", "/tmp"),
+            *("--ro-bind", prefix, prefix),
             *("--tmpfs", "/usr/bin", "--tmpfs", "/usr/local/bin"),
             *("--ro-bind", python, python, "--symlink", python, "/usr/bin/python3"),
             *("--bind", folder, folder, "--ro-bind", os.path.realpath("/bin/sh"), "/usr/bin/sh"),
