@@ -159,4 +159,5 @@ def test_weak_verification_is_reported_until_samples_strengthen_it(
     assert "--data" in weak["notes"][0]
     coverage = strong["candidates"][0]["coverage"]
     assert (coverage["weak"], coverage["samples"], strong.get("notes")) == (False, 30, None)
-    assert cli("recheck").out.splitlines()[-1].startswith("1 right, 0 wrong, 0 unchecked")
+    # One build gave two modules: the record of the second names the samples.
+    assert cli("recheck").out.splitlines()[-1].startswith("2 right, 0 wrong, 0 unchecked")
