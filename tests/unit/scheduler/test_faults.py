@@ -33,7 +33,7 @@ def cancelled(world: World) -> None:
         (Builds, "on_stored_outcomes_read", World.settle),
         (planner, "make_build_work_items", World.settle),
         (Actions, "_send", World.settle),
-        (JobFinisher, "end_with_best_candidate", World.run),
+        (JobFinisher, "choose_result", World.run),
         (JobFinisher, "end_with_state", cancelled),
         (JobFinisher, "forget_finished_job", World.run),
     ],
