@@ -7,7 +7,7 @@ from pathlib import Path
 from tinymlaas.contract.progress import Silent
 from tinymlaas.signing.keys import LocalSigner
 from tinymlaas.storage.directory import DirectoryStore
-from tinymlaas.workers.build.candidate import BuildTools
+from tinymlaas.workers.build.build_tools import BuildTools
 from tinymlaas.workers.compilers import external_compiler
 from tinymlaas.workers.compilers.registry import Registry
 

@@ -20,7 +20,8 @@ from tinymlaas.sandbox.step_limits import parse
 from tinymlaas.signing.keys import LocalSigner
 from tinymlaas.storage import keys
 from tinymlaas.storage.memory import MemoryStore
-from tinymlaas.workers.build.candidate import BuildTools, build
+from tinymlaas.workers.build.build_tools import BuildTools
+from tinymlaas.workers.build.candidate import build
 from tinymlaas.workers.compilers import external_compiler
 from tinymlaas.workers.compilers.registry import Registry
 

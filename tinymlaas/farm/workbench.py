@@ -19,7 +19,7 @@ from tinymlaas.signing.remote_signer import RemoteSigner
 from tinymlaas.storage.keys import LOCAL_POOL
 from tinymlaas.storage.s3 import reopen_s3
 from tinymlaas.storage.s3_credentials import TemporaryCredentials
-from tinymlaas.workers.build.candidate import BuildTools
+from tinymlaas.workers.build.build_tools import BuildTools
 from tinymlaas.workers.compilers import registry
 
 

@@ -23,7 +23,7 @@ from tinymlaas.samples.user_files.excerpts import UserFile
 from tinymlaas.storage import keys
 from tinymlaas.storage.finished_work import read_finished, write_derived_record
 from tinymlaas.system import guardian
-from tinymlaas.workers.build.candidate import BuildTools
+from tinymlaas.workers.build.build_tools import BuildTools
 from tinymlaas.workers.build.model_inspection import ModelSource, inspect_cached
 from tinymlaas.workers.build.module_loss import encode_original_outputs
 

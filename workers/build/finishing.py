@@ -21,13 +21,9 @@ from tinymlaas.signing import dsse
 from tinymlaas.signing.provenance import Builder, Statement, decode_statement, sign_module
 from tinymlaas.storage import keys
 from tinymlaas.storage.port import ObjectDamaged, ObjectNotFound
-from tinymlaas.workers.build.candidate import (
-    BuildTools,
-    find_signature_envelope,
-    load_cached_outcome,
-    load_module,
-    load_samples,
-)
+from tinymlaas.workers.build.build_tools import BuildTools
+from tinymlaas.workers.build.candidate import load_cached_outcome, load_samples
+from tinymlaas.workers.build.signing import find_signature_envelope, load_module
 
 
 def finish(work: FinishTask, action: str, bench: BuildTools) -> Outcome:

@@ -20,7 +20,7 @@ from tinymlaas.storage import keys
 from tinymlaas.storage.finished_work import read_finished, write_derived_record
 from tinymlaas.system import guardian
 from tinymlaas.system.startup import module_names
-from tinymlaas.workers.build.candidate import BuildTools
+from tinymlaas.workers.build.build_tools import BuildTools
 from tinymlaas.workers.build.model_inspection import preload_tensorflow
 
 

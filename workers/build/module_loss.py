@@ -38,8 +38,8 @@ from tinymlaas.verify.replay.evaluating import is_logit
 from tinymlaas.verify.replay.recordings import load_samples
 from tinymlaas.verify.replay.sources_run import HostLibrary
 from tinymlaas.verify.run import RunResult
+from tinymlaas.workers.build.build_tools import BuildTools
 from tinymlaas.workers.build.calibration_samples import find_unseen
-from tinymlaas.workers.build.candidate import BuildTools
 from tinymlaas.workers.build.task_loss import list_seen_samples
 
 _RUNS = 150  # of `budget.user_count` samples each: a few minutes of simulation

@@ -28,7 +28,7 @@ from tinymlaas.verify.harness_streams import Sample
 from tinymlaas.verify.reference import budget
 from tinymlaas.verify.replay.archive_run import get_io_tensors, run_archive
 from tinymlaas.verify.replay.recordings import load_samples
-from tinymlaas.workers.build.candidate import BuildTools
+from tinymlaas.workers.build.build_tools import BuildTools
 from tinymlaas.workers.build.output_verification import (
     Verifier,
     flat_outputs,

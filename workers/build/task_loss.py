@@ -30,8 +30,8 @@ from tinymlaas.verify.reference.budget import MAX_USER_SAMPLES
 from tinymlaas.verify.replay.archive_run import get_io_tensors, run_archive
 from tinymlaas.verify.replay.evaluating import evaluate_outputs
 from tinymlaas.verify.replay.recordings import load_samples
+from tinymlaas.workers.build.build_tools import BuildTools
 from tinymlaas.workers.build.calibration_samples import find_unseen, select_calibration
-from tinymlaas.workers.build.candidate import BuildTools
 from tinymlaas.workers.build.output_verification import flat_outputs
 from tinymlaas.workers.build.plausible_outputs import check_plausible
 from tinymlaas.workers.build.reference_outputs import compute_model_outputs, fetch_model_files

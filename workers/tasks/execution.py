@@ -27,8 +27,10 @@ from tinymlaas.samples.user_files.excerpts import UserFile
 from tinymlaas.storage import keys
 from tinymlaas.storage.observed import ObservedStore
 from tinymlaas.storage.outage import AWAY
-from tinymlaas.workers.build.candidate import BuildTools, CompilerVersionChanged, build, load_module
+from tinymlaas.workers.build.build_tools import BuildTools
+from tinymlaas.workers.build.candidate import CompilerVersionChanged, build
 from tinymlaas.workers.build.model_inspection import ModelSource, inspect_cached
+from tinymlaas.workers.build.signing import load_module
 from tinymlaas.workers.tasks.task_end import make_end, retry_fields
 
 # Faults of the store itself, after which another try may succeed. A damaged object is none.

@@ -13,7 +13,7 @@ from tinymlaas.contract.errors import TinymlaasError
 from tinymlaas.signing.keys import PublicKey, Signer
 from tinymlaas.storage.keys import Key
 from tinymlaas.storage.observed import ObservedStore
-from tinymlaas.workers.build.candidate import BuildTools
+from tinymlaas.workers.build.build_tools import BuildTools
 
 # All stages of a task. There are few, as each is the value of a metric's label.
 STAGES = (

@@ -28,7 +28,7 @@ from tinymlaas.contract.progress import Silent
 from tinymlaas.system import fork_server, guardian
 from tinymlaas.system.fork_server import last_log_line, launch
 from tinymlaas.toolchain import kernel_objects
-from tinymlaas.workers.build.candidate import BuildTools
+from tinymlaas.workers.build.build_tools import BuildTools
 from tinymlaas.workers.tasks.execution import execute_task
 from tinymlaas.workers.tasks.observations import EventKind, TaskEvent, instrument_context
 from tinymlaas.workers.tasks.task_end import make_end

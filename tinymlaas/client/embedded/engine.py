@@ -55,7 +55,7 @@ from tinymlaas.system import guardian
 from tinymlaas.system.broken_imports import explain_broken_import, find_broken_import
 from tinymlaas.system.sandbox_choice import bind_choice
 from tinymlaas.targets import catalog
-from tinymlaas.workers.build.candidate import BuildTools
+from tinymlaas.workers.build.build_tools import BuildTools
 from tinymlaas.workers.compilers.built_in_table import BUILT_IN
 from tinymlaas.workers.compilers.external_compiler import CommandCompiler
 from tinymlaas.workers.compilers.registry import discover

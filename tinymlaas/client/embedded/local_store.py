@@ -21,7 +21,7 @@ from tinymlaas.signing.keys import Signer
 from tinymlaas.storage import keys
 from tinymlaas.storage.directory import DirectoryStore
 from tinymlaas.storage.finished_work import read_finished
-from tinymlaas.workers.build.candidate import find_signature_envelope
+from tinymlaas.workers.build.signing import find_signature_envelope
 
 
 class LocalStore:

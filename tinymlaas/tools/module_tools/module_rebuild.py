@@ -43,9 +43,11 @@ from tinymlaas.tools.module_tools.model_origin import (
     find_built_model,
     open_given_file,
 )
-from tinymlaas.workers.build.candidate import BuildTools, build, load_module
+from tinymlaas.workers.build.build_tools import BuildTools
+from tinymlaas.workers.build.candidate import build
 from tinymlaas.workers.build.finishing import sign_as_built
 from tinymlaas.workers.build.model_inspection import ModelSource, inspect_cached
+from tinymlaas.workers.build.signing import load_module
 from tinymlaas.workers.compilers.registry import discover
 
 _LISTED = 20

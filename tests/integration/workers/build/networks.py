@@ -23,7 +23,8 @@ from tinymlaas.signing.keys import LocalSigner
 from tinymlaas.storage import keys
 from tinymlaas.storage.memory import MemoryStore
 from tinymlaas.targets import catalog
-from tinymlaas.workers.build.candidate import BuildTools, build
+from tinymlaas.workers.build.build_tools import BuildTools
+from tinymlaas.workers.build.candidate import build
 from tinymlaas.workers.compilers.interface import Compiler
 from tinymlaas.workers.compilers.registry import Registry
 

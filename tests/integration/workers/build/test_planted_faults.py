@@ -26,7 +26,7 @@ from tinymlaas.storage import keys
 from tinymlaas.tools.audit import affected, recheck
 from tinymlaas.verify.reference.runners import ModelFiles
 from tinymlaas.workers.build.build_stages import Evidence, Stages
-from tinymlaas.workers.build.candidate import BuildTools
+from tinymlaas.workers.build.build_tools import BuildTools
 from tinymlaas.workers.build.reference_outputs import make_reference
 from tinymlaas.workers.build.sample_check import check_samples
 from tinymlaas.workers.compilers.interface import Compiler

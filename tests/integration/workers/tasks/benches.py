@@ -11,7 +11,7 @@ from tinymlaas.contract.progress import Silent
 from tinymlaas.contract.tensors import DType
 from tinymlaas.signing.key_folder import signing_key
 from tinymlaas.storage.directory import DirectoryStore
-from tinymlaas.workers.build.candidate import BuildTools
+from tinymlaas.workers.build.build_tools import BuildTools
 from tinymlaas.workers.compilers.registry import Registry
 
 

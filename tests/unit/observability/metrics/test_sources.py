@@ -20,7 +20,7 @@ from tinymlaas.storage.directory import DirectoryStore
 from tinymlaas.storage.memory import MemoryStore
 from tinymlaas.storage.observed import ObservedStore
 from tinymlaas.storage.port import ObjectDamaged, ObjectNotFound, StoreUnavailable
-from tinymlaas.workers.build.candidate import BuildTools
+from tinymlaas.workers.build.build_tools import BuildTools
 from tinymlaas.workers.compilers.registry import Registry
 from tinymlaas.workers.tasks.observations import EventKind, TaskEvent, instrument_context
 

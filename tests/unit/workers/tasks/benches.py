@@ -15,7 +15,7 @@ from tinymlaas.contract.progress import Silent
 from tinymlaas.signing.keys import LocalSigner
 from tinymlaas.storage.directory import DirectoryStore
 from tinymlaas.storage.port import StoreUnavailable
-from tinymlaas.workers.build.candidate import BuildTools
+from tinymlaas.workers.build.build_tools import BuildTools
 
 
 class Behaviours:

@@ -1,0 +1,38 @@
+"""What a worker builds with."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import dataclass, field
+from pathlib import Path
+
+from tinymlaas.contract.progress import Progress
+from tinymlaas.samples.user_files.excerpts import UserFile
+from tinymlaas.signing.keys import Signer
+from tinymlaas.signing.provenance import (
+    LOCAL_BUILDER,
+)
+from tinymlaas.storage.keys import LOCAL_POOL
+from tinymlaas.storage.port import ObjectStore
+from tinymlaas.workers.compilers.registry import Registry
+
+
+@dataclass(frozen=True)
+class BuildTools:
+    """What a worker builds with: compilers, the store, the signer, a cache of toolchain objects.
+
+    `builder` is the builder that the provenance names. With `sign_first` a module is signed before
+    its outcome is stored, so that whoever finds the outcome finds the signature too. References and
+    accuracies are stored separately for each `pool`; a laptop has one pool. `given` holds files, by
+    their digests, that are on the user's machine and not in the store.
+    """
+
+    compilers: Registry
+    store: ObjectStore
+    signer: Signer
+    toolchain_cache: Path
+    progress: Progress
+    builder: str = LOCAL_BUILDER
+    pool: str = LOCAL_POOL
+    sign_first: bool = False
+    given: Mapping[str, UserFile] = field(default_factory=dict)
