@@ -34,6 +34,8 @@ def back_up(
 ) -> CopyReport:
     """Copy all objects of the store `name` into a new `folder`, leaving out damaged ones.
 
+    The results of steps that boards share are left out too: they only save work.
+
     Raises:
         UsageError: `folder` is not empty, or the store is, without `allow_empty`.
         StoreError: the store cannot be read, or the folder cannot be written.
@@ -45,7 +47,8 @@ def back_up(
             f"the store {name} is empty, so there is nothing to back up: for a farm, start it and "
             "load its operator.env; if this is the right store, add --allow-empty"
         )
-    documents = [info.key for info in store.list() if not _is_content(info.key)]
+    listed = (info.key for info in store.list())
+    documents = [key for key in listed if not (_is_content(key) or keys.is_step_result(key))]
     backup = _Backup(store, DirectoryStore(folder))
     backup.copy(documents)
     for tenant in fleet_store.list_tenants(store):

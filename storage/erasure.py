@@ -5,6 +5,9 @@ was made from them, are shared by digest and name no tenant. They are found by f
 `storage.retention` does: from the tenant's files and job records to the objects that these name,
 and back from those to the results that name them. The search never enters an object that another
 tenant's files and records lead to.
+
+The results of build steps are deleted even for a model that another tenant uses, as they may hold
+this tenant's names, or outputs for its samples. They are computed again when they are needed.
 """
 
 from __future__ import annotations
@@ -59,12 +62,14 @@ def plan_erasure(store: S3Store, tenant: str, now: datetime) -> ErasurePlan:
     used.update(_reachable_digests(wanted, index.refs_of, used | index.uploads))
     seeds = index.own.union(*index.records)
     doomed = _reachable_digests(seeds, lambda digest: index.refs_of(digest) | naming[digest], used)
-    kept = used.intersection(_reachable_digests(seeds, index.refs_of))
+    common = index.objects(sorted(used.intersection(_reachable_digests(seeds, index.refs_of))))
+    steps = tuple(info for info in common if keys.is_step_result(info.key))
+    kept = tuple(info for info in common if not keys.is_step_result(info.key))
     own = {
         path: size for prefix in keys.tenant_prefixes(tenant) for path, size in store.paths(prefix)
     }
     # The last found first: an interrupted run leaves the way to all that remains.
-    return ErasurePlan(tenant, own, index.objects(reversed(doomed)), index.objects(sorted(kept)))
+    return ErasurePlan(tenant, own, steps + index.objects(reversed(doomed)), kept)
 
 
 def erase(store: S3Store, shown: ErasurePlan, now: datetime) -> ErasurePlan:

@@ -5,6 +5,7 @@
     actions/<pool>/<action digest>/outcome.json     the outcome of one compile action
     quantisations/<request digest>/outcome.json     the outcome of one quantisation
     references/<pool>/<model sha256>/<facts>.npz    the reference's outputs for the golden inputs
+    references/<pool>/<model sha256>/<call>.step    the result of a step that boards share
     accuracies/<pool>/<request digest>/outcome.json results on the user's samples, or measured times
     races/<core digest>/<00 to ff>.json             results of a model's candidates on a core
     modules/<archive sha256>/module.zip             the module archive itself
@@ -81,7 +82,7 @@ _LAYOUT = tuple(
         rf"models/{_DIGEST}/summary/[a-z0-9][a-z0-9.-]{{0,47}}\.json",
         rf"actions/{POOL}/{_DIGEST}/outcome\.json",
         rf"quantisations/{_DIGEST}/outcome\.json",
-        rf"references/{POOL}/{_DIGEST}/{_DIGEST}\.npz",
+        rf"references/{POOL}/{_DIGEST}/{_DIGEST}\.(npz|step)",
         rf"accuracies/{POOL}/{_DIGEST}/outcome\.json",
         rf"races/{_DIGEST}/[0-9a-f]{{2}}\.json",
         rf"modules/(?P<sha256>{_DIGEST})/module\.zip",
@@ -189,6 +190,17 @@ def model_reference(pool: str, model_digest: str, facts_digest: str) -> Key:
     """
     facts = checked_digest(facts_digest)
     return Key(f"references/{pool}/{checked_digest(model_digest)}/{facts}.npz")
+
+
+def step_result(pool: str, model_digest: str, call_digest: str) -> Key:
+    """Key of the result of one step in a model's builds, which only `pool` may read and write."""
+    call = checked_digest(call_digest)
+    return Key(f"references/{pool}/{checked_digest(model_digest)}/{call}.step")
+
+
+def is_step_result(key: Key) -> bool:
+    """Return whether `step_result` has made `key`. Such an object only saves work."""
+    return key.path.endswith(".step")
 
 
 def action_outcome(pool: str, action_digest: str) -> Key:

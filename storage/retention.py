@@ -5,6 +5,7 @@ module, a provenance to its model, a manifest to its compiler's inputs. Any 64 h
 count as a reference, in any document, so later additions to the layout are safe too. All objects
 stored under a referenced digest are kept, so a module keeps its provenance. Nothing refers to the
 result of a quantisation or training; it is kept, with its samples, as long as a model that it made.
+The results of steps that boards share are kept only while they are recent.
 
 Some objects are kept regardless of age: the descriptions of pools, without which no job is planned
 for a pool that has no worker; fleets, because a device may come online again after years; pinned
@@ -123,7 +124,7 @@ class _ReferenceCollector:
         self._visited: dict[str | None, set[Key]] = defaultdict(set)  # by whose pins; None: by age
         self.under: dict[bytes, set[Key]] = defaultdict(set)
         for key in listed:
-            if layout.parse_pin_key(key) is None:
+            if layout.parse_pin_key(key) is None and not layout.is_step_result(key):
                 self.under[first_digest(key)].add(key)
         self.under.pop(b"", None)  # keys without a digest are unrelated to each other
 
@@ -221,7 +222,7 @@ def digests_in(store: AgedStore, key: Key, *, signed: bool) -> set[bytes]:
     the same references and is far smaller.
     """
     digests = {first_digest(key)}
-    if parse_segment_key(key) is not None or ledger_number(key):
+    if parse_segment_key(key) is not None or ledger_number(key) or layout.is_step_result(key):
         return digests
     if key.sha256 is not None and (signed or not key.path.startswith(_MODULES)):
         return digests

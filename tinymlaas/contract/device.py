@@ -112,6 +112,10 @@ class CapabilityClass(Model):
         """The name of an accelerator, or else a core, that only its own compiler knows."""
         return ("" if self.accelerator in (*ETHOS_U, GPU) else self.accelerator) or self.custom_core
 
+    def without_memory(self) -> CapabilityClass:
+        """Return this class without its memory map, for work that all such boards share."""
+        return self.model_copy(update={"memory": ()})
+
     def capacity(self, kind: MemoryKind) -> int | None:
         """Return the bytes of all regions of `kind`, or None if memory is not limited."""
         if not self.memory:

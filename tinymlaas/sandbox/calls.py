@@ -177,7 +177,7 @@ def call(  # type: ignore[misc]  # mypy does not match `*_Args` with `*args: Any
         Failure: there is no sandbox.
     """
     if not isinstance(function, str):
-        function, returns = _import_name_and_return_type(function)
+        function, returns = import_name_and_return_type(function)
     step, what, log = job["step"], job["what"], job.get("log", Path(os.devnull))
     ours = settings()
     limits = _adjust_limits(ours.limits[step], job)
@@ -227,7 +227,7 @@ def _adjust_limits(limits: Limits, job: JobOptions) -> Limits:
 
 
 @functools.cache
-def _import_name_and_return_type(function: Callable[..., Any]) -> tuple[str, Any]:
+def import_name_and_return_type(function: Callable[..., Any]) -> tuple[str, Any]:
     """Return a function's ``module:name``, by which the sandbox imports it, and its return type."""
     if not function.__qualname__.isidentifier():
         raise TypeError(f"{function.__qualname__} is not at the top level of its module")

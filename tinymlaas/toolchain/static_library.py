@@ -9,13 +9,13 @@ from contextlib import suppress
 from dataclasses import dataclass, field
 from pathlib import Path, PurePosixPath
 
-from tinymlaas import sandbox
 from tinymlaas.contract.device import CapabilityClass
 from tinymlaas.contract.errors import CompilerCrashed, ToolchainError
 from tinymlaas.contract.module.compiler import Compiled
 from tinymlaas.module.source_list import SourceList, symbols_header
 from tinymlaas.sandbox import WorkKind
 from tinymlaas.sandbox.job_files import Files
+from tinymlaas.sandbox.shared_calls import call_shared
 from tinymlaas.targets.xtensa import runs_on_xtensa, rv32_stand_in_target
 from tinymlaas.toolchain import c_interface, cflags, float_abi, isolation
 from tinymlaas.toolchain.cross_compilers import archiver_for, why_cannot_link
@@ -119,9 +119,10 @@ def _build(
         two_abis=float_abi.with_other_abi(target) is not None,
         entries=tuple(filter(None, (compiled.entry, compiled.init))),
     )
-    made = sandbox.call(
+    made = call_shared(
         make_library,
         recipe,
+        tools=(version,),
         step=WorkKind.COMPILE,
         what="compiling the module's sources",
     )

@@ -11,7 +11,6 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Protocol
 
-from tinymlaas import sandbox
 from tinymlaas.contract.accelerators import ETHOS_U, GPU, GPU_STAND_IN
 from tinymlaas.contract.compiler_names import NATIVE
 from tinymlaas.contract.device import CapabilityClass, Core
@@ -20,13 +19,14 @@ from tinymlaas.contract.module.manifest import Level, ModuleManifest
 from tinymlaas.contract.module.stand_in import OTHER_CORE
 from tinymlaas.contract.module.timing import NATIVE_MACHINES
 from tinymlaas.sandbox import WorkKind
+from tinymlaas.sandbox.shared_calls import call_shared
 from tinymlaas.targets.core_record import CoreFamily
 from tinymlaas.targets.cores import family_of, record_of
 from tinymlaas.targets.machines import Machine
 from tinymlaas.targets.simulator_choice import UNICORN
 from tinymlaas.targets.xtensa import target_of_library
 from tinymlaas.toolchain import zig_runtime
-from tinymlaas.toolchain.cross_compilers import check_installed, why_cannot_link
+from tinymlaas.toolchain.cross_compilers import check_installed, toolchain_for, why_cannot_link
 from tinymlaas.toolchain.firmware import ModuleFiles, firmware_objects, startup_sources
 from tinymlaas.verify import harness_streams, repeats
 from tinymlaas.verify.avr_chips import SIMAVR, Chip
@@ -108,6 +108,7 @@ def run_module(
     if reason is not None:
         raise CannotSimulate(reason)
     check_installed(target.core)
+    target = target.without_memory()  # a machine has its own, so boards share the run
     inputs = tuple(tensor.spec for tensor in boundary.inputs)
     outputs = tuple(tensor.spec for tensor in boundary.outputs)
     for sample in samples:
@@ -146,9 +147,10 @@ def run_module(
         script,
         state_bytes=boundary.arena.size if stateful and sequence else 0,
     )
-    ran = sandbox.call(
+    ran = call_shared(
         link_and_run,
         job,
+        tools=_tool_versions(job),
         step=WorkKind.SIMULATE,
         what="running the module",
     )
@@ -190,6 +192,12 @@ def _split_off_arena(ran: JobResult, size: int) -> tuple[JobResult, bytes]:
 
 def _guard_bytes(core: Core) -> int:
     return _SMALL_GUARD if record_of(core).small else _GUARD
+
+
+def _tool_versions(job: RunJob) -> list[str]:
+    """Return the versions of the toolchain and the simulators that may link and run `job`."""
+    linker = toolchain_for(job.places[0].target.core).version()
+    return [linker, *(_machine_names(place.where, job.target)[1] for place in job.places)]
 
 
 def link_and_run(job: RunJob) -> JobResult:

@@ -87,6 +87,7 @@ def _run_build(job: CandidateJob, bench: BuildTools, expected: tuple[str, str] |
     """Run all build stages for a candidate, store its module, and return the outcome."""
     from tinymlaas.workers.build.build_stages import Stages
     from tinymlaas.workers.build.reference_outputs import fetch_model_files
+    from tinymlaas.workers.build.shared_steps import share_steps
 
     compiler = bench.compilers.get(job.compiler)
     if expected is not None:  # a user's folder of compilers may change while a worker runs
@@ -97,7 +98,8 @@ def _run_build(job: CandidateJob, bench: BuildTools, expected: tuple[str, str] |
     stages = Stages(job, compiler, bench.store, bench.toolchain_cache, bench.progress, bench.pool)
     try:
         calibration = load_samples(job.calibration, bench) if job.calibration else None
-        product = stages.run(files, _anomaly_threshold_samples(job, bench), calibration)
+        with share_steps(bench.store, bench.pool, job.static_digest, job.task.target):
+            product = stages.run(files, _anomaly_threshold_samples(job, bench), calibration)
     except DoesNotFit as error:
         return Outcome(report=_size_report(job, error, stages.estimate), variants=stages.variants)
     digest = sha256(product.archive)

@@ -276,7 +276,7 @@ def _running_below(folder):
 def test_an_endless_loop_is_ended_and_leaves_nothing(core, run, own_tmp, tmp_path, monkeypatch):
     # Outside the sandbox, whose end would take along a simulator that was left running.
     unboxed = SimpleNamespace(call=lambda _, job, **__: link_and_run(job))
-    monkeypatch.setattr("tinymlaas.verify.run.sandbox", unboxed)
+    monkeypatch.setattr("tinymlaas.sandbox.shared_calls.sandbox", unboxed)
     monkeypatch.chdir(tmp_path)
     endless = body('for (;;) { __asm volatile(""); }')
     with pytest.raises(RunFailed, match=f"did not finish on {MACHINES[core]} within 1 s"):

@@ -1,0 +1,90 @@
+"""Keeps the results of a build's steps in the store, for the builds of other boards.
+
+Each pool has its own, since its workers rely on them when they sign a module. They are stored under
+their model's digest, by which erasure finds them. Nothing refers to them, so any may be deleted.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import hashlib
+from collections.abc import Iterator
+
+from tinymlaas.contract.device import CapabilityClass
+from tinymlaas.contract.digest import digest_of
+from tinymlaas.contract.errors import Rejection
+from tinymlaas.module.source_digest import service_digest
+from tinymlaas.sandbox.shared_calls import use_cache
+from tinymlaas.storage import keys
+from tinymlaas.storage.port import ObjectNotFound, ObjectStore
+
+_MAX_RESULT_BYTES = 64 << 20  # a larger one is computed for each board
+_CHECKSUM_BYTES = 32
+
+
+@contextlib.contextmanager
+def share_steps(
+    store: ObjectStore, pool: str, model_digest: str, target: CapabilityClass
+) -> Iterator[None]:
+    """Answer the block's calls of `call_shared` from `store`, and add their new results to it.
+
+    They are added only if the block ends normally or with a `Rejection`. A failure may come from
+    one of them, such as a run on a full disk, and has to be tried again.
+
+    Targets without a memory map share nothing: equal ones already share whole builds, and a run on
+    the host depends on its processor.
+
+    Raises:
+        StoreError: the store fails.
+    """
+    if not target.memory:
+        yield
+        return
+    results = _StoredResults(store, pool, model_digest)
+    try:
+        with use_cache(results):
+            yield
+    except Rejection:
+        results.commit()
+        raise
+    results.commit()
+
+
+class _StoredResults:
+    """A `ResultCache` in the store. Each object begins with a checksum of its key and the rest."""
+
+    def __init__(self, store: ObjectStore, pool: str, model_digest: str) -> None:
+        self._store, self._pool, self._model = store, pool, model_digest
+        self._service = service_digest()
+        self._new: dict[keys.Key, bytes] = {}
+
+    def _key(self, digest: str) -> keys.Key:
+        return keys.step_result(self._pool, self._model, digest_of([self._service, digest]))
+
+    def get(self, digest: str) -> bytes | None:
+        key = self._key(digest)
+        if key in self._new:
+            return self._new[key]
+        try:
+            data = self._store.get(key)
+        except ObjectNotFound:
+            return None
+        result = data[_CHECKSUM_BYTES:]
+        if data[:_CHECKSUM_BYTES] == _checksum(key, result):
+            return result
+        self._store.delete(key)
+        return None
+
+    def put(self, digest: str, result: bytes) -> None:
+        if len(result) <= _MAX_RESULT_BYTES:
+            self._new[self._key(digest)] = result
+
+    def commit(self) -> None:
+        for key, result in self._new.items():
+            self._store.put_if_absent(key, _checksum(key, result) + result)
+
+
+def _checksum(key: keys.Key, result: bytes) -> bytes:
+    digest = hashlib.sha256(key.path.encode())
+    digest.update(result)
+    return digest.digest()
