@@ -206,7 +206,8 @@ class Actions:
                     self._kill_task(pool.name, worker.task, digest)
 
     def _remove_action(self, digest: str) -> None:
-        self._actions.pop(digest, None)
+        if (action := self._actions.pop(digest, None)) is not None:
+            self.pool(action.need.pool).siblings.forget(digest)
         self._retries.pop(digest, None)
         self._suspects.forget(digest)
 
@@ -480,6 +481,7 @@ class Actions:
         if now < self._send_from:
             return
         for pool in self.pools.values():
+            self._release_siblings(pool)
             window = max(pool.workers.count(), 1) * self._policy.per_worker
             while len(pool.out) < window:
                 lanes = self._open_lanes(pool, now)
@@ -488,6 +490,13 @@ class Actions:
                     break
                 with self._current.mark_in_progress(*action.waiters):
                     self._send(pool, action, now)
+
+    def _release_siblings(self, pool: Pool) -> None:
+        """Put builds that have waited for another board's at the front: they had their turn."""
+        for digest in reversed([*pool.siblings.release()]):
+            if (action := self._actions.get(digest)) is not None:
+                action.held_once = True
+                pool.short.ready.appendleft(digest)
 
     def _open_lanes(self, pool: Pool, now: float) -> tuple[Lane, ...]:
         """Return the lanes from which `pool` may be sent a task now, the preferred one first."""
@@ -526,9 +535,10 @@ class Actions:
             action = self._actions.get(digest)
             if action is None or action.sent is not None or action.retry_at is not None:
                 continue
-            if (task := pool.workers.task_id_for_action(digest)) is None:
+            if (task := pool.workers.task_id_for_action(digest)) is not None:
+                self._mark_running(action, task, now)  # an earlier scheduler has sent it
+            elif action.held_once or not pool.siblings.hold(action.need):
                 return action
-            self._mark_running(action, task, now)  # an earlier scheduler has sent it
         return None
 
     def _send(self, pool: Pool, action: Action, now: float) -> None:

@@ -21,6 +21,7 @@ from tinymlaas.scheduler.effects import JobKey
 from tinymlaas.scheduler.former_names import required_pools, served_under_former_names
 from tinymlaas.scheduler.jobs import FarmJob
 from tinymlaas.scheduler.lanes import Lane, moving_average
+from tinymlaas.scheduler.sibling_builds import SiblingBuilds
 from tinymlaas.scheduler.work_items import WorkItem
 from tinymlaas.scheduler.worker_deaths import DEATHS, can_blame
 
@@ -247,6 +248,7 @@ class Action:
     no worker has been working on the action. `misdelivered` counts the tasks that reached a worker
     of another version since its jobs last made progress. `waits_for` is the service for whose lack
     the action waits to be retried, and `outages` counts the tries that ended so.
+    `held_once` says that it has waited for the same build for another board.
     """
 
     need: WorkItem
@@ -268,6 +270,7 @@ class Action:
     idle_since: float | None = None
     waits_for: str | None = None
     outages: int = 0
+    held_once: bool = False
 
     @property
     def is_crash_suspect(self) -> bool:
@@ -289,6 +292,7 @@ class Pool:
         self.workers = LiveWorkers(policy.worker_seconds)
         self.short, self.long = Lane(policy), Lane(policy)
         self.out: set[str] = set()
+        self.siblings = SiblingBuilds(self.out)
         self.average: float | None = None
         self.averages: dict[str, float] = {}
         self.long_passed_over: float | None = None
