@@ -133,6 +133,7 @@ channels:
     messages:
       task-progress: {$ref: '#/components/messages/task-progress'}
       worker: {$ref: '#/components/messages/worker'}
+      worker-alive: {$ref: '#/components/messages/worker-alive'}
 operations:
   takeRequest:
     action: receive
@@ -413,3 +414,14 @@ components:
             type: tinymlaas.pool.hello.v1
             data: {pool: prepare, worker: prepare@build-1-4711-b986ccc8, service: 47148276b80bd4cb7b81b6db5364b4ec7f552df682113d0e75daa3d0003c7fe6,
               leaving: false}
+    worker-alive:
+      name: tinymlaas.pool.alive.v1
+      payload: {$ref: tinymlaas/contract/schemas/event-worker-alive.schema.json}
+      examples:
+        - payload:
+            specversion: '1.0'
+            id: native@build-1-4711-08f94c1f-60826.911
+            source: tinymlaas/workers/native@build-1-4711-08f94c1f
+            type: tinymlaas.pool.alive.v1
+            data: {pool: native, worker: native@build-1-4711-08f94c1f, service: 47148276b80bd4cb7b81b6db5364b4ec7f552df682113d0e75daa3d0003c7fe6,
+              description_digest: 9d1c5e0b7a3f4c62e8b90d17f5a2c4863b7e01d9a6c8f3524e0b1d7c9a5f6e38}

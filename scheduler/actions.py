@@ -68,9 +68,9 @@ def kill_message(task_id: str, action: str) -> bytes:
     return TaskKilled(id=f"kill-{task_id}", source=SOURCE, data=kill).to_json()
 
 
-def heartbeat_request_message(pool: str, now: float) -> bytes:
-    """Return the message that asks every worker of `pool` for a heartbeat."""
-    called = RollCall(pool=pool)
+def heartbeat_request_message(pool: str, now: float, known: tuple[str, ...] = ()) -> bytes:
+    """Return the message that asks every worker of `pool` for a heartbeat; see `RollCall`."""
+    called = RollCall(pool=pool, known=known)
     return RollCalled(id=f"roll-call-{now!r}", source=SOURCE, data=called).to_json()
 
 

@@ -48,6 +48,7 @@ from tinymlaas.scheduler.builds import Builds
 from tinymlaas.scheduler.cancellations import PendingCancellations
 from tinymlaas.scheduler.candidates import Boards
 from tinymlaas.scheduler.deadlines import Deadlines
+from tinymlaas.scheduler.descriptions import Descriptions
 from tinymlaas.scheduler.effects import (
     Ack,
     DeadLetter,
@@ -119,6 +120,7 @@ class Core:
         self._trail: JobObserver = trail or NullJobObserver()
         self._cancellations = PendingCancellations()
         self.known = KnownPools(pools, service)
+        self._descriptions = Descriptions(self._effects)
         self._board_pools = BoardPools(policy.boards, policy.worker_seconds)
         self._status = StatusMessages(self._effects, clock)
         self._events: Counter[str] = Counter()
@@ -422,8 +424,10 @@ class Core:
 
     # Workers
 
-    def on_heartbeat(self, standing: WorkerStanding) -> None:
-        """Process a worker's heartbeat."""
+    def on_heartbeat(self, heartbeat: WorkerStanding) -> None:
+        """Process a worker's heartbeat, full or short."""
+        if (standing := self._descriptions.complete(heartbeat, self._clock.seconds())) is None:
+            return
         workers, now = self.actions.pool(standing.pool).workers, self._clock.seconds()
         if standing.board is not None:
             news = self._board_pools.on_heartbeat(standing, now)

@@ -12,6 +12,7 @@ from tinymlaas.contract.job.pool_messages import (
     TaskEnded,
     TaskProgressed,
     TaskStanding,
+    WorkerAlive,
     WorkerSeen,
     WorkerStanding,
 )
@@ -86,6 +87,8 @@ class MessageDispatcher:
                 core.on_task_ended(_check_own(ended.data, delivery), ended.traceparent)
             elif kind == TaskProgressed.TYPE:
                 core.on_task_progress(_check_own(_parse_event(body, TaskProgressed).data, delivery))
+            elif kind == WorkerAlive.TYPE:
+                core.on_heartbeat(_check_own(_parse_event(body, WorkerAlive).data, delivery))
             else:
                 core.on_heartbeat(_check_own(_parse_event(body, WorkerSeen).data, delivery))
         except MalformedMessage as error:
@@ -123,7 +126,7 @@ def _require_reply(delivery: Delivery, named: str | None) -> Reply:
     return reply
 
 
-E = TypeVar("E", TaskEnded, TaskProgressed, WorkerSeen)
+E = TypeVar("E", TaskEnded, TaskProgressed, WorkerAlive, WorkerSeen)
 
 
 def _parse_event(body: bytes, kind: type[E]) -> E:

@@ -37,6 +37,7 @@ from tinymlaas.contract.job.pool_messages import (
     TaskKilled,
     TaskProgressed,
     TaskSent,
+    WorkerAlive,
     WorkerSeen,
 )
 from tinymlaas.contract.job.queue_messages import JobList, QueueAsked, QueueReport, QueueStatusReply
@@ -114,6 +115,7 @@ SCHEMAS: dict[str, type[Model]] = {
     "event-task-progress": TaskProgressed,
     "comparison": Comparison,
     "event-worker": WorkerSeen,
+    "event-worker-alive": WorkerAlive,
     "evidence": Evidence,
     "exports": Exports,
     "feature-check": FeatureCheck,

@@ -147,10 +147,12 @@ class WorkerProcess(ABC):
         self._publisher.await_ready(_READY_SECONDS)
         self._worker.send_heartbeat()
         self._take_tasks_if_able()
-        heartbeat_at = time.monotonic()
+        heartbeat_at, epoch = time.monotonic(), self._kills.epoch
         while not self._stop.wait(_TURN_SECONDS):
             self._turn = time.monotonic()
             self._redeclaring.redeclare_if_needed()
+            if epoch != (epoch := self._kills.epoch):
+                self._worker.forget_roll_call()
             heartbeat = self._turn - heartbeat_at >= _HELLO_SECONDS
             self._do_maintenance(heartbeat=heartbeat)
             self._metrics.export_faults((self._pool_name, each) for each in self._checks.faults())

@@ -26,6 +26,7 @@ from tinymlaas.contract.errors import RetryableFailure, StoreError, TinymlaasErr
 from tinymlaas.contract.job.jobs import Outcome
 from tinymlaas.contract.job.messages import Event
 from tinymlaas.contract.job.pool_messages import (
+    SHORT_HEARTBEAT_SECONDS,
     BuildTask,
     FinishTask,
     PoolTask,
@@ -37,6 +38,7 @@ from tinymlaas.contract.job.pool_messages import (
     TaskSent,
     TaskStanding,
     TaskStatus,
+    WorkerAlive,
     WorkerSeen,
     WorkerStanding,
 )
@@ -145,6 +147,9 @@ class BaseWorker(ABC):
         # A task comes again if its connection is lost, often to the same worker.
         self._ends: RecentValues[str, TaskEnd] = RecentValues(_ENDS_BYTES)
         self._beat_at = 0.0
+        about = identity.description
+        self._digest = None if about is None else sha256(about.model_dump_json().encode())
+        self._short_until = 0.0
         self._leaving = False
         self._giving_up = False
         self.outdated = False  # the compiler changed: a new process has to describe it
@@ -216,7 +221,8 @@ class BaseWorker(ABC):
             MalformedMessage: it is neither.
         """
         if RollCalled.TYPE.encode() in body:
-            parse(body, RollCalled)
+            is_known = self._digest in parse(body, RollCalled).data.known
+            self._short_until = time.monotonic() + SHORT_HEARTBEAT_SECONDS if is_known else 0.0
             self.send_heartbeat()
             return
         task_id = parse(body, TaskKilled).data.task_id
@@ -229,7 +235,17 @@ class BaseWorker(ABC):
         with self._lock:
             task, self._beat_at = self._task, time.monotonic()
         name = f"{self._who.worker}-{self._beat_at:.3f}"
-        self._try_send(WorkerSeen(id=name, source=self._event_source(), data=self._status(task)))
+        source, standing = self._event_source(), self._status(task)
+        # A scheduler that lacks the description could not ask for it after the last heartbeat.
+        if self._beat_at < self._short_until and not standing.leaving:
+            short = standing.model_copy(update={"description": None})
+            self._try_send(WorkerAlive(id=name, source=source, data=short))
+        else:
+            self._try_send(WorkerSeen(id=name, source=source, data=standing))
+
+    def forget_roll_call(self) -> None:
+        """Send full heartbeats again, since another scheduler's roll call may have been missed."""
+        self._short_until = 0.0
 
     def _status(self, task: PoolTask | None) -> WorkerStanding:
         return WorkerStanding(
@@ -237,6 +253,7 @@ class BaseWorker(ABC):
             worker=self._who.worker,
             service=self._who.service,
             description=self._who.description,
+            description_digest=self._digest,
             action=task.action if task else None,
             task_id=task.task_id if task else None,
             leaving=self._leaving and (task is None or self._giving_up),

@@ -44,6 +44,7 @@ PREPARE_POOL = "prepare"  # inspects and quantises models; the other pools are n
 
 MAX_LINKS = 32  # to the traces of the jobs that share one task
 MAX_TAIL = 2000  # characters of a running task's log that are reported
+SHORT_HEARTBEAT_SECONDS = 90.0  # for which a roll call allows short heartbeats
 
 
 class ModelFile(Model):
@@ -386,7 +387,8 @@ class WorkerStanding(Model):
     earlier workers offered with it to build for that pool. `waits_for` names a service that is away
     for it. `signer` is the fingerprint of its signing key. A worker that cannot start sends a
     single heartbeat, with `leaving` and the `fault`. A worker that owns a `board` reports `leaving`
-    for as long as the board does not work.
+    for as long as the board does not work. With `description_digest`, it offers to leave its
+    `description` out; see `RollCall`.
     """
 
     pool: PoolName
@@ -401,6 +403,7 @@ class WorkerStanding(Model):
     fault: Fault | None = omittable(None)
     signer: Sha256 | None = omittable(None)
     board: BoardOffer | None = omittable(None)
+    description_digest: Sha256 | None = omittable(None)
 
 
 class WorkerSeen(ExtendedEvent):
@@ -416,8 +419,20 @@ class WorkerSeen(ExtendedEvent):
         "waits_for": True,
         "fault": True,
         "signer": True,
+        "description_digest": True,
     }
     type: Literal["tinymlaas.pool.hello.v1"] = "tinymlaas.pool.hello.v1"
+    data: WorkerStanding
+
+
+class WorkerAlive(Event):
+    """A short heartbeat: it has the digest of a description that the scheduler knows in its place.
+
+    It has a type of its own, since older schedulers would conclude that the pool has no compiler.
+    """
+
+    TYPE: ClassVar[str] = "tinymlaas.pool.alive.v1"
+    type: Literal["tinymlaas.pool.alive.v1"] = "tinymlaas.pool.alive.v1"
     data: WorkerStanding
 
 
@@ -441,15 +456,21 @@ def describe_missing_kernels(missing: Mapping[str, str]) -> list[str]:
 
 
 class RollCall(Model):
-    """Names the worker pool whose workers are asked to send a heartbeat now."""
+    """Names the worker pool whose workers are asked to send a heartbeat now.
+
+    Those whose description's digest is `known` may send short heartbeats for 90 seconds, or until
+    a roll call does not name it.
+    """
 
     pool: PoolName
+    known: tuple[Sha256, ...] = omittable(())
 
 
-class RollCalled(Event):
-    """A newly active scheduler asks all workers of a pool for a heartbeat."""
+class RollCalled(ExtendedEvent):
+    """The scheduler asks all workers of a pool for a heartbeat, first when it becomes active."""
 
     TYPE: ClassVar[str] = "tinymlaas.pool.rollcall.v1"
+    NEWER: ClassVar[Fields] = {"known": True}
     type: Literal["tinymlaas.pool.rollcall.v1"] = "tinymlaas.pool.rollcall.v1"
     data: RollCall
 
