@@ -32,6 +32,7 @@ from tinymlaas.scheduler.pools import Action
 from tinymlaas.scheduler.quality import check_own_arithmetic
 from tinymlaas.scheduler.race_history import core_kind_digest, make_record, rank_by_history
 from tinymlaas.scheduler.state import SharedState
+from tinymlaas.scheduler.stored_builds import needs_all_outcomes, read_stored_builds
 from tinymlaas.scheduler.waiting_variants import release_stored_variants, release_variants
 from tinymlaas.scheduler.work_items import WorkItem, candidate_of, evaluation_work_item
 
@@ -60,8 +61,13 @@ class Builds:
         if plan.finishing is not None:
             self.last_step.on_stored_outcomes_read(job, outcomes)
             return
+        if needs_all_outcomes(plan, outcomes):
+            read_stored_builds(self._shared, job, held_back=True)
+            return
         release_stored_variants(plan, outcomes)
-        self._shared.trail.on_job_planned(job)
+        if not plan.announced:
+            plan.announced = True
+            self._shared.trail.on_job_planned(job)
         places = [*plan.places.values()]
         for place in places:
             if place.need is not None and place.need.action in outcomes:
@@ -74,7 +80,9 @@ class Builds:
                 self.hits += 1
                 self._shared.meter.count_cache_hit()
         needs = plan.pending_builds()
-        if not needs and not judges:
+        if not judges and any(need.action not in plan.looked_up for need in needs):
+            read_stored_builds(self._shared, job)  # with `judges` it needs workers in any case
+        elif not needs and not judges:
             self._finish_job(job)
         elif self._may_end_early(job):
             self._end_job_early(job)

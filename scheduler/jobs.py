@@ -209,6 +209,8 @@ class Plan:
     `needless` maps the name of each skipped variant to the reason why it was not built.
     `compared_samples` counts the user's samples on which Keras agreed with the converted model.
     `progress` has the last report of each action that has begun, the most recent one last.
+    `looked_up` are the builds that the store was asked for. `announced` is set once the job's
+    observer has heard of its candidates.
     """
 
     order: CompileOrder
@@ -234,6 +236,8 @@ class Plan:
     board_wait: BoardTimingProgress | None = None
     compared_samples: int | None = None
     finishing: Finishing | None = None
+    looked_up: set[str] = field(default_factory=set)
+    announced: bool = False
 
     def pop_model_variants(self, device: DeviceProfile) -> list[Variant]:
         """Return the original and the quantised model to compile, and drop them from the plan.

@@ -8,7 +8,6 @@ Keras or TensorFlow is then compared with its conversion on the user's samples.
 from __future__ import annotations
 
 from collections.abc import Callable
-from functools import partial
 
 from tinymlaas.contract.compiler_names import RACES
 from tinymlaas.contract.device import DeviceProfile
@@ -27,7 +26,7 @@ from tinymlaas.contract.results.quantisation import FloatFormat
 from tinymlaas.contract.results.report import CandidateReport
 from tinymlaas.scheduler.candidates import Boards, make_build_work_items, unknown_pool_report
 from tinymlaas.scheduler.compression import compression_work_item, failure_reasons, reject_oversized
-from tinymlaas.scheduler.effects import JobKey, ReadOrderFacts, ReadOutcomes
+from tinymlaas.scheduler.effects import JobKey, ReadOrderFacts
 from tinymlaas.scheduler.fallback_candidates import activate_reserve_compilers, hold_back_fallbacks
 from tinymlaas.scheduler.former_names import former_name_note, is_integer_only_choice, means_native
 from tinymlaas.scheduler.jobs import (
@@ -43,15 +42,14 @@ from tinymlaas.scheduler.jobs import (
 from tinymlaas.scheduler.pools import Action
 from tinymlaas.scheduler.ports import OrderFacts
 from tinymlaas.scheduler.quality import QualityChecks
-from tinymlaas.scheduler.race_history import core_kind_digest
 from tinymlaas.scheduler.real_time import hops_per_second
 from tinymlaas.scheduler.requests import has_same_order, retries_failure
 from tinymlaas.scheduler.skipped_compilers import drop_skipped_compilers
 from tinymlaas.scheduler.state import SharedState
+from tinymlaas.scheduler.stored_builds import read_stored_builds
 from tinymlaas.scheduler.waiting_variants import hold_back_variants
 from tinymlaas.scheduler.work_items import (
     WorkItem,
-    candidate_of,
     framework_check_item,
     inspection_work_item,
     quantisation_item,
@@ -287,19 +285,8 @@ class Planner:
         plan.places = {row.need.action: row for row in plan.table if row.need and not row.after}
         if plan.places or plan.loss_limit:
             shared.move_to_phase(job, Phase.READING_CACHED_BUILDS)
-            shared.turns.on_store_read_started(job.key)
-            ordered = plan.places and plan.early_end_rules.may_end_early
-            core = (
-                core_kind_digest(candidate_of(plan.pending_builds()[0]).task.target)
-                if ordered
-                else None
-            )
-            judged = plan.order.has_samples
-            rows = (row for each in plan.table for row in (each, each.spare, each.limited))
-            actions = {row.need.action: row.need.pool for row in rows if row and row.need}
-            shared.effects.append(
-                ReadOutcomes(job.key, actions, core, judged, partial(retries_failure, job))
-            )
+            # With --first, stored variants race although they are held back.
+            read_stored_builds(shared, job, held_back=plan.order.first)
         else:
             shared.ending.end_with_best_candidate(job)
 
