@@ -7,7 +7,6 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
 from enum import Enum, unique
-from functools import cache
 from typing import Self
 
 FieldValue = str | int | float
@@ -23,17 +22,15 @@ class Message(str):
         cls, text: str, code: str = "", fields: Mapping[str, FieldValue] | None = None
     ) -> Self:
         """Attach `code` and `fields` to `text`."""
-        _register_with_yaml()
         message = super().__new__(cls, text)
         message.code, message.fields = code, fields or {}
         return message
 
 
-@cache
-def _register_with_yaml() -> None:
+def register_with_yaml() -> None:
     """Have PyYAML write a message as a plain string; it refuses subclasses that it does not know.
 
-    That waits for the first message, since many processes make none.
+    The package calls this as soon as PyYAML is imported too.
     """
     from yaml import representer
 

@@ -7,6 +7,8 @@ import copy
 import json
 import pickle
 import string
+import subprocess
+import sys
 from collections.abc import Iterator
 from typing import Any, get_args
 
@@ -164,3 +166,16 @@ def test_reasons_and_notes_are_written_as_plain_strings_in_yaml(dumper: str) -> 
     texts = [*UsageError("yes", "a: b").reasons, Code.NOT_TIMED(why="1.0")]
     written = yaml.dump({"texts": texts}, Dumper=getattr(yaml, dumper))
     assert written == yaml.safe_dump({"texts": ["yes", "a: b", f"{texts[-1]}"]})
+
+
+@pytest.mark.parametrize("before", ["", "import yaml"])
+def test_yaml_knows_messages_whenever_it_is_imported(before: str) -> None:
+    code = f"""{before}
+import sys
+from tinymlaas.contract.codes import Message
+text = Message("yes")
+print("yaml" in sys.modules)
+import yaml
+print(yaml.safe_dump([text]))"""
+    done = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, check=True)
+    assert done.stdout.split() == [str(bool(before)), "-", "'yes'"]
