@@ -6,7 +6,9 @@ import hashlib
 import importlib.util
 import os
 import re
-from collections.abc import Iterable, Iterator
+import time
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from contextlib import suppress
 from functools import cache
 from pathlib import Path
 
@@ -17,7 +19,7 @@ BUILDING = tuple(
     f"tinymlaas.{name}"
     for name in (
         *("compiler", "contract", "models", "module", "sandbox", "toolchain", "verify"),
-        *("system.tool_paths", "system.tools", "system.zig"),
+        *("system.tool_paths", "system.tool_versions", "system.tools", "system.zig"),
         *("frameworks", "samples", "workers.build", "workers.compilers"),
         *("targets.core_record", "targets.cores", "targets.instructions", "targets.machines"),
         *("targets.counters", "targets.msp430_multiplier", "targets.xtensa"),
@@ -28,8 +30,13 @@ BUILDING = tuple(
     )
 )
 """The code that can affect a module or its verification. A test checks it against the imports."""
-# No build reads these. Any other file counts, so that a new kind of file is not missed.
-_UNREAD = re.compile(r"/(module/exports|contract/schemas|__pycache__)/|/\.|(\.md|~)$")
+# No build reads these, or hidden files. Any other file counts, so that no new kind is missed.
+_UNREAD_FOLDERS = ("/module/exports", "/contract/schemas", "/__pycache__")
+_UNREAD_FILES = (".md", "~")
+_NOTES = Path(__file__).with_name("__pycache__")
+# A file system's clock may tick only every two seconds, so a younger file can change unnoticed.
+_SETTLING_NS = 2 * 10**9
+_by_state: dict[str, str] = {}
 _INDENT = 40
 _QUOTES = b'"""'
 _COMMENTS = re.compile(rb"^ *#[^\n]*\n", re.MULTILINE)
@@ -42,19 +49,55 @@ def source_digest(*names: str) -> str:
 
     It changes with any code and any file name. It does not change with comments and docstrings, or
     with the place where the packages are installed.
+    Like bytecode, it is kept in ``__pycache__`` and used again while no file has been touched.
     """
+    files = source_files(*names)
+    state = _describe_state((__file__, *files.values()))
+    if state is None:
+        return _hash_sources(files)
+    if state not in _by_state:
+        note = _NOTES / f"sources-{hashlib.sha256(repr(names).encode()).hexdigest()[:16]}"
+        _by_state[state] = _read_note(note, state) or _write_note(note, state, _hash_sources(files))
+    return _by_state[state]
+
+
+def _hash_sources(files: Mapping[str, str]) -> str:
     digest = hashlib.sha256()
-    for name, path in source_files(*names).items():
-        content = path.read_bytes()
-        if path.suffix == ".py":
+    for name, path in files.items():
+        with open(path, "rb", buffering=0) as file:
+            content = file.read()
+        if name.endswith(".py"):
             content = strip_docs_and_comments(content)
         digest.update(f"{name}:{len(content)}:".encode() + content)
     return digest.hexdigest()
 
 
-def source_files(*names: str) -> dict[str, Path]:
-    """Return the files that `source_digest` covers, by their path from the top package on."""
-    found: dict[str, Path] = {}
+def _describe_state(paths: Sequence[str]) -> str | None:
+    """Return a digest of the files' paths, sizes and times; None if one has only just changed."""
+    settled = time.time_ns() - _SETTLING_NS
+    facts = [(x.st_mtime_ns, x.st_ctime_ns, x.st_size, x.st_ino) for x in map(os.stat, paths)]
+    if any(each[0] > settled or each[1] > settled for each in facts):
+        return None
+    return hashlib.sha256(ascii((paths, facts)).encode()).hexdigest()
+
+
+def _read_note(note: Path, state: str) -> str | None:
+    with suppress(OSError, UnicodeError):
+        if found := re.fullmatch(f"{state} ([0-9a-f]+)\n", note.read_text("ascii")):
+            return found[1]
+    return None
+
+
+def _write_note(note: Path, state: str, digest: str) -> str:
+    with suppress(OSError):  # in a read-only installation each program reads the files
+        note.parent.mkdir(exist_ok=True)
+        note.write_text(f"{state} {digest}\n", "ascii", newline="\n")
+    return digest
+
+
+def source_files(*names: str) -> dict[str, str]:
+    """Return the paths of the files that `source_digest` covers, by those from the top package."""
+    found: dict[str, str] = {}
     for name in names:
         spec = importlib.util.find_spec(name)
         if spec is None or spec.origin is None:
@@ -63,11 +106,11 @@ def source_files(*names: str) -> dict[str, Path]:
         if origin.stem == "__init__":
             found.update(_files_below(str(origin.parent), folder))
         else:
-            found[f"{folder}/{origin.name}"] = origin
+            found[f"{folder}/{origin.name}"] = spec.origin
     return found
 
 
-def _files_below(folder: str, name: str) -> Iterator[tuple[str, Path]]:
+def _files_below(folder: str, name: str) -> Iterator[tuple[str, str]]:
     """Yield (name, path) of the files below `folder` that the digest covers, in sorted order.
 
     `name` is the prefix of the yielded names. Excluded folders are not entered, which saves time.
@@ -76,11 +119,13 @@ def _files_below(folder: str, name: str) -> Iterator[tuple[str, Path]]:
         entries = sorted(listing, key=lambda entry: entry.name)
     for entry in entries:
         known = f"{name}/{entry.name}"
+        if entry.name.startswith("."):
+            continue
         if entry.is_dir(follow_symlinks=False):
-            if not _UNREAD.search(f"{known}/"):
+            if not known.endswith(_UNREAD_FOLDERS):
                 yield from _files_below(entry.path, known)
-        elif entry.is_file() and not _UNREAD.search(known):
-            yield known, Path(entry.path)
+        elif entry.is_file() and not known.endswith(_UNREAD_FILES):
+            yield known, entry.path
 
 
 def files_digest(root: Path, paths: Iterable[Path]) -> str:
@@ -106,6 +151,7 @@ def strip_docs_and_comments(source: bytes) -> bytes:
     return _QUOTES.join([*kept, _COMMENTS.sub(b"", code)])
 
 
+@cache
 def service_sources_digest() -> str:
     """Return the digest of the tinymlaas source files that can affect a build's result."""
     return source_digest(*BUILDING)

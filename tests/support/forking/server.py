@@ -36,14 +36,14 @@ def _import_commands() -> None:
 
 def _preload(module: str) -> None:
     from tinymlaas.contract.base import prebuild_validators
-    from tinymlaas.module.source_digest import BUILDING, source_digest
+    from tinymlaas.module.source_digest import service_sources_digest
 
     if module == "tinymlaas":
         _import_commands()
     else:
         importlib.import_module(f"tinymlaas.farm.{module.removesuffix('s')}")
     prebuild_validators()
-    source_digest(*BUILDING)
+    service_sources_digest()
 
 
 def _await_request(requests: socket.socket) -> dict[str, Any]:

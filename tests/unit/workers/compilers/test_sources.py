@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+import os
 from pathlib import Path
 
 import grimp
 import pytest
 
+from tinymlaas.module import source_digest as sources
 from tinymlaas.module.source_digest import (
     BUILDING,
     source_digest,
@@ -103,3 +105,61 @@ def test_non_python_files_affect_the_source_digest(
     unread = ("__init__.py", "README.md", "__pycache__/a.pyc", ".a.py.swp", "a.py~")
     assert len({digest_with(name) for name in unread}) == 1
     assert len({digest_with(name) for name in ("README.md", "NOTICE", "new/kernel.inc")}) == 3
+
+
+@pytest.fixture
+def kernel(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
+    """Return a file of the package `settled`, whose files count as old at once."""
+    monkeypatch.syspath_prepend(tmp_path)
+    monkeypatch.setattr(sources, "_SETTLING_NS", -(10**9))
+    monkeypatch.setattr(sources, "_NOTES", tmp_path / "notes")
+    (tmp_path / "settled").mkdir()
+    (tmp_path / "settled/__init__.py").touch()
+    (path := tmp_path / "settled/kernel.c").write_text("1")
+    return path
+
+
+def digest_in_new_program(monkeypatch: pytest.MonkeyPatch) -> str:
+    monkeypatch.setattr(sources, "_by_state", {})
+    return source_digest.__wrapped__("settled")
+
+
+def test_untouched_sources_are_not_read_again(kernel: Path, monkeypatch: pytest.MonkeyPatch):
+    first = digest_in_new_program(monkeypatch)
+    monkeypatch.delattr(sources, "_hash_sources")
+    assert digest_in_new_program(monkeypatch) == first
+
+
+def test_an_edit_that_keeps_size_and_time_changes_the_kept_digest(
+    kernel: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    first, before = digest_in_new_program(monkeypatch), kernel.stat()
+    while kernel.stat().st_ctime_ns == before.st_ctime_ns:
+        kernel.write_text("2")
+        os.utime(kernel, ns=(before.st_atime_ns, before.st_mtime_ns))
+    assert source_digest.__wrapped__("settled") != first
+
+
+def test_a_renamed_file_changes_the_kept_digest(kernel: Path, monkeypatch: pytest.MonkeyPatch):
+    first = digest_in_new_program(monkeypatch)
+    kernel.rename(kernel.with_suffix(".h"))
+    assert digest_in_new_program(monkeypatch) != first
+
+
+def test_the_digest_of_young_files_is_not_kept(kernel: Path, monkeypatch: pytest.MonkeyPatch):
+    monkeypatch.setattr(sources, "_SETTLING_NS", 3600 * 10**9)
+    digest_in_new_program(monkeypatch)
+    assert not sources._NOTES.exists()
+    assert not sources._by_state
+
+
+def test_a_damaged_or_unwritable_note_gives_the_same_digest(
+    kernel: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    first = digest_in_new_program(monkeypatch)
+    (note,) = sources._NOTES.iterdir()
+    for damaged in (note.read_bytes()[:-9], b"\xff"):
+        note.write_bytes(damaged)
+        assert digest_in_new_program(monkeypatch) == first
+    monkeypatch.setattr(sources, "_NOTES", kernel / "no folder")
+    assert digest_in_new_program(monkeypatch) == first
