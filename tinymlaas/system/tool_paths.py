@@ -122,7 +122,7 @@ def _validate(text: str) -> Path:
     if not compilers:
         raise UsageError(f"{VARIABLE} names {root}, which has none of {', '.join(COMPILERS)}")
     for compiler in compilers:
-        if not _is_below(compiler, (root, *map(Path, _SYSTEM_FOLDERS))):
+        if not _is_below(compiler, (root, *_SYSTEM_FOLDERS)):
             raise UsageError(
                 f"{compiler} is a link out of {root}, which jobs cannot follow: "
                 f"{VARIABLE}={toolchain_root(compiler)}"
@@ -136,11 +136,14 @@ def _bin_folder(root: Path) -> Path:
 
 def _compilers_in(folder: Path) -> list[Path]:
     names = (f"{name}.exe" if os.name == "nt" else name for name in COMPILERS)
-    return [folder / name for name in names if os.path.isfile(folder / name)]
+    return [folder / name for name in names if os.path.isfile(os.path.join(folder, name))]
 
 
-def _is_below(path: Path, folders: tuple[Path, ...]) -> bool:
-    return any(map(path.resolve().is_relative_to, folders))
+def _is_below(path: Path | str, folders: tuple[Path | str, ...]) -> bool:
+    def as_prefix(each: Path | str) -> str:
+        return os.path.join(os.path.normcase(each), "")
+
+    return as_prefix(os.path.realpath(path)).startswith(tuple(map(as_prefix, folders)))
 
 
 def python_executable() -> str:
@@ -175,10 +178,12 @@ def find_tool(tool: str) -> str | None:
     name too. Raises UsageError as `user_toolchain_folders` does.
     """
     roots = user_toolchain_folders()
-    visible = (*roots, *map(Path, _SYSTEM_FOLDERS), *map(Path.resolve, python_folders()))
     for folder in folders() if shutil.which(tool) else map(_bin_folder, roots):
         found = shutil.which(tool, path=folder)
-        if found is not None and _is_below(Path(found), visible):
+        if found is not None and (
+            _is_below(found, (*roots, *_SYSTEM_FOLDERS))
+            or _is_below(found, tuple(map(Path.resolve, python_folders())))
+        ):
             return found
     return None
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from contextlib import suppress
+from functools import cache
 
 from tinymlaas.contract.codes import Code
 from tinymlaas.contract.device import CapabilityClass, MemoryKind
@@ -101,9 +102,10 @@ def checked_estimates(tasks: Sequence[CompileTask], model: bytes, compiler: Comp
     An unsupported task gets an `UnsupportedModel`, and one whose check fails gets None.
     """
     found: dict[int, Hint] = {}
+    describe = cache(compiler.describe)
     for number, task in enumerate(tasks):
         try:
-            if reason := why_toolchain_declines(compiler.describe().name, task.target.core):
+            if reason := why_toolchain_declines(describe().name, task.target.core):
                 found[number] = UnsupportedModel(reason)
             elif reasons := compiler.supports(task, model).reasons:
                 found[number] = UnsupportedModel(*reasons)
