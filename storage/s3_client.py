@@ -47,6 +47,7 @@ _WRITES = {"PutObject", "CreateMultipartUpload", "UploadPart", "CompleteMultipar
 # MinIO's cmd/api-errors.go has the second, and status 507 for a full disk; Ceph's rgw_common.cc has
 # the first.
 _QUOTA_CODES = {"QuotaExceeded", "XMinioAdminBucketQuotaExceeded"}
+_spare_sessions: list[Any] = []  # see `preload_service_model`
 
 
 class S3ClientFactory:
@@ -74,7 +75,7 @@ class S3ClientFactory:
         self._made: Any = None
         self.endpoint = endpoint or None
         try:
-            core = Session()
+            core = _spare_sessions.pop() if _spare_sessions else Session()
             core.register_component("data_loader", _model_loader())
             if lent is not None:
                 core.get_component("credential_provider").providers.insert(0, lent)
@@ -164,10 +165,22 @@ def _model_loader() -> Any:
 
 
 def preload_service_model() -> None:
-    """Parse botocore's description of S3, which is most of the cost of a process's first client."""
-    for part in ("service-2", "endpoint-rule-set-1"):
-        _model_loader().load_service_model("s3", part)
-    _model_loader().load_data("endpoints")
+    """Do most of the work of a first client in advance, for the forks of this process.
+
+    That parses botocore's description of S3 and leaves an unused session, but sends nothing.
+    """
+    import boto3
+    from botocore import UNSIGNED
+    from botocore.config import Config
+    from botocore.exceptions import BotoCoreError
+    from botocore.session import Session
+
+    core = Session()
+    core.register_component("data_loader", _model_loader())
+    offline = Config(signature_version=UNSIGNED, defaults_mode="legacy")  # looks nothing up
+    with contextlib.suppress(BotoCoreError, ValueError):  # the real client reports it
+        boto3.Session(botocore_session=core).client("s3", DEFAULT_REGION, config=offline).close()
+    _spare_sessions[:] = [Session()]
 
 
 def _add_checksum(params: dict[str, Any], **_: object) -> None:

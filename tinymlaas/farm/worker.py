@@ -155,7 +155,7 @@ class _CompilingWorker(WorkerProcess):
             partial(check_store_writable, services.store, bucket_rights(pool)),
         )
         plugin = [BUILT_IN[pool].module] if pool in BUILT_IN else []
-        fork_server.preload(*module_names(_import_task_modules), *plugin)
+        fork_server.preload(*plugin, *module_names(_import_task_modules))
         fork_server.warm_up()
         return worker
 

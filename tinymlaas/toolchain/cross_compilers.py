@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import functools
 import os
 import re
 from collections.abc import Sequence
@@ -11,7 +10,7 @@ from pathlib import Path
 from tinymlaas.contract.compiler_names import NATIVE
 from tinymlaas.contract.device import CapabilityClass, Core
 from tinymlaas.contract.errors import ToolchainError, ToolNotInstalled
-from tinymlaas.system import extras, tool_paths, tools, zig
+from tinymlaas.system import extras, tool_paths, tool_versions, tools, zig
 from tinymlaas.system.host import require_linux
 from tinymlaas.targets.core_record import CoreFamily, CrossTools
 from tinymlaas.targets.cores import family_of, non_custom_cores, record_of
@@ -81,7 +80,8 @@ class Toolchain(CrossTools):
         Raises:
             ToolchainError: the compiler or its C library is not installed.
         """
-        return _version(self, self.path(self.compiler))
+        gcc = self.path(self.compiler)
+        return tool_versions.read_once(gcc, lambda: _version(self, gcc), (self.probe, self.specs))
 
     def cflags(self, target: CapabilityClass) -> tuple[str, ...]:
         """Return the flags for every source for `target`."""
@@ -147,7 +147,8 @@ class ZigToolchain(Toolchain):
 
     def version(self) -> str:
         """Return the versions of zig and its clang, in the form of gcc's version line."""
-        return _zig_version(_require_zig())
+        program = _require_zig()
+        return tool_versions.read_once(program, lambda: _zig_version(program))
 
     def cflags(self, target: CapabilityClass) -> tuple[str, ...]:
         """Return the flags for every source for `target`; the last ones are gcc's defaults."""
@@ -178,7 +179,6 @@ def _how_to_use_zig() -> str:
     return f"use zig, which is installed: remove {tool_paths.GCC} from {tool_paths.VARIABLE}"
 
 
-@functools.cache
 def _zig_version(program: str) -> str:
     done = tools.run([program, "clang", "--version"], Path(program).parent, _PROBE_TIMEOUT)
     if (clang := re.search(r"clang version (\S+)", done.stdout)) is None:
@@ -295,7 +295,6 @@ def archiver_for(core: Core, *, objects: bool = False) -> Toolchain:
     return _choose_toolchain(core)
 
 
-@functools.cache
 def _version(toolchain: Toolchain, gcc: str) -> str:
     here = Path(os.sep)
     if toolchain.probe:

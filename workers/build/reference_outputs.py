@@ -187,6 +187,8 @@ def _sandbox_job(files: ModelFiles) -> JobOptions:
 
 
 def _preload_onnx_runtimes() -> None:
+    import numpy.ma
+    import numpy.random  # noqa: F401
     import onnx.reference.ops  # noqa: F401
 
     import tinymlaas.models.onnx.ort  # noqa: F401
@@ -194,6 +196,8 @@ def _preload_onnx_runtimes() -> None:
 
 def _import_tflite() -> None:
     import ai_edge_litert.interpreter  # noqa: F401
+    import numpy.ma
+    import numpy.random  # noqa: F401
     import tflite  # noqa: F401
     import tflite_micro  # noqa: F401
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import importlib
+import sys
 from collections.abc import Sequence
 from pathlib import Path
 from typing import Protocol, cast
@@ -14,6 +15,7 @@ from tinymlaas.contract.module.compiler import CompilerDescription, CompileTask,
 from tinymlaas.module.source_digest import source_digest
 from tinymlaas.sandbox import WorkKind
 from tinymlaas.system.startup import module_names
+from tinymlaas.workers.compilers.built_in_table import BUILT_IN, FOR_ACCELERATORS
 from tinymlaas.workers.compilers.interface import UNSUPPORTED_FILE, Output, task_files
 from tinymlaas.workers.compilers.output_check import read_compiled, read_unsupported, trim_reasons
 from tinymlaas.workers.compilers.source_trees.search import TreeUse
@@ -28,6 +30,23 @@ _IMPORTED: set[tuple[str, ...]] = set()  # the heavy modules that jobs of this p
 class _Plugin(Protocol):
     def describe(self) -> CompilerDescription: ...
     def supports(self, task: CompileTask) -> Support: ...
+
+
+def preload_imported_compilers() -> None:
+    """Prepare for forks of this process to use the built-in compilers that it has imported.
+
+    Vendors' source trees are left out, since users may change them while a worker runs.
+    """
+    from tinymlaas.compiler.kernels.common.templates import precompile
+
+    for entry in (*BUILT_IN.values(), *FOR_ACCELERATORS.values()):
+        if not entry.package and entry.module in sys.modules:
+            _digest_sources(entry.module)
+            precompile()
+
+
+def _digest_sources(plugin: str) -> str:
+    return digest_of([source_digest(plugin.rpartition(".")[0]), source_digest(_PROGRAM)])
 
 
 class BuiltInCompiler:
@@ -61,9 +80,8 @@ class BuiltInCompiler:
 
     def describe(self) -> CompilerDescription:
         """Return the compiler's description; its build is a digest of our sources and its own."""
-        package = self._module.rpartition(".")[0]
         described = self._import_plugin().describe()
-        build = digest_of([source_digest(package), source_digest(_PROGRAM)])  # both are cached
+        build = _digest_sources(self._module)
         if self.trees():
             build = digest_of([build, described.build])
         return described.model_copy(update={"build": build[:16]})

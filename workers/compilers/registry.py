@@ -168,7 +168,7 @@ def load_single_compiler(name: str, folders: Sequence[Path] = ()) -> Compiler:
         if found.name == name:
             return found
     if name in BUILT_IN:
-        return discover().get(name)
+        return Registry(*_load_installed({name: BUILT_IN[name]})).get(name)
     if name in FOR_ACCELERATORS:
         return discover_accelerators().get(name)
     known = ", ".join(list_compiler_names(folders)) or "none"

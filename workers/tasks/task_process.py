@@ -25,7 +25,7 @@ from typing import Any
 from tinymlaas import sandbox
 from tinymlaas.contract.job.pool_messages import MAX_TAIL, PoolTask, TaskEnd, TaskStatus
 from tinymlaas.contract.progress import Silent
-from tinymlaas.system import fork_server, guardian
+from tinymlaas.system import fork_server, guardian, tool_versions
 from tinymlaas.system.fork_server import last_log_line, launch
 from tinymlaas.toolchain import kernel_objects
 from tinymlaas.workers.build.build_tools import BuildTools
@@ -74,6 +74,7 @@ def _task_process_main(
     contained: sandbox.Settings,
     folder: str,
     pipe: Connection,
+    versions: tool_versions.Versions,
 ) -> None:
     os.setsid()  # a session of its own, so that the parent can kill all its children
     for number in (signal.SIGINT, signal.SIGTERM):
@@ -89,9 +90,12 @@ def _task_process_main(
     fork_server.redirect_process_logs(log)
     _log_kernel_objects()
     sandbox.configure(contained)
+    tool_versions.add_known(versions)
     reporter = _Reporter(pipe)
     bench = replace(instrument_context(opener.open(), reporter.send_to_parent), progress=reporter)
-    pipe.send(execute_task(PoolTask.model_validate_json(task), worker, bench))
+    end = execute_task(PoolTask.model_validate_json(task), worker, bench)
+    pipe.send(tool_versions.export_known())
+    pipe.send(end)
 
 
 def _log_kernel_objects() -> None:
@@ -129,7 +133,8 @@ def run_task(
         receiver, sender = _context.Pipe(duplex=False)
         encoded = task.model_dump_json().encode()
         arguments = (opener, encoded, worker, sandbox.settings_for_child(), str(folder), sender)
-        process = _context.Process(target=_task_process_main, args=arguments)
+        versions = tool_versions.export_known()
+        process = _context.Process(target=_task_process_main, args=(*arguments, versions))
         launch(process)
         sender.close()
         assert process.pid is not None  # noqa: S101 - for the type checker: it was started
@@ -172,6 +177,9 @@ def _wait_for_task(
         if isinstance(message, TaskEvent):
             waiting.record_event(message)
             watch.note(message)
+            continue
+        if isinstance(message, dict):
+            tool_versions.add_known(message)
             continue
         if isinstance(message, TaskEnd):
             follow.end_stage()

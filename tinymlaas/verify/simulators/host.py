@@ -3,13 +3,12 @@
 from __future__ import annotations
 
 import contextlib
-import functools
 from collections.abc import Sequence
 from dataclasses import replace
 from pathlib import Path
 
 from tinymlaas.contract.device import CapabilityClass, Core
-from tinymlaas.system import tools
+from tinymlaas.system import tool_versions, tools
 from tinymlaas.targets.core_record import CoreFamily
 from tinymlaas.targets.cores import family_of, record_of
 from tinymlaas.toolchain import webassembly
@@ -51,9 +50,11 @@ def _runner_path(core: Core) -> str:
     return tools.require(record_of(core).runner or "", toolchain_for(core).packages)
 
 
-@functools.cache
 def _query(core: Core, option: str) -> str:
-    return tools.run([_runner_path(core), option], Path("/"), 30.0).stdout
+    runner = _runner_path(core)
+    return tool_versions.read_once(
+        runner, lambda: tools.run([runner, option], Path("/"), 30.0).stdout, option
+    )
 
 
 def _prepare_run(job: RunJob) -> tuple[RunFolder, list[str]]:

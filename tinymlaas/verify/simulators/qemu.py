@@ -2,10 +2,9 @@
 
 from __future__ import annotations
 
-import functools
 from pathlib import Path
 
-from tinymlaas.system import tools
+from tinymlaas.system import tool_versions, tools
 from tinymlaas.targets.machines import Machine
 from tinymlaas.verify.cycles.trace import Trace
 from tinymlaas.verify.run_job import RunFolder
@@ -33,9 +32,12 @@ def run_program(
     return done
 
 
-@functools.cache
 def version(machine: Machine) -> str:
     """Return the version line of the emulator of `machine`."""
     emulator = tools.require(machine.emulator, machine.package)
+    return tool_versions.read_once(emulator, lambda: _ask_version(emulator))
+
+
+def _ask_version(emulator: str) -> str:
     result = tools.run([emulator, "--version"], Path(emulator).parent, 30.0)
     return result.stdout.splitlines()[0] if result.stdout else Path(emulator).name
