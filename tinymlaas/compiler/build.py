@@ -9,6 +9,7 @@ from dataclasses import dataclass, replace
 from functools import cached_property
 from pathlib import Path
 
+from tinymlaas.compiler.board_memory import available_bytes
 from tinymlaas.compiler.emit.layer_list import layer_list
 from tinymlaas.compiler.emit.source import Module, emit, emit_weights
 from tinymlaas.compiler.kernels.chain.rows import fuse_into_row_chains
@@ -408,11 +409,15 @@ def _fastest_fitting_schedule(
 
     If none fits, or the objective is RAM, return the schedule with the smallest arena.
     """
-    ram = _ram_budget(target, switches)
-    if not codes or not switches.is_on("in-place") or (ram is None and not switches.least_ram):
+    unlimited = not target.memory and switches.ram is None and not switches.least_ram
+    if not codes or not switches.is_on("in-place") or unlimited:
         return program, codes
-    room = 0 if ram is None or switches.least_ram else ram - _stack_bytes(target)
-    if plan_arena(program, codes, switches).size <= room:
+    size, room = plan_arena(program, codes, switches).size, 0
+    if not switches.least_ram:
+        wanted = size + _stack_bytes(target)
+        allowed = wanted if switches.ram is None else min(wanted, switches.ram)
+        room = available_bytes(target.memory, MemoryKind.RAM, allowed) - _stack_bytes(target)
+    if size <= room:
         return program, codes
     from tinymlaas.compiler.memory.schedule import MemoryScheduler
 

@@ -21,7 +21,7 @@ with startup.pause_gc_for_imports():
     import tinymlaas.workers.tasks.task_process  # noqa: F401
     from tinymlaas.contract.base import prebuild_validators
     from tinymlaas.contract.errors import TinymlaasError
-    from tinymlaas.module.materials import preload_versions
+    from tinymlaas.module.materials import build_package_versions
     from tinymlaas.module.source_digest import service_sources_digest, source_digest
     from tinymlaas.sandbox import seccomp
     from tinymlaas.storage.s3_client import preload_service_model
@@ -29,7 +29,7 @@ with startup.pause_gc_for_imports():
 
     prebuild_validators()
     preload_service_model()
-    preload_versions()
+    build_package_versions()
     service_sources_digest()
     preload_imported_compilers()
     source_digest.cache_clear()  # each task looks whether its compiler's files have changed

@@ -55,11 +55,6 @@ def make_bill_of_materials(
     return bill_of_materials(manifest, service_sources_digest(), installed_versions(names), origin)
 
 
-def preload_versions() -> None:
-    """Read the versions of all packages that a build may use, so that forks need not."""
-    installed_versions(set(_ALWAYS).union(*_BY_FORMAT.values(), *_BY_COMPILER.values()))
-
-
 def installed_versions(names: set[str]) -> dict[str, str]:
     """Return the installed versions of the packages `names`, sorted by name."""
     return {name: version for name in sorted(names) if (version := _package_version(name))}
@@ -71,3 +66,8 @@ def _package_version(name: str) -> str:
         return metadata.version(name)
     except metadata.PackageNotFoundError:  # a missing package was not used
         return ""
+
+
+def build_package_versions() -> dict[str, str]:
+    """Return the installed versions of all packages that a build may use."""
+    return installed_versions(set(_ALWAYS).union(*_BY_FORMAT.values(), *_BY_COMPILER.values()))

@@ -9,7 +9,8 @@ from __future__ import annotations
 import contextlib
 from collections.abc import Callable, Iterator, Sequence
 from contextvars import ContextVar
-from typing import Protocol, TypeVar, TypeVarTuple, Unpack
+from dataclasses import dataclass
+from typing import Generic, Protocol, TypeVar, TypeVarTuple, Unpack
 
 from tinymlaas import sandbox
 from tinymlaas.contract.digest import sha256
@@ -30,6 +31,18 @@ class ResultCache(Protocol):
         """Keep the result of the call with this digest."""
 
 
+@dataclass(frozen=True)
+class PartialKey(Generic[_Result]):
+    """For a job whose result says how much of its arguments it has used.
+
+    `args` take their place in the key. `applies` says whether a result holds for the rest of this
+    call's arguments too; only then is a stored one used, or a new one stored.
+    """
+
+    args: Sequence[object]
+    applies: Callable[[_Result], bool]
+
+
 _cache: ContextVar[ResultCache | None] = ContextVar("result_cache", default=None)
 
 
@@ -47,6 +60,7 @@ def call_shared(
     function: Callable[[*_Args], _Result],
     *args: *_Args,
     tools: Sequence[str],
+    key: PartialKey[_Result] | None = None,
     **job: Unpack[JobOptions],
 ) -> _Result:
     """Return what `sandbox.call` would, from the cache if it has the result. Raises as that does.
@@ -60,12 +74,15 @@ def call_shared(
     from tinymlaas.sandbox import decoder  # loads numpy, which not every process needs
 
     name, returns = import_name_and_return_type(function)
+    key = key or PartialKey(args, lambda _: True)
     # What was made without a sandbox must not get into a module that claims one.
-    digest = sha256(encoder.encode([name, sandbox.sandbox_kind(), tools, args]))
+    digest = sha256(encoder.encode([name, sandbox.sandbox_kind(), tools, key.args]))
     if (stored := cache.get(digest)) is not None:
         with contextlib.suppress(decoder.Malformed):
             found: _Result = decoder.decode(returns, stored)
-            return found
+            if key.applies(found):
+                return found
     result = sandbox.call(function, *args, **job)
-    cache.put(digest, encoder.encode(result))
+    if key.applies(result):
+        cache.put(digest, encoder.encode(result))
     return result

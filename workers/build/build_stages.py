@@ -114,6 +114,7 @@ from tinymlaas.workers.build.static_data import check_static_data, static_data_r
 from tinymlaas.workers.build.vendor_chip import check_resources, find_chip, reported_footprint
 from tinymlaas.workers.build.weights_section import place_weights
 from tinymlaas.workers.build.wrapped_network import add_features_and_streaming, network_only_task
+from tinymlaas.workers.compilers.built_in_compiler import BuiltInCompiler
 from tinymlaas.workers.compilers.interface import CalibratingCompiler, Compiler, Output
 from tinymlaas.workers.compilers.plugin_progress import relay_progress_to
 
@@ -168,6 +169,8 @@ class Stages:
         """Prepare a build. `store` caches reference outputs per `pool`, `cache` objects."""
         self._job = job
         self._task = job.task
+        if isinstance(compiler, BuiltInCompiler):
+            compiler = compiler.for_one_build()
         self._compiler = compiler
         self._description = compiler.describe()
         self._store = store

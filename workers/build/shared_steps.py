@@ -13,6 +13,7 @@ from collections.abc import Iterator
 from tinymlaas.contract.device import CapabilityClass
 from tinymlaas.contract.digest import digest_of
 from tinymlaas.contract.errors import Rejection
+from tinymlaas.module.materials import build_package_versions
 from tinymlaas.module.source_digest import service_digest
 from tinymlaas.sandbox.shared_calls import use_cache
 from tinymlaas.storage import keys
@@ -55,11 +56,11 @@ class _StoredResults:
 
     def __init__(self, store: ObjectStore, pool: str, model_digest: str) -> None:
         self._store, self._pool, self._model = store, pool, model_digest
-        self._service = service_digest()
+        self._software = digest_of([service_digest(), build_package_versions()])
         self._new: dict[keys.Key, bytes] = {}
 
     def _key(self, digest: str) -> keys.Key:
-        return keys.step_result(self._pool, self._model, digest_of([self._service, digest]))
+        return keys.step_result(self._pool, self._model, digest_of([self._software, digest]))
 
     def get(self, digest: str) -> bytes | None:
         key = self._key(digest)

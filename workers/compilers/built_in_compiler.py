@@ -2,23 +2,31 @@
 
 from __future__ import annotations
 
+import copy
 import importlib
 import sys
 from collections.abc import Sequence
+from dataclasses import replace
 from pathlib import Path
-from typing import Protocol, cast
+from typing import TYPE_CHECKING, Protocol, Self, cast
 
 from tinymlaas import sandbox
+from tinymlaas.compiler.board_memory import has_room
 from tinymlaas.contract.digest import digest_of
 from tinymlaas.contract.errors import CompilerCrashed, Rejection, UnsupportedModel
 from tinymlaas.contract.module.compiler import CompilerDescription, CompileTask, Estimate, Support
 from tinymlaas.module.source_digest import source_digest
 from tinymlaas.sandbox import WorkKind
+from tinymlaas.sandbox.job_files import Files
+from tinymlaas.sandbox.shared_calls import PartialKey, call_shared
 from tinymlaas.system.startup import module_names
 from tinymlaas.workers.compilers.built_in_table import BUILT_IN, FOR_ACCELERATORS
-from tinymlaas.workers.compilers.interface import UNSUPPORTED_FILE, Output, task_files
+from tinymlaas.workers.compilers.interface import UNSUPPORTED_FILE, Output
 from tinymlaas.workers.compilers.output_check import read_compiled, read_unsupported, trim_reasons
 from tinymlaas.workers.compilers.source_trees.search import TreeUse
+
+if TYPE_CHECKING:
+    from tinymlaas.workers.compilers.sandbox_jobs import EstimateOrRefusal, GeneratedCode
 
 Hint = Estimate | Rejection | None
 """An estimate, the reasons why there can be no module, or nothing."""
@@ -56,6 +64,7 @@ class BuiltInCompiler:
 
     The module may also have `estimate(task)`, or `estimate_model(task, model)` if an estimate needs
     the model. Functions that read the model run in the sandbox, the others in this process.
+    Such a module also has `build_model(task, model)`, which does what estimate and compile share.
     With `needs_preload(task)` it says which tasks need its heavy modules.
     `imports()` names lighter ones (see `module_names`) that all its jobs find imported.
 
@@ -69,6 +78,17 @@ class BuiltInCompiler:
         """
         self._module = module
         self._preload = preload
+        self._compiles_ahead = False
+        self._compiled: tuple[CompileTask, bytes, Files | None] | None = None
+
+    def for_one_build(self) -> Self:
+        """Return a copy that compiles a task in the job that estimates it, and keeps the files.
+
+        Its first call of `estimates` must be for that task, followed by its variants.
+        """
+        own = copy.copy(self)
+        own._compiles_ahead = True
+        return own
 
     @property
     def origin(self) -> str:
@@ -112,15 +132,31 @@ class BuiltInCompiler:
             Rejection: the only task is refused.
             Failure: the job failed.
         """
-        from tinymlaas.workers.compilers.sandbox_jobs import estimate_built_in
-
         plugin = self._import_plugin()
         from_facts = getattr(plugin, "estimate", None)
         if from_facts is not None:
             return [from_facts(task) for task in tasks]
         if not hasattr(plugin, "estimate_model"):
             return [None] * len(tasks)
-        found = sandbox.call(
+        if self._compiles_ahead:
+            self._compiles_ahead = False  # after a failure, estimate and compile are tried apart
+            made = self._generate(tasks[0], model, [each.options for each in tasks[1:]])
+            found, self._compiled = made.estimates, (tasks[0], model, made.files)
+        else:
+            found = self._estimate_in_sandbox(tasks, model)
+        if len(found) != len(tasks):
+            raise CompilerCrashed("the compiler's estimates are not those of its tasks")
+        return [
+            UnsupportedModel(*trim_reasons(each.reasons)) if each.reasons else each.estimate
+            for each in found
+        ]
+
+    def _estimate_in_sandbox(
+        self, tasks: Sequence[CompileTask], model: bytes
+    ) -> list[EstimateOrRefusal]:
+        from tinymlaas.workers.compilers.sandbox_jobs import estimate_built_in
+
+        return sandbox.call(
             estimate_built_in,
             self._module,
             tasks,
@@ -131,19 +167,23 @@ class BuiltInCompiler:
             readable=self._folders_to_mount(),
             imports=self._modules_to_preload(tasks[0]),
         )
-        if len(found) != len(tasks):
-            raise CompilerCrashed("the compiler's estimates are not those of its tasks")
-        return [
-            UnsupportedModel(*trim_reasons(each.reasons)) if each.reasons else each.estimate
-            for each in found
-        ]
 
     def compile(self, task: CompileTask, model: bytes) -> Output:
-        """Compile `task` in a job of the sandbox."""
-        from tinymlaas.workers.compilers.sandbox_jobs import compile_built_in
+        """Compile `task` in a job of the sandbox, unless its estimate's job has done that."""
+        ahead, description = self._compiled, self.describe()
+        files = ahead[2] if ahead is not None and ahead[:2] == (task, model) else None
+        files = files or self._generate(task, model).files or {}
+        if UNSUPPORTED_FILE in files:
+            raise read_unsupported(files, description.name)
+        return read_compiled(files, description)
+
+    def _generate(
+        self, task: CompileTask, model: bytes, variants: Sequence[dict[str, str]] | None = None
+    ) -> GeneratedCode:
+        """Run the compiler, or take what it made for a board whose memory made no difference."""
+        from tinymlaas.workers.compilers.sandbox_jobs import CompileJob, compile_built_in
 
         description = self.describe()
-        variables = self._job_environment()
         needs = getattr(self._import_plugin(), "needs_preload", None)
         heavy = self._preload if needs is None or needs(task) else ()
         # A process of their own pays off from the second job on; the first imports them itself.
@@ -151,21 +191,25 @@ class BuiltInCompiler:
         ours = sandbox.settings()
         again = heavy in _IMPORTED or ours.folder is not None or ours.plain
         _IMPORTED.add(heavy)
-        files = sandbox.call(
+        job = CompileJob(self._module, task, model, self._job_environment(), heavy, variants)
+        for_any_board = task.model_copy(update={"target": task.target.without_memory()})
+
+        def applies(made: GeneratedCode) -> bool:
+            if made.needs is None:
+                return False
+            return has_room(task.target.memory, flash=made.needs.flash, ram=made.needs.ram)
+
+        return call_shared(
             compile_built_in,
-            self._module,
-            task_files(task, model),
-            variables,
-            heavy,
+            job,
+            tools=(description.version, description.build),
+            key=PartialKey([replace(job, task=for_any_board)], applies),
             step=WorkKind.COMPILE,
             what=f"{description.name} compile",
             readable=self._folders_to_mount(),
             preload=heavy if again else (),
             imports=self._modules_to_preload(task),
         )
-        if UNSUPPORTED_FILE in files:
-            raise read_unsupported(files, description.name)
-        return read_compiled(files, description)
 
     def warm_up(self) -> None:
         """Start the process that jobs are forked from; it takes as long as importing the compiler.

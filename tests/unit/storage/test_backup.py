@@ -47,6 +47,16 @@ def test_restore_gives_the_same_objects_and_may_be_repeated(
     assert (made.objects, made.bytes) == (10, sum(map(len, contents(store).values())))
 
 
+def test_a_backup_leaves_out_the_steps_that_boards_share(
+    store: MemoryStore, tmp_path: Path
+) -> None:
+    before = contents(store)
+    store.put_if_absent(keys.step_result("cc", "1" * 64, "2" * 64), b"library")
+    target = MemoryStore()
+    restore(target, "new", Path(back_up(store, "old", tmp_path / "backup").folder))
+    assert contents(target) == before
+
+
 def test_restore_replaces_nothing(store: MemoryStore, tmp_path: Path) -> None:
     back_up(store, "old", tmp_path)
     target = MemoryStore()

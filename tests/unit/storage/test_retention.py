@@ -63,6 +63,17 @@ class Counting(MemoryStore):
         return super().get(key)
 
 
+def test_shared_steps_are_kept_only_while_they_are_recent_and_are_never_read() -> None:
+    store, model = Counting(), keys.blob_of(b"model")
+    old, recent = (keys.step_result("cc", sha256(b"model"), digit * 64) for digit in "12")
+    store.put(model, b"model")
+    for key in (old, recent):
+        store.put_if_absent(key, b"library")
+    store._written[old] = store._written[model] = datetime.now(UTC) - timedelta(days=9)
+    assert sweep(store, timedelta(days=1), datetime.now(UTC)).removed == (old,)
+    assert store.read == []
+
+
 def test_sweep_finds_a_signed_modules_dependencies_without_reading_it() -> None:
     store = Counting()
     model = keys.blob_of(b"model")

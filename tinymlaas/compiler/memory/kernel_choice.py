@@ -13,6 +13,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass, replace
 
+from tinymlaas.compiler.board_memory import available_bytes
 from tinymlaas.compiler.kernels.common.code import KernelCode
 from tinymlaas.compiler.kernels.common.pack import round_up
 from tinymlaas.compiler.kernels.tables.fast import (
@@ -102,9 +103,9 @@ class KernelChooser:
 
     def _enlarged_arena_limit(self, size: int, more: float) -> int:
         """Return the arena size `size` plus `more` bytes, capped by the board's RAM."""
-        wanted = size + int(more)
-        regions = [r.length - _BESIDE_ARENA for r in self.target.memory if r.kind is MemoryKind.RAM]
-        return max(size, min(wanted, max(regions, default=wanted)))
+        wanted = size + int(more) + _BESIDE_ARENA
+        room = available_bytes(self.target.memory, MemoryKind.RAM, wanted)
+        return max(size, room - _BESIDE_ARENA)
 
     def _choose_low_ram_kernels(self) -> list[KernelCode]:
         free = [next(self._special_kernels(index), code) for index, code in enumerate(self.plain)]

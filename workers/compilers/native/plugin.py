@@ -6,6 +6,7 @@ from collections.abc import Iterator
 from functools import cache
 from importlib.util import find_spec
 from pathlib import Path
+from typing import TYPE_CHECKING
 
 from tinymlaas import __version__
 from tinymlaas.compiler.lower.onnx_operators import (
@@ -42,6 +43,9 @@ from tinymlaas.contract.tensors import DType
 from tinymlaas.targets.cores import RECORDS, record_of
 from tinymlaas.toolchain.cross_compilers import why_cannot_link
 from tinymlaas.workers.compilers.tvm import estimate_from_summary, release, supported_operators
+
+if TYPE_CHECKING:  # only jobs of the sandbox load the compiler itself
+    from tinymlaas.compiler.build import BuiltModule
 
 NAME = NATIVE
 _NO_TVM = "TVM could supply the operators that we lack, but it is not installed (the extra 'tvm')"
@@ -177,31 +181,48 @@ def needs_preload(task: CompileTask) -> bool:
     return task.kernels == WITH_TVM
 
 
-def estimate_model(task: CompileTask, model: bytes) -> Estimate:
+def build_model(task: CompileTask, model: bytes) -> BuiltModule | None:
+    """Run all passes, for `estimate_model` and `compile` together; None if TVM is needed.
+
+    Raises:
+        UnsupportedModel: the model cannot be compiled; see `compile_model.build`.
+    """
+    return None if task.kernels == WITH_TVM else _build_with_own_kernels(task, model)
+
+
+def _build_with_own_kernels(task: CompileTask, model: bytes) -> BuiltModule:
+    from tinymlaas.workers.compilers.native.compile_model import build
+
+    return build(
+        model,
+        f"{task.name}_run",
+        task.target,
+        parse(compile_task_options(task)),
+        fmt=task.format,
+        tapped=task.tapped,
+        summary=task.summary,
+    )
+
+
+def estimate_model(task: CompileTask, model: bytes, built: BuiltModule | None = None) -> Estimate:
     """Return the flash and RAM that the module of `task` will need, without gcc and TVM.
 
-    This runs all passes, since weights and arena depend on them.
+    Unless it is `built` already, this runs all passes, since weights and arena depend on them.
 
     Raises:
         UnsupportedModel: the model cannot be compiled; see `compile_model.build`.
     """
     from tinymlaas.compiler.estimate import sizes
-    from tinymlaas.workers.compilers.native.compile_model import build
 
     if task.kernels == WITH_TVM:
         return estimate_from_summary.sizes(task)
-    built = build(
-        model,
-        f"{task.name}_run",
-        task.target,
-        parse(task.options),
-        fmt=task.format,
-        summary=task.summary,
-    )
+    built = built or _build_with_own_kernels(task, model)
     return sizes(built, task.target).model_copy(update={"code_digest": built.code_digest()})
 
 
-def compile(task: CompileTask, model: bytes, out: Path) -> Compiled:
+def compile(
+    task: CompileTask, model: bytes, out: Path, built: BuiltModule | None = None
+) -> Compiled:
     """Compile the model to C with the native compiler, and write the sources into `out`.
 
     Raises:
@@ -225,11 +246,8 @@ def compile(task: CompileTask, model: bytes, out: Path) -> Compiled:
             summary=task.summary,
         )
         version = release.installed_version()
-    else:
-        from tinymlaas.workers.compilers.native.compile_model import build
-
-        asked = (model, f"{task.name}_run", task.target, parse(options))
-        built = build(*asked, fmt=task.format, tapped=task.tapped, summary=task.summary)
+    elif built is None:
+        built = _build_with_own_kernels(task, model)
     flags = ("-Os", *built.cflags) if built.optimises_for_size else tuple(built.cflags)
     answer = built.to_record(task, NAME, __version__)
     built.write(out)

@@ -91,6 +91,20 @@ def test_erasure_leaves_no_trace_of_the_tenant_in_the_bucket(bucket: S3Store) ->
     assert not bucket.client.list_multipart_uploads(**place).get("Uploads")
 
 
+def test_erasure_deletes_the_shared_steps_of_all_models_that_the_tenant_has_built(
+    bucket: S3Store,
+) -> None:
+    users = {b"private": ["lab"], b"common": ["lab", "acme"], b"foreign": ["acme"]}
+    steps = {model: keys.step_result("cc", sha256(b"int8 " + model), CORE) for model in users}
+    for model, tenants in users.items():
+        for tenant in tenants:
+            run_job(bucket, tenant, model, model.decode())
+        bucket.put_if_absent(steps[model], b"a library with the name of a product")
+    erase_lab(bucket)
+    assert [model for model, key in steps.items() if bucket.head(key)] == [b"foreign"]
+    assert bucket.head(keys.model_reference("cc", sha256(b"int8 common"), CORE))
+
+
 @pytest.mark.parametrize(("days", "stays"), [(0, True), (2, False)])
 def test_results_stay_while_a_job_of_another_tenant_may_be_using_them(
     bucket: S3Store, days: int, stays: bool

@@ -7,8 +7,9 @@
 
 from __future__ import annotations
 
-from math import inf
+from math import ceil
 
+from tinymlaas.compiler.board_memory import has_room
 from tinymlaas.compiler.kernels.classical import packed_trees, tree_table
 from tinymlaas.compiler.kernels.classical.tree_form import TreeCode
 from tinymlaas.compiler.kernels.common.code import Constant, KernelCode
@@ -50,6 +51,6 @@ def _choose_representation(layer: TreesLayer, machine: CoreTraits) -> TreeCode:
         table = tree_table.build_ensemble_table(layer, machine)
         largest = max(array.nbytes for array in table.arrays.values())
         addressable = not machine.small or largest <= packed_trees.MAX_SMALL_ARRAY
-        if addressable and table.nbytes <= _FLASH_SHARE * (machine.flash_bytes or inf):
+        if addressable and has_room(machine.memory, flash=ceil(table.nbytes / _FLASH_SHARE)):
             return table
     return packed_trees.build_packed_ensemble(layer, machine)

@@ -8,6 +8,7 @@ pairwise, and a sliding window runs over channels before columns.
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from math import inf
 from typing import Literal
@@ -17,7 +18,7 @@ import numpy as np
 from tinymlaas.compiler.kernels.common.code import Constant, Snippet
 from tinymlaas.compiler.kernels.common.templates import render_shared
 from tinymlaas.compiler.switches import Switches
-from tinymlaas.contract.device import CapabilityClass, Fpu, MemoryKind, Mve
+from tinymlaas.contract.device import CapabilityClass, Fpu, MemoryRegion, Mve
 from tinymlaas.models.arrays import Array
 from tinymlaas.targets.core_record import CoreFamily
 from tinymlaas.targets.cores import family_of, record_of
@@ -44,7 +45,7 @@ class CoreTraits:
     # Which multiply-add is written in assembly. If empty, it is plain C and compiler flags decide.
     multiply_add: Literal["fused", "unfused", ""] = ""
     small: bool = False  # has 16-bit pointers
-    flash_bytes: int | None = None
+    memory: Sequence[MemoryRegion] = ()
     rounds_votes: bool = False  # a forest's probabilities may be added as integers
 
     @staticmethod
@@ -72,7 +73,7 @@ class CoreTraits:
             switches.fma is not False,
             multiply_add,
             small=core.small,
-            flash_bytes=target.capacity(MemoryKind.FLASH),
+            memory=target.memory,
             rounds_votes=switches.is_on("specialise"),
         )
 
