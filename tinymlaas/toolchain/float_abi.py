@@ -39,7 +39,7 @@ _ADAPTER = (
 )
 
 # An object compiled with the library's flags has its attributes, but for this one.
-_MARK = '__asm__(".eabi_attribute 28, 3"); /* Tag_ABI_VFP_args */\n'
+MARK_SOURCE = b'__asm__(".eabi_attribute 28, 3"); /* Tag_ABI_VFP_args */\n'
 
 
 def with_other_abi(target: CapabilityClass) -> CapabilityClass | None:
@@ -62,11 +62,17 @@ def abi_dependent_calls(library: Path, name: str) -> set[str]:
 
 
 def convert_to_softfp(
-    library: Path, name: str, calls: set[str], toolchain: Toolchain, flags: tuple[str, ...]
+    library: Path,
+    name: str,
+    calls: set[str],
+    toolchain: Toolchain,
+    flags: tuple[str, ...],
+    mark: bytes,
 ) -> bytes:
     """Convert a hard-float library for softfp firmware, by routing its `calls` through adapters.
 
-    Empty if that cannot be done, so that the sources must be compiled again.
+    Empty if that cannot be done, so that the sources must be compiled again. For `mark` see
+    `mark_neutral`.
 
     Raises:
         ToolchainError: a tool failed.
@@ -79,46 +85,46 @@ def convert_to_softfp(
         "".join(_ADAPTER % (call, own, call) for call, own in names.items()), newline="\n"
     )
     if isinstance(toolchain, ZigToolchain):
-        _archive_marked_objects(copy, names, toolchain, flags, cwd)
+        _archive_marked_objects(copy, names, toolchain, mark, cwd)
     else:
         renamed = (f"--redefine-sym={call}={own}" for call, own in names.items())
         _run([toolchain.path("objcopy"), "-D", *renamed, library.name, copy.name], cwd)
-        mark_neutral(copy, toolchain, flags, cwd)
+        mark_neutral(copy, toolchain, mark, cwd)
     _run(toolchain.command("gcc", (*flags, "-mfloat-abi=softfp", "-c", "softfp.c")), cwd)
     toolchain.finish_object(cwd / "softfp.o")
     _add_to_archive(copy, ["softfp.o"], toolchain, cwd)
     return copy.read_bytes()
 
 
-def mark_neutral(library: Path, toolchain: Toolchain, flags: tuple[str, ...], cwd: Path) -> None:
-    """Mark every object of `library`, compiled with `flags`, as compatible with both ABIs.
+def mark_neutral(library: Path, toolchain: Toolchain, mark: bytes, cwd: Path) -> None:
+    """Mark every object of `library` as compatible with both ABIs.
+
+    `mark` is the object of `MARK_SOURCE`, compiled with the library's flags.
 
     Raises:
         ToolchainError: a tool failed.
     """
     if isinstance(toolchain, ZigToolchain):
-        _archive_marked_objects(library, {}, toolchain, flags, cwd)
+        _archive_marked_objects(library, {}, toolchain, mark, cwd)
         return
-    (cwd / "float_abi.bin").write_bytes(_neutral_attributes(toolchain, flags, cwd))
+    (cwd / "float_abi.bin").write_bytes(_attributes_of(mark))
     update = ("-D", "--update-section", f"{_SECTION}=float_abi.bin", library.name)
     _run(toolchain.command("objcopy", update), cwd)
 
 
-def _neutral_attributes(toolchain: Toolchain, flags: tuple[str, ...], cwd: Path) -> bytes:
-    (cwd / "float_abi.c").write_text(_MARK, newline="\n")
-    _run(toolchain.command("gcc", (*flags, "-c", "float_abi.c", "-o", "float_abi.o")), cwd)
-    made = ElfObject((cwd / "float_abi.o").read_bytes())
+def _attributes_of(mark: bytes) -> bytes:
+    made = ElfObject(mark)
     return made.section_content(made.find_section(_SECTION) or 0)
 
 
 def _archive_marked_objects(
-    library: Path, names: Mapping[str, str], toolchain: Toolchain, flags: tuple[str, ...], cwd: Path
+    library: Path, names: Mapping[str, str], toolchain: Toolchain, mark: bytes, cwd: Path
 ) -> None:
     """Mark the objects in ``obj`` as neutral, rename their symbols, and put them into `library`.
 
     This is for zig, whose objcopy can do neither.
     """
-    attributes = _neutral_attributes(toolchain, flags, cwd)
+    attributes = _attributes_of(mark)
     objects = sorted(f"obj/{path.name}" for path in (cwd / "obj").iterdir())
     for path in (cwd / each for each in objects):
         made = ElfObject(ElfObject(path.read_bytes()).rename_symbols(names))

@@ -33,7 +33,7 @@ _log = logging.getLogger(__name__)
 
 @dataclass(frozen=True)
 class Compilation:
-    """The inputs for compiling one kernel library file: `source`, its headers, and flags."""
+    """The inputs for compiling one file that models share: `source`, its headers, and flags."""
 
     core: Core
     source: str
@@ -87,17 +87,24 @@ class KernelLibrary:
 
         def get_object(number: int) -> bytes:
             place = f"{number + 1} of {len(sources)}"
-            return _load_or_compile(self.plan_compile(sources[number], target), cache, place)
+            return load_or_compile(self.plan_compile(sources[number], target), cache, place)
 
         with ThreadPoolExecutor(max_workers=_JOBS) as pool:
             return list(pool.map(bind_choice(get_object), range(len(sources))))
 
 
-def _load_or_compile(wanted: Compilation, cache: Path | None, place: str) -> bytes:
+def load_or_compile(wanted: Compilation, cache: Path | None, place: str = "") -> bytes:
+    """Return the object of a source that no model changes; `place` says which of how many it is.
+
+    Raises:
+        CompilerCrashed: the source does not compile.
+        ToolchainError: the toolchain is missing, or the object cannot be kept in `cache`.
+    """
     key = wanted.cache_key
     if found := object_cache.load(object_cache.PREBUILT, key) or object_cache.load(cache, key):
         return found
-    _log.debug("compiling kernel source %s: %s", place, posixpath.basename(wanted.source))
+    if place:
+        _log.debug("compiling kernel source %s: %s", place, posixpath.basename(wanted.source))
     made = sandbox.call(
         make_object,
         wanted.core,

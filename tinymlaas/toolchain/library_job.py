@@ -29,8 +29,8 @@ class Recipe:
     """The inputs for building a module's static library: `units` are the `files` to compile.
 
     `objects` were compiled before. `given` came from the compiler, so their machine is checked.
-    `two_abis` means that firmware for the core may pass floats in two ways. `entries` are the
-    compiler's functions that the interface calls.
+    `two_abis` means that firmware for the core may pass floats in two ways; `abi_mark` is then for
+    `float_abi.mark_neutral`. `entries` are the compiler's functions that the interface calls.
     """
 
     name: str
@@ -42,6 +42,7 @@ class Recipe:
     given: Files
     two_abis: bool
     entries: tuple[str, ...]
+    abi_mark: bytes = b""
 
 
 @dataclass(frozen=True)
@@ -126,9 +127,11 @@ def _archive_for_float_abis(recipe: Recipe, toolchain: Toolchain, here: Path) ->
     if recipe.given:  # objects that were not compiled here have other attributes
         return BuiltArchive(library.read_bytes(), neutral=False)
     if calls := float_abi.abi_dependent_calls(library, recipe.name):
-        other = float_abi.convert_to_softfp(library, recipe.name, calls, toolchain, recipe.flags)
+        other = float_abi.convert_to_softfp(
+            library, recipe.name, calls, toolchain, recipe.flags, recipe.abi_mark
+        )
         return BuiltArchive(library.read_bytes(), neutral=False, other=other)
-    float_abi.mark_neutral(library, toolchain, recipe.flags, here)
+    float_abi.mark_neutral(library, toolchain, recipe.abi_mark, here)
     return BuiltArchive(library.read_bytes(), neutral=True)
 
 

@@ -19,7 +19,7 @@ from tinymlaas.sandbox.shared_calls import call_shared
 from tinymlaas.targets.xtensa import runs_on_xtensa, rv32_stand_in_target
 from tinymlaas.toolchain import c_interface, cflags, float_abi, isolation
 from tinymlaas.toolchain.cross_compilers import archiver_for, why_cannot_link
-from tinymlaas.toolchain.kernel_objects import KernelLibrary
+from tinymlaas.toolchain.kernel_objects import Compilation, KernelLibrary, load_or_compile
 from tinymlaas.toolchain.library_job import BuiltArchive, Recipe, make_library, object_name
 
 _HEADERS = {".h", ".hh", ".hpp", ".inc", ".def"}
@@ -106,6 +106,8 @@ def _build(
     in_folders = {path: content for path, content in sources.items() if "/" in path}
     kernels = KernelLibrary(in_folders, compiled.include_dirs, compiled.cflags)
     shared = [unit for unit in units if "/" in unit]
+    two_abis = float_abi.with_other_abi(target) is not None
+    mark = Compilation(target.core, "float_abi.c", flags, {"float_abi.c": float_abi.MARK_SOURCE})
     recipe = Recipe(
         name,
         target.core,
@@ -116,8 +118,9 @@ def _build(
             zip(map(object_name, shared), kernels.get_objects(shared, target, cache), strict=True)
         ),
         {path: _require_listed_file(files, path) for path in compiled.objects},
-        two_abis=float_abi.with_other_abi(target) is not None,
+        two_abis=two_abis,
         entries=tuple(filter(None, (compiled.entry, compiled.init))),
+        abi_mark=load_or_compile(mark, cache) if two_abis and not compiled.objects else b"",
     )
     made = call_shared(
         make_library,

@@ -26,7 +26,13 @@ from tinymlaas.targets.core_record import CoreFamily
 from tinymlaas.targets.cores import family_of
 from tinymlaas.toolchain import zig_runtime
 from tinymlaas.toolchain.cross_compilers import why_cannot_link, why_toolchain_declines
-from tinymlaas.toolchain.image.linking import ImageRecipe, LinkedImage, NoImage, link
+from tinymlaas.toolchain.image.linking import (
+    ImageRecipe,
+    LinkedImage,
+    NoImage,
+    add_own_objects,
+    link,
+)
 from tinymlaas.toolchain.static_library import build_library
 from tinymlaas.verify.replay.archive_run import may_keep_state, verify_golden
 from tinymlaas.verify.run import ModuleInterface, RunResult, run_module
@@ -135,7 +141,8 @@ def link_source(
 
 
 def _add_runtime(recipe: ImageRecipe, archive: Archive, cache: Path | None) -> ImageRecipe:
-    return replace(recipe, runtime=zig_runtime.objects_for(None, archive.manifest.target, cache))
+    runtime = zig_runtime.objects_for(None, archive.manifest.target, cache)
+    return add_own_objects(replace(recipe, runtime=runtime), cache)
 
 
 def _check_address(target: CapabilityClass, address: int | None, size: int) -> None:

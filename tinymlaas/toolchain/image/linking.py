@@ -1,12 +1,12 @@
 """Links a module as an over-the-air image, position-independent or at a fixed address.
 
-This runs in the sandbox.
+All but `add_own_objects` runs in the sandbox.
 """
 
 from __future__ import annotations
 
 from collections.abc import Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 
 from elftools.elf.elffile import ELFFile
@@ -21,7 +21,8 @@ from tinymlaas.targets.cores import family_of, record_of
 from tinymlaas.toolchain import cflags
 from tinymlaas.toolchain.cross_compilers import toolchain_for
 from tinymlaas.toolchain.firmware import UNDEFINED
-from tinymlaas.toolchain.library_job import compile_source, first_error, object_name
+from tinymlaas.toolchain.kernel_objects import Compilation, load_or_compile
+from tinymlaas.toolchain.library_job import compile_source, first_error, make_object, object_name
 
 _FOLDER = Path(__file__).parent
 # Functions of our own in the place of a C library's.
@@ -43,7 +44,8 @@ class ImageRecipe:
     """The inputs for linking a module's device image: `units` are the `files` to compile.
 
     `address` is the image's fixed load address, or None for position-independent code.
-    `runtime` has the objects of `zig_runtime`, if zig links.
+    `runtime` has the objects of `zig_runtime`, if zig links. `own` has objects of our own
+    functions, by their source's name; any other that is needed is compiled.
     """
 
     core: Core
@@ -53,6 +55,7 @@ class ImageRecipe:
     entries: tuple[str, ...]
     address: int | None = None
     runtime: Files = field(default_factory=dict)
+    own: Files = field(default_factory=dict)
 
 
 @dataclass(frozen=True)
@@ -70,6 +73,34 @@ class LinkedImage:
     functions: dict[str, list[int]]
 
 
+def add_own_objects(recipe: ImageRecipe, cache: Path | None) -> ImageRecipe:
+    """Return `recipe` with the objects of our functions that it may need, from `cache` if possible.
+
+    Raises:
+        ToolchainError: a tool is missing or failed, or an object cannot be kept in `cache`.
+    """
+    if recipe.runtime or cache is None:
+        return recipe
+    uses_math = any(b"<math.h>" in content for content in recipe.files.values())
+    sources = (*_basic_sources(recipe.core), *_support_sources(recipe.core, more_math=uses_math))
+    own = {source: load_or_compile(_plan_own(recipe, source), cache) for source in sources}
+    return replace(recipe, own=own)
+
+
+def _image_flags(recipe: ImageRecipe) -> tuple[str, ...]:
+    independent = cflags.INDEPENDENT if recipe.address is None else ()
+    flags = (*recipe.flags, *independent, *record_of(recipe.core).image_flags)
+    specs = toolchain_for(recipe.core).specs
+    return (*flags, *(each for each in specs if each not in flags))  # if zig built the module
+
+
+def _plan_own(recipe: ImageRecipe, source: str) -> Compilation:
+    flags = (flag for flag in _image_flags(recipe) if not flag.startswith("-I"))
+    exact = () if source in _basic_sources(recipe.core) else cflags.EXACT_FLOATS
+    files = {source: (_FOLDER / source).read_bytes()}
+    return Compilation(recipe.core, source, (*flags, *cflags.OWN_LIBC, *exact), files)
+
+
 def link(recipe: ImageRecipe) -> LinkedImage:
     """Compile a module's sources and link them as an image that a device runs from flash.
 
@@ -77,10 +108,7 @@ def link(recipe: ImageRecipe) -> LinkedImage:
         NoImage: the module depends on its address, or writes outside its arena.
         ToolchainError: a tool is missing or failed.
     """
-    here, toolchain = Path(), toolchain_for(recipe.core)
-    independent = cflags.INDEPENDENT if recipe.address is None else ()
-    flags = (*recipe.flags, *independent, *record_of(recipe.core).image_flags)
-    flags += tuple(each for each in toolchain.specs if each not in flags)  # if zig built the module
+    here, toolchain, flags = Path(), toolchain_for(recipe.core), _image_flags(recipe)
     job_files.write(here, recipe.files)
     (here / "obj").mkdir()
     objects = []
@@ -91,7 +119,7 @@ def link(recipe: ImageRecipe) -> LinkedImage:
         job_files.write(here / "runtime", recipe.runtime)
         objects += [f"runtime/{name}" for name in recipe.runtime]
     else:
-        _add_own_functions(recipe.core, (*flags, *cflags.OWN_LIBC), objects)
+        _add_own_functions(recipe, objects)
     if family_of(recipe.core) is CoreFamily.LINUX:
         _align_code(toolchain.path("objcopy"), objects)
     bases = _BASES if recipe.address is None else (recipe.address,)
@@ -101,38 +129,46 @@ def link(recipe: ImageRecipe) -> LinkedImage:
     return made[0]
 
 
-def _add_own_functions(core: Core, flags: tuple[str, ...], objects: list[str]) -> None:
-    """Compile what replaces parts of gcc's libraries, and add it to `objects`."""
+def _add_own_functions(recipe: ImageRecipe, objects: list[str]) -> None:
+    """Add to `objects` what replaces parts of gcc's libraries."""
 
-    def add(source: str, more: tuple[str, ...] = ()) -> None:
-        Path(source).write_bytes((_FOLDER / source).read_bytes())
+    def add(source: str) -> None:
+        made = recipe.own.get(source)
+        if made is None:
+            wanted = _plan_own(recipe, source)
+            made = make_object(wanted.core, source, wanted.flags, wanted.files)
         objects.append(f"obj/{source}.o")
-        compile_source(toolchain_for(core), (*flags, *more), source, objects[-1], Path())
+        Path(objects[-1]).write_bytes(made)
 
-    for source in _OWN_SOURCES.get(family_of(core), ("math.c",)):
+    for source in _basic_sources(recipe.core):
         add(source)
-    for source in _runtime_support_sources(core, objects):
-        add(source, cflags.EXACT_FLOATS)
+    for source in _support_sources(recipe.core, more_math=_calls_more_math(objects)):
+        add(source)
 
 
-def _runtime_support_sources(core: Core, objects: Sequence[str]) -> list[str]:
-    """Return our replacements for libm and libgcc functions that a device image needs.
+def _basic_sources(core: Core) -> tuple[str, ...]:
+    return _OWN_SOURCES.get(family_of(core), ("math.c",))
 
-    The large more_math.c is compiled only for the few modules that have unresolved math calls.
-    """
+
+def _support_sources(core: Core, *, more_math: bool) -> list[str]:
+    """Return our replacements for libm and libgcc functions that a device image needs."""
     if family_of(core) is CoreFamily.AVR:
         return []
+    sources = ["more_math.c"] if more_math else []
+    if record_of(core).thumb == 1:  # ARMv6-M
+        sources.append("soft_float.c")
+    return sources
+
+
+def _calls_more_math(objects: Sequence[str]) -> bool:
+    """Return whether `objects` have unresolved math calls, as only few modules do."""
     called, defined = set[str](), set[str]()
     for path in objects:
         with Path(path).open("rb") as stream:
             table = ELFFile(stream).get_section_by_name(".symtab")
             for symbol in table.iter_symbols() if table else ():
                 (called if symbol["st_shndx"] == "SHN_UNDEF" else defined).add(symbol.name)
-    more = any(name and not name.startswith(_NOT_MATH) for name in called - defined)
-    sources = ["more_math.c"] if more else []
-    if record_of(core).thumb == 1:  # ARMv6-M
-        sources.append("soft_float.c")
-    return sources
+    return any(name and not name.startswith(_NOT_MATH) for name in called - defined)
 
 
 def _align_code(objcopy: str, objects: Sequence[str]) -> None:
