@@ -52,6 +52,18 @@ def test_an_image_computes_what_its_module_does(board: str, cache: Path) -> None
     assert made.image.arena_bytes == archive.manifest.arena.size
 
 
+@pytest.mark.wide("rpi-pico", "hifive1-revb")
+@pytest.mark.parametrize("board", ["nucleo-l4r5zi", "rpi-pico", "hifive1-revb"])
+def test_a_module_with_generic_kernels_has_an_image(board: str, cache: Path) -> None:
+    compiler = BuiltInCompiler("tinymlaas.workers.compilers.native.plugin")
+    model, generic = (DIGITS / "digits_int8.tflite").read_bytes(), {"specialise": "off"}
+    outcome, store, _ = build_with(
+        compiler, model, "n.tflite", cache, "portable", board, options=generic
+    )
+    archive = read_archive(store.get(keys.module_archive(outcome.archive_digest)))
+    assert make_image(archive, cache).image.arena_bytes == archive.manifest.arena.size
+
+
 def test_an_image_has_the_scales_that_only_onnx_operators_state(cache: Path) -> None:
     compiler = BuiltInCompiler("tinymlaas.workers.compilers.native.plugin")
     outcome, store, _ = build_with(compiler, onnx_model(*QDQ), "n.onnx", cache, "portable", "host")

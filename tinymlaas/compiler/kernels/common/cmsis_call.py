@@ -36,6 +36,19 @@ class CmsisCall:
         return library_call(self.function, self.kernel, lines, **self.arrays)
 
 
+def channel_quant_params(prefix: str) -> list[str]:
+    """Return the statements that declare ``quant``, with a layer's factors for each channel.
+
+    It has no initialiser: gcc would keep the two addresses in a table, which position-independent
+    code must relocate in RAM, and the module could be no image for devices.
+    """
+    return [
+        "cmsis_nn_per_channel_quant_params quant;",
+        f"quant.multiplier = (int32_t *){prefix}_m;",
+        f"quant.shift = (int32_t *){prefix}_s;",
+    ]
+
+
 def weighted_call(
     layer: layers.Convolution | layers.DenseLayer | layers.TransposeConvLayer,
     prefix: str,
@@ -44,10 +57,10 @@ def weighted_call(
     shapes: Sequence[Shape],
 ) -> CmsisCall:
     """Return the CMSIS-NN call of a layer with weights; `shapes` are input, filter and output."""
-    kind, arrays = "channel", channel_constants(layer.quant, len(layer.bias))
-    factors = braces(f"(int32_t *){prefix}_m", f"(int32_t *){prefix}_s")
+    quant, arrays = channel_quant_params(prefix), channel_constants(layer.quant, len(layer.bias))
     if call == "arm_fully_connected_s8":
-        kind, arrays, factors = "tensor", {}, braces(*layer.quant.multipliers, *layer.quant.shifts)
+        factors = braces(*layer.quant.multipliers, *layer.quant.shifts)
+        quant, arrays = [f"const cmsis_nn_per_tensor_quant_params quant = {factors};"], {}
     return CmsisCall(
         prefix,
         call,
@@ -57,8 +70,7 @@ def weighted_call(
         ),
         f"{call}(&ctx, &params, &quant, &input, in, &filter, {prefix}_w, &bias, {prefix}_b, "
         "&output, out);",
-        # Not static: on an AVR the arrays are copies, whose addresses are not constant.
-        [f"const cmsis_nn_per_{kind}_quant_params quant = {factors};"],
+        quant,
         {"w": layer.weights, "b": layer.bias, **arrays},
     )
 

@@ -5,7 +5,12 @@ from __future__ import annotations
 import numpy as np
 
 from tinymlaas.compiler import layers
-from tinymlaas.compiler.kernels.common.cmsis_call import dims_structs, params_struct, tile_of
+from tinymlaas.compiler.kernels.common.cmsis_call import (
+    channel_quant_params,
+    dims_structs,
+    params_struct,
+    tile_of,
+)
 from tinymlaas.compiler.kernels.common.code import braces
 from tinymlaas.models.arrays import Array
 from tinymlaas.workers.compilers.cmsis_nn.calls.call import (
@@ -72,10 +77,9 @@ def _conv_call(
     steps = map(tile_of, (layer.stride, layer.padding, layer.dilation))
     multipliers, shifts = np.array(_requant_factors(scaling), np.int32).T
     bias: Array = scaling.bias.astype(np.int32) if scaling.short else scaling.bias
-    factors = braces(f"(int32_t *){prefix}_m", f"(int32_t *){prefix}_s")
     return Call(
         [
-            f"const cmsis_nn_per_channel_quant_params quant = {factors};",
+            *channel_quant_params(prefix),
             *([f"const cmsis_nn_bias_data biases = {biases};"] if biases else []),
             _call_statement(kernel, prefix, "&biases" if biases else f"{prefix}_b"),
         ],
