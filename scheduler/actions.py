@@ -12,6 +12,7 @@ from collections.abc import Callable, Iterable
 from tinymlaas.contract.digest import sha256
 from tinymlaas.contract.job.load import PoolLoad
 from tinymlaas.contract.job.pool_messages import (
+    BuildTask,
     PoolTask,
     RollCall,
     RollCalled,
@@ -36,10 +37,10 @@ from tinymlaas.scheduler.worker_deaths import DEATHS, heartbeat_to_progress
 SOURCE = "tinymlaas/scheduler"
 
 
-def task_message(action: Action, seconds: float, sent: TraceContexts | None) -> bytes:
+def task_message(action: Action, policy: Policy, sent: TraceContexts | None) -> bytes:
     """Return the message that sends a task to its worker pool.
 
-    `seconds` is the task's time limit, and `sent` holds the trace contexts.
+    `sent` holds the trace contexts.
     """
     need, first = action.need, next(iter(action.waiters.values()))
     task = PoolTask(
@@ -47,10 +48,11 @@ def task_message(action: Action, seconds: float, sent: TraceContexts | None) -> 
         action=need.action,
         pool=need.pool,
         service=need.service,
-        seconds=seconds,
+        seconds=policy.build_seconds,
         suspect=action.is_crash_suspect,
         work=need.work,
         links=sent.others if sent else (),
+        signs_winners_only=policy.signs_winners_only and isinstance(need.work, BuildTask),
     )
     event = TaskSent(
         id=action.task_id,
@@ -553,7 +555,7 @@ class Actions:
         if action.need.is_long:
             pool.long_passed_over = None
         sent = self._trail.on_task_sent(action)
-        message = task_message(action, self._policy.build_seconds, sent)
+        message = task_message(action, self._policy, sent)
         self._effects.append(SendTask(pool.name, message))
 
     def has_no_workers(self, digest: str) -> bool:

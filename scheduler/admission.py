@@ -44,6 +44,9 @@ class Policy:
     takes it. Pools that have never had a worker are waited for up to `pool_seconds`. A scheduler
     that becomes active sends nothing for `settle_seconds`, in which workers report their tasks.
 
+    With `signs_winners_only`, only a job's winner gets a signature and an image for devices, in a
+    task of its own. A laptop makes no images, so there each build signs its module.
+
     Boards: `boards` names the board of each pool that has real ones. A job waits up to
     `board_seconds` in all while none of them works.
     """
@@ -71,6 +74,7 @@ class Policy:
     boards: Mapping[str, str] = field(default_factory=dict)
     board_seconds: float = 120.0
     removed: frozenset[str] = frozenset()
+    signs_winners_only: bool = True
 
     def weight(self, tenant: str) -> float:
         """Return the tenant's share, which is 1 by default."""

@@ -25,6 +25,7 @@ from tinymlaas.contract.requests.race import Race
 from tinymlaas.contract.results.report import CandidateStatus, Objective, name_of
 from tinymlaas.scheduler.board_pools import BoardPools
 from tinymlaas.scheduler.effects import JobKey, ReadBoardTimes
+from tinymlaas.scheduler.finishing import signing_work_items
 from tinymlaas.scheduler.jobs import BoardTimingProgress, FarmJob, Phase, Plan, plan_of
 from tinymlaas.scheduler.race_rules import rank
 from tinymlaas.scheduler.state import SharedState
@@ -98,7 +99,7 @@ class BoardTiming:
         """
         plan = plan_of(job)
         wait = plan.board_wait or BoardTimingProgress()
-        if (need := wait.need) is None or need.action != action or action in plan.wants:
+        if (need := wait.need) is None or need.action != action or plan.wants:
             return  # the answer to a question from before the job was planned again
         assert isinstance(need.work, MeasureTask)  # noqa: S101 - for the type checker
         if stored.keys() >= set(need.work.modules):
@@ -109,8 +110,20 @@ class BoardTiming:
             self._send_timing_task(job, need)
 
     def _send_timing_task(self, job: FarmJob, need: WorkItem) -> None:
-        self._waiting[job.key] = self._shared.clock.seconds()
-        self._shared.wait_for_tasks(job, Phase.BUILDING, [need])
+        """Have the modules signed if their builds have not done so, and then timed."""
+        assert isinstance(need.work, MeasureTask)  # noqa: S101 - for the type checker
+        unsigned = need.work.modules if self._shared.policy.signs_winners_only else ()
+        if signing := signing_work_items(plan_of(job), unsigned):
+            self._shared.wait_for_tasks(job, Phase.BUILDING, signing)
+        else:
+            self.on_module_signed(job)
+
+    def on_module_signed(self, job: FarmJob) -> None:
+        """Send the timing task after the last signature. The board skips a module that has none."""
+        plan = plan_of(job)
+        if not plan.wants and plan.board_wait is not None and plan.board_wait.need is not None:
+            self._waiting[job.key] = self._shared.clock.seconds()
+            self._shared.wait_for_tasks(job, Phase.BUILDING, [plan.board_wait.need])
 
     def on_task_end(self, job: FarmJob, task: MeasureTask, end: TaskEnd) -> None:
         """Apply the result of a job's task that timed modules on a real board, and resume

@@ -167,6 +167,7 @@ class Core:
             self._meter,
             self._trail,
             self._current,
+            self._policy,
         )
         self._builds = Builds(shared, self._board_pools, self._policy.board_seconds)
         self._outages = Outages(shared, self._builds, self.faults)
@@ -482,6 +483,8 @@ class Core:
                 self._builds.on_task_end(job, action, end)
             elif end.status is TaskStatus.STALE:
                 self._planner.replan(job, self._policy.replans)
+            elif isinstance(action.need.work, FinishTask) and plan.finishing is None:
+                self._builds.timing.on_module_signed(job)
             elif isinstance(action.need.work, FinishTask):
                 self._builds.last_step.on_task_end(job, end)
             elif isinstance(action.need.work, BuildTask | JudgeTask | TimeTask) or (

@@ -1,12 +1,13 @@
 """Runs a job's last step: the winner's pool adds the job's facts to the module, and signs it.
 
-Builds are shared by all jobs that need them, so what only one job knows cannot be in a build.
-The step compiles nothing, and is left out if the job knows no more than the build.
+Builds are shared by all jobs that need them, so what only one job knows cannot be in a build. A
+farm also makes the image for devices here, which no loser needs. Where builds sign their modules,
+the step is left out if the job knows no more than the build.
 """
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 
 from tinymlaas.contract.digest import digest_of
 from tinymlaas.contract.job.jobs import Outcome
@@ -41,7 +42,7 @@ class LastStep:
         """Choose the winner of `job`, and have it finished or else end the job now."""
         shared, plan = self._shared, plan_of(job)
         state, result = shared.ending.choose_result(job)
-        need = finishing_work_item(plan, result)
+        need = finishing_work_item(plan, result, always=shared.policy.signs_winners_only)
         if need is None:
             shared.ending.end_with_state(job, state, result.reasons, result)
             return
@@ -64,22 +65,23 @@ class LastStep:
         """End `job` if the store has its finished module, or else ask the pool for it."""
         need = _finishing_of(job).need
         if (found := outcomes.get(need.action)) is not None and found.archive_digest is not None:
-            self._end_with_module(job, found.archive_digest)
+            self._end_with_module(job, found.archive_digest, found.report.reasons)
         else:
             self._shared.wait_for_tasks(job, Phase.BUILDING, [need])
 
     def on_task_end(self, job: FarmJob, end: TaskEnd) -> None:
         """End `job` with its finished module. One without the job's facts is never delivered."""
         if end.outcome is not None and end.outcome.archive_digest is not None:
-            self._end_with_module(job, end.outcome.archive_digest)
+            self._end_with_module(job, end.outcome.archive_digest, end.outcome.report.reasons)
             return
         plan_of(job).log = end.log or plan_of(job).log
         state = JobState.QUARANTINED if end.status is TaskStatus.QUARANTINED else JobState.FAILED
         why = end.reasons or ("its worker returned no module",)
         self._shared.ending.end_with_state(job, state, ("the winner could not be packed", *why))
 
-    def _end_with_module(self, job: FarmJob, digest: str) -> None:
+    def _end_with_module(self, job: FarmJob, digest: str, notes: tuple[str, ...]) -> None:
         pending = _finishing_of(job)
+        plan_of(job).notes += notes
         named = {"module_digest": digest, "finish_digest": pending.need.action}
         candidates = tuple(
             report.model_copy(update=named) if at == pending.result.chosen else report
@@ -96,9 +98,10 @@ def _finishing_of(job: FarmJob) -> Finishing:
     return found
 
 
-def finishing_work_item(plan: Plan, result: CompileResult) -> WorkItem | None:
-    """Return the task that finishes the winner; None if there is none, or nothing to add to it.
+def finishing_work_item(plan: Plan, result: CompileResult, *, always: bool) -> WorkItem | None:
+    """Return the task that finishes the winner; None if there is none, or it needs no such task.
 
+    Unless it is to be finished `always`, it needs one only if there are facts to add.
     A worker that reports no `built_digest` is of a version that does not know the task.
     """
     if result.chosen is None:
@@ -108,12 +111,23 @@ def finishing_work_item(plan: Plan, result: CompileResult) -> WorkItem | None:
     if report.built_digest is None or row.build is None:
         return None
     facts = _collect_facts(plan, row, report)
-    if facts == JobFacts():
+    if facts == JobFacts() and not always:
         return None
-    task = FinishTask(job=candidate_of(row.build), module=report.built_digest, facts=facts)
-    known = {"build": row.build.action, "facts": facts.model_dump(mode="json")}
-    action = digest_of({"finish": task.module, **known})
-    return WorkItem(action, row.build.pool, task, row.build.service)
+    return _make_work_item(row.build, report.built_digest, facts)
+
+
+def signing_work_items(plan: Plan, modules: Collection[str]) -> list[WorkItem]:
+    """Return the tasks that give `modules` an image and a signature, as a real board needs them."""
+    built = {row.report.built_digest: row.build for row in plan.table if row.report}
+    return [
+        _make_work_item(build, each, JobFacts()) for each in modules if (build := built.get(each))
+    ]
+
+
+def _make_work_item(build: WorkItem, module: str, facts: JobFacts) -> WorkItem:
+    task = FinishTask(job=candidate_of(build), module=module, facts=facts)
+    known = {"build": build.action, "facts": facts.model_dump(mode="json")}
+    return WorkItem(digest_of({"finish": module, **known}), build.pool, task, build.service)
 
 
 def _collect_facts(plan: Plan, row: CandidateRow, winner: CandidateReport) -> JobFacts:

@@ -6,6 +6,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 
 from tinymlaas.scheduler.actions import Actions
+from tinymlaas.scheduler.admission import Policy
 from tinymlaas.scheduler.effects import Effect, JobKey
 from tinymlaas.scheduler.fair_queue import PlanningQueue
 from tinymlaas.scheduler.job_end import JobFinisher
@@ -32,6 +33,7 @@ class SharedState:
     meter: Meter
     trail: JobObserver
     current: CurrentJobs
+    policy: Policy
 
     def move_to_phase(self, job: FarmJob, step: Phase) -> None:
         """Move `job` to `step`, after the store has answered."""

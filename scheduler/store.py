@@ -22,7 +22,7 @@ from tinymlaas.contract.job.pool_messages import PoolDescription
 from tinymlaas.contract.module.board_times import BoardTime, TimingConditions
 from tinymlaas.contract.module.timing import Times
 from tinymlaas.contract.results.history import RaceRecord
-from tinymlaas.contract.results.report import CompileResult
+from tinymlaas.contract.results.report import CandidateReport, CompileResult
 from tinymlaas.contract.wire import MAX_TRUSTED_BYTES, is_damaged, parse_stored
 from tinymlaas.module.stored_zip import MAX_ARCHIVE_BYTES
 from tinymlaas.scheduler.measured_times import with_stored_times
@@ -211,15 +211,17 @@ class FarmStore:
         if not found.is_valid_for(pool, action):
             return None
         archive = found.archive_digest
-        if archive is not None and not self._has_verifiable_module(pool, archive):
+        if archive is not None and not self._has_usable_module(pool, archive, found.report):
             return None
         self._outcomes.put(key.path, found, len(data))
         return found
 
-    def _has_verifiable_module(self, pool: str, archive: str) -> bool:
-        """Return whether a module is stored with a signature that its user can verify."""
+    def _has_usable_module(self, pool: str, archive: str, report: CandidateReport) -> bool:
+        """Return whether a module is stored, with a valid signature if it is delivered as it is."""
         if not self._is_within_size(keys.module_archive(archive), MAX_ARCHIVE_BYTES):
             return False
+        if report.built_digest is not None:  # a job's last step signs it, if it wins
+            return True
         places = _signature_keys(self._signers, (pool,), archive)
         if not places or any(self._store.head(place) is not None for place in places):
             return True

@@ -170,7 +170,7 @@ class _ReferenceCollector:
 def _find_derived_objects(
     store: AgedStore, listed: Collection[Key], needed: set[Key], uploads: Iterable[Key]
 ) -> set[Key]:
-    """Return the quantisations of the `uploads`, and the provenance of modules built from either.
+    """Return the quantisations of the `uploads`, and the modules built from either.
 
     A job that has found a stored module names it only when its other candidates are built too.
     """
@@ -184,9 +184,12 @@ def _find_derived_objects(
             if named & sources:
                 found.add(key)
                 models |= named
-    envelopes = (key for key in listed if key.path.startswith(_MODULES) and layout.signer_of(key))
-    expired = (key for key in envelopes if key not in needed)
-    return found | {key for key in expired if digests_in(store, key, signed=True) & models}
+    files = [key for key in listed if key.path.startswith(_MODULES) and key not in needed]
+    envelopes = [key for key in files if layout.signer_of(key)]
+    signed = set(map(first_digest, envelopes))
+    unsigned = [key for key in files if first_digest(key) not in signed]  # they have not won yet
+    described = (*envelopes, *unsigned)
+    return found | {key for key in described if digests_in(store, key, signed=False) & models}
 
 
 def _read_made_digests(store: AgedStore, result: Key) -> set[str]:

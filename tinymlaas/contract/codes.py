@@ -61,6 +61,7 @@ class Code(Enum):
     NO_SANDBOX = "no sandbox: parsers and compilers run with all your rights, as asked ({flag})"
     NOT_TIMED = "the candidates could not be timed: {why}"
     NOT_TIMED_ON_BOARD = "the time was not measured on a board: {why}"
+    NO_DEVICE_IMAGE = "the module has no image for updates over the air: {why}"
     CANDIDATE_NOT_TIMED = "{candidate} was not timed on the board: {why}"
     OTHER_CLOCK = "the board ran at {actual_mhz:g} MHz; its profile says {profile_mhz:g} MHz"
     SLOW_FETCH_FROM_RAM = (

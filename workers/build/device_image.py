@@ -22,10 +22,15 @@ from tinymlaas.module.golden_vectors import decode_golden, split_samples
 from tinymlaas.module.image import Image
 from tinymlaas.module.image_layers import LayerEntries, layer_entries
 from tinymlaas.sandbox import WorkKind
+from tinymlaas.sandbox.shared_calls import call_shared
 from tinymlaas.targets.core_record import CoreFamily
 from tinymlaas.targets.cores import family_of
 from tinymlaas.toolchain import zig_runtime
-from tinymlaas.toolchain.cross_compilers import why_cannot_link, why_toolchain_declines
+from tinymlaas.toolchain.cross_compilers import (
+    toolchain_for,
+    why_cannot_link,
+    why_toolchain_declines,
+)
 from tinymlaas.toolchain.image.linking import (
     ImageRecipe,
     LinkedImage,
@@ -127,7 +132,8 @@ def link_image(
     if reason := why_toolchain_declines(manifest.compiler.name, manifest.target.core):
         raise ToolchainError(reason)
     recipe = _add_runtime(_link_recipe(archive, address), archive, cache)
-    return sandbox.call(link, recipe, step=WorkKind.COMPILE, what="linking the image")
+    tools = (toolchain_for(recipe.core).version(),)
+    return call_shared(link, recipe, tools=tools, step=WorkKind.COMPILE, what="linking the image")
 
 
 def link_source(

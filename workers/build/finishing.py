@@ -1,8 +1,7 @@
-"""Adds a job's facts to the module that has won its race, and signs the result."""
+"""Adds a job's facts to the module that has won its race, and signs it with its image."""
 
 from __future__ import annotations
 
-import contextlib
 import os
 from pathlib import Path
 
@@ -17,13 +16,11 @@ from tinymlaas.models.column_names import split_name
 from tinymlaas.module.archive import Archive, read_archive
 from tinymlaas.module.record import add_job_facts, read_record
 from tinymlaas.samples.readers.table_headings import HEAD_BYTES, may_be_table, read_headings
-from tinymlaas.signing import dsse
-from tinymlaas.signing.provenance import Builder, Statement, decode_statement, sign_module
 from tinymlaas.storage import keys
-from tinymlaas.storage.port import ObjectDamaged, ObjectNotFound
 from tinymlaas.workers.build.build_tools import BuildTools
 from tinymlaas.workers.build.candidate import load_cached_outcome, load_samples
 from tinymlaas.workers.build.signing import find_signature_envelope, load_module
+from tinymlaas.workers.build.stored_image import store_device_image
 
 
 def finish(work: FinishTask, action: str, bench: BuildTools) -> Outcome:
@@ -43,54 +40,26 @@ def finish(work: FinishTask, action: str, bench: BuildTools) -> Outcome:
     built = load_cached_outcome(keys.action_outcome(job.compiler, job.action_digest), bench)
     if built is None or built.archive_digest != work.module:
         raise Failure("its build is no longer in the store: submit the job again")
-    data, envelope = load_module(built, job, bench)
-    archive = read_archive(data)
-    finished = add_job_facts(archive, _with_headings(work.facts, archive, bench))
-    digest = sha256(finished)
-    store.put(keys.module_archive(digest), finished)
-    if find_signature_envelope(signer, digest, store) is None:
-        _copy_image(_statement_of(envelope), digest, bench)
-        signed = sign_as_built(finished, envelope, bench)
-        store.put_if_absent(keys.module_envelope(digest, signer.fingerprint), signed)
+    module = store.get(keys.module_archive(work.module))
+    if work.facts != JobFacts():
+        archive = read_archive(module)
+        module = add_job_facts(archive, _with_headings(work.facts, archive, bench))
+    digest = sha256(module)
+    store.put(keys.module_archive(digest), module)
+    image = store_device_image(module, job, bench)
     report = CandidateReport(
         compiler=built.report.compiler,
         kernels=built.report.kernels,
         status=built.report.status,
+        reasons=image.notes,
         action_digest=action,
         module_digest=digest,
         sandbox=built.report.sandbox,
     )
     outcome = Outcome(report=report, archive_digest=digest)
+    load_module(outcome, job, bench, image)
     store.put_if_absent(key, outcome.model_dump_json().encode())
     return outcome
-
-
-def sign_as_built(finished: bytes, envelope: bytes, bench: BuildTools) -> bytes:
-    """Return the provenance of a `finished` module; `envelope` is this signer's for its build."""
-    statement = _statement_of(envelope)
-    definition = statement.predicate.build_definition
-    return sign_module(
-        finished,
-        definition.external_parameters,
-        bench.signer,
-        Builder(id=bench.builder),
-        sandbox=definition.internal_parameters.sandbox,
-        image=statement.image_digest,
-        image_layers=statement.image_layers,
-    )
-
-
-def _statement_of(envelope: bytes) -> Statement:
-    return decode_statement(dsse.parse(envelope.removesuffix(b"\n")).payload)
-
-
-def _copy_image(built: Statement, finished: str, bench: BuildTools) -> None:
-    """Store a build's image for devices beside the finished module. No fact of a job is in it."""
-    if (digest := built.image_digest) is None:
-        return
-    with contextlib.suppress(ObjectNotFound, ObjectDamaged):  # a client can link it too
-        image = bench.store.get(keys.module_image(built.archive_digest, digest))
-        bench.store.put(keys.module_image(finished, digest), image)
 
 
 def _with_headings(facts: JobFacts, archive: Archive, bench: BuildTools) -> JobFacts:

@@ -76,7 +76,7 @@ def _dispatch_work(task: PoolTask, bench: BuildTools) -> dict[str, object]:
         case QuantiseTask() as work:
             return {"quantisation": _quantise(work, task.seconds, bench)}
         case BuildTask() | FinishTask() as work:
-            return _build(work, bench) if work.kind == "build" else _finish(work, task, bench)
+            return _build(work, task, bench) if work.kind == "build" else _finish(work, task, bench)
         case JudgeTask() as work:
             return _evaluate_module(work, task.service, bench)
         case TimeTask() as work:
@@ -85,11 +85,12 @@ def _dispatch_work(task: PoolTask, bench: BuildTools) -> dict[str, object]:
             raise Failure("the task needs a physical board, but its worker owns no board")
 
 
-def _build(work: BuildTask, bench: BuildTools) -> dict[str, object]:
-    bench = replace(bench, sign_first=True)  # others use the outcome as soon as it is stored
+def _build(work: BuildTask, task: PoolTask, bench: BuildTools) -> dict[str, object]:
+    # Without a last step, others deliver the module as soon as its outcome is stored.
+    bench = replace(bench, sign_first=not task.signs_winners_only)
     outcome = build(work.job, bench, (work.version, work.build))
     report = outcome.report
-    if outcome.archive_digest is not None and report.cached:
+    if bench.sign_first and outcome.archive_digest is not None and report.cached:
         load_module(outcome, work.job, bench)  # the stored one may be signed by another key only
     broke = report.status is CandidateStatus.FAILED
     return {

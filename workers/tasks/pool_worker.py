@@ -283,7 +283,7 @@ class BaseWorker(ABC):
         if not self._not_cancelled(task):
             return self._make_end(task, TaskStatus.KILLED)
         try:
-            outcome = self._load_signed_outcome(task)
+            outcome = self._load_stored_outcome(task)
         except (StoreError, RetryableFailure) as error:
             return make_end(task, self._who.worker, **retry_fields(error, task.pool))
         if outcome is not None:
@@ -300,8 +300,8 @@ class BaseWorker(ABC):
         with self._lock:
             return task.task_id not in self._killed
 
-    def _load_signed_outcome(self, task: PoolTask) -> Outcome | None:
-        """Return the stored outcome of a build if its module is there, signed by our key."""
+    def _load_stored_outcome(self, task: PoolTask) -> Outcome | None:
+        """Return the stored outcome of a build if its module is there, and signed if need be."""
         if not isinstance(task.work, BuildTask | FinishTask):
             return None
         pool = task.work.job.compiler
@@ -313,12 +313,12 @@ class BaseWorker(ABC):
         if not found.is_valid_for(pool, task.action):
             return None
         archive = found.archive_digest
-        return found if archive is None or self._is_signed(archive) else None
+        return found if archive is None or self._is_ready(archive, task) else None
 
-    def _is_signed(self, archive: str) -> bool:
+    def _is_ready(self, archive: str, task: PoolTask) -> bool:
         if self._store.head(keys.module_archive(archive)) is None:
             return False
-        if self._signer is None:
+        if self._signer is None or task.signs_winners_only:
             return True
         return self._store.head(keys.module_envelope(archive, self._signer())) is not None
 

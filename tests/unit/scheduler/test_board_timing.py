@@ -385,3 +385,49 @@ def test_small_gain_from_ram_does_not_decide_on_a_cortex_m4(monkeypatch, place, 
     assert (found.compiler, found.cycle_level) == (chosen, "measured")
     assert ("the modelled order stands" in notes(world)) == (chosen == "aa")
     assert ("take no correction" in notes(world)) == (place == "RAM")
+
+
+class LabOfUnsignedBuilds(Lab):
+    """Its builds leave their modules unsigned, and its board refuses those, as real ones do."""
+
+    def __init__(self, cannot_sign: str = "") -> None:
+        self.signed: list[str] = []
+        self.cannot_sign = cannot_sign
+        super().__init__()
+
+    def end(self, worker: Worker, status: TaskStatus, **facts) -> None:
+        if worker.task.work.kind == "build":
+            outcome = facts["outcome"]
+            report = outcome.report.model_copy(update={"built_digest": outcome.archive_digest})
+            facts["outcome"] = outcome.model_copy(update={"report": report})
+        super().end(worker, status, **facts)
+
+    def _done(self, worker: Worker) -> None:
+        task = worker.task
+        if task.work.kind == "measure":
+            unsigned = (each for each in task.work.modules if each[:2] not in self.signed)
+            self.skipped = dict.fromkeys(unsigned, "no key has signed it")
+        if task.work.kind != "finish":
+            super()._done(worker)
+        elif task.pool == self.cannot_sign:
+            self.end(worker, TaskStatus.FAILED, reasons=("no space left",))
+        else:
+            self.signed.append(task.pool)
+            report = self.outcomes[task.work.job.action_digest].report
+            report = report.model_copy(update={"action_digest": task.action})
+            self.outcomes[task.action] = Outcome(report=report, archive_digest=task.work.module)
+            self.end(worker, TaskStatus.DONE, outcome=self.outcomes[task.action])
+
+
+def test_only_the_modules_to_time_are_signed_before_the_board_gets_them():
+    world = LabOfUnsignedBuilds()
+    chosen = winner(world)
+    assert (chosen.compiler, chosen.cycle_level) == ("bb", "measured")
+    assert (sorted(world.signed[:3]), world.timed()) == (["aa", "bb", "cc"], [["aa", "bb", "cc"]])
+    assert "dd" not in world.signed
+
+
+def test_a_rival_that_cannot_be_signed_is_not_timed():
+    world = LabOfUnsignedBuilds(cannot_sign="cc")
+    assert winner(world).compiler == "bb"
+    assert "cc was not timed on the board: no key has signed it" in notes(world)

@@ -2,15 +2,19 @@
 
 from __future__ import annotations
 
+import json
+
 import pytest
 
 from tests.unit.scheduler.world import Worker, World, board, built, ended, request
+from tinymlaas.contract.codes import Code
 from tinymlaas.contract.digest import sha256
 from tinymlaas.contract.job.jobs import Outcome
 from tinymlaas.contract.job.messages import Calibration, JobEnded, JobState, Payload
-from tinymlaas.contract.job.pool_messages import TaskStatus
+from tinymlaas.contract.job.pool_messages import TaskSent, TaskStatus
 from tinymlaas.contract.prepared import Prepared
 from tinymlaas.contract.wire import parse
+from tinymlaas.scheduler.admission import Policy
 
 BUILT = "e" * 64
 LOGITS = {"meanings": {"*": "logits"}}
@@ -20,6 +24,7 @@ class Finishing(World):
     """Its workers know the last step, which ends with `status`."""
 
     status = TaskStatus.DONE
+    notes: tuple[str, ...] = ()
 
     def _done(self, worker: Worker) -> None:
         task = worker.task
@@ -30,7 +35,7 @@ class Finishing(World):
             super()._done(worker)
         elif self.status is TaskStatus.DONE:
             digest = sha256(task.work.facts.model_dump_json().encode())
-            named = {"action_digest": task.action, "module_digest": digest}
+            named = {"action_digest": task.action, "module_digest": digest, "reasons": self.notes}
             report = self.outcomes[task.work.job.action_digest].report.model_copy(update=named)
             self.outcomes[task.action] = Outcome(report=report, archive_digest=digest)
             self.end(worker, TaskStatus.DONE, outcome=self.outcomes[task.action])
@@ -47,10 +52,31 @@ class Finishing(World):
         return ended(self)[0]
 
 
-def test_a_job_that_knows_no_more_than_its_build_has_no_last_step() -> None:
-    world = Finishing()
+def test_where_builds_are_signed_a_job_without_facts_has_no_last_step() -> None:
+    world = Finishing(Policy(signs_winners_only=False))
     assert BUILT in world.run_job("1").result.module
-    assert world.list_kinds() == ["build"]
+    assert [(task.work.kind, task.signs_winners_only) for *_, task in world.started] == [
+        ("build", False)
+    ]
+
+
+def test_a_farm_finishes_only_the_winner_and_passes_on_why_it_has_no_image() -> None:
+    world = Finishing(pools={"cc": 1, "dd": 1})
+    world.notes = (Code.NO_DEVICE_IMAGE(why="it keeps data in RAM"),)
+    for job in "12":  # the second is answered from the store
+        end = world.run_job(job)
+        assert world.events[0].user_notes == world.notes
+    *builds, last = (task for *_, task in world.started)
+    assert [(task.work.kind, task.signs_winners_only) for task in builds] == [("build", True)] * 2
+    assert last.work.job.action_digest == end.result.candidates[end.result.chosen].action_digest
+
+
+def test_earlier_workers_are_not_shown_the_request_to_leave_a_module_unsigned() -> None:
+    world = Finishing()
+    world.run_job("1")
+    sent = TaskSent(id="1", source="test", data=world.started[0][2]).to_json()
+    assert parse(sent, TaskSent).data.signs_winners_only
+    assert "signs_winners_only" not in json.loads(sent)["data"]
 
 
 def test_jobs_that_differ_in_their_facts_share_the_build_and_get_their_own_modules() -> None:

@@ -94,9 +94,14 @@ def test_descriptions_of_pools_are_kept_whatever_their_age() -> None:
     assert sweep_years_later(store).removed == (LOG,)
 
 
-def test_old_module_is_kept_while_a_job_for_its_model_may_run() -> None:
+@pytest.mark.parametrize("signed", [True, False])
+def test_old_module_is_kept_while_a_job_for_its_model_may_run(signed: bool) -> None:
     store, now = MemoryStore(), datetime.now(UTC)
     found, other = store_module(store, "found", None), store_module(store, "other", None)
+    if not signed:  # it has not won a race yet
+        for key in found.evidence:
+            if keys.module_of(key) and key != keys.module_archive(found.digest):
+                store.delete(key)
     store._written = dict.fromkeys(store._written, now - timedelta(days=31))
     upload = keys.tenant_blob("acme", found.model)
     store.put(upload, b"found")

@@ -80,6 +80,7 @@ _POLICY = Policy(
     patient=False,
     settle_seconds=0.0,
     board_seconds=math.inf,  # the task itself finds out that the board is absent
+    signs_winners_only=False,
 )
 _BOARD_POOL = "attached-board"
 _SCHEDULER_STOPPED = "the scheduler has stopped after an internal error: create a new client"

@@ -199,7 +199,8 @@ class TimeTask(Model):
 class FinishTask(Model):
     """A worker task that adds a job's `facts` to the record of the `module` that `job` has built.
 
-    It compiles nothing. Its outcome names the new archive, which the pool has signed.
+    Its outcome names the new archive, which the pool has signed together with its image for
+    devices. If there is no image, the report's `reasons` say why.
     """
 
     kind: Literal["finish"] = "finish"
@@ -220,7 +221,8 @@ class PoolTask(Model):
     `service` is the version of tinymlaas's own build steps; a worker of another version must not
     answer for this action. `seconds` is the wall-clock limit. A task is `suspect` if workers died
     while running it: it is then tried once per dispatch instead of twice. `links` are the trace
-    contexts of further jobs that wait for it.
+    contexts of further jobs that wait for it. With `signs_winners_only` a build leaves its module
+    unsigned and without an image, since the scheduler sends a `FinishTask` for every winner.
     """
 
     task_id: TaskId
@@ -231,6 +233,7 @@ class PoolTask(Model):
     suspect: bool = False
     work: Work
     links: Annotated[tuple[Traceparent, ...], Field(max_length=MAX_LINKS)] = ()
+    signs_winners_only: bool = omittable(False)
 
 
 class TaskSent(ExtendedEvent):
@@ -244,7 +247,8 @@ class TaskSent(ExtendedEvent):
             "job": dict.fromkeys(
                 ("compressed_from", "sensor", "logit", "calibration", "signature_names"), True
             ),
-        }
+        },
+        "signs_winners_only": True,
     }
     type: Literal["tinymlaas.pool.task.v1"] = "tinymlaas.pool.task.v1"
     data: PoolTask

@@ -105,7 +105,8 @@ class CandidateReport(CodedModel):
     versions.
 
     `built_digest` is the SHA-256 of the archive as it was built. The winner's `module_digest`
-    differs from it if the job has added facts to its record, in the action `finish_digest`.
+    differs from it if the job has added facts to its record. `finish_digest` is the action that
+    has done so, and has signed the module.
 
     `coverage` says on how many inputs the errors were measured, and whether that check is weak.
     `chip` is set for a vendor's accelerator or core, and says who has run the module.

@@ -45,7 +45,6 @@ from tinymlaas.tools.module_tools.model_origin import (
 )
 from tinymlaas.workers.build.build_tools import BuildTools
 from tinymlaas.workers.build.candidate import build
-from tinymlaas.workers.build.finishing import sign_as_built
 from tinymlaas.workers.build.model_inspection import ModelSource, inspect_cached
 from tinymlaas.workers.build.signing import load_module
 from tinymlaas.workers.compilers.registry import discover
@@ -123,9 +122,10 @@ def with_detector(
     """
     bench = _make_scratch_workbench(progress)
     job = make_rebuild_job(archive, asked, model, bench, detector)
-    built, envelope = load_module(_run_build_job(job, bench)[0], job, bench)
-    finished = _with_job_facts(built, archive)
-    return finished, envelope if finished == built else sign_as_built(finished, envelope, bench)
+    outcome, built = _run_build_job(job, bench)
+    finished = _with_job_facts(bench.store.get(keys.module_archive(built)), archive)
+    bench.store.put(keys.module_archive(sha256(finished)), finished)
+    return load_module(outcome.model_copy(update={"archive_digest": sha256(finished)}), job, bench)
 
 
 def _with_job_facts(built: bytes, source: Archive) -> bytes:

@@ -128,7 +128,7 @@ def test_a_model_goes_in_and_a_signed_module_comes_out(farm: Farm) -> None:
         "bad": JobState.REJECTED,
         "other": JobState.REJECTED,
     }, reasons
-    assert farm.core.event_counts["done"] == 2 + 1, "two inspections, one build"
+    assert farm.core.event_counts["done"] == 2 + 2, "two inspections, one build and its last step"
     result = ends["1"].result
     assert result is not None
     assert result.chosen is not None

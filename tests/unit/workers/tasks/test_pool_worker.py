@@ -337,7 +337,7 @@ def test_stored_module_signed_by_another_key_is_not_a_cache_hit(tmp_path: Path) 
     identity = WorkerIdentity("cc", "cc-1", "s", compiler("cc"))
     opener = ToolsFactory(open_bench, str(tmp_path))
     worker = PoolWorker(identity, opener, bench.store, Outbox(), signer=lambda: ours)
-    assert worker._load_signed_outcome(task) is None
+    assert worker._load_stored_outcome(task) is None
     bench.store.put_if_absent(keys.module_envelope(digest, ours), b"by ours")
     assert worker.handle(message(task)).cached
 

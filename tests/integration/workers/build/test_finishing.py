@@ -1,0 +1,108 @@
+"""A farm's builds are unsigned; the last step gives the winner its image and its signature."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+
+from tests.integration.workers.build.networks import build_with, five_layers
+from tinymlaas import sandbox
+from tinymlaas.contract.job.jobs import Outcome
+from tinymlaas.contract.job.pool_messages import BuildTask, FinishTask, PoolTask
+from tinymlaas.contract.module.module_record import JobFacts
+from tinymlaas.contract.progress import Silent
+from tinymlaas.module import image
+from tinymlaas.signing.keys import LocalSigner
+from tinymlaas.signing.provenance import LOCAL_BUILDER
+from tinymlaas.signing.verify import trusted_key, verify_module
+from tinymlaas.storage import keys
+from tinymlaas.workers.build.build_tools import BuildTools
+from tinymlaas.workers.compilers.built_in_compiler import BuiltInCompiler
+from tinymlaas.workers.compilers.registry import Registry
+from tinymlaas.workers.tasks.execution import execute_task
+
+
+class NativePool:
+    """A pool whose store has one unsigned build for `board`."""
+
+    def __init__(self, cache: Path, board: str = "nucleo-l4r5zi") -> None:
+        compiler = BuiltInCompiler("tinymlaas.workers.compilers.native.plugin")
+        self.described = compiler.describe()
+        built, self.store, self.job = build_with(
+            compiler, five_layers(), "net.tflite", cache, "portable", board
+        )
+        self.module = built.archive_digest
+        registry = Registry({"native": compiler}, {})
+        self.bench = BuildTools(
+            registry, self.store, LocalSigner.generate(), cache, Silent(), pool="native"
+        )
+
+    def _run(self, action: str, work: BuildTask | FinishTask, **more: bool) -> Outcome:
+        task = PoolTask(
+            task_id="a" * 32,
+            action=action,
+            pool="native",
+            service="test",
+            seconds=60,
+            work=work,
+            **more,
+        )
+        end = execute_task(task, "native-0", self.bench)
+        assert end.outcome is not None, end.reasons
+        return end.outcome
+
+    def build(self, *, signs_winners_only: bool) -> Outcome:
+        work = BuildTask(job=self.job, version=self.described.version, build=self.described.build)
+        return self._run(self.job.action_digest, work, signs_winners_only=signs_winners_only)
+
+    def finish(self, facts: JobFacts) -> Outcome:
+        return self._run("f" * 64, FinishTask(job=self.job, module=self.module, facts=facts))
+
+    def list_files(self) -> list[str]:
+        return sorted(info.key.path.split("/")[2] for info in self.store.list("modules/"))
+
+    def read_signed_image(self, digest: str) -> image.Image | None:
+        key = self.bench.signer.public_key
+        envelope = self.store.get(keys.module_envelope(digest, key.fingerprint))
+        archive = self.store.get(keys.module_archive(digest))
+        trusted = [trusted_key(key.pem, LOCAL_BUILDER)]
+        named = verify_module(archive, envelope, trusted).statement.image_digest
+        return named and image.decode(self.store.get(keys.module_image(digest, named)))
+
+
+@pytest.mark.parametrize("facts", [JobFacts(), JobFacts(meanings={"*": "logits"})])
+def test_only_the_last_step_signs_and_makes_an_image(facts: JobFacts, cache: Path) -> None:
+    pool = NativePool(cache)
+    pool.build(signs_winners_only=True)
+    assert pool.list_files() == ["module.zip"]
+    finished = pool.finish(facts)
+    assert (finished.archive_digest == pool.module) == (facts == JobFacts())
+    assert pool.read_signed_image(finished.archive_digest).name == "net"
+    assert (pool.list_files().count("provenance"), finished.report.reasons) == (1, ())
+
+
+def test_a_build_for_an_earlier_scheduler_is_signed_with_its_image(cache: Path) -> None:
+    pool = NativePool(cache)
+    pool.build(signs_winners_only=False)
+    assert pool.read_signed_image(pool.module).name == "net"
+
+
+def test_a_winner_without_an_image_is_signed_and_says_why(cache: Path) -> None:
+    pool = NativePool(cache, "arduino-mega2560")
+    finished = pool.finish(JobFacts())
+    (note,) = finished.report.reasons
+    assert note.startswith("the module has no image for updates over the air: an image for avr")
+    assert pool.read_signed_image(finished.archive_digest) is None
+
+
+def test_a_second_board_gets_the_image_without_linking_or_running_it(
+    cache: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    first, second = NativePool(cache), NativePool(cache, "nucleo-f401re")
+    expected = first.read_signed_image(first.finish(JobFacts()).archive_digest)
+    for info in first.store.list("references/"):
+        second.store.put_if_absent(info.key, first.store.get(info.key))
+    monkeypatch.setattr(sandbox, "call", lambda *_, **job: pytest.fail(job["what"]))
+    assert second.module != first.module
+    assert second.read_signed_image(second.finish(JobFacts()).archive_digest) == expected

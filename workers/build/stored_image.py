@@ -1,0 +1,52 @@
+"""Stores a winner's image for devices. A farm makes it, as its clients may have no toolchain."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+
+from tinymlaas.contract.codes import Code
+from tinymlaas.contract.digest import sha256
+from tinymlaas.contract.errors import Failure, Rejection, StoreError
+from tinymlaas.contract.job.jobs import CandidateJob
+from tinymlaas.module import image
+from tinymlaas.module.archive import read_archive
+from tinymlaas.storage import keys
+from tinymlaas.targets.cores import record_of
+from tinymlaas.workers.build.build_tools import BuildTools
+
+
+@dataclass(frozen=True)
+class StoredImage:
+    """An image's digest and the encoded offsets of its layers, or `notes` on why there is none."""
+
+    digest: str | None = None
+    layers: str = ""
+    notes: tuple[str, ...] = ()
+
+
+def store_device_image(module: bytes, job: CandidateJob, bench: BuildTools) -> StoredImage:
+    """Store the image of the archive `module` beside it. A module is good without one."""
+    if bench.pool == keys.LOCAL_POOL:  # a laptop links an image when it needs one
+        return StoredImage()
+    from tinymlaas.module.image_layers import encode_entries
+    from tinymlaas.workers.build.device_image import make_image
+    from tinymlaas.workers.build.shared_steps import share_steps
+
+    archive = read_archive(module)
+    target = archive.manifest.target
+    try:
+        if bench.pool not in image.COMPILERS:
+            other = f"a farm makes none of modules of {bench.pool}; try `tinymlaas image`"
+            raise Rejection(image.unsupported_reason(target, bench.pool) or other)
+        with share_steps(bench.store, bench.pool, job.static_digest, target):
+            unsigned = make_image(archive, bench.toolchain_cache)
+    except StoreError:
+        raise
+    except (Rejection, Failure) as error:
+        if target.core.hosted or record_of(target.core).source_only:  # nobody expects one
+            return StoredImage()
+        why = str(error).removeprefix("no image can be made: ")
+        return StoredImage(notes=(Code.NO_DEVICE_IMAGE(why=why),))
+    made = image.encode(unsigned.image)
+    bench.store.put(keys.module_image(archive.digest, sha256(made)), made)
+    return StoredImage(sha256(made), encode_entries(unsigned.layers))
