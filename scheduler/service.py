@@ -29,6 +29,7 @@ from tinymlaas.contract.errors import TinymlaasError
 from tinymlaas.contract.job.delivery import AckToken, Delivery, Reply
 from tinymlaas.contract.job.faults import Fault, find_causing_fault
 from tinymlaas.contract.job.messages import JobEnded, JobState, routing_key
+from tinymlaas.contract.job.pool_messages import PREPARE_POOL
 from tinymlaas.contract.module.board_times import BoardTime
 from tinymlaas.observability.log_context import bind
 from tinymlaas.scheduler import effects as do
@@ -92,17 +93,13 @@ class Ports:
 class Service:
     """Runs one scheduler. It may be killed at any moment, and loses nothing."""
 
-    def __init__(
-        self, core: Core, ports: Ports, service: str, threads: int = 32, name: str = ""
-    ) -> None:
+    def __init__(self, core: Core, ports: Ports, threads: int = 32, name: str = "") -> None:
         """Prepare to run. Up to `threads` calls wait for the store at a time.
 
-        `service` is the version of our software, under which inspections are stored. `name` is the
-        scheduler's name on status pages.
+        `name` is the scheduler's name on status pages.
         """
         self._core = core
         self._ports = ports
-        self._version = service
         self._inbox: queue.SimpleQueue[Callable[[], None]] = queue.SimpleQueue()
         self._store_threads = ThreadPoolExecutor(max_workers=threads, thread_name_prefix="store")
         self._later: list[tuple[float, int, Callable[[], None]]] = []
@@ -276,8 +273,10 @@ class Service:
             case do.StoreFiles():
                 self._store_request_files(effect)
             case do.ReadOrderFacts(key, order):
+                # Inspections are stored under their worker's version, which may not be ours.
+                version = self._core.known.service_version(PREPARE_POOL)
                 self._query_cached(
-                    lambda store: store.read_facts(key[0], key[1], order, self._version),
+                    lambda store: store.read_facts(key[0], key[1], order, version),
                     lambda facts: self._core.on_order_facts_read(key, facts),
                     partial(self._core.fail_job, key),
                     key,

@@ -267,7 +267,7 @@ class _Scheduler:
             self._unavailable_services,
             self._history.read_usage,
         )
-        self._service = Service(core, ports, version, name=own_name)
+        self._service = Service(core, ports, name=own_name)
         self._line = BrokerLink(
             amqp, names, self._publisher.publish, lambda: self._publisher.is_ready
         )

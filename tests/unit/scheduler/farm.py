@@ -140,7 +140,7 @@ class Farm:
 def scheduler(farm: Farm, **limits: int) -> Iterator[Core]:
     clock = SystemClock()
     core = Core(Policy(settle_seconds=0.1, **limits), clock, board, ["cc", PREPARE_POOL], SERVICE)
-    service = Service(core, farm.ports(), SERVICE)
+    service = Service(core, farm.ports())
     thread = threading.Thread(target=service.run)
     thread.start()
     try:

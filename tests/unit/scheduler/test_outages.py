@@ -63,7 +63,7 @@ def test_task_waits_out_a_long_outage_and_its_job_says_why() -> None:
 
 
 def test_scheduler_retries_the_store_for_hours() -> None:
-    service = Service(Core(Policy(), SystemClock(), board, [], SERVICE), Farm().ports(), SERVICE)
+    service = Service(Core(Policy(), SystemClock(), board, [], SERVICE), Farm().ports())
     service._retry_later(5000, lambda: None)
     assert len(service._later) == 1
 

@@ -124,7 +124,7 @@ def test_core_exception_stops_the_scheduler_and_the_next_one_continues(
     farm = Farm()
     farm.requests.put(request("a", "1").to_json())
     core = Core(Policy(), SystemClock(), board, ["cc", PREPARE_POOL], SERVICE)
-    service = Service(core, farm.ports(), SERVICE)
+    service = Service(core, farm.ports())
 
     def stumble(*_: object) -> None:
         raise KeyError("half done")
@@ -148,7 +148,7 @@ def test_request_that_crashes_the_core_is_dead_lettered(
     farm.requests.put(request("a", "poison", name="poison", reply="reply.me").to_json())
     farm.requests.put(request("b", "good").to_json())
     core = Core(Policy(settle_seconds=0.0), SystemClock(), board, ["cc", PREPARE_POOL], SERVICE)
-    service = Service(core, farm.ports(), SERVICE)
+    service = Service(core, farm.ports())
 
     owner, name = {
         "looked": (Planner, "on_order_facts_read"),
@@ -261,7 +261,7 @@ def test_fault_during_a_store_outage_loses_no_request(
     monkeypatch.setattr("tinymlaas.scheduler.service._RECORD_SECONDS", 0.1)
     monkeypatch.setattr("tinymlaas.scheduler.service._LETTER_SECONDS", 0.0)
     core = Core(Policy(settle_seconds=0.0), SystemClock(), board, ["cc", PREPARE_POOL], SERVICE)
-    service = Service(core, farm.ports(), SERVICE)
+    service = Service(core, farm.ports())
     farm.requests.put(request("a", "1").to_json())
     running = threading.Thread(target=service.run)
     running.start()
@@ -295,7 +295,7 @@ def test_the_end_after_a_fault_is_published_though_the_broker_fails(
     with monkeypatch.context() as faulty:
         faulty.setattr(*where, planted)
         faulty.setattr(farm.events, "publish", lost)
-        Service(core, farm.ports(), SERVICE).run()
+        Service(core, farm.ports()).run()
     assert not farm.requests.dead
     with scheduler(farm):
         farm.hello()
@@ -388,7 +388,7 @@ def test_files_that_come_faster_than_the_store_takes_them_wait_at_the_broker() -
     farm = Farm()
     clock = SystemClock()
     core = Core(Policy(settle_seconds=0.0), clock, board, ["cc", PREPARE_POOL], SERVICE)
-    service = Service(core, farm.ports(), SERVICE)
+    service = Service(core, farm.ports())
     service.budget = MessageMemoryBudget(1_000_000)
     taking, most, real = threading.Event(), [0], farm.store.put
 
@@ -419,7 +419,7 @@ def test_files_that_come_faster_than_the_store_takes_them_wait_at_the_broker() -
 def test_requests_that_wait_for_the_store_keep_no_other_message_waiting() -> None:
     farm = Farm()
     core = Core(Policy(), SystemClock(), board, ["cc", PREPARE_POOL], SERVICE)
-    service = Service(core, farm.ports(), SERVICE)
+    service = Service(core, farm.ports())
     service.budget = MessageMemoryBudget(1_000)
     taking, real = threading.Event(), farm.store.put
 

@@ -156,7 +156,7 @@ class InProcessFarm:
             self.records,
             clock,
         )
-        self._loop = Service(core, ports, self._service)
+        self._loop = Service(core, ports)
         self._thread = threading.Thread(
             target=bind_choice(self._run_scheduler), name="scheduler", daemon=True
         )

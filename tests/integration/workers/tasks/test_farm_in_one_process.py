@@ -59,7 +59,7 @@ class Farm:
             library,
             clock,
         )
-        self.service = Service(self.core, ports, SERVICE)
+        self.service = Service(self.core, ports)
         opener = ToolsFactory(open_bench, str(folder))
         described = self.bench.compilers.get("handmade").describe()
         self.workers = [
