@@ -8,7 +8,7 @@ from __future__ import annotations
 import re
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
-from functools import lru_cache
+from functools import lru_cache, partial
 
 from tinymlaas.contract.accelerators import COMPILER_OF
 from tinymlaas.contract.codes import Code, with_default_code
@@ -289,17 +289,17 @@ def _supports(compiler: CompilerDescription, accelerator: str) -> bool:
 
 def _needs_quantised_onnx(compiler: CompilerDescription, summary: ModelSummary) -> bool:
     """Return whether the compiler needs quantised ONNX and the model has no 8-bit operator."""
-    known = _known_operators(compiler, summary.format)
-    integer = (DType.INT8, "QLinearConv") in known and (DType.FLOAT32, "Conv") not in known
+    has = partial(compiler.has_operator, summary.format)
+    integer = has(DType.INT8, "QLinearConv") and not has(DType.FLOAT32, "Conv")
     return integer and all(use.dtype not in (DType.INT8, DType.UINT8) for use in summary.operators)
 
 
 def _int8_only_reasons(compiler: CompilerDescription, summary: ModelSummary) -> list[str]:
     """Return a rejection reason if the compiler has the model's float operators only as int8."""
-    known = _known_operators(compiler, summary.format)
+    has = partial(compiler.has_operator, summary.format)
     lacking = compiler.lacking(summary)
     if not lacking or any(
-        use.dtype is not DType.FLOAT32 or (DType.INT8, use.name) not in known for use in lacking
+        use.dtype is not DType.FLOAT32 or not has(DType.INT8, use.name) for use in lacking
     ):
         return []
     names = list(dict.fromkeys(use.name for use in lacking))
@@ -316,15 +316,6 @@ def unsupported_operators(compiler: CompilerDescription, summary: ModelSummary) 
     """
     lacking = compiler.lacking(summary)
     return [use.unsupported for use in sorted(lacking, key=lambda use: use.indices[0])]
-
-
-def _known_operators(compiler: CompilerDescription, format: ModelFormat) -> set[tuple[DType, str]]:
-    return {
-        (support.dtype, operator)
-        for support in compiler.operators
-        if support.format == format
-        for operator in support.operators
-    }
 
 
 def make_job(

@@ -158,11 +158,15 @@ class CompilerDescription(Model):
         """The names of all processor cores that the compiler supports."""
         return (*map(str, self.cores), *(self.added_cores or ()))
 
+    def has_operator(self, format: ModelFormat, dtype: DType, name: str) -> bool:
+        """Return whether the compiler takes an operator in this format and type."""
+        alike = (each for each in self.operators if each.format is format and each.dtype is dtype)
+        return any(name in each.operators for each in alike)
+
     def lacking(self, summary: ModelSummary) -> list[OperatorUse]:
         """Return the model's operators that the compiler lacks in their format and type."""
-        read = (each for each in self.operators if each.format is summary.format)
-        known = {(each.dtype, name) for each in read for name in each.operators}
-        return [use for use in summary.operators if (use.dtype, use.name) not in known]
+        format, uses = summary.format, summary.operators
+        return [use for use in uses if not self.has_operator(format, use.dtype, use.name)]
 
     def needs_converted(self, summary: ModelSummary) -> bool:
         """Return whether a model must be converted between ONNX and TFLite for this compiler.
