@@ -17,7 +17,14 @@ from tinymlaas.contract.job.pool_messages import (
     WorkerStanding,
 )
 from tinymlaas.contract.job.queue_messages import QueueAsked
-from tinymlaas.contract.wire import MAX_BYTES, MAX_TRUSTED_BYTES, MalformedMessage, loads, parse
+from tinymlaas.contract.wire import (
+    MAX_BYTES,
+    MAX_TRUSTED_BYTES,
+    MalformedMessage,
+    loads,
+    parse,
+    validate_checked_json,
+)
 from tinymlaas.scheduler.core import Core
 from tinymlaas.scheduler.farm_status import answer_query
 from tinymlaas.scheduler.requests import check_sender, find_reply_queue
@@ -130,8 +137,8 @@ E = TypeVar("E", TaskEnded, TaskProgressed, WorkerAlive, WorkerSeen)
 
 
 def _parse_event(body: bytes, kind: type[E]) -> E:
-    """Parse a worker's message. The worker may run a newer version."""
-    return parse(body, kind, MAX_TRUSTED_BYTES, known=False)
+    """Parse a message whose JSON `_read_message_type` has checked. Its worker may be newer."""
+    return validate_checked_json(body, kind, known=False)
 
 
 T = TypeVar("T", TaskEnd, TaskStanding, WorkerStanding)
