@@ -32,9 +32,9 @@ class Policy:
     How much a tenant may use in a month: what `monthly_of` says of it, or else `monthly`.
 
     How many jobs are planned: the store is asked for up to `planning` jobs at a time. A tenant has
-    up to `lookahead` planned jobs of one priority, and all tenants together have up to `planned`,
-    or twice that if each has only one. Jobs that wait for pools without workers are counted
-    separately, also up to `planned`.
+    up to `lookahead` planned jobs of one priority, or one for each worker if that is more. All
+    tenants together have up to `planned`, or twice that if each has only one. Jobs that wait for
+    pools without workers are counted separately, also up to `planned`.
 
     Workers: a pool is sent `per_worker` tasks for each worker. A worker counts as gone after
     `worker_seconds` without a heartbeat. A task is sent again if no idle worker has begun it after

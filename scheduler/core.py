@@ -526,6 +526,7 @@ class Core:
         for end in self.actions.tick(now, cut_off=self.away.broker is not None):
             self.on_task_ended(end)
         self._count_waiting_time(now)
+        self._turns.workers = sum(pool.workers.count() for pool in self.actions.pools.values())
         self._builds.tick()
         self._planner.park_jobs_without_workers()
         self._planner.plan_waiting_jobs()

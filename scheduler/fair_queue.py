@@ -136,6 +136,7 @@ class PlanningQueue:
         """Start with no job."""
         self._policy = policy
         self.queue: FairQueue[JobKey] = FairQueue(policy.weight)
+        self.workers = 0  # of all pools: one tenant's jobs may keep them all busy
         self._asking: set[JobKey] = set()
         self._saving: set[JobKey] = set()
         self._planned: dict[JobKey, FarmJob] = {}
@@ -170,7 +171,7 @@ class PlanningQueue:
         most = self._policy.planned
         total = len(self._planned)
         room = total < most if self._by_tenant[tenant] else total < 2 * most
-        return room and self._by_level[tenant, priority] < self._policy.lookahead
+        return room and self._by_level[tenant, priority] < max(self._policy.lookahead, self.workers)
 
     def mark_planned(self, job: FarmJob) -> None:
         """Count `job` as planned."""
