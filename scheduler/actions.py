@@ -524,7 +524,7 @@ class Actions:
         workers = pool.workers.confirmed_workers()
         tasks = [each.action for each in workers if each.action is not None]
         taken = [each for each in tasks if each not in self._actions or self.is_long(each)]
-        taken += [each for each in pool.out if self.is_long(each) and each not in taken]
+        taken += filter(self.is_long, pool.out.difference(taken))
         return len(workers) - len(taken) >= 2
 
     def is_long(self, digest: str | None) -> bool:

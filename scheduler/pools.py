@@ -64,12 +64,15 @@ class LiveWorkers:
         """Start with no workers. One counts as gone after `worker_seconds` of silence."""
         self._limit = worker_seconds
         self._workers: dict[str, LiveWorker] = {}
+        # Looked up for each task and each job, which must not take longer with more workers.
+        self._by_action: dict[str, dict[str, LiveWorker]] = {}
+        self._blocked: dict[str, str] = {}  # what each of these workers waits for
         self._last_join = 0.0
 
     def on_heartbeat(self, standing: WorkerStanding, now: float) -> None:
         """Process a heartbeat."""
         if standing.leaving:
-            self._workers.pop(standing.worker, None)
+            self._remove(standing.worker)
             return
         known, task = self._workers.get(standing.worker), standing.task_id or ""
         if known is None:
@@ -87,6 +90,25 @@ class LiveWorkers:
             standing.waits_for,
             standing.board,
         )
+        self._reindex(standing.worker, known.action if known else None, standing.action)
+        if standing.waits_for:
+            self._blocked[standing.worker] = standing.waits_for
+        else:
+            self._blocked.pop(standing.worker, None)
+
+    def _remove(self, name: str) -> None:
+        self._blocked.pop(name, None)
+        if (worker := self._workers.pop(name, None)) is not None:
+            self._reindex(name, worker.action, None)
+
+    def _reindex(self, name: str, before: str | None, action: str | None) -> None:
+        """Record that the worker `name` has turned from the action `before` to `action`."""
+        if before is not None and before != action:
+            del self._by_action[before][name]
+            if not self._by_action[before]:
+                del self._by_action[before]
+        if action is not None:
+            self._by_action.setdefault(action, {})[name] = self._workers[name]
 
     def forget_silent(self, now: float) -> list[tuple[str, str | None]]:
         """Remove workers that are gone. Return each with the action that it was working on.
@@ -95,7 +117,7 @@ class LiveWorkers:
         """
         silent = [(n, w.action) for n, w in self._workers.items() if now - w.seen > self._limit]
         for name, _ in silent:
-            del self._workers[name]
+            self._remove(name)
         return silent
 
     def has_overdue_heartbeat(self, now: float) -> bool:
@@ -126,20 +148,22 @@ class LiveWorkers:
         """Return the id of the task under which a worker is running the work item `action`, or
         None.
         """
-        return next((w.task for w in self._workers.values() if w.action == action), None)
+        return next((each.task for each in self._by_action.get(action, {}).values()), None)
 
     def blocker(self, action: str | None = None) -> str | None:
         """Return the unavailable service that blocks the worker on `action`, or else
         all workers.
         """
-        everybody = self._workers.values()
-        at_it = [w for w in everybody if action and w.action == action]
-        words = [worker.waits_for for worker in at_it or everybody]
-        return words[0] if words and all(words) else None
+        if at_it := self._by_action.get(action or ""):
+            words = [worker.waits_for for worker in at_it.values()]
+            return words[0] if all(words) else None
+        if len(self._blocked) < len(self._workers):
+            return None
+        return next(iter(self._blocked.values()), None)
 
     def any_blocked(self) -> bool:
         """Return whether any worker of the pool is waiting for an unavailable service."""
-        return any(worker.waits_for for worker in self._workers.values())
+        return bool(self._blocked)
 
     def busy_workers(self) -> list[LiveWorker]:
         """Return the workers that have a task."""
@@ -154,6 +178,7 @@ class LiveWorkers:
         known = self._workers.get(worker)
         if known is not None and known.action == action:
             known.action = None
+            self._reindex(worker, action, None)
 
 
 class KnownPools:
