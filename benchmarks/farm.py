@@ -3,7 +3,7 @@
     python benchmarks/farm.py [--only NAME]... [--against COMMIT] [--json] [--seed N]
 
 Every time is shown with a reference from the same run, since it depends on the machine's speed. The
-exit status is 1 if a target is missed. A full run takes about ten minutes on two cores.
+exit status is 1 if a target is missed. A full run takes about twenty minutes on two cores.
 """
 
 from __future__ import annotations
@@ -21,6 +21,7 @@ from pathlib import Path
 sys.path.insert(0, str(Path(__file__).parents[1]))  # what tests and benchmarks share
 
 from benchmarks.farm_figures import (
+    capacity,
     cold,
     crowd,
     history,
@@ -28,6 +29,8 @@ from benchmarks.farm_figures import (
     must_hold,
     over_http,
     overhead,
+    scale,
+    stored,
     watchers,
 )
 from benchmarks.farm_figures.figure import Figure, table
@@ -37,6 +40,7 @@ from tests.integration.farm.jobs.desk import Desk
 from tests.support.farm import RunningFarm, farm
 from tests.support.stub_compiler import Stub, install
 from tinymlaas.system import guardian
+from tinymlaas.workers.compilers import registry
 
 _POLICY = "waiting = 20000\n"
 
@@ -101,6 +105,23 @@ def _cold() -> list[Figure]:
         return cold.cold(running)
 
 
+@contextlib.contextmanager
+def _real_farm(*pools: str) -> Iterator[RunningFarm]:
+    """Run a farm with default settings, and without the stub compiler."""
+    with guardian.scratch_folder("farm") as folder, farm(folder / "farm", pools) as running:
+        yield running
+
+
+def _on_default_farm(measure: Callable[[RunningFarm], list[Figure]]) -> list[Figure]:
+    with _real_farm(*registry.list_compiler_names(())) as running:
+        return measure(running)
+
+
+def _scale() -> list[Figure]:
+    with _real_farm(cold.COMPILER) as running:
+        return scale.scale(running)
+
+
 def _takeover() -> list[Figure]:
     with _farm(must_hold.WORKERS) as (running, stub):
         return must_hold.takeover(running, stub)
@@ -119,6 +140,9 @@ def _watchers() -> list[Figure]:
 def _measures(seed: int) -> dict[str, Callable[[], list[Figure]]]:
     return {
         "overhead": _overhead,
+        "stored": lambda: _on_default_farm(stored.stored),
+        "capacity": lambda: _on_default_farm(capacity.capacity),
+        "scale": _scale,
         "http": _http,
         "history": _history,
         "cold": _cold,

@@ -26,7 +26,8 @@ def cold(farm: RunningFarm) -> list[Figure]:
     with connected(farm.amqp_url, farm.names) as client, tempfile.TemporaryDirectory() as folder:
         local = _Local(Path(folder))
         for number in range(_TIMES + 1):
-            mine, theirs = local.compile(_fresh(2 * number)), _job(client, _fresh(2 * number + 1))
+            mine = local.compile(fresh_model(2 * number))
+            theirs = _job(client, fresh_model(2 * number + 1))
             if number:  # the first compile also pays for imports
                 here.append(mine)
                 there.append(theirs)
@@ -45,7 +46,7 @@ def cold(farm: RunningFarm) -> list[Figure]:
     ]
 
 
-def _fresh(number: int) -> bytes:
+def fresh_model(number: int) -> bytes:
     """Return the same model with another digest."""
     import onnx
 

@@ -11,8 +11,10 @@ from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass, field
 from pathlib import Path
 
+from prometheus_client.parser import text_string_to_metric_families
+
 from tests.support import processes, running
-from tests.support.farm import RunningFarm
+from tests.support.farm import FarmProcess, RunningFarm
 from tinymlaas.broker.consumer import Consumer
 from tinymlaas.broker.publisher import Message, Publisher
 from tinymlaas.broker.subscriptions import event_subscription
@@ -61,8 +63,12 @@ class Client:
 
     def publish(self, job_id: str, body: bytes, tenant: str) -> Sent:
         """Publish an encoded request."""
+        key = sender_routing_key(tenant, COMPILE_KEY)
+        return self.send(job_id, Message(self.names.requests, key, body))
+
+    def send(self, job_id: str, message: Message) -> Sent:
+        """Publish any message that will be answered by the end of a job."""
         sent = self.jobs[job_id] = Sent(job_id, time.perf_counter())
-        message = Message(self.names.requests, sender_routing_key(tenant, COMPILE_KEY), body)
         self.publisher.publish(message, self._answered)
         return sent
 
@@ -134,6 +140,12 @@ def cpu_seconds(leader: int) -> float:
     """Return the processor time of all processes of the session that `leader` leads."""
     found = filter(None, map(processes.stat, processes.pids()))
     return sum(int(each[11]) + int(each[12]) for each in found if int(each[3]) == leader) / _TICKS
+
+
+def metric_total(process: FarmProcess, name: str) -> float:
+    """Return the sum of a process's metric over all its labels."""
+    families = text_string_to_metric_families(process.get("/metrics")[1])
+    return sum(each.value for it in families for each in it.samples if each.name == name)
 
 
 def rss_bytes(pid: int) -> int:
