@@ -27,6 +27,7 @@ from tinymlaas.contract.models.heads import ends_in_one_logit
 from tinymlaas.contract.models.model import ModelFormat, ModelSummary
 from tinymlaas.contract.module.anomaly import AnomalyScore, find_reconstruction_output
 from tinymlaas.contract.module.compiler import CompilerDescription, CompileTask, ConditionalVariant
+from tinymlaas.contract.module.variants import needs_much_ram
 from tinymlaas.contract.names import symbol_prefix
 from tinymlaas.contract.results.report import CandidateReport, CandidateStatus, Objective
 from tinymlaas.contract.tensors import DType
@@ -37,7 +38,6 @@ from tinymlaas.scheduler.work_items import WorkItem
 # Compiling may shrink weights a little, by folding constants. Larger ones cannot fit.
 _WEIGHT_SLACK = 1.25
 _CODE_BYTES = 64 << 10  # few modules have more
-_MUCH_RAM_BYTES = 24 << 10
 _LISTED_CORES = 8
 _LISTED_OPERATORS = 4
 _OBJECTIVE = "objective"
@@ -616,11 +616,9 @@ def _ram_size_matters(order: CompileOrder, summary: ModelSummary, device: Device
     """
     if Objective.RAM in order.race.of(order.objective):
         return True
-    room = device.capability_class().capacity(MemoryKind.RAM)
-    if room is None or order.first or order.race.limits.ram_bytes is not None:
+    if order.first or order.race.limits.ram_bytes is not None:
         return False
-    convolves = any("conv" in use.name.lower() for use in summary.operators)
-    return convolves and summary.estimated_ram_bytes > min(_MUCH_RAM_BYTES, room // 2)
+    return needs_much_ram(summary, device.capability_class())
 
 
 def _missing_compiler_report(accelerator: str) -> CandidateReport:

@@ -23,13 +23,14 @@ from tinymlaas.contract.models.model import ModelSummary
 from tinymlaas.contract.module.board_times import BoardTime, TimingOutcome
 from tinymlaas.contract.module.compressed_modules import Compression, VariantFigures
 from tinymlaas.contract.module.coverage import SampleCheck
+from tinymlaas.contract.module.timing import Work
 from tinymlaas.contract.results.quantisation import QuantisationReport
 from tinymlaas.contract.results.report import CandidateReport, CandidateStatus, CompileResult
 from tinymlaas.scheduler.effects import JobKey
 from tinymlaas.scheduler.quality import QualityChecks
 from tinymlaas.scheduler.race_rules import EarlyEndRules, tag_quantised
 from tinymlaas.scheduler.work_items import WorkItem
-from tinymlaas.targets.speed import with_cpu_load, with_estimated_time
+from tinymlaas.targets.speed import wait_cycles, with_cpu_load, with_estimated_time
 
 QUANTISE, COMPRESS = "quantise", "compress"  # in place of a compiler, if these steps fail
 _USABLE = (CandidateStatus.VERIFIED, CandidateStatus.BUILT)
@@ -121,6 +122,12 @@ class CandidateRow:
     after: CandidateRow | None = None
     variants: tuple[VariantEstimate, ...] = ()
     _traced: dict[str, object] | None = None  # what a report loses when it gets its time
+
+    @property
+    def wait_cycles(self) -> int | None:
+        """The cycles of this row's report that are waits for memory; None if it was not traced."""
+        work = (self._traced or {}).get("work")
+        return wait_cycles(work, self.board) if self.board and isinstance(work, Work) else None
 
     def add_samples(self, report: CandidateReport, check: SampleCheck) -> CandidateReport:
         """Return this row's `report` with a later `check`, and the time of that check's samples."""

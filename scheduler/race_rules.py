@@ -372,7 +372,7 @@ def _explain_why_won(
     if len(left) == 1:
         if any(each.status is CandidateStatus.SKIPPED for each in candidates):
             return "the only usable candidate of those that were tried"
-        return "the only candidate that can be used"
+        return f"the only candidate that {'can be used' if len(candidates) > 1 else 'was built'}"
     if len(weights) > 1:
         best = f"least cost ({_weights_text(weights, by)})"
     else:

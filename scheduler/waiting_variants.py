@@ -2,8 +2,8 @@
 
 The build of the first variant also asks the compiler for estimates of the others, which takes a
 small part of a build's time. A variant is not built if it has the same code as the first, or if
-only latency counts and it certainly takes more cycles. So the winner is the same as if all were
-built, which ``--compiler all`` does.
+only latency counts, the first is usable, and a bound or an estimate with a wide margin says that
+it is slower. ``--compiler all`` builds all, and ``benchmarks/variants.py`` compares the two.
 
 Waiting costs time where workers are idle, so a variant waits only if it is likely to be needless;
 see `contract.module.variants`.
@@ -22,7 +22,13 @@ from tinymlaas.contract.results.report import CandidateReport, CandidateStatus, 
 from tinymlaas.scheduler.early_choice import is_fallback
 from tinymlaas.scheduler.jobs import CandidateRow, Plan
 from tinymlaas.scheduler.race_rules import broken_limits
+from tinymlaas.scheduler.smaller_modules import crowded_memories
 from tinymlaas.scheduler.work_items import candidate_of
+
+# Of a variant's estimated extra cycles, only this share counts, less the cycles by which the
+# estimate may be wrong for the smallest layers.
+_TRUSTED_SHARE = 0.5
+_NOISE_CYCLES = 5_000
 
 
 def hold_back_variants(plan: Plan, described: Sequence[CompilerDescription]) -> None:
@@ -75,7 +81,8 @@ def release_variants(plan: Plan) -> list[CandidateRow]:
             continue
         row.after = None
         options = candidate_of(row.need).task.options
-        why = _skip_reason(plan, first.report, _estimate_for(options, first.variants))
+        estimate = _estimate_for(options, first.variants)
+        why = _skip_reason(plan, first.report, estimate, first.wait_cycles)
         if why is None:
             plan.places[row.need.action] = row
             wanted.append(row)
@@ -91,7 +98,9 @@ def _estimate_for(
     return next((each for each in estimates if each.options == options), None)
 
 
-def _skip_reason(plan: Plan, first: CandidateReport, variant: VariantEstimate | None) -> str | None:
+def _skip_reason(
+    plan: Plan, first: CandidateReport, variant: VariantEstimate | None, waits: int | None
+) -> str | None:
     """Return the reason to skip a variant, or None if it must be built.
 
     `first` is the report of the compiler's first variant, whose build made the estimate `variant`.
@@ -112,6 +121,22 @@ def _skip_reason(plan: Plan, first: CandidateReport, variant: VariantEstimate | 
     # The loss of accuracy is measured later, and is the same for all bit-exact variants.
     exact = first.equal if limits.loss is None else first.bit_exact
     usable = first.status is CandidateStatus.VERIFIED and not broken_limits(first, limits)
-    if usable and exact and variant.cycles_at_least > (1 + NEAR) * first.cycles:
-        return f"at least {variant.cycles_at_least:,} cycles, against {first.cycles:,}"
+    if crowded_memories(first):  # the result is to name a smaller module, so only a bound counts
+        waits = None
+    return why_slower(variant, first.cycles, waits) if usable and exact else None
+
+
+def why_slower(variant: VariantEstimate, cycles: int, waits: int | None) -> str | None:
+    """Return why `variant` is too slow to beat a module that takes `cycles`; None if it may.
+
+    `waits` of those cycles are for memory, and a smaller variant might save all of them. Without
+    that number, only the variant's certain bound counts.
+    """
+    if variant.cycles_at_least > (1 + NEAR) * cycles:
+        return f"at least {variant.cycles_at_least:,} cycles, against {cycles:,}"
+    if waits is None:
+        return None
+    saved = waits if variant.may_wait_less else 0
+    if _TRUSTED_SHARE * variant.extra_cycles - _NOISE_CYCLES - saved > NEAR * cycles:
+        return f"estimated to take {variant.extra_cycles / cycles:.0%} more cycles"
     return None

@@ -25,7 +25,7 @@ _GENERIC_KERNELS = {
 def min_cycles(module: Module, target: CapabilityClass) -> int:
     """Return a number of cycles that one inference certainly takes; 0 if nothing is certain."""
     generic = (s.layer for _, s, code in module.live_steps() if _GENERIC_KERNELS & {*code.library})
-    return _cycles_per_mac(target) * sum(map(_macs, generic))
+    return _cycles_per_mac(target) * sum(map(generic_macs, generic))
 
 
 def _cycles_per_mac(target: CapabilityClass) -> int:
@@ -41,7 +41,7 @@ def _cycles_per_mac(target: CapabilityClass) -> int:
     return 2 if core.dual_issue else 4  # two loads, a multiply-add and a branch
 
 
-def _macs(layer: layers.Layer) -> int:
+def generic_macs(layer: layers.Layer) -> int:
     """Return the MACs that a generic kernel computes. It skips those in the padding."""
     if isinstance(layer, layers.DenseLayer):
         return layer.batch * layer.weights.size

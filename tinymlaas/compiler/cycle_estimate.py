@@ -73,7 +73,7 @@ def estimate_cycles(built: BuiltModule, target: CapabilityClass, timing: Timing 
     cycles = waits = 0.0
     timing = timing or Timing()
     for each in list_priced_layers(built):
-        counts, prices = each.counts, _find_prices(target, each.kind, each.tier)
+        counts, prices = each.counts, find_prices(target, each.kind, each.tier)
         if isinstance(each.layer, FrontEndLayer):
             cycles += estimate_front_end_cycles(each.layer.front_end)
             continue
@@ -153,7 +153,7 @@ def _describe_layer(
     return PricedLayer(step.layer, function, kind, tier, counts)
 
 
-def _find_prices(
+def find_prices(
     target: CapabilityClass, kind: str, tier: Tier
 ) -> tuple[LayerCounts, LayerCounts] | None:
     """Return what each count costs in cycles, and in bytes read from flash; None if not known."""

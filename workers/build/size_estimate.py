@@ -18,6 +18,8 @@ from tinymlaas.verify.machines import too_large_to_run
 from tinymlaas.workers.compilers.built_in_compiler import BuiltInCompiler, Hint
 from tinymlaas.workers.compilers.interface import Compiler
 
+_CLEARLY_SMALLER = 0.95
+
 
 def check_estimate_fits(estimate: Estimate, target: CapabilityClass) -> None:
     """Refuse a module that is too large for `target` even by the lowest estimate.
@@ -83,17 +85,36 @@ def estimate_with_variants(
         own = _estimate_or_rejection(task, model, compiler)
     if isinstance(own, Rejection):
         raise own
-    code = own.code_digest if own else ""
     return own, tuple(
-        VariantEstimate(
-            options=options,
-            same_code=bool(code) and each.code_digest == code,
-            cycles_at_least=each.cycles_at_least,
-            too_large_to_run=too_large_to_run(each, task.target),
-        )
+        compare_variant(each, options, own, task.target)
         for options, each in zip(variants, found, strict=True)
         if isinstance(each, Estimate)
     )
+
+
+def compare_variant(
+    variant: Estimate, options: dict[str, str], own: Estimate | None, target: CapabilityClass
+) -> VariantEstimate:
+    """Return how the `variant` with `options` differs from the module that is being built."""
+    found = VariantEstimate(
+        options=options,
+        cycles_at_least=variant.cycles_at_least,
+        too_large_to_run=too_large_to_run(variant, target),
+    )
+    if own is None:
+        return found
+    differences: dict[str, object] = {
+        "same_code": bool(own.code_digest) and variant.code_digest == own.code_digest
+    }
+    if (extra := variant.comparable_cycles - own.comparable_cycles) > 0:
+        pairs = zip(_code_and_constants(variant), _code_and_constants(own), strict=True)
+        smaller = any(size < _CLEARLY_SMALLER * other for size, other in pairs)
+        differences |= {"extra_cycles": extra, "may_wait_less": smaller}
+    return found.model_copy(update=differences)
+
+
+def _code_and_constants(estimate: Estimate) -> tuple[int, int]:
+    return estimate.flash_bytes - estimate.flash_at_least, estimate.flash_at_least
 
 
 def checked_estimates(tasks: Sequence[CompileTask], model: bytes, compiler: Compiler) -> list[Hint]:

@@ -1,17 +1,20 @@
 """A race leaves out variants that cannot win, and what it says of them is true."""
 
 import re
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from pathlib import Path
 
 import pytest
 
+from benchmarks.variants import ROOT, RaceComparison, measure, random_graphs
 from tests.integration.scheduler.services import MLPERF, Laptop
 from tests.integration.workers.build.networks import five_layers
 from tinymlaas.contract.requests.options import Options
 from tinymlaas.contract.results.report import CandidateReport, CompileResult, name_of
 
-LEFT_OUT = re.compile(r"(native/[\w =]+) \((?:the same code as ([^)]+)|at least ([\d,]+) cycles)")
+LEFT_OUT = re.compile(
+    r"(native/[\w =]+) \((?:the same code as ([^)]+)|at least ([\d,]+) cycles|estimated to take)"
+)
 
 
 def numbers(report: CandidateReport) -> tuple[int | None, ...]:
@@ -30,7 +33,7 @@ def left_out(racing: Laptop, model: Path, board: str, folder: Path) -> set[str]:
     assert len({*map(numbers, built.values())}) == len(built)
     claims = LEFT_OUT.findall(" ".join(race.notes))
     for name, twin, cycles in claims:
-        options = ["objective=flash" if "flash" in name else "objective=latency"]
+        options = [f"objective={re.search('latency|flash|ram', name)[0]}"]
         options += re.findall(r"\w+=off", name)
         if "winograd" in name:
             options.append("convolution=winograd")
@@ -38,6 +41,8 @@ def left_out(racing: Laptop, model: Path, board: str, folder: Path) -> set[str]:
         assert name_of(alone) == name
         if twin:
             assert numbers(alone) == numbers(built[twin])
+        elif not cycles:
+            assert alone.cycles > 1.02 * race.candidates[race.chosen].cycles
         else:
             assert (
                 alone.cycles >= int(cycles.replace(",", "")) > race.candidates[race.chosen].cycles
@@ -73,3 +78,33 @@ def test_generic_kernels_take_at_least_the_cycles_that_are_claimed(
     found = left_out(shared_service(), MLPERF / f"{name}_int8.tflite", board, tmp_path)
     assert "latency specialise=off" in found
     assert ("winograd latency" in found) == (board == "nucleo-l4r5zi")
+
+
+@pytest.mark.slow
+@pytest.mark.shared
+def test_the_first_build_of_vww_shows_that_all_other_variants_are_slower(
+    tmp_path: Path, shared_service: Callable[..., Laptop]
+) -> None:
+    found = left_out(shared_service(), MLPERF / "vww_int8.tflite", "nucleo-l4r5zi", tmp_path)
+    assert found == {"flash", "ram", "latency specialise=off", "winograd latency"}
+
+
+def races_of(cases: Iterable[tuple[str, bytes, str]], cache: Path) -> list[RaceComparison]:
+    return [race for races in measure(cases, cache) for race in races]
+
+
+def test_skipping_variants_keeps_the_winner_on_all_boards_with_a_core(cache: Path) -> None:
+    """The digits' small kernels are 4% faster on this core, and the generic ones far slower."""
+    model = (ROOT / "examples" / "digits" / "digits_int8.tflite").read_bytes()
+    races = races_of([("digits", model, "nucleo-h7a3zi-q")], cache)
+    assert len(races) > 1
+    found = {(race.variants, race.built, race.winner, race.regret) for race in races}
+    assert found == {(3, 2, "native/portable flash", 0)}
+
+
+@pytest.mark.slow
+def test_skipping_variants_keeps_the_winner_of_random_graphs(cache: Path) -> None:
+    """Generic kernels win on tiny layers (23, 77), and on windows that are mostly padding."""
+    races = races_of(random_graphs([23, 77, 1077, 1080, 47, 93]), cache)
+    assert [race for race in races if race.winner != race.winner_of_all] == []
+    assert any(race.built < race.variants for race in races)

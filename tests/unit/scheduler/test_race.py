@@ -44,7 +44,7 @@ def test_objective_weights_trade_one_metric_for_another() -> None:
 def test_winner_has_a_reason_for_winning() -> None:
     fast, small = report(VERIFIED, 10_000, 500, 400), report(VERIFIED, 10_100, 50, 40)
     slow = report(VERIFIED, 20_000, 1, 1)
-    assert rank([fast], LATENCY).won == "the only candidate that can be used"
+    assert rank([fast], LATENCY).won == "the only candidate that was built"
     assert rank([fast, slow], LATENCY).won == "the fewest instructions (10,000) of 2"
     assert rank([fast, slow, small], LATENCY).won == (
         "the smallest (90 bytes of flash and RAM together) of 2 within 2% of the fewest "

@@ -1,4 +1,4 @@
-"""A variant waits for its compiler's first build, and is built unless it certainly cannot win."""
+"""A variant waits for its compiler's first build, and is built unless it cannot win."""
 
 from __future__ import annotations
 
@@ -11,6 +11,8 @@ from tests.unit.scheduler.world import World
 from tinymlaas.contract.job.jobs import Outcome, VariantEstimate
 from tinymlaas.contract.module.abilities import Abilities
 from tinymlaas.contract.module.compiler import ConditionalVariant
+from tinymlaas.contract.module.manifest import RegionUse
+from tinymlaas.contract.module.timing import Work
 from tinymlaas.contract.requests.race import Limits, Race
 from tinymlaas.contract.results.report import CandidateStatus, Objective
 from tinymlaas.contract.tensors import DType
@@ -28,6 +30,9 @@ ACME = compiler(
     abilities=Abilities(compares_variants=True),
 )
 SAME, SLOWER = {"same_code": True}, {"cycles_at_least": 1021}
+# Half of the extra cycles, less 5,000, must exceed 2% of the first build's.
+TRACED = {"cycles": 1_000_000, "work": Work(cycles=900_000)}
+WAITS = 100_000
 
 
 def farm(monkeypatch: pytest.MonkeyPatch, estimate: dict | None, **first: object) -> World:
@@ -47,6 +52,7 @@ def farm(monkeypatch: pytest.MonkeyPatch, estimate: dict | None, **first: object
 
     monkeypatch.setattr(simulated, "built", built)
     monkeypatch.setattr(jobs, "with_estimated_time", lambda report, board: report)
+    monkeypatch.setattr(jobs, "wait_cycles", lambda work, board: WAITS)
     return World(pools={"acme": 2}, described=lambda name: ACME)
 
 
@@ -86,6 +92,51 @@ def test_a_variant_that_might_win_is_built(monkeypatch, estimate, first, order):
         assert len(raced(world, job, **order)) == len(world.outcomes) == 2
         assert not [note for note in notes(world, job) if note.startswith("did not race")]
     assert not world.recompiled
+
+
+@pytest.mark.parametrize(
+    ("extra", "smaller", "why"),
+    [
+        (50_000, False, None),
+        (50_002, False, "5%"),
+        (250_000, True, None),  # it might save all the waits
+        (250_002, True, "25%"),
+    ],
+)
+def test_a_variant_is_skipped_if_estimated_slower_by_the_margin(monkeypatch, extra, smaller, why):
+    world = farm(monkeypatch, {"extra_cycles": extra, "may_wait_less": smaller}, **TRACED)
+    for job in ("cold", "stored"):
+        assert len(raced(world, job)) == len(world.outcomes) == (1 if why else 2)
+        told = f"acme specialise=off (estimated to take {why} more cycles)"
+        assert (told in "".join(notes(world, job))) == bool(why)
+
+
+def half_of(memory: str, used: int) -> dict[str, object]:
+    """Return a report's figures if it takes `used` of the 1,000 bytes of `memory`."""
+    region = RegionUse(region=memory, used=used, length=1000, free=0, free_percent=0)
+    return {f"{memory}_bytes": used, "regions": (region,)}
+
+
+@pytest.mark.parametrize(
+    ("first", "order", "builds"),
+    [
+        (half_of("flash", 500), {}, 1),
+        (half_of("flash", 501), {}, 2),  # a note is to name a smaller module
+        (half_of("ram", 501), {}, 2),
+        ({}, {"compiler": "all"}, 2),
+        ({}, {"objective": Objective.FLASH}, 2),
+        ({}, {"race": Race(weights={Objective.LATENCY: 9, Objective.RAM: 1})}, 2),
+        ({"flash_bytes": 6}, {"race": Race(limits=Limits(flash_bytes=5))}, 2),
+        ({"ram_bytes": 6}, {"race": Race(limits=Limits(ram_bytes=5))}, 2),
+        ({"work": None}, {}, 2),
+        ({"bit_exact": False}, {}, 2),
+        ({"status": CandidateStatus.REJECTED}, {}, 2),
+        ({"status": CandidateStatus.FAILED}, {}, 2),
+    ],
+)
+def test_a_slower_variant_is_built_if_the_first_may_not_do(monkeypatch, first, order, builds):
+    world = farm(monkeypatch, {"extra_cycles": 9_000_000}, **(TRACED | first))
+    assert len(raced(world, **order)) == len(world.outcomes) == builds
 
 
 @pytest.mark.parametrize(

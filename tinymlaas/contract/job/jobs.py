@@ -141,12 +141,18 @@ def compressed_action_digest(action_digest: str, original: str) -> str:
 
 
 class VariantEstimate(Model):
-    """A compiler's estimate, without a build, for a candidate that has other `options`."""
+    """A compiler's estimate, without a build, for a candidate that has other `options`.
+
+    `extra_cycles` are those that its kernels take more than the built candidate's, without waits
+    for memory. If it `may_wait_less`, it has clearly less code or constants to read from flash.
+    """
 
     options: dict[str, str]
     same_code: bool = False
     cycles_at_least: int = 0
     too_large_to_run: bool = False
+    extra_cycles: int = omittable(0)
+    may_wait_less: bool = omittable(False)
 
 
 class Outcome(Model):

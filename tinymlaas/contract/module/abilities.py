@@ -35,8 +35,8 @@ class Abilities(Model):
     `spare_kernels` maps a kernel library to another one, and is built only if that refuses the
     model. `source_kernels` give source code that cannot be linked or measured here, so a race
     builds them only if nothing else takes the model. The builds of a `quick` compiler start last.
-    With `compares_variants`, its estimates have a `code_digest` and `cycles_at_least`, by which a
-    race leaves out variants that cannot win.
+    With `compares_variants`, its estimates have a `code_digest`, and `cycles_at_least` or
+    `comparable_cycles`, by which a race leaves out variants that cannot win.
 
     `own_arithmetic` says that its chip does not round as the model's format prescribes. Its modules
     are then judged by their loss in the model's task, and are never ``verified``. That also holds

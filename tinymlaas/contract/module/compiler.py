@@ -261,7 +261,8 @@ class Estimate(Model):
     linked size. `flash_at_least` and `ram_at_least` are guaranteed lower bounds: the module is not
     compiled for a board that has less. So is `cycles_at_least`, for one inference. 0 is always a
     valid bound. Two tasks that differ only in options have the same `code_digest` only if their
-    modules are the same; an empty one promises nothing.
+    modules are the same; an empty one promises nothing. The difference between their
+    `comparable_cycles` estimates that between their cycles, without waits for memory.
     """
 
     flash_bytes: Annotated[int, Field(ge=0)]
@@ -270,6 +271,7 @@ class Estimate(Model):
     ram_at_least: Annotated[int, Field(ge=0)] = 0
     cycles_at_least: Annotated[int, Field(ge=0)] = omittable(0)
     code_digest: Annotated[str, Field(max_length=128)] = omittable("")
+    comparable_cycles: Annotated[int, Field(ge=0)] = omittable(0)
 
 
 ESTIMATE_ERROR = 0.15

@@ -7,9 +7,13 @@ outcome has the same estimates whichever job built it.
 from __future__ import annotations
 
 from tinymlaas.contract.compiler_names import PACKED, RAM_LIMIT
+from tinymlaas.contract.device import CapabilityClass, MemoryKind, Mve
+from tinymlaas.contract.models.model import ModelSummary
 from tinymlaas.contract.module.compiler import CompilerDescription, CompileTask
+from tinymlaas.contract.requests.objective import Objective
 
 _FEW_MACS = 100_000  # only larger convolutions get kernels that trade flash for speed
+_MUCH_RAM_BYTES = 24 << 10
 
 
 def variants_to_estimate(compiler: CompilerDescription, task: CompileTask) -> list[dict[str, str]]:
@@ -27,18 +31,44 @@ def variants_to_estimate(compiler: CompilerDescription, task: CompileTask) -> li
         or any(each.items() <= task.options.items() for each in derived)
     ):
         return []
-    changes = [*compiler.variants] if _may_ignore_objective(task) else []
+    for_speed = task.options.get("objective", Objective.LATENCY) == Objective.LATENCY
+    alike = _may_ignore_objective(task)
+    if not for_speed and not alike:  # no variant has this code, and cycles do not decide
+        return []
+    priced = for_speed and not task.target.core.hosted
+    changes = [*compiler.variants] if alike or priced else []
     changes += (each.options for each in conditional if each.suits(summary, task.target))
+    saves_ram = Objective.RAM in compiler.options.get("objective", ())
+    if priced and saves_ram and _has_costly_strips(task):
+        changes.append({"objective": Objective.RAM.value})
     return [task.options | each for each in changes if task.options | each != task.options]
 
 
-def _may_ignore_objective(task: CompileTask) -> bool:
-    """Return whether the variants for latency, flash and RAM may all produce the same kernels.
+def needs_much_ram(summary: ModelSummary, target: CapabilityClass) -> bool:
+    """Return whether a network of convolutions needs so much RAM that strips are worth a try."""
+    room = target.capacity(MemoryKind.RAM)
+    if room is None or not _has_operator(summary, "conv"):
+        return False
+    return summary.estimated_ram_bytes > min(_MUCH_RAM_BYTES, room // 2)
 
-    If not, waiting for their estimates would save no build, so they all start at once.
+
+def _has_costly_strips(task: CompileTask) -> bool:
+    """Return whether the variant for the least RAM races, and may be known to be slower.
+
+    Its estimate takes longest, and only strips of depthwise layers have a price.
     """
+    summary, target = task.summary, task.target
+    priced = summary.quantised and not target.core.small and target.mve is Mve.NONE
+    return priced and _has_operator(summary, "depthwise") and needs_much_ram(summary, target)
+
+
+def _has_operator(summary: ModelSummary, part_of_name: str) -> bool:
+    return any(part_of_name in use.name.lower() for use in summary.operators)
+
+
+def _may_ignore_objective(task: CompileTask) -> bool:
+    """Return whether the variants for latency, flash and RAM may all produce the same kernels."""
     summary = task.summary
     if task.target.core.small:  # 8- and 16-bit cores have only one set of integer kernels
         return True
-    convolves = any("conv" in use.name.lower() for use in summary.operators)
-    return summary.quantised and (summary.macs < _FEW_MACS or not convolves)
+    return summary.quantised and (summary.macs < _FEW_MACS or not _has_operator(summary, "conv"))

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from tinymlaas.compiler.build import BuiltModule
+from tinymlaas.compiler.estimate import sizes
 from tinymlaas.compiler.pipeline import (
     add_stream_and_features,
     to_c,
@@ -11,9 +12,11 @@ from tinymlaas.compiler.pipeline import (
     to_program,
 )
 from tinymlaas.compiler.switches import Switches
+from tinymlaas.compiler.variant_cycles import comparable_cycles
 from tinymlaas.contract.device import CapabilityClass
 from tinymlaas.contract.errors import UnsupportedModel
 from tinymlaas.contract.models.model import ModelFormat, ModelSummary
+from tinymlaas.contract.module.compiler import Estimate
 
 
 def build(
@@ -48,3 +51,10 @@ def build(
         else:
             raise
     return to_c(program, entry, target, switches, tapped=tapped)
+
+
+def estimate_built(built: BuiltModule, target: CapabilityClass) -> Estimate:
+    """Return the sizes of a module, and the figures by which a race compares its variants."""
+    cycles = comparable_cycles(built, target)
+    figures = {"code_digest": built.code_digest(), "comparable_cycles": cycles}
+    return sizes(built, target).model_copy(update=figures)

@@ -79,7 +79,6 @@ _UNDECOMPOSED = ConditionalVariant(
 
 def imports() -> None:
     """List, as import statements, the modules to preload for sandboxed compile jobs."""
-    import tinymlaas.compiler.estimate
     import tinymlaas.compiler.stream.analysis
     import tinymlaas.compiler.warm
     import tinymlaas.workers.compilers.native.compile_model  # noqa: F401
@@ -212,12 +211,12 @@ def estimate_model(task: CompileTask, model: bytes, built: BuiltModule | None = 
     Raises:
         UnsupportedModel: the model cannot be compiled; see `compile_model.build`.
     """
-    from tinymlaas.compiler.estimate import sizes
+    from tinymlaas.workers.compilers.native.compile_model import estimate_built
 
     if task.kernels == WITH_TVM:
         return estimate_from_summary.sizes(task)
     built = built or _build_with_own_kernels(task, model)
-    return sizes(built, task.target).model_copy(update={"code_digest": built.code_digest()})
+    return estimate_built(built, task.target)
 
 
 def compile(

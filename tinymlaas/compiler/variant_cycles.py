@@ -1,0 +1,56 @@
+"""Prices the kernels in which the variants of one model differ, to skip the slower variants.
+
+Only the difference between two variants has a meaning. Layers without a price count as 0, and a
+layer has one either in all tiers or in none, so what is not known cancels out.
+``benchmarks/variants.py`` compares the resulting choices with builds of all variants.
+"""
+
+from __future__ import annotations
+
+from tinymlaas.compiler.build import BuiltModule
+from tinymlaas.compiler.cycle_bound import generic_macs
+from tinymlaas.compiler.cycle_estimate import PricedLayer, find_prices, list_priced_layers
+from tinymlaas.compiler.layers import Convolution
+from tinymlaas.compiler.layers.float32 import FloatLayer
+from tinymlaas.compiler.layers.tiers import Tier
+from tinymlaas.contract.device import CapabilityClass, Mve
+from tinymlaas.targets.cores import record_of
+
+# The tiers whose prices a tier takes, the first that has any. SMALL is at times faster than
+# COMPACT, by less than the prices can tell, so both have the same.
+_PRICED_AS = {
+    Tier.WINOGRAD: (Tier.FAST, Tier.COMPACT, Tier.SMALL, Tier.GENERIC),
+    Tier.FAST: (Tier.FAST, Tier.COMPACT, Tier.SMALL, Tier.GENERIC),
+    Tier.COMPACT: (Tier.SMALL, Tier.COMPACT, Tier.GENERIC, Tier.FAST),
+    Tier.SMALL: (Tier.SMALL, Tier.COMPACT, Tier.GENERIC, Tier.FAST),
+    Tier.GENERIC: (Tier.GENERIC, Tier.SMALL, Tier.COMPACT, Tier.FAST),
+}
+_WINOGRAD = 0.6  # of a fast kernel's cycles
+_FLOAT_MAC_FOR_SIZE = 4  # more cycles, in a loop that is not unrolled
+# More cycles for each input of a depthwise layer in strips, which copy overlapping rows again.
+_STRIP_INPUT, _DUAL_ISSUE_STRIP_INPUT = 8, 2
+
+
+def comparable_cycles(built: BuiltModule, target: CapabilityClass) -> int:
+    """Estimate the cycles of the layers that have prices, without waits for memory."""
+    if record_of(target.core).small or target.core.hosted:
+        return 0
+    return round(sum(_price_layer(each, built, target) for each in list_priced_layers(built)))
+
+
+def _price_layer(each: PricedLayer, built: BuiltModule, target: CapabilityClass) -> float:
+    counts = each.counts
+    if isinstance(each.layer, FloatLayer):
+        return _FLOAT_MAC_FOR_SIZE * counts.macs if built.optimises_for_size else 0
+    found = (find_prices(target, each.kind, tier) for tier in _PRICED_AS[each.tier])
+    if (prices := next(filter(None, found), None)) is None:
+        return 0
+    # The prices were fitted to whole layers, and overstate what a further call costs.
+    whole = counts._replace(calls=1, weights=counts.weights / counts.calls)
+    cycles = sum(price * count for price, count in zip(prices[0], whole, strict=True))
+    if each.tier is Tier.GENERIC and isinstance(each.layer, Convolution):
+        cycles *= generic_macs(each.layer) / max(counts.macs, 1)  # others multiply the padding too
+    if counts.calls > 1 and each.kind.startswith("Depthwise") and target.mve is Mve.NONE:
+        dual_issue = record_of(target.core).dual_issue
+        cycles += counts.reads * (_DUAL_ISSUE_STRIP_INPUT if dual_issue else _STRIP_INPUT)
+    return cycles * (_WINOGRAD if each.tier is Tier.WINOGRAD else 1)
