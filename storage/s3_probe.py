@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import secrets
 import threading
+from collections import deque
 from collections.abc import Iterable
 from concurrent.futures import ThreadPoolExecutor
 from typing import Any
@@ -34,22 +35,37 @@ def check_conditional_writes(client: Any, bucket: str, prefix: str = "") -> None
             _run_put_round(client, bucket, prefix, pool)
 
 
-def check_access(client: Any, bucket: str, prefix: str, folders: Iterable[str]) -> None:
-    """Check that each of `folders` can be written and read.
+class AccessProbe:
+    """Checks again and again that folders can be written and read.
 
     Roles may not delete everywhere, so each folder keeps one empty object. The write is conditional
     and so stores it only once; the server checks the right before the condition.
-
-    Raises:
-        StoreFault: the server refuses.
-        StoreUnavailable: it does not answer.
     """
-    for folder in folders:
-        path = folder + _FOLDER
-        with translate_errors("write", path):
-            _put(client, bucket, prefix + path, b"")
-        with translate_errors("read", path):
-            client.get_object(Bucket=bucket, Key=prefix + path)["Body"].read()
+
+    def __init__(self, client: Any, bucket: str, prefix: str, folders: Iterable[str]) -> None:
+        """Prepare to check `folders`, without a request."""
+        self._client, self._bucket, self._prefix = client, bucket, prefix
+        self._folders = deque(folders)
+        self._passed = False
+
+    def check(self) -> None:
+        """Check all folders at first and after a failure, and otherwise the next one in turn.
+
+        Any folder shows a fault of the credentials, the bucket or the server.
+
+        Raises:
+            StoreFault: the server refuses.
+            StoreUnavailable: it does not answer.
+        """
+        folders = list(self._folders)[: 1 if self._passed else None]
+        self._passed = False
+        for path in (folder + _FOLDER for folder in folders):
+            with translate_errors("write", path):
+                _put(self._client, self._bucket, self._prefix + path, b"")
+            with translate_errors("read", path):
+                self._client.get_object(Bucket=self._bucket, Key=self._prefix + path)["Body"].read()
+        self._folders.rotate(-1)
+        self._passed = True
 
 
 def write_probe(client: Any, bucket: str, prefix: str, folder: str, size: int) -> None:

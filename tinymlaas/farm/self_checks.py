@@ -17,10 +17,10 @@ from tinymlaas.observability.logs import get_logger
 from tinymlaas.storage.keys import Key
 from tinymlaas.storage.rights import Rights
 from tinymlaas.storage.s3 import S3Store
-from tinymlaas.storage.s3_probe import check_access, write_probe
+from tinymlaas.storage.s3_probe import AccessProbe, write_probe
 
 # Stores charge for each request. With the alert's two minutes this stays within five.
-_STORE_SECONDS = 90.0
+_STORE_SECONDS = 120.0
 _ROOM_BYTES = 1024  # a bucket with versions keeps each probe
 _RECHECK_SECONDS = 10.0  # at most, between two checks while there is a fault
 # A farm whose role lacks these folders, as those of earlier versions do, still finishes jobs.
@@ -60,8 +60,8 @@ class SelfChecks:
         """Check regularly that the S3 folders which jobs need can be read and written."""
         folders = [each.removesuffix("*") for each in rights.write]
         needed = [each for each in folders if each not in _NOT_FOR_JOBS]
-        check = partial(check_access, store.client, store.bucket, store.prefix, needed)
-        self.add("store", check, _STORE_SECONDS)
+        probe = AccessProbe(store.client, store.bucket, store.prefix, needed)
+        self.add("store", probe.check, _STORE_SECONDS)
 
     def add_store_space_check(self, store: S3Store) -> None:
         """Check regularly that the store is not full: a client that cannot upload sends no job."""
