@@ -3,7 +3,7 @@
     python benchmarks/farm.py [--only NAME]... [--against COMMIT] [--json] [--seed N]
 
 Every time is shown with a reference from the same run, since it depends on the machine's speed. The
-exit status is 1 if a target is missed. A full run takes about twenty minutes on two cores.
+exit status is 1 if a target is missed. A full run takes about 35 minutes on two cores.
 """
 
 from __future__ import annotations
@@ -25,6 +25,7 @@ from benchmarks.farm_figures import (
     cold,
     crowd,
     history,
+    idle,
     memory,
     must_hold,
     over_http,
@@ -153,6 +154,7 @@ def _measures(seed: int) -> dict[str, Callable[[], list[Figure]]]:
         "takeover": _takeover,
         "memory": _memory,
         "watchers": _watchers,
+        "idle": idle.idle,
         "chaos": lambda: must_hold.lost(seed),
     }
 

@@ -15,7 +15,10 @@ QUOTAS = (400, "XMinioAdminBucketQuotaExceeded"), (403, "QuotaExceeded")
 
 
 class FullStore(http.server.ThreadingHTTPServer):
-    """Gives `answer` to uploads of more than `room` bytes, and lists their paths in `refused`."""
+    """Gives `answer` to uploads of more than `room` bytes, and lists their paths in `refused`.
+
+    `requests` has the path and query of every request.
+    """
 
     daemon_threads = True
 
@@ -25,6 +28,7 @@ class FullStore(http.server.ThreadingHTTPServer):
         self.endpoint = f"http://127.0.0.1:{self.server_port}"
         self.answer, self.room = FULL_DISK, float("inf")
         self.refused: list[str] = []
+        self.requests: list[str] = []
 
 
 @contextlib.contextmanager
@@ -44,6 +48,7 @@ class _Handler(http.server.BaseHTTPRequestHandler):
 
     def do_GET(self) -> None:
         body = self.rfile.read(int(self.headers.get("content-length", 0)))
+        self.server.requests.append(self.path)
         if self.command == "PUT" and len(body) > self.server.room:
             self.server.refused.append(self.path)
             (status, code), headers = self.server.answer, {}
