@@ -102,6 +102,14 @@ channels:
       state: {enum: [running, paused, done, stopped, back]}
     bindings: {amqp: {is: routingKey, exchange: {name: tinymlaas.fleets, type: topic, durable: true}}}
     messages: {rollout-state: {$ref: '#/components/messages/rollout-state'}}
+  wakes:
+    address: '{tenant}'
+    description: >-
+      Exchange tinymlaas.wakes. A client sends it after it has changed a fleet in the store. It may
+      be lost, since the device server also polls.
+    parameters: {tenant: {description: The tenant's name.}}
+    bindings: {amqp: {is: routingKey, exchange: {name: tinymlaas.wakes, type: topic, durable: true}}}
+    messages: {wake: {$ref: '#/components/messages/wake'}}
   tasks:
     address: 'pool.{pool}'
     description: >-
@@ -157,6 +165,7 @@ operations:
   sendAnswer: {action: send, channel: {$ref: '#/channels/answers'}}
   publishResult: {action: send, channel: {$ref: '#/channels/results'}}
   publishRollout: {action: send, channel: {$ref: '#/channels/rollouts'}}
+  takeWake: {action: receive, channel: {$ref: '#/channels/wakes'}}
   sendTask: {action: send, channel: {$ref: '#/channels/tasks'}}
   sendKill: {action: send, channel: {$ref: '#/channels/kills'}}
   takeOutcome: {action: receive, channel: {$ref: '#/channels/outcomes'}}
@@ -368,6 +377,16 @@ components:
             source: tinymlaas/scheduler
             type: tinymlaas.pool.kill.v1
             data: {task_id: aa5fb891705a8c09347743f4dc8e6c5d, action: 6a70b7291af6ec395a2c237b11c1d413f833c0c1d2d01a52a6aeeb4069df6e2d}
+    wake:
+      name: tinymlaas.fleet.wake.v1
+      payload: {$ref: tinymlaas/contract/schemas/event-wake.schema.json}
+      examples:
+        - payload:
+            specversion: '1.0'
+            id: 5c1f0e7a9b3d2846
+            source: tinymlaas
+            type: tinymlaas.fleet.wake.v1
+            data: {tenant: acme}
     roll-call:
       name: tinymlaas.pool.rollcall.v1
       payload: {$ref: tinymlaas/contract/schemas/event-roll-call.schema.json}

@@ -85,22 +85,26 @@ def worker_rights(pool: str, names: Names) -> Rights:
 
 def tenant_rights(name: str, names: Names) -> Rights:
     """Return the rights to send requests as the tenant `name`, to receive its events, to
-    publish those of its rollouts, and to have queues that no other tenant can use.
+    publish those of its rollouts, to wake its device server, and to have queues that no other
+    tenant can use.
     """
     private = f"{re.escape(tenant_queue_prefix(name))}.+"
     if names.prefix.startswith(TENANT_QUEUES):  # the farm's own queues are named alike
         private = f"(?!{_farm_names_pattern(names)}){private}"
     queues = f"{_REPLIES}|{private}"
     own = rf"^{re.escape(name)}\."
+    only = f"^{re.escape(name)}$"
+    of_fleet = f"{re.escape(names.rollout_events)}|{re.escape(names.wakes)}"
     verbs = "|".join((COMPILE_KEY, CANCEL_KEY, STATUS_KEY))
     return Rights(
         f"^({queues})$",
-        rf"^({queues}|{re.escape(names.requests)}|{re.escape(names.rollout_events)})$",
-        rf"^({queues}|{re.escape(names.results)}|{re.escape(names.rollout_events)})$",
+        rf"^({queues}|{re.escape(names.requests)}|{of_fleet})$",
+        rf"^({queues}|{re.escape(names.results)}|{of_fleet})$",
         (
             TopicRights(names.requests, write=rf"^({verbs})\.{re.escape(name)}$"),
             TopicRights(names.results, read=own),
             TopicRights(names.rollout_events, write=own, read=own),
+            TopicRights(names.wakes, write=only, read=only),
         ),
     )
 

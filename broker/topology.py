@@ -89,6 +89,11 @@ class Names:
         return f"{self.prefix}tinymlaas.fleets"
 
     @property
+    def wakes(self) -> str:
+        """Topic exchange through which clients wake a device server: ``<tenant>``."""
+        return f"{self.prefix}tinymlaas.wakes"
+
+    @property
     def workers_exchange(self) -> str:
         """Exchange that workers publish to: ``outcome`` or ``seen.<pool>``."""
         return f"{self.prefix}tinymlaas.pools"
@@ -182,6 +187,7 @@ def topology(pools: Iterable[str], names: Names | None = None) -> Topology:
         Exchange(names.requests, "topic", "requests of clients"),
         Exchange(names.results, "topic", "events: <tenant>.<job id>.<state>"),
         Exchange(names.rollout_events, "topic", "events: <tenant>.<rollout id>.<state>"),
+        Exchange(names.wakes, "topic", "wakes a device server: <tenant>"),
         Exchange(names.workers_exchange, "topic", "results and heartbeats of workers"),
         Exchange(names.kill_exchange, "direct", "tells all workers of a pool to stop a task"),
         Exchange(names.dead_exchange, "topic", "dead letters, under the name of their queue"),

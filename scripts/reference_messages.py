@@ -12,7 +12,7 @@ import yaml
 ROOT = Path(__file__).parents[1]
 EXAMPLES = ROOT / "docs" / "reference" / "examples.json"
 # What the farm takes its users send, and the reverse; the rest is between scheduler and workers.
-CLIENTS = ("requests", "cancels", "questions", "answers", "results", "rollouts")
+CLIENTS = ("requests", "cancels", "questions", "answers", "results", "rollouts", "wakes")
 INTERNAL = {
     "takeOutcome": "worker → scheduler",
     "takeHeartbeat": "worker → scheduler",

@@ -19,6 +19,7 @@ from tinymlaas.contract.fleets.fleet import (
     RolloutOrder,
     RolloutStatus,
 )
+from tinymlaas.contract.fleets.wake import WakeSent
 from tinymlaas.contract.front_ends.feature_reports import FeatureCheck, WrittenFeatures
 from tinymlaas.contract.job.job_status import FetchedModule, JobStatus, Submitted
 from tinymlaas.contract.job.jobs import CandidateJob, Inspection, Outcome
@@ -114,6 +115,7 @@ SCHEMAS: dict[str, type[Model]] = {
     "event-task-killed": TaskKilled,
     "event-task-progress": TaskProgressed,
     "comparison": Comparison,
+    "event-wake": WakeSent,
     "event-worker": WorkerSeen,
     "event-worker-alive": WorkerAlive,
     "evidence": Evidence,

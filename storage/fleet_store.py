@@ -1,4 +1,4 @@
-"""Stores a tenant's devices and rollouts. Clients and the device server share only this.
+"""Stores a tenant's devices and rollouts. Clients and the device server share no other data.
 
 Everything that clients write for the server is announced under one prefix, so one list request
 finds it. Only devices' reports lie apart, since released servers would misread them there.
@@ -7,7 +7,7 @@ finds it. Only devices' reports lie apart, since released servers would misread 
 from __future__ import annotations
 
 import contextlib
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import dataclass
 from typing import Any
 
@@ -147,9 +147,14 @@ class FleetStore:
     Clients write `enrolled`, and the device server writes `listed`; both have a row for a device.
     """
 
-    def __init__(self, store: ObjectStore, tenant: str) -> None:
-        """Prepare access to the fleet data of `tenant`, without reading the store yet."""
-        self._store = store
+    def __init__(
+        self, store: ObjectStore, tenant: str, wake: Callable[[], None] = lambda: None
+    ) -> None:
+        """Prepare access to the fleet data of `tenant`, without reading the store yet.
+
+        `wake` is called after each change that is meant for the device server.
+        """
+        self._store, self._wake = store, wake
         self._pins = PinStore(store, tenant)
         self._root = root = f"{FLEETS}{tenant}/"
         self.enrolled = PagedDocument(
@@ -176,6 +181,16 @@ class FleetStore:
     def read_enrolment(self) -> Enrolment:
         """Return the keys and labels of all devices."""
         return _join_enrolment(Enrolment(), dict(self.enrolled.rows(self.enrolled.current())))
+
+    def update_enrolment(
+        self,
+        names: Iterable[str],
+        change: Callable[[dict[str, DeviceEntry], Mapping[str, int]], Mapping[str, DeviceEntry]],
+    ) -> dict[str, DeviceEntry]:
+        """Change devices' keys and labels; see `PagedDocument.update_rows`."""
+        found = self.enrolled.update_rows(names, change)
+        self._wake()
+        return found
 
     def compact_enrolment(self, before: float) -> None:
         """Forget devices removed `before` a time, and convert an old large enrolment into pages."""
@@ -226,6 +241,7 @@ class FleetStore:
         for _ in range(TRIES):
             number = max((_key_numbers(info)[0] for info in self._key_lists()), default=0) + 1
             if self._store.put_if_absent(Key(f"{self._root}keys/{number:010}.tmk"), data):
+                self._wake()
                 return
         raise StoreUnavailable(f"too many concurrent writes to {self._root}keys/: try again")
 
@@ -235,6 +251,7 @@ class FleetStore:
             self._reports_of(name), report.key_id, *report.number
         )
         self._store.put_if_absent(Key(path), data)
+        self._wake()
 
     def waiting_reports(self, name: str) -> dict[Key, LastReport]:
         """Return the stored reports of one device."""
@@ -331,6 +348,7 @@ class FleetStore:
         for info in reversed(list(self._store.list(f"{self._root}{_ROLLOUTS}{number:010}."))):
             self._store.delete(info.key)
         self.status_of(number).delete()
+        self._wake()
         for info in list(self._store.list(f"{self._root}announced/{number:010}.")):
             self._store.delete(info.key)
         with contextlib.suppress(BadDocument):  # that order may have any of the images
@@ -353,7 +371,9 @@ class FleetStore:
         return Key(f"{self._root}{_ROLLOUTS}{rollout:010}.{number:010}.json")
 
     def _put(self, key: Key, document: Model) -> bool:
-        return self._store.put_if_absent(key, document.model_dump_json().encode())
+        is_first = self._store.put_if_absent(key, document.model_dump_json().encode())
+        self._wake()  # also otherwise: a retried request may have met its own object
+        return is_first
 
 
 def _key_numbers(info: ObjectInfo) -> list[int]:

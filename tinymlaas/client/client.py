@@ -153,7 +153,8 @@ class Client(JobClient):
         maker = ImageMaker(
             with_cli_flags(self.submit), lambda *_: farm.read, farm.trust, farm.remarks
         )
-        return Fleet(FleetStore(farm.store, self.tenant), maker, farm.remarks)
+        store = FleetStore(farm.store, self.tenant, farm.wake_device_server)
+        return Fleet(store, maker, farm.remarks)
 
     @property
     def pins(self) -> Pins:

@@ -86,7 +86,8 @@ class SecurePort(Port):
     """Serves CoAP over DTLS on a UDP port; `shaken` is called with each handshake's success.
 
     A device keeps its newest session and also the one for which `is_registered` is true, because a
-    download may use a separate connection.
+    download may use a separate connection. A handshake waits for the task that `refresh_keys`
+    returns, if it returns one.
     """
 
     _current: Session  # the session whose handshake OpenSSL is working on
@@ -102,6 +103,7 @@ class SecurePort(Port):
         super().__init__(traffic)
         self._shaken, self._refusals, self._is_registered = shaken, refusals, is_registered
         self._keys: Mapping[str, bytes] = {}
+        self.refresh_keys: Callable[[], asyncio.Task[None] | None] = lambda: None
         self._handshakes: dict[Address, Session] = {}
         self._sessions: dict[Address, Session] = {}
         self._by_identity: dict[str | None, set[Session]] = {}
@@ -207,8 +209,15 @@ class SecurePort(Port):
         if len(self._handshakes) >= _MAX_HANDSHAKES:
             self._fail(next(iter(self._handshakes.values())), "too many handshakes are under way")
         self._handshakes[address] = session
-        self._continue_handshake(session)
-        self._retransmit(session)
+        if (refreshing := self.refresh_keys()) is None:
+            self._answer_hello(session)
+        else:
+            refreshing.add_done_callback(lambda _: self._answer_hello(session))
+
+    def _answer_hello(self, session: Session) -> None:
+        if self._handshakes.get(session.address) is session:
+            self._continue_handshake(session)
+            self._retransmit(session)
 
     def _retransmit(self, session: Session) -> None:
         """Retransmit the last DTLS handshake flight whenever due, until the handshake ends."""

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import time
 
 from tinymlaas.contract.errors import VerificationError
 from tinymlaas.devices import facts
@@ -16,7 +15,6 @@ from tinymlaas.signing import image_signature, key_list
 from tinymlaas.storage.fleet_store import FleetStore
 
 _KEY_LIST = f"{facts.MODULE}/0/27"
-_LOOK_SECONDS = 3.0
 _SEND_SECONDS = 120.0  # a device that is silent for so long gets the list at its next contact
 _log = get_logger(__name__)
 
@@ -25,23 +23,21 @@ class KeyUpdates:
     """Distributes the fleet's signed key lists. The server cannot sign a list itself."""
 
     def __init__(self, store: FleetStore, server: Server) -> None:
-        """Start with no lists; `poll_key_lists` loads them from the store."""
+        """Start with no lists; `read_key_lists` loads them from the store."""
         self._store, self._server = store, server
         self._lists: list[key_list.SignedList] = []
         self._revoked: set[str] = set()
         self._signers: dict[str, tuple[str, ...]] = {}  # signing key ids, by image digest
-        self._count, self._looked = 0, float("-inf")
+        self._count = 0
 
-    async def poll_key_lists(self) -> list[Device]:
-        """Load new key lists, at most every 3 s, and return the devices that now need one.
+    async def read_key_lists(self) -> list[Device]:
+        """Load new key lists, and return the devices that now need one.
 
         Raises:
             StoreError: the lists cannot be read.
         """
-        if time.monotonic() - self._looked < _LOOK_SECONDS:
-            return []
         new = await asyncio.to_thread(self._store.key_lists, self._count)
-        self._count, self._looked = self._count + len(new), time.monotonic()
+        self._count += len(new)
         for data in new:
             try:
                 self._lists.append(key_list.read(data))

@@ -46,6 +46,11 @@ class ReportInbox:
         """Whether so many reports wait for the list of devices that it should be written now."""
         return len(self._applied) > _MAX_KEPT_REPORTS
 
+    @property
+    def has_work(self) -> bool:
+        """Whether reports are still to be deleted, behind which further ones may be waiting."""
+        return bool(self._applied)
+
     async def take_reports(self, unlisted: Container[str]) -> None:
         """Apply new reports, and delete those whose device is not `unlisted`. Raises StoreError."""
         changed = self._registry.changed

@@ -8,10 +8,11 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import heapq
+import math
 import socket
 import time
 from collections.abc import Callable, Coroutine
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import partial
 from typing import Any
 
@@ -37,6 +38,7 @@ from tinymlaas.devices.dtls import SecurePort
 from tinymlaas.devices.firmware_update import FirmwareUpdate
 from tinymlaas.devices.key_update import KeyUpdates
 from tinymlaas.devices.lwm2m import NoAnswer, Server
+from tinymlaas.devices.pace import Activity, Look, NoWakes, Pace, Wakes
 from tinymlaas.devices.packages import Package, PackageCache
 from tinymlaas.devices.refusals import RejectionLog
 from tinymlaas.devices.registry import Device, Registry
@@ -52,8 +54,9 @@ from tinymlaas.storage.fleet_store import FleetStore, parse_number
 from tinymlaas.storage.port import ObjectDamaged, ObjectNotFound
 
 _TURN_SECONDS, _LONG_TURN_SECONDS = 0.25, 2.0
-_INBOX_SECONDS = 1.0
+_EXPIRY_SECONDS = _KEYS_WAIT_SECONDS = 1.0
 _RETRY_SECONDS = 3.0
+_ASK_SECONDS = 10.0  # between two questions of a standby to a server that is asleep
 # Changes are spread over more pages in a large fleet, so there they are collected for longer.
 _STATUS_DEVICES_A_SECOND, _LISTED_DEVICES_A_SECOND, _SEEN_DEVICES_A_SECOND = 5000, 200, 100
 _FIELD_SECONDS, _FIELD_VERSIONS = 2.0, 5
@@ -90,7 +93,11 @@ class DeviceService:
     """
 
     def __init__(
-        self, store: FleetStore, metrics: DeviceMetrics, announce: Callable[[RolloutSummary], None]
+        self,
+        store: FleetStore,
+        metrics: DeviceMetrics,
+        announce: Callable[[RolloutSummary], None],
+        wakes: Wakes | None = None,
     ) -> None:
         """Assemble the device server's parts; no I/O happens until `run` is called."""
         self.registry = Registry(self._on_device_report, self._on_module_fault)
@@ -100,11 +107,14 @@ class DeviceService:
         self.last_turn = time.monotonic()
         self._store, self._metrics, self._announce = store, metrics, announce
         self._id = ""
+        self._wakes = wakes or NoWakes()
+        self._pace = Pace(self._wakes)
         refusals = RejectionLog()
         self.server.context.serversite = RegistrationEndpoints(self.server, refusals)
         self._secure = SecurePort(
             metrics.count_bytes, metrics.count_handshake, refusals, self.registry.is_registered
         )
+        self._secure.refresh_keys = self._refresh_keys
         self._packages = PackageCache(store)
         self._keys = KeyUpdates(store, self.server)
         self._reports = ReportInbox(store, self.registry)
@@ -116,8 +126,11 @@ class DeviceService:
         self._observers: dict[str, asyncio.Task[None]] = {}
         self._updates: dict[str, asyncio.Task[None]] = {}
         self._enrolment = self._list_version = 0
-        self._inbox_read = self._field_counted = float("-inf")
-        self._list_written = self._changes_listed = self._seen_listed = float("-inf")
+        self._enrolling = asyncio.Lock()
+        self._key_readers: dict[str, asyncio.Task[None]] = {}
+        self._commands: dict[int, int] = {}
+        self._expired = self._field_counted = self._keys_refreshed = -math.inf
+        self._changes_listed = self._seen_listed = -math.inf
 
     async def run(self, addresses: ListenAddresses) -> None:
         """Serve until cancelled.
@@ -149,7 +162,7 @@ class DeviceService:
             self._metrics.set_device_counts(0, 0)
             self._metrics.set_rollout_gauges(())
             self._metrics.set_field_reports(())
-            for tasks in (self._readers, self._observers, self._updates):
+            for tasks in (self._readers, self._observers, self._updates, self._key_readers):
                 for task in tasks.values():
                     task.cancel()
             if self.server.context.request_interfaces:
@@ -174,18 +187,28 @@ class DeviceService:
         self.registry.restore(before.devices, plain)
         self.server.downloads.begin_restart_grace_period()
         self._unlisted |= self.registry.changed
-        await self._read_inbox()
+        await self._read_inbox_if_due()
         await self._write_device_list(self._unlisted)
         _log.info("devices can register", urls=urls)
 
     async def _wait_as_standby(self) -> None:
-        """Return once no other server keeps the list of devices up to date."""
+        """Return once no other server keeps the list of devices up to date.
+
+        One that is asleep has dated the list ahead. It is woken, and has to write the list anew.
+        """
+        written, changed, asked = 0.0, 0.0, -math.inf
         while True:
             self.last_turn = time.monotonic()
             found = await asyncio.to_thread(self._store.read_header)
-            if found.server in ("", self._id) or time.time() - found.written > ABSENT_SECONDS:
+            if found.written != written:
+                written, changed = found.written, time.monotonic()
+            silent = max(time.time() - written, time.monotonic() - changed)
+            if found.server in ("", self._id) or silent > ABSENT_SECONDS:
                 self.active_elsewhere = ""
                 return
+            if written > time.time() + _ASK_SECONDS and time.monotonic() - asked >= _ASK_SECONDS:
+                asked = time.monotonic()
+                await asyncio.to_thread(self._wakes.wake_others)
             if found.server != self.active_elsewhere:
                 _log.warning("standby: another server has this fleet", server=found.server)
             self.active_elsewhere = found.server
@@ -201,8 +224,9 @@ class DeviceService:
                 await self._write_device_list(self._unlisted, self.registry.heard)
 
     async def _run_loop_iteration(self) -> None:
-        if time.monotonic() - self._inbox_read >= _INBOX_SECONDS:
-            await self._read_inbox()
+        await self._read_inbox_if_due()
+        if time.monotonic() - self._expired >= _EXPIRY_SECONDS:
+            self._expired = time.monotonic()
             self.registry.expire_registrations(time.time())
             self._update_device_metrics()
         while self.registry.changed:
@@ -279,23 +303,56 @@ class DeviceService:
             with contextlib.suppress(NoAnswer):
                 await facts.read_object(self.server, device, facts.DEVICE)
 
-    async def _read_inbox(self) -> None:
+    async def _read_inbox_if_due(self) -> None:
+        devices = self.registry.devices.values()
+        relayed = any(device.relayed for device in devices)
+        activity = Activity(
+            news=bool(self.registry.changed) or self._reports.has_work,
+            working=not all(each.is_idle for each in self._rollout_cache.loaded.values()),
+            connected=relayed or any(device.peer is not None for device in devices),
+            relayed=relayed,
+        )
+        if (look := self._pace.next_look(activity)) is not None:
+            await self._read_inbox(look)
+
+    async def _read_inbox(self, look: Look) -> None:
         inbox = await asyncio.to_thread(self._store.read_inbox)
+        new_orders = inbox.rollouts != self._commands
         await self._read_enrolment(inbox.enrolment)
-        if self.registry.has_keys:
+        if look.reports and self.registry.has_keys:
             await self._reports.take_reports(self._unlisted)
-        for device in await self._keys.poll_key_lists():
-            self._schedule_device_read(device)
+        if new_orders or (self.registry.changed and self._pace.are_key_lists_stale):
+            look = replace(look, keys=True)  # an update may begin, and its key may be revoked
+        if look.keys:
+            for device in await self._keys.read_key_lists():
+                self._schedule_device_read(device)
         await self._rollout_cache.sync_with_store(inbox.rollouts)
         self._update_rollout_metrics()
-        self._inbox_read = time.monotonic()
+        self._commands = inbox.rollouts
+        self._pace.on_looked(look, new_orders=new_orders)
 
     async def _read_enrolment(self, version: int) -> None:
-        if version != self._enrolment:
-            enrolment = await asyncio.to_thread(self._store.read_enrolment)
-            self.registry.apply_enrolment(enrolment)
-            self._secure.set_keys(self.registry.pre_shared_keys())
-            self._enrolment = version
+        async with self._enrolling:
+            if version != self._enrolment:
+                enrolment = await asyncio.to_thread(self._store.read_enrolment)
+                self.registry.apply_enrolment(enrolment)
+                self._secure.set_keys(self.registry.pre_shared_keys())
+                self._enrolment = version
+
+    def _refresh_keys(self) -> asyncio.Task[None] | None:
+        """Return the task that a DTLS handshake waits for, if devices' keys may be out of date."""
+
+        async def read() -> None:
+            with contextlib.suppress(StoreError, TimeoutError):
+                async with asyncio.timeout(_KEYS_WAIT_SECONDS):
+                    current = self._store.enrolled.current_version_number
+                    await self._read_enrolment(await asyncio.to_thread(current))
+
+        is_due = time.monotonic() - self._keys_refreshed > _KEYS_WAIT_SECONDS
+        if is_due and self._pace.is_inbox_stale and not self._key_readers:
+            self._keys_refreshed = time.monotonic()
+            _spawn(self._key_readers, "", read())
+        return self._key_readers.get("")
 
     async def _save_status(self, changed: list[Rollout]) -> None:
         now, devices = time.monotonic(), len(self.registry.devices)
@@ -308,10 +365,11 @@ class DeviceService:
         pause = 0 if urgent else devices / _LISTED_DEVICES_A_SECOND
         if self._unlisted and now - self._changes_listed >= pause:
             due.append(self._unlisted)
-        if now - self._seen_listed > max(HEARTBEAT_SECONDS, devices / _SEEN_DEVICES_A_SECOND):
+        pause = max(HEARTBEAT_SECONDS, devices / _SEEN_DEVICES_A_SECOND)
+        if self.registry.heard and now - self._seen_listed > pause:
             due.append(self.registry.heard)
             self._seen_listed = now
-        listing = bool(due) or now - self._list_written > HEARTBEAT_SECONDS
+        listing = bool(due) or self._pace.is_heartbeat_due
         changes = [rollout.take_changes() for rollout in changed]
         statuses = [each.status(names) for each, names in zip(changed, changes, strict=True)]
         try:
@@ -341,15 +399,17 @@ class DeviceService:
         for each in due:
             each.clear()
         devices = tuple(map(self.registry.status, names & self.registry.devices.keys()))
-        listed = DeviceList(written=time.time(), server=self._id, devices=devices)
+        # Released clients and servers know no other sign of life than a recent date.
+        lease = self._pace.lease_seconds if self._id else 0.0
+        listed = DeviceList(written=time.time() + lease, server=self._id, devices=devices)
         try:
             self._list_version = await asyncio.to_thread(self._store.write_devices, listed, names)
         except BaseException:
             self._unlisted |= names
             raise
-        self._list_written = time.monotonic()
+        self._pace.on_heartbeat_written(lease)
         if names:
-            self._changes_listed = self._list_written
+            self._changes_listed = time.monotonic()
 
     def _report_status(self, status: RolloutStatus) -> None:
         number, summary = parse_number(status.rollout_id), status.summary()

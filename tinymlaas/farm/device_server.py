@@ -17,7 +17,9 @@ from datetime import UTC, datetime
 from tinymlaas import settings
 from tinymlaas.broker.publisher import Message, Publisher
 from tinymlaas.broker.topology import Names
+from tinymlaas.broker.wakes import WakeListener
 from tinymlaas.contract.fleets.fleet import RolloutChanged, RolloutSummary
+from tinymlaas.devices.pace import NoWakes, Wakes
 from tinymlaas.devices.service import DeviceService, ListenAddresses, ServerSuperseded
 from tinymlaas.farm.environment import metrics_and_log_settings
 from tinymlaas.farm.http_server import serve
@@ -39,6 +41,7 @@ _ADDRESS = re.compile(
     r"(?:coaps://)?([\w.-]{1,200}|\[[0-9a-fA-F:.]+\])(?::([0-9]{1,5}))?/?", re.ASCII
 )
 _LOOK_SECONDS = 0.2
+_CONNECT_SECONDS = 1.0
 _YOUNG_OBJECTS = 20_000
 _STALE_SECONDS = 600.0  # requests to a store that is away take minutes to fail
 _log = get_logger(__name__)
@@ -96,8 +99,11 @@ def _run(addresses: ListenAddresses, http_port: int | None) -> None:
     stop, metrics = Stop(), DeviceMetrics(service_digest())
     store = ObservedStore(_open_store(farm), metrics.record_store_request)
     fleet = FleetStore(store, farm.tenant if farm else settings.LOCAL_TENANT)
-    with _rollout_event_publisher(farm, metrics, store, fleet) as announce:
-        process = _DeviceServerProcess(fleet, metrics, announce)
+    with (
+        _rollout_event_publisher(farm, metrics, store, fleet) as announce,
+        _wake_listener(farm) as wakes,
+    ):
+        process = _DeviceServerProcess(fleet, metrics, announce, wakes)
         metrics.export_loop_age(process.seconds_since_last_loop)
         pages = Pages(metrics.render_page, process.check_liveness, process.check_readiness)
         url = serve(pages, host, port if http_port is None else http_port)
@@ -115,6 +121,17 @@ def _open_store(farm: FarmSettings | None) -> ObjectStore:
     from tinymlaas.storage.s3 import reopen_s3
 
     return reopen_s3(farm.bucket, endpoint=farm.endpoint)
+
+
+@contextlib.contextmanager
+def _wake_listener(farm: FarmSettings | None) -> Iterator[Wakes]:
+    if farm is None:
+        yield NoWakes()
+        return
+    with contextlib.closing(WakeListener(farm.amqp_url, Names(farm.prefix), farm.tenant)) as wakes:
+        wakes.open()
+        wakes.await_ready(_CONNECT_SECONDS)  # so that the server can fall asleep at once
+        yield wakes
 
 
 @contextlib.contextmanager
@@ -149,8 +166,10 @@ def _rollout_event_publisher(
 class _DeviceServerProcess:
     """Runs the LwM2M device server, and restarts it as a standby when another takes over."""
 
-    def __init__(self, store: FleetStore, metrics: DeviceMetrics, announce: Announce) -> None:
-        self._parts = (store, metrics, announce)
+    def __init__(
+        self, store: FleetStore, metrics: DeviceMetrics, announce: Announce, wakes: Wakes
+    ) -> None:
+        self._parts = (store, metrics, announce, wakes)
         self._service: DeviceService | None = None
 
     async def run(self, addresses: ListenAddresses, stop: Stop) -> None:

@@ -76,6 +76,7 @@ def test_asyncapi_addresses_match_the_topology() -> None:
         "questions": names.requests,
         "results": names.results,
         "rollouts": names.rollout_events,
+        "wakes": names.wakes,
         "kills": names.kill_exchange,
         "outcomes": names.workers_exchange,
         "seen": names.workers_exchange,

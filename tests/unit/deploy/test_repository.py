@@ -246,6 +246,7 @@ def test_tenants_are_also_declared_as_rabbitmq_operator_users(tmp_path, rendered
         ("TopicPermission", "tenant-acme-tinymlaas-requests"),
         ("TopicPermission", "tenant-acme-tinymlaas-results"),
         ("TopicPermission", "tenant-acme-tinymlaas-fleets"),
+        ("TopicPermission", "tenant-acme-tinymlaas-wakes"),
     ]
     assert all(schemas.mistakes(each) == () for each in made)
     own = secrets.SecretsSpec((*secrets.POOLS, "elementwise"), ("acme",))  # in no component

@@ -62,7 +62,7 @@ def test_other_roles_cannot_write_to_or_declare_farm_queues(name: str) -> None:
     for exchange in whole.exchanges:
         assert not may(power.configure, exchange.name)
     published = {e.name for e in whole.exchanges if may(power.write, e.name)}
-    assert len(published - {Names().rollout_events}) == 1
+    assert len(published - {Names().rollout_events, Names().wakes}) == 1
     assert {t.exchange for t in power.topics if t.write != "^$"} == published, "under own keys"
 
 
@@ -149,6 +149,8 @@ def test_roles_get_no_access_to_names_with_the_same_prefix() -> None:
     assert not may(topics[Names().results].read, "acme-2.job.done")
     for name, allowed in (("acme", True), ("acme-2", False)):
         assert bool(may(topics[Names().rollout_events].write, f"{name}.net-1.done")) is allowed
+        assert bool(may(topics[Names().wakes].write, name)) is allowed
+        assert bool(may(topics[Names().wakes].read, name)) is allowed
         assert by_policy(tenant, "s3:GetObject", one_of_each(name, "x")["devices"].path) is allowed
     worker = FOUND["worker-tvm"]
     assert not by_policy(worker, "s3:PutObject", keys.action_outcome("tvm-2", DIGEST).path)

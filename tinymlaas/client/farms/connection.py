@@ -19,6 +19,7 @@ from tinymlaas.broker.link import Reconnector
 from tinymlaas.broker.listener import Listener
 from tinymlaas.broker.publisher import Message, Publisher
 from tinymlaas.broker.topology import CANCEL_KEY, COMPILE_KEY, STATUS_KEY, Names, sender_routing_key
+from tinymlaas.broker.wakes import WakeSender
 from tinymlaas.client.jobs.events import EventDispatcher, EventKey, Inbox
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.job.messages import CancelRequested, CompileRequested, Event
@@ -46,6 +47,7 @@ class BrokerConnection(EventDispatcher):
         self._patience = patience
         self._publisher = Publisher(url, "client")
         self._listener = Listener(url, "client-events", self.names.results, self.receive)
+        self.wakes = WakeSender(url, self.names)
         self._opening = threading.Lock()
         self._opened: set[Reconnector] = set()
         self._closed = False
@@ -66,7 +68,8 @@ class BrokerConnection(EventDispatcher):
         return self._listener.epoch
 
     def close(self, *, wait: bool = True) -> None:
-        """Close both connections to RabbitMQ."""
+        """Close all connections to RabbitMQ."""
+        self.wakes.close()
         with self._opening:
             self._closed = True
             links = list(self._opened)

@@ -104,6 +104,9 @@ class LocalFarm:
         self.store = self._engine.store
         self._origins: dict[tuple[str, str], Path] = {}
 
+    def wake_device_server(self) -> None:
+        """Do nothing: this machine's device server polls its folder."""
+
     def read(self, key: keys.Key) -> bytes:
         """Read an object from the local store, or a job's record from memory; see `Farm.read`."""
         prefix, *rest = key.path.split("/")

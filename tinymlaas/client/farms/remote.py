@@ -66,6 +66,10 @@ class RemoteFarm:
         other.tenant, other.remarks, other._store = tenant, [], self.store
         return other
 
+    def wake_device_server(self) -> None:
+        """Wake the tenant's device server through RabbitMQ, if that can be reached."""
+        self.connection.wakes.wake(self.tenant)
+
     def read(self, key: keys.Key) -> bytes:
         """Download an object from the farm's S3 store; see `Farm.read`."""
         return self.store.get(key)

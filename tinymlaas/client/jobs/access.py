@@ -107,6 +107,9 @@ class Farm(Protocol):
     def store(self) -> ObjectStore:
         """The object store that holds the tenant's devices and rollouts."""
 
+    def wake_device_server(self) -> None:
+        """Tell the tenant's device server that the store has something new for it."""
+
     def read(self, key: keys.Key) -> bytes:
         """Read a job's record, or a file of its module, from the farm's store.
 

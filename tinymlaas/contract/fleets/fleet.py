@@ -31,7 +31,7 @@ from tinymlaas.contract.patterns import GROUP, IDENTITY, ROLLOUT
 
 MAX_DEVICES = 100_000
 HEARTBEAT_SECONDS = 30.0
-"""A device server writes its list of devices at least this often."""
+"""A device server writes its list of devices at least this often, or dates it ahead."""
 KEPT_SECONDS = 90 * 86_400
 """A device that is offline for this long is forgotten, unless it has a key or labels."""
 ABSENT_SECONDS = 3 * HEARTBEAT_SECONDS

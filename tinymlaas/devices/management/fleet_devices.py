@@ -213,7 +213,7 @@ class Devices:
         self._read_devices_by_name(sorted(names))
         gone = dict.fromkeys(names, DeviceEntry(removed=time.time()))
         with fleet_identities.track_device_removal(self._store, names):
-            self._store.enrolled.update_rows(names, lambda *_: gone)
+            self._store.update_enrolment(names, lambda *_: gone)
 
     def _is_served(self, listed: DeviceList) -> bool:
         served = bool(listed.server) and time.time() - listed.written < ABSENT_SECONDS
@@ -302,7 +302,7 @@ class Devices:
             if identities is not None:
                 asked = {name: identities.get(name) for name in given}
                 index.enter_context(fleet_identities.track_identity_change(self._store, asked))
-            found = self._store.enrolled.update_rows(given, change)
+            found = self._store.update_enrolment(given, change)
         return {name: found[name].enrolled or _NOT_ENROLLED for name in given}
 
 
@@ -312,7 +312,8 @@ def _derive_device_key(seed: bytes, name: str) -> str:
 
 def _device_list_header(listed: Any) -> DeviceList:
     head: DeviceList = listed.head if listed else DeviceList()
-    return head
+    # A server that is asleep dates its list ahead.
+    return head.model_copy(update={"written": min(head.written, time.time())})
 
 
 def _device_status(

@@ -86,6 +86,7 @@ def broker_attempts(owner: str, names: Names) -> dict[str, _Attempt]:
             for use, verb in product([listen, publish], (COMPILE_KEY, CANCEL_KEY, STATUS_KEY))
         ),
         *product([publish], [names.results, names.rollout_events], [f"{owner}.job.done"]),
+        *product([listen, publish], [names.wakes], [owner]),
         *product([publish], [""], queues.values()),
     ]
     found: dict[str, _Attempt] = {

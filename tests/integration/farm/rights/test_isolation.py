@@ -26,6 +26,8 @@ OF_THE_OWNER = {
         for kind in ("classic", "quorum")
     ),
     "publish tinymlaas.fleets acme.job.done",
+    "listen tinymlaas.wakes acme",
+    "publish tinymlaas.wakes acme",
     "take a name",
     "delete exchange",
 }

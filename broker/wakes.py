@@ -1,0 +1,120 @@
+"""Tells a tenant's device server that the store has something new for it.
+
+The store stays the only source of orders. A wake may be lost, since the server also polls.
+"""
+
+from __future__ import annotations
+
+import secrets
+import threading
+import time
+from collections.abc import Callable, Sequence
+from typing import Any
+
+from tinymlaas.broker.errors import BrokerError, NotRouted
+from tinymlaas.broker.link import Reconnector, SetupStep
+from tinymlaas.broker.publisher import Message, Publisher
+from tinymlaas.broker.topology import Names
+from tinymlaas.contract.fleets.wake import Wake, WakeSent
+
+_WAIT_SECONDS, _LOOK_SECONDS = 2.0, 0.05
+_MAX_TRIES = 3  # to connect: one for each node of a cluster
+_PAUSE_SECONDS = 30.0  # after a failure, so that a series of changes waits only once
+
+
+class WakeSender:
+    """Wakes device servers. Any thread may use it.
+
+    It has a connection of its own, opened on first use: RabbitMQ closes the channel if the farm or
+    the user's rights are of an earlier version, which must not disturb jobs.
+    """
+
+    def __init__(self, url: str, names: Names) -> None:
+        """Prepare to connect to the broker at `url`."""
+        self._url, self._exchange = url, names.wakes
+        self._guard = threading.Lock()
+        self._publisher: Publisher | None = None
+        self._paused_until = 0.0
+
+    def wake(self, tenant: str) -> None:
+        """Wake the server of `tenant`. Failures are ignored.
+
+        It waits briefly for the broker's confirmation, since the program may end right afterwards.
+        """
+        with self._guard:
+            if time.monotonic() < self._paused_until:
+                return
+            if self._publisher is None:
+                self._publisher = Publisher(self._url, "wakes")
+                self._publisher.open()
+            publisher = self._publisher
+        if not self._send(publisher, tenant):
+            self._paused_until = time.monotonic() + _PAUSE_SECONDS
+            threading.Thread(target=self.close, daemon=True).start()  # the broker may hang
+
+    def _send(self, publisher: Publisher, tenant: str) -> bool:
+        deadline, attempts = time.monotonic() + _WAIT_SECONDS, publisher.epoch + _MAX_TRIES
+        while not publisher.await_ready(_LOOK_SECONDS):
+            if publisher.epoch > attempts or time.monotonic() > deadline:
+                return False
+        event = WakeSent(id=secrets.token_hex(8), source="tinymlaas", data=Wake(tenant=tenant))
+        message = Message(self._exchange, tenant, event.to_json(), lasting=False)
+        try:
+            publisher.publish_and_wait(message, _WAIT_SECONDS)
+        except NotRouted:  # no server listens
+            return True
+        except BrokerError:
+            return False
+        return True
+
+    def close(self) -> None:
+        """Close the connection, if there is one."""
+        with self._guard:
+            publisher, self._publisher = self._publisher, None
+        if publisher is not None:
+            publisher.close()
+
+
+class WakeListener(Reconnector):
+    """Receives the wakes of one tenant for as long as it `is_ready`."""
+
+    def __init__(self, url: str, names: Names, tenant: str) -> None:
+        """Check the URL; `open` connects. Raises BrokerError for a malformed URL."""
+        super().__init__(url, "wakes")
+        self._exchange, self._tenant = names.wakes, tenant
+        self._sender = WakeSender(url, names)
+        self._woken = threading.Event()
+
+    def take_wake(self) -> bool:
+        """Return whether a wake has come since the last call, or may have been missed."""
+        woken = self._woken.is_set()
+        if woken:
+            self._woken.clear()
+        return woken
+
+    def wake_others(self) -> None:
+        """Wake the tenant's other servers."""
+        self._sender.wake(self._tenant)
+
+    def close(self) -> None:
+        """Disconnect from RabbitMQ."""
+        self._sender.close()
+        super().close()
+
+    def _channel_setup_steps(self) -> Sequence[SetupStep]:
+        queue = f"reply.{secrets.token_hex(16)}"
+
+        def declare(channel: Any, go_on: Callable[..., None]) -> None:
+            channel.add_on_cancel_callback(lambda _: self._close_connection())
+            channel.queue_declare(queue, exclusive=True, auto_delete=True, callback=go_on)
+
+        def bind(channel: Any, go_on: Callable[..., None]) -> None:
+            channel.queue_bind(queue, self._exchange, self._tenant, callback=go_on)
+
+        def consume(channel: Any, go_on: Callable[..., None]) -> None:
+            channel.basic_consume(queue, lambda *_: self._woken.set(), True, callback=go_on)
+
+        return [declare, bind, consume]
+
+    def _on_ready(self) -> None:
+        self._woken.set()

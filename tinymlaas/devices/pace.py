@@ -1,0 +1,144 @@
+"""Decides when the device server turns to the store, which charges for each request.
+
+Clients wake the server through the broker. Released clients and those that cannot reach the broker
+do not, so it also polls, as often as a missed change could hold up a device.
+"""
+
+from __future__ import annotations
+
+import math
+import time
+from dataclasses import dataclass
+from typing import Protocol
+
+from tinymlaas.contract.fleets.fleet import HEARTBEAT_SECONDS
+
+_LEASE_SECONDS = 600.0
+
+
+class Wakes(Protocol):
+    """The channel through which clients wake a tenant's device servers."""
+
+    @property
+    def is_ready(self) -> bool:
+        """Whether a wake would arrive now."""
+        return False
+
+    def take_wake(self) -> bool:
+        """Return whether a wake has come since the last call, or may have been missed."""
+        return False
+
+    def wake_others(self) -> None:
+        """Wake the tenant's other servers; it may block for seconds."""
+        return
+
+
+class NoWakes(Wakes):
+    """Stands in for the broker on a laptop, where polling a folder is free."""
+
+
+@dataclass(frozen=True)
+class _Intervals:
+    """The seconds between two reads of the inbox, of relayed reports, and of the key lists."""
+
+    inbox: float
+    reports: float
+    keys: float
+
+
+_BUSY = _Intervals(1.0, 1.0, 3.0)
+_QUIET = _Intervals(1.0, 30.0, 30.0)
+_QUIET_WITH_WAKES = _Intervals(5.0, 30.0, 30.0)  # a released client waits 10 s for its command
+_ASLEEP = _Intervals(120.0, 120.0, math.inf)
+
+
+@dataclass(frozen=True)
+class Activity:
+    """What goes on in a fleet.
+
+    `news`: a device has changed. `working`: a rollout is under way. `connected`: a device can be
+    reached, directly or, with `relayed`, by a gateway.
+    """
+
+    news: bool = False
+    working: bool = False
+    connected: bool = False
+    relayed: bool = False
+
+
+@dataclass(frozen=True)
+class Look:
+    """A read of the inbox that is due, and what else is to be read with it."""
+
+    began: float
+    reports: bool
+    keys: bool
+
+
+class Pace:
+    """Says when the inbox is to be read, and when the server has to show that it is alive."""
+
+    def __init__(self, wakes: Wakes) -> None:
+        """Start with everything due."""
+        self._wakes = wakes
+        self._activity = Activity(news=True)
+        self._inbox = self._reports = self._keys = self._written = -math.inf
+        self._woken = self._clients_wake = False
+        self._leased = 0.0
+
+    def next_look(self, activity: Activity) -> Look | None:
+        """Return what is to be read now. It stays due until `on_looked` is called."""
+        self._activity, now = activity, time.monotonic()
+        if self._wakes.take_wake():
+            self._woken, self._leased = True, 0.0  # a standby may be asking whether we are alive
+        every = self._intervals()
+        is_due = now - self._inbox >= (_BUSY.inbox if self._woken else every.inbox)
+        if not (is_due or (activity.news and self.are_key_lists_stale)):
+            return None
+        reports = self._woken or activity.relayed or now - self._reports >= every.reports
+        return Look(now, reports, self._woken or now - self._keys >= every.keys)
+
+    def on_looked(self, look: Look, *, new_orders: bool) -> None:
+        """Record a read of the inbox, in which a client may have left `new_orders` or commands."""
+        if new_orders:
+            self._clients_wake = self._woken and math.isfinite(self._inbox)
+        self._woken, self._inbox = False, look.began
+        if look.reports:
+            self._reports = look.began
+        if look.keys:
+            self._keys = look.began
+
+    @property
+    def is_inbox_stale(self) -> bool:
+        """Whether the store may have changes that a server which polls would know by now."""
+        return self._woken or time.monotonic() - self._inbox > 2 * _BUSY.inbox
+
+    @property
+    def are_key_lists_stale(self) -> bool:
+        """Whether the key lists are too old to tell if an update may begin."""
+        return time.monotonic() - self._keys >= _BUSY.keys
+
+    @property
+    def lease_seconds(self) -> float:
+        """For how much longer than usual the server may stay silent after its next heartbeat."""
+        return _LEASE_SECONDS if self._wakes.is_ready and not self._activity.connected else 0.0
+
+    @property
+    def is_heartbeat_due(self) -> bool:
+        """Whether the list of devices has to be written, to show that the server is alive."""
+        pause = HEARTBEAT_SECONDS + min(self._leased, self.lease_seconds)
+        return time.monotonic() - self._written > pause
+
+    def on_heartbeat_written(self, lease_seconds: float) -> None:
+        """Record that the list of devices was written, dated so far ahead."""
+        self._written, self._leased = time.monotonic(), lease_seconds
+
+    def _intervals(self) -> _Intervals:
+        activity = self._activity
+        if activity.news or not self._wakes.is_ready:
+            return _BUSY
+        if not activity.connected:  # no order could be carried out, and a device would be news
+            return _ASLEEP
+        if activity.working:
+            return _BUSY
+        return _QUIET_WITH_WAKES if self._clients_wake else _QUIET
