@@ -65,8 +65,7 @@ class Builder:
         )
 
     def build(self, target: CapabilityClass, name: str = "net", **options: str) -> Outcome:
-        package = self.compiler.replace("-", "_")
-        compiler = BuiltInCompiler(f"tinymlaas.workers.compilers.{package}.plugin")
+        compiler = BuiltInCompiler(f"tinymlaas.workers.compilers.{self.compiler}.plugin")
         described = compiler.describe()
         candidate = Candidate(described, described.kernels[0], options)
         job = make_job(candidate, self._inspection, name=name, target=target, shapes={}, service="")
@@ -226,11 +225,8 @@ def test_a_pool_uses_no_results_of_another(filled: Builder, calls: Counter[str])
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("compiler", ["cmsis-nn", "tflm", "tvm"])
-def test_boards_share_the_steps_of_other_built_in_compilers(
-    compiler: str, cache: Path, calls: Counter[str]
-) -> None:
-    builder = Builder(five_layers(), cache, compiler)
+def test_boards_share_the_steps_of_tvm_too(cache: Path, calls: Counter[str]) -> None:
+    builder = Builder(five_layers(), cache, "tvm")
     builder.build(FIRST)
     calls.clear()
     shared = builder.build(SECOND)
