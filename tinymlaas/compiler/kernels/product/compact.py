@@ -16,6 +16,8 @@ ROW_END = 255
 """Ends the gaps of an output channel. Every smaller byte is a distance."""
 _CODE_BYTES = 256  # about what one more variant of the product takes
 _ROUNDING = 2.0**-22  # of a weight and of its scale, when both were rounded to float32
+_PEAK_STEPS = np.arange(-128.0, 0.0)[:, None]  # only negative steps reach 128
+_FIRST_TRIED = 16
 
 
 def factor_int8(rows: Array) -> tuple[Array, Array] | None:
@@ -29,15 +31,24 @@ def factor_int8(rows: Array) -> tuple[Array, Array] | None:
     for channel in np.flatnonzero(rows.any(axis=1)):
         row = rows[channel].astype(np.float64)
         peak = row[np.abs(row).argmax()]
-        for step in range(-128, 0):  # the peak's; only negative steps reach 128
-            scale = np.float32(peak / step)
-            whole = np.rint(row * step / peak).clip(-128, 127)
-            if (np.abs(whole * scale - row) <= _ROUNDING * np.abs(row)).all():
-                steps[channel], scales[channel] = whole, scale
+        # A few weights rule out nearly all steps, and usually all of them.
+        possible = _try_steps(row[row != 0][:_FIRST_TRIED], peak, _PEAK_STEPS)[2]
+        for step in _PEAK_STEPS[possible]:
+            whole, scale, exact = _try_steps(row, peak, step)
+            if exact:
+                steps[channel], scales[channel] = whole, scale[0]
                 break
         else:
             return None
     return steps, scales
+
+
+def _try_steps(row: Array, peak: float, peak_steps: Array) -> tuple[Array, Array, Array]:
+    """Return the steps of `row`, their scale, and whether they give `row`, for each peak's step."""
+    scale = (peak / peak_steps).astype(np.float32)
+    whole = np.rint(row * peak_steps / peak).clip(-128, 127)
+    close = np.abs(whole * scale - row) <= _ROUNDING * np.abs(row)
+    return whole, scale, np.asarray(close.all(axis=-1))
 
 
 def fits_float16(*arrays: Array) -> bool:
