@@ -65,6 +65,7 @@ class BuiltInCompiler:
     The module may also have `estimate(task)`, or `estimate_model(task, model)` if an estimate needs
     the model. Functions that read the model run in the sandbox, the others in this process.
     Such a module also has `build_model(task, model)`, which does what estimate and compile share.
+    `batch()` may give a context that encloses several estimates of one model.
     With `needs_preload(task)` it says which tasks need its heavy modules.
     `imports()` names lighter ones (see `module_names`) that all its jobs find imported.
 

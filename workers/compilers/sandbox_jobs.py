@@ -5,6 +5,7 @@ from __future__ import annotations
 import importlib
 import os
 from collections.abc import Callable, Mapping, Sequence
+from contextlib import nullcontext
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
@@ -123,7 +124,8 @@ def estimate_built_in(
     plugin = _import_plugin(module, variables)
     if len(tasks) == 1:
         return [EstimateOrRefusal(plugin.estimate_model(tasks[0], model))]
-    return [_estimate_or_refusal(plugin, task, model) for task in tasks]
+    with getattr(plugin, "batch", nullcontext)():
+        return [_estimate_or_refusal(plugin, task, model) for task in tasks]
 
 
 def _estimate_or_refusal(plugin: Any, task: CompileTask, model: bytes) -> EstimateOrRefusal:

@@ -2,8 +2,13 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator
+from contextlib import contextmanager
+from contextvars import ContextVar
+
 from tinymlaas.compiler.build import BuiltModule
 from tinymlaas.compiler.estimate import sizes
+from tinymlaas.compiler.layers.steps import Program
 from tinymlaas.compiler.pipeline import (
     add_stream_and_features,
     to_c,
@@ -17,6 +22,18 @@ from tinymlaas.contract.device import CapabilityClass
 from tinymlaas.contract.errors import UnsupportedModel
 from tinymlaas.contract.models.model import ModelFormat, ModelSummary
 from tinymlaas.contract.module.compiler import Estimate
+
+_last_program: ContextVar[list[tuple[object, Program]] | None] = ContextVar("program", default=None)
+
+
+@contextmanager
+def reuse_programs() -> Iterator[None]:
+    """Within the context, consecutive builds for different targets read and optimise only once."""
+    before = _last_program.set([])
+    try:
+        yield
+    finally:
+        _last_program.reset(before)
 
 
 def build(
@@ -38,19 +55,31 @@ def build(
         InvalidModel: the file is damaged.
         UnsupportedModel: operators or options that are not supported, one reason each.
     """
+    asked, last = (data, fmt, switches, summary), _last_program.get()
+    if last is None:
+        program = _make_program(*asked)
+    else:
+        if not last or last[0][0] != asked:
+            last.clear()  # first, so that there is only one in memory
+            last.append((asked, _make_program(*asked)))
+        program = last[0][1]
+    return to_c(program, entry, target, switches, tapped=tapped)
+
+
+def _make_program(
+    data: bytes, fmt: ModelFormat, switches: Switches, summary: ModelSummary | None
+) -> Program:
     try:
-        program = to_program(to_graph(data, fmt, switches), switches, summary)
+        return to_program(to_graph(data, fmt, switches), switches, summary)
     except UnsupportedModel:
         from tinymlaas.workers.compilers.native.with_tvm import lower_if_fully_native
 
         if fmt is ModelFormat.ONNX and switches.decompose:
-            program = to_program(to_decomposed_graph(data, switches), switches, summary)
+            return to_program(to_decomposed_graph(data, switches), switches, summary)
         # The model still compiles if nothing reads the results of the operators that we lack.
-        elif needed := lower_if_fully_native(data, fmt, switches):
-            program = add_stream_and_features(needed, summary)
-        else:
-            raise
-    return to_c(program, entry, target, switches, tapped=tapped)
+        if needed := lower_if_fully_native(data, fmt, switches):
+            return add_stream_and_features(needed, summary)
+        raise
 
 
 def estimate_built(built: BuiltModule, target: CapabilityClass) -> Estimate:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from contextlib import AbstractContextManager
 from functools import cache
 from importlib.util import find_spec
 from pathlib import Path
@@ -201,6 +202,13 @@ def _build_with_own_kernels(task: CompileTask, model: bytes) -> BuiltModule:
         tapped=task.tapped,
         summary=task.summary,
     )
+
+
+def batch() -> AbstractContextManager[None]:
+    """Return a context in which estimates of one model share what does not depend on the core."""
+    from tinymlaas.workers.compilers.native.compile_model import reuse_programs
+
+    return reuse_programs()
 
 
 def estimate_model(task: CompileTask, model: bytes, built: BuiltModule | None = None) -> Estimate:

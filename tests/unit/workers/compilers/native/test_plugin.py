@@ -11,6 +11,7 @@ import pytest
 from tests.unit.compiler.operators.options import AddOptions, Pool2DOptions
 from tests.unit.compiler.operators.running import HOST
 from tests.unit.compiler.operators.schema import Model, T
+from tests.unit.project.project import ROOT
 from tinymlaas.compiler.switches import Switches
 from tinymlaas.contract.device import Core
 from tinymlaas.contract.errors import InvalidModel, UnsupportedModel
@@ -18,12 +19,13 @@ from tinymlaas.contract.models.model import ModelFormat
 from tinymlaas.contract.module.compiler import Compiled, CompileTask, Unsupported
 from tinymlaas.contract.tensors import DType
 from tinymlaas.graph import from_tflite
-from tinymlaas.models.summary import summarise
+from tinymlaas.models.summary import inspect, summarise
+from tinymlaas.targets import catalog
 from tinymlaas.workers.compilers.cmsis_nn import plugin as cmsis_nn
-from tinymlaas.workers.compilers.native import plugin
+from tinymlaas.workers.compilers.native import compile_model, plugin
 from tinymlaas.workers.compilers.native.compile_model import build
 from tinymlaas.workers.compilers.registry import discover
-from tinymlaas.workers.compilers.sandbox_jobs import compile_folder
+from tinymlaas.workers.compilers.sandbox_jobs import compile_folder, estimate_built_in
 
 KIND = ("int8", 0.1, 3)
 
@@ -222,3 +224,31 @@ def test_a_model_of_constants_alone_compiles(tmp_path: Path) -> None:
     )
     assert isinstance(answer, Compiled)
     assert answer.inputs == ()
+
+
+@pytest.mark.parametrize("name", ["digits.onnx", "digits_int8.tflite"])
+def test_a_batch_reads_the_model_once_and_estimates_the_same(
+    name: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    data = (ROOT / "examples/digits" / name).read_bytes()
+    found = inspect(data, name)
+    boards = ("rpi-pico", "mps3-an547", "arduino-mega2560", "nucleo-l4r5zi")
+    tasks = [
+        CompileTask(
+            name="net",
+            model=f"model.{found.format.value}",
+            format=found.format,
+            summary=found.summary,
+            target=catalog.get(board).capability_class(),
+            kernels="portable",
+            options={"objective": objective},
+        )
+        for objective in ("latency", "flash")
+        for board in boards
+    ]
+    alone = [plugin.estimate_model(task, found.model) for task in tasks]
+    read, reads = compile_model.to_graph, []
+    monkeypatch.setattr(compile_model, "to_graph", lambda *given: reads.append(1) or read(*given))
+    together = estimate_built_in(plugin.__name__, tasks, found.model, {})
+    assert [each.estimate for each in together] == alone
+    assert len(reads) == 2
