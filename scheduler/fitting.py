@@ -241,3 +241,8 @@ def _bare_fit(profile: DeviceProfile, verdict: Verdict, reasons: tuple[str, ...]
         verdict=verdict,
         reasons=reasons,
     )
+
+
+def core_group_key(profile: DeviceProfile) -> str:
+    """Return a key shared by boards that differ only in memory and float ABI."""
+    return profile.capability_class().model_dump_json(exclude={"memory", "float_abi"})

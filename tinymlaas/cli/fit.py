@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
+from tinymlaas.cli import preload
 from tinymlaas.cli.arguments import (
     JsonOption,
     ModelPath,
@@ -50,7 +51,8 @@ def fit(
     --clock leaves out the boards that cannot run so fast, and times the others at that clock.
     --max-time leaves out those that take longer; it compiles once for each kind of core.
     """
-    from tinymlaas.cli.fit_times import add_times
+    if model.is_file():
+        preload.preload_estimator()
     from tinymlaas.contract.results.fit import FitReport, Verdict
     from tinymlaas.contract.tensors import DType
     from tinymlaas.reports.render.fit import board_fits
@@ -72,6 +74,8 @@ def fit(
         boards = sort_board_fits(estimate_board_fits(machine, model, options))
         progress.end("estimates", f"of {len(boards)} boards")
         if options.max_time is not None:
+            from tinymlaas.cli.fit_times import add_times  # loads the whole client
+
             profiles = _profiles_with_clock(boards, options["clock"])
             boards = sort_board_fits(add_times(model, options, boards, profiles, progress))
         boards = sort_board_fits(verify_best_boards(model, options, boards, verify, progress))
@@ -118,8 +122,7 @@ def _compare_boards(model: Path, options: Options, boards: str | None, output: O
 
 def estimate_board_fits(machine: LocalMachine, model: Path, options: Options) -> list[BoardFit]:
     """Estimate whether the model fits each known board. Compilers are asked once for each core."""
-    from tinymlaas.cli.fit_times import core_group_key
-    from tinymlaas.scheduler.fitting import apply_clock_requirement
+    from tinymlaas.scheduler.fitting import apply_clock_requirement, core_group_key
     from tinymlaas.scheduler.fitting import fit as judged
     from tinymlaas.targets import catalog
 
@@ -144,7 +147,6 @@ def verify_best_boards(
     Boards for which this machine has no toolchain are skipped and not counted.
     """
     from tinymlaas.cli.errors import explain
-    from tinymlaas.client.compilation import compile_here
     from tinymlaas.contract.progress import PrefixedProgress
     from tinymlaas.contract.results.fit import Verdict
     from tinymlaas.contract.results.report import CompileResult
@@ -161,6 +163,8 @@ def verify_best_boards(
             reasons = (*board.reasons, unlinkable)
             done.append(board.model_copy(update={"reasons": reasons}))
             continue
+        from tinymlaas.client.compilation import compile_here  # slow, and seldom needed
+
         count -= 1
         with tempfile.TemporaryDirectory() as folder:
             try:

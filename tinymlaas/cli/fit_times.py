@@ -19,13 +19,8 @@ from tinymlaas.contract.progress import PrefixedProgress, Progress
 from tinymlaas.contract.requests.options import Options
 from tinymlaas.contract.results.fit import BoardFit, Verdict
 from tinymlaas.module.archive import Archive, read_archive
-from tinymlaas.scheduler.fitting import apply_time_limit
+from tinymlaas.scheduler.fitting import apply_time_limit, core_group_key
 from tinymlaas.tools.running.profiles import profile_of
-
-
-def core_group_key(profile: DeviceProfile) -> str:
-    """Return a key shared by boards that differ only in memory and float ABI."""
-    return profile.capability_class().model_dump_json(exclude={"memory", "float_abi"})
 
 
 def add_times(

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import hashlib
+from collections.abc import Sequence
 from pathlib import Path
 
 from tinymlaas.contract.errors import TinymlaasError
@@ -12,6 +13,16 @@ from tinymlaas.settings.sandbox import configure_sandbox
 from tinymlaas.system.startup import module_names
 
 _MAX_MODEL_BYTES = 16 << 20  # reading a larger model twice costs more than preloading saves
+
+
+def _import_estimate_modules() -> None:
+    import tinymlaas.compiler.estimate
+    import tinymlaas.compiler.stream.analysis
+    import tinymlaas.compiler.warm
+    import tinymlaas.models.summary
+    import tinymlaas.workers.compilers.native.compile_model
+    import tinymlaas.workers.compilers.native.plugin
+    import tinymlaas.workers.compilers.sandbox_jobs  # noqa: F401
 
 
 def _import_build_modules() -> None:
@@ -37,7 +48,17 @@ def preload_compiler(model: Path) -> None:
             return
         summary = keys.model_summary(hashlib.sha256(model.read_bytes()).hexdigest(), "any")
         if not (from_environment().store / summary.path).parent.exists():
-            from tinymlaas.sandbox.calls import preload_modules
+            _preload(module_names(_import_build_modules))
 
-            configure_sandbox()
-            preload_modules(module_names(_import_build_modules))
+
+def preload_estimator() -> None:
+    """Start importing what estimates sizes in the sandbox. The command itself reports errors."""
+    with contextlib.suppress(OSError, TinymlaasError):
+        _preload(module_names(_import_estimate_modules))
+
+
+def _preload(modules: Sequence[str]) -> None:
+    from tinymlaas.sandbox.calls import preload_modules
+
+    configure_sandbox()
+    preload_modules(modules)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from collections.abc import Sequence
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
@@ -28,7 +29,7 @@ from tinymlaas.workers.compilers.registry import Registry
 _THREADS = 2
 # Starting a sandbox job costs more than estimating a small model, so estimates are batched. A
 # larger batch would bring a large model near the job's time limit.
-_BATCH = 16
+_BATCH = 24
 _FIRST, _SPARE, _WITHOUT_SIZES, _RESERVE = range(4)
 
 
@@ -54,16 +55,17 @@ class Estimator:
     model: bytes
     name: str
 
-    def estimate(self, groups: Sequence[Sequence[DeviceProfile]]) -> list[list[CandidateEstimate]]:
+    def estimate(
+        self, described: Sequence[CompilerDescription], groups: Sequence[Sequence[DeviceProfile]]
+    ) -> list[list[CandidateEstimate]]:
         """Return the candidates' estimates for each group of boards that have the same core.
 
+        `described` are the compilers that the options select.
         As in a race, fallback candidates are tried only if the earlier ones reject the model. A
         compiler that cannot estimate sizes is asked whether it accepts the model only if that could
         change a board's verdict.
         """
-        choice = self.options.compiler
-        described = [each.describe() for each in self.registry.select_compilers(choice).values()]
-        chosen = chosen_compilers(choice, described)
+        chosen = chosen_compilers(self.options.compiler, described)
         cores = [self._make_requests(chosen, boards[0].capability_class()) for boards in groups]
         pool = ThreadPoolExecutor(_THREADS, thread_name_prefix="estimate")
         try:
@@ -145,10 +147,15 @@ class Estimator:
 
 def _batch_by_compiler(questions: Sequence[_EstimateRequest]) -> list[list[_EstimateRequest]]:
     by_compiler: dict[str, list[_EstimateRequest]] = {}
-    for each in questions:
+    # Those with the same options follow each other, and so share the first stages.
+    for each in sorted(questions, key=lambda each: sorted(each.candidate.options.items())):
         by_compiler.setdefault(each.candidate.compiler.name, []).append(each)
-    return [
-        own[start : start + _BATCH]
-        for own in by_compiler.values()
-        for start in range(0, len(own), _BATCH)
-    ]
+    return [batch for own in by_compiler.values() for batch in _split_evenly(own)]
+
+
+def _split_evenly(questions: list[_EstimateRequest]) -> list[list[_EstimateRequest]]:
+    """Return batches of at most `_BATCH`; if there are several, all threads get equally many."""
+    count = math.ceil(len(questions) / _BATCH)
+    if count > 1:
+        count += -count % _THREADS
+    return [questions[start::count] for start in range(count)]

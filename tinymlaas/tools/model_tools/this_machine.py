@@ -125,7 +125,12 @@ class LocalMachine:
         """
         from tinymlaas.tools.model_tools.size_estimates import Estimator
 
+        compilers = self._registry.select_compilers(options.compiler).values()
+        # First, since this imports much, and the sandbox may still be starting.
+        described = [each.describe() for each in compilers]
         inspection = self.inspect(model, options)
         data = self._store.get(keys.blob(inspection.static_digest))
         name = symbol_prefix(module_name(model.stem))
-        return Estimator(self._registry, options, inspection, data, name).estimate(groups)
+        return Estimator(self._registry, options, inspection, data, name).estimate(
+            described, groups
+        )
