@@ -8,16 +8,27 @@ import atexit
 import contextlib
 import gc
 import os
+import sys
 from collections.abc import Callable, Iterator
 
 _OBJECTS_BETWEEN_COLLECTIONS = 50_000
+_OBJECTS_OF_IMPORTS = 300_000  # a command's modules have fewer, and hardly any is garbage
 
 
 def reduce_garbage_collection() -> None:
     """Run Python's garbage collector rarely and skip it at exit, to speed up a short program."""
     _configure_libraries()
-    gc.set_threshold(_OBJECTS_BETWEEN_COLLECTIONS)
-    atexit.register(gc.freeze)
+    gc.set_threshold(_OBJECTS_OF_IMPORTS)
+    gc.callbacks.append(lambda *_: gc.set_threshold(_OBJECTS_BETWEEN_COLLECTIONS))
+    atexit.register(_keep_modules_alive)
+
+
+def _keep_modules_alive() -> None:
+    """Leave it to the system to free what modules hold; Python would free one object at a time."""
+    modules = [each for each in list(sys.modules.values()) if type(each) is type(sys)]
+    kept: list[object] = [vars(each).copy() for each in modules]
+    kept.append(kept)  # only a collection could free it now
+    gc.freeze()
 
 
 @contextlib.contextmanager
