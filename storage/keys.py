@@ -51,7 +51,7 @@ from __future__ import annotations
 import re
 from collections.abc import Iterable
 from dataclasses import dataclass
-from functools import lru_cache
+from functools import cache, lru_cache
 from typing import NamedTuple
 
 from tinymlaas.contract.digest import digest_of, sha256
@@ -75,38 +75,36 @@ _PIN = re.compile(rf"{FLEETS}({TENANT})/pins/({_DIGEST})(?:\.({JOB_ID}))?\.json"
 _MODULE_FILE = re.compile(
     rf"(?:tenants/({TENANT})/)?modules/({_DIGEST})/(?:provenance/({_DIGEST}))?"
 )
-_LAYOUT = tuple(
-    re.compile(pattern)
-    for pattern in (
-        r"blobs/sha256/(?P<shard>[0-9a-f]{2})/(?P<sha256>(?P=shard)[0-9a-f]{62})",
-        rf"models/{_DIGEST}/summary/[a-z0-9][a-z0-9.-]{{0,47}}\.json",
-        rf"actions/{POOL}/{_DIGEST}/outcome\.json",
-        rf"quantisations/{_DIGEST}/outcome\.json",
-        rf"references/{POOL}/{_DIGEST}/{_DIGEST}\.(npz|step)",
-        rf"accuracies/{POOL}/{_DIGEST}/outcome\.json",
-        rf"races/{_DIGEST}/[0-9a-f]{{2}}\.json",
-        rf"modules/(?P<sha256>{_DIGEST})/module\.zip",
-        rf"modules/{_DIGEST}/provenance/{_DIGEST}\.intoto\.jsonl",
-        rf"tenants/{TENANT}/(blobs|logs)/(?P<sha256>{_DIGEST})",
-        rf"tenants/{TENANT}/modules/(?P<sha256>{_DIGEST})/module\.zip",
-        rf"tenants/{TENANT}/modules/{_DIGEST}/provenance/{_DIGEST}\.intoto\.jsonl",
-        rf"jobs/{TENANT}/{JOB_ID}/result\.json",
-        rf"pools/{POOL}/description\.json",
-        _SEGMENT,
-        _LEDGER,
-        _PIN.pattern,
-        rf"(tenants/{TENANT}/)?modules/{_DIGEST}/images/(?P<sha256>{_DIGEST})\.tmi",
-        rf"{FLEETS}{TENANT}/(inbox/enrolment|identities|devices|deleted)/{_NUMBER}\.json",
-        rf"{FLEETS}{TENANT}/status/{_NUMBER}/{_NUMBER}\.json",
-        rf"{FLEETS}{TENANT}/pages/(enrolment|identities|devices|status/{_NUMBER})/{_PAGE}\.jsonl",
-        rf"{FLEETS}{TENANT}/inbox/rollouts/{_NUMBER}\.{_NUMBER}\.json",
-        rf"{FLEETS}{TENANT}/keys/{_NUMBER}\.tmk",
-        rf"{FLEETS}{TENANT}/reports/{_DIGEST}\.[0-9a-f]{{16}}\.{_NUMBER}\.{_NUMBER}\.tmr",
-        rf"{FLEETS}{TENANT}/announced/{_NUMBER}\.[a-z]{{1,16}}",
-        rf"{WEBHOOKS}{TENANT}/[0-9a-f]{{16}}/(webhook|failure|secret\.{_NUMBER})\.json",
-        rf"{WEBHOOKS}{TENANT}\.deliveries/[0-9a-f]{{16}}/\d{{18}}\.[0-9a-f]{{8}}\.json",
-        rf"{FLEETS}{TENANT}/images/(?P<sha256>{_DIGEST})\.tmi",
-    )
+# Compiled on first use, since most programs meet only the first few.
+_LAYOUT = (
+    r"blobs/sha256/(?P<shard>[0-9a-f]{2})/(?P<sha256>(?P=shard)[0-9a-f]{62})",
+    rf"models/{_DIGEST}/summary/[a-z0-9][a-z0-9.-]{{0,47}}\.json",
+    rf"actions/{POOL}/{_DIGEST}/outcome\.json",
+    rf"quantisations/{_DIGEST}/outcome\.json",
+    rf"references/{POOL}/{_DIGEST}/{_DIGEST}\.(npz|step)",
+    rf"accuracies/{POOL}/{_DIGEST}/outcome\.json",
+    rf"races/{_DIGEST}/[0-9a-f]{{2}}\.json",
+    rf"modules/(?P<sha256>{_DIGEST})/module\.zip",
+    rf"modules/{_DIGEST}/provenance/{_DIGEST}\.intoto\.jsonl",
+    rf"tenants/{TENANT}/(blobs|logs)/(?P<sha256>{_DIGEST})",
+    rf"tenants/{TENANT}/modules/(?P<sha256>{_DIGEST})/module\.zip",
+    rf"tenants/{TENANT}/modules/{_DIGEST}/provenance/{_DIGEST}\.intoto\.jsonl",
+    rf"jobs/{TENANT}/{JOB_ID}/result\.json",
+    rf"pools/{POOL}/description\.json",
+    _SEGMENT,
+    _LEDGER,
+    _PIN.pattern,
+    rf"(tenants/{TENANT}/)?modules/{_DIGEST}/images/(?P<sha256>{_DIGEST})\.tmi",
+    rf"{FLEETS}{TENANT}/(inbox/enrolment|identities|devices|deleted)/{_NUMBER}\.json",
+    rf"{FLEETS}{TENANT}/status/{_NUMBER}/{_NUMBER}\.json",
+    rf"{FLEETS}{TENANT}/pages/(enrolment|identities|devices|status/{_NUMBER})/{_PAGE}\.jsonl",
+    rf"{FLEETS}{TENANT}/inbox/rollouts/{_NUMBER}\.{_NUMBER}\.json",
+    rf"{FLEETS}{TENANT}/keys/{_NUMBER}\.tmk",
+    rf"{FLEETS}{TENANT}/reports/{_DIGEST}\.[0-9a-f]{{16}}\.{_NUMBER}\.{_NUMBER}\.tmr",
+    rf"{FLEETS}{TENANT}/announced/{_NUMBER}\.[a-z]{{1,16}}",
+    rf"{WEBHOOKS}{TENANT}/[0-9a-f]{{16}}/(webhook|failure|secret\.{_NUMBER})\.json",
+    rf"{WEBHOOKS}{TENANT}\.deliveries/[0-9a-f]{{16}}/\d{{18}}\.[0-9a-f]{{8}}\.json",
+    rf"{FLEETS}{TENANT}/images/(?P<sha256>{_DIGEST})\.tmi",
 )
 _PREFIX = re.compile(r"([a-z0-9][a-z0-9.-]*/)*([a-z0-9][a-z0-9.-]*)?")
 
@@ -114,9 +112,14 @@ _PREFIX = re.compile(r"([a-z0-9][a-z0-9.-]*/)*([a-z0-9][a-z0-9.-]*)?")
 LOCAL_POOL = "local"  # the only pool when there is no farm
 
 
+@cache
+def _compile(pattern: str) -> re.Pattern[str]:
+    return re.compile(pattern)
+
+
 @lru_cache(maxsize=1024)  # a job names the same files several times
 def _match_layout_or_none(path: str) -> re.Match[str] | None:
-    return next(filter(None, (pattern.fullmatch(path) for pattern in _LAYOUT)), None)
+    return next(filter(None, (_compile(pattern).fullmatch(path) for pattern in _LAYOUT)), None)
 
 
 def _match_layout(path: str) -> re.Match[str]:

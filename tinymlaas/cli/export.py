@@ -64,6 +64,8 @@ def resolve_build_systems(names: Sequence[str], core: Core) -> list[BuildSystem]
     Raises:
         Rejection: one is unknown, or does not build for the board.
     """
+    if not names:
+        return []
     from tinymlaas.module.exports.systems import find_build_systems
 
     systems = find_build_systems(names)

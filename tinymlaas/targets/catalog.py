@@ -21,18 +21,15 @@ from tinymlaas.targets import (
     external_memory,
     families,
     overrides,
-    platformio_ini,
     plausibility,
     profile_files,
     profile_text,
-    zephyr_config,
 )
 from tinymlaas.targets.board_names import normalise
 from tinymlaas.targets.board_table import ListedBoard
 from tinymlaas.targets.check import load_file
 from tinymlaas.targets.check import read_text as read_text  # noqa: PLC0414 - of a board found
 from tinymlaas.targets.derived_profiles import Derived
-from tinymlaas.targets.map_profile import MapFile
 from tinymlaas.targets.overrides import Overrides
 
 PROFILES = profile_files.PROFILES
@@ -171,10 +168,14 @@ def _resolve_file_or_name(text: str, given: Overrides) -> Board | Derived:
     if profile_files.is_profile(text):
         return Board(load_file(Path(text)), Path(text))
     if project := profile_files.parse_platformio_spec(text):
+        from tinymlaas.targets import platformio_ini  # like the other readers, seldom needed
+
         return platformio_ini.read(Path(project[0]), project[1], given, _find_platformio_board)
     if linked := profile_files.parse_map_spec(text):
         return _read_map_file(Path(linked[0]), linked[1], given)
     if profile_files.file_of(text):
+        from tinymlaas.targets import zephyr_config
+
         return zephyr_config.read(Path(text), given)
     name, additions = external_memory.split_additions(text)
     found = _resolve_board_name(name, given)
@@ -188,6 +189,9 @@ def _resolve_file_or_name(text: str, given: Overrides) -> Board | Derived:
 
 def _read_map_file(path: Path, chip: str | None, given: Overrides) -> Derived:
     """Return the profile of `chip`, or of the chip that the build shows, with the map's regions."""
+    from tinymlaas.targets import zephyr_config
+    from tinymlaas.targets.map_profile import MapFile
+
     linked, config = MapFile(path), path.with_name(profile_files.ZEPHYR_SUFFIX)
     given = given.merge_over(Overrides(flash=1, ram=1))  # nobody is asked for what the map has
     if chip is None and path.name == zephyr_config.MAP_NAME and config.is_file():

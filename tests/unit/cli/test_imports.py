@@ -54,3 +54,8 @@ def test_command_list_shows_each_commands_first_help_line() -> None:
     assert len(listed) > 20
     for name, command in root.commands.items():
         assert listed[name] == command.help.partition("\n")[0], name
+
+
+def test_compiling_loads_nothing_that_only_some_jobs_need() -> None:
+    found = loaded("import tinymlaas.client.farms.local, tinymlaas.client.compilation")
+    assert not {"yaml", "tinymlaas.targets.platformio_ini"} & found
