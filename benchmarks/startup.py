@@ -3,8 +3,9 @@
     python benchmarks/startup.py [--repeat N]
 
 `--help` should take at most 18 times as long as `python -c pass`, and a compile that is answered
-from the store at most 40 times. CPU time is measured, all commands in turn, and the least of N runs
-of each is taken: other work on the machine only ever adds time.
+from the store at most 35 times. All commands run in turn, and the least processor time and elapsed
+time of N runs of each is taken: other work on the machine only ever adds time.
+`compile.py fit --against COMMIT` compares a cold `fit` with that of another commit.
 """
 
 from __future__ import annotations
@@ -15,18 +16,19 @@ import shutil
 import subprocess
 import sys
 import tempfile
+import time
 from pathlib import Path
 from resource import RUSAGE_CHILDREN, getrusage
 
 MODEL = Path(__file__).parents[1] / "examples" / "digits" / "digits.onnx"
 
 
-def cpu_seconds(command: list[str], environment: dict[str, str]) -> float:
-    """Return the CPU time of `command` and its children, which must succeed."""
-    before = getrusage(RUSAGE_CHILDREN)
+def seconds_of(command: list[str], environment: dict[str, str]) -> tuple[float, float]:
+    """Return the processor time of `command` and its children, and its elapsed time."""
+    before, began = getrusage(RUSAGE_CHILDREN), time.perf_counter()
     subprocess.run(command, env=environment, capture_output=True, check=True)
-    after = getrusage(RUSAGE_CHILDREN)
-    return after.ru_utime - before.ru_utime + after.ru_stime - before.ru_stime
+    elapsed, after = time.perf_counter() - began, getrusage(RUSAGE_CHILDREN)
+    return after.ru_utime - before.ru_utime + after.ru_stime - before.ru_stime, elapsed
 
 
 def repository(folder: Path) -> Path:
@@ -42,7 +44,7 @@ def repository(folder: Path) -> Path:
 
 
 def main() -> None:
-    """Print the CPU time of each command, and how many starts of Python that is."""
+    """Print the times of each command, and how many starts of Python that is."""
     parser = argparse.ArgumentParser(description=__doc__.splitlines()[0])
     parser.add_argument("--repeat", type=int, default=20)
     repeat = parser.parse_args().repeat
@@ -59,14 +61,13 @@ def main() -> None:
         environment = {**os.environ, "TINYMLAAS_STORE": f"{folder}/store"}
         environment.pop("PYTHONDONTWRITEBYTECODE", None)  # an installed package has its bytecode
         for command in commands.values():
-            cpu_seconds(command, environment)
-        least = dict.fromkeys(commands, float("inf"))
-        for _ in range(repeat):
-            for name, command in commands.items():
-                least[name] = min(least[name], cpu_seconds(command, environment))
-    python = least["python -c pass"]
-    for name, seconds in least.items():
-        print(f"{name:<24}{1e3 * seconds:8.0f} ms{seconds / python:8.1f} times")
+            seconds_of(command, environment)
+        turns = [[seconds_of(x, environment) for x in commands.values()] for _ in range(repeat)]
+    least = [[*map(min, zip(*runs, strict=True))] for runs in zip(*turns, strict=True)]
+    print(f"{'':<24}{'processor':>25}{'elapsed':>25}")
+    for name, times in zip(commands, least, strict=True):
+        pairs = zip(times, least[0], strict=True)
+        print(f"{name:<24}" + "".join(f"{1e3 * x:8.0f} ms{x / y:8.1f} times" for x, y in pairs))
 
 
 if __name__ == "__main__":
