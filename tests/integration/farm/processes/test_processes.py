@@ -220,7 +220,7 @@ def test_farm_declare_is_idempotent(ours: RunningFarm) -> None:
     for _ in range(2):
         done = run("tinymlaas", "farm", "declare", env=ours.environment)
         assert (done.returncode, done.stderr) == (0, "")
-        assert done.stdout.startswith("declared 6 exchanges, ")
+        assert done.stdout.startswith("declared 7 exchanges, ")
 
 
 def test_farm_declare_reports_conflicts(ours: RunningFarm) -> None:
