@@ -12,7 +12,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Unpack
 
 from tinymlaas.client.job_client import PATIENCE_SECONDS, Job, JobClient
-from tinymlaas.client.jobs import job_lists, job_replay, module_download
+from tinymlaas.client.jobs import module_download
 from tinymlaas.client.jobs.access import SOURCE, Farm, JobAccess
 from tinymlaas.client.jobs.events import EventKey, is_refusal
 from tinymlaas.client.jobs.job_watch import JobWatcher
@@ -378,6 +378,8 @@ class Client(JobClient):
             UnknownJob: there is no such job of this tenant.
             Rejection: the job has not ended, or its order is lost.
         """
+        from tinymlaas.client.jobs import job_replay
+
         sent: list[Job] = []
         job_replay.replay(
             self._access, self._access.job_key(job_id), lambda order: sent.append(self._send(order))
@@ -414,10 +416,14 @@ class Client(JobClient):
                 raise self._access.no_scheduler_error("jobs cannot be listed without one")
             return found
 
+        from tinymlaas.client.jobs import job_lists
+
         return job_lists.list_jobs(self._farm, view, wanted, cursor, max(0, min(most, MAX_LISTED)))
 
     def usage(self) -> Usage:
         """Return the tenant's monthly use of the farm and its limits. The data lags by a second."""
+        from tinymlaas.client.jobs import job_lists
+
         return job_lists.usage(self._farm)
 
     def queue(self, timeout: float = _ANSWER_SECONDS, *, everybody: bool = False) -> QueueReport:

@@ -5,7 +5,6 @@ from __future__ import annotations
 import re
 
 from tinymlaas.contract.errors import InvalidModel
-from tinymlaas.models.tflite.schema import IDENTIFIER
 
 _SOURCE_START = re.compile(rb"(?:\xef\xbb\xbf)?\s*+[#/A-Za-z_][^\0]{63}")
 # Strings are matched so that "//" inside one starts no comment.
@@ -41,6 +40,8 @@ def extract_tflite(data: bytes, name: str) -> bytes | None:
 
 
 def _begins_a_model(elements: bytes) -> bool:
+    from tinymlaas.models.tflite.schema import IDENTIFIER  # slow, and most models are not C
+
     first = zip(range(_HEADER_BYTES), _ELEMENT.finditer(elements), strict=False)
     try:
         return bytes(_parse_byte(each[0]) for _, each in first)[4:] == IDENTIFIER

@@ -7,8 +7,6 @@ from __future__ import annotations
 
 import contextlib
 import functools
-import multiprocessing
-import multiprocessing.util
 import sys
 import tempfile
 import threading
@@ -33,6 +31,8 @@ _thread_log: ContextVar[Path | None] = ContextVar("log", default=None)
 
 def preload(*modules: str) -> None:
     """Have the fork server import `modules` at its start; no effect if it runs already."""
+    import multiprocessing  # a laptop needs only the logs of this module
+
     multiprocessing.set_forkserver_preload([__name__, *modules])
 
 
@@ -118,6 +118,8 @@ def warm_up() -> None:
 @functools.cache
 def _register_socket_cleanup() -> None:
     """Have the folder with the fork server's socket removed, however this process ends."""
+    import multiprocessing.util
+
     guardian.remove_if_killed(multiprocessing.util.get_temp_dir())
 
 
