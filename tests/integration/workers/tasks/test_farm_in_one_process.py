@@ -29,6 +29,7 @@ from tinymlaas.scheduler.service import Ports, QueueRole, Service
 from tinymlaas.scheduler.store import FarmStore
 from tinymlaas.signing.verify import trusted_key, verify_module
 from tinymlaas.storage import keys
+from tinymlaas.system import tool_versions
 from tinymlaas.targets import catalog
 from tinymlaas.workers.tasks.pool_worker import PoolWorker, WorkerIdentity
 from tinymlaas.workers.tasks.task_process import ToolsFactory
@@ -112,7 +113,10 @@ def submit(farm: Farm, job: str, model: bytes, board: str = "host", **changes: o
 
 
 @pytest.mark.slow
-def test_a_model_goes_in_and_a_signed_module_comes_out(farm: Farm) -> None:
+def test_a_model_goes_in_and_a_signed_module_comes_out(
+    farm: Farm, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(tool_versions, "_known", {})
     model = bytes(small_onnx().SerializeToString())
     for job in ("1", "2", "3"):
         submit(farm, job, model)
@@ -141,3 +145,4 @@ def test_a_model_goes_in_and_a_signed_module_comes_out(farm: Farm) -> None:
     verify_module(archive, envelope, [trusted_key(key.pem)])
     assert read_archive(archive).manifest.verification is not None
     assert not len(farm.requests)
+    assert tool_versions.export_known(), "the worker keeps what its task has asked gcc"
