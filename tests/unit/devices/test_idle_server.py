@@ -181,7 +181,8 @@ def test_sleeping_server_is_woken_and_finds_other_orders_later(site: Site) -> No
 
 def test_sleeping_server_reads_orders_and_key_lists_when_a_device_appears(site: Site) -> None:
     service = site.start()
-    site.wait(116)  # so its last poll, which reads no key lists, is less than a second ago
+    site.requests = 0
+    site.seconds_until(lambda: site.requests)  # it has just polled, without reading key lists
     site.released.add_key_list(b"damaged")
     site.released.add_rollout_order(
         RolloutOrder(rollout_id="net-1", model="net", version=1, images=(IMAGE,))
