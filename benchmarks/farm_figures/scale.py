@@ -1,7 +1,7 @@
 """Measures one scheduler's time for a job as workers and waiting jobs grow.
 
-Jobs differ in their module's name, so each is built. The stand-ins send the same number of messages
-a second however many they are, so the scheduler's idle cost weighs the same in each case.
+Jobs differ in their module's name, so each is built. The stand-ins keep one pace however many they
+are, so that the scheduler's idle cost weighs about the same in each case.
 """
 
 from __future__ import annotations
@@ -41,8 +41,10 @@ def scale(farm: RunningFarm) -> list[Figure]:
     with connected(farm.amqp_url, farm.names) as client:
 
         def run_job() -> None:
-            _submit(client, order)
+            sent = client.submit(order)
             client.await_ended(1, BUILD_SECONDS)
+            if sent.state != "done":
+                raise AssertionError(f"the job to be recorded ended {sent.state}")
 
         recording = record(farm, COMPILER, run_job)
         stop(farm.workers[COMPILER])

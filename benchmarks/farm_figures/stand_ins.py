@@ -23,6 +23,7 @@ from tinymlaas.workers.tasks.pool_worker import HeartbeatTiming
 _PREFETCH = 1000
 _ENDED = TaskEnded.TYPE.encode()
 _SETTLE_SECONDS = 2.0
+_BUSY_SHARE = 0.9  # below it no task advances: a scheduler that lags would leave most workers idle
 
 
 @dataclass(frozen=True)
@@ -38,13 +39,14 @@ class Script:
 class Recording:
     """What the real `worker` of `pool` has sent for one job, and its heartbeat when `idle`.
 
-    `scripts` has for each candidate its build, and then the task that finishes it if it has won.
+    `builds` are by candidate, and `finish` is the job's last task.
     """
 
     pool: str
     worker: str
     idle: bytes
-    scripts: dict[str, list[Script]]
+    builds: dict[str, Script]
+    finish: Script
 
 
 @contextlib.contextmanager
@@ -69,7 +71,7 @@ def record(farm: RunningFarm, pool: str, run_job: Callable[[], None]) -> Recordi
         run_job()
         time.sleep(_SETTLE_SECONDS)  # for the heartbeat after the last task
     by_task: dict[str | None, list[bytes]] = defaultdict(list)
-    scripts: dict[str, list[Script]] = defaultdict(list)
+    ended: list[tuple[str, Script]] = []
     while not heard.empty():
         data = json.loads(body := heard.get())["data"]
         if data["pool"] != pool:
@@ -77,13 +79,13 @@ def record(farm: RunningFarm, pool: str, run_job: Callable[[], None]) -> Recordi
         by_task[task_id := data.get("task_id")].append(body)
         if _ENDED in body:
             script = Script(data["action"], task_id, by_task.pop(task_id))
-            scripts[_candidate(data["outcome"]["report"])].append(script)
+            ended.append((_candidate(data["outcome"]["report"]), script))
     idle = by_task[None][-1]
-    return Recording(pool, json.loads(idle)["data"]["worker"], idle, scripts)
+    return Recording(pool, json.loads(idle)["data"]["worker"], idle, dict(ended[:-1]), ended[-1][1])
 
 
 def _candidate(fields: dict[str, Any]) -> str:
-    return json.dumps([fields["kernels"], fields.get("options", {})], sort_keys=True)
+    return json.dumps([fields["kernels"], fields["options"]], sort_keys=True)
 
 
 @dataclass
@@ -123,7 +125,7 @@ class StandIns:
             for worker in (*self._idle, *self.busy):
                 if now - worker.beat_at > HeartbeatTiming().heartbeat_seconds:
                     self._send(worker, worker.heartbeat)
-        if self.busy:
+        if self.busy and len(self.busy) >= int(_BUSY_SHARE * (len(self.busy) + len(self._idle))):
             worker = self._random.choice(self.busy)
             self._send(worker, worker.messages.popleft())
             if not worker.messages:
@@ -133,8 +135,9 @@ class StandIns:
                 self._idle.append(worker)
 
     def _begin(self, worker: _StandIn, task: dict[str, Any]) -> None:
-        work = task["work"]
-        script = self._recording.scripts[_candidate(work["job"]["task"])][work["kind"] == "finish"]
+        work, recording = task["work"], self._recording
+        is_build = work["kind"] == "build"
+        script = recording.builds[_candidate(work["job"]["task"])] if is_build else recording.finish
         for body in script.messages:
             message = body.replace(script.action.encode(), task["action"].encode())
             message = message.replace(script.task_id.encode(), task["task_id"].encode())
