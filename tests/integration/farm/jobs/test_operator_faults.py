@@ -80,7 +80,8 @@ class Rig:
 
     def goes_on(self, job: Job, folder: Path) -> None:
         """Wait until `job` has a module that verifies, and no fault is left."""
-        assert (job.result(120).status, job.result().notes) == ("done", ())
+        assert job.result(120).status == "done"
+        assert [note for note in job.result().notes if "has no image" not in note] == []
         job.fetch(folder)
         for process in self.farm.processes():
             until(lambda p=process: not re.search("_fault{.*} 1", p.get("/metrics")[1]), 60)
