@@ -71,6 +71,22 @@ VARIABLES = (
         "none",
     ),
     Variable(
+        "TINYMLAAS_CA_FILE",
+        "clients, farm",
+        "certificates of private CAs, which every connection trusts beside those of the system",
+    ),
+    Variable(
+        "TINYMLAAS_CLIENT_CERT_FILE",
+        "clients, farm",
+        "client certificate in PEM, for RabbitMQ and for the HTTP API",
+    ),
+    Variable(
+        "TINYMLAAS_CLIENT_KEY_FILE",
+        "clients, farm",
+        "key of the client certificate in PEM, without a passphrase",
+        "the certificate's file",
+    ),
+    Variable(
         "TINYMLAAS_CMSIS_NN_ROOT",
         "command line, workers",
         "[Arm's CMSIS-NN sources](../choose-a-compiler.md#cmsis-nn-and-tflm), "

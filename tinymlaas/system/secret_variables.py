@@ -1,0 +1,42 @@
+"""Reads a secret from its environment variable, or from the file that ``NAME_FILE`` names."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from pathlib import Path
+
+from tinymlaas.contract.errors import UsageError
+
+FILE_SUFFIX = "_FILE"
+_MAX_SECRET_BYTES = 1 << 20
+
+
+def is_set(name: str, environment: Mapping[str, str]) -> bool:
+    """Return whether the secret `name` is given in either way. No file is opened."""
+    return any(environment.get(each, "").strip() for each in (name, name + FILE_SUFFIX))
+
+
+def read_secret(name: str, environment: Mapping[str, str]) -> str:
+    """Return the secret `name` without surrounding white space, or "". Its file takes precedence.
+
+    Raises:
+        UsageError: the file cannot be read, or is empty.
+    """
+    file = environment.get(name + FILE_SUFFIX, "").strip()
+    if not file:
+        return environment.get(name, "").strip()
+    from tinymlaas.contract.text import decode
+
+    # The path is not quoted: by mistake, it may be the secret itself.
+    about = f"the file that {name}{FILE_SUFFIX} names"
+    try:
+        with Path(file).open("rb") as opened:
+            data = opened.read(_MAX_SECRET_BYTES + 1)
+        secret = decode(data).strip() if len(data) <= _MAX_SECRET_BYTES else ""
+    except OSError as error:
+        raise UsageError(f"cannot read {about}: {error.strerror}") from None
+    except UnicodeDecodeError:
+        secret = ""
+    if not secret:
+        raise UsageError(f"{about} is empty, or is not text of up to 1 MiB")
+    return secret

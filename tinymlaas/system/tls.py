@@ -1,0 +1,213 @@
+"""Creates the TLS context of every connection that we open, and explains a failed handshake.
+
+The chain, the dates and the host's name are always checked; no setting switches that off.
+"""
+
+from __future__ import annotations
+
+import functools
+import os
+import ssl
+from collections.abc import Iterator, Mapping
+from dataclasses import dataclass
+from pathlib import Path
+
+from tinymlaas.contract.errors import UsageError
+
+CA_VARIABLE = "TINYMLAAS_CA_FILE"
+CERT_VARIABLE = "TINYMLAAS_CLIENT_CERT_FILE"
+KEY_VARIABLE = "TINYMLAAS_CLIENT_KEY_FILE"
+_OPENSSL_VARIABLE = "SSL_CERT_FILE"
+_REQUESTS_VARIABLE = "REQUESTS_CA_BUNDLE"
+
+# X509_V_ERR_* of OpenSSL's x509_vfy.h.
+_NOT_YET_VALID, _EXPIRED = 9, 10
+_WRONG_NAME = (62, 64)
+_UNKNOWN_ISSUER = (2, 7, 18, 19, 20, 21)
+# Alerts with which a server refuses our certificate, or the lack of one (RFC 8446, 6.2).
+_CLIENT_ALERTS = ("CERTIFICATE", "UNKNOWN_CA", "ACCESS_DENIED", "DECRYPT_ERROR")
+_NO_TLS = ("WRONG_VERSION_NUMBER", "UNKNOWN_PROTOCOL", "RECORD_LAYER_FAILURE")
+
+
+@dataclass(frozen=True)
+class CaFile:
+    """A PEM file or a hashed folder of CA certificates, and the setting that names it."""
+
+    setting: str
+    path: str
+
+
+@dataclass(frozen=True)
+class TlsSettings:
+    """Which CAs a connection trusts, and which certificate it presents.
+
+    `system` says whether the operating system's CAs count, which SSL_CERT_FILE replaces.
+    """
+
+    ca_files: tuple[CaFile, ...] = ()
+    system: bool = True
+    certificate: str | None = None
+    key: str | None = None
+
+    def describe(self) -> str:
+        """Return the trusted CAs and the client certificate in a few words."""
+        names = [f"{each.path} ({each.setting})" for each in self.ca_files]
+        if self.system:
+            replaced = os.environ.get(_OPENSSL_VARIABLE)
+            names.append(f"{replaced} ({_OPENSSL_VARIABLE})" if replaced else "the system")
+        presented = f"; client certificate {self.certificate}" if self.certificate else ""
+        return f"CAs of {' and '.join(names)}{presented}"
+
+
+def read_settings(
+    environment: Mapping[str, str] = os.environ,
+    *,
+    client_certificate: bool = False,
+    service_ca: CaFile | None = None,
+) -> TlsSettings:
+    """Read the TLS settings of one kind of connection.
+
+    Only connections to the farm's own services ask for the `client_certificate`. A `service_ca`,
+    such as AWS_CA_BUNDLE, replaces the system's CAs.
+
+    Raises:
+        UsageError: there is a client key without a certificate.
+    """
+
+    def read(name: str) -> str | None:
+        return environment.get(name, "").strip() or None
+
+    files = [CaFile(CA_VARIABLE, path)] if (path := read(CA_VARIABLE)) else []
+    bundle = read(_REQUESTS_VARIABLE)
+    if service_ca is not None:
+        files.append(service_ca)
+    elif bundle and bundle != read(_OPENSSL_VARIABLE) and Path(bundle).exists():
+        files.append(CaFile(_REQUESTS_VARIABLE, bundle))
+    if not client_certificate:
+        return TlsSettings(tuple(files), service_ca is None)
+    if read(KEY_VARIABLE) and not read(CERT_VARIABLE):
+        raise UsageError(f"{KEY_VARIABLE} is set: set {CERT_VARIABLE} too")
+    return TlsSettings(tuple(files), service_ca is None, read(CERT_VARIABLE), read(KEY_VARIABLE))
+
+
+def create_context(settings: TlsSettings) -> ssl.SSLContext:
+    """Return a new client context, which accepts the same certificates on every Python.
+
+    Raises:
+        UsageError: a file cannot be used; names its setting.
+    """
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    # As curl: an intermediate CA may be the trusted one. `ssl.create_default_context` would add
+    # VERIFY_X509_STRICT from Python 3.13, which refuses a CA made by `openssl req -x509`.
+    context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN
+    if settings.system:
+        context.load_default_certs()
+    for ca_file in settings.ca_files:
+        _load_ca_file(context, ca_file)
+    if settings.certificate is not None:
+        _load_client_certificate(context, settings.certificate, settings.key)
+    return context
+
+
+def shared_context(settings: TlsSettings) -> ssl.SSLContext:
+    """Return a cached context, which the caller must not change. A renewed file gives a new one.
+
+    Raises:
+        UsageError: see `create_context`.
+    """
+    paths = [each.path for each in settings.ca_files]
+    paths += filter(None, (settings.certificate, settings.key, os.environ.get(_OPENSSL_VARIABLE)))
+    return _cached_context(settings, tuple(map(_file_version, paths)))
+
+
+@functools.lru_cache(maxsize=16)
+def _cached_context(settings: TlsSettings, _file_versions: object) -> ssl.SSLContext:
+    return create_context(settings)
+
+
+def _file_version(path: str) -> object:
+    try:
+        status = Path(path).stat()
+    except OSError:
+        return path
+    return path, status.st_ino, status.st_mtime_ns, status.st_size
+
+
+def _load_ca_file(context: ssl.SSLContext, ca_file: CaFile) -> None:
+    path = Path(ca_file.path)
+    try:
+        if path.is_dir():
+            context.load_verify_locations(capath=path)
+            return
+        try:
+            context.load_verify_locations(cafile=path)
+        except ssl.SSLError:  # Windows exports a certificate in DER
+            with path.open("rb") as file:
+                context.load_verify_locations(cadata=file.read(1 << 20))
+    except (ssl.SSLError, ValueError):
+        raise UsageError(f"{ca_file.setting}: {path} holds no certificate in PEM or DER") from None
+    except OSError as error:
+        raise UsageError(f"{ca_file.setting}: cannot read {path}: {error.strerror}") from None
+
+
+def _load_client_certificate(context: ssl.SSLContext, certificate: str, key: str | None) -> None:
+    def refuse_passphrase() -> str:  # OpenSSL would ask on the terminal
+        raise UsageError(f"the key in {key or certificate} is encrypted: store it without that")
+
+    for name, path in ((CERT_VARIABLE, certificate), (KEY_VARIABLE, key or certificate)):
+        try:
+            Path(path).open("rb").close()
+        except OSError as error:
+            raise UsageError(f"{name}: cannot read {path}: {error.strerror}") from None
+    try:
+        context.load_cert_chain(certificate, key, refuse_passphrase)
+    except ssl.SSLError as error:
+        if error.reason == "KEY_VALUES_MISMATCH":
+            raise UsageError(f"{KEY_VARIABLE} is not the key of {CERT_VARIABLE}") from None
+        raise UsageError(
+            f"{CERT_VARIABLE} must name a certificate in PEM, with its key in the same file or "
+            f"in {KEY_VARIABLE}"
+        ) from None
+
+
+def explain_failure(error: BaseException, ca_setting: str = CA_VARIABLE) -> str | None:
+    """Return why TLS has failed and what to change, or None if `error` has another cause.
+
+    The text speaks of the server as "it". `error` may be a library's wrapper of an `ssl.SSLError`.
+    """
+    cause = next((each for each in causes_of(error) if isinstance(each, ssl.SSLError)), None)
+    if isinstance(cause, ssl.SSLCertVerificationError):
+        why = getattr(cause, "verify_message", None) or str(cause)
+        remedy = _suggest_remedy(getattr(cause, "verify_code", 0), ca_setting)
+        return f"its certificate is not trusted ({why.rstrip('.')}): {remedy}"
+    reason = getattr(cause, "reason", None) or ""
+    if reason in _NO_TLS:
+        return f"it does not use TLS ({reason}): check the URL's scheme and port"
+    if "ALERT" in reason and any(alert in reason for alert in _CLIENT_ALERTS):
+        return (
+            f"it asks for a client certificate that it trusts ({reason}): check {CERT_VARIABLE} "
+            f"and {KEY_VARIABLE}"
+        )
+    if "ALERT_HANDSHAKE_FAILURE" in reason:  # also TLS 1.2's answer to a missing certificate
+        return f"it ends the TLS handshake ({reason}): it may need {CERT_VARIABLE}"
+    return None
+
+
+def _suggest_remedy(verify_code: int, ca_setting: str) -> str:
+    if verify_code in _WRONG_NAME:
+        return "use a host name that the certificate lists"
+    if verify_code in (_EXPIRED, _NOT_YET_VALID):
+        return "renew it, or correct this machine's clock"
+    if verify_code in _UNKNOWN_ISSUER:
+        return f"set {ca_setting} to the certificate of its CA"
+    return "its operator must replace it"
+
+
+def causes_of(error: BaseException) -> Iterator[BaseException]:
+    """Yield `error` and the exceptions that it wraps, as urllib, urllib3, botocore and pika do."""
+    found = [error]
+    for each in found:
+        yield each
+        inner = [each.__cause__, each.__context__, *each.args, *getattr(each, "exceptions", ())]
+        inner += [getattr(each, name, None) for name in ("reason", "exception")]
+        found += [one for one in inner if isinstance(one, BaseException) and one not in found]
