@@ -494,11 +494,22 @@ class Actions:
                     self._send(pool, action, now)
 
     def _release_siblings(self, pool: Pool) -> None:
-        """Put builds that have waited for another board's at the front: they had their turn."""
-        for digest in reversed([*pool.siblings.release()]):
-            if (action := self._actions.get(digest)) is not None:
-                action.held_once = True
-                pool.short.ready.appendleft(digest)
+        """Put builds that have waited for another board's at the front: they had their turn.
+
+        Any number may have been held while a worker was idle. So those for which the pool has no
+        workers go only before their tenant's other jobs, or they would hold up all tenants.
+        """
+        lane, further = pool.short, []
+        for action in filter(None, map(self._actions.get, pool.siblings.release())):
+            action.held_once = True
+            if len(lane.ready) < pool.workers.count():
+                lane.ready.append(action.need.action)
+            elif action.sent is None:
+                further.append(action)
+        for action in reversed(further):
+            job = next(iter(action.waiters.values()))
+            lane.add(job, action.need.action)
+            lane.queue.move_to_front(job.tenant, job.priority, job.key)
 
     def _open_lanes(self, pool: Pool, now: float) -> tuple[Lane, ...]:
         """Return the lanes from which `pool` may be sent a task now, the preferred one first."""

@@ -9,7 +9,7 @@ present virtual time, so it neither saves up a share nor loses the record of wha
 
 from __future__ import annotations
 
-from collections import Counter
+from collections import Counter, OrderedDict
 from collections.abc import Callable, Hashable, Iterator
 from typing import Generic, TypeVar
 
@@ -34,7 +34,7 @@ class _TenantQueue(Generic[K]):
     def __init__(self, tag: float, order: int) -> None:
         self.tag = tag
         self.order = order
-        self.levels: dict[int, dict[K, float]] = {}
+        self.levels: dict[int, OrderedDict[K, float]] = {}
 
     def highest_priority(self) -> int:
         return max(self.levels)
@@ -63,9 +63,13 @@ class FairQueue(Generic[K]):
             self._arrivals += 1
             tag = max(self._now, self._past.pop(tenant, 0.0))
             lane = self._lanes[tenant] = _TenantQueue(tag, self._arrivals)
-        level = lane.levels.setdefault(priority, {})
+        level = lane.levels.setdefault(priority, OrderedDict())
         self._count += key not in level
         level[key] = cost
+
+    def move_to_front(self, tenant: str, priority: int, key: K) -> None:
+        """Put a waiting `key` before the tenant's others of this priority."""
+        self._lanes[tenant].levels[priority].move_to_end(key, last=False)
 
     def discard(self, tenant: str, priority: int, key: K) -> bool:
         """Remove `key`. Return False if it was not waiting."""

@@ -56,6 +56,28 @@ def test_held_builds_start_as_soon_as_the_first_has_failed(status: TaskStatus) -
     assert start_times(world) == [0, 0, 0, 0]
 
 
+@pytest.mark.parametrize(("tenant", "priority"), [("b", 0), ("a", 9)])
+def test_many_held_builds_do_not_keep_others_from_their_turn(tenant: str, priority: int) -> None:
+    world = World(pools={"cc": 2})
+    for number in range(40):
+        submit(world, number)
+    world.at(1.5, lambda: world.submit(request(tenant, "late", "another", priority=priority)))
+    world.run()
+    assert [event.data.job_id for event in world.events].index("late") <= 4
+    assert max(start_times(world)) == 20  # no worker was idle, and no build was held twice
+
+
+def test_held_builds_stay_ahead_of_their_tenants_later_jobs() -> None:
+    world = World(pools={"cc": 2})
+    for number in range(10):
+        submit(world, number)
+    for number in range(10, 20):
+        submit(world, number, f"model {number}")
+    world.run()
+    order = [0, 10, *range(1, 10), *range(11, 20)]
+    assert [event.data.job_id for event in world.events] == [f"job-{each}" for each in order]
+
+
 @pytest.mark.parametrize("seed", range(20))
 def test_every_job_ends_whatever_is_killed_or_cancelled(seed: int) -> None:
     pick = random.Random(seed)
