@@ -147,7 +147,10 @@ class Actions:
                 self._lane_of(action).add(job, need.action)
 
     def send_next(self, job: FarmJob, digest: str) -> None:
-        """Move the only action that `job` waits for to the front, as the rest of its turn."""
+        """Move an action to the front, as the rest of the turn of `job`.
+
+        The job's other actions in that pool leave the queue, so each of them must be moved too.
+        """
         action = self._actions.get(digest)
         if action is not None and action.sent is None and action.retry_at is None:
             self._lane_of(action).discard(job)

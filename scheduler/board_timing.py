@@ -113,10 +113,13 @@ class BoardTiming:
         """Have the modules signed if their builds have not done so, and then timed."""
         assert isinstance(need.work, MeasureTask)  # noqa: S101 - for the type checker
         unsigned = need.work.modules if self._shared.policy.signs_winners_only else ()
-        if signing := signing_work_items(plan_of(job), unsigned):
-            self._shared.wait_for_tasks(job, Phase.BUILDING, signing)
-        else:
+        if not (signing := signing_work_items(plan_of(job), unsigned)):
             self.on_module_signed(job)
+            return
+        self._shared.wait_for_tasks(job, Phase.BUILDING, signing)
+        if plan_of(job).core:  # it has waited its turn for builds, and must not wait again
+            for each in signing:
+                self._shared.actions.send_next(job, each.action)
 
     def on_module_signed(self, job: FarmJob) -> None:
         """Send the timing task after the last signature. The board skips a module that has none."""

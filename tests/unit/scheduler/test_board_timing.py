@@ -431,3 +431,13 @@ def test_a_rival_that_cannot_be_signed_is_not_timed():
     world = LabOfUnsignedBuilds(cannot_sign="cc")
     assert winner(world).compiler == "bb"
     assert "cc was not timed on the board: no key has signed it" in notes(world)
+
+
+def test_signing_for_the_board_does_not_wait_behind_the_tenants_later_builds():
+    world = LabOfUnsignedBuilds()
+    world.submit(request("a", "timed", measure=True))
+    for number in range(20):
+        world.submit(request("a", f"later-{number}", f"model {number}"))
+    world.run()
+    (measured,) = (time for time, _, task in world.started if task.pool == "lab")
+    assert measured <= 3  # its build, one that was sent meanwhile, and the signature
