@@ -8,11 +8,13 @@ from __future__ import annotations
 
 from collections import Counter, OrderedDict
 from collections.abc import Callable, Iterable
+from functools import partial
 
 from tinymlaas.contract.digest import sha256
 from tinymlaas.contract.job.load import PoolLoad
 from tinymlaas.contract.job.pool_messages import (
     BuildTask,
+    FinishTask,
     PoolTask,
     RollCall,
     RollCalled,
@@ -447,7 +449,7 @@ class Actions:
         return end
 
     def _resend_lost_task(self, pool: Pool, digest: str, now: float) -> TaskEnd | None:
-        """Send a lost task again. Return its failure if it was sent too often."""
+        """Send a lost task again. Return its end if that cannot be expected to help."""
         action = self._actions.get(digest)
         if action is None:
             pool.out.discard(digest)
@@ -459,19 +461,19 @@ class Actions:
         if not action.waiters:
             self._remove_action(digest)
             return None
+        end = partial(
+            TaskEnd, task_id=action.task_id, action=digest, pool=pool.name, worker="unknown"
+        )
+        capable = pool.workers.other_capable_workers(action.need, "")
+        if isinstance(action.need.work, FinishTask) and len(capable) < pool.workers.count():
+            return end(status=TaskStatus.STALE)  # older workers drop it without an answer
         action.unseen += 1
         if action.unseen > _UNSEEN_SENDINGS:
             reason = (
                 f"the task was sent {action.unseen} times and no idle worker of {pool.name} started"
             )
-            return TaskEnd(
-                task_id=action.task_id,
-                action=digest,
-                pool=pool.name,
-                worker="unknown",
-                status=TaskStatus.FAILED,
-                reasons=(f"{reason} it: see the dead letters of the pool",),
-            )
+            reasons = (f"{reason} it: see the dead letters of the pool",)
+            return end(status=TaskStatus.FAILED, reasons=reasons)
         action.sent, action.killed = None, False
         self._requeue(action)
         return None
