@@ -154,3 +154,18 @@ def test_module_signed_only_by_a_former_key_is_sent_for_signing_again() -> None:
     assert not found(new)
     store.put_if_absent(keys.module_envelope(digest, new), b"by the new key")
     assert found(new)
+
+
+def test_an_unsigned_build_counts_as_stored_only_if_a_last_step_will_sign_it() -> None:
+    store, digest = MemoryStore(), sha256(b"archive")
+    store.put(keys.module_archive(digest), b"archive")
+    build, last_step = "a" * 64, "b" * 64
+    for action, built in ((build, digest), (last_step, None)):
+        named = {"action_digest": action, "module_digest": digest, "built_digest": built}
+        report = CandidateReport(
+            compiler="tvm", kernels="", status=CandidateStatus.VERIFIED, **named
+        )
+        outcome = Outcome(report=report, archive_digest=digest)
+        store.put_if_absent(keys.action_outcome("tvm", action), outcome.model_dump_json().encode())
+    library = FarmStore(store, signers=lambda _: ("1" * 64,))
+    assert [*library.read_outcomes({build: "tvm", last_step: "tvm"})] == [build]
