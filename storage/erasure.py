@@ -174,7 +174,8 @@ class _SharedObjectIndex:
         if digest not in self._named:
             found = [info.key for info in self.shared.get(digest, ())]
             documents = (key for key in found if not key.path.startswith(_REFERENCES))
-            named = (digests_in(self._store, key, signed=len(found) > 1) for key in documents)
+            signed = any(map(keys.signer_of, found))
+            named = (digests_in(self._store, key, signed=signed) for key in documents)
             self._named[digest] = self._keep_stored_digests(_Digests().union(*named))
         return self._named[digest]
 

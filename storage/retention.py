@@ -123,9 +123,12 @@ class _ReferenceCollector:
         self.needed: set[Key] = set()
         self._visited: dict[str | None, set[Key]] = defaultdict(set)  # by whose pins; None: by age
         self.under: dict[bytes, set[Key]] = defaultdict(set)
+        self._signed: set[bytes] = set()
         for key in listed:
             if layout.parse_pin_key(key) is None and not layout.is_step_result(key):
                 self.under[first_digest(key)].add(key)
+            if layout.signer_of(key):
+                self._signed.add(first_digest(key))
         self.under.pop(b"", None)  # keys without a digest are unrelated to each other
 
     def follow(self, roots: set[Key]) -> None:
@@ -159,8 +162,7 @@ class _ReferenceCollector:
                 continue
             visited.add(key)
             self.needed.add(key)
-            signed = len(self.under.get(first_digest(key), ())) > 1  # the others are its envelopes
-            digests = digests_in(self._store, key, signed=signed)
+            digests = digests_in(self._store, key, signed=first_digest(key) in self._signed)
             if tenant is not None and key.path.startswith(layout.JOBS):
                 digests.discard(layout.parse_job_key(key)[1].encode())
             for digest in digests:

@@ -87,6 +87,14 @@ def test_sweep_finds_a_signed_modules_dependencies_without_reading_it() -> None:
     assert store.read == [signer]
 
 
+def test_a_module_with_an_image_but_no_signature_keeps_its_model() -> None:
+    store = MemoryStore()
+    stored = store_module(store, "net", None)
+    store.delete(next(filter(keys.signer_of, stored.evidence)))  # its signer was away
+    store._written[keys.blob(stored.model)] = datetime.now(UTC) - timedelta(days=9)
+    assert sweep(store, timedelta(days=1), datetime.now(UTC)).removed == ()
+
+
 def test_descriptions_of_pools_are_kept_whatever_their_age() -> None:
     store = MemoryStore()
     store.put_if_absent(keys.pool_description("native"), b"{}")

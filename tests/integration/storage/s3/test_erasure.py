@@ -105,6 +105,18 @@ def test_erasure_deletes_the_shared_steps_of_all_models_that_the_tenant_has_buil
     assert bucket.head(keys.model_reference("cc", sha256(b"int8 common"), CORE))
 
 
+@pytest.mark.parametrize("has_image", [False, True])
+def test_erasure_finds_an_unsigned_module_that_no_record_names(
+    bucket: S3Store, has_image: bool
+) -> None:
+    archive = json.dumps([upload(bucket, "lab", b"private")]).encode()
+    bucket.put(keys.module_archive(sha256(archive)), archive)
+    if has_image:  # it has won, but its signer was away
+        bucket.put(keys.module_image(sha256(archive), sha256(b"weights")), b"weights")
+    erase_lab(bucket)
+    assert paths(bucket) == set()
+
+
 @pytest.mark.parametrize(("days", "stays"), [(0, True), (2, False)])
 def test_results_stay_while_a_job_of_another_tenant_may_be_using_them(
     bucket: S3Store, days: int, stays: bool
@@ -158,7 +170,7 @@ def test_repeatedly_interrupted_erasure_eventually_removes_everything(
 
 
 def test_every_key_of_the_layout_with_a_tenants_name_is_under_its_prefixes() -> None:
-    own = [each.pattern for each in keys._LAYOUT if TENANT in each.pattern]
+    own = [pattern for pattern in keys._LAYOUT if TENANT in pattern]
     plain = (
         each.replace(TENANT, "lab").replace("\\.", ".").replace("(lab)", "lab").lstrip("(")
         for each in own
