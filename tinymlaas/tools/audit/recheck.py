@@ -9,7 +9,7 @@ from pathlib import Path
 
 from tinymlaas.contract.base import Model
 from tinymlaas.contract.digest import sha256
-from tinymlaas.contract.errors import TinymlaasError
+from tinymlaas.contract.errors import Rejection, TinymlaasError
 from tinymlaas.contract.job.jobs import CandidateJob, Inspection
 from tinymlaas.contract.module.compiler import CompileTask
 from tinymlaas.contract.module.manifest import Level, ModuleManifest
@@ -136,18 +136,22 @@ def _read_source_model(manifest: ModuleManifest, store: ObjectStore) -> bytes | 
 
     Earlier versions kept only the model with fixed shapes in a local store.
     """
-    digests, inputs = [manifest.model_digest], _network_inputs(manifest)
-    outputs = tuple(each.spec for each in manifest.outputs)
-    for info in store.list(f"models/{keys.checked_digest(manifest.model_digest)}/"):
-        with contextlib.suppress(ObjectNotFound, ValueError):
-            found = parse_stored(store.get(info.key), Inspection)
-            # Of several signatures with the same tensors, none is known to be the module's.
-            if (found.summary.inputs, found.summary.outputs) == (inputs, outputs):
-                digests += [found.static_digest] if found.signature is None else []
-    for digest in digests:
+    # Of several signatures with the same tensors, none is known to be the module's.
+    plain = (each for each in _matching_inspections(manifest, store) if each.signature is None)
+    for digest in (manifest.model_digest, *(each.static_digest for each in plain)):
         with contextlib.suppress(ObjectNotFound):
             return store.get(keys.blob(digest))
     return None
+
+
+def _matching_inspections(manifest: ModuleManifest, store: ObjectStore) -> list[Inspection]:
+    """Return the stored inspections of a module's model that have its inputs and outputs."""
+    ends = (_network_inputs(manifest), tuple(each.spec for each in manifest.outputs))
+    found = []
+    for info in store.list(f"models/{keys.checked_digest(manifest.model_digest)}/"):
+        with contextlib.suppress(ObjectNotFound, ValueError):
+            found.append(parse_stored(store.get(info.key), Inspection))
+    return [each for each in found if (each.summary.inputs, each.summary.outputs) == ends]
 
 
 def _check_source_module(
@@ -211,11 +215,18 @@ def _find_tflite_signature(archive: Archive, store: ObjectStore) -> str | None:
     """Return which signature (entry point) of a TFLite model the module was compiled from.
 
     The provenance need not be trusted for this: with a wrong signature the module fails the check.
+    A farm's losers have none, so the inspection that they were built from has to tell.
+
+    Raises:
+        Rejection: that leaves several signatures.
     """
     for info in store.list(keys.envelopes_prefix(archive.digest)):
         statement = decode_statement(dsse.parse(store.get(info.key).rstrip()).payload)
         return statement.predicate.build_definition.external_parameters.signature
-    return None
+    found = _matching_inspections(archive.manifest, store)
+    if len({each.signature for each in found}) > 1 and len({x.static_digest for x in found}) > 1:
+        raise Rejection("it has no provenance to say which of several signatures it was built from")
+    return found[0].signature if found else None
 
 
 def _io_overlaps(manifest: ModuleManifest) -> bool:
