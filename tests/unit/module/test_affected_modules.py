@@ -16,7 +16,12 @@ from tinymlaas.module.archive_layout import pack
 from tinymlaas.module.record import encode_record
 from tinymlaas.storage import keys
 from tinymlaas.storage.memory import MemoryStore
-from tinymlaas.tools.audit.affected import keep_made_from, parse_version_range, search
+from tinymlaas.tools.audit.affected import (
+    keep_made_from,
+    parse_version_range,
+    search,
+    write_modules,
+)
 from tinymlaas.tools.inputs.sample_files import DATA, open_job_samples
 from tinymlaas.tools.module_tools.module_rebuild import compiler_and_kernels_of
 
@@ -132,3 +137,10 @@ def test_a_folder_is_found_as_it_was_packed_with_a_modules_classes(tmp_path: Pat
         made.put(keys.module_archive(sha256(data)), data)
     found = keep_made_from(search(made, "", "", "", ""), tmp_path)
     assert ([each.digest for each in found.modules], found.sources_unknown) == ([sha256(new)], 1)
+
+
+def test_an_unsigned_module_is_written_without_a_provenance_file(tmp_path: Path) -> None:
+    store, data = MemoryStore(), module("ours")
+    store.put(keys.module_archive(sha256(data)), data)
+    write_modules(store, search(store, "", "", "", "").modules, tmp_path)
+    assert [path.read_bytes() for path in tmp_path.iterdir()] == [data]

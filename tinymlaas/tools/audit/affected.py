@@ -208,8 +208,10 @@ def write_modules(store: ObjectStore, modules: Iterable[Module], directory: Path
         path = directory / f"{module.digest[:16]}.zip"
         listed = store.list(f"{module.key.rpartition('/')[0]}/provenance/")
         with contextlib.suppress(ObjectNotFound):
-            envelopes = dsse.join_envelopes(store.get(info.key) for info in listed)
-            write_module(store.get(Key(module.key)), envelopes, path)
+            if envelopes := dsse.join_envelopes(store.get(info.key) for info in listed):
+                write_module(store.get(Key(module.key)), envelopes, path)
+            else:  # a farm signs only winners
+                write_file(path, store.get(Key(module.key)))
             write_file(path.with_suffix(".model"), store.get(keys.blob(module.model_digest)))
         for name, digest in module.sources.items():
             with contextlib.suppress(ObjectNotFound):
