@@ -11,8 +11,11 @@ from tinymlaas.contract.job.jobs import CandidateJob
 from tinymlaas.module import image
 from tinymlaas.module.archive import read_archive
 from tinymlaas.storage import keys
-from tinymlaas.targets.cores import record_of
+from tinymlaas.targets.core_record import CoreFamily
+from tinymlaas.targets.cores import family_of, record_of
 from tinymlaas.workers.build.build_tools import BuildTools
+
+_NEEDS_ADDRESS = "runs at a fixed address; make one with `tinymlaas image --address`"
 
 
 @dataclass(frozen=True)
@@ -38,6 +41,8 @@ def store_device_image(module: bytes, job: CandidateJob, bench: BuildTools) -> S
         if bench.pool not in image.COMPILERS:
             other = f"a farm makes none of modules of {bench.pool}; try `tinymlaas image`"
             raise Rejection(image.unsupported_reason(target, bench.pool) or other)
+        if family_of(target.core) is CoreFamily.AVR:
+            raise Rejection(f"an image for {target.core} {_NEEDS_ADDRESS}")
         with share_steps(bench.store, bench.pool, job.static_digest, target):
             unsigned = make_image(archive, bench.toolchain_cache)
     except StoreError:

@@ -93,6 +93,7 @@ def test_a_winner_without_an_image_is_signed_and_says_why(cache: Path) -> None:
     finished = pool.finish(JobFacts())
     (note,) = finished.report.reasons
     assert note.startswith("the module has no image for updates over the air: an image for avr")
+    assert "`tinymlaas image --address`" in note  # `compile` has no such option
     assert pool.read_signed_image(finished.archive_digest) is None
 
 
