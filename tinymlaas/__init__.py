@@ -166,19 +166,4 @@ class _FallbackFinder:
         return import_module("tinymlaas.retired").find_spec(name)
 
 
-class _YamlImportHook:
-    """Registers our messages with PyYAML when somebody imports it: few do, and it is slow."""
-
-    @staticmethod
-    def find_spec(name: str, *_: object) -> None:
-        if name == "yaml.cyaml":  # the last that PyYAML imports, with or without libyaml
-            from tinymlaas.contract.codes import register_with_yaml
-
-            register_with_yaml()
-
-
 sys.meta_path.append(_FallbackFinder)  # type: ignore[arg-type]
-if sys.modules.get("yaml"):
-    _YamlImportHook.find_spec("yaml.cyaml")
-else:
-    sys.meta_path.insert(0, _YamlImportHook)
