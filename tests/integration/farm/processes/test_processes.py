@@ -126,11 +126,10 @@ def test_a_drained_worker_ends_its_task_and_takes_no_more(ours: RunningFarm, stu
         until(lambda: bool({"drained", "left"} & {*stub.begun()}), SECONDS)
         worker.terminate()
         (first,) = {"drained", "left"} & {*stub.begun()}  # whichever came first
-        client.await_states({first: "done"})
         assert worker.await_end(SECONDS) == 0
         assert set(stub.begun()) & {"drained", "left"} == {first}
-        worker.start()
-        client.await_states({({"drained", "left"} - {first}).pop(): "done"})
+        worker.start()  # it signs the first job's module, without building it again
+        client.await_states({"drained": "done", "left": "done"})
     assert [name for name in stub.begun() if name in {"drained", "left"}] in (
         ["drained", "left"],
         ["left", "drained"],
