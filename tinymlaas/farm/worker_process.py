@@ -255,7 +255,7 @@ class WorkerProcess(ABC):
 
     def _record_task_metrics(self, end: TaskEnd) -> None:
         self._metrics.task_ended(end)
-        digest = end.outcome.archive_digest if end.outcome and not end.cached else None
+        digest = end.build_outcome.archive_digest if end.build_outcome and not end.cached else None
         if digest is not None:
             with contextlib.suppress(StoreError):  # only a metric is missing then
                 info = self._store.head(keys.module_archive(digest))

@@ -54,6 +54,7 @@ def finish(work: FinishTask, action: str, bench: BuildTools) -> Outcome:
         reasons=image.notes,
         action_digest=action,
         module_digest=digest,
+        finish_digest=action,
         sandbox=built.report.sandbox,
     )
     outcome = Outcome(report=report, archive_digest=digest)

@@ -326,6 +326,11 @@ class TaskEnd(CodedModel):
     board_times: BoardTimes | None = omittable(None)
     compared_samples: Annotated[int, Field(ge=0, le=1 << 32)] | None = omittable(None)
 
+    @property
+    def build_outcome(self) -> Outcome | None:
+        """The outcome if the task was a build, and None for a job's last step."""
+        return self.outcome if self.outcome and not self.outcome.report.finish_digest else None
+
 
 class TaskEnded(ExtendedEvent):
     """A worker has finished with a task; sent again after a redelivery."""

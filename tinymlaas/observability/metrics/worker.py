@@ -171,8 +171,8 @@ def task_outcome_label(end: TaskEnd) -> str:
     """Return how a task ended; for a finished build, the status of the candidate."""
     if end.refused:
         return "refused"
-    done = end.status is TaskStatus.DONE and end.outcome is not None
-    return end.outcome.report.status.value if done and end.outcome else end.status.value
+    built = end.build_outcome if end.status is TaskStatus.DONE else None
+    return built.report.status.value if built else end.status.value
 
 
 class BoardMetrics:

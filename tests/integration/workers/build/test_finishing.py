@@ -13,6 +13,7 @@ from tinymlaas.contract.job.pool_messages import BuildTask, FinishTask, PoolTask
 from tinymlaas.contract.module.module_record import JobFacts
 from tinymlaas.contract.progress import Silent
 from tinymlaas.module import image
+from tinymlaas.observability.metrics.worker import task_outcome_label
 from tinymlaas.signing.keys import LocalSigner
 from tinymlaas.signing.provenance import LOCAL_BUILDER
 from tinymlaas.signing.verify import trusted_key, verify_module
@@ -50,6 +51,7 @@ class NativePool:
         )
         end = execute_task(task, "native-0", self.bench)
         assert end.outcome is not None, end.reasons
+        assert task_outcome_label(end) == ("verified" if work.kind == "build" else "done")
         return end.outcome
 
     def build(self, *, signs_winners_only: bool) -> Outcome:
