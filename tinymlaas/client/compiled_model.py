@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from dataclasses import dataclass, field
+from functools import partial
 from os import PathLike
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Protocol, runtime_checkable
@@ -29,8 +30,9 @@ if TYPE_CHECKING:
     from tinymlaas.tools.outputs.exporting import Export
 
 _STATUS = {JobState.DONE: ResultStatus.DONE, JobState.REJECTED: ResultStatus.REJECTED}
+_PROBABILITIES = "probabilities"
 _ESTIMATOR_METHODS = {
-    "predict_proba": 'call predict(X, output="probabilities")',
+    "predict_proba": "its model has none; call predict(X, output=…) with an output's name",
     "decision_function": "call predict(X, output=…) with the name or number of the scores' output",
     "transform": "call predict(X)",
     "score": "compile with data=(X, y), and read report.accuracy or summary()",
@@ -152,6 +154,7 @@ class CompiledModel:
     `report` has the figures of the chosen candidate, and `result` those of all candidates.
     `report("report.html")` writes the HTML report of the job, by default beside the module.
     `remarks` are notes and warnings for the user. In a notebook it displays itself.
+    It has `predict_proba(samples)` if the estimator that it was compiled from has.
     """
 
     path: Path
@@ -242,7 +245,12 @@ class CompiledModel:
     if not TYPE_CHECKING:  # or type checkers would take any attribute
 
         def __getattr__(self, name: str) -> Any:
-            """Refuse an unknown attribute; for a method of scikit-learn, say what does its work."""
+            """Refuse an unknown attribute; for a method of scikit-learn, say what does its work.
+
+            As with an estimator, `predict_proba` exists only if there are probabilities.
+            """
+            if name == "predict_proba" and self._has_probabilities():
+                return partial(self.predict, output=_PROBABILITIES)
             advice = f": {_ESTIMATOR_METHODS[name]}" if name in _ESTIMATOR_METHODS else ""
             raise AttributeError(f"'CompiledModel' object has no attribute {name!r}{advice}")
 
@@ -269,6 +277,12 @@ class CompiledModel:
             content.layer_names,
             has_job=content.has_job,
         )
+
+    def _has_probabilities(self) -> bool:
+        from tinymlaas.verify.replay.archive_run import get_io_tensors
+
+        outputs = get_io_tensors(self._content.archive).outputs if self._content else ()
+        return len(outputs) > 1 and any(each.name == _PROBABILITIES for each in outputs)
 
     def _require_content(self) -> _Content:
         if self._content is None:

@@ -159,8 +159,8 @@ def test_options_take_arrays_in_place_of_lists():
     assert (options.columns, options.classes) == (("speed", "load", "heat"), ("up", "down"))
 
 
-def test_predict_proba_points_to_the_argument_of_predict(network):
-    with pytest.raises(AttributeError, match='output="probabilities"'):
+def test_a_network_has_no_predict_proba_and_points_to_the_argument_of_predict(network):
+    with pytest.raises(AttributeError, match="has none; call predict"):
         network.predict_proba(X)
 
 
