@@ -30,6 +30,7 @@ def read_trees(model: Any) -> TreeModel:
         dump = json.loads(Path(path).read_text(encoding="utf-8"))
     features, (scale, base) = dump["features_info"]["float_features"], dump["scale_and_bias"]
     found = TreeModel(len(features), len(base), _choose_link(model), scale, base)
+    found.threshold = float(dict(model.get_metadata()).get("binclass_probability_threshold", 0.5))
     for tree in dump.get("oblivious_trees", ()):
         root = (len(tree["splits"] or ()), 0)
         found.add_tree(root, partial(_read_oblivious_node, features, tree, found.width))

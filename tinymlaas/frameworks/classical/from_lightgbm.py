@@ -8,8 +8,8 @@ from typing import Any
 import numpy as np
 
 from tinymlaas.contract.errors import UnsupportedModel
+from tinymlaas.frameworks.classical.readings import LARGEST
 from tinymlaas.frameworks.classical.tree_model import (
-    LARGEST,
     Leaf,
     Link,
     Split,
@@ -41,6 +41,7 @@ def read_trees(model: Any) -> TreeModel:
         width=dump["num_tree_per_iteration"],
         link=Link.SIGNED_SQUARE if "sqrt" in settings else _LINKS.get(objective, Link.IDENTITY),
         scale=next(slopes, 1.0),
+        double=True,
     )
     roots = [each["tree_structure"] for each in dump["tree_info"]]
     if dump["average_output"]:

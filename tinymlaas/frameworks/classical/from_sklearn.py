@@ -68,6 +68,7 @@ def _read_histogram_boosting(model: Any) -> TreeModel:
         link=_LINKS.get(type(model._loss.link).__name__, Link.IDENTITY),
         base=model._baseline_prediction.ravel().tolist(),
         data_side=-1,
+        double=True,
     )
     order = list(range(found.features))
     if model.is_categorical_ is not None:  # the model puts these columns first, and numbers them

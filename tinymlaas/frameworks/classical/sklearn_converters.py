@@ -10,8 +10,8 @@ from unittest.mock import patch
 
 import numpy as np
 
-from tinymlaas.frameworks.classical import tree_estimators
-from tinymlaas.frameworks.classical.tree_model import OPSETS, Link
+from tinymlaas.frameworks.classical import folding, tree_estimators
+from tinymlaas.frameworks.classical.tree_model import OPSETS, Link, TreeInputs
 from tinymlaas.models.onnx.nodes import Builder
 
 _ALIAS = "TinymlaasTrees"
@@ -93,7 +93,8 @@ def _convert_trees(scope: Any, operator: Any, container: Any) -> None:
     if raw and hasattr(model, "decision_function"):
         trees.link = Link.IDENTITY
     x = nodes.add("Cast", given.full_name, to=1)
-    predictions = trees.write(nodes, x, computed=not given.is_root)
+    inputs = folding.find_inputs(model) or TreeInputs(exact=given.is_root)
+    predictions = trees.write(nodes, x, inputs)
     results = tree_estimators.add_outputs(nodes, model, trees, predictions)
     for result, output in zip(results, operator.outputs, strict=True):
         nodes.add("Identity", result, output=output.full_name)

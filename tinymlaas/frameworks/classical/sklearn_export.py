@@ -10,7 +10,7 @@ from typing import Any
 import numpy as np
 
 from tinymlaas.contract.errors import UnsupportedModel
-from tinymlaas.frameworks.classical import tree_estimators
+from tinymlaas.frameworks.classical import folding, tree_estimators
 from tinymlaas.frameworks.classical.sklearn_converters import use_own_converters
 from tinymlaas.frameworks.classical.tree_model import OPSETS, numeric_categories
 from tinymlaas.models.classical_libraries import is_model, require_libraries
@@ -55,6 +55,7 @@ def export_estimator(model: Any, features: int) -> Any:
     from skl2onnx.common.data_types import FloatTensorType
 
     model = copy.deepcopy(model)
+    folding.fold_scalers(model)
     parts = list(walk_estimators(model))
     for part in parts:
         _prepare_step(part)

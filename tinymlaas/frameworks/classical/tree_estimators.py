@@ -39,11 +39,23 @@ def read_trees(model: Any) -> TreeModel:
     return _READERS[library_of(model) or SKLEARN](model)
 
 
+def count_features(step: Any) -> int:
+    """Return how many columns a fitted `step` takes; 0 if it does not say."""
+    if library_of(step) == CATBOOST:  # a copy or a pickle has lost the usual attribute
+        return len(step.feature_names_)
+    return int(getattr(step, "n_features_in_", 0))
+
+
 def add_outputs(nodes: Builder, model: Any, trees: TreeModel, predictions: str) -> tuple[str, ...]:
     """Return a classifier's label and probabilities, or else the `predictions` of its `trees`."""
     if not hasattr(model, "predict_proba"):
         return (predictions,)
-    return add_classes(nodes, predictions, trees.width, find_classes(model, trees))
+    classes = find_classes(model, trees)
+    label, probabilities = add_classes(nodes, predictions, trees.width, classes)
+    if trees.threshold != 0.5 and trees.width == 1:
+        moved = nodes.add("Add", predictions, nodes.constant(0.5 - trees.threshold))
+        label = add_classes(nodes, moved, 1, classes)[0]
+    return label, probabilities
 
 
 def find_classes(model: Any, trees: TreeModel) -> Any:

@@ -11,11 +11,12 @@ from typing import Any
 import numpy as np
 
 from tinymlaas.contract.errors import UnsupportedModel
+from tinymlaas.frameworks.classical.readings import LARGEST, Scaling, place_thresholds, round_down
+from tinymlaas.models.arrays import Array
 from tinymlaas.models.onnx.nodes import Builder
 
 ML_DOMAIN = "ai.onnx.ml"
 OPSETS = {"": 17, ML_DOMAIN: 3}
-LARGEST = float(np.finfo(np.float32).max)
 _INT64 = 7  # in onnx.TensorProto
 _ROUNDING = 2e-6  # of a feature that earlier steps compute in float32, by its largest threshold
 
@@ -41,6 +42,17 @@ class Leaf:
 
     first: int
     weights: Sequence[float]
+
+
+@dataclass(frozen=True)
+class TreeInputs:
+    """What trees are given in a module: features that still lack their `scale`.
+
+    Those that are not `exact` are computed in float32, where the library has float64.
+    """
+
+    scale: Scaling | None = None
+    exact: Array | bool = True
 
 
 class Link(Enum):
@@ -72,6 +84,8 @@ class TreeModel:
     `missing_margin`. `categories` has the values of
     each categorical feature; those `from_pandas` are columns of that type in a DataFrame.
     `data_side` is +1 if training values may lie just above a threshold, and -1 if on it.
+    With `double` the library compares in float64. Of two classes, the second is predicted if its
+    probability is above `threshold`.
     """
 
     features: int
@@ -86,6 +100,8 @@ class TreeModel:
     categories: dict[int, Sequence[float]] = field(default_factory=dict)
     from_pandas: bool = False
     data_side: int = 0
+    double: bool = False
+    threshold: float = 0.5
     _lists: defaultdict[str, list[Any]] = field(default_factory=lambda: defaultdict(list))
     _trees: int = 0
 
@@ -148,12 +164,59 @@ class TreeModel:
                 found[feature].append(value)
         return found
 
-    def write(self, nodes: Builder, x: str, *, computed: bool = False) -> str:
-        """Add the nodes that predict from the float32 matrix `x`; return the predictions' name.
+    def find_leaf_bounds(self, limit: int) -> Array:
+        """Return, for up to `limit` leaves, the lower and the upper bound of each feature.
 
-        If `x` is `computed` in float32 where the library has float64, thresholds on which
-        training values lie are moved away from these by more than that rounding.
+        Half of them have the extreme weights of each score, so that rare classes are there.
         """
+        names = ("nodeids", "modes", "featureids", "values", "truenodeids", "falsenodeids")
+        nodes = list(zip(*(self._lists[f"nodes_{name}"] for name in names), strict=True))
+        parents = {}  # by place in `nodes`
+        for place, (number, mode, _, _, left, right) in enumerate(nodes):
+            if mode != "LEAF":
+                parents[place - number + right], parents[place - number + left] = place, place
+        leaves = self._choose_leaves(limit)
+        bounds = np.full((len(leaves), 2, self.features), [[-np.inf], [np.inf]])
+        for (low, high), leaf in zip(bounds, leaves, strict=True):
+            child = leaf
+            while child in parents:
+                place = parents[child]
+                number, mode, feature, value, left, _ = nodes[place]
+                if mode == "BRANCH_LEQ" and abs(value) < LARGEST:
+                    if child == place - number + left:
+                        high[feature] = min(high[feature], value)
+                    else:
+                        low[feature] = max(low[feature], value)
+                child = place
+        return bounds
+
+    def _choose_leaves(self, limit: int) -> list[int]:
+        names = ("treeids", "nodeids", "ids", "weights")
+        trees, numbers, scores, weights = (np.array(self._lists[f"target_{n}"]) for n in names)
+        places = np.searchsorted(self._lists["nodes_treeids"], trees) + numbers
+        count, chosen = max(limit // (4 * len(set(scores))), 1), []
+        for score in np.unique(scores):
+            ranked = places[scores == score][np.argsort(weights[scores == score], kind="stable")]
+            chosen += [*ranked[-count:], *ranked[:count]]
+        others = np.random.default_rng(0).permutation(np.unique(places))[:limit]
+        return list(dict.fromkeys((*chosen, *others)))[:limit]
+
+    def _place_thresholds(self, inputs: TreeInputs) -> Array:
+        """Return the float32 value of each node."""
+        values = np.array(self._lists["nodes_values"])
+        ordered = np.array(self._lists["nodes_modes"]) == "BRANCH_LEQ"
+        features = np.array(self._lists["nodes_featureids"])[ordered]
+        how: dict[str, Any] = {"double": self.double, "data_side": self.data_side}
+        placed = move_thresholds(features, values[ordered], self.features, inputs.scale, **how)
+        # Thresholds on which training values lie move away by more than a computed one's error.
+        largest = np.zeros(self.features)
+        np.maximum.at(largest, features, np.where(np.abs(placed) < LARGEST, np.abs(placed), 0))
+        margins = np.where(inputs.exact, 0, _ROUNDING * largest)
+        values[ordered] = placed - self.data_side * margins[features]
+        return np.asarray(round_down(values))
+
+    def write(self, nodes: Builder, x: str, inputs: TreeInputs | None = None) -> str:
+        """Add the nodes that predict from the float32 matrix `x`; return the predictions' name."""
         if not self._trees:
             raise UnsupportedModel("the model has no trees: train it for at least one round")
         given = x
@@ -161,7 +224,7 @@ class TreeModel:
             distance = nodes.add("Abs", nodes.add("Sub", x, nodes.constant(self.missing)))
             marked = nodes.add("LessOrEqual", distance, nodes.constant(self.missing_margin))
             given = nodes.add("Where", marked, nodes.constant(np.nan), x)
-        scores = self._add_trees(nodes, given, computed)
+        scores = self._add_trees(nodes, given, inputs or TreeInputs())
         if self.linear:
             known = nodes.add("Where", nodes.add("IsNaN", given), nodes.constant(0.0), x)
             terms = nodes.add("Concat", nodes.constant([[1.0]]), known, axis=1)
@@ -174,21 +237,12 @@ class TreeModel:
             scores = nodes.add("Add", scores, nodes.constant(self.base))
         return add_link(nodes, scores, self.link)
 
-    def _add_trees(self, nodes: Builder, x: str, computed: bool) -> str:
+    def _add_trees(self, nodes: Builder, x: str, inputs: TreeInputs) -> str:
         from onnx import helper
 
-        values = np.array(self._lists["nodes_values"])
-        if computed and self.data_side:
-            largest = np.zeros(self.features)
-            for feature, thresholds in self.thresholds().items():
-                largest[feature] = np.abs(thresholds).max()
-            ordered = np.array(self._lists["nodes_modes"]) == "BRANCH_LEQ"
-            values -= (
-                self.data_side * _ROUNDING * ordered * largest[self._lists["nodes_featureids"]]
-            )
         attributes: dict[str, Any] = {
             **self._lists,
-            "nodes_values": round_down(values).tolist(),
+            "nodes_values": self._place_thresholds(inputs).tolist(),
             "n_targets": self.width * (1 + self.linear * self.features),
             "aggregate_function": "AVERAGE" if self.average else "SUM",
         }
@@ -200,11 +254,30 @@ class TreeModel:
         return name
 
 
-def round_down(values: Any) -> Any:
-    """Return the largest float32 numbers that are at most `values`: they split inputs alike."""
-    wide = np.clip(values, -LARGEST, LARGEST)
-    near = wide.astype(np.float32)
-    return np.where(near > wide, np.nextafter(near, np.float32(-np.inf)), near)
+def move_thresholds(
+    features: Array,
+    values: Array,
+    count: int,
+    scale: Scaling | None,
+    *,
+    double: bool = False,
+    data_side: int = 0,
+) -> Array:
+    """Return the float32 thresholds on a module's inputs; see `readings.place_thresholds`.
+
+    Each of the `values` is a threshold of one of the `features`, of which there are `count`.
+    """
+    if not len(values):
+        return values
+    # One column for each feature, with each of its thresholds once.
+    pairs, places = np.unique(np.c_[features, values], axis=0, return_inverse=True)
+    columns = pairs[:, 0].astype(int)
+    rows = np.arange(len(pairs)) - np.searchsorted(columns, columns)
+    matrix = np.zeros((rows.max() + 1, count))
+    matrix[rows, columns] = pairs[:, 1]
+    placed = place_thresholds(matrix, scale, double=double, data_side=data_side)
+    # The largest one only parts missing values from all others.
+    return np.where(values >= LARGEST, LARGEST, placed[rows, columns][places.ravel()])
 
 
 def add_link(nodes: Builder, scores: str, link: Link) -> str:

@@ -1,0 +1,185 @@
+"""Moves a pipeline's scalers into the thresholds of its trees.
+
+A module would scale in float32, and so send a reading that lies on a threshold to either side.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from functools import partial
+from typing import Any
+
+import numpy as np
+
+from tinymlaas.frameworks.classical import tree_estimators
+from tinymlaas.frameworks.classical.readings import Scaling
+from tinymlaas.frameworks.classical.tree_model import TreeInputs, move_thresholds
+from tinymlaas.models.arrays import Array
+
+_SCALERS = (
+    *(f"{kind}Scaler" for kind in ("Standard", "MinMax", "MaxAbs", "Robust")),
+    *("PowerTransformer", "QuantileTransformer"),
+)
+# What these give is an input or a constant, so that float32 adds no error.
+_COPYING = ("SimpleImputer", "OneHotEncoder", "OrdinalEncoder")
+_BOOSTING = ("GradientBoosting", "AdaBoost")
+_INPUTS = "_tinymlaas_inputs"
+
+
+def fold_scalers(model: Any) -> None:
+    """Change a pipeline that ends in trees, so that its last scalers are in their thresholds.
+
+    Identity steps take their places. The result is only for `sklearn_export.export_estimator`.
+    """
+    if len(getattr(model, "steps", ())) < 2 or not _can_fold(last := model.steps[-1][1]):
+        return
+    before = model.steps[:-1]
+    scale = _take_scalers(before)
+    model.steps = [*before, model.steps[-1]]
+    exact = _find_exact_columns([step for _, step in before], tree_estimators.count_features(last))
+    if tree_estimators.is_tree_estimator(last):
+        setattr(last, _INPUTS, TreeInputs(scale, exact))
+    elif scale is not None:
+        _move_members(last, scale)
+
+
+def _can_fold(model: Any) -> bool:
+    """Return whether all that `model` does with its inputs is to compare them with thresholds."""
+    if tree_estimators.is_tree_estimator(model):
+        trees = tree_estimators.read_trees(model)
+        return not (trees.linear or trees.categories) and trees.missing is None
+    return (
+        type(model).__name__.startswith(_BOOSTING)
+        and getattr(model, "init", None) in (None, "zero")
+        and all(hasattr(each, "tree_") for each in _list_members(model))
+    )
+
+
+def is_scaler(step: Any) -> bool:
+    """Return whether `step` maps each column on its own, by a function that never falls."""
+    return type(step).__name__ in _SCALERS
+
+
+def find_inputs(model: Any) -> TreeInputs | None:
+    """Return what `fold_scalers` has found out about the inputs of the trees `model`."""
+    return getattr(model, _INPUTS, None)
+
+
+def _list_members(model: Any) -> list[Any]:
+    members = model.estimators_
+    return list(members.ravel() if isinstance(members, np.ndarray) else members)
+
+
+def _move_members(model: Any, scale: Scaling) -> None:
+    trees = [each.tree_ for each in _list_members(model)]
+    splits = [tree.children_left >= 0 for tree in trees]
+    features, values = (
+        np.concatenate([getattr(tree, name)[at] for tree, at in zip(trees, splits, strict=True)])
+        for name in ("feature", "threshold")
+    )
+    moved = move_thresholds(features, values, model.n_features_in_, scale)
+    parts = np.split(moved, np.cumsum([at.sum() for at in splits])[:-1])
+    for tree, at, part in zip(trees, splits, parts, strict=True):
+        tree.threshold[at] = part
+
+
+def _take_scalers(steps: list[tuple[str, Any]]) -> Scaling | None:
+    """Replace the scalers that end `steps`; return what they did to the columns of the result."""
+    functions: list[Scaling] = []
+    for at in reversed(range(len(steps))):
+        name, step = steps[at]
+        if is_scaler(step):
+            functions.insert(0, partial(_scale, step))
+            steps[at] = name, _make_identity(step.n_features_in_)
+            continue
+        earlier: Scaling | None = None
+        if hasattr(step, "get_support"):
+            head = steps[:at]
+            if scale := _take_scalers(head):
+                earlier = partial(_scale_selected, scale, step.get_support())
+            steps[:at] = head
+        elif hasattr(step, "steps"):
+            earlier = _take_scalers(step.steps)
+        elif hasattr(step, "transformers_") and not step.transformer_weights:
+            earlier = _take_column_scalers(step)
+        elif type(step).__name__ == "SimpleImputer":
+            earlier = partial(_restore_fills, np.asarray(step.statistics_, float))
+        if earlier:
+            functions.insert(0, earlier)
+        break
+    return partial(_chain, functions) if functions else None
+
+
+def _take_column_scalers(step: Any) -> Scaling | None:
+    functions: list[Scaling] = []
+    for at, (name, part, columns) in enumerate(step.transformers_):
+        steps, places = [(name, part)], step.output_indices_[name]
+        if places.stop > places.start and (scale := _take_scalers(steps)):
+            functions.append(partial(_scale_slice, scale, places))
+            step.transformers_[at] = name, steps[0][1], columns
+    return partial(_chain, functions) if functions else None
+
+
+def _make_identity(features: int) -> Any:
+    from sklearn.preprocessing import FunctionTransformer
+
+    return FunctionTransformer().fit(np.zeros((1, features)))
+
+
+def _scale(scaler: Any, values: Array) -> Array:
+    from sklearn import config_context
+
+    if getattr(scaler, "method", "") == "box-cox":  # it refuses the rest
+        values = np.maximum(values, np.finfo(np.float32).tiny)
+    with config_context(assume_finite=True):  # the search reaches the ends of float32
+        return np.asarray(scaler.transform(values.copy()))
+
+
+def _restore_fills(fills: Array, values: Array) -> Array:
+    """Undo the rounding of an imputer's `fills`; a scaled mean is 0, where LightGBM splits."""
+    fills = fills[~np.isnan(fills)]  # it drops the other columns, and may add indicators
+    fills = np.pad(fills, (0, values.shape[1] - len(fills)), constant_values=np.nan)
+    filled = values.astype(np.float32) == fills.astype(np.float32)
+    return np.where(filled, fills, values).astype(values.dtype)
+
+
+def _chain(functions: Sequence[Scaling], values: Array) -> Array:
+    for function in functions:
+        values = function(values)
+    return values
+
+
+def _scale_selected(scale: Scaling, selected: Array, values: Array) -> Array:
+    whole = np.zeros((len(values), len(selected)), values.dtype)
+    whole[:, selected] = values
+    return np.asarray(scale(whole)[:, selected])
+
+
+def _scale_slice(scale: Scaling, places: slice, values: Array) -> Array:
+    values = values.copy()
+    values[:, places] = scale(values[:, places])
+    return values
+
+
+def _find_exact_columns(steps: Sequence[Any], count: int) -> Array:
+    """Return which of the `count` columns that `steps` give are not computed."""
+    exact = np.ones(count, bool)
+    for step in steps:
+        if hasattr(step, "steps"):
+            found = _find_exact_columns([each for _, each in step.steps], count)
+        elif hasattr(step, "transformers_"):
+            places = step.output_indices_
+            found = np.zeros(max(each.stop for each in places.values()), bool)
+            for name, part, _ in step.transformers_:
+                found[places[name]] = _find_exact_columns([part], len(found[places[name]]))
+        else:
+            found = np.array([_only_copies(step)])
+        exact &= found if step is steps[-1] and len(found) == count else found.all()
+    return exact
+
+
+def _only_copies(step: Any) -> bool:
+    kind = type(step).__name__
+    if kind == "FunctionTransformer":
+        return step.func is None
+    return isinstance(step, str) or kind in _COPYING or hasattr(step, "get_support")

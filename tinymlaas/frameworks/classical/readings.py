@@ -1,0 +1,111 @@
+"""Relates a module's float32 inputs to the numbers that a library was given for them.
+
+A table holds 300.3, and a module gets 300.29998779. With rounded readings many rows lie on a
+threshold, so it matters which of the two is compared with it.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from typing import Any
+
+import numpy as np
+
+from tinymlaas.models.arrays import Array
+
+LARGEST = float(np.finfo(np.float32).max)
+_WITHIN_ROUNDING = 0.49  # of the way to the next float32
+_SAME = 1e-5  # of that way: what float64 loses in computing a threshold
+_SIGN = 1 << 31
+_LARGEST_BITS = 0x7F7FFFFF
+_MAX_WRITTEN_DIGITS = 6
+
+Scaling = Callable[[Array], Array]
+"""Maps a matrix to one of the same shape and type; each column by a function that never falls."""
+
+
+def round_down(values: Any) -> Any:
+    """Return the largest float32 numbers that are at most `values`: they split inputs alike."""
+    wide = np.clip(values, -LARGEST, LARGEST)
+    near = wide.astype(np.float32)
+    return np.where(near > wide, _step(near, -1), near)
+
+
+def as_written(values: Array) -> Array:
+    """Return the shortest decimal numbers that round to the float32 `values`."""
+    distinct, places = np.unique(values, return_inverse=True)
+    return distinct.astype(str).astype(float)[places].reshape(values.shape)
+
+
+def list_origins(rows: Array) -> Iterator[Array]:
+    """Yield tables that all round to the float32 `rows`, and that a user may have held."""
+    yield (written := as_written(rows))
+    yield rows
+    short = np.char.mod(f"%.{_MAX_WRITTEN_DIGITS}g", written).astype(float) == written
+    rounded = (short | np.isnan(rows)).mean(axis=0) > 0.5
+    for side in (-1, 1):
+        yield np.where(rounded, written, _lean(rows, side))
+
+
+def place_thresholds(
+    thresholds: Array, scale: Scaling | None, *, double: bool, data_side: int
+) -> Array:
+    """Return, for each of a matrix of `thresholds`, the largest float32 input that goes left.
+
+    The library applies `scale`, and compares in float64 if `double`, or else in float32.
+    `data_side` is as in `TreeModel`.
+    """
+    if scale is None and not double:
+        return np.asarray(round_down(thresholds))
+
+    def seen(values: Array) -> Array:
+        scaled = values if scale is None else scale(values)
+        return scaled.astype(float if double else np.float32).astype(float)
+
+    def goes_left(values: Array) -> Array:
+        return seen(values) <= thresholds
+
+    if scale is None:
+        last = in_float32 = round_down(thresholds)
+    else:
+        last = _bisect(lambda values: goes_left(values.astype(float)), thresholds.shape)
+        # A scaler that is given float32 also computes in it.
+        in_float32 = _bisect(goes_left, thresholds.shape) if data_side else last
+    before, after = _step(last, -1), _step(last, 1)
+    if data_side > 0:  # whatever may be the training value goes right
+        last = np.where(goes_left(_lean(last, 1)), last, before)
+        return np.asarray(np.minimum(last, in_float32))
+    low, high = seen(as_written(last)), seen(as_written(after))
+    written = np.where(high <= thresholds, after, np.where(low <= thresholds, last, before))
+    if not double:
+        return written
+    # A threshold that is itself a short decimal number shows that the readings were such.
+    gap = seen(after.astype(float)) - seen(last.astype(float))
+    on_decimal = np.minimum(np.abs(low - thresholds), np.abs(high - thresholds)) <= _SAME * gap
+    if data_side < 0:  # whatever may be the training value goes left
+        last = np.maximum(np.where(goes_left(_lean(after, -1)), after, last), in_float32)
+    return np.where(on_decimal, written, last)
+
+
+def _bisect(holds: Callable[[Array], Array], shape: tuple[int, ...]) -> Array:
+    """Return the largest float32 numbers for which `holds`, which is true up to some number."""
+
+    def to_float(ranks: Array) -> Array:
+        return np.where(ranks < 0, _SIGN - ranks, ranks).astype(np.uint32).view(np.float32)
+
+    low, high = np.full(shape, -_LARGEST_BITS), np.full(shape, _LARGEST_BITS + 1)
+    for _ in range(32):
+        middle = (low + high) // 2
+        left = holds(to_float(middle))
+        low, high = np.where(left, middle, low), np.where(left, high, middle)
+    return to_float(low)
+
+
+def _step(values: Array, side: int) -> Array:
+    return np.asarray(np.nextafter(values, np.float32(side * LARGEST)))
+
+
+def _lean(values: Array, side: int) -> Array:
+    """Return the float64 numbers furthest to one `side` that still round to `values`."""
+    wide = values.astype(float)
+    return np.asarray(wide + _WITHIN_ROUNDING * (_step(values, side) - wide))
