@@ -10,11 +10,12 @@ from unittest.mock import patch
 
 import numpy as np
 
-from tinymlaas.frameworks.classical import folding, tree_estimators
+from tinymlaas.frameworks.classical import folding, gaussians, tree_estimators
 from tinymlaas.frameworks.classical.tree_model import OPSETS, Link, TreeInputs
 from tinymlaas.models.onnx.nodes import Builder
 
 _ALIAS = "TinymlaasTrees"
+_GAUSSIAN = "TinymlaasGaussians"
 _OPTIONS = {name: [True, False] for name in ("zipmap", "raw_scores", "nocl")}
 
 
@@ -28,12 +29,19 @@ def use_own_converters(parts: list[Any]) -> Iterator[None]:
 
     register_converter(_ALIAS, _convert_trees, overwrite=True, options=_OPTIONS)
     register_shape_calculator(_ALIAS, _declare_shapes, overwrite=True)
+    register_converter(_GAUSSIAN, _convert_gaussians, overwrite=True)
+    register_shape_calculator(_GAUSSIAN, lambda operator: None, overwrite=True)
+    normal = {
+        type(each) for each in parts if gaussians.is_mixture(each) or gaussians.is_envelope(each)
+    }
     kinds = {type(each) for each in parts if tree_estimators.is_tree_estimator(each)}
     add_tree = partial(_add_isolation_tree, isolation_forest.add_tree_to_attribute_pairs)
     with ExitStack() as patches:
         for each in (
             patch.dict(sklearn_operator_name_map, dict.fromkeys(kinds, _ALIAS)),
             patch.dict(_parse.sklearn_parsers_map, dict.fromkeys(kinds, _declare_outputs)),
+            patch.dict(sklearn_operator_name_map, dict.fromkeys(normal, _GAUSSIAN)),
+            patch.dict(_parse.sklearn_parsers_map, dict.fromkeys(normal, _declare_gaussians)),
             patch.object(isolation_forest, "add_tree_to_attribute_pairs", add_tree),
             patch.object(calibrated_classifier_cv, "_transform_isotonic", _convert_isotonic),
         ):
@@ -96,6 +104,29 @@ def _convert_trees(scope: Any, operator: Any, container: Any) -> None:
     inputs = folding.find_inputs(model) or TreeInputs(exact=given.is_root)
     predictions = trees.write(nodes, x, inputs)
     results = tree_estimators.add_outputs(nodes, model, trees, predictions)
+    for result, output in zip(results, operator.outputs, strict=True):
+        nodes.add("Identity", result, output=output.full_name)
+    _add_nodes(nodes, scope, container)
+
+
+def _declare_gaussians(scope: Any, model: Any, inputs: Any, custom_parsers: Any = None) -> Any:
+    from skl2onnx.common.data_types import FloatTensorType, Int64TensorType
+
+    operator = scope.declare_local_operator(_GAUSSIAN, model)
+    operator.inputs = inputs
+    kinds = {"label": Int64TensorType([1])}
+    if gaussians.is_mixture(model):
+        kinds["probabilities"] = FloatTensorType([1, model.n_components])
+    for name, kind in (*kinds.items(), ("scores", FloatTensorType([1, 1]))):
+        operator.outputs.append(scope.declare_local_variable(name, kind))
+    return operator.outputs
+
+
+def _convert_gaussians(scope: Any, operator: Any, container: Any) -> None:
+    model = operator.raw_operator
+    nodes = Builder(OPSETS[""], scope.get_unique_variable_name("gaussians"))
+    write = gaussians.write_mixture if gaussians.is_mixture(model) else gaussians.write_envelope
+    results = write(nodes, model, nodes.add("Cast", operator.inputs[0].full_name, to=1))
     for result, output in zip(results, operator.outputs, strict=True):
         nodes.add("Identity", result, output=output.full_name)
     _add_nodes(nodes, scope, container)

@@ -1,0 +1,75 @@
+"""Writes scikit-learn's Gaussian mixtures and `EllipticEnvelope` as ONNX nodes.
+
+skl2onnx 1.20 has no converter for the envelope, and subtracts a mixture's means after it has
+multiplied, which in float32 loses readings that have an offset.
+"""
+
+from __future__ import annotations
+
+from typing import Any
+
+import numpy as np
+
+from tinymlaas.frameworks.classical.wrappers import is_kind
+from tinymlaas.models.arrays import Array
+from tinymlaas.models.onnx.nodes import Builder
+
+
+def is_mixture(model: Any) -> bool:
+    """Return whether `model` is a Gaussian mixture, also a Bayesian one."""
+    return is_kind(model, "GaussianMixture", "BayesianGaussianMixture")
+
+
+def is_envelope(model: Any) -> bool:
+    """Return whether `model` finds outliers by their Mahalanobis distance."""
+    return is_kind(model, "EllipticEnvelope")
+
+
+def write_mixture(nodes: Builder, model: Any, x: str) -> tuple[str, str, str]:
+    """Add a mixture's ``predict``, ``predict_proba`` and ``score_samples`` of the row `x`."""
+    means, factors = model.means_, model.precisions_cholesky_
+    if model.covariance_type == "tied":
+        factors = np.array([factors] * len(means))
+    elif model.covariance_type == "spherical":
+        factors = factors[:, None] * np.ones_like(means)
+    peaks = np.diagonal(model._estimate_weighted_log_prob(means))
+    halved = nodes.add("Mul", _add_distances(nodes, x, means, factors), nodes.constant(-0.5))
+    logs = nodes.add("Add", halved, nodes.constant(peaks))
+    top = nodes.add("ReduceMax", logs, axes=[1])
+    shares = nodes.add("Exp", nodes.add("Sub", logs, top))
+    total = nodes.add("ReduceSum", shares, nodes.constant([1], np.int64))
+    label = nodes.add("ArgMax", logs, axis=1, keepdims=0)
+    return label, nodes.add("Div", shares, total), nodes.add("Add", nodes.add("Log", total), top)
+
+
+def write_envelope(nodes: Builder, model: Any, x: str) -> tuple[str, str]:
+    """Add an envelope's ``predict`` and ``decision_function`` of the row `x`."""
+    precision = np.asarray(model.get_precision(), float)
+    # Cholesky's factor does not exist if a column is constant or follows from others.
+    units = np.sqrt(np.abs(np.diagonal(precision))).clip(1e-150)
+    values, vectors = np.linalg.eigh(precision / np.outer(units, units))
+    factor = units[:, None] * vectors * np.sqrt(values.clip(0))
+    distance = _add_distances(nodes, x, model.location_[None], factor[None])
+    decision = nodes.add("Sub", nodes.constant(-model.offset_), distance)
+    inside = nodes.add("GreaterOrEqual", decision, nodes.constant(0.0))
+    label = nodes.add("Where", inside, *(nodes.constant(each, np.int64) for each in (1, -1)))
+    return nodes.add("Reshape", label, nodes.constant([1], np.int64)), decision
+
+
+def _add_distances(nodes: Builder, x: str, means: Array, factors: Array) -> str:
+    """Add a row with the squared distance of `x` from each of the `means`.
+
+    Each of the `factors` of a precision is a matrix, or its diagonal.
+    """
+    rounded = means.astype(np.float32)
+    apart = nodes.add("Sub", x, nodes.constant(rounded))
+    rest = means - rounded
+    if factors.ndim == 2:
+        whitened, rest = nodes.add("Mul", apart, nodes.constant(factors)), rest * factors
+    else:
+        rows = nodes.add("Reshape", apart, nodes.constant([len(means), 1, -1], np.int64))
+        whitened, rest = nodes.add("MatMul", rows, nodes.constant(factors)), rest[:, None] @ factors
+    whitened = nodes.add("Sub", whitened, nodes.constant(rest))
+    squares = nodes.add("Mul", whitened, whitened)
+    sums = nodes.add("ReduceSum", squares, nodes.constant([-1], np.int64), keepdims=0)
+    return nodes.add("Reshape", sums, nodes.constant([1, -1], np.int64))
