@@ -338,6 +338,7 @@ class _CompileSteps:
         result = to_compile_result(status, module, self._file)
         if isinstance(self.model, ModelFile):
             result = result.with_compared_samples(self.model.compared_samples)
+            remarks = (*self.model.notes, *remarks)
         warnings = result.quantisation.warnings if result.quantisation else ()
         lines = (*result.notes, *warnings, *self._remarks, *remarks, *_renaming_note(self._name))
         notes = tuple(dict.fromkeys(lines))

@@ -49,9 +49,11 @@ class Conversion:
     `meanings` are those of outputs, by name, that the framework knows; see the option `meanings`.
     `layer_names` are the user's names for ONNX nodes, by a node's name and by its kind and index,
     as in ``Conv 0``; the key "" stands for all others. They stay on the user's machine.
+    `notes` are for the user, as when the comparison was weak.
     """
 
     model: bytes
     samples: int = 0
     meanings: tuple[tuple[str, str], ...] = ()
     layer_names: tuple[tuple[str, str], ...] = ()
+    notes: tuple[str, ...] = ()

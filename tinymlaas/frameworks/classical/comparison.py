@@ -2,12 +2,16 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
-from dataclasses import dataclass
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from contextlib import suppress
+from dataclasses import dataclass, field
 
 import numpy as np
 
+from tinymlaas.contract.codes import Code
 from tinymlaas.contract.errors import UnsupportedModel
+from tinymlaas.frameworks.classical import probes
+from tinymlaas.frameworks.classical.readings import list_origins
 from tinymlaas.models.arrays import Array
 from tinymlaas.models.reference import OnnxReference
 
@@ -16,6 +20,7 @@ _FLOAT32 = 1e-6  # of a value: what adding a large offset in float32 costs
 _TIE = 1e-5  # between two probabilities
 _SHAKES, _SHAKE = 12, 4e-6
 _MAX_INCONCLUSIVE = 0.1
+_MAX_NAMED_CLASSES = 5
 
 
 @dataclass(frozen=True)
@@ -32,16 +37,62 @@ class Prediction:
 
 
 @dataclass(frozen=True)
+class Verdict:
+    """On how many generated `inputs` and user's `samples` both agree, and `notes` if it is weak."""
+
+    inputs: int
+    samples: int
+    notes: tuple[str, ...]
+
+
+@dataclass(frozen=True)
 class Comparison:
     """Compares the outputs of `reference` with the `predictions`, which are in their order.
 
     Unless the model is `strict`, a row is inconclusive if the library's own prediction changes as
     much with the row's last digits: float32 cannot tell on which side of a border it lies.
+    `features` are what the model shows of its inputs.
     """
 
     reference: OnnxReference
     predictions: Sequence[Prediction]
     strict: bool
+    features: Sequence[probes.Feature] = ()
+    _answers: set[float] = field(default_factory=set)  # of the first output, where both agree
+
+    def judge(self, files: Iterable[tuple[str, Array]], labels: Mapping[int, str]) -> Verdict:
+        """Compare on generated rows and on those of the user's `files`, each with its name.
+
+        `labels` are those that the first output can have, with their names.
+
+        Raises:
+            UnsupportedModel: they differ, or the library takes no generated row.
+        """
+        first, generated = self.predictions[0], list(probes.generate_rows(self.features))
+        if first.exact:
+            score = self.predictions[1].compute if len(self.predictions) > 1 else None
+            generated += probes.find_class_rows(self.features, first.compute, score, list(labels))
+        inputs = sum(self.count_agreeing(rows, what) for what, rows in generated)
+        if not inputs:
+            first.compute(np.ones((1, len(self.features))))  # its error says more
+            raise UnsupportedModel(
+                "it refuses all generated inputs, so its conversion cannot be checked"
+            )
+        samples = sum(self.count_agreeing(rows, f"samples of {name}") for name, rows in files)
+        return Verdict(inputs, samples, self._note_weakness(labels))
+
+    def _note_weakness(self, labels: Mapping[int, str]) -> tuple[str, ...]:
+        missing = [name[:80] for label, name in labels.items() if label not in self._answers]
+        start = "in the comparison with the model's own predict"
+        if missing:
+            names = ", ".join(missing[:_MAX_NAMED_CLASSES])
+            names += ", …" * (len(missing) > _MAX_NAMED_CLASSES)
+            why = f"{start}, no input got the class{'es' * (len(missing) > 1)} {names}"
+            return (Code.WEAK_CHECK(why=why, advice="give samples of each class with --data"),)
+        if not labels and len(self._answers) < 2:
+            why = f"{start}, all inputs got the same answer"
+            return (Code.WEAK_CHECK(why=why, advice="give varied samples with --data"),)
+        return ()
 
     def count_agreeing(self, rows: Array, what: str) -> int:
         """Return on how many of `rows` both agree; 0 if the library refuses them.
@@ -50,7 +101,7 @@ class Comparison:
             UnsupportedModel: they differ; names the method and `what` the rows are.
         """
         try:
-            wanted = [each.compute(rows) for each in self.predictions]
+            wanted = [each.compute(rows.astype(float)) for each in self.predictions]
         except Exception:  # each library has errors of its own, for NaN or an unknown category
             return 0
         finite = np.all([np.abs(each).max(axis=1) < 1e30 for each in wanted], axis=0)
@@ -68,8 +119,10 @@ class Comparison:
                 )
             bound = np.zeros_like(want) if prediction.exact else find_tolerance(want)
             differs = ~(np.abs(got - want) <= bound).all(axis=1)
-            if prediction.exact and wanted[-1].shape[1] > want.shape[1]:
-                best = np.sort(wanted[-1], axis=1)
+            if differs.any() and (not self.strict or any(each.rounded for each in self.features)):
+                differs = _compare_origins(prediction, rows, got, bound, differs)
+            if prediction.exact and len(wanted) > 1 and wanted[1].shape[1] > want.shape[1]:
+                best = np.sort(wanted[1], axis=1)
                 tied = differs & (best[:, -1] - best[:, -2] < _TIE)
                 agree, differs = agree & ~tied, differs & ~tied
             if differs.any():
@@ -78,6 +131,7 @@ class Comparison:
                     difference = _describe_difference(prediction, what, got, want, differs)
                     raise UnsupportedModel(f"{difference}: {self._explain(rows[differs])}")
             agree &= ~differs
+        self._answers.update(wanted[0][agree].ravel().tolist())
         return int(agree.sum())
 
     def _explain(self, rows: Array) -> str:
@@ -108,6 +162,20 @@ class Comparison:
             return False
         low, high = np.min(shaken, axis=0) - bound[differs], np.max(shaken, axis=0) + bound[differs]
         return bool(((low <= got[differs]) & (got[differs] <= high)).all())
+
+
+def _compare_origins(
+    prediction: Prediction, rows: Array, got: Array, bound: Array, differs: Array
+) -> Array:
+    """Return which of the `rows` still differ in each form that a user may have held them in."""
+    differs = differs.copy()
+    for origins in list_origins(rows):
+        with suppress(Exception):  # some estimators take only the type that they were fitted on
+            errors = np.abs(got[differs] - prediction.compute(origins[differs]))
+            differs[differs] = ~(errors <= bound[differs]).all(axis=1)
+        if not differs.any():
+            break
+    return differs
 
 
 def find_tolerance(want: Array) -> Array:

@@ -17,9 +17,15 @@ from tinymlaas.contract.errors import Rejection, TinymlaasError, UnsupportedMode
 from tinymlaas.contract.front_ends.sensor import Sensor
 from tinymlaas.contract.models.evaluation import Meaning
 from tinymlaas.contract.tensors import TensorSpec
-from tinymlaas.frameworks.classical import probes, sklearn_export, step_names, tree_estimators
+from tinymlaas.frameworks.classical import (
+    gaussians,
+    probes,
+    sklearn_export,
+    step_names,
+    tree_estimators,
+)
 from tinymlaas.frameworks.classical.comparison import Comparison, Prediction
-from tinymlaas.frameworks.classical.predictions import Predictor, find_columns
+from tinymlaas.frameworks.classical.predictions import Predictor, find_columns, list_labels
 from tinymlaas.frameworks.classical.tree_model import (
     OPSETS,
     Link,
@@ -155,25 +161,14 @@ def _convert_and_compare(model: Any, samples: UserSamples) -> Conversion:
     data = _serialise(export, export.outputs, name)
     found = inspect(data, "converted")  # compilers get this form, so it is the one to compare
     predictions = [prediction for _, prediction in export.outputs]
-    comparison = Comparison(OnnxReference(found.model), predictions, strict)
-    generated = list(probes.generate_rows(export.features))
-    if predictions[0].exact and not strict:
-        with suppress(ValueError):  # scikit-learn's answer to rows that it does not take
-            generated.append(probes.find_border_rows(export.features, predictions[0].compute))
-    inputs = sum(comparison.count_agreeing(rows, what) for what, rows in generated)
-    if not inputs:
-        predictions[0].compute(np.ones((1, len(export.features))))  # its error says more
-        raise UnsupportedModel(
-            "it refuses all generated inputs, so its conversion cannot be checked"
-        )
-    own = sum(
-        comparison.count_agreeing(rows, f"samples of {file}")
-        for file, rows in _read_rows(samples, found.summary.inputs)
-    )
+    comparison = Comparison(OnnxReference(found.model), predictions, strict, export.features)
+    labels = list_labels(model, export.classes) if predictions[0].exact else {}
+    verdict = comparison.judge(_read_rows(samples, found.summary.inputs), labels)
     meanings = tuple(export.meanings.items())
-    marked = add_mark(data, _name_libraries(model), inputs)
+    marked = add_mark(data, _name_libraries(model), verdict.inputs)
     steps = step_names.name_layers(model, found.model)
-    return Conversion(marked, own, meanings, (("", type(model).__name__), *steps))
+    names = (("", type(model).__name__), *steps)
+    return Conversion(marked, verdict.samples, meanings, names, notes=verdict.notes)
 
 
 def _name_libraries(model: Any) -> str:
@@ -251,6 +246,8 @@ def _export_estimator(model: Any, columns: Sequence[str]) -> _Export:
         _add_label(export, predictor, label, None if several else classes)
         if others and not several:
             _add_scores(export, predictor, others[0].name)
+        if len(others) > 1 and gaussians.is_mixture(last):
+            _add_output(export, predictor, others[1].name, _SCORES, "score_samples")
     return export
 
 

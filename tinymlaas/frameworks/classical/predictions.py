@@ -10,8 +10,9 @@ from typing import Any
 import numpy as np
 
 from tinymlaas.frameworks.classical.tree_model import class_numbers
+from tinymlaas.frameworks.classical.wrappers import unwrap
 from tinymlaas.models.arrays import Array
-from tinymlaas.models.classical_libraries import LIGHTGBM, XGBOOST, library_of
+from tinymlaas.models.classical_libraries import LIGHTGBM, SKLEARN, XGBOOST, library_of
 
 
 @dataclass(frozen=True)
@@ -37,7 +38,7 @@ class Predictor:
         return np.array([[places[str(each)]] for each in np.ravel(self._call("predict", rows))])
 
     def _call(self, method: str, rows: Array) -> Any:
-        given: Any = rows.astype(float)
+        given: Any = rows
         if (self.columns or self.categories) and importlib.util.find_spec("pandas"):
             import pandas as pd
 
@@ -61,6 +62,19 @@ class Predictor:
 
         whole = class_numbers(values)
         return pd.Categorical.from_codes(codes, list(values) if whole is None else whole)
+
+
+def list_labels(model: Any, classes: Any) -> dict[int, str]:
+    """Return the labels that a module of `model` can give, with their names; none if unknown."""
+    if classes is not None:
+        numbers = class_numbers(classes)
+        return dict(zip(numbers or range(len(classes)), map(str, numbers or classes), strict=True))
+    if library_of(model) != SKLEARN or hasattr(last := unwrap(model).last, "classes_"):
+        return {}
+    if hasattr(last, "offset_"):
+        return {-1: "-1 (outlier)", 1: "1 (inlier)"}
+    centres = getattr(last, "cluster_centers_", getattr(last, "means_", ()))
+    return {each: str(each) for each in range(len(centres))}
 
 
 def find_columns(model: Any) -> tuple[str, ...]:

@@ -3,98 +3,25 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Sequence
-from dataclasses import dataclass, field, replace
-from typing import Any
+from dataclasses import replace
 
 import numpy as np
 
-from tinymlaas.frameworks.classical import tree_estimators
-from tinymlaas.frameworks.classical.tree_model import TreeModel, round_down
+from tinymlaas.frameworks.classical.ranges import Feature, describe_estimator, describe_trees
+from tinymlaas.frameworks.classical.readings import round_down
 from tinymlaas.models.arrays import Array
+
+__all__ = ["Feature", "describe_estimator", "describe_trees"]
 
 _ROWS = 128
 _LARGE = 30  # times the default spread
+_HUGE = (1e3, 1e5)
 _HALVINGS = 10
-_MEMBERS = 8  # of an ensemble, whose features are described
-# Attributes of estimators that have rows of their training data, or rows among these.
-_TYPICAL_ROWS = ("support_vectors_", "_fit_X", "X_train_", "cluster_centers_", "means_", "theta_")
+_JITTER = 0.03  # of a feature's spread, so that no row is one of the training data
+_GENERATIONS, _PARENTS = 24, 8
+_MAX_SOUGHT_CLASSES = 16
 
-
-@dataclass
-class Feature:
-    """What a model shows of one input: its usual range, its `thresholds`, or its `categories`."""
-
-    centre: float = 0.0
-    spread: float = 1.0
-    known: bool = False  # whether the range is the model's, and not the default
-    thresholds: list[float] = field(default_factory=list)
-    categories: Sequence[float] = ()
-
-    def cover(self, values: Any) -> None:
-        """Take the range of `values`, which are near those of the training data."""
-        low, high = np.percentile(values, (5, 95))
-        self.known = True
-        spreads = ((high - low) / 2, abs(low) / 2, 1.0)
-        self.centre, self.spread = (low + high) / 2, next(each for each in spreads if each > 1e-30)
-
-
-def describe_trees(trees: TreeModel, features: Sequence[Feature]) -> None:
-    """Add what `trees` show of their `features`."""
-    for number, values in trees.thresholds().items():
-        features[number].thresholds += values
-        features[number].cover(features[number].thresholds)
-    for number, values in trees.categories.items():
-        features[number].categories = values
-
-
-def describe_estimator(model: Any, features: Sequence[Feature]) -> None:
-    """Add what the first steps of a scikit-learn estimator show of its `features`."""
-    if tree_estimators.is_tree_estimator(model):
-        describe_trees(tree_estimators.read_trees(model), features)
-    elif hasattr(model, "steps"):
-        # An imputer keeps its columns' ranges, so the step after it shows them too.
-        imputes = hasattr(model.steps[0][1], "statistics_")
-        for _, step in reversed(model.steps[: 1 + imputes]):
-            if getattr(step, "n_features_in_", None) == len(features):
-                describe_estimator(step, features)
-    elif hasattr(model, "transformers_"):
-        for name, step, _ in model.transformers_:
-            places = model._transformer_to_input_indices[name]
-            describe_estimator(step, [features[n] for n in places])
-    elif not _describe_training_data(model, features):
-        for member in list(getattr(model, "estimators_", ()))[:_MEMBERS]:
-            first = member[0] if isinstance(member, np.ndarray) else member  # gradient boosting
-            if getattr(first, "n_features_in_", None) == len(features):
-                describe_estimator(first, features)
-
-
-def _describe_training_data(model: Any, features: Sequence[Feature]) -> bool:
-    """Add the categories or ranges that an estimator has kept; return whether it has any."""
-    if hasattr(model, "categories_"):
-        for feature, values in zip(features, model.categories_, strict=True):
-            feature.categories = [float(each) for each in values if not np.isnan(each)]
-    elif hasattr(model, "n_categories_"):
-        for feature, count in zip(features, model.n_categories_, strict=True):
-            feature.categories = range(count)
-    elif (rows := _find_typical_rows(model)) is not None and rows.shape[1:] == (len(features),):
-        for feature, values in zip(features, rows.T, strict=True):
-            feature.cover(values)
-    else:
-        return False
-    return True
-
-
-def _find_typical_rows(model: Any) -> Array | None:
-    known = {
-        name: value for name, value in getattr(model, "__dict__", {}).items() if value is not None
-    }
-    if "data_min_" in known:
-        return np.array([model.data_min_, model.data_max_])
-    centre = known.get("mean_", known.get("center_"))
-    if centre is not None or {"scale_", "n_features_in_"} <= known.keys():
-        centre, spread = 0.0 if centre is None else centre, known.get("scale_", 1.0)
-        return np.array([centre - spread, centre + spread])
-    return next((np.asarray(known[name]) for name in _TYPICAL_ROWS if name in known), None)
+_Compute = Callable[[Array], Array]
 
 
 def generate_rows(features: Sequence[Feature]) -> Iterator[tuple[str, Array]]:
@@ -104,9 +31,8 @@ def generate_rows(features: Sequence[Feature]) -> Iterator[tuple[str, Array]]:
     """
     random = np.random.default_rng(0)
 
-    def draw(*, at_thresholds: bool = False) -> Array:
-        columns = [_draw_column(each, random, at_thresholds) for each in features]
-        return np.stack(columns, axis=1).astype(np.float32)
+    def draw(column: _DrawColumn = _draw_usual) -> Array:
+        return _draw_rows(features, random, column)
 
     def replace_some(value: float) -> Array:
         rows = draw()
@@ -115,47 +41,190 @@ def generate_rows(features: Sequence[Feature]) -> Iterator[tuple[str, Array]]:
         return np.where((random.random(rows.shape) < shares) & allowed, np.float32(value), rows)
 
     yield "ordinary inputs", np.concatenate([draw(), draw()])
-    numeric = [not each.categories for each in features]
-    yield "positive inputs", np.where(numeric, np.abs(rows := draw()), rows)
+    yield "positive inputs", np.where(_are_numeric(features), np.abs(rows := draw()), rows)
     yield "inputs with zeros", replace_some(0.0)
     yield "inputs with missing values", replace_some(np.nan)
     if not all(each.known or each.categories for each in features):
-        yield "large inputs", _draw_large_rows(features, random)
+        yield "large inputs", _draw_rows(_widen(features, _LARGE), random)
     if any(each.thresholds for each in features):
-        yield "inputs at thresholds", np.concatenate([draw(at_thresholds=True) for _ in range(2)])
+        yield "inputs between thresholds", draw(_draw_between_thresholds)
+        yield "inputs that lead to leaves", _list_examples(features, random)
+    if any(each.edges for each in features):
+        yield "inputs at thresholds", np.concatenate([draw(_draw_at_edges) for _ in range(2)])
 
 
-def find_border_rows(
-    features: Sequence[Feature], predict: Callable[[Array], Array]
-) -> tuple[str, Array]:
-    """Return rows on the way to borders between the classes that `predict` gives.
+def find_class_rows(
+    features: Sequence[Feature], predict: _Compute, score: _Compute | None, labels: Sequence[int]
+) -> Iterator[tuple[str, Array]]:
+    """Yield rows for which `predict` gives each of the `labels`, and rows near their borders.
 
-    Far from these, probabilities are 0 or 1 whatever function computes them.
+    Far from a border, probabilities are 0 or 1 whatever function computes them. A rare label is
+    sought by raising its `score`; that has a column for each label, or one for two.
     """
     random = np.random.default_rng(1)
-    start, end = (_draw_large_rows(features, random) for _ in range(2))
-    end = np.where([bool(each.categories) for each in features], start, end)
-    classes, steps = predict(start), random.integers(2, _HALVINGS + 1, (_ROWS, 1))
-    middle = start
+    pool = _Pool(predict)
+    columns = (_draw_usual, _draw_between_thresholds, _draw_from_centre)
+    usual = [_draw_rows(features, random, column) for column in columns]
+    pool.add(np.concatenate([*usual, _list_examples(features, random)]))
+    pool.add(np.where(_are_numeric(features), np.abs(usual[0]), usual[0]))
+    for spread in (_LARGE, *_HUGE):
+        if spread == _LARGE or pool.find_missing(labels):
+            pool.add(_draw_rows(_widen(features, spread), random))
+    if not pool.parts:
+        return
+    for label in pool.find_missing(labels)[:_MAX_SOUGHT_CLASSES]:
+        if score is not None:
+            _climb(pool, features, random, score, labels, label)
+    rows, classes = pool.join()
+    groups = np.unique(classes, axis=0, return_inverse=True)[1].ravel()
+    # Each class is as likely as any other, and is there at least once.
+    shares = 1 / np.bincount(groups)[groups]
+    drawn = random.choice(len(rows), (2, _ROWS), p=shares / shares.sum())
+    firsts = np.unique(groups, return_index=True)[1]
+    yield "inputs of each class", rows[np.unique(np.r_[firsts, drawn[0]])]
+    start, end = drawn[:, groups[drawn[0]] != groups[drawn[1]]]
+    if len(start):
+        near = _approach_borders(features, predict, rows[start], rows[end], random)
+        yield "inputs near a border between classes", near
+
+
+class _Pool:
+    """Collects rows, with the labels that `predict` gives them."""
+
+    def __init__(self, predict: _Compute) -> None:
+        self._predict = predict
+        self.parts: list[tuple[Array, Array]] = []
+
+    def add(self, rows: Array) -> None:
+        try:
+            self.parts.append((rows, self._predict(rows.astype(float))))
+        except Exception:  # each library has errors of its own for rows that it does not take
+            return
+
+    def join(self) -> tuple[Array, Array]:
+        rows, labels = zip(*self.parts, strict=True)
+        return np.concatenate(rows), np.concatenate(labels)
+
+    def find_missing(self, labels: Sequence[int]) -> list[int]:
+        found = {each for _, part in self.parts for each in part[:, 0].tolist()}
+        return [each for each in labels if each not in found]
+
+
+def _climb(
+    pool: _Pool,
+    features: Sequence[Feature],
+    random: np.random.Generator,
+    score: _Compute,
+    labels: Sequence[int],
+    label: int,
+) -> None:
+    """Vary the rows with the best `score` for `label`, until the `pool` has one with that label."""
+    rows, place = pool.join()[0], labels.index(label)
+    spreads = np.array([0 if each.categories else each.spread for each in features])
+    for _ in range(_GENERATIONS):
+        if not pool.find_missing([label]):
+            return
+        try:
+            scores = score(rows.astype(float))
+        except Exception:  # as above
+            return
+        if scores.shape[1] == len(labels):
+            merits = scores[:, place]
+        elif len(labels) == 2:
+            merits = scores[:, 0] if place else -scores[:, 0]
+        else:
+            return
+        best = rows[np.argsort(-merits, kind="stable")[:_PARENTS]]
+        parents, mates = best[random.integers(len(best), size=(2, _ROWS))]
+        sizes = 10 ** random.uniform(-2, 0.5, (_ROWS, 1))
+        moved = parents + sizes * spreads * random.normal(size=parents.shape)
+        fresh = _draw_rows(features, random, _draw_between_thresholds)
+        kinds = random.choice(4, parents.shape, p=(0.4, 0.2, 0.25, 0.15))
+        children = np.choose(kinds, (parents, mates, moved, fresh)).astype(np.float32)
+        pool.add(children)
+        rows = np.concatenate([children, best])
+
+
+def _approach_borders(
+    features: Sequence[Feature],
+    predict: _Compute,
+    start: Array,
+    end: Array,
+    random: np.random.Generator,
+) -> Array:
+    """Return rows on both sides of the borders that lie between those of `start` and `end`."""
+    end = np.where(_are_numeric(features), end, start)
+    classes, steps = predict(start.astype(float)), random.integers(2, _HALVINGS + 1, len(start))
     for step in range(_HALVINGS):
-        middle = np.where(step < steps, (start + end) / 2, middle)
-        same = (predict(middle) == classes).all(axis=1, keepdims=True)
-        start, end = np.where(same, middle, start), np.where(same, end, middle)
-    return "inputs near a border between classes", middle
+        middle = (start + end) / 2
+        same = (predict(middle.astype(float)) == classes).all(axis=1)
+        start = np.where((same & (step < steps))[:, None], middle, start)
+        end = np.where((~same & (step < steps))[:, None], middle, end)
+    return np.concatenate([start, end])
 
 
-def _draw_large_rows(features: Sequence[Feature], random: np.random.Generator) -> Array:
-    """Return ordinary rows, except that features whose range is unknown are large."""
-    wider = [each if each.known else replace(each, spread=_LARGE) for each in features]
-    return np.stack([_draw_column(each, random, False) for each in wider], 1).astype(np.float32)
+def _are_numeric(features: Sequence[Feature]) -> list[bool]:
+    return [not each.categories for each in features]
 
 
-def _draw_column(feature: Feature, random: np.random.Generator, at_thresholds: bool) -> Array:
-    if feature.categories:
-        return random.choice(np.array(feature.categories, float), _ROWS)
-    usual = random.normal(feature.centre, feature.spread, _ROWS)
-    if not (at_thresholds and feature.thresholds):
+def _list_examples(features: Sequence[Feature], random: np.random.Generator) -> Array:
+    """Return the rows that the features' examples form, filled up with usual values."""
+    count = max(1, *(len(each.examples) for each in features))
+    rows = np.resize(_draw_rows(features, random), (count, len(features)))
+    for column, each in zip(rows.T, features, strict=True):
+        if each.examples and not each.categories:
+            jitter = 0 if each.thresholds else each.spread * _JITTER
+            column[:] = random.normal(np.resize(each.examples, count), jitter)
+    return rows
+
+
+def _widen(features: Sequence[Feature], spread: float) -> list[Feature]:
+    """Return the `features`, of which those whose range is unknown have this `spread`."""
+    return [each if each.known else replace(each, spread=spread) for each in features]
+
+
+def _draw_usual(feature: Feature, random: np.random.Generator, _: Array) -> Array:
+    return random.normal(feature.centre, feature.spread, _ROWS)
+
+
+def _draw_from_centre(feature: Feature, random: np.random.Generator, picks: Array) -> Array:
+    """Draw rows at all distances from the centre; many features are seldom all near it."""
+    return random.normal(feature.centre, feature.spread * (_JITTER + 2 * picks))
+
+
+def _draw_between_thresholds(feature: Feature, random: np.random.Generator, picks: Array) -> Array:
+    if not feature.thresholds:
+        return _draw_usual(feature, random, picks)
+    inner = np.unique(feature.thresholds)
+    stops = np.r_[inner[0] - feature.spread, inner, inner[-1] + feature.spread]
+    widths = np.diff(stops)
+    # Those that differ only by rounding have nothing between them.
+    wide = np.flatnonzero(widths >= min(1e-5 * np.abs(stops).max(), widths.max()))
+    at = random.choice(wide, _ROWS)
+    return np.asarray(stops[at] + widths[at] * random.uniform(0.25, 0.75, _ROWS))
+
+
+def _draw_at_edges(feature: Feature, random: np.random.Generator, picks: Array) -> Array:
+    usual = _draw_usual(feature, random, picks)
+    if not feature.edges:
         return usual
-    below = round_down(random.choice(feature.thresholds, _ROWS))
+    below = round_down(random.choice(feature.edges, _ROWS))
     above = np.nextafter(below, np.float32(np.inf))
     return np.choose(random.integers(3, size=_ROWS), (usual, below, above))
+
+
+_DrawColumn = Callable[[Feature, np.random.Generator, Array], Array]
+"""Draws a numeric column; it also gets a number from 0 to 1 for each row, as all columns do."""
+
+
+def _draw_rows(
+    features: Sequence[Feature], random: np.random.Generator, column: _DrawColumn = _draw_usual
+) -> Array:
+    picks = random.random(_ROWS)
+    columns = [
+        random.choice(np.array(each.categories, float), _ROWS)
+        if each.categories
+        else column(each, random, picks)
+        for each in features
+    ]
+    return np.stack(columns, axis=1).astype(np.float32)

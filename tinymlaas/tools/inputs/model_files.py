@@ -38,6 +38,7 @@ class ModelFile(UserFile):
     compared_samples: int
     meanings: tuple[tuple[str, str], ...]
     layer_names: tuple[tuple[str, str], ...] = ()
+    notes: tuple[str, ...] = ()
 
 
 def load_model(
@@ -78,6 +79,7 @@ def load_model(
         compared_samples=found.samples,
         meanings=found.meanings,
         layer_names=found.layer_names,
+        notes=found.notes,
     )
 
 

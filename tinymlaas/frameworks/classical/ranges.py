@@ -1,0 +1,248 @@
+"""Finds what a fitted model shows of the data that it was trained on."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from contextlib import suppress
+from dataclasses import dataclass, field
+from typing import Any
+
+import numpy as np
+
+from tinymlaas.contract.errors import UnsupportedModel
+from tinymlaas.frameworks.classical import tree_estimators
+from tinymlaas.frameworks.classical.folding import is_scaler
+from tinymlaas.frameworks.classical.readings import place_thresholds, round_down
+from tinymlaas.frameworks.classical.tree_model import TreeModel
+from tinymlaas.frameworks.classical.wrappers import unwrap
+from tinymlaas.models.arrays import Array
+
+_MEMBERS = 32  # of an ensemble, whose features are described
+_MAX_EXAMPLES = 256
+# Attributes of estimators that have rows of their training data, or rows among these.
+_EXAMPLES = (
+    *("support_vectors_", "_fit_X", "X_train_", "cluster_centers_", "centroids_"),
+    *("means_", "theta_", "location_", "quantiles_"),
+)
+
+
+@dataclass
+class Feature:
+    """What a model shows of one input: its usual range, its `thresholds`, or its `categories`.
+
+    `edges` are the thresholds at which float32 numbers and their library take the same side; with
+    `rounded`, there are others. The `examples` of a model's features form rows.
+    """
+
+    centre: float = 0.0
+    spread: float = 1.0
+    known: bool = False  # whether the range is the model's, and not the default
+    thresholds: list[float] = field(default_factory=list)
+    edges: list[float] = field(default_factory=list)
+    rounded: bool = False
+    categories: Sequence[float] = ()
+    examples: Sequence[float] = ()
+
+    def cover(self, values: Any) -> None:
+        """Take the range of `values`, which are near those of the training data."""
+        values = np.asarray(values, float)
+        if not len(values := values[np.isfinite(values)]):
+            return
+        low, high = np.percentile(values, (5, 95))
+        self.known = True
+        spreads = ((high - low) / 2, abs(low) / 2, 1.0)
+        self.centre, self.spread = (low + high) / 2, next(each for each in spreads if each > 1e-30)
+
+    def merge(self, other: Feature) -> None:
+        """Add what `other` shows of the same input."""
+        if other.known and not self.known:
+            self.centre, self.spread, self.known = other.centre, other.spread, True
+        self.thresholds += other.thresholds
+        self.edges += other.edges
+        self.rounded |= other.rounded
+        self.categories = self.categories or other.categories
+        self.examples = self.examples or other.examples
+
+
+def describe_trees(trees: TreeModel, features: Sequence[Feature]) -> None:
+    """Add what `trees` show of their `features`."""
+    for number, values in trees.thresholds().items():
+        feature, column = features[number], np.unique(values)[:, None]
+        placed = place_thresholds(column, None, double=trees.double, data_side=trees.data_side)
+        plain = placed == round_down(column)
+        feature.edges += placed[plain].tolist()
+        feature.rounded |= not plain.all()
+        feature.thresholds += values
+        feature.cover(feature.thresholds)
+    for number, values in trees.categories.items():
+        features[number].categories = values
+    if any(each.thresholds for each in features):
+        _add_examples(features, _draw_within(trees.find_leaf_bounds(_MAX_EXAMPLES), features))
+
+
+def _draw_within(bounds: Array, features: Sequence[Feature]) -> Array:
+    """Return a row for each pair of lower and upper `bounds`; it is a usual one where it can be."""
+    random, (low, high) = np.random.default_rng(0), bounds.swapaxes(0, 1)
+    centres, spreads = np.array([(each.centre, each.spread) for each in features]).T
+    usual = random.normal(centres, spreads, low.shape)
+    inwards = np.minimum(high - low, spreads) * random.uniform(0.3, 0.7, low.shape)
+    return np.where(usual <= low, low + inwards, np.where(usual > high, high - inwards, usual))
+
+
+def describe_estimator(model: Any, features: Sequence[Feature]) -> None:
+    """Add what all steps and members of a scikit-learn estimator show of its `features`."""
+    _describe_steps(model, features, ())
+
+
+def _describe_steps(model: Any, features: Sequence[Feature], results: Sequence[Feature]) -> None:
+    """Describe the inputs of `model`, from its last step back; `results` are what it gives."""
+    steps = [step for _, step in unwrap(model).steps]
+    if not steps:
+        _merge_all(features, results)
+        return
+    for step in reversed(steps[1:]):
+        inputs = [Feature() for _ in range(tree_estimators.count_features(step))]
+        _describe_step(step, inputs, results)
+        results = inputs
+    _describe_step(steps[0], features, results)
+
+
+def _describe_step(step: Any, features: Sequence[Feature], results: Sequence[Feature]) -> None:
+    if tree_estimators.is_tree_estimator(step):
+        with suppress(UnsupportedModel):  # its converter reports that, if it matters
+            describe_trees(tree_estimators.read_trees(step), features)
+    elif hasattr(step, "transformers_"):
+        for name, part, _ in step.transformers_:
+            own = [features[n] for n in step._transformer_to_input_indices[name]]
+            if own and part != "drop":
+                _describe_steps(part, own, results[step.output_indices_[name]])
+    elif hasattr(step, "categories_"):
+        for feature, values in zip(features, step.categories_, strict=True):
+            feature.categories = [float(each) for each in values if not np.isnan(each)]
+    elif hasattr(step, "n_categories_"):
+        for feature, count in zip(features, step.n_categories_, strict=True):
+            feature.categories = range(count)
+    else:
+        _describe_numeric_step(step, features, results)
+
+
+def _describe_numeric_step(
+    step: Any, features: Sequence[Feature], results: Sequence[Feature]
+) -> None:
+    if hasattr(step, "transformer_list"):
+        for _, part in step.transformer_list:
+            _describe_steps(part, features, ())
+    elif hasattr(step, "get_support"):
+        _merge_all([features[n] for n in step.get_support(indices=True)], results)
+    elif hasattr(step, "statistics_"):
+        _describe_imputer(step, features, results)
+    elif hasattr(step, "powers_"):  # polynomial features, among which are the inputs
+        for powers, result in zip(step.powers_, results, strict=False):
+            if powers.sum() == 1:
+                features[powers.argmax()].merge(result)
+    elif getattr(step, "func", "") is None:  # a FunctionTransformer that changes nothing
+        _merge_all(features, results)
+    else:
+        _describe_training_data(step, features)
+        _describe_by_inverse(step, features, results)
+        _describe_members(step, features)
+
+
+def _merge_all(features: Sequence[Feature], others: Sequence[Feature]) -> None:
+    for feature, other in zip(features, others, strict=False):
+        feature.merge(other)
+
+
+def _describe_imputer(step: Any, features: Sequence[Feature], results: Sequence[Feature]) -> None:
+    fills = np.asarray(step.statistics_, float)
+    kept = np.flatnonzero(~np.isnan(fills))  # it drops columns that had no value
+    _merge_all([features[n] for n in kept], results)
+    for number in kept:
+        if not features[number].known and step.strategy != "constant":
+            features[number].centre = fills[number]
+
+
+def _describe_members(model: Any, features: Sequence[Feature]) -> None:
+    calibrated = [each.estimator for each in getattr(model, "calibrated_classifiers_", ())]
+    members = [*getattr(model, "estimators_", ()), *calibrated][:_MEMBERS]
+    subsets = getattr(model, "estimators_features_", ())
+    for number, member in enumerate(members):
+        first = member[0] if isinstance(member, np.ndarray) else member  # gradient boosting
+        count, own = getattr(first, "n_features_in_", None), features
+        # An isolation forest lists its features also if it gives its trees all, in their order.
+        if len(subsets) and (count != len(features) or not hasattr(model, "offset_")):
+            own = [features[n] for n in subsets[number]]
+        if count == len(own):
+            describe_estimator(first, own)
+
+
+def _describe_training_data(model: Any, features: Sequence[Feature]) -> None:
+    """Add the ranges and the rows that an estimator has kept."""
+    known = {
+        name: each for name, each in getattr(model, "__dict__", {}).items() if each is not None
+    }
+    rows = next((known[name] for name in _EXAMPLES if name in known), ())
+    rows = np.atleast_2d(rows.toarray() if hasattr(rows, "toarray") else rows)
+    if rows.shape[1:] == (len(features),):
+        _add_examples(features, rows[:: 1 + len(rows) // _MAX_EXAMPLES])
+        spread = _find_deviations(known)
+        _cover_all(features, rows if spread is None else np.r_[rows - spread, rows + spread])
+    elif "data_min_" in known:
+        _cover_all(features, model.data_min_ + np.outer((0.25, 0.75), model.data_range_))
+    elif "bin_edges_" in known:
+        for feature, edges in zip(features, model.bin_edges_, strict=True):
+            feature.cover(edges)
+    elif (centre := known.get("mean_", known.get("center_"))) is not None:
+        spread = known.get("scale_", 1.0)
+        if "explained_variance_" in known:  # PCA
+            spread = np.sqrt(model.explained_variance_ @ model.components_**2)
+        _cover_all(features, np.array([centre - spread, centre + spread]))
+
+
+def _find_deviations(known: dict[str, Any]) -> Array | None:
+    """Return the standard deviations around the means of a model of normal distributions."""
+    variances = known.get("var_", known.get("covariances_", known.get("covariance_")))
+    if not isinstance(variances, np.ndarray):
+        return None
+    kind = known.get("covariance_type", "diag" if "var_" in known else "full")
+    if kind in ("full", "tied"):
+        variances = np.diagonal(variances, axis1=-2, axis2=-1)
+    return np.asarray(np.sqrt(variances[:, None] if kind == "spherical" else variances))
+
+
+def _describe_by_inverse(
+    step: Any, features: Sequence[Feature], results: Sequence[Feature]
+) -> None:
+    """Carry what is known of the `results` of a scaler or a projection back to its inputs."""
+    by_column = is_scaler(step)
+    if not (by_column or hasattr(step, "explained_variance_")):
+        return
+    results = results or [Feature() for _ in getattr(step, "components_", features)]
+
+    def invert(columns: Sequence[Sequence[float]]) -> Array:
+        length = max(map(len, columns))
+        filled = [np.resize(own or [each.centre], length) for own, each in zip(columns, results)]  # noqa: B905
+        return np.asarray(step.inverse_transform(np.stack(filled, axis=1).astype(float)))
+
+    if any(each.examples for each in results):
+        _add_examples(features, invert([each.examples for each in results]))
+    if not by_column:
+        return
+    ends = invert([(each.centre - each.spread, each.centre + each.spread) for each in results])
+    thresholds = invert([each.thresholds or [0.0] for each in results])
+    for feature, result, own, limits in zip(features, results, thresholds.T, ends.T, strict=True):
+        own = own[: len(result.thresholds)]  # noqa: PLW2901
+        feature.thresholds += own[np.isfinite(own)].tolist()
+        if not feature.known:
+            feature.cover(limits)
+
+
+def _add_examples(features: Sequence[Feature], rows: Array) -> None:
+    for feature, values in zip(features, np.nan_to_num(rows).T, strict=True):
+        feature.examples = values.tolist()
+
+
+def _cover_all(features: Sequence[Feature], rows: Array) -> None:
+    if rows.shape[1:] == (len(features),):
+        for feature, values in zip(features, rows.T, strict=True):
+            feature.cover(values)
