@@ -15,7 +15,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Unpack
 from urllib.parse import urlencode
 
-from tinymlaas.client.http.events import follow
+from tinymlaas.client.http.events import Subject, follow
 from tinymlaas.client.http.requests import Body, Errors, Requests, multipart
 from tinymlaas.client.job_client import PATIENCE_SECONDS, Job, JobClient
 from tinymlaas.client.jobs import module_download
@@ -197,9 +197,14 @@ class HttpClient(JobClient):
 
     def watch(self, job_id: str, timeout: float | None = None) -> Iterator[JobStatus]:
         """Yield a compile job's status whenever it changes; see `Client.watch`."""
-        errors = {**_OF_A_JOB, HTTPStatus.CONFLICT: Refused}
+        job = Subject(
+            events=_route(job_id, "/events"),
+            status=_route(job_id),
+            errors={**_OF_A_JOB, HTTPStatus.CONFLICT: Refused},
+            has_ended=lambda data: self._requests.parse(data, JobStatus).final,
+        )
         unfinished, last = f"job {job_id} has not ended yet; it keeps running", None
-        for data in follow(self._requests, _route(job_id, "/events"), errors, timeout, unfinished):
+        for data in follow(self._requests, job, timeout, unfinished):
             status = self._requests.parse(data, JobStatus)
             if status != last:
                 yield status

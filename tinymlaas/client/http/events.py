@@ -1,92 +1,171 @@
-"""Follows a job or a rollout through server-sent events, reconnecting if the stream breaks."""
+"""Follows a job or a rollout through server-sent events, or by polling if a proxy holds them."""
 
 from __future__ import annotations
 
+import contextlib
 import queue
 import threading
 import time
-from collections.abc import Iterator
+from collections.abc import Callable, Generator, Iterator
+from dataclasses import dataclass
+from typing import TypeVar
 
 from tinymlaas.client.http.requests import ErrorBody, Errors, Requests
 from tinymlaas.contract.client_errors import FarmUnavailable, NotFinished
 from tinymlaas.contract.errors import Failure
 
+T = TypeVar("T")
+Event = tuple[str, bytes]
+
 _SLICE_SECONDS = 0.25  # Windows interrupts no wait for Ctrl-C
 _AGAIN_SECONDS = 1.0
-_END = "end"
+_FIRST_EVENT_SECONDS = 5.0  # a farm sends the present status at once
+_NEXT_EVENT_SECONDS = 25.0  # and a comment after 15 seconds without news
+_POLLING_SECONDS = 60.0  # before the stream is tried again
+_STATUS, _END = "status", "end"
+
+
+@dataclass(frozen=True)
+class Subject:
+    """A job or a rollout: the paths of its `events` and its `status`, and the `errors` of both.
+
+    `has_ended` reads a status. If the end is `provisional`, only the stream can confirm it.
+    """
+
+    events: str
+    status: str
+    errors: Errors
+    has_ended: Callable[[bytes], bool]
+    provisional: bool = False
 
 
 def follow(
-    requests: Requests, path: str, errors: Errors, timeout: float | None, unfinished: str
+    requests: Requests, subject: Subject, timeout: float | None, unfinished: str
 ) -> Iterator[bytes]:
-    """Yield the data of the events at `path`, up to the one called ``end``.
+    """Yield the status of `subject` until it has ended; a status may come more than once.
 
     Raises:
         NotFinished: `timeout` seconds have passed; its reason is `unfinished`.
         TinymlaasError: see `Requests.call`.
     """
-    inbox: queue.SimpleQueue[tuple[str, bytes] | Exception] = queue.SimpleQueue()
-    left = threading.Event()
+    until = None if timeout is None else time.monotonic() + timeout
+    follower = _Follower(requests, subject)
+    try:
+        for event in _read_in_thread(follower.events()):
+            if event is not None:
+                yield event[1]
+                if event[0] == _END:
+                    return
+            elif until is not None and time.monotonic() >= until:
+                raise NotFinished(unfinished)
+    finally:
+        follower.left.set()
+
+
+def _read_in_thread(items: Iterator[T]) -> Generator[T | None]:
+    """Yield `items`, and None whenever the next has not come yet, so that the caller can stop."""
+    inbox: queue.SimpleQueue[tuple[T] | Exception] = queue.SimpleQueue()
+    closed = threading.Event()
 
     def receive() -> None:
         try:
-            for event in _read_events_reconnecting(requests, path, errors, left):
-                inbox.put(event)
+            for item in items:
+                if closed.is_set():
+                    return
+                inbox.put((item,))
+            inbox.put(StopIteration())
         except Exception as error:  # raised again by the thread that waits
             inbox.put(error)
 
-    until = None if timeout is None else time.monotonic() + timeout
     threading.Thread(target=receive, name="farm-events", daemon=True).start()
     try:
         while True:
-            try:
+            with contextlib.suppress(queue.Empty):
                 received = inbox.get(timeout=_SLICE_SECONDS)
-            except queue.Empty:
-                pass
-            else:
+                if isinstance(received, StopIteration):
+                    return
                 if isinstance(received, Exception):
                     raise received
-                yield received[1]
-                if received[0] == _END:
-                    return
-            if until is not None and time.monotonic() >= until and inbox.empty():
-                raise NotFinished(unfinished)
+                yield received[0]
+            if inbox.empty():
+                yield None
     finally:
-        left.set()
+        closed.set()
 
 
-def _read_events_reconnecting(
-    requests: Requests, path: str, errors: Errors, left: threading.Event
-) -> Iterator[tuple[str, bytes]]:
-    """Yield server-sent events, reconnecting as needed, until the last or until `left` is set."""
-    away_since: float | None = None
-    while not left.is_set():
-        token_ended = False
-        problem: Failure = FarmUnavailable(
-            f"the event stream of the farm at {requests.url} was interrupted"
-        )
-        try:
-            for number, (name, data) in enumerate(requests.events(path, errors)):
-                if left.is_set():
-                    return
-                if name == "error":
-                    told = requests.parse(data, ErrorBody)
-                    problem, token_ended = Failure(*told.reasons), told.error == "unauthenticated"
+class _Follower:
+    """Reads the stream while it delivers, and polls while it does not, until `left` is set."""
+
+    def __init__(self, requests: Requests, subject: Subject) -> None:
+        self._requests, self._subject = requests, subject
+        self._away_since: float | None = None
+        self._polled = b""
+        self.left = threading.Event()
+
+    def events(self) -> Iterator[Event]:
+        """Yield events called ``status``, up to the one called ``end``."""
+        while not self.left.is_set():
+            try:
+                if not (yield from self._read_stream()):
+                    yield from self._poll()
+            except FarmUnavailable as error:
+                if not self._requests.has_answered:
+                    raise
+                self._tolerate(error)
+            self.left.wait(_AGAIN_SECONDS)
+
+    def _tolerate(self, problem: Failure) -> None:
+        self._away_since = self._away_since or time.monotonic()
+        if time.monotonic() - self._away_since > self._requests.patience:
+            raise problem
+
+    def _read_stream(self) -> Generator[Event, None, bool]:
+        """Yield the events of one connection; return whether another one is worth opening."""
+        stream = _read_in_thread(self._requests.events(self._subject.events, self._subject.errors))
+        count, deadline = 0, time.monotonic() + _FIRST_EVENT_SECONDS
+        # If the farm is away, and not only its stream, the first poll says so.
+        with contextlib.closing(stream), contextlib.suppress(FarmUnavailable):
+            for event in stream:
+                if self.left.is_set():
                     break
-                if number:  # the first event comes also where all that follows fails
-                    away_since = None
-                if name in ("status", _END):
-                    yield name, data
-                if name == _END:
-                    return
-        except FarmUnavailable as error:
-            if not requests.has_answered:
-                raise
-            problem = error
-        if token_ended:  # the farm is there; the next request has a new token, or is refused
-            away_since = None
+                if event is None:
+                    if time.monotonic() > deadline:
+                        return False
+                    continue
+                if event[0] == "error":
+                    self._handle_error_event(event[1])
+                    return True
+                if count:  # the first event comes also where all that follows fails
+                    self._away_since = None
+                count, deadline = count + 1, time.monotonic() + _NEXT_EVENT_SECONDS
+                if event[0] in (_STATUS, _END):
+                    yield event
+                if event[0] == _END:
+                    self.left.set()
+        if count:  # the farm has answered, and a proxy has cut the stream
+            self._away_since = None
+        return count > 0
+
+    def _handle_error_event(self, data: bytes) -> None:
+        told = self._requests.parse(data, ErrorBody)
+        if told.error == "unauthenticated":  # the next request has a new token, or is refused
+            self._away_since = None
         else:
-            away_since = away_since or time.monotonic()
-            if time.monotonic() - away_since > requests.patience:
-                raise problem
-        left.wait(_AGAIN_SECONDS)
+            self._tolerate(Failure(*told.reasons))
+
+    def _poll(self) -> Iterator[Event]:
+        subject, until = self._subject, time.monotonic() + _POLLING_SECONDS
+        while time.monotonic() < until and not self.left.is_set():
+            data = self._requests.call(
+                "GET", subject.status, errors=subject.errors, repeatable=False
+            )
+            is_new, self._polled, self._away_since = data != self._polled, data, None
+            has_ended = subject.has_ended(data)
+            if has_ended and not subject.provisional:
+                yield _END, data
+                self.left.set()
+            elif is_new:
+                yield _STATUS, data
+                if has_ended:
+                    return  # a stream that ends passes a proxy's buffer too
+            self.left.wait(_AGAIN_SECONDS)

@@ -11,7 +11,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 from urllib.parse import quote, urlencode
 
-from tinymlaas.client.http.events import follow
+from tinymlaas.client.http.events import Subject, follow
 from tinymlaas.client.http.requests import Body, Errors, Requests, multipart
 from tinymlaas.contract.client_errors import UnknownDevice, UnknownRollout
 from tinymlaas.contract.errors import UsageError
@@ -236,9 +236,15 @@ class HttpFleet:
         self, rollout_id: str, timeout: float | None = None, *, limit: int | None = None
     ) -> Iterator[RolloutStatus]:
         """Yield a rollout's status whenever it changes; see `Fleet.watch`."""
-        path, last = _route(rollout_id, "/events"), None
-        unfinished = f"rollout {rollout_id} has not ended yet"
-        for _ in follow(self._requests, path, _OF_A_ROLLOUT, timeout, unfinished):
+        rollout = Subject(
+            events=_route(rollout_id, "/events"),
+            status=_route(rollout_id, _to_query(limit=0)),
+            errors=_OF_A_ROLLOUT,
+            has_ended=lambda data: self._requests.parse(data, RolloutStatus).has_ended,
+            provisional=True,  # its status does not show a command that is still to be carried out
+        )
+        unfinished, last = f"rollout {rollout_id} has not ended yet", None
+        for _ in follow(self._requests, rollout, timeout, unfinished):
             status = self.status(rollout_id, limit=limit)  # an event has only the summary
             if status.summary() != last:
                 last = status.summary()
