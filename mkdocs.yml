@@ -182,6 +182,7 @@ nav:
       - store.md
       - tenants.md
       - sign-in.md
+      - network.md
       - observability.md
       - Kubernetes:
           - Install and operate: kubernetes.md

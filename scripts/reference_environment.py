@@ -130,6 +130,13 @@ VARIABLES = (
         "a free one; the log names it",
     ),
     Variable(
+        "TINYMLAAS_HTTP_PREFIX",
+        "scheduler",
+        "[path](../network.md#a-path-prefix) at which a proxy serves the pages and the HTTP API, "
+        "as in `/tinymlaas`",
+        "the header `X-Forwarded-Prefix`, else none",
+    ),
+    Variable(
         "TINYMLAAS_JOB_MEMORY",
         "workers",
         "upper limit for the memory of every step in the sandbox, as in `4GiB`; it covers all "

@@ -6,7 +6,7 @@ import contextlib
 import json
 import os
 import shutil
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from pathlib import Path
 from typing import Any
 
@@ -56,7 +56,9 @@ def _starts_a_snap(program: Path) -> bool:
 
 
 @contextlib.contextmanager
-def chromium(width: int = 1280, height: int = 900) -> Iterator[WebDriver]:
+def chromium(
+    width: int = 1280, height: int = 900, flags: Sequence[str] = ()
+) -> Iterator[WebDriver]:
     """Run a browser with a profile of its own; what its console says is kept (`console`)."""
     options = Options()
     options.binary_location, driver_path = find_browser()
@@ -64,7 +66,12 @@ def chromium(width: int = 1280, height: int = 900) -> Iterator[WebDriver]:
     options.add_argument("--no-sandbox")
     options.set_capability("goog:loggingPrefs", {"browser": "ALL", "performance": "ALL"})
     with guardian.scratch_folder("chromium") as profile:
-        for flag in (*_FLAGS, f"--user-data-dir={profile}", f"--window-size={width},{height}"):
+        for flag in (
+            *_FLAGS,
+            *flags,
+            f"--user-data-dir={profile}",
+            f"--window-size={width},{height}",
+        ):
             options.add_argument(flag)
         driver = webdriver.Chrome(options, Service(driver_path))
         driver.set_page_load_timeout(30)

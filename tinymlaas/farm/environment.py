@@ -24,6 +24,7 @@ from tinymlaas.settings import FarmSettings, Settings
 from tinymlaas.settings import sandbox as sandbox_settings
 from tinymlaas.web.api import tokens
 from tinymlaas.web.status import access as status
+from tinymlaas.web.status.reverse_proxy import PREFIX_VARIABLE, parse_prefix
 from tinymlaas.webhooks import hosts
 from tinymlaas.workers.compilers.built_in_table import BUILT_IN
 
@@ -52,6 +53,7 @@ class Environment:
     until it ends). `http_port` 0 means any free port. `traces` says whether spans are exported.
     `status` is who may see the status page (None: it is off), `api` who may use the HTTP API.
     `boards` names the board of each pool that has real ones. `removed` are former tenants.
+    `http_prefix` is the path at which a proxy serves the pages and the API.
     """
 
     farm: FarmSettings
@@ -69,6 +71,7 @@ class Environment:
     webhooks: hosts.AllowedHosts = field(default_factory=hosts.AllowedHosts)
     boards: Mapping[str, str] = field(default_factory=dict)
     removed: frozenset[str] = frozenset()
+    http_prefix: str = ""
 
 
 def from_environment(environment: Mapping[str, str] = os.environ) -> Environment:
@@ -111,6 +114,7 @@ def from_environment(environment: Mapping[str, str] = os.environ) -> Environment
         read(lambda: hosts.from_environment(environment)) or hosts.AllowedHosts(),
         read(lambda: board_pools(environment)) or {},
         one(REMOVED_VARIABLE, _parse_tenants) or frozenset(),
+        one(PREFIX_VARIABLE, lambda _, text: parse_prefix(text)) or "",
     )
     if wrong or farm is None or own is None:
         raise UsageError(*wrong)

@@ -214,6 +214,7 @@ class _Scheduler:
             api,
             lambda: backlog_response(self._line.asking if self._line else None),
             app=files.serve_app_file,
+            prefix=environment.http_prefix,
         )
         self._http = HttpServer(pages, environment.http_host, environment.http_port)
         url = self._http.url

@@ -96,9 +96,9 @@ def submitted_order(page: Any, client: Client) -> CompileOrder:
     return found
 
 
-def downloaded(page: Any, button: str, folder: Path) -> Path:
+def downloaded(page: Any, button: str, folder: Path, element: str = "button") -> Path:
     before = set(folder.iterdir())
-    tab_to(page, f"button {button}")
+    tab_to(page, f"{element} {button}")
     press(page, Keys.ENTER)
     (file,) = until(lambda: {f for f in folder.iterdir() if f.suffix in SAVED} - before)
     return file

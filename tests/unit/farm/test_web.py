@@ -269,7 +269,7 @@ def test_ambiguous_header_lines_are_rejected(line: bytes) -> None:
 def test_http_server_rejects_oversized_headers() -> None:
     url, statuses = site_of()
     with contextlib.suppress(OSError):
-        assert b" 400 " in spoken(url, b"GET / HTTP/1.0\r\n" + b"X: " + b"y" * 60_000)
+        assert b" 400 " in spoken(url, b"GET / HTTP/1.0\r\n" + b"X: " + b"y" * 66_000)
     assert statuses == []
     assert get(f"{url}/healthz")[0] == 200
 

@@ -38,6 +38,7 @@ from tinymlaas.web.api.tokens import TOKENS_VARIABLE, Tokens, parse_bearer_token
 from tinymlaas.web.status.asgi import STOPPING, RequestLimiter
 from tinymlaas.web.status.http import Busy, HttpResponse
 from tinymlaas.web.status.records import Records
+from tinymlaas.web.status.reverse_proxy import PREFIX, is_proxied
 from tinymlaas.webhooks.registry import Registry
 
 ROUTERS = (
@@ -151,7 +152,8 @@ class Api:
             reason = f"the HTTP API is off: set {TOKENS_VARIABLE} for the scheduler"
             raise HttpError(HTTPStatus.NOT_FOUND, reason)
         if path == DOCUMENT:
-            found = HttpResponse(HTTPStatus.OK, JSON, await self._limiter.in_thread(_openapi_json))
+            text = await self._limiter.in_thread(_openapi_json)
+            found = HttpResponse(HTTPStatus.OK, JSON, _with_server(text, scope[PREFIX]))
             await self._limiter.send(found, scope, receive, send)
             return
         grant = visit.grant = await self._authenticate(headers)
@@ -170,6 +172,7 @@ class Api:
             self._limiter,
             functools.partial(self._authenticate, headers),
             scope[STOPPING],
+            is_proxied(scope),
         )
         routed = {
             **scope,
@@ -199,3 +202,8 @@ def _no_route_error(path: str) -> HttpError:
 @functools.cache
 def _openapi_json() -> bytes:
     return json.dumps(document(OPERATIONS), indent=1).encode()
+
+
+def _with_server(text: bytes, prefix: str) -> bytes:
+    """Name a path prefix in the OpenAPI document, which is too large to encode for each request."""
+    return b'{\n "servers": [{"url": "%b"}],%b' % (prefix.encode(), text[1:]) if prefix else text

@@ -59,6 +59,7 @@ from tinymlaas.web.api.routing import (
     stream_events,
 )
 from tinymlaas.web.api.spelling import respell_status
+from tinymlaas.web.api.waiting import MAX_SILENT_SECONDS, LongWait
 from tinymlaas.web.status.http import TEXT, Busy, HttpResponse
 from tinymlaas.web.status.records import Download
 
@@ -148,6 +149,7 @@ def submit_job(call: Call, order: NewJob, query: Annotated[_Waiting, Query()]) -
     """Send a job.
 
     The answer is 202 once the job cannot be lost any more, or 200 if it ends within `wait`.
+    Through a proxy it is 202 after 45 seconds, and its body follows when the wait is over.
     The same order sent again with the same `job_id` is the same job; another order is 409.
     After 429 there is no job, and the id is free.
     """
@@ -165,23 +167,37 @@ def submit_job(call: Call, order: NewJob, query: Annotated[_Waiting, Query()]) -
         **options,
     )
 
+    location = {"Location": f"/v1/jobs/{job.id}"}
+
     def answered(status: JobStatus, code: HTTPStatus) -> Response:
         shown = respell_status(status, call.headers, order.warnings)
-        return as_json(shown, code, Location=f"/v1/jobs/{job.id}")
+        return as_json(shown, code, **location)
 
     if query.wait:
+        deadline = time.monotonic() + query.wait
+        # An early answer cannot become 200, so it is given only where silence would end in 504.
+        seconds = min(query.wait, MAX_SILENT_SECONDS) if call.is_proxied else query.wait
         try:
-            if ended := call.run_blocking(lambda: job.result(query.wait)):
+            if ended := call.run_blocking(lambda: job.result(seconds)):
                 return answered(ended, HTTPStatus.OK)
         except NotFinished:
+            if seconds < query.wait:
+                call.client.check(job.id)
+                rest = LongWait(
+                    call, _queued(call, job.id), deadline, True, order.warnings, location
+                )
+                return rest.respond(HTTPStatus.ACCEPTED)
             # The job is accepted even if no scheduler can say now what it waits for.
             with contextlib.suppress(NoScheduler, UnknownJob):
                 status = job.status()
                 code = HTTPStatus.OK if status.final else HTTPStatus.ACCEPTED
                 return answered(status, code)
     call.client.check(job.id)
-    accepted = JobStatus(job_id=job.id, tenant=call.client.tenant, status=JobState.QUEUED)
-    return answered(accepted, HTTPStatus.ACCEPTED)
+    return answered(_queued(call, job.id), HTTPStatus.ACCEPTED)
+
+
+def _queued(call: Call, job_id: str) -> JobStatus:
+    return JobStatus(job_id=job_id, tenant=call.client.tenant, status=JobState.QUEUED)
 
 
 def _board_name_or_profile(text: str, options: Options) -> tuple[str | None, DeviceProfile | None]:
@@ -227,11 +243,23 @@ def get_usage(call: Call) -> Response:
 def get_job(call: Call, id: Id, query: Annotated[_Waiting, Query()]) -> Response:
     """Show a job's current status, or its result if it has ended."""
     if query.wait:
-        # A refusal may be of another request with this id; `status` knows.
-        with contextlib.suppress(NotFinished, Refused, FarmBusy):
-            if ended := call.run_blocking(lambda: call.client.result(id, query.wait)):
+        deadline, seconds = time.monotonic() + query.wait, min(query.wait, MAX_SILENT_SECONDS)
+        try:
+            if ended := call.run_blocking(lambda: call.client.result(id, seconds)):
                 return as_json(respell_status(ended, call.headers))
+        except NotFinished:
+            if seconds < query.wait:
+                return LongWait(call, _known_status(call, id), deadline).respond(HTTPStatus.OK)
+        except (Refused, FarmBusy):
+            pass  # it may be of another request with this id; `status` knows
     return as_json(respell_status(call.client.status(id), call.headers))
+
+
+def _known_status(call: Call, job_id: str) -> JobStatus:
+    """Return the status of a job that is waited for; it counts as queued if nobody can tell."""
+    with contextlib.suppress(NoScheduler, UnknownJob):
+        return call.client.status(job_id)
+    return _queued(call, job_id)
 
 
 @router.delete("/v1/jobs/{id}", response_model=JobStatus)

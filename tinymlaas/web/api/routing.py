@@ -100,6 +100,7 @@ class RequestContext:
     limiter: RequestLimiter
     grant_now: Callable[[], Coroutine[Any, Any, Grant]]
     stopping: Future[None]
+    is_proxied: bool = False
     recalled: Future[None] = field(default_factory=Future)
 
     def run_blocking(self, call: Callable[[], T]) -> T | None:

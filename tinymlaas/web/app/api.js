@@ -1,6 +1,8 @@
 // Calls the HTTP API with the tenant's token.
 
-const TOKEN = "tinymlaas-token";
+// Farms at different paths of one host share the storage, and must not get each other's tokens.
+const TOKEN = `tinymlaas-token ${location.pathname}`;
+const ANSWER_MS = 60_000; // a connection that a proxy has dropped may say nothing
 
 export class ApiError extends Error {
   constructor(status, reasons, retryable) {
@@ -16,6 +18,13 @@ export const token = {
   forget: () => sessionStorage.removeItem(TOKEN),
 };
 
+const unreachable = () => new ApiError(0, ["the farm cannot be reached"], true);
+
+function proxyReason({ status }) {
+  if (status !== 413) return `the proxy in front of the farm answered ${status}`;
+  return "the proxy in front of the farm refuses an upload of this size (413): ask its operator to raise the limit, in nginx client_max_body_size";
+}
+
 export async function call(path, options = {}) {
   if (!/^[!-~]+$/.test(token.get() ?? "")) throw new ApiError(401, ["that is not a token"], false);
   // hints.js turns the flags in messages into links to the form's fields.
@@ -24,16 +33,19 @@ export async function call(path, options = {}) {
   try {
     answer = await fetch(`../v1/${path}`, { ...options, headers });
   } catch {
-    throw new ApiError(0, ["the farm cannot be reached"], true);
+    throw unreachable();
   }
   if (answer.ok) return answer;
   // A proxy in front of the farm does not answer in JSON.
   const said = await answer.json().catch(() => ({}));
-  const reasons = said.reasons ?? [`the server answered ${answer.status} ${answer.statusText}`];
-  throw new ApiError(answer.status, reasons, said.retryable ?? answer.status >= 500);
+  const reasons = said.reasons ?? [proxyReason(answer)];
+  throw new ApiError(answer.status, reasons, said.retryable ?? (answer.status >= 500 || answer.status === 429));
 }
 
-export const get = async (path) => (await call(path)).json();
+export async function get(path) {
+  const answer = await call(path, { signal: AbortSignal.timeout(ANSWER_MS) });
+  return answer.json().catch(() => Promise.reject(unreachable())); // it was cut off
+}
 
 // A link cannot carry the token, so the file is fetched first.
 export async function download(path, name = "") {

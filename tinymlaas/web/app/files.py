@@ -39,6 +39,7 @@ def serve_app_file(request: Request) -> HttpResponse | None:
     if request.path == PATH:
         return HttpResponse(HTTPStatus.OK, HTML, render_page(), headers)
     if (found := _FILES.get(request.path.removeprefix(PATH))) is None:
-        return text_answer(HTTPStatus.NOT_FOUND, f"there is no such file: the page is {PATH}")
+        line = f"there is no such file: the page is {request.prefix}{PATH}"
+        return text_answer(HTTPStatus.NOT_FOUND, line)
     path, kind = found
     return HttpResponse(HTTPStatus.OK, kind, path.read_bytes(), headers)

@@ -13,6 +13,7 @@ from dataclasses import dataclass
 
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.web.status.http import Request
+from tinymlaas.web.status.reverse_proxy import is_https
 
 TOKEN_VARIABLE = "TINYMLAAS_STATUS_TOKEN"  # noqa: S105 - the name of it
 HEADER_VARIABLE = "TINYMLAAS_STATUS_PROXY_HEADER"
@@ -25,9 +26,9 @@ COOKIE = "tinymlaas_status"
 SESSION_SECONDS = 12 * 3600
 _TOKEN = re.compile(r"[!-~]{16,256}")
 _HEADER = re.compile(r"[A-Za-z][A-Za-z0-9-]{0,63}")
-# Not parsed by http.cookies, which takes quadratic time on untrusted input (CVE-2024-7592).
-_SESSION = re.compile(rf"(?:^|;[ \t]*){COOKIE}=(\d{{1,12}})\.([0-9a-f]{{64}})(?:;|$)")
-_MAX_COOKIE_CHARS = 4096
+# Not parsed by http.cookies, which gives up at another application's malformed cookie, and takes
+# quadratic time on untrusted input (CVE-2024-7592). Some proxies join headers with commas.
+_SESSION = re.compile(rf"(?<![^;,\s]){COOKIE}=([0-9]{{1,12}})\.([0-9a-f]{{64}})(?![^;,\s])")
 
 Network = ipaddress.IPv4Network | ipaddress.IPv6Network
 
@@ -114,13 +115,12 @@ class Guard:
     def make_session_cookie(self, request: Request) -> str:
         """Return the cookie of a session that begins now. It does not reveal the token."""
         until = int(self._now()) + SESSION_SECONDS
-        secure = request.headers.get("x-forwarded-proto", "").lower() == "https"
-        return _format_cookie(f"{until}.{self._sign(until)}", SESSION_SECONDS, secure=secure)
+        return _format_cookie(request, f"{until}.{self._sign(until)}", SESSION_SECONDS)
 
     @staticmethod
-    def make_logout_cookie() -> str:
+    def make_logout_cookie(request: Request) -> str:
         """Return the cookie that ends a session."""
-        return _format_cookie("", 0, secure=False)
+        return _format_cookie(request, "", 0)
 
     def _identity_from_proxy(self, request: Request) -> str | None:
         if not self._access.header or self._access.header in request.repeated:
@@ -139,11 +139,11 @@ class Guard:
         return name[:100] or None
 
     def _has_valid_session(self, request: Request) -> bool:
-        cookies = request.headers.get("cookie", "")
-        parts = _SESSION.search(cookies) if len(cookies) <= _MAX_COOKIE_CHARS else None
-        if parts is None or int(parts[1]) < self._now():
-            return False
-        return hmac.compare_digest(parts[2], self._sign(int(parts[1])))
+        # Another farm on this host, at a shorter path, has a cookie of the same name.
+        return any(
+            int(until) >= self._now() and hmac.compare_digest(signature, self._sign(int(until)))
+            for until, signature in _SESSION.findall(request.headers.get("cookie", ""))
+        )
 
     def _sign(self, until: int) -> str:
         message = f"tinymlaas status page until {until}".encode()
@@ -154,7 +154,8 @@ def _digest(text: str) -> bytes:
     return hashlib.sha256(text.encode(errors="replace")).digest()
 
 
-def _format_cookie(value: str, seconds: int, *, secure: bool) -> str:
+def _format_cookie(request: Request, value: str, seconds: int) -> str:
     # Lax: with Strict, following a link to a job from a chat would need a new sign-in.
-    kept = f"{COOKIE}={value}; Max-Age={seconds}; Path=/; HttpOnly; SameSite=Lax"
-    return f"{kept}; Secure" if secure else kept
+    path = request.prefix or "/"
+    kept = f"{COOKIE}={value}; Max-Age={seconds}; Path={path}; HttpOnly; SameSite=Lax"
+    return f"{kept}; Secure" if is_https(request.headers) else kept

@@ -18,6 +18,7 @@ from starlette.types import ASGIApp, Receive, Scope, Send
 
 from tinymlaas.web.status.asgi import RequestLimiter
 from tinymlaas.web.status.http import MAX_FORM_BYTES, Busy, HttpResponse, Request, text_answer
+from tinymlaas.web.status.reverse_proxy import PREFIX, prefix_locations, remove_prefix
 
 _FORM_SECONDS = 10.0
 _PAGES, _FORMS, _SCRAPES, _PROBES = 24, 24, 8, 64  # at a time
@@ -42,7 +43,8 @@ class Pages:
     only if a restart would help, so not when RabbitMQ or the store is down. Without a `site`, the
     answer to other paths is `otherwise`. `answered` gets the HTTP status of the site's answers.
     `api` serves everything below ``/v1/``, and `backlog` is a scheduler's ``/backlog``.
-    `app` serves the requests that it has an answer to.
+    `app` serves the requests that it has an answer to. These and `site` are also served below
+    the path `prefix`, which their links have.
     """
 
     metrics: Callable[[str], tuple[str, bytes]]
@@ -54,6 +56,7 @@ class Pages:
     api: ASGIApp | None = None
     backlog: Callable[[], HttpResponse] | None = None
     app: Callable[[Request], HttpResponse | None] = lambda request: None
+    prefix: str = ""
 
 
 class Application:
@@ -69,6 +72,10 @@ class Application:
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         """Answer one request."""
+        asked_path, scope = scope["path"], remove_prefix(scope, self._pages.prefix)
+        if scope["path"] in self._own:  # not below the prefix, all of which a proxy may pass on
+            scope["path"] = asked_path
+        send = prefix_locations(send, scope[PREFIX])
         if self._pages.api is not None and scope["path"].startswith("/v1/"):
             await self._pages.api(scope, receive, send)
             return
@@ -99,14 +106,18 @@ class Application:
         """Return the response for a page request, or log an exception and answer 500."""
         if form is None:
             return text_answer(HTTPStatus.REQUEST_ENTITY_TOO_LARGE, "the form is too long")
+        headers = dict(asked.headers.items())
+        if cookies := asked.headers.getlist("cookie"):  # HTTP/2 splits them (RFC 9113, 8.2.3)
+            headers["cookie"] = "; ".join(cookies)
         request = Request(
             asked.method,
             asked.scope["path"],
             asked.scope["query_string"].decode("iso-8859-1"),
-            dict(asked.headers.items()),
+            headers,
             asked.client.host if asked.client else "",
             form,
             frozenset(name for name, count in Counter(asked.headers.keys()).items() if count > 1),
+            asked.scope[PREFIX],
         )
         try:
             return self._route_request(request)

@@ -29,7 +29,7 @@ SECURE = {
 @dataclass(frozen=True)
 class Request:
     """A request: `headers` by their names in lower case, those that came more than once named
-    in `repeated`; `peer` is the address it came from.
+    in `repeated`; `peer` is the address it came from, and `prefix` the farm's path prefix.
     """
 
     method: str
@@ -39,6 +39,7 @@ class Request:
     peer: str = "127.0.0.1"
     body: bytes = b""
     repeated: frozenset[str] = frozenset()
+    prefix: str = ""
 
 
 @dataclass(frozen=True)
@@ -63,8 +64,8 @@ def text_answer(status: HTTPStatus, line: str, **headers: str) -> HttpResponse:
 
 
 def redirect_to(path: str, **headers: str) -> HttpResponse:
-    """Return a 303 redirect to `path` on this server."""
-    return text_answer(HTTPStatus.SEE_OTHER, f"see {path}", Location=path, **headers)
+    """Return a 303 redirect to `path` on this server; a path prefix is added as it is sent."""
+    return text_answer(HTTPStatus.SEE_OTHER, "see the header Location", Location=path, **headers)
 
 
 class Busy(Exception):

@@ -6,6 +6,7 @@ import hashlib
 import re
 from collections import deque
 from collections.abc import Callable
+from dataclasses import replace
 from http import HTTPStatus
 from pathlib import Path
 from threading import Lock
@@ -23,6 +24,7 @@ from tinymlaas.system.recent_values import RecentValues
 from tinymlaas.web.status import access, views
 from tinymlaas.web.status.http import HTML, Busy, HttpResponse, Request, redirect_to, text_answer
 from tinymlaas.web.status.records import Download, Records
+from tinymlaas.web.status.reverse_proxy import prefix_links
 from tinymlaas.web.status.status_client import Snapshot, StatusClient
 
 _FOLDER = Path(__file__).parent
@@ -63,7 +65,10 @@ class StatusSite:
     def answer(self, request: Request) -> HttpResponse:
         """Return the answer to `request`, with the headers of every page."""
         try:
-            return self._route_request(request).with_security_headers()
+            found = self._route_request(request)
+            if found.kind == HTML and isinstance(found.body, bytes):
+                found = replace(found, body=prefix_links(found.body, request.prefix))
+            return found.with_security_headers()
         except Busy:
             busy = text_answer(
                 HTTPStatus.SERVICE_UNAVAILABLE,
@@ -114,7 +119,7 @@ class StatusSite:
     def _handle_login_or_logout(self, request: Request) -> HttpResponse:
         if request.headers.get("sec-fetch-site") in {"cross-site", "same-site"}:
             return text_answer(HTTPStatus.FORBIDDEN, "this form was sent from another site")
-        return self._sign_in(request) if request.path == "/login" else self._sign_out()
+        return self._sign_in(request) if request.path == "/login" else self._sign_out(request)
 
     def _login_page(self, wanted: str, *, wrong: bool = False) -> HttpResponse:
         if not self._guard.has_token:
@@ -131,8 +136,8 @@ class StatusSite:
             return self._login_page(wanted, wrong=True)
         return redirect_to(wanted, Set_Cookie=self._guard.make_session_cookie(request))
 
-    def _sign_out(self) -> HttpResponse:
-        return redirect_to("/login", Set_Cookie=self._guard.make_logout_cookie())
+    def _sign_out(self, request: Request) -> HttpResponse:
+        return redirect_to("/login", Set_Cookie=self._guard.make_logout_cookie(request))
 
     # Pages
 

@@ -1,0 +1,79 @@
+"""Waits for a job's end for longer than a proxy waits for an answer.
+
+nginx and most load balancers give up after 60 seconds of silence. So the answer to a long
+``?wait=`` begins before that, and has white space before its JSON, which parsers skip.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import time
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass, field
+from http import HTTPStatus
+
+from fastapi import Response
+
+from tinymlaas.contract.client_errors import FarmBusy, NotFinished, Refused
+from tinymlaas.contract.errors import TinymlaasError
+from tinymlaas.contract.job.job_status import JobStatus
+from tinymlaas.web.api.errors import JSON, as_http_error, error_body
+from tinymlaas.web.api.routing import QUIET_SECONDS, RequestContext, respond
+from tinymlaas.web.api.spelling import respell_status
+from tinymlaas.web.status.http import HttpResponse
+
+MAX_SILENT_SECONDS = 45.0  # leaves time to ask a scheduler, which may take ten seconds
+_AGAIN_SECONDS = 1.0
+
+
+@dataclass(frozen=True)
+class LongWait:
+    """The rest of a wait, up to `deadline` on the monotonic clock; `last` is the job's status.
+
+    `is_new` says that this request has sent the job, so that a refusal concerns it.
+    """
+
+    call: RequestContext
+    last: JobStatus
+    deadline: float
+    is_new: bool = False
+    warnings: Sequence[str] = ()
+    headers: Mapping[str, str] = field(default_factory=dict)
+
+    def respond(self, status: HTTPStatus) -> Response:
+        """Return an answer that begins now, and ends with the job or at the deadline."""
+        return respond(HttpResponse(status, JSON, self._pieces(), self.headers))
+
+    def _pieces(self) -> Iterator[bytes]:
+        try:
+            found = None
+            while found is None and time.monotonic() < self.deadline and not self._must_end():
+                yield b" "
+                found = self._wait_briefly()
+            shown = respell_status(found or self._status(), self.call.headers, self.warnings)
+            yield shown.model_dump_json().encode() + b"\n"
+        except TinymlaasError as error:  # too late for an error's HTTP status
+            yield error_body(as_http_error(error), self.call.headers) + b"\n"
+
+    def _must_end(self) -> bool:
+        return self.call.stopping.done() or self.call.recalled.done()
+
+    def _wait_briefly(self) -> JobStatus | None:
+        seconds = max(0, min(QUIET_SECONDS, self.deadline - time.monotonic()))
+        try:
+            return self.call.run_blocking(
+                lambda: self.call.client.result(self.last.job_id, seconds)
+            )
+        except NotFinished:
+            return None
+        except TinymlaasError as error:
+            is_fatal = self.is_new if isinstance(error, Refused | FarmBusy) else not error.retryable
+            if is_fatal:
+                raise
+            time.sleep(_AGAIN_SECONDS)
+            return None
+
+    def _status(self) -> JobStatus:
+        with contextlib.suppress(TinymlaasError):
+            return self.call.client.status(self.last.job_id)
+        return self.last
