@@ -12,12 +12,13 @@ from pathlib import Path
 _ROOT = Path(__file__).parent.parent.parent
 _PACKAGES = ("tinymlaas", "workers", "scheduler", "broker", "storage")
 _OURS = re.compile(r"TINYMLAAS_[A-Z0-9_]*[A-Z0-9]")
+_PROXIES = ("HTTP_PROXY", "HTTPS_PROXY", "NO_PROXY")  # the code puts these names together
 
 
 @functools.cache
 def variables() -> frozenset[str]:
     """Return the names of all variables that tinymlaas, boto3, OpenTelemetry or OpenSSL read."""
-    found = {*_of_boto3(), *_of_opentelemetry(), *_of_openssl()}
+    found = {*_of_boto3(), *_of_opentelemetry(), *_of_openssl(), *_PROXIES}
     for package in _PACKAGES:
         for path in (_ROOT / package).rglob("*.py"):
             source = path.read_bytes()

@@ -49,6 +49,11 @@ properties:
   apiAccess: *text
   keyring: *text
   companyCa: *text
+  outboundProxy:
+    <<: *closed
+    properties:
+      url: {type: string, pattern: "^(https?://\\S+)?$"}
+      noProxy: {type: array, items: *text}
   scheduler: *workload
   workers: *pool
   pools:
@@ -90,6 +95,7 @@ properties:
   rabbitmq: *server
   seaweedfs: *server
   host: {type: string, pattern: "^[a-z0-9.-]*$"}
+  pathPrefix: {type: string, maxLength: 200, pattern: "^(/[A-Za-z0-9_~-][A-Za-z0-9._~-]*)*/?$"}
   proxyNamespace: {type: string, pattern: "^[a-z0-9-]*$"}
   ingress:
     <<: *closed
@@ -111,6 +117,7 @@ properties:
         <<: *closed
         properties: {cidrs: *cidrs, port: *port}
       outbound: *ranges
+      proxy: *ranges
       apiServer: *ranges
   roleArnPrefix: {type: string, pattern: "^(arn:.*)?$"}
   externalSecrets:

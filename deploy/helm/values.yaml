@@ -18,6 +18,7 @@ components:
   node-apparmor: false
   http-api: true
   outbound: false
+  outbound-proxy: false
   service-accounts: false
   store-gc: false
   ingress: false
@@ -56,6 +57,10 @@ apiAccess: ""
 keyring: ""
 # For company-ca: all certificates to trust, as PEM.
 companyCa: ""
+# For outbound-proxy, which also needs network.proxy. A URL with a password goes into a Secret: docs/network.md.
+outboundProxy:
+  url: ""  # http://proxy.example.com:3128
+  noProxy: []  # besides the cluster's names and private addresses: [.example.com, 34.118.224.0/20]
 
 # Each takes replicas, env, resources, nodeSelector, tolerations, affinity, topologySpreadConstraints,
 # priorityClassName, podLabels, podAnnotations and serviceAccountAnnotations.
@@ -83,6 +88,7 @@ seaweedfs: {}
 
 # For ingress and gateway.
 host: ""
+pathPrefix: ""  # /tinymlaas
 # Where the pods of the ingress controller or the Gateway run. Empty: in namespaces labelled tinymlaas.dev/ingress=true.
 proxyNamespace: ""
 ingress:
@@ -98,6 +104,7 @@ network:
   rabbitmq: {cidrs: [10.0.0.0/8], port: 5671}  # for external-rabbitmq
   s3: {cidrs: [], port: 443}  # for external-s3, with its STS; empty: public addresses, port 443
   outbound: {cidrs: [], port: 443}  # for outbound; empty: public addresses, port 443
+  proxy: {cidrs: [], port: 3128}  # for outbound-proxy
   apiServer: {cidrs: [], port: 443}  # for service-accounts; empty: any IPv4 address, ports 443 and 6443
 
 # For irsa and workload-identity: a role is this and the name of its ServiceAccount.

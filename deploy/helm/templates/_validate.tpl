@@ -21,6 +21,13 @@
     {{- if and (get $on $name) (not (get $ $value)) }}{{ fail (printf "the component %s needs the value %s" $name $value) }}{{ end }}
   {{- end }}
   {{- if and $on.gateway (not .gateway.parentRefs) }}{{ fail "the component gateway needs the value gateway.parentRefs" }}{{ end }}
+  {{- $proxy := get (.outboundProxy | default dict) "url" }}
+  {{- if contains "@" $proxy }}{{ fail "outboundProxy.url: put a URL with a password into the Secret outbound-proxy, as its key url" }}{{ end }}
+  {{- if and $proxy (not (get $on "outbound-proxy")) }}{{ fail "the value outboundProxy.url needs the component outbound-proxy" }}{{ end }}
+  {{- if and (get $on "outbound-proxy") (not (dig "proxy" "cidrs" list .network)) }}
+    {{- fail "the component outbound-proxy needs the value network.proxy.cidrs" }}
+  {{- end }}
+  {{- if hasKey .settings "TINYMLAAS_HTTP_PREFIX" }}{{ fail "settings: set TINYMLAAS_HTTP_PREFIX by the value pathPrefix" }}{{ end }}
   {{- if regexMatch `(?m)^\s*build_seconds\s*=` .policy }}{{ fail "policy: set build_seconds by the value buildSeconds" }}{{ end }}
   {{- if and $on.seaweedfs (ne "tinymlaas" (toString (dig "TINYMLAAS_S3_BUCKET" "tinymlaas" .settings))) }}
     {{- fail "settings: seaweedfs has only the bucket tinymlaas; another one needs the component external-s3" }}

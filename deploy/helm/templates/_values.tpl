@@ -1,6 +1,7 @@
 {{- /* What the values mean, as objects and patches. A patch without its target does nothing. */}}
 {{- define "tinymlaas.values" }}
 {{- $v := .Values }}
+{{- $prefix := $v.pathPrefix | default "" | trimSuffix "/" }}
 objects:
 {{- with $v.keyring }}
   - {apiVersion: v1, kind: ConfigMap, metadata: {name: keyring}, data: {keyring.json: {{ toJson . }}}}
@@ -32,6 +33,18 @@ patches:
     patch: {spec: {template: {spec: {imagePullSecrets: {{ toJson . }}}}}}
   - target: {kind: RabbitmqCluster}
     patch: {spec: {imagePullSecrets: {{ toJson . }}}}
+{{- end }}
+{{- with $prefix }}
+  - target: {kind: ConfigMap, name: farm}
+    patch: {data: {TINYMLAAS_HTTP_PREFIX: {{ toJson . }}}}
+{{- end }}
+{{- if get $v.components "outbound-proxy" }}
+{{- include "tinymlaas.ranges" (list "to-proxy" "egress" $v.network.proxy.cidrs $v.network.proxy.port) }}
+  - target: {kind: ConfigMap, name: farm}
+    patch:
+      data:
+        HTTPS_PROXY: {{ $v.outboundProxy.url | default nil | toJson }}
+        NO_PROXY: {{ prepend $v.outboundProxy.noProxy .noProxy | join "," | toJson }}
 {{- end }}
 {{- range $name, $value := $v.settings }}
   - target: {kind: ConfigMap, name: farm}
@@ -80,14 +93,22 @@ patches:
 {{- else if eq .kind "ScaledObject" }}
   - target: {kind: ScaledObject, name: {{ $name }}}
     patch: {spec: {triggers: {{ toJson .spec.triggers | replace "//scheduler.tinymlaas." (printf "//scheduler.%s." $.namespace) | replace `"queueName":"` (print `"queueName":"` (dig "TINYMLAAS_QUEUE_PREFIX" "" $v.settings)) }}}}
+{{- else if and (eq .kind "HTTPRoute") $prefix }}
+  {{- $_ := set (first .spec.rules) "matches" (list (dict "path" (dict "type" "PathPrefix" "value" $prefix))) }}
+  {{- $_ := set (last .spec.rules) "matches" (list (dict "path" (dict "type" "PathPrefix" "value" (print $prefix "/v1")))) }}
+  - target: {kind: HTTPRoute}
+    patch: {spec: {rules: {{ toJson .spec.rules }}}}
 {{- else if eq .kind "Ingress" }}
+  {{- $http := (first .spec.rules).http }}
+  {{- /* One rule is enough: schedulers serve no metrics or probes below their prefix. */}}
+  {{- with $prefix }}{{ $http = dict "paths" (list (dict "path" . "pathType" "Prefix" "backend" (first $http.paths).backend)) }}{{ end }}
   - target: {kind: Ingress}
     patch:
       metadata: {annotations: {{ toJson $v.ingress.annotations }}}
       spec:
         ingressClassName: {{ $v.ingress.className | default nil | toJson }}
         tls: [{hosts: [{{ toJson $v.host }}]{{ with $v.ingress.tlsSecret }}, secretName: {{ toJson . }}{{ end }}}]
-        rules: [{host: {{ toJson $v.host }}, http: {{ toJson (first .spec.rules).http }}}]
+        rules: [{host: {{ toJson $v.host }}, http: {{ toJson $http }}}]
 {{- else if eq .kind "StatefulSet" }}
   {{- $own := get $v $name }}
   {{- $claim := first .spec.volumeClaimTemplates }}

@@ -19,7 +19,9 @@
     {{- fail (printf "settings: each pod has its own %s; set it in env of scheduler, workers or pools" $name) }}
   {{- end }}
 {{- end }}
-{{- $own := include "tinymlaas.values" (dict "Values" .Values "objects" $objects "pools" $copies.pools "namespace" .Release.Namespace) | fromYaml }}
+{{- $noProxy := "" }}
+{{- range $patches }}{{ $noProxy = dig "patch" "data" "NO_PROXY" $noProxy . }}{{ end }}
+{{- $own := include "tinymlaas.values" (dict "Values" .Values "objects" $objects "pools" $copies.pools "namespace" .Release.Namespace "noProxy" $noProxy) | fromYaml }}
 {{- with $own.Error }}{{ fail . }}{{ end }}
 {{- $objects = concat $objects ($own.objects | default list) }}
 {{- range $objects }}

@@ -13,7 +13,8 @@ from deploy.check import render
 from deploy.check.__main__ import check
 from deploy.check.model import name_of
 from deploy.check.references import BY_HAND
-from tests.unit.deploy.planting import SCHEDULER, WORKER, find, pod
+from deploy.check.settings import environment_of
+from tests.unit.deploy.planting import SCHEDULER, WORKER, container, find, pod
 from tests.unit.project.project import ROOT
 
 NODE = ROOT / "deploy" / "node"
@@ -39,6 +40,17 @@ def test_route_and_ingress_publish_the_same_paths(rendered):
     matches = [each["path"] for rule in rules for each in rule["matches"]]
     assert paths == {each["value"]: each["type"].removeprefix("Path") for each in matches}
     assert paths["/v1"] == "Prefix"
+
+
+def test_a_prefix_is_routed_whole_and_told_to_the_schedulers(rendered):
+    company = rendered["company"]
+    (rule,) = find(company, "Ingress/status-page")["spec"]["rules"]
+    assert [(p["path"], p["pathType"]) for p in rule["http"]["paths"]] == [("/tinymlaas", "Prefix")]
+    rules = find(company, "HTTPRoute/scheduler")["spec"]["rules"]
+    routed = [each["path"]["value"] for rule in rules for each in rule["matches"]]
+    assert routed == ["/tinymlaas", "/tinymlaas/v1"]
+    variables = environment_of(company, container(find(company, SCHEDULER)))
+    assert variables.plain["TINYMLAAS_HTTP_PREFIX"] == "/tinymlaas"
 
 
 def test_only_schedulers_move_to_arm64(rendered):
@@ -96,7 +108,8 @@ def test_the_chart_and_the_manual_have_every_component(tmp_path):
     assert chart.main(["--out", str(tmp_path)]) == 0
     ours = {each["name"] for each in json.loads((tmp_path / "farm.json").read_text())["components"]}
     there = {each.name for each in (render.K8S / "components").iterdir()}
-    assert there - ours == {"namespace", "gvisor", "no-s3-keys", "devices"}  # the last is a value
+    values = {"devices", "path-prefix"}
+    assert there - ours == {"namespace", "gvisor", "no-s3-keys", *values}
     page = (ROOT / "docs" / "kubernetes-components.md").read_text()
     assert [name for name in there | ours if f"`{name}`" not in page] == []
 

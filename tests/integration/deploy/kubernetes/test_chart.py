@@ -10,6 +10,7 @@ from deploy.chart import SOURCE, unhashed
 from deploy.check import images, render
 from deploy.check.__main__ import check
 from deploy.check.model import Overlay, selects, title
+from deploy.check.settings import environment_of
 from tests.integration.deploy.kubernetes.programs import output, run
 from tests.unit.deploy.planting import SCHEDULER, WORKER, container, find, pod, variable
 
@@ -20,6 +21,16 @@ VALUES = {path.stem: path.read_text() for path in sorted((SOURCE / "examples").i
 VALUES["outside"] = VALUES["dev"] + (
     "components: {rabbitmq-tls: true, seaweedfs-tls: true, ipv6: true, openshift: true}"
 )
+VALUES["company"] = """
+components: {rabbitmq: false, rabbitmq-operator: true, seaweedfs: false, external-s3: true,
+             ingress: true, gateway: true, outbound-proxy: true}
+host: tinymlaas.example.com
+pathPrefix: /tinymlaas/
+ingress: {className: nginx}
+gateway: {parentRefs: [{name: gateway, namespace: gateway, sectionName: https}]}
+outboundProxy: {url: "http://proxy.example.com:3128"}
+network: {proxy: {cidrs: [10.0.0.0/8]}}
+"""
 
 
 def rendered(chart, values: str, namespace: str = "tinymlaas", closed: bool = False) -> Overlay:
@@ -222,6 +233,27 @@ def test_the_test_pod_has_a_schedulers_access_but_none_of_its_traffic(chart):
     assert (rule["to"], rule["ports"][0]["port"]) == ([{"ipBlock": {"cidr": "10.3.0.1/32"}}], 6443)
 
 
+def test_every_process_can_use_the_proxy_with_a_password_from_a_secret(chart):
+    values = """
+    components: {outbound-proxy: true, store-gc: true}
+    outboundProxy: {noProxy: [.example.org, 34.118.224.0/20]}
+    network: {proxy: {cidrs: [10.4.0.1/32], port: 8080}}
+    devices: {acme: {}}
+    pools: {ethos-u: {}}
+    """
+    made = rendered(chart, values)
+    assert [each.line() for each in check(made)] == []
+    policy = find(made, "NetworkPolicy/to-proxy")["spec"]
+    (rule,) = policy["egress"]
+    assert (rule["to"], rule["ports"][0]["port"]) == ([{"ipBlock": {"cidr": "10.4.0.1/32"}}], 8080)
+    pods = {each.name: each for each in made.pods}
+    for name in ("scheduler", "worker-ethos-u", "devices-acme", "store-gc"):
+        assert selects(policy["podSelector"], pods[name].labels)
+        variables = environment_of(made, pods[name].spec["containers"][0])
+        assert variables.secret["HTTPS_PROXY"] == ("outbound-proxy", "url")
+        assert re.fullmatch(r"\.svc,.*,.example.org,34.118.224.0/20", variables.plain["NO_PROXY"])
+
+
 def test_a_setting_restarts_only_the_pods_that_read_it(chart):
     before, after = rendered(chart, ""), rendered(chart, "policy: '# changed'")
     assert find(before, WORKER) == find(after, WORKER)
@@ -243,6 +275,11 @@ def test_volumes_have_their_size_and_class(chart):
         ("components: {irsa: true}", "irsa needs external-s3"),
         ("components: {ingress: true}", "needs the value host"),
         ("host: https://farm.example.org", "host"),
+        ("pathPrefix: https://farm.example.org/ml", "pathPrefix"),
+        ("settings: {TINYMLAAS_HTTP_PREFIX: /ml}", "by the value pathPrefix"),
+        ("components: {outbound-proxy: true}", "network.proxy.cidrs"),
+        ("outboundProxy: {url: 'http://proxy:3128'}", "needs the component outbound-proxy"),
+        ("outboundProxy: {url: 'http://me:secret@proxy'}", "into the Secret outbound-proxy"),
         ("settings: {TINYMLAAS_LOG_LEVL: DEBUG}", "TINYMLAAS_LOG_LEVL"),
         ("settings: {TINYMLAAS_AMQP_URL: secret}", "TINYMLAAS_AMQP_URL"),
         ("settings: {TINYMLAAS_JOB_MEMORY: 5GiB}", "set it in env"),
