@@ -71,7 +71,7 @@ def submit(
 
     options = options.checked(flag)
     if options.data is not None and not is_folder_or_zipped(options.data):
-        _check_data(options.data, need_labels=options.needs_labels())
+        _check_data(options.data, model, need_labels=options.needs_labels())
     named, own, remarks = _resolve_board(board, options)
     output = Output(as_json)
     output.notices(remarks)
@@ -101,12 +101,19 @@ def _read_trace_context() -> str | None:
     return traceparent if is_valid_traceparent(traceparent) else None
 
 
-def _check_data(data: Path, *, need_labels: bool) -> None:
+def _check_data(data: Path, model: Path, *, need_labels: bool) -> None:
     """Check the ``--data`` file before submitting; the farm would reject it only after a build."""
     from tinymlaas.contract.job.messages import MAX_FILE_BYTES
+    from tinymlaas.models.classical_libraries import is_model_file
     from tinymlaas.samples.readers import check_file
 
-    check_file(read_input(data, "data", MAX_FILE_BYTES), data.name, need_labels=need_labels)
+    content = read_input(data, "data", MAX_FILE_BYTES)
+    try:
+        check_file(content, data.name, need_labels=need_labels)
+    except UsageError:
+        # A table may hold its categories. The client checks it again when it knows them.
+        if not (model.is_file() and is_model_file(read_input(model, "model", MAX_FILE_BYTES))):
+            raise
 
 
 def _resolve_board(

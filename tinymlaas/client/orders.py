@@ -107,7 +107,7 @@ def make_farm_order(
         UsageError: a file cannot be read, or an option is malformed; the message says which.
     """
     options = options.checked()
-    files = _collect_input_files(model, options, _pack_samples_for_farm)
+    files = _collect_input_files(model, options, for_farm=True)
     names = () if options.classes is None else classes_of(options.classes, options.classes_encoding)
     options = replace(options, classes=names or None)
 
@@ -132,7 +132,7 @@ def make_http_order(model: Source, options: Options) -> tuple[CompileOrder, list
         UsageError: see `make_farm_order`.
     """
     options = options.checked()
-    files = _collect_input_files(model, options, _pack_samples_for_farm)
+    files = _collect_input_files(model, options, for_farm=True)
     order = _build_order(_ANY_TENANT, options, files, functools.partial(_by_reference, _ANY_TENANT))
     return order, [file.data or b"" for file in files]
 
@@ -144,7 +144,7 @@ def make_order(tenant: str, model: Source, options: Options) -> tuple[CompileOrd
         UsageError: see `make_farm_order`.
     """
     options = options.checked()
-    files = _collect_input_files(model, options, open_job_samples)
+    files = _collect_input_files(model, options, for_farm=False)
     return _build_order(tenant, options, files, functools.partial(_by_reference, tenant)), files
 
 
@@ -174,13 +174,12 @@ def _by_reference(tenant: str, file: UserFile, name: str) -> Payload:
     return Payload(digest=file.digest, reference=upload_key(tenant, file.digest), filename=name)
 
 
-def _collect_input_files(
-    model: Source,
-    options: Options,
-    samples: Callable[[Samples, str, bool, bool, Options], UserFile],
-) -> list[UserFile]:
+def _collect_input_files(model: Source, options: Options, *, for_farm: bool) -> list[UserFile]:
     """Return a job's files, in the order of `CompileOrder.payloads`."""
     found = [load_job_model(model, options)]
+    samples: Callable[[Samples, str, bool, bool, Options], UserFile] = open_job_samples
+    if for_farm:
+        samples = functools.partial(_pack_samples_for_farm, model=found[0])
     lossy = options.max_loss is not None
     if options.calibration is not None:
         # The rows of a stream's array may be the steps of one recording, which must stay together.
@@ -321,9 +320,9 @@ def _is_keras_model(model: UserFile) -> bool:
 
 
 def _pack_samples_for_farm(
-    source: Samples, what: str, whole: bool, judged: bool, options: Options
+    source: Samples, what: str, whole: bool, judged: bool, options: Options, *, model: UserFile
 ) -> UserFile:
-    """Pack and check samples for upload to a farm.
+    """Pack and check the samples of a `model` for upload to a farm.
 
     `judged` samples need labels. Large arrays are subsampled unless `whole` is set.
 
@@ -334,6 +333,7 @@ def _pack_samples_for_farm(
         return _load_input_file(source, what)
     if isinstance(source, bytes | bytearray | memoryview):
         return _load_input_file(bytes(source), what)
+    from tinymlaas.models.input_columns import read_embedded
     from tinymlaas.samples.readers import check_file
     from tinymlaas.samples.readers.zipped_folders import is_folder_or_zipped
 
@@ -344,7 +344,8 @@ def _pack_samples_for_farm(
         file = _load_input_file(source, what)
     else:
         file = _load_input_file(open_job_samples(source, what, whole, judged, options), what)
-    check_file(file.data or b"", file.name or what, need_labels=judged)
+    columns = read_embedded(model.data or b"")
+    check_file(file.data or b"", file.name or what, need_labels=judged, columns=columns)
     return file
 
 

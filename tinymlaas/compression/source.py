@@ -97,7 +97,11 @@ class SourceModel:
         """
         ends = self.model.boundary if self.integer is None else self.integer[1]
         tensors = ModelTensors.of(
-            ends.inputs, ends.outputs, self.model.boundary.classes, sensor=sensor
+            ends.inputs,
+            ends.outputs,
+            self.model.boundary.classes,
+            sensor=sensor,
+            columns=self.model.boundary.columns,
         )
         found = load_as_features(ExcerptReader(_as_excerpt(file)), name, tensors, features, None)
         return replace(found, inputs=list(map(real_values, found.inputs, ends.inputs)))

@@ -17,6 +17,8 @@ from tinymlaas.contract.tensors import TensorSpec
 
 PLACE = "_class_place"
 """The name suffix of a model output that holds an index into the list of class names."""
+OWN_DECISION = "decision by tinymlaas: a threshold;"
+"""The mark of a model whose label need not be the class with the highest score."""
 JSON_STRING = rb'"(?:[ !#-\[\]-~]|\\["\\bfnrt]|\\u[0-9a-f]{4})*+"'
 """The pattern of a string as `json.dumps` writes it."""
 _MARK, _OWN_MARK = "classes by tinymlaas: ", " in place of: "

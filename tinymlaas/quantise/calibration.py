@@ -10,6 +10,7 @@ from tinymlaas.contract.front_ends.sensor import Sensor
 from tinymlaas.contract.front_ends.stream import StreamRequest
 from tinymlaas.contract.models.evaluation import Meaning
 from tinymlaas.contract.models.model import ModelSummary
+from tinymlaas.contract.module.input_columns import InputColumn
 from tinymlaas.contract.tensors import TensorSpec
 from tinymlaas.evaluate.classes import predicted_classes
 from tinymlaas.evaluate.evaluation import stack_outputs
@@ -121,6 +122,7 @@ def load_calibration(
     features: GivenFeatures | None = None,
     stream: StreamRequest | None = None,
     sensor: Sensor | None = None,
+    columns: Sequence[InputColumn] = (),
 ) -> CalibrationSet:
     """Read at most `MAX_SAMPLES` samples from all over `file`; `name` is for error messages.
 
@@ -130,7 +132,7 @@ def load_calibration(
         UsageError: see `samples.readers.load`.
     """
     opened = ExcerptReader(Excerpt.whole(file)) if isinstance(file, bytes) else file
-    ends = ModelTensors.of(inputs, outputs, classes, sensor=sensor)
+    ends = ModelTensors.of(inputs, outputs, classes, sensor=sensor, columns=columns)
     return _to_calibration(
         load_as_features(opened, name, ends, features, MAX_SAMPLES, stream), inputs
     )

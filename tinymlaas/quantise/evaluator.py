@@ -133,7 +133,9 @@ def load_data(
 
 
 def _model_tensors(boundary: ModelInterface, sensor: Sensor | None = None) -> ModelTensors:
-    return ModelTensors.of(boundary.inputs, boundary.outputs, boundary.classes, sensor=sensor)
+    return ModelTensors.of(
+        boundary.inputs, boundary.outputs, boundary.classes, sensor=sensor, columns=boundary.columns
+    )
 
 
 def damage_warnings(

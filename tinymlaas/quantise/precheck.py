@@ -102,7 +102,13 @@ def check_samples(
         _, boundary = read_float_model(data, given.name, given.shapes)
         classes = boundary.with_classes(given.classes).classes
         if judged:
-            ends = ModelTensors.of(boundary.inputs, boundary.outputs, classes, sensor=given.sensor)
+            ends = ModelTensors.of(
+                boundary.inputs,
+                boundary.outputs,
+                classes,
+                sensor=given.sensor,
+                columns=boundary.columns,
+            )
             found = load(file, name, ends)
             if need_labels:
                 require_labels(
@@ -119,6 +125,7 @@ def check_samples(
                 features=given.features,
                 stream=given.stream,
                 sensor=given.sensor,
+                columns=boundary.columns,
             )
         except UsageError:
             if not playable or len(boundary.inputs) < 2:

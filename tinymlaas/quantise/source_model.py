@@ -12,9 +12,10 @@ from tinymlaas.contract.errors import UnsupportedModel, UsageError
 from tinymlaas.contract.models.classes import check_names_match_scores
 from tinymlaas.contract.models.heads import Head, find_head
 from tinymlaas.contract.models.model import ModelSummary
+from tinymlaas.contract.module.input_columns import InputColumn
 from tinymlaas.contract.tensors import DType, TensorSpec
 from tinymlaas.graph import Graph
-from tinymlaas.models import class_names, user_names
+from tinymlaas.models import class_names, input_columns, user_names
 from tinymlaas.models.arrays import Array
 from tinymlaas.models.export_mark import find_mark
 from tinymlaas.models.static_shapes import Shapes
@@ -26,7 +27,8 @@ class ModelInterface:
     """A float model's static inputs and outputs, its class names, and `notes` for the user.
 
     Tensors are in the model's own order and layout. `export_mark` says what the model's export was
-    compared with; see `models.export_mark`. For `user_names`, see `models.user_names`.
+    compared with; see `models.export_mark`. For `user_names`, see `models.user_names`, and for
+    `columns` `models.input_columns`.
     """
 
     inputs: tuple[TensorSpec, ...]
@@ -36,12 +38,13 @@ class ModelInterface:
     export_mark: str = ""
     head: Head | None = None
     user_names: Mapping[str, str] = field(default_factory=dict)
+    columns: tuple[InputColumn, ...] = ()
 
     @property
     def marks(self) -> str:
         """The text that gives a file made from this model its names and its export mark."""
         names = class_names.encode_names(self.classes) + user_names.encode_names(self.user_names)
-        return names + self.export_mark
+        return names + input_columns.encode_columns(self.columns) + self.export_mark
 
     def with_classes(self, given: Sequence[str]) -> ModelInterface:
         """Return this boundary with the class names that the user has `given`, if there are any.
@@ -89,7 +92,14 @@ def read_float_model(data: bytes, name: str, shapes: Shapes) -> tuple[bytes, Mod
     classes = class_names.read_embedded(found.model)
     mark, names = find_mark(data), user_names.read_embedded(data) or dict(found.signature_names)
     return found.model, ModelInterface(
-        summary.inputs, summary.outputs, found.notes, classes, mark, find_head(summary), names
+        summary.inputs,
+        summary.outputs,
+        found.notes,
+        classes,
+        mark,
+        find_head(summary),
+        names,
+        input_columns.read_embedded(data),
     )
 
 

@@ -10,8 +10,11 @@ import unicodedata
 from collections import Counter
 from collections.abc import Mapping, Sequence
 
+from tinymlaas.contract.module.input_columns import UNKNOWN_CATEGORY, InputColumn
 from tinymlaas.contract.tensors import TensorSpec
 from tinymlaas.models.column_names import split_name
+
+_MAX_WORD_CHARS = 80
 
 _NAMES = """
 /* The classes, by number. */
@@ -23,6 +26,13 @@ static inline const char *{name}_class_name(int32_t i) {{
 {texts}  }};
   return i >= 0 && i < {upper}_CLASSES ? names[i] : "";
 }}
+"""
+
+_CATEGORIES = """
+/* The categories of element {place} of input 0. Store one as a float, or NAN if it is missing. */
+enum {tag} {{
+{members}
+}};
 """
 
 _LABELS = """
@@ -175,6 +185,41 @@ def column_code(name: str, inputs: Sequence[TensorSpec]) -> str:
     return f"\n/* The place of each column in input 0. */\n{macros}" if macros else ""
 
 
+def category_code(name: str, columns: Sequence[InputColumn]) -> str:
+    """Return the header's enum for each column of text, and a comment on those that are unused."""
+    texts, taken, code = [each for each in columns if each.categories], set[str](), ""
+    for column in texts:
+        word = _claim_name(taken, f"{name}_CATEGORY".upper(), column.name, column.place)
+        members = [*enumerate(column.categories)]
+        members += [(UNKNOWN_CATEGORY, "unknown")] * column.takes_unknown
+        code += _CATEGORIES.format(
+            place=column.place,
+            tag=word.lower(),
+            members=",\n".join(
+                f"  {_claim_name(taken, word, text, number)} = {number}"
+                + ("" if number == UNKNOWN_CATEGORY else f" /* {_to_comment(text)} */")
+                for number, text in members
+            ),
+        )
+    if unused := ", ".join(str(each.place) for each in columns if not each.categories):
+        code += f"\n/* The model does not use these elements of input 0: {unused}. */\n"
+    return code
+
+
+def _claim_name(taken: set[str], prefix: str, text: str, number: int) -> str:
+    """Return a new name in C for `text`; it has the `number` where the text gives none."""
+    word = _to_macro_suffix(text)[:_MAX_WORD_CHARS].rstrip("_")
+    found = f"{prefix}_{word or abs(number)}"
+    while found in taken:
+        found += f"_{abs(number)}"
+    taken.add(found)
+    return found
+
+
+def _to_comment(text: str) -> str:
+    return re.sub(r"[^A-Za-z0-9_ .:<>=+-]", "_", text)[:_MAX_WORD_CHARS]
+
+
 def user_name_code(
     name: str, side: str, tensors: Sequence[TensorSpec], user_names: Mapping[str, str]
 ) -> str:
@@ -193,7 +238,7 @@ def _number_macros(prefix: str, names: Mapping[int, str]) -> str:
     return "".join(
         f"#define {prefix}_{word} {number}\n"
         if word and uses[word] == 1
-        else f"/* {number}: {re.sub(r'[^A-Za-z0-9_ .:<>=+-]', '_', names[number])[:80]} */\n"
+        else f"/* {number}: {_to_comment(names[number])} */\n"
         for number, word in words.items()
     )
 

@@ -15,10 +15,12 @@ from tinymlaas.contract.errors import CompilerCrashed
 from tinymlaas.contract.front_ends.stream import Detector
 from tinymlaas.contract.module.anomaly import AnomalyThreshold
 from tinymlaas.contract.module.compiler import ArenaTensor, Compiled
+from tinymlaas.contract.module.input_columns import InputColumn
 from tinymlaas.contract.tensors import DType
 from tinymlaas.toolchain.c_anomaly import header_code
 from tinymlaas.toolchain.c_camera import camera_header_code
 from tinymlaas.toolchain.c_helpers import (
+    category_code,
     class_code,
     column_code,
     conversion_code,
@@ -207,12 +209,14 @@ def generate_header(
     logit: bool = False,
     user_names: Mapping[str, str] | None = None,
     labels: Sequence[int] = (),
+    columns: Sequence[InputColumn] = (),
 ) -> str:
     """Generate a module's public C header, ``include/<name>.h``.
 
     With `classes` or an anomaly `threshold`, it also has inline helper functions. `user_names` are
     the user's names for inputs and outputs, by those of the tensors. `labels` are the numbers by
-    which an output tells the `classes`, if these are not their places.
+    which an output tells the `classes`, if these are not their places. `columns` are those of a
+    table that do not hold plain numbers.
     """
     upper = name.upper()
     inputs, outputs = ([t.spec for t in side] for side in (compiled.inputs, compiled.outputs))
@@ -238,6 +242,7 @@ def generate_header(
         tensors=_all_tensor_macros(f"{upper}_INPUT", compiled.inputs)
         + user_name_code(name, "input", inputs, user_names or {})
         + column_code(name, inputs)
+        + category_code(name, columns)
         + _all_tensor_macros(f"{upper}_OUTPUT", compiled.outputs)
         + user_name_code(name, "output", outputs, user_names or {})
         + _overlap_warning(upper, compiled),

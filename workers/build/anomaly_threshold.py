@@ -24,6 +24,7 @@ from tinymlaas.contract.module.compiler import CompileTask
 from tinymlaas.contract.tensors import DType
 from tinymlaas.evaluate import intervals
 from tinymlaas.evaluate.anomalies import anomaly_scores, threshold_for_false_alarms
+from tinymlaas.models import input_columns
 from tinymlaas.models.arrays import Array
 from tinymlaas.models.float_origin import was_quantised_from_float
 from tinymlaas.models.quantising import quantised, to_real_values
@@ -95,7 +96,11 @@ def _normal_samples(model: ModelFiles, file: UserFile, sensor: Sensor | None) ->
     (spec,), outputs = model.summary.inputs, model.summary.outputs
     limit = max(min(_READ_BYTES // (spec.size * DType.FLOAT32.itemsize), _MAX_SAMPLES_READ), 1)
     ends = ModelTensors.of(
-        [spec], outputs, beside_float=was_quantised_from_float(model.static), sensor=sensor
+        [spec],
+        outputs,
+        beside_float=was_quantised_from_float(model.static),
+        sensor=sensor,
+        columns=input_columns.read_embedded(model.static),
     )
     read = read_samples(file, ends, limit, spread=True)
     taken = np.stack([sample[0] for sample in read.samples])

@@ -30,6 +30,7 @@ from tinymlaas.contract.module.anomaly import AnomalyThreshold
 from tinymlaas.contract.module.chips import Ran
 from tinymlaas.contract.module.compiler import Compiled, CompileTask, Estimate, OwnMemory
 from tinymlaas.contract.module.coverage import COVERAGE_PATH, Coverage
+from tinymlaas.contract.module.input_columns import InputColumn
 from tinymlaas.contract.module.manifest import (
     CompilerUsed,
     Footprint,
@@ -44,7 +45,7 @@ from tinymlaas.contract.module.timing import WORK_PATH, ModuleWork, SampleWork
 from tinymlaas.contract.progress import Progress
 from tinymlaas.contract.results.report import candidate_name
 from tinymlaas.contract.tensors import Quantization
-from tinymlaas.models import class_names, missing_values, user_names
+from tinymlaas.models import class_names, input_columns, missing_values, user_names
 from tinymlaas.models.arrays import Array
 from tinymlaas.models.float_origin import was_quantised_from_float
 from tinymlaas.models.onnx.io_scales import io_quantizations
@@ -181,6 +182,7 @@ class Stages:
         self.variants: tuple[VariantEstimate, ...] = ()
         self._from_float = self._converted = False
         self._classes: tuple[str, ...] = ()
+        self._columns: tuple[InputColumn, ...] = ()
         self._names: dict[str, str] = {}  # the user's, of inputs and outputs
         self._scales: dict[str, Quantization] = {}  # those that the summary lacks
         self._model: dict[str, bytes] = {}  # the members, if the module holds its model
@@ -211,6 +213,7 @@ class Stages:
         if self._job.compressed_from is not None:
             self._model = {MODEL_PATH: files.source or data}
         self._names = user_names.read_embedded(data) or self._job.signature_names
+        self._columns = input_columns.read_embedded(data)
         own = class_names.read_embedded(data)
         self._classes = class_names.UserClassNames.from_names(self._job.classes, own)
         if most := self._description.can.calibration_samples:
@@ -230,6 +233,8 @@ class Stages:
         numbered = class_names.are_output_numbers(self._classes, task.summary.outputs)
         classes = self._job.classes if numbered else self._classes
         scored = find_classification_output(task.summary, len(classes))
+        if class_names.OWN_DECISION.encode() in data:
+            scored = None
         library = build_library(*made_of, cache=self._cache, classes=classes, scored=scored)
         check_static_data(library, compiled)
         proof = self._link_and_verify(files, compiled, library, unlinkable)
@@ -243,7 +248,7 @@ class Stages:
             class_names.find_label_numbers(self._classes, task.summary.outputs) if classes else ()
         )
         # The library depends on none of these.
-        if logit or names or labels or any(each is not None for each in extras):
+        if logit or names or labels or self._columns or any(each is not None for each in extras):
             header = c_interface.generate_header(
                 task.name,
                 compiled,
@@ -253,6 +258,7 @@ class Stages:
                 logit=logit,
                 user_names=names,
                 labels=labels,
+                columns=self._columns,
             )
             library = replace(library, header=header.encode())
         return self._pack_module(output, library, proof, threshold)
@@ -447,6 +453,7 @@ class Stages:
             own_arithmetic=proof.own_arithmetic,
             export=proof.coverage.export if proof.coverage else None,
             compressed_from=job.compressed_from,
+            columns=self._columns,
         )
 
     def _other_abi_library(self, output: Output, library: Library) -> dict[str, bytes]:

@@ -10,7 +10,7 @@ from tinymlaas.contract.digest import sha256
 from tinymlaas.contract.job.jobs import CandidateJob
 from tinymlaas.contract.module.compiler import CalibrationSamples, CompileTask
 from tinymlaas.contract.tensors import TensorSpec
-from tinymlaas.models import class_names
+from tinymlaas.models import class_names, input_columns
 from tinymlaas.models.arrays import Array
 from tinymlaas.samples.readers import ModelTensors
 from tinymlaas.samples.readers.sandboxed import read_samples
@@ -31,7 +31,13 @@ def select_calibration(
     """
     summary = job.task.summary
     classes = class_names.UserClassNames.from_names(job.classes, class_names.read_embedded(model))
-    ends = ModelTensors.of(summary.inputs, summary.outputs, classes, sensor=job.sensor)
+    ends = ModelTensors.of(
+        summary.inputs,
+        summary.outputs,
+        classes,
+        sensor=job.sensor,
+        columns=input_columns.read_embedded(model),
+    )
     limit = max(min(most, MAX_CALIBRATION_BYTES // max(ends.sample_bytes, 1)), 1)
     return read_samples(file, ends, limit, spread=True).samples
 

@@ -254,6 +254,7 @@ def _read_calibration(model: FloatModel, request: Request, scratch: Path) -> Cal
             features=request.features,
             stream=request.stream,
             sensor=request.sensor,
+            columns=boundary.columns,
         )
     except UsageError:
         if request.stream is None or len(boundary.inputs) < 2 or file.held < file.size:

@@ -10,7 +10,7 @@ from tinymlaas.contract.digest import digest_of
 from tinymlaas.contract.errors import Rejection
 from tinymlaas.contract.job.messages import CompileOrder
 from tinymlaas.contract.progress import Progress
-from tinymlaas.models import class_names, missing_values
+from tinymlaas.models import class_names, input_columns, missing_values
 from tinymlaas.models.float_origin import was_quantised_from_float
 from tinymlaas.models.state_pairs import may_declare_state
 from tinymlaas.module.source_digest import service_digest
@@ -108,6 +108,7 @@ def _collect_notes(
         beside_float=was_quantised_from_float(static),
         front_end=facts.front_end,
         gaps=missing_values.model_accepts_nan(facts),
+        columns=input_columns.read_embedded(static),
         sensor=order.sensor,
     )
     loaded = read_samples(data, ends)

@@ -16,6 +16,7 @@ from tinymlaas.contract.front_ends.stream import HeaderDetector
 from tinymlaas.contract.models.evaluation import Meaning, TaskName
 from tinymlaas.contract.module.anomaly import AnomalyThreshold
 from tinymlaas.contract.module.export_check import ExportCheck
+from tinymlaas.contract.module.input_columns import InputColumn
 from tinymlaas.contract.module.own_arithmetic import OwnArithmetic
 from tinymlaas.contract.tensors import Quantization
 
@@ -82,7 +83,7 @@ class BuildFacts(Model):
     samples are in the float model's numbers. With `missing_values` they may hold NaN. `scales` are
     those of inputs and outputs that only an ONNX model's operators state. `export` says how the
     model was compared with its framework. The archive holds a model that was `compressed_from`
-    another.
+    another. `columns` are those of the input that hold categories of text, or are not used.
     """
 
     classes: tuple[str, ...] = omittable(())
@@ -98,6 +99,7 @@ class BuildFacts(Model):
     own_arithmetic: OwnArithmetic | None = omittable(None)
     export: ExportCheck | None = omittable(None)
     compressed_from: Sha256 | None = omittable(None)
+    columns: tuple[InputColumn, ...] = omittable(())
 
 
 class ModuleRecord(JobFacts, BuildFacts):

@@ -34,7 +34,7 @@ def _one_hot_encoder(node: Any, nodes: Builder, attributes: dict[str, Any]) -> b
     """OneHotEncoder(x): a new last axis, with 1 at the category of x. Floats are truncated."""
     _reject_string_categories(node, attributes)
     whole = nodes.add("Cast", node.input[0], to=_INT64)
-    matches = _add_key_comparison(nodes, whole, np.array(attributes["cats_int64s"], np.int64))
+    matches = add_key_comparison(nodes, whole, np.array(attributes["cats_int64s"], np.int64))
     nodes.add("Cast", matches, to=_FLOAT, output=node.output[0])
     return True
 
@@ -47,13 +47,18 @@ def _label_encoder(node: Any, nodes: Builder, attributes: dict[str, Any]) -> boo
         return False
     real = values.dtype == np.float32
     default = attributes.get("default_float", -0.0) if real else attributes.get("default_int64", -1)
-    # Counted from 1, the place of the matching key is 0 if there is none.
-    places = nodes.add("Cast", _add_key_comparison(nodes, node.input[0], keys), to=_FLOAT)
+    table = np.array([default, *values], values.dtype)
+    add_key_lookup(nodes, node.input[0], keys, table, node.output[0])
+    return len(np.unique(keys)) == len(keys)
+
+
+def add_key_lookup(nodes: Builder, x: str, keys: Any, table: Any, output: str = "") -> str:
+    """Return the row of `table` for `x`: the first is for other values than the `keys`."""
+    places = nodes.add("Cast", add_key_comparison(nodes, x, keys), to=_FLOAT)
     places = nodes.add("Mul", places, nodes.constant(np.arange(len(keys)) + 1))
     place = nodes.add("ReduceSum", places, nodes.constant([-1], np.int64), keepdims=0)
-    table = nodes.constant([default, *values], values.dtype)
-    nodes.add("Gather", table, nodes.add("Cast", place, to=_INT64), output=node.output[0])
-    return len(np.unique(keys)) == len(keys)
+    rows = nodes.constant(table, table.dtype)
+    return nodes.add("Gather", rows, nodes.add("Cast", place, to=_INT64), output=output)
 
 
 def _numeric_attribute(attributes: dict[str, Any], side: str) -> Any:
@@ -63,7 +68,7 @@ def _numeric_attribute(attributes: dict[str, Any], side: str) -> Any:
     return None
 
 
-def _add_key_comparison(nodes: Builder, x: str, keys: Any) -> str:
+def add_key_comparison(nodes: Builder, x: str, keys: Any) -> str:
     """Return whether `x` is each of `keys`, along a new last axis. NaN is a key like any other."""
     column = nodes.add("Unsqueeze", x, nodes.constant([-1], np.int64))
     equal = nodes.add("Equal", column, nodes.constant(keys, keys.dtype))

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from contextlib import contextmanager
+from dataclasses import replace
 from functools import partial
 from typing import Protocol, runtime_checkable
 
@@ -18,6 +19,7 @@ from tinymlaas.samples.readers.logs import ColumnSelection
 from tinymlaas.samples.readers.naming import ANONYMOUS, LABELS, OF_OUTPUT, PICTURES, savez_hint
 from tinymlaas.samples.readers.tables import MAX_TEXT_BYTES, NotATable, NotText, Table, read_table
 from tinymlaas.samples.readers.target_columns import TARGETS, split_target_columns
+from tinymlaas.samples.readers.text_columns import TextColumns
 from tinymlaas.samples.readers.wav import Wav, is_wav
 from tinymlaas.samples.user_files.excerpts import ExcerptReader
 from tinymlaas.samples.user_files.npz import (
@@ -301,13 +303,20 @@ def _unreadable_error(name: str, why: str) -> UsageError:
     return UsageError(f"{name}: cannot be read as .{kind}: {why}")
 
 
-def read_any_table(file: ExcerptReader, rows: int | None = None, *, gaps: bool, log: bool) -> Table:
+def read_any_table(
+    file: ExcerptReader,
+    rows: int | None = None,
+    *,
+    gaps: bool,
+    log: bool,
+    text_columns: TextColumns | None = None,
+) -> Table:
     """Return a whole sample of Edge Impulse as a table; for other files see `read_table`."""
     start = file.read(edge_impulse.START_BYTES)
     file.seek(0)
     if edge_impulse.is_sample(start):
         return edge_impulse.read_sample(file)
-    return read_table(file, rows, gaps=gaps, log=log)
+    return read_table(file, rows, gaps=gaps, log=log, text_columns=text_columns)
 
 
 def _read_table(
@@ -320,7 +329,7 @@ def _read_table(
     """
     # Before there is a model, a file must not be refused that may turn out to be a log.
     log = signal.width is not None or size is None
-    read = partial(read_any_table, file, gaps=gaps, log=log)
+    read = partial(read_any_table, file, gaps=gaps, log=log, text_columns=signal.text_columns)
     table = read(rows)
     held, width = table.values.shape
     if rows is None or size is None or held < rows:
@@ -345,6 +354,7 @@ def _split_table(
     table: Table, size: int | None, signal: ColumnSelection, name: str, *, whole: bool
 ) -> Arrays:
     """Split a CSV table into the model's input values and the column of labels."""
+    table = _add_unused_columns(table, signal)
     table, targets = (table, None) if signal.width else split_target_columns(table, size)
     found = logs.assign_column_roles(table, size, signal, name)
     remarks = [*table.remarks, *logs.describe_column_use(table, found, signal)]
@@ -379,6 +389,23 @@ def _split_table(
     arrays = {**inputs, label: table.values[rows, found.label]}
     lines = (table.values[:, found.label].copy(), table.lines)
     return InMemoryArrays(arrays, tuple(remarks), "", names, lines)
+
+
+def _add_unused_columns(table: Table, signal: ColumnSelection) -> Table:
+    """Return `table` with zeros for the columns that it lacks, if the model does not use them."""
+    keys = set(map(to_key, table.columns))
+    if signal.text_columns is None or signal.columns or keys.isdisjoint(map(to_key, signal.named)):
+        return table
+    unused = (
+        signal.text_columns.get_heading(x) for x in signal.text_columns.columns if not x.categories
+    )
+    lacking = tuple(each for each in unused if to_key(each) not in keys)
+    return replace(
+        table,
+        columns=table.columns + lacking,
+        values=np.pad(table.values, ((0, 0), (0, len(lacking)))),
+        places=table.places + (-1,) * len(lacking),
+    )
 
 
 def _are_named(columns: tuple[str, ...], signal: ColumnSelection) -> bool:

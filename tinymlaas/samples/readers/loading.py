@@ -14,6 +14,7 @@ from tinymlaas.contract.front_ends.features import AnyFrontEnd, FrontEnd
 from tinymlaas.contract.front_ends.image_front_end import ImageFrontEnd
 from tinymlaas.contract.front_ends.sensor import Sensor
 from tinymlaas.contract.models.heads import Head
+from tinymlaas.contract.module.input_columns import InputColumn
 from tinymlaas.contract.tensors import TensorSpec
 from tinymlaas.evaluate.truth import Truth, take_truth
 from tinymlaas.models import column_names
@@ -54,6 +55,7 @@ from tinymlaas.samples.readers.pictures import Pictures, find_pictures
 from tinymlaas.samples.readers.sensors import are_raw_counts
 from tinymlaas.samples.readers.subsampling import SubsampledArrays
 from tinymlaas.samples.readers.tables import MAX_TEXT_BYTES
+from tinymlaas.samples.readers.text_columns import TextColumns
 from tinymlaas.samples.readers.truth_arrays import may_hold_truth, read_truth
 from tinymlaas.samples.readers.wav import is_wav
 from tinymlaas.samples.user_files.excerpts import Excerpt, ExcerptReader, MissingRange, try_read
@@ -80,7 +82,7 @@ class ModelTensors:
     `step` is the number of values in a step of time, if the samples are pieces of a recording.
     With a `camera`, the first input takes its frames. With `any_labels`, labels need not be
     classes, and are returned as places among the file's own `words`. For `known_headings` see
-    `ColumnSelection`.
+    `ColumnSelection`. `columns` are those that hold categories of text, or are not used.
     """
 
     inputs: Sequence[TensorSpec]
@@ -98,6 +100,7 @@ class ModelTensors:
     head: Head | None = None
     known_headings: tuple[str, ...] = ()
     tells_position: bool = False
+    columns: Sequence[InputColumn] = ()
 
     @classmethod
     def of(
@@ -111,10 +114,12 @@ class ModelTensors:
         front_end: AnyFrontEnd | None = None,
         gaps: bool = False,
         sensor: Sensor | None = None,
+        columns: Sequence[InputColumn] = (),
     ) -> ModelTensors:
         """Describe a model for loading samples, given its `inputs` and all its `outputs`."""
         first, further = outputs[0], outputs[1:]
         ends = cls(inputs, first, beside_float, quantised, further, classes, None, gaps, sensor)
+        ends = replace(ends, columns=columns)
         if isinstance(front_end, ImageFrontEnd):
             return replace(ends, camera=front_end)
         return replace(ends, front_end=front_end)
@@ -165,6 +170,7 @@ class ModelTensors:
             named=named,
             known_headings=self.known_headings,
             tells_position=self.tells_position,
+            text_columns=TextColumns(self.columns, columns or named) if self.columns else None,
         )
         if not readings or len(self.inputs) != 1:
             return replace(found, apart=len(self.inputs) > 1)
@@ -450,13 +456,18 @@ def check_labelled(data: bytes, name: str) -> None:
     check_file(data, name, need_labels=True)
 
 
-def check_file(data: bytes, name: str, *, need_labels: bool = False) -> None:
+def check_file(
+    data: bytes, name: str, *, need_labels: bool = False, columns: Sequence[InputColumn] = ()
+) -> None:
     """Refuse a file that cannot hold samples for any model; for use before there is a model.
+
+    `columns` are as in `ModelTensors`.
 
     Raises:
         UsageError: the format is not supported, the file is empty, or its labels are unusable.
     """
-    arrays = open_arrays(ExcerptReader(Excerpt.whole(data)), name, gaps=True)
+    signal = ColumnSelection(text_columns=TextColumns(columns) if columns else None)
+    arrays = open_arrays(ExcerptReader(Excerpt.whole(data)), name, gaps=True, signal=signal)
     chosen = naming.assign_roles(arrays.names, (), lambda _: True, name)
     if not chosen.rest and chosen.labels is None:
         raise UsageError(f"{name}: holds no arrays; {naming.savez_hint()} makes a file that does")

@@ -21,6 +21,7 @@ from tinymlaas.samples.readers.clocks import Clock
 from tinymlaas.samples.readers.naming import LABELS, is_label, name_list
 from tinymlaas.samples.readers.resampling import resample
 from tinymlaas.samples.readers.tables import Table
+from tinymlaas.samples.readers.text_columns import TextColumns
 from tinymlaas.samples.readers.time_stamps import LogTiming, check_timing, note_unchecked_rate
 
 _MAX_RATIO = 100  # between two rates; beyond it a unit is wrong
@@ -39,7 +40,8 @@ class ColumnSelection:
     Without a `width` the rows are samples of their own, which do not follow each other in time.
     `named` are the model's own names for its columns; with `apart` each is an input of its own.
     Without those, columns that have `known_headings` are read as if they stood in that order.
-    With `tells_position`, a remark says if the headings have played no part.
+    With `tells_position`, a remark says if the headings have played no part. `text_columns` are
+    those that hold categories, or that the model does not use.
     """
 
     width: int | None = None
@@ -49,6 +51,7 @@ class ColumnSelection:
     apart: bool = False
     known_headings: tuple[str, ...] = ()
     tells_position: bool = False
+    text_columns: TextColumns | None = None
 
 
 @dataclass(frozen=True)

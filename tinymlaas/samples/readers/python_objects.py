@@ -56,6 +56,8 @@ def pack_samples(
         _check_lengths(samples, truth)
     if _is_table(samples, truth):
         return UserFile.of(_encode_table(samples, truth), name + ".csv" * suffix)
+    if (cells := to_text_rows(samples)) is not None:
+        return UserFile.of(_encode_text_rows(np.atleast_2d(cells), truth), name + ".csv" * suffix)
     if known and (names := list_headings(samples)):
         order = logs.find_known_order(names, known)
         logs.check_known_places([names[at] for at in order], known, name)
@@ -134,8 +136,25 @@ def list_lost_headings(source: Any) -> tuple[str, ...]:
     return () if _is_table(samples, None if truth is None else to_array(truth, _TRUTH)) else names
 
 
+def to_text_rows(samples: Any) -> Array | None:
+    """Return one or more rows as an array of objects, if some of their values are text."""
+    if not isinstance(samples, list | tuple | np.ndarray) and not hasattr(samples, "iloc"):
+        return None
+    try:
+        kind = np.asarray(
+            samples[:1] if isinstance(samples, list) and not np.isscalar(samples[0]) else samples
+        ).dtype.kind
+        cells = np.asarray(samples, object) if kind in "OU" else None
+    except (ValueError, TypeError, RuntimeError, IndexError):
+        return None
+    is_text = cells is not None and any(isinstance(each, str) for each in cells.flat)
+    return cells if cells is not None and is_text and cells.ndim in (1, 2) else None
+
+
 def _is_table(samples: Any, truth: Array | None) -> bool:
-    return has_headings(samples) and (truth is None or truth.size == len(truth))
+    if not has_headings(samples):
+        return False
+    return truth is None or truth.size == len(truth) or to_text_rows(samples) is not None
 
 
 def _list_text_headings(source: Any) -> list[str]:
@@ -171,14 +190,28 @@ def _encode_table(frame: Any, truth: Array | None) -> bytes:
     names = [name for name, _ in columns]
     if not any(map(headings.is_time, names)):
         columns = _time_index(frame) + columns
-    if truth is not None:
+    return _encode_columns(columns, truth, names)
+
+
+def _encode_text_rows(cells: Array, truth: Array | None) -> bytes:
+    """Return rows without headings as CSV; only a column of `truth` makes these necessary."""
+    columns = [(f"column {at}", values) for at, values in enumerate(cells.T, 1)]
+    text = _encode_columns(columns, truth, [])
+    return text if truth is not None else text.partition(b"\n")[2]
+
+
+def _encode_columns(columns: list[Column], truth: Array | None, names: list[str]) -> bytes:
+    if truth is not None and truth.size > len(truth):
+        targets = truth.reshape(len(truth), -1).T
+        columns += [(f"target_{at}", values) for at, values in enumerate(targets, 1)]
+    elif truth is not None:
         # Beside x or z a column y is an axis, and words in it are never a regression's targets.
         plain = truth.dtype.kind in "biuf" and not {"x", "z"} & set(map(str.casefold, names))
         columns.append((_name_truth(names) if plain else naming.LABELS, truth.reshape(-1)))
     text = io.StringIO()
     writer = csv.writer(text, lineterminator="\n")
     writer.writerow(name for name, _ in columns)
-    for part in batch_slices(len(frame), _CELL_WEIGHT * len(columns)):
+    for part in batch_slices(len(columns[0][1]), _CELL_WEIGHT * len(columns)):
         writer.writerows(zip(*(_to_cells(values[part]) for _, values in columns), strict=True))
         if text.tell() > MAX_TEXT_BYTES:
             raise UsageError(

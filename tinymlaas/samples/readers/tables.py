@@ -21,6 +21,7 @@ from tinymlaas.models.arrays import Array
 from tinymlaas.samples.readers.clocks import Clock, is_stamp, read_clock, strip_serial_monitor
 from tinymlaas.samples.readers.headings import is_time, may_be_time
 from tinymlaas.samples.readers.naming import LABELS, is_label, name_list
+from tinymlaas.samples.readers.text_columns import TextColumns, UnknownCategory
 from tinymlaas.samples.user_files.excerpts import Excerpt, ExcerptReader
 
 MAX_TEXT_BYTES = 256 << 20
@@ -91,17 +92,25 @@ class Table:
 
 
 def read_table(
-    file: ExcerptReader, rows: int | None = None, *, gaps: bool = False, log: bool = False
+    file: ExcerptReader,
+    rows: int | None = None,
+    *,
+    gaps: bool = False,
+    log: bool = False,
+    text_columns: TextColumns | None = None,
 ) -> Table:
     """Return the table in `file`, or its first `rows`; with `gaps`, missing values are NaN.
 
-    In a sensor's `log`, times of day are read too, and the last line may be cut off.
+    In a sensor's `log`, times of day are read too, and the last line may be cut off. The
+    categories of a model's `text_columns` become their codes.
 
     Raises:
         NotATable: it is no text, or a line has anything but numbers, or an ambiguous number.
     """
     text = _read(file, None if rows is None else rows + _SPARE)
     lines, stamps = strip_serial_monitor(_split_lines(text))
+    if text_columns is not None:
+        lines = _encode_categories(lines, text_columns, gaps=gaps)
     form = _detect_dialect(lines)
     body = lines[form.begin :]
     if total := _find_total_line(body, form):
@@ -220,6 +229,17 @@ def _split_lines(text: str) -> list[str]:
             end = next((after for after, each in following if each.count('"') % 2), at + 1)
             lines[at:end] = [" ".join(lines[at:end]), *[""] * (end - at - 1)]
     return lines
+
+
+def _encode_categories(lines: list[str], columns: TextColumns, *, gaps: bool) -> list[str]:
+    head = list(itertools.islice((line for line in lines if line.strip(_EMPTY)), _LOOKED_AT))
+    separator = _find_declared_separator(lines) or (_detect_separator(head) if head else _SPACE)
+    if separator == _SPACE:  # such a table has only numbers
+        return lines
+    try:
+        return columns.encode(lines, separator, lambda x: _split_line(x, separator), gaps=gaps)
+    except UnknownCategory as error:
+        raise NotATable(str(error)) from None
 
 
 def _decode_text(data: bytes, *, whole: bool) -> str:

@@ -29,6 +29,7 @@ from tinymlaas.samples.readers.python_objects import (
     list_lost_headings,
     pack_samples,
     to_array,
+    to_text_rows,
 )
 from tinymlaas.settings import from_environment
 from tinymlaas.settings.sandbox import configure_sandbox
@@ -116,7 +117,8 @@ def _lacks_batch_axis(sample: Any, spec: TensorSpec) -> bool:
         return False
     if isinstance(sample, tuple) and len(sample) == 2 and not np.isscalar(sample[0]):
         return False  # samples with their truth
-    shape = to_array(sample, _SAMPLES).shape
+    cells = to_text_rows(sample)
+    shape = (to_array(sample, _SAMPLES) if cells is None else cells).shape
     return shape[:1] != (1,) or shape == spec.shape[1:]
 
 

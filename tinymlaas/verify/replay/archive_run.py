@@ -67,6 +67,7 @@ def get_io_tensors(archive: Archive, *, quantised: bool | None = None) -> ModelT
         front_end=archive.manifest.front_end,
         gaps=record.missing_values,
         sensor=record.sensor,
+        columns=record.columns,
     )
     # One score is evaluated as the header splits it.
     head = Head.SIGNED if record.logit else Head.OTHER

@@ -1,0 +1,37 @@
+"""Keeps a model's text categories and dropped columns, which its input of numbers does not show.
+
+They travel as a mark in the model's file, like the names of classes, and reach the module's record.
+"""
+
+from __future__ import annotations
+
+import json
+import re
+from collections.abc import Sequence
+
+from tinymlaas.contract.errors import InvalidModel
+from tinymlaas.contract.module.input_columns import InputColumn
+from tinymlaas.models.class_names import JSON_STRING
+
+_MARK = "columns by tinymlaas: "
+_MARKED = re.compile(rb"%b(%b)" % (_MARK.encode(), JSON_STRING))
+
+
+def encode_columns(columns: Sequence[InputColumn]) -> str:
+    """Return the text that embeds `columns` in a model file; empty if there are none."""
+    listed = json.dumps([each.model_dump(mode="json") for each in columns])
+    return _MARK + json.dumps(listed) if columns else ""
+
+
+def read_embedded(data: bytes) -> tuple[InputColumn, ...]:
+    """Return the columns that are embedded in a model file.
+
+    Raises:
+        InvalidModel: the mark is damaged.
+    """
+    found = _MARKED.search(data)
+    try:
+        listed = json.loads(json.loads(found[1])) if found else ()
+        return tuple(InputColumn.model_validate(each, extra="ignore") for each in listed)
+    except (ValueError, TypeError, RecursionError):
+        raise InvalidModel("the model's list of columns is damaged: convert it again") from None

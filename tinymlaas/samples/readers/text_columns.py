@@ -1,0 +1,155 @@
+"""Replaces a table's text categories by the codes that a model takes."""
+
+from __future__ import annotations
+
+import unicodedata
+from collections import Counter
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass
+from itertools import islice
+
+from tinymlaas.contract.module.input_columns import UNKNOWN_CATEGORY, InputColumn
+from tinymlaas.models.column_names import to_key
+from tinymlaas.samples.readers.naming import name_list
+
+_MAX_HEADER_LINES = 60
+_MISSING = ("", "nan", "na", "n/a", "#n/a", "null", "<na>")
+
+
+class UnknownCategory(ValueError):
+    """A cell holds none of its column's categories; says which, on one line."""
+
+
+@dataclass(frozen=True)
+class TextColumns:
+    """A model's special `columns`, and the `headings` of all its columns, if they are known."""
+
+    columns: Sequence[InputColumn] = ()
+    headings: Sequence[str] = ()
+
+    def get_heading(self, column: InputColumn) -> str:
+        """Return the heading under which a table has `column`."""
+        return self.headings[column.place] if column.place < len(self.headings) else column.name
+
+    def encode(
+        self, lines: list[str], separator: str, split: Callable[[str], list[str]], *, gaps: bool
+    ) -> list[str]:
+        """Return a table's `lines` with codes for categories, and 0 in columns that are not used.
+
+        With `gaps` the model takes missing values.
+
+        Raises:
+            UnknownCategory: the model would stop with an error at one.
+        """
+        begin, width, places = self._find_columns(lines, split)
+        coders = {at: _Coder(column, gaps=gaps) for at, column in places.items()}
+        encoded = lines[:begin]
+        for number, line in enumerate(lines[begin:], begin + 1):
+            cells = split(line)
+            is_empty = not line or (len(coders) < width and not any(map(str.strip, cells)))
+            if is_empty or len(cells) < width or not coders:
+                encoded.append(line)
+                continue
+            for at, coder in coders.items():
+                cells[at] = coder.encode(cells[at].strip(), number)
+            encoded.append(separator.join(_quote(each, separator) for each in cells))
+        return encoded
+
+    def _find_columns(
+        self, lines: list[str], split: Callable[[str], list[str]]
+    ) -> tuple[int, int, dict[int, InputColumn]]:
+        """Return the first line of data, the cells that it must have, and the columns by cell."""
+        head = islice((each for each in enumerate(lines) if each[1].strip()), _MAX_HEADER_LINES)
+        rows = [(at, [cell.strip() for cell in split(line)]) for at, line in head]
+        wanted = {*map(to_key, (*self.headings, *map(self.get_heading, self.columns)))} - {""}
+        counts = [
+            len(wanted.intersection(to_key(cell) for cell in row if not _is_number(cell)))
+            for _, row in rows
+        ]
+        if any(counts):
+            at, row = rows[counts.index(max(counts))]
+            found = {_find_heading(row, self.get_heading(each)): each for each in self.columns}
+            places = {cell: each for cell, each in found.items() if cell is not None}
+            return at + 1, len(row) - (not row[-1]), places
+        for at, row in rows:  # without the model's headings, columns are taken in their order
+            places = {self._find_place(each): each for each in self.columns}
+            places = {cell: each for cell, each in places.items() if cell < len(row)}
+            has_category = any(row[cell] in each.categories for cell, each in places.items())
+            if has_category or any(map(_is_number, row)):
+                later = [other for number, other in rows if number >= at and len(other) == len(row)]
+                # A column of numbers may be another, as after a row index, or hold codes already.
+                return (
+                    at,
+                    len(row),
+                    {
+                        cell: each
+                        for cell, each in places.items()
+                        if any(x[cell] in each.categories or not _is_number(x[cell]) for x in later)
+                    },
+                )
+        return len(lines), 0, {}
+
+    def _find_place(self, column: InputColumn) -> int:
+        heading = self.get_heading(column)  # --columns may count them, from 1
+        is_counted = heading != column.name and heading.isdecimal() and len(heading) < 10
+        return max(int(heading) - 1, 0) if is_counted else column.place
+
+
+class _Coder:
+    """Gives the cells of one column their codes."""
+
+    def __init__(self, column: InputColumn, *, gaps: bool) -> None:
+        self._column, self._gaps = column, gaps
+        texts = [_normalise(each) for each in column.categories]
+        self._alike = {text for text, count in Counter(texts).items() if count > 1}
+        self._codes = {text: str(code) for code, text in enumerate(texts)}
+        if not any(map(_is_number, texts)):  # a device's log has the codes
+            codes = range(UNKNOWN_CATEGORY if column.takes_unknown else 0, len(texts))
+            self._codes |= {form: str(code) for code in codes for form in (f"{code}", f"{code}.0")}
+
+    def encode(self, cell: str, line: int) -> str:
+        column = self._column
+        if not column.categories:
+            return "0"
+        if cell in self._codes and cell not in self._alike:
+            return self._codes[cell]
+        if cell not in self._alike:
+            if self._gaps and cell.casefold() in _MISSING:
+                return "nan"
+            if column.takes_unknown:
+                return str(UNKNOWN_CATEGORY)
+        where = f"column {column.name[:40]!r}" if column.name else f"column {column.place + 1}"
+        start = f"line {line} holds {repr(cell[:40]) if cell else 'nothing'} in {where}"
+        if cell in self._alike:
+            raise UnknownCategory(
+                f"{start}, where the model has several categories that differ only in spaces or "
+                "in how a letter is encoded: merge them, and fit it again"
+            )
+        known = name_list([repr(each[:40]) for each in column.categories])
+        raise UnknownCategory(f"{start}, where the model knows only {known}")
+
+
+def _find_heading(row: Sequence[str], heading: str) -> int | None:
+    heading = " ".join(_normalise(heading).split())
+    if heading in row:
+        return row.index(heading)
+    found = [at for at, cell in enumerate(row) if to_key(cell) == to_key(heading)]
+    return found[0] if len(found) == 1 else None
+
+
+def _normalise(text: str) -> str:
+    """Return `text` as the reader of tables gives it."""
+    plain = unicodedata.normalize("NFKC", " ".join(text.splitlines()))
+    return plain.replace("\u2212", "-").strip()
+
+
+def _is_number(cell: str) -> bool:
+    try:
+        float(cell.replace(",", "."))
+    except ValueError:
+        return False
+    return True
+
+
+def _quote(cell: str, separator: str) -> str:
+    return '"' + cell.replace('"', '""') + '"' if separator in cell or '"' in cell else cell
