@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import copy
 import sys
 import warnings
 from collections.abc import Iterator, Sequence
@@ -16,6 +15,7 @@ import numpy as np
 from tinymlaas.contract.errors import Rejection, TinymlaasError, UnsupportedModel, UsageError
 from tinymlaas.contract.front_ends.sensor import Sensor
 from tinymlaas.contract.models.evaluation import Meaning
+from tinymlaas.contract.module.input_columns import InputColumn
 from tinymlaas.contract.tensors import TensorSpec
 from tinymlaas.frameworks.classical import (
     gaussians,
@@ -24,17 +24,19 @@ from tinymlaas.frameworks.classical import (
     step_names,
     tree_estimators,
 )
+from tinymlaas.frameworks.classical.categories import number_categories
 from tinymlaas.frameworks.classical.comparison import Comparison, Prediction
+from tinymlaas.frameworks.classical.composition import Composer, Source, is_composite
 from tinymlaas.frameworks.classical.predictions import Predictor, find_columns, list_labels
 from tinymlaas.frameworks.classical.tree_model import (
     OPSETS,
     Link,
     TreeModel,
-    add_classes,
     class_numbers,
 )
+from tinymlaas.frameworks.classical.wrappers import unwrap
 from tinymlaas.frameworks.conversion import Conversion, UserSamples
-from tinymlaas.models import class_names, classical_libraries, column_names
+from tinymlaas.models import class_names, classical_libraries, column_names, input_columns
 from tinymlaas.models.arrays import Array
 from tinymlaas.models.export_mark import add_mark
 from tinymlaas.models.library_output import first_line
@@ -50,8 +52,6 @@ _MAX_SAMPLES = 1000  # of each of the user's files
 _FLOAT, _INT64 = 1, 7  # in onnx.TensorProto
 _IR_VERSION = 8
 _PREFIX = "converted"
-# Their class is that of the largest mean of their members' probabilities, and these often tie.
-_AVERAGING = ("BaggingClassifier", "CalibratedClassifierCV", "VotingClassifier")
 _LABEL, _PROBABILITIES, _SCORES, _VALUES = "label", "probabilities", "scores", "values"
 
 
@@ -69,6 +69,7 @@ class _Export:
     base: Any = None  # the ONNX model of skl2onnx, which comes before `nodes`
     classes: Any = None
     meanings: dict[str, str] = field(default_factory=dict)
+    marks: str = ""  # text that travels with the model
 
 
 def convert_model(model: Any, samples: UserSamples) -> Conversion:
@@ -79,11 +80,8 @@ def convert_model(model: Any, samples: UserSamples) -> Conversion:
         UnsupportedModel: it cannot be converted, or then predicts something else.
     """
     classical_libraries.require_libraries(())
-    model = _drop_empty_steps(getattr(model, "best_estimator_", model))  # the best of a search
-    if getattr(model, "steps", None) == []:
-        raise UsageError("the pipeline computes nothing: all its steps are passthrough")
-    title = _name_model(model)
-    _reject_unfitted(model, title)
+    plain = _unwrap_fitted(model)
+    title = _name_model(plain)
     try:
         with warnings.catch_warnings(action="ignore"), np.errstate(all="ignore"):
             return _convert_and_compare(model, samples)
@@ -94,25 +92,25 @@ def convert_model(model: Any, samples: UserSamples) -> Conversion:
     except Exception as error:  # skl2onnx raises all kinds for options that it does not know
         raise UnsupportedModel(
             f"{title} cannot be converted with these options: {first_line(error).rstrip('.')}; "
-            f"{_suggest_next_step(model)}"
+            f"{_suggest_next_step(plain)}"
         ) from error
 
 
-def _drop_empty_steps(model: Any) -> Any:
-    """Return a pipeline without the steps that are switched off; any other model as it is.
-
-    A pipeline knows its columns only from its first step, and "passthrough" has none.
-    """
-    if not hasattr(model, "steps"):
-        return model
-    steps = ((name, _drop_empty_steps(step)) for name, step in model.steps)
-    model = copy.copy(model)
-    model.steps = [
-        (name, step)
-        for name, step in steps
-        if step not in (None, "passthrough") and getattr(step, "steps", True)
-    ]
-    return model
+def _unwrap_fitted(model: Any) -> Any:
+    """Return the steps of `model` that compute, as one estimator."""
+    try:
+        found = unwrap(model)
+    except AttributeError:
+        how = (
+            "fit it with refit=True"
+            if hasattr(model, "cv_results_")
+            else "call its fit method first"
+        )
+        raise UsageError(f"{_name_model(model)} is not fitted: {how}") from None
+    if not found.steps:
+        raise UsageError("the pipeline computes nothing: all its steps are passthrough")
+    _reject_unfitted(found.model, _name_model(found.model))
+    return found.model
 
 
 def _suggest_next_step(model: Any) -> str:
@@ -121,16 +119,6 @@ def _suggest_next_step(model: Any) -> str:
         kind = type(step).__name__
         if kind == "KBinsDiscretizer" and step.encode == "onehot":
             return "fit it again with KBinsDiscretizer(encode='onehot-dense')"
-        if kind == "OneHotEncoder" and (step.min_frequency or step.max_categories):
-            return (
-                "merge rare categories yourself, and fit it again without OneHotEncoder's "
-                "min_frequency and max_categories"
-            )
-        if kind == "FunctionTransformer" and step.func is not None:
-            return (
-                "apply the FunctionTransformer's function yourself, also in the firmware, and fit "
-                "it again without that step"
-            )
     return "fit it again with other options, or with another estimator"
 
 
@@ -154,20 +142,32 @@ def _reject_unfitted(model: Any, title: str) -> None:
 
 
 def _convert_and_compare(model: Any, samples: UserSamples) -> Conversion:
-    columns = find_columns(model)
-    strict = tree_estimators.is_tree_estimator(model)
-    export = (_export_trees if strict else _export_estimator)(model, columns)
+    plain = unwrap(model)
+    strict = tree_estimators.is_tree_estimator(plain.model) and not is_composite(plain)
+    columns, count = find_columns(plain.steps[0][1]), _count_columns(plain.steps[0][1])
+    numbered = number_categories(model, count)
+    predictor = Predictor(model, columns, numbered.categorical, numbered.texts)
+    if strict:
+        export = _export_trees(plain.model, predictor)
+    else:
+        export = (_export_composite if is_composite(plain) else _export_estimator)(
+            numbered.model, count, predictor
+        )
+    for place, column in numbered.texts.items():
+        export.features[place].categories = range(-column.takes_unknown, len(column.values))
+    special = numbered.describe_columns(columns)
+    export.marks += input_columns.encode_columns(special)
     name = column_names.join_names(columns) or "input"
     data = _serialise(export, export.outputs, name)
     found = inspect(data, "converted")  # compilers get this form, so it is the one to compare
     predictions = [prediction for _, prediction in export.outputs]
     comparison = Comparison(OnnxReference(found.model), predictions, strict, export.features)
     labels = list_labels(model, export.classes) if predictions[0].exact else {}
-    verdict = comparison.judge(_read_rows(samples, found.summary.inputs), labels)
+    verdict = comparison.judge(_read_rows(samples, found.summary.inputs, special), labels)
     meanings = tuple(export.meanings.items())
     marked = add_mark(data, _name_libraries(model), verdict.inputs)
-    steps = step_names.name_layers(model, found.model)
-    names = (("", type(model).__name__), *steps)
+    steps = step_names.name_layers(plain.model, found.model)
+    names = (("", type(plain.model).__name__), *steps)
     return Conversion(marked, verdict.samples, meanings, names, notes=verdict.notes)
 
 
@@ -178,10 +178,12 @@ def _name_libraries(model: Any) -> str:
     return " and ".join(f"{titles[n]} {sys.modules[n].__version__}" for n in names)
 
 
-def _read_rows(samples: UserSamples, inputs: Sequence[TensorSpec]) -> Iterator[tuple[str, Array]]:
+def _read_rows(
+    samples: UserSamples, inputs: Sequence[TensorSpec], columns: Sequence[InputColumn]
+) -> Iterator[tuple[str, Array]]:
     """Yield the name and rows of each file; the job itself reports one that does not fit."""
     sensor = Sensor(columns=tuple(map(str, samples.columns))) if samples.columns else None
-    tensors = ModelTensors(inputs, gaps=True, sensor=sensor, any_labels=True)
+    tensors = ModelTensors(inputs, gaps=True, sensor=sensor, any_labels=True, columns=columns)
     for file in samples.files:
         try:
             found = load_excerpt(Excerpt.whole(file.data), file.name, tensors, _MAX_SAMPLES, True)
@@ -190,12 +192,19 @@ def _read_rows(samples: UserSamples, inputs: Sequence[TensorSpec]) -> Iterator[t
         yield file.name, found.inputs[0].reshape(len(found.inputs[0]), -1)
 
 
-def _export_trees(model: Any, columns: Sequence[str]) -> _Export:
+def _count_columns(first: Any) -> int:
+    if count := tree_estimators.count_features(first):
+        return count
+    if tree_estimators.is_tree_estimator(first):
+        return tree_estimators.read_trees(first).features
+    raise UnsupportedModel("it does not take rows of a table, and a module takes nothing else")
+
+
+def _export_trees(model: Any, predictor: Predictor) -> _Export:
     trees = tree_estimators.read_trees(model)
     nodes = Builder(OPSETS[""], _PREFIX)
     export = _Export(nodes, nodes.fresh_name(), [probes.Feature() for _ in range(trees.features)])
     probes.describe_trees(trees, export.features)
-    predictor = Predictor(model, columns, trees.categories if trees.from_pandas else {})
     results = tree_estimators.add_outputs(nodes, model, trees, trees.write(nodes, export.x))
     if len(results) == 1:
         _add_booster_output(export, predictor, trees, results[0])
@@ -218,18 +227,36 @@ def _add_booster_output(
         _add_label(export, predictor, export.nodes.add("ArgMax", value, axis=1, keepdims=0), None)
 
 
-def _export_estimator(model: Any, columns: Sequence[str]) -> _Export:
+def _export_composite(model: Any, count: int, predictor: Predictor) -> _Export:
+    nodes, plain = Builder(OPSETS[""], _PREFIX), unwrap(model).model
+    export = _Export(nodes, nodes.fresh_name(), [probes.Feature() for _ in range(count)])
+    probes.describe_estimator(plain, export.features)
+    composer, source = Composer(nodes), Source(export.x, count)
+    classes = getattr(plain, "classes_", None)
+    if classes is None:
+        _add_output(export, predictor, composer.add_values(model, source), _VALUES, "predict")
+    elif isinstance(classes, list):  # one list of classes for each output
+        _add_label(export, predictor, composer.add_label(model, source), None)
+    else:
+        _add_label(export, predictor, composer.add_label(model, source), classes)
+        if hasattr(model, "predict_proba"):
+            _add_scores(export, predictor, composer.add_probabilities(model, source))
+        elif hasattr(model, "decision_function"):
+            _add_scores(export, predictor, composer.add_decisions(model, source))
+    export.marks += class_names.OWN_DECISION * composer.has_threshold
+    return export
+
+
+def _export_estimator(model: Any, count: int, predictor: Predictor) -> _Export:
     from onnx import compose
 
-    count = getattr(model, "n_features_in_", None)
-    if count is None:
-        raise UnsupportedModel("it does not take rows of numbers, and a module takes nothing else")
+    model = unwrap(model).model
     proto = compose.add_prefix(sklearn_export.export_estimator(model, count), "sklearn_")
     features = [probes.Feature() for _ in range(count)]
     probes.describe_estimator(model, features)
     nodes = Builder(OPSETS[""], _PREFIX)
     export = _Export(nodes, proto.graph.input[0].name, features, base=proto)
-    predictor, (first, *others) = Predictor(model, columns, {}), proto.graph.output
+    first, *others = proto.graph.output
     if not hasattr(model, "predict"):
         _add_output(export, predictor, first.name, _VALUES, "transform")
     elif not others and not hasattr(model, "classes_"):
@@ -237,16 +264,10 @@ def _export_estimator(model: Any, columns: Sequence[str]) -> _Export:
     else:
         classes = getattr(model, "classes_", None)
         several = isinstance(classes, list)  # one list of classes for each output
-        label, last = first.name, sklearn_export.last_step(model)
-        if type(last).__name__ in _AVERAGING and hasattr(model, "predict_proba"):
-            # Of equal means the first wins, also if float32 has rounded them differently.
-            handicap = nodes.constant(1e-6 * np.arange(len(model.classes_)))
-            ranks = nodes.add("Sub", others[0].name, handicap)
-            label = add_classes(nodes, ranks, len(model.classes_), classes)[0]
-        _add_label(export, predictor, label, None if several else classes)
+        _add_label(export, predictor, first.name, None if several else classes)
         if others and not several:
             _add_scores(export, predictor, others[0].name)
-        if len(others) > 1 and gaussians.is_mixture(last):
+        if len(others) > 1 and gaussians.is_mixture(sklearn_export.last_step(model)):
             _add_output(export, predictor, others[1].name, _SCORES, "score_samples")
     return export
 
@@ -307,6 +328,8 @@ def _serialise(export: _Export, outputs: Sequence[tuple[str, Prediction]], name:
         numbers = class_numbers(export.classes)
         if numbers != list(range(len(export.classes))):
             model.doc_string = class_names.encode_names([*map(str, numbers or export.classes)])
+    if export.marks:
+        model.doc_string += export.marks
     return bytes(model.SerializeToString(deterministic=True))
 
 

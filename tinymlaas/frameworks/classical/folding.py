@@ -14,6 +14,7 @@ import numpy as np
 from tinymlaas.frameworks.classical import tree_estimators
 from tinymlaas.frameworks.classical.readings import Scaling
 from tinymlaas.frameworks.classical.tree_model import TreeInputs, move_thresholds
+from tinymlaas.frameworks.classical.wrappers import find_selection
 from tinymlaas.models.arrays import Array
 
 _SCALERS = (
@@ -93,10 +94,10 @@ def _take_scalers(steps: list[tuple[str, Any]]) -> Scaling | None:
             steps[at] = name, _make_identity(step.n_features_in_)
             continue
         earlier: Scaling | None = None
-        if hasattr(step, "get_support"):
+        if (kept := find_selection(step)) is not None:
             head = steps[:at]
             if scale := _take_scalers(head):
-                earlier = partial(_scale_selected, scale, step.get_support())
+                earlier = partial(_scale_selected, scale, kept, step.n_features_in_)
             steps[:at] = head
         elif hasattr(step, "steps"):
             earlier = _take_scalers(step.steps)
@@ -149,8 +150,8 @@ def _chain(functions: Sequence[Scaling], values: Array) -> Array:
     return values
 
 
-def _scale_selected(scale: Scaling, selected: Array, values: Array) -> Array:
-    whole = np.zeros((len(values), len(selected)), values.dtype)
+def _scale_selected(scale: Scaling, selected: list[int], count: int, values: Array) -> Array:
+    whole = np.zeros((len(values), count), values.dtype)
     whole[:, selected] = values
     return np.asarray(scale(whole)[:, selected])
 

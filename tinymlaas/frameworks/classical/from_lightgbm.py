@@ -14,7 +14,6 @@ from tinymlaas.frameworks.classical.tree_model import (
     Link,
     Split,
     TreeModel,
-    numeric_categories,
 )
 
 _LINKS = {
@@ -30,7 +29,7 @@ def read_trees(model: Any) -> TreeModel:
     """Return the trees that ``predict`` of a booster or of one of its estimators uses.
 
     Raises:
-        UnsupportedModel: its categories are text, or cannot be told from its other columns.
+        UnsupportedModel: its categories cannot be told from its other columns.
     """
     booster = getattr(model, "booster_", model)
     dump = booster.dump_model()
@@ -73,7 +72,7 @@ def _read_categories(booster: Any, dump: Any, found: TreeModel) -> None:
         )
     found.from_pandas = True
     for feature, values in zip(features, lists, strict=True):
-        found.categories[feature] = numeric_categories(values, names[feature])
+        found.set_categories(feature, values)
 
 
 def _read_node(model: TreeModel, column: int, node: Any) -> Split | Leaf:

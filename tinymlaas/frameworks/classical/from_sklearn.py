@@ -9,15 +9,12 @@ from __future__ import annotations
 from functools import partial
 from typing import Any
 
-import numpy as np
-
 from tinymlaas.contract.errors import UnsupportedModel
 from tinymlaas.frameworks.classical.tree_model import (
     Leaf,
     Link,
     Split,
     TreeModel,
-    numeric_categories,
 )
 
 _KINDS = ("DecisionTree", "ExtraTree", "RandomForest", "ExtraTrees", "HistGradientBoosting")
@@ -33,7 +30,7 @@ def read_trees(model: Any) -> TreeModel:
     """Return the trees of an estimator of one of the `TREE_CLASSES`.
 
     Raises:
-        UnsupportedModel: it classifies several outputs, or its categories are text.
+        UnsupportedModel: it classifies several outputs.
     """
     if hasattr(model, "_predictors"):
         return _read_histogram_boosting(model)
@@ -73,11 +70,9 @@ def _read_histogram_boosting(model: Any) -> TreeModel:
     order = list(range(found.features))
     if model.is_categorical_ is not None:  # the model puts these columns first, and numbers them
         order.sort(key=lambda feature: not model.is_categorical_[feature])
-        names = getattr(model, "feature_names_in_", range(found.features))
         lists = model._preprocessor.named_transformers_["encoder"].categories_
         for feature, values in zip(order, lists, strict=False):
-            numbers = numeric_categories(values, str(names[feature]))
-            found.categories[feature] = [each for each in numbers if not np.isnan(each)]
+            found.set_categories(feature, values)
     for predictors in model._predictors:
         for column, tree in enumerate(predictors):
             found.add_tree(0, partial(_read_histogram_node, found, order, tree, column))

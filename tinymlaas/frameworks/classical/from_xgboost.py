@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 from functools import partial
+from itertools import pairwise
 from typing import Any
 
 import numpy as np
@@ -13,7 +14,6 @@ from tinymlaas.frameworks.classical.tree_model import (
     Link,
     Split,
     TreeModel,
-    numeric_categories,
 )
 
 _LINKS = {
@@ -26,11 +26,7 @@ _LINKS = {
 
 
 def read_trees(model: Any) -> TreeModel:
-    """Return the trees that ``predict`` of a booster or of one of its estimators uses.
-
-    Raises:
-        UnsupportedModel: its categories are text.
-    """
+    """Return the trees that ``predict`` of a booster or of one of its estimators uses."""
     booster = model.get_booster() if hasattr(model, "get_booster") else model
     learner = json.loads(booster.save_raw("json"))["learner"]
     boosting, sizes = learner["gradient_booster"], learner["learner_model_param"]
@@ -81,14 +77,18 @@ def _read_categories(learner: Any, forest: Any, found: TreeModel) -> None:
         if kind != "c":
             continue
         if encodings:
-            own = encodings[feature]
-            values = [""] if own.get("offsets") else own["values"]  # offsets divide a text
-            found.categories[feature] = numeric_categories(
-                values, learner["feature_names"][feature]
-            )
+            found.set_categories(feature, _read_encoding(encodings[feature]))
         else:
             codes = (code for tree in forest.get("trees", ()) for code in tree["categories"])
             found.categories[feature] = range(max(codes, default=0) + 1)
+
+
+def _read_encoding(encoding: Any) -> list[Any]:
+    """Return a feature's categories; texts are stored as signed bytes, which offsets divide."""
+    if not encoding.get("offsets"):
+        return list(encoding["values"])
+    text = bytes(each % 256 for each in encoding["values"])
+    return [text[a:b].decode(errors="replace") for a, b in pairwise(encoding["offsets"])]
 
 
 def _category_sets(tree: Any) -> dict[int, list[int]]:

@@ -4,11 +4,12 @@ from __future__ import annotations
 
 import importlib.util
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Any
 
 import numpy as np
 
+from tinymlaas.frameworks.classical.categories import TextColumn
 from tinymlaas.frameworks.classical.tree_model import class_numbers
 from tinymlaas.frameworks.classical.wrappers import unwrap
 from tinymlaas.models.arrays import Array
@@ -19,12 +20,14 @@ from tinymlaas.models.classical_libraries import LIGHTGBM, SKLEARN, XGBOOST, lib
 class Predictor:
     """Gives `model` rows in the form that it was fitted on: with `columns`, a DataFrame.
 
-    The columns that have `categories` get pandas's type for these.
+    The columns that have `categories` get pandas's type for these. In those that hold `texts`,
+    the rows have codes.
     """
 
     model: Any
     columns: Sequence[str]
     categories: Mapping[int, Sequence[float]]
+    texts: Mapping[int, TextColumn] = field(default_factory=dict)
 
     def call(self, method: str, rows: Array) -> Array:
         """Return the result of the model's `method`, as one row of numbers for each of `rows`."""
@@ -39,13 +42,19 @@ class Predictor:
 
     def _call(self, method: str, rows: Array) -> Any:
         given: Any = rows
+        words = {at: each.decode(rows[:, at]) for at, each in self.texts.items()}
         if (self.columns or self.categories) and importlib.util.find_spec("pandas"):
             import pandas as pd
 
             given = pd.DataFrame(given, columns=list(self.columns) or None)
+            for number, column in words.items():
+                given.isetitem(number, pd.Series(column, dtype=object))
             for number, values in self.categories.items():
-                codes = pd.Index(values).get_indexer(given.iloc[:, number])
-                given.isetitem(number, self._to_categorical(codes, values))
+                codes = pd.Index(values).get_indexer(rows[:, number].astype(float))
+                given.isetitem(number, self._to_categorical(number, codes))
+        elif words:
+            given = given.astype(object)
+            given[:, list(words)] = np.stack(list(words.values()), axis=1)
         if library_of(self.model) == XGBOOST and not hasattr(self.model, "get_booster"):
             import xgboost
 
@@ -57,9 +66,12 @@ class Predictor:
         found = getattr(self.model, method)(given)
         return found.toarray() if hasattr(found, "toarray") else found
 
-    def _to_categorical(self, codes: Array, values: Sequence[float]) -> Any:
+    def _to_categorical(self, number: int, codes: Array) -> Any:
         import pandas as pd
 
+        values = self.categories[number]
+        if number in self.texts:
+            return pd.Categorical.from_codes(codes, self.texts[number].values[: len(values)])
         whole = class_numbers(values)
         return pd.Categorical.from_codes(codes, list(values) if whole is None else whole)
 

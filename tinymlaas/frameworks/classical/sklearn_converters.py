@@ -8,8 +8,6 @@ from functools import partial
 from typing import Any
 from unittest.mock import patch
 
-import numpy as np
-
 from tinymlaas.frameworks.classical import folding, gaussians, tree_estimators
 from tinymlaas.frameworks.classical.tree_model import OPSETS, Link, TreeInputs
 from tinymlaas.models.onnx.nodes import Builder
@@ -25,7 +23,7 @@ def use_own_converters(parts: list[Any]) -> Iterator[None]:
     from skl2onnx import _parse
     from skl2onnx._supported_operators import sklearn_operator_name_map
     from skl2onnx.common._registration import register_converter, register_shape_calculator
-    from skl2onnx.operator_converters import calibrated_classifier_cv, isolation_forest
+    from skl2onnx.operator_converters import isolation_forest
 
     register_converter(_ALIAS, _convert_trees, overwrite=True, options=_OPTIONS)
     register_shape_calculator(_ALIAS, _declare_shapes, overwrite=True)
@@ -43,7 +41,6 @@ def use_own_converters(parts: list[Any]) -> Iterator[None]:
             patch.dict(sklearn_operator_name_map, dict.fromkeys(normal, _GAUSSIAN)),
             patch.dict(_parse.sklearn_parsers_map, dict.fromkeys(normal, _declare_gaussians)),
             patch.object(isolation_forest, "add_tree_to_attribute_pairs", add_tree),
-            patch.object(calibrated_classifier_cv, "_transform_isotonic", _convert_isotonic),
         ):
             patches.enter_context(each)
         yield
@@ -56,21 +53,6 @@ def _add_isolation_tree(
     add(lists, kind, tree, *rest, **more)
     sides = tree.missing_go_to_left.tolist()
     lists["nodes_missing_value_tracks_true"][-len(sides) :] = sides
-
-
-def _convert_isotonic(scope: Any, container: Any, model: Any, score: str, k: int, *_: Any) -> str:
-    """Interpolate between the points of calibrator `k`; skl2onnx takes the nearest one."""
-    x, y = model.calibrators[k].X_thresholds_, model.calibrators[k].y_thresholds_
-    x, y = np.append(x, x[-1] + 1), np.append(y, y[-1])  # so that there is at least one segment
-    nodes = Builder(OPSETS[""], scope.get_unique_variable_name("isotonic"))
-    column = nodes.add("Reshape", score, nodes.constant([-1, 1], np.int64))
-    beyond = nodes.add("Sub", column, nodes.constant(x[:-1]))
-    shares = nodes.add("Div", beyond, nodes.constant(np.diff(x)))
-    shares = nodes.add("Clip", shares, nodes.constant(0.0), nodes.constant(1.0))
-    rise = nodes.add("MatMul", shares, nodes.constant(np.diff(y)[:, None]))
-    result = nodes.add("Add", rise, nodes.constant(y[0]))
-    _add_nodes(nodes, scope, container)
-    return result
 
 
 def _declare_outputs(scope: Any, model: Any, inputs: Any, custom_parsers: Any = None) -> Any:
@@ -106,7 +88,7 @@ def _convert_trees(scope: Any, operator: Any, container: Any) -> None:
     results = tree_estimators.add_outputs(nodes, model, trees, predictions)
     for result, output in zip(results, operator.outputs, strict=True):
         nodes.add("Identity", result, output=output.full_name)
-    _add_nodes(nodes, scope, container)
+    add_nodes(nodes, scope, container)
 
 
 def _declare_gaussians(scope: Any, model: Any, inputs: Any, custom_parsers: Any = None) -> Any:
@@ -129,10 +111,11 @@ def _convert_gaussians(scope: Any, operator: Any, container: Any) -> None:
     results = write(nodes, model, nodes.add("Cast", operator.inputs[0].full_name, to=1))
     for result, output in zip(results, operator.outputs, strict=True):
         nodes.add("Identity", result, output=output.full_name)
-    _add_nodes(nodes, scope, container)
+    add_nodes(nodes, scope, container)
 
 
-def _add_nodes(nodes: Builder, scope: Any, container: Any) -> None:
+def add_nodes(nodes: Builder, scope: Any, container: Any) -> None:
+    """Add the `nodes` to the graph that skl2onnx is building."""
     from onnx import helper
 
     for node in nodes.kept:

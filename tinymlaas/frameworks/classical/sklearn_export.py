@@ -5,14 +5,18 @@ from __future__ import annotations
 import copy
 import threading
 from collections.abc import Iterator
+from dataclasses import replace
 from typing import Any
 
 import numpy as np
 
 from tinymlaas.contract.errors import UnsupportedModel
 from tinymlaas.frameworks.classical import folding, tree_estimators
+from tinymlaas.frameworks.classical.column_flow import list_branches
 from tinymlaas.frameworks.classical.sklearn_converters import use_own_converters
-from tinymlaas.frameworks.classical.tree_model import OPSETS, numeric_categories
+from tinymlaas.frameworks.classical.transformers import use_own_transformers
+from tinymlaas.frameworks.classical.tree_model import OPSETS
+from tinymlaas.frameworks.classical.wrappers import is_kind, select_columns, unwrap
 from tinymlaas.models.classical_libraries import is_model, require_libraries
 from tinymlaas.models.onnx.tree_doubles import round_doubles
 
@@ -42,26 +46,27 @@ def import_skl2onnx() -> None:
                 delattr(linear_model, name)
 
 
-def export_estimator(model: Any, features: int) -> Any:
+def export_estimator(model: Any, features: int, *, raw_scores: bool = False) -> Any:
     """Return the ONNX model of an estimator for one row of float32 `features`.
 
-    Classes that are text become their places in ``classes_``.
+    Classes that are text become their places in ``classes_``. With `raw_scores`, a classifier gives
+    its decisions in place of probabilities.
 
     Raises:
-        UnsupportedModel: a step has no converter, or takes text.
+        UnsupportedModel: a step has no converter.
     """
     import_skl2onnx()
     from skl2onnx import convert_sklearn
     from skl2onnx.common.data_types import FloatTensorType
 
-    model = copy.deepcopy(model)
+    model = _simplify(copy.deepcopy(model))
     folding.fold_scalers(model)
     parts = list(walk_estimators(model))
-    for part in parts:
-        _prepare_step(part)
     # Without options of its own, a LinearSVC in a pipeline gets one that its converter refuses.
     options = {id(each): {"nocl": False} for each in parts if type(each).__name__ == "LinearSVC"}
-    with _TABLES, use_own_converters(parts):
+    if raw_scores and hasattr(model, "predict_proba"):
+        options[id(last_step(model))] = {"raw_scores": True}
+    with _TABLES, use_own_converters(parts), use_own_transformers(parts):
         _reject_unknown_steps(model)
         proto = convert_sklearn(
             model,
@@ -99,16 +104,32 @@ def last_step(model: Any) -> Any:
     return last_step(model.steps[-1][1]) if hasattr(model, "steps") else model
 
 
-def _prepare_step(step: Any) -> None:
-    """Have a ColumnTransformer take its columns by number, and refuse categories that are text."""
-    if hasattr(step, "transformers_"):
-        places = step._transformer_to_input_indices
-        step.transformers_ = [
-            (name, each, [int(n) for n in places[name]]) for name, each, _ in step.transformers_
-        ]
-    lists = getattr(step, "categories_", ())
-    for name, values in zip(getattr(step, "feature_names_in_", range(len(lists))), lists):  # noqa: B905
-        numeric_categories(values, str(name))
+def _simplify(model: Any, *, is_last: bool = True) -> Any:
+    """Return `model`, which may be changed, as steps that skl2onnx knows."""
+    found = unwrap(model, is_last=is_last)
+    if not found.steps:
+        return "passthrough"
+    steps = [(f"step{at}", _simplify_step(step)) for at, (_, step) in enumerate(found.steps)]
+    return replace(found, steps=tuple(steps)).model
+
+
+def _simplify_step(step: Any) -> Any:
+    if is_kind(step, "SequentialFeatureSelector", "RFE"):
+        step = select_columns(step.get_support(indices=True).tolist(), step.n_features_in_)
+    if hasattr(step, "transformers_"):  # its columns may be given by name, mask or function
+        branches = list_branches(step)
+        step.transformers_ = [(n, _simplify(each, is_last=False), at) for n, each, at in branches]
+    elif is_kind(step, "FeatureUnion"):
+        parts = (
+            (n, _simplify(each, is_last=False))
+            for n, each in step.transformer_list
+            if each != "drop"
+        )
+        whole = select_columns(range(step.n_features_in_), step.n_features_in_)
+        step.transformer_list = [(n, whole if each == "passthrough" else each) for n, each in parts]
+    elif is_kind(step, "RUSBoostClassifier"):  # of imbalanced-learn, which only trains otherwise
+        step.__class__ = type(step).__base__
+    return step
 
 
 def _reject_unknown_steps(model: Any) -> None:

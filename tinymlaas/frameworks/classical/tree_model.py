@@ -83,6 +83,7 @@ class TreeModel:
     feature, another value than NaN that also means that it is missing, give or take
     `missing_margin`. `categories` has the values of
     each categorical feature; those `from_pandas` are columns of that type in a DataFrame.
+    Where they are `texts`, the feature is a text's place among these.
     `data_side` is +1 if training values may lie just above a threshold, and -1 if on it.
     With `double` the library compares in float64. Of two classes, the second is predicted if its
     probability is above `threshold`.
@@ -98,12 +99,20 @@ class TreeModel:
     missing: Sequence[float] | None = None
     missing_margin: float = 0.0
     categories: dict[int, Sequence[float]] = field(default_factory=dict)
+    texts: dict[int, Sequence[Any]] = field(default_factory=dict)
     from_pandas: bool = False
     data_side: int = 0
     double: bool = False
     threshold: float = 0.5
     _lists: defaultdict[str, list[Any]] = field(default_factory=lambda: defaultdict(list))
     _trees: int = 0
+
+    def set_categories(self, feature: int, values: Sequence[Any]) -> None:
+        """Record the categories of `feature`, which are numbers or text; NaN and None are none."""
+        values = [each for each in values if each is not None and each == each]  # noqa: PLR0124
+        if any(isinstance(each, str) for each in values):
+            self.texts[feature], values = values, range(len(values))
+        self.categories[feature] = [float(each) for each in values]
 
     def add_tree(self, root: Any, read: Callable[[Any], Split | Leaf]) -> None:
         """Add the tree at `root`; `read` translates one node of the library's."""
@@ -315,17 +324,3 @@ def class_numbers(classes: Any) -> list[int] | None:
     values = np.asarray(classes).tolist()
     whole = all(isinstance(each, int | float) and each == int(each) for each in values)
     return [int(each) for each in values] if whole else None
-
-
-def numeric_categories(values: Sequence[Any], column: str) -> list[float]:
-    """Return the categories of a `column` as numbers.
-
-    Raises:
-        UnsupportedModel: they are text.
-    """
-    if any(isinstance(each, str) for each in values):
-        raise UnsupportedModel(
-            f"the categories of column {column[:80]!r} are text, and a module takes only numbers: "
-            "train on integer codes of the categories"
-        )
-    return [float(each) for each in values]

@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from typing import Any
 
-from tinymlaas.contract.errors import UsageError
+import numpy as np
 
 Step = tuple[str, Any]
 
@@ -16,6 +17,8 @@ _DELEGATES = {
     "RANSACRegressor": "estimator_",
     "SelfTrainingClassifier": "estimator_",
 }
+_KEPT = "kept by tinymlaas"
+_ENSEMBLES = ("_BaseVoting", "_BaseStacking", "OneVsRestClassifier", "_MultiOutputEstimator")
 
 
 @dataclass(frozen=True)
@@ -59,22 +62,19 @@ def is_kind(model: Any, *names: str) -> bool:
     return any(each.__name__ in names for each in type(model).__mro__)
 
 
-def unwrap(model: Any, name: str = "") -> Unwrapped:
+def unwrap(model: Any, name: str = "", *, is_last: bool = True) -> Unwrapped:
     """Return the steps of a fitted `model`, which is called `name` in its pipeline.
 
     Searches, frozen estimators, samplers, nested pipelines and steps that are switched off are
-    gone. An ensemble is one step; its members may have wrappers of their own.
+    gone. An ensemble is one step; its members may have wrappers of their own. Unless `model`
+    `is_last`, it is used as a transformer.
 
     Raises:
-        UsageError: a search has kept no estimator.
+        AttributeError: a wrapper is not fitted.
     """
     for kind, attribute in _DELEGATES.items():
         if is_kind(model, kind):
-            if not hasattr(model, attribute):
-                raise UsageError(
-                    f"{type(model).__name__} holds no fitted estimator: fit it, with refit=True"
-                )
-            return unwrap(getattr(model, attribute), name)
+            return unwrap(getattr(model, attribute), name, is_last=is_last)
     if is_kind(model, "BaseThresholdClassifier"):
         inner = getattr(model, "estimator_", model.estimator)
         return replace(unwrap(inner, name), threshold=_read_threshold(model))
@@ -82,14 +82,50 @@ def unwrap(model: Any, name: str = "") -> Unwrapped:
         found = unwrap(model.regressor_, name)
         return replace(found, targets=(*found.targets, model.transformer_))
     if hasattr(model, "steps"):
-        return _unwrap_pipeline(model)
-    if model is None or isinstance(model, str) or hasattr(model, "fit_resample"):
-        return Unwrapped(())  # "passthrough", or a sampler, which acts only in training
-    return Unwrapped(((name, model),))
+        return _unwrap_pipeline(model, is_last=is_last)
+    if is_last and is_kind(model, "RFE") and hasattr(model, "predict"):
+        kept = select_columns(np.flatnonzero(model.support_).tolist(), model.n_features_in_)
+        if hasattr(model, "feature_names_in_"):
+            kept.feature_names_in_ = model.feature_names_in_
+        found = unwrap(model.estimator_, name)
+        return replace(found, steps=((f"{name} features", kept), *found.steps))
+    # It may be "passthrough", or a sampler, which acts only in training.
+    is_idle = model is None or isinstance(model, str) or hasattr(model, "fit_resample")
+    return Unwrapped(() if is_idle else ((name, model),))
 
 
-def _unwrap_pipeline(model: Any) -> Unwrapped:
-    parts = [unwrap(step, name) for name, step in model.steps]
+def list_members(step: Any) -> list[tuple[Any, list[int] | None]]:
+    """Return the members of an ensemble or a union, each with its columns unless it takes all."""
+    if is_kind(step, "BaseBagging") and not is_kind(step, "IsolationForest"):
+        pairs = zip(step.estimators_, step.estimators_features_, strict=True)
+        return [(member, places.tolist()) for member, places in pairs]
+    if is_kind(step, "CalibratedClassifierCV"):
+        return [(each.estimator, None) for each in step.calibrated_classifiers_]
+    if is_kind(step, "FeatureUnion"):
+        return [(each, None) for _, each in step.transformer_list if each != "drop"]
+    return [(each, None) for each in step.estimators_] if is_kind(step, *_ENSEMBLES) else []
+
+
+def select_columns(places: Sequence[int], count: int) -> Any:
+    """Return a fitted step that keeps the columns at `places`, of `count`."""
+    from sklearn.compose import ColumnTransformer
+
+    return ColumnTransformer([(_KEPT, "passthrough", list(places))]).fit(np.zeros((1, count)))
+
+
+def find_selection(step: Any) -> list[int] | None:
+    """Return the columns that `step` keeps, each once and unchanged; None for any other step."""
+    if hasattr(step, "get_support"):
+        return list(step.get_support(indices=True))
+    places = getattr(step, "_transformer_to_input_indices", {}).get(_KEPT)
+    return places if places and len(set(places)) == len(places) else None
+
+
+def _unwrap_pipeline(model: Any, *, is_last: bool) -> Unwrapped:
+    parts = [
+        unwrap(step, name, is_last=is_last and at == len(model.steps))
+        for at, (name, step) in enumerate(model.steps, 1)
+    ]
     steps = tuple(step for part in parts for step in part.steps)
     return replace(parts[-1], steps=steps) if parts else Unwrapped(())
 

@@ -255,17 +255,6 @@ def test_a_model_that_differs_from_its_conversion_is_refused(special, where, tmp
 def test_what_cannot_be_converted_is_refused_with_its_cause():
     with pytest.raises(UsageError, match="Ridge is not fitted"):
         serialise_model(linear_model.Ridge())
-    words = FRAME.assign(gear=STATES)
-    encoder = compose.make_column_transformer((preprocessing.OneHotEncoder(), ["gear"]))
-    for model, rows in (
-        (pipeline.make_pipeline(encoder, linear_model.Ridge()), words),
-        (
-            xgboost.XGBRegressor(enable_categorical=True, **SMALL),
-            words.astype({"gear": "category"}),
-        ),
-    ):
-        with pytest.raises(UnsupportedModel, match="categories of column 'gear' are text"):
-            serialise_model(model.fit(rows, Z))
     steps = preprocessing.SplineTransformer(), linear_model.Ridge()
     with pytest.raises(UnsupportedModel, match="no converter for SplineTransformer"):
         serialise_model(pipeline.make_pipeline(*steps).fit(X, Z))
@@ -281,18 +270,13 @@ def test_what_cannot_be_converted_is_refused_with_its_cause():
             "encode='onehot-dense'",
             [preprocessing.KBinsDiscretizer(encode="onehot-dense")],
         ),
-        (
-            preprocessing.OneHotEncoder(min_frequency=12),
-            "without OneHotEncoder's min_frequency",
-            [preprocessing.OneHotEncoder()],
-        ),
-        (preprocessing.FunctionTransformer(np.abs), "without that step", []),
+        (preprocessing.FunctionTransformer(np.sort), "without that step", []),
     ],
 )
 @pytest.mark.filterwarnings("ignore::UserWarning", "ignore::FutureWarning")
 def test_a_step_that_skl2onnx_refuses_gets_a_next_step_that_works(step, advice, mended):
     rows = np.rint(X)
-    with pytest.raises(UnsupportedModel, match=f"with these options: .*{advice}"):
+    with pytest.raises(UnsupportedModel, match=advice):
         serialise_model(pipeline.make_pipeline(step, linear_model.Ridge()).fit(rows, Z))
     model = pipeline.make_pipeline(*mended, linear_model.Ridge()).fit(rows, Z)
     got = run_converted(serialise_model(model), rows)

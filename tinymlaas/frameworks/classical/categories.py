@@ -1,0 +1,224 @@
+"""Numbers a model's text categories, and tabulates what its encoders give for each category.
+
+An encoder is asked for its own answers, so none of its options needs a converter.
+"""
+
+from __future__ import annotations
+
+import copy
+from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import dataclass, field
+from typing import Any
+
+import numpy as np
+
+from tinymlaas.contract.errors import UnsupportedModel
+from tinymlaas.contract.module.input_columns import MAX_CATEGORIES, UNKNOWN_CATEGORY, InputColumn
+from tinymlaas.frameworks.classical import tree_estimators
+from tinymlaas.frameworks.classical.column_flow import Sources, trace_columns
+from tinymlaas.frameworks.classical.wrappers import is_kind
+from tinymlaas.models.arrays import Array
+from tinymlaas.models.classical_libraries import SKLEARN, XGBOOST, library_of
+
+ENCODERS = ("OneHotEncoder", "OrdinalEncoder", "TargetEncoder")
+_UNKNOWN_TEXT = "\x01unknown"
+
+
+@dataclass(frozen=True)
+class Lookup:
+    """What an encoder gives for one column: `rows[0]` for an unknown value, then for each key."""
+
+    keys: Array
+    rows: Array
+
+
+@dataclass
+class TextColumn:
+    """The `values` of a column of text, in the order of their codes, and its `missing` value."""
+
+    values: list[Any] = field(default_factory=list)
+    missing: Any = np.nan
+    takes_unknown: bool = True
+
+    def add(self, values: Iterable[Any]) -> None:
+        """Give codes to those of `values` that have none."""
+        values = list(values)
+        if any(each is None for each in values) and not any(map(_is_nan, values)):
+            self.missing = None
+        known = (each for each in values if each is not None and not _is_nan(each))
+        self.values = list(dict.fromkeys((*self.values, *known)))
+
+    def encode(self, values: Iterable[Any]) -> list[float]:
+        """Return the code of each of `values`."""
+        codes = {each: code for code, each in enumerate(self.values)}
+        return [
+            np.nan if each is None or _is_nan(each) else codes.get(each, UNKNOWN_CATEGORY)
+            for each in values
+        ]
+
+    def decode(self, codes: Array) -> Array:
+        """Return the text of each of `codes`; any other number is an unknown text."""
+        table = np.array([*self.values, _UNKNOWN_TEXT, self.missing], object)
+        known = np.isin(codes, np.arange(len(self.values)))
+        return np.asarray(
+            table[np.where(known, codes, len(self.values) + np.isnan(codes)).astype(int)]
+        )
+
+
+@dataclass
+class NumberedModel:
+    """A `model` that takes codes where the user's takes the `texts`, by column.
+
+    `categorical` has the categories of the columns that need pandas's type for these, and `dropped`
+    the columns that the model does not use.
+    """
+
+    model: Any
+    texts: dict[int, TextColumn] = field(default_factory=dict)
+    categorical: dict[int, Sequence[float]] = field(default_factory=dict)
+    dropped: Sequence[int] = ()
+
+    def describe_columns(self, names: Sequence[str]) -> list[InputColumn]:
+        """Return the columns that do not hold plain numbers; `names` are those of all, if known."""
+        found = []
+        for place in sorted((*self.texts, *self.dropped)):
+            column = self.texts.get(place, TextColumn(takes_unknown=False))
+            found.append(
+                InputColumn(
+                    place=place,
+                    name=_to_text(names[place]) if names else "",
+                    categories=tuple(map(_to_text, column.values)),
+                    takes_unknown=column.takes_unknown,
+                )
+            )
+        return found
+
+
+def number_categories(model: Any, count: int) -> NumberedModel:
+    """Return a copy of a `model` of `count` columns whose steps take codes in place of text.
+
+    Each encoder of the copy has `lookups_`, and its `categories_` are their keys.
+
+    Raises:
+        UnsupportedModel: a column has too many categories.
+    """
+    found = NumberedModel(
+        model if tree_estimators.is_tree_estimator(model) else copy.deepcopy(model)
+    )
+    uses = trace_columns(found.model, count)
+    found.dropped = sorted(set(range(count)).difference(*(sources for _, sources in uses)))
+    for step, sources in uses:  # first, since trees know a category by its place in their own list
+        _add_tree_categories(found, step, sources)
+    for step, sources in uses:
+        if is_kind(step, *ENCODERS):
+            for values, source in zip(step.categories_, sources, strict=False):
+                if source is not None and _has_text(values):
+                    found.texts.setdefault(source, TextColumn()).add(values)
+    for step, sources in {id(step): (step, sources) for step, sources in uses}.values():
+        texts = {at: found.texts[each] for at, each in enumerate(sources) if each in found.texts}
+        prepare_step(step, texts)
+    return found
+
+
+def prepare_step(step: Any, texts: Mapping[int, TextColumn] | None = None) -> None:
+    """Give an imputer or an encoder what its converter reads, unless it has that already."""
+    if is_kind(step, "SimpleImputer") and not hasattr(step, "missing_"):
+        _number_imputer(step, texts or {})
+    elif is_kind(step, *ENCODERS) and not hasattr(step, "lookups_"):
+        _tabulate_encoder(step, texts or {})
+
+
+def _add_tree_categories(found: NumberedModel, step: Any, sources: Sources) -> None:
+    has_categories = library_of(step) != SKLEARN or hasattr(step, "is_categorical_")
+    if not (tree_estimators.is_tree_estimator(step) and has_categories):
+        return
+    trees = tree_estimators.read_trees(step)
+    for feature, source in enumerate(sources):
+        if source is None:
+            continue
+        if trees.from_pandas and feature in trees.categories:
+            found.categorical[source] = trees.categories[feature]
+        if feature in trees.texts:
+            column = found.texts.setdefault(source, TextColumn())
+            column.add(trees.texts[feature])
+            column.takes_unknown &= library_of(step) != XGBOOST
+
+
+def _number_imputer(imputer: Any, texts: Mapping[int, TextColumn]) -> None:
+    """Give a SimpleImputer numbers to fill in, and `missing_` with what it replaces, by column."""
+    fills, marker = list(imputer.statistics_), imputer.missing_values
+    missing = [float(marker) if isinstance(marker, int | float | np.number) else np.nan] * len(
+        fills
+    )
+    for at, column in texts.items():
+        column.add([marker])
+        fills[at], missing[at] = column.encode([fills[at], marker])
+    if _has_text(fills):
+        raise UnsupportedModel(
+            "a SimpleImputer fills in text that no encoder of scikit-learn takes: put a "
+            "OneHotEncoder or an OrdinalEncoder after it"
+        )
+    imputer.statistics_, imputer.missing_ = np.array(fills, float), missing
+
+
+def _tabulate_encoder(encoder: Any, texts: Mapping[int, TextColumn]) -> None:
+    lists = encoder.categories_
+    names = getattr(encoder, "feature_names_in_", range(len(lists)))
+    first = [values[0] for values in lists]
+    total = _encode(encoder, first, 0, first[:1]).shape[1]
+    widths = getattr(encoder, "_n_features_outs", [total // len(lists)] * len(lists))
+    lookups = []
+    for at, (values, end) in enumerate(zip(lists, np.cumsum(widths), strict=True)):
+        column = texts.get(at)
+        _check_categories(values, str(names[at]), is_numbered=column is not None)
+        if column is not None:  # None and NaN are two categories, and a module has one NaN
+            ignored = _is_nan if column.missing is None else lambda each: each is None
+            values = [each for each in values if not ignored(each)]  # noqa: PLW2901
+        keys = np.array(column.encode(values) if column else values, float)
+        part = slice(end - widths[at], end)
+        unknown = _UNKNOWN_TEXT if column else 2 * np.abs(np.nan_to_num(keys)).max() + 1
+        try:
+            other = _encode(encoder, first, at, [unknown])[:, part]
+        except ValueError:  # the model stops with an error here, and a module cannot
+            other = np.full((1, widths[at]), -1.0 if is_kind(encoder, "OrdinalEncoder") else 0.0)
+            if column is not None:
+                column.takes_unknown = False
+        lookups.append(
+            Lookup(keys, np.vstack([other, _encode(encoder, first, at, values)[:, part]]))
+        )
+    encoder.lookups_, encoder.categories_ = lookups, [each.keys for each in lookups]
+
+
+def _check_categories(values: Any, name: str, *, is_numbered: bool) -> None:
+    if len(values) > MAX_CATEGORIES:
+        raise UnsupportedModel(
+            f"column {name[:80]!r} has {len(values):,} categories, and a module takes up to "
+            f"{MAX_CATEGORIES:,}: merge rare ones, or drop the column"
+        )
+    if _has_text(values) and not is_numbered:
+        raise UnsupportedModel(
+            f"the text in column {name[:80]!r} is made by an earlier step, which a module cannot "
+            "compute: give the encoder the table's own column"
+        )
+
+
+def _encode(encoder: Any, row: Sequence[Any], at: int, values: Sequence[Any]) -> Array:
+    """Return what `encoder` gives for `row`, with each of `values` in turn in column `at`."""
+    rows = np.array([row] * len(values), object)
+    rows[:, at] = values
+    is_numeric = all(each.dtype.kind in "biuf" for each in encoder.categories_)
+    found = encoder.transform(rows.astype(float) if is_numeric else rows)
+    return np.asarray(found.toarray() if hasattr(found, "toarray") else found, np.float32)
+
+
+def _has_text(values: Iterable[Any]) -> bool:
+    return any(isinstance(each, str) for each in values)
+
+
+def _is_nan(value: Any) -> bool:
+    is_real = isinstance(value, float | np.floating)
+    return bool(np.isnan(value)) if is_real else type(value).__name__ == "NAType"
+
+
+def _to_text(value: Any) -> str:
+    return str(value).encode(errors="replace").decode()  # a record cannot hold lone surrogates

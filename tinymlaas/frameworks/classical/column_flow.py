@@ -1,0 +1,66 @@
+"""Follows the columns of a table through a scikit-learn model, to the steps that take them."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from typing import Any
+
+import numpy as np
+
+from tinymlaas.frameworks.classical.wrappers import is_kind, list_members, unwrap
+
+Sources = Sequence[int | None]
+"""For each value that a step takes, its column in the table; None, or left out, if computed."""
+
+
+def trace_columns(model: Any, count: int) -> list[tuple[Any, Sources]]:
+    """Return each step that computes in a `model` of `count` columns, and what it takes."""
+    uses: list[tuple[Any, Sources]] = []
+    uses.append((None, _trace(model, range(count), uses)))  # a transformer's own result
+    return uses
+
+
+def list_branches(step: Any) -> Iterator[tuple[str, Any, list[int]]]:
+    """Yield the name, transformer and columns of each part of a ColumnTransformer that has any."""
+    for name, branch, _ in step.transformers_:
+        places = [int(at) for at in step._transformer_to_input_indices[name]]
+        if places and branch != "drop":
+            yield name, branch, places
+
+
+def find_imputed_columns(imputer: Any) -> list[int]:
+    """Return the columns that a SimpleImputer keeps; it drops those that were always missing."""
+    return [at for at, value in enumerate(imputer.statistics_) if value == value]  # noqa: PLR0124
+
+
+def _trace(model: Any, sources: Sources, uses: list[tuple[Any, Sources]]) -> Sources:
+    for _, step in unwrap(model, is_last=False).steps:
+        sources = _trace_step(step, sources, uses)
+    return sources
+
+
+def _trace_step(step: Any, sources: Sources, uses: list[tuple[Any, Sources]]) -> Sources:
+    if hasattr(step, "transformers_"):
+        results: list[int | None] = []
+        for name, branch, places in list_branches(step):
+            part = step.output_indices_[name]
+            found = _trace(branch, _pick(sources, places), uses)
+            results += _pick(found, range(part.stop - part.start))
+        return results
+    if is_kind(step, "FunctionTransformer") and step.func is None:
+        return sources
+    members = list_members(step)
+    for member, own in members:
+        taken = sources if own is None else _pick(sources, own)
+        uses.append((None, _trace(member, taken, uses)))
+    if not members or getattr(step, "passthrough", False) or members[0][1] is not None:
+        uses.append((step, sources))
+    if is_kind(step, "SimpleImputer"):
+        return _pick(sources, find_imputed_columns(step))
+    if is_kind(step, "SelectorMixin"):
+        return _pick(sources, np.flatnonzero(step.get_support()).tolist())
+    return ()
+
+
+def _pick(sources: Sources, places: Sequence[int]) -> Sources:
+    return [sources[at] if at < len(sources) else None for at in places]

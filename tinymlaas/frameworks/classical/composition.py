@@ -1,0 +1,345 @@
+"""Writes ensembles, thresholds and transformed targets, whatever is nested in them, as ONNX nodes.
+
+Each innermost estimator is exported with all steps before it, as if it were the whole model. Nodes
+that repeat, such as those of a scaler before an ensemble, are kept once.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import dataclass, replace
+from fractions import Fraction
+from typing import Any
+
+import numpy as np
+
+from tinymlaas.contract.errors import UnsupportedModel
+from tinymlaas.frameworks.classical import sklearn_export
+from tinymlaas.frameworks.classical.transformers import add_columns, add_inverse
+from tinymlaas.frameworks.classical.tree_model import class_numbers
+from tinymlaas.frameworks.classical.wrappers import (
+    Step,
+    Threshold,
+    Unwrapped,
+    is_kind,
+    list_members,
+    select_columns,
+    unwrap,
+)
+from tinymlaas.models.onnx.nodes import Builder
+
+_FLOAT, _INT64 = 1, 7  # in onnx.TensorProto
+_ROUNDING = 1e-6  # of a probability in float32
+_MAX_VOTERS = 2000
+
+
+@dataclass(frozen=True)
+class Source:
+    """What an estimator takes: the row `x` of `width` values, after the `steps`."""
+
+    x: str
+    width: int
+    steps: tuple[Step, ...] = ()
+
+
+def is_composite(model: Unwrapped) -> bool:
+    """Return whether `model` needs a `Composer`."""
+    return bool(model.threshold or model.targets or _is_ensemble(model.last))
+
+
+def _is_ensemble(step: Any) -> bool:
+    # Of several labels at once, skl2onnx writes the decisions.
+    is_multilabel = is_kind(step, "OneVsRestClassifier") and step.multilabel_
+    return bool(list_members(step)) and not is_multilabel and not is_kind(step, "FeatureUnion")
+
+
+class Composer:
+    """Adds the results of a model's methods to `nodes`. Each is a row, and a label is one number.
+
+    `has_threshold` says that a label may differ from the class with the highest probability.
+    """
+
+    def __init__(self, nodes: Builder) -> None:
+        """Write into `nodes`."""
+        self.nodes, self.has_threshold = nodes, False
+        self._written: dict[tuple[Any, ...], Sequence[str]] = {}
+        self._exported: dict[tuple[Any, ...], tuple[Unwrapped, list[str]]] = {}
+
+    def add_label(self, model: Any, source: Source) -> str:
+        """Add a classifier's `predict`: the class if it is a whole number, or else its place."""
+        found, inner = _open(model, source)
+        last, nodes = found.last, self.nodes
+        if found.threshold is not None:
+            self.has_threshold = True
+            place = self._add_threshold(last, inner, found.threshold)
+        elif not _is_ensemble(last):
+            return self._export(last, inner)[0]
+        elif is_kind(last, "MultiOutputClassifier"):
+            return self._concat(
+                [self._add_member(each, inner, "predict") for each in last.estimators_]
+            )
+        elif is_kind(last, "StackingClassifier"):
+            place = self.add_label(last.final_estimator_, self._add_stack(last, inner))
+        elif is_kind(last, "OneVsRestClassifier"):
+            place = self._add_best_of_rest(last, inner)
+        else:
+            # Of equal means the first wins, also if float32 has rounded them differently.
+            handicap = nodes.constant(_ROUNDING * np.arange(len(last.classes_)))
+            ranks = nodes.add("Sub", self.add_probabilities(last, inner), handicap)
+            place = nodes.add("ArgMax", ranks, axis=1, keepdims=0)
+        numbers = class_numbers(last.classes_)
+        if numbers is None or numbers == list(range(len(numbers))):
+            return place
+        return nodes.add("Gather", nodes.constant(numbers, np.int64), place)
+
+    def add_probabilities(self, model: Any, source: Source) -> str:
+        """Add a classifier's `predict_proba`; for hard voting, the shares of the votes."""
+        found, inner = _open(model, source)
+        last = found.last
+        if not _is_ensemble(last):
+            return self._export(last, inner)[1]
+        if is_kind(last, "StackingClassifier"):
+            return self.add_probabilities(last.final_estimator_, self._add_stack(last, inner))
+        if is_kind(last, "CalibratedClassifierCV"):
+            return self._average(
+                [self._calibrate(each, inner) for each in last.calibrated_classifiers_]
+            )
+        if is_kind(last, "OneVsRestClassifier"):
+            parts = [self._add_member(each, inner, "predict_proba", 1) for each in last.estimators_]
+            return self._normalise(parts, if_zero=0.0)
+        shares = [self._add_shares(last, *each) for each in _list_sources(last, inner)]
+        return self._average(shares, getattr(last, "_weights_not_none", None))
+
+    def add_decisions(self, model: Any, source: Source) -> str:
+        """Add a classifier's `decision_function`: one value for two classes."""
+        found, inner = _open(model, source)
+        last = found.last
+        if is_kind(last, "StackingClassifier"):
+            return self.add_decisions(last.final_estimator_, self._add_stack(last, inner))
+        if _is_ensemble(last):
+            parts = [self.add_decisions(*each) for each in _list_sources(last, inner)]
+            return (self._concat if is_kind(last, "OneVsRestClassifier") else self._average)(parts)
+        if is_kind(last, "LinearClassifierMixin"):
+            return self._export(last, inner, "linear")[0]
+        scores = self._export(last, inner, "raw")[1]
+        if len(last.classes_) > 2:
+            return scores
+        # skl2onnx gives the decision and its negative, in an order that depends on the kind.
+        return add_columns(self.nodes, scores, [0 if is_kind(last, "BaseSVC") else -1])
+
+    def add_values(self, model: Any, source: Source) -> str:
+        """Add a regressor's `predict`."""
+        found, inner = _open(model, source)
+        last = found.last
+        if not _is_ensemble(last):
+            values = self._export(last, inner)[0]
+            values = self.nodes.add("Reshape", values, self.nodes.constant([1, -1], np.int64))
+        elif is_kind(last, "StackingRegressor"):
+            values = self.add_values(last.final_estimator_, self._add_stack(last, inner))
+        else:
+            parts = [self.add_values(*each) for each in _list_sources(last, inner)]
+            if is_kind(last, "MultiOutputRegressor"):
+                values = self._concat(parts)
+            else:
+                values = self._average(parts, getattr(last, "_weights_not_none", None))
+        for transformer in found.targets:
+            values = add_inverse(self.nodes, transformer, values)
+        return values
+
+    def _add_threshold(self, model: Any, source: Source, threshold: Threshold) -> str:
+        nodes, value = self.nodes, threshold.value
+        if threshold.method == "predict_proba":
+            score = self._add_member(model, source, threshold.method, threshold.positive)
+            # Shares of votes lie right on a threshold such as 0.3, and float32 rounds them.
+            share = float(Fraction(value).limit_denominator(_MAX_VOTERS))
+            is_just_below = 0 < value - share < 1e-12
+            value += _ROUNDING * min(10 * abs(value), 1) * (1 if is_just_below else -1)
+        else:
+            score = self.add_decisions(model, source)
+            score = score if threshold.positive else nodes.add("Neg", score)
+            value -= _ROUNDING * abs(value)
+        operator = "GreaterOrEqual" if threshold.positive else "Less"
+        return self._to_place(nodes.add(operator, score, nodes.constant(value)))
+
+    def _to_place(self, is_second: str) -> str:
+        place = self.nodes.add("Cast", is_second, to=_INT64)
+        return self.nodes.add("Reshape", place, self.nodes.constant([1], np.int64))
+
+    def _add_member(
+        self, model: Any, source: Source, method: str, column: int | None = None
+    ) -> str:
+        """Add any method as a row of floats; of probabilities only one `column`, if it is given."""
+        nodes = self.nodes
+        if method == "predict_proba":
+            found = self.add_probabilities(model, source)
+            return found if column is None else add_columns(nodes, found, [column])
+        if method == "decision_function":
+            return self.add_decisions(model, source)
+        if not hasattr(model, "classes_"):
+            return self.add_values(model, source)
+        label = nodes.add("Cast", self.add_label(model, source), to=_FLOAT)
+        return nodes.add("Reshape", label, nodes.constant([1, 1], np.int64))
+
+    def _add_best_of_rest(self, model: Any, source: Source) -> str:
+        nodes, method = self.nodes, _choose_score(model.estimators_[0])
+        scores = self._concat(
+            [self._add_member(each, source, method, 1) for each in model.estimators_]
+        )
+        if len(model.estimators_) == 1:
+            border = nodes.constant(0.0 if method == "decision_function" else 0.5 + _ROUNDING)
+            return self._to_place(nodes.add("Greater", scores, border))
+        # Of equal scores, scikit-learn 1.6 takes the last; later it goes through them reversed.
+        takes_last = "reversed" not in type(model).predict.__code__.co_names
+        return nodes.add("ArgMax", scores, axis=1, keepdims=0, select_last_index=int(takes_last))
+
+    def _add_shares(self, ensemble: Any, member: Any, source: Source) -> str:
+        """Add what a `member` gives to each class of its `ensemble`, which it knows by place."""
+        nodes, places = self.nodes, np.arange(len(ensemble.classes_))
+        if getattr(ensemble, "voting", "") == "hard" or not hasattr(member, "predict_proba"):
+            label = self._add_member(member, source, "predict")
+            return nodes.add("Cast", nodes.add("Equal", label, nodes.constant(places)), to=_FLOAT)
+        if len(member.classes_) == 1:  # its sample had a single class
+            return nodes.constant([places == member.classes_[0]])
+        shares = self.add_probabilities(member, source)
+        if len(member.classes_) == len(places):
+            return shares
+        return nodes.add("MatMul", shares, nodes.constant(member.classes_[:, None] == places))
+
+    def _add_stack(self, model: Any, source: Source) -> Source:
+        """Add what the final estimator of a stacking `model` takes."""
+        column = 1 if len(getattr(model, "classes_", ())) == 2 else None
+        members = zip(model.estimators_, model.stack_method_, strict=True)
+        parts = [self._add_member(each, source, method, column) for each, method in members]
+        if model.passthrough and source.steps:
+            parts += self._export(source.steps[-1][1], replace(source, steps=source.steps[:-1]))
+        elif model.passthrough:
+            parts.append(source.x)
+        return Source(self._concat(parts), unwrap(model.final_estimator_).model.n_features_in_)
+
+    def _calibrate(self, pair: Any, source: Source) -> str:
+        nodes, method, is_binary = self.nodes, _choose_score(pair.estimator), len(pair.classes) == 2
+        scores = self._add_member(pair.estimator, source, method)
+        if pair.method == "temperature":
+            if method == "predict_proba":
+                scores = nodes.add("Log", nodes.add("Add", scores, nodes.constant(1e-12)))
+            elif is_binary:
+                scores = nodes.add("Mul", scores, nodes.constant([-1.0, 1.0]))
+            scores = nodes.add("Mul", scores, nodes.constant(pair.calibrators[0].beta_))
+            return nodes.add("Softmax", scores)
+        parts = [
+            _add_calibrator(nodes, each, add_columns(nodes, scores, [-1 if is_binary else at]))
+            for at, each in enumerate(pair.calibrators)
+        ]
+        return self._normalise(parts, if_zero=1 / len(pair.classes))
+
+    def _normalise(self, parts: list[str], *, if_zero: float) -> str:
+        """Add probabilities in proportion to `parts`; a single part is that of the second class."""
+        nodes, joined = self.nodes, self._concat(parts)
+        if len(parts) == 1:
+            signed = nodes.add("Mul", joined, nodes.constant([-1.0, 1.0]))
+            return nodes.add("Add", signed, nodes.constant([1.0, 0.0]))
+        total = nodes.add("ReduceSum", joined, nodes.constant([1], np.int64))
+        is_zero = nodes.add("Equal", total, nodes.constant(0.0))
+        return nodes.add("Where", is_zero, nodes.constant(if_zero), nodes.add("Div", joined, total))
+
+    def _concat(self, parts: list[str]) -> str:
+        return parts[0] if len(parts) == 1 else self.nodes.add("Concat", *parts, axis=1)
+
+    def _average(self, parts: list[str], weights: Sequence[float] | None = None) -> str:
+        nodes = self.nodes
+        if weights is not None:
+            pairs = zip(parts, weights, strict=True)
+            parts = [nodes.add("Mul", each, nodes.constant(weight)) for each, weight in pairs]
+        total = parts[0]
+        for each in parts[1:]:
+            total = nodes.add("Add", total, each)
+        return nodes.add(
+            "Div", total, nodes.constant(len(parts) if weights is None else sum(weights))
+        )
+
+    def _export(self, last: Any, source: Source, form: str = "") -> list[str]:
+        """Add an innermost estimator; return its outputs.
+
+        In the `form` "raw" its scores are its decisions. As "linear" these are its only output.
+        """
+        whole = Unwrapped((*source.steps, ("last", last)))
+        key = (source.x, form, *(id(step) for _, step in whole.steps))
+        if key not in self._exported:
+            step = _to_linear_regression(last) if form == "linear" else last
+            model = Unwrapped((*source.steps, ("last", step))).model
+            proto = sklearn_export.export_estimator(model, source.width, raw_scores=form == "raw")
+            self._exported[key] = whole, self._copy_graph(proto, source.x)  # `whole` keeps the ids
+        return self._exported[key][1]
+
+    def _copy_graph(self, proto: Any, x: str) -> list[str]:
+        """Add the nodes of `proto` that are not there yet; return the names of its outputs."""
+        from onnx import helper
+
+        graph = proto.graph
+        names = {graph.input[0].name: x, "": ""}
+        constants = [
+            helper.make_node("Constant", [], [each.name], value=each) for each in graph.initializer
+        ]
+        for node in (*constants, *graph.node):
+            for each in node.attribute:
+                if each.HasField("t"):
+                    each.t.name = ""
+            inputs = [names[each] for each in node.input]
+            attributes = (each.SerializeToString() for each in node.attribute)
+            key = (node.domain, node.op_type, len(node.output), *inputs, *attributes)
+            if key not in self._written:
+                self._written[key] = [self.nodes.fresh_name() for _ in node.output]
+                made = helper.make_node(
+                    node.op_type, inputs, self._written[key], domain=node.domain
+                )
+                made.attribute.extend(node.attribute)
+                self.nodes.kept.append(made)
+            names.update(zip(node.output, self._written[key], strict=True))
+        return [names[each.name] for each in graph.output]
+
+
+def _open(model: Any, source: Source) -> tuple[Unwrapped, Source]:
+    """Return `model` unwrapped, and what its last step takes."""
+    found = unwrap(model)
+    if type(found.last).__name__ == "_ConstantPredictor":
+        raise UnsupportedModel("a class is missing from its training rows: fit it with all classes")
+    return found, replace(source, steps=source.steps + found.steps[:-1])
+
+
+def _list_sources(ensemble: Any, source: Source) -> list[tuple[Any, Source]]:
+    """Return each member of `ensemble`, and what it takes."""
+    found = []
+    for member, places in list_members(ensemble):
+        steps = source.steps
+        if places is not None and places != list(range(ensemble.n_features_in_)):
+            steps += (("features", select_columns(places, ensemble.n_features_in_)),)
+        found.append((member, replace(source, steps=steps)))
+    return found
+
+
+def _choose_score(model: Any) -> str:
+    methods = ("decision_function", "predict_proba", "predict")
+    return next(each for each in methods if hasattr(model, each))
+
+
+def _to_linear_regression(classifier: Any) -> Any:
+    from sklearn.linear_model import LinearRegression
+
+    found = LinearRegression()
+    found.coef_ = np.atleast_2d(classifier.coef_)
+    found.intercept_ = classifier.intercept_ + np.zeros(len(found.coef_))
+    found.n_features_in_ = classifier.n_features_in_
+    return found
+
+
+def _add_calibrator(nodes: Builder, calibrator: Any, score: str) -> str:
+    if hasattr(calibrator, "a_"):
+        scaled = nodes.add("Mul", score, nodes.constant(-calibrator.a_))
+        return nodes.add("Sigmoid", nodes.add("Sub", scaled, nodes.constant(calibrator.b_)))
+    x, y = calibrator.X_thresholds_, calibrator.y_thresholds_
+    x, y = np.append(x, x[-1] + 1), np.append(y, y[-1])  # so that there is at least one segment
+    beyond = nodes.add("Sub", score, nodes.constant(x[:-1]))
+    shares = nodes.add("Div", beyond, nodes.constant(np.diff(x)))
+    shares = nodes.add("Clip", shares, nodes.constant(0.0), nodes.constant(1.0))
+    rise = nodes.add("MatMul", shares, nodes.constant(np.diff(y)[:, None]))
+    return nodes.add("Add", rise, nodes.constant(y[0]))

@@ -1,0 +1,225 @@
+"""Writes encoders, imputers, functions and the inverses of targets' transformers as ONNX nodes."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager, suppress
+from functools import partial
+from typing import Any
+from unittest.mock import patch
+
+import numpy as np
+
+from tinymlaas.contract.errors import UnsupportedModel
+from tinymlaas.frameworks.classical.categories import ENCODERS, Lookup, prepare_step
+from tinymlaas.frameworks.classical.column_flow import find_imputed_columns
+from tinymlaas.frameworks.classical.sklearn_converters import add_nodes
+from tinymlaas.frameworks.classical.tree_model import OPSETS
+from tinymlaas.frameworks.classical.wrappers import is_kind, unwrap
+from tinymlaas.models.arrays import Array
+from tinymlaas.models.onnx.categories import add_key_comparison, add_key_lookup
+from tinymlaas.models.onnx.nodes import Builder
+
+_ALIAS = "TinymlaasTransformer"
+_FLOAT, _INT64 = 1, 7  # in onnx.TensorProto
+_SCALERS = ("StandardScaler", "MinMaxScaler", "RobustScaler", "MaxAbsScaler")
+_NEAR = (0.3, 0.7, 1.1, 1.9, 3.7)
+_FAR = (0.0, 1e-9, 1e-3, 17.0, 230.0, 4.1e4, 1e9)
+
+_Write = Callable[[Builder, str], str]
+
+
+def _apply(operator: str, slope: float = 1.0, offset: float = 0.0) -> _Write:
+    return lambda nodes, x: nodes.add(operator, _add_line(nodes, x, slope, offset))
+
+
+# A user's function is recognised by its values, as a multiple of one of these plus a constant.
+_FUNCTIONS: tuple[tuple[Callable[[Array], Array], _Write], ...] = (
+    (np.positive, lambda nodes, x: x),
+    (np.log, _apply("Log")),
+    (np.log1p, _apply("Log", offset=1.0)),
+    (np.exp, _apply("Exp")),
+    (np.sqrt, _apply("Sqrt")),
+    (np.abs, _apply("Abs")),
+    (np.tanh, _apply("Tanh")),
+    (np.sinh, _apply("Sinh")),
+    (np.arcsinh, _apply("Asinh")),
+    (np.reciprocal, _apply("Reciprocal")),
+    (np.square, lambda nodes, x: nodes.add("Mul", x, x)),
+    (lambda x: x**3, lambda nodes, x: nodes.add("Mul", nodes.add("Mul", x, x), x)),
+    (lambda x: 1 / (1 + np.exp(-x)), _apply("Sigmoid")),
+    (np.exp2, _apply("Exp", np.log(2))),
+    (lambda x: 10**x, _apply("Exp", np.log(10))),
+)
+
+
+@contextmanager
+def use_own_transformers(parts: list[Any]) -> Iterator[None]:
+    """Have skl2onnx use our converters for the encoders, imputers and functions among `parts`."""
+    from skl2onnx._parse import sklearn_parsers_map
+    from skl2onnx._supported_operators import sklearn_operator_name_map
+    from skl2onnx.common._registration import register_converter, register_shape_calculator
+
+    register_converter(_ALIAS, _convert, overwrite=True)
+    register_shape_calculator(_ALIAS, _declare_shape, overwrite=True)
+    names = (*ENCODERS, "SimpleImputer", "FunctionTransformer")
+    kinds = {type(each) for each in parts if is_kind(each, *names)}
+    splitters = {type(each) for each in parts if hasattr(each, "transformers_")}
+    with (
+        patch.dict(sklearn_operator_name_map, dict.fromkeys(kinds, _ALIAS)),
+        patch.dict(sklearn_parsers_map, dict.fromkeys(splitters, _parse_column_transformer)),
+    ):
+        yield
+
+
+def add_inverse(nodes: Builder, transformer: Any, x: str) -> str:
+    """Add the `inverse_transform` of a target's `transformer`; return the name of its result.
+
+    Raises:
+        UnsupportedModel: it is of an unknown kind.
+    """
+    for _, step in reversed(unwrap(transformer).steps):
+        if is_kind(step, *_SCALERS):
+            zero, one = step.inverse_transform(np.outer([0.0, 1.0], np.ones(step.n_features_in_)))
+            x = _add_line(nodes, x, one - zero, zero)
+        elif is_kind(step, "PowerTransformer"):
+            x = add_inverse(nodes, step._scaler, x) if step.standardize else x
+            x = _join(nodes, [_add_inverse_power(nodes, step, x, at) for at in _columns(step)])
+        elif is_kind(step, "QuantileTransformer"):
+            if step.output_distribution == "normal":
+                x = _add_line(nodes, nodes.add("Erf", _add_line(nodes, x, 0.5**0.5, 0)), 0.5, 0.5)
+            x = _join(nodes, [_add_quantile(nodes, step, x, at) for at in _columns(step)])
+        else:
+            x = _add_function(
+                nodes, step.inverse_transform, step.n_features_in_, x, "of the target"
+            )
+    return x
+
+
+def add_columns(nodes: Builder, x: str, places: Any) -> str:
+    """Add the selection of the columns at `places` from the row `x`."""
+    return nodes.add("Gather", x, nodes.constant(places, np.int64), axis=1)
+
+
+def _columns(step: Any) -> range:
+    return range(step.n_features_in_)
+
+
+def _join(nodes: Builder, parts: list[str]) -> str:
+    return parts[0] if len(parts) == 1 else nodes.add("Concat", *parts, axis=1)
+
+
+def _add_line(nodes: Builder, x: str, slope: Any, offset: Any) -> str:
+    if np.any(slope != 1):
+        x = nodes.add("Mul", x, nodes.constant(slope))
+    return nodes.add("Add", x, nodes.constant(offset)) if np.any(offset) else x
+
+
+def _add_inverse_power(nodes: Builder, step: Any, row: str, at: int) -> str:
+    def add_box_cox(x: str, power: float) -> str:
+        if abs(power) < 1e-4:  # the first terms of the series, as 1 + power * x loses x in float32
+            return nodes.add("Exp", nodes.add("Mul", x, _add_line(nodes, x, -power / 2, 1)))
+        logarithm = nodes.add("Log", _add_line(nodes, x, power, 1))
+        return nodes.add("Exp", _add_line(nodes, logarithm, 1 / power, 0))
+
+    x, power = add_columns(nodes, row, [at]), step.lambdas_[at]
+    if step.method == "box-cox":
+        return add_box_cox(x, power)
+    above = add_box_cox(nodes.add("Relu", x), power)
+    below = add_box_cox(nodes.add("Relu", nodes.add("Neg", x)), 2 - power)
+    return nodes.add("Sub", above, below)  # one of them is 1
+
+
+def _add_quantile(nodes: Builder, step: Any, row: str, at: int) -> str:
+    """Interpolate between the quantiles, which lie at equal steps from 0 to 1."""
+    values = step.quantiles_[:, at]
+    share = nodes.add("Clip", add_columns(nodes, row, [at]), *map(nodes.constant, (0.0, 1.0)))
+    place = _add_line(nodes, share, len(values) - 1, 0)
+    whole = nodes.add("Floor", place)
+    index = nodes.add("Cast", whole, to=_INT64)
+    start, rise = (
+        nodes.add("Gather", nodes.constant(each), index)
+        for each in (values, np.diff(values, append=values[-1]))
+    )
+    return nodes.add("Add", start, nodes.add("Mul", rise, nodes.add("Sub", place, whole)))
+
+
+def _add_function(nodes: Builder, function: Any, width: int, x: str, whose: str) -> str:
+    points = np.array([*_NEAR, *_FAR, *np.negative((*_NEAR, *_FAR))])
+    rows = points[:, None] * np.linspace(1, 1.5, width)
+    with suppress(Exception):  # the user's function may need a DataFrame, or text
+        wanted = np.asarray(function(rows.copy()), float).reshape(rows.shape)
+        for compute, write in _FUNCTIONS:
+            values = compute(rows)
+            slope = (wanted[1] - wanted[0]) / (values[1] - values[0])
+            offset = wanted[0] - slope * values[0]
+            if np.allclose(slope * values + offset, wanted, 1e-7, 1e-9, equal_nan=True):
+                slope, offset = slope.astype(np.float32), offset.round(12)
+                return _add_line(nodes, write(nodes, x), slope, offset)
+    raise UnsupportedModel(
+        f"the function {whose} is none that a module computes, such as a logarithm, an "
+        "exponential or a root of each value: apply it yourself, also in the firmware, and fit "
+        "the model again without that step"
+    )
+
+
+def _add_lookup(nodes: Builder, column: str, lookup: Lookup) -> str:
+    keys, rows = lookup.keys.astype(np.float32), lookup.rows
+    is_one_hot = not rows[0].any() and np.isin(rows, (0, 1)).all() and (rows.sum(axis=0) == 1).all()
+    if is_one_hot:  # its table would have the square of its size
+        matches = add_key_comparison(nodes, column, keys[rows[1:].argmax(axis=0)])
+        return nodes.add("Cast", matches, to=_FLOAT)
+    return add_key_lookup(nodes, column, keys, rows)
+
+
+def _add_imputer(nodes: Builder, step: Any, x: str) -> str:
+    markers, kept = np.array(step.missing_), find_imputed_columns(step)
+    missing = nodes.add("IsNaN", x)
+    if not np.isnan(markers).all():
+        missing = nodes.add("Equal", x, nodes.constant(markers))
+    filled = nodes.add("Where", missing, nodes.constant(np.nan_to_num(step.statistics_)), x)
+    parts = [filled if len(kept) == len(markers) else add_columns(nodes, filled, kept)]
+    if marked := _list_indicated_columns(step):
+        parts.append(add_columns(nodes, nodes.add("Cast", missing, to=_FLOAT), marked))
+    return _join(nodes, parts)
+
+
+def _list_indicated_columns(imputer: Any) -> list[int]:
+    return list(imputer.indicator_.features_) if imputer.add_indicator else []
+
+
+def _parse_column_transformer(scope: Any, step: Any, inputs: Any, **more: Any) -> Any:
+    """Give skl2onnx the width of the input, which it knows only for a pipeline's first step."""
+    from skl2onnx._parse import _parse_sklearn_column_transformer
+
+    inputs[0].type.shape = [1, step.n_features_in_]
+    return _parse_sklearn_column_transformer(scope, step, inputs, **more)
+
+
+def _declare_shape(operator: Any) -> None:
+    from skl2onnx.common.data_types import FloatTensorType
+
+    step, width = operator.raw_operator, operator.inputs[0].type.shape[1]
+    prepare_step(step)
+    if is_kind(step, *ENCODERS):
+        width = sum(each.rows.shape[1] for each in step.lookups_)
+    elif is_kind(step, "SimpleImputer"):
+        width = len(find_imputed_columns(step) + _list_indicated_columns(step))
+    operator.outputs[0].type = FloatTensorType([1, width])
+
+
+def _convert(scope: Any, operator: Any, container: Any) -> None:
+    step, given = operator.raw_operator, operator.inputs[0]
+    nodes, x = Builder(OPSETS[""], scope.get_unique_variable_name("step")), given.full_name
+    if is_kind(step, *ENCODERS):
+        lookups = ((at, each) for at, each in enumerate(step.lookups_) if each.rows.shape[1])
+        x = _join(
+            nodes, [_add_lookup(nodes, add_columns(nodes, x, at), each) for at, each in lookups]
+        )
+    elif is_kind(step, "SimpleImputer"):
+        x = _add_imputer(nodes, step, x)
+    elif step.func is not None:
+        function = partial(step.func, **(step.kw_args or {}))
+        x = _add_function(nodes, function, given.type.shape[1], x, "of a FunctionTransformer")
+    nodes.add("Identity", x, output=operator.outputs[0].full_name)
+    add_nodes(nodes, scope, container)
