@@ -63,19 +63,21 @@ class S3ClientFactory:
 
         Raises:
             StoreError: boto3 is missing, or its configuration (AWS_PROFILE …) is malformed.
-            UsageError: the encryption or the addressing style is unknown.
+            UsageError: the encryption or the addressing style is unknown, or a secret unreadable.
         """
         try:
             import boto3
             from botocore.exceptions import BotoCoreError
-            from botocore.session import Session
+
+            from tinymlaas.storage.s3_session import RoutedSession
         except ImportError as error:
             raise StoreError(f"S3 needs boto3: {extras.install_command('farm')}") from error
         self._lock = threading.Lock()
         self._made: Any = None
         self.endpoint = endpoint or None
         try:
-            core = _spare_sessions.pop() if _spare_sessions else Session()
+            core = _spare_sessions.pop() if _spare_sessions else RoutedSession()
+            core.load_secrets()
             core.register_component("data_loader", _model_loader())
             if lent is not None:
                 core.get_component("credential_provider").providers.insert(0, lent)
@@ -175,12 +177,14 @@ def preload_service_model() -> None:
     from botocore.exceptions import BotoCoreError
     from botocore.session import Session
 
+    from tinymlaas.storage.s3_session import RoutedSession
+
     core = Session()
     core.register_component("data_loader", _model_loader())
     offline = Config(signature_version=UNSIGNED, defaults_mode="legacy")  # looks nothing up
     with contextlib.suppress(BotoCoreError, ValueError):  # the real client reports it
         boto3.Session(botocore_session=core).client("s3", DEFAULT_REGION, config=offline).close()
-    _spare_sessions[:] = [Session()]
+    _spare_sessions[:] = [RoutedSession()]
 
 
 def _add_checksum(params: dict[str, Any], **_: object) -> None:
@@ -246,6 +250,8 @@ def translate_errors(verb: str, what: str) -> Iterator[None]:
         ResponseStreamingError,
     )
 
+    from tinymlaas.storage.s3_session import RefusedOnTheWay
+
     try:
         yield
     except CredentialRetrievalError as error:  # a container's agent, or a machine's metadata
@@ -271,6 +277,9 @@ def translate_errors(verb: str, what: str) -> Iterator[None]:
         if not _is_credentials_error(error):
             raise
         raise _no_credentials_error(error) from error
+    except RefusedOnTheWay as error:
+        fault = Fault(cause=Cause.STORE_REFUSED, summary="a proxy or an ingress refuses a request")
+        raise StoreFault(f"cannot {verb} {what} in the S3 store: {error}", fault=fault) from error
     except NoCredentialsError as error:
         fault = Fault(cause=Cause.STORE_CREDENTIALS, summary="the store's credentials are missing")
         raise StoreFault(f"cannot {verb} {what} in the S3 store: {error}", fault=fault) from error

@@ -49,9 +49,10 @@ class TemporaryCredentials:
 
 def _load_own() -> dict[str, str | None]:
     from botocore.exceptions import CredentialRetrievalError
-    from botocore.session import Session
 
-    found = TemporaryCredentials.from_botocore(Session().get_credentials())
+    from tinymlaas.storage.s3_session import RoutedSession
+
+    found = TemporaryCredentials.from_botocore(RoutedSession().get_credentials())
     if found is None:
         raise CredentialRetrievalError(
             provider=TemporaryCredentials.METHOD,

@@ -9,6 +9,7 @@ from opentelemetry.util.types import AttributeValue
 
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.observability.tracing import Tracing
+from tinymlaas.settings.traces import route_to_collector
 
 # Besides those of OpenTelemetry's conventions for messaging.
 JOB, TENANT = "tinymlaas.job_id", "tinymlaas.tenant"
@@ -18,6 +19,10 @@ COMPILER, CANDIDATE = "tinymlaas.compiler", "tinymlaas.candidate"
 WORK, OUTCOME, CACHED = "tinymlaas.work", "tinymlaas.outcome", "tinymlaas.cached"
 STATE, MERGED, ATTEMPT = "tinymlaas.state", "tinymlaas.jobs_waiting", "tinymlaas.attempt"
 CANDIDATES, PRIORITY = "tinymlaas.candidates", "tinymlaas.priority"
+_CREDENTIAL_PROVIDERS = (
+    "OTEL_PYTHON_EXPORTER_OTLP_HTTP_CREDENTIAL_PROVIDER",
+    "OTEL_PYTHON_EXPORTER_OTLP_HTTP_TRACES_CREDENTIAL_PROVIDER",
+)
 
 
 def open_tracing(
@@ -33,10 +38,14 @@ def open_tracing(
     """
     if not wanted:
         return Tracing()
+    from tinymlaas.farm.trace_session import TraceSession
     from tinymlaas.observability.otlp import export_by_otlp  # loads for 0.4 s and takes 20 MB
 
+    # A credential provider of OpenTelemetry brings a session of its own.
+    has_provider = any(os.environ.get(name) for name in _CREDENTIAL_PROVIDERS)
     try:
-        return export_by_otlp(service, facts, follow_links=follow_links)
+        session = None if has_provider else TraceSession(route_to_collector())
+        return export_by_otlp(service, facts, follow_links=follow_links, session=session)
     except ValueError as error:  # the SDK does not say which of its many variables it was
         named = ", ".join(sorted(name for name in os.environ if name.startswith("OTEL_")))
         raise UsageError(

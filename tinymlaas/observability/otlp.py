@@ -10,7 +10,7 @@ import logging
 import os
 import time
 from collections.abc import Mapping, Sequence
-from typing import Any
+from typing import Any, Protocol
 
 from opentelemetry.context import Context
 from opentelemetry.exporter.otlp.proto.http.trace_exporter import OTLPSpanExporter
@@ -28,14 +28,21 @@ _LOG_AGAIN_SECONDS = 300.0
 _log = logging.getLogger(__name__)
 
 
+class ExplainingSession(Protocol):
+    """A session of the library `requests` that says why its last request has failed."""
+
+    failure: str
+
+
 def export_by_otlp(
     service: str,
     facts: Mapping[str, str],
     *,
     follow_links: bool = False,
     exporter: SpanExporter | None = None,
+    session: ExplainingSession | None = None,
 ) -> Tracing:
-    """Return a `Tracing` that exports by OTLP, or by `exporter`.
+    """Return a `Tracing` that exports by OTLP through `session`, or by `exporter`.
 
     OTEL_SERVICE_NAME and OTEL_RESOURCE_ATTRIBUTES take precedence over `service` and `facts`.
     """
@@ -46,20 +53,21 @@ def export_by_otlp(
     provider = TracerProvider(resource=resource, shutdown_on_exit=False)
     if follow_links:
         provider.sampler = _LinkSampler(provider.sampler)
-    provider.add_span_processor(BatchSpanProcessor(_LoggingExporter(exporter or _make_exporter())))
+    logged = _LoggingExporter(exporter or _make_exporter(session), session)
+    provider.add_span_processor(BatchSpanProcessor(logged))
     return Tracing(provider.get_tracer("tinymlaas", __version__), provider.shutdown)
 
 
-def _make_exporter() -> SpanExporter:
+def _make_exporter(session: Any) -> SpanExporter:
     seconds: Any = export_timeout_seconds(os.environ)  # declared as int, but fractions work
-    return OTLPSpanExporter(timeout=seconds)
+    return OTLPSpanExporter(timeout=seconds, session=session)
 
 
 class _LoggingExporter(SpanExporter):
     """Wraps an OpenTelemetry span exporter, and logs its failures every few minutes."""
 
-    def __init__(self, inner: SpanExporter) -> None:
-        self._inner = inner
+    def __init__(self, inner: SpanExporter, session: ExplainingSession | None) -> None:
+        self._inner, self._session = inner, session
         self._logged_at = -_LOG_AGAIN_SECONDS
         self._lost = 0
 
@@ -72,7 +80,7 @@ class _LoggingExporter(SpanExporter):
             result, why = SpanExportResult.FAILURE, f"{type(error).__name__}: {error}"
         if result is not SpanExportResult.SUCCESS:
             self._lost += len(spans)
-            self._log_failure(why)
+            self._log_failure((self._session and self._session.failure) or why)
         return result
 
     def shutdown(self) -> None:
@@ -87,7 +95,7 @@ class _LoggingExporter(SpanExporter):
         now = time.monotonic()
         if now - self._logged_at >= _LOG_AGAIN_SECONDS:
             self._logged_at = now
-            _log.warning("spans are not exported", extra={"lost": self._lost, "reason": why[:300]})
+            _log.warning("spans are not exported", extra={"lost": self._lost, "reason": why[:500]})
 
 
 class _LinkSampler(Sampler):

@@ -2,18 +2,35 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from pathlib import Path
 
 from tinymlaas.contract.errors import UsageError
 
 FILE_SUFFIX = "_FILE"
+AWS_SECRETS = ("AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY", "AWS_SESSION_TOKEN")
+SECRETS = ("TINYMLAAS_AMQP_URL", "TINYMLAAS_API_TOKENS", "TINYMLAAS_STATUS_TOKEN", *AWS_SECRETS)
 _MAX_SECRET_BYTES = 1 << 20
 
 
 def is_set(name: str, environment: Mapping[str, str]) -> bool:
     """Return whether the secret `name` is given in either way. No file is opened."""
     return any(environment.get(each, "").strip() for each in (name, name + FILE_SUFFIX))
+
+
+def with_secrets(environment: Mapping[str, str], names: Iterable[str] = SECRETS) -> dict[str, str]:
+    """Return `environment` with each of these secrets in its own variable, and no file named.
+
+    Raises:
+        UsageError: see `read_secret`.
+    """
+    found = dict(environment)
+    for name in names:
+        if name in environment or is_set(name, environment):
+            found[name] = read_secret(name, environment)
+        if name + FILE_SUFFIX in environment:
+            found[name + FILE_SUFFIX] = ""
+    return found
 
 
 def read_secret(name: str, environment: Mapping[str, str]) -> str:

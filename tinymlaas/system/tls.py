@@ -9,7 +9,7 @@ import functools
 import os
 import ssl
 from collections.abc import Iterator, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 
 from tinymlaas.contract.errors import UsageError
@@ -18,7 +18,7 @@ CA_VARIABLE = "TINYMLAAS_CA_FILE"
 CERT_VARIABLE = "TINYMLAAS_CLIENT_CERT_FILE"
 KEY_VARIABLE = "TINYMLAAS_CLIENT_KEY_FILE"
 _OPENSSL_VARIABLE = "SSL_CERT_FILE"
-_REQUESTS_VARIABLE = "REQUESTS_CA_BUNDLE"
+REQUESTS_VARIABLE = "REQUESTS_CA_BUNDLE"
 
 # X509_V_ERR_* of OpenSSL's x509_vfy.h.
 _NOT_YET_VALID, _EXPIRED = 9, 10
@@ -42,12 +42,14 @@ class TlsSettings:
     """Which CAs a connection trusts, and which certificate it presents.
 
     `system` says whether the operating system's CAs count, which SSL_CERT_FILE replaces.
+    `certificate_setting` is the variable for a client certificate, if this connection has one.
     """
 
     ca_files: tuple[CaFile, ...] = ()
     system: bool = True
     certificate: str | None = None
     key: str | None = None
+    certificate_setting: str | None = None
 
     def describe(self) -> str:
         """Return the trusted CAs and the client certificate in a few words."""
@@ -78,16 +80,29 @@ def read_settings(
         return environment.get(name, "").strip() or None
 
     files = [CaFile(CA_VARIABLE, path)] if (path := read(CA_VARIABLE)) else []
-    bundle = read(_REQUESTS_VARIABLE)
+    bundle = read(REQUESTS_VARIABLE)
     if service_ca is not None:
         files.append(service_ca)
     elif bundle and bundle != read(_OPENSSL_VARIABLE) and Path(bundle).exists():
-        files.append(CaFile(_REQUESTS_VARIABLE, bundle))
+        files.append(CaFile(REQUESTS_VARIABLE, bundle))
     if not client_certificate:
         return TlsSettings(tuple(files), service_ca is None)
     if read(KEY_VARIABLE) and not read(CERT_VARIABLE):
         raise UsageError(f"{KEY_VARIABLE} is set: set {CERT_VARIABLE} too")
-    return TlsSettings(tuple(files), service_ca is None, read(CERT_VARIABLE), read(KEY_VARIABLE))
+    identity = read(CERT_VARIABLE), read(KEY_VARIABLE)
+    return TlsSettings(tuple(files), service_ca is None, *identity, CERT_VARIABLE)
+
+
+def read_library_settings(bundles: Mapping[str, str | None], built_in: str) -> TlsSettings:
+    """Read the TLS settings for a library that has settings for CAs, and public CAs `built_in`.
+
+    The first of the `bundles` that is set replaces those and the system's, as in that library.
+    """
+    for setting, path in bundles.items():
+        if path and path.strip():
+            return read_settings(service_ca=CaFile(setting, path.strip()))
+    found = read_settings()
+    return replace(found, ca_files=(*found.ca_files, CaFile("built in", built_in)))
 
 
 def create_context(settings: TlsSettings) -> ssl.SSLContext:
@@ -105,23 +120,26 @@ def create_context(settings: TlsSettings) -> ssl.SSLContext:
     for ca_file in settings.ca_files:
         _load_ca_file(context, ca_file)
     if settings.certificate is not None:
-        _load_client_certificate(context, settings.certificate, settings.key)
+        setting = settings.certificate_setting or CERT_VARIABLE
+        _load_client_certificate(context, setting, settings.certificate, settings.key)
     return context
 
 
-def shared_context(settings: TlsSettings) -> ssl.SSLContext:
+def shared_context(settings: TlsSettings, protocol: str = "") -> ssl.SSLContext:
     """Return a cached context, which the caller must not change. A renewed file gives a new one.
+
+    Each `protocol` has its own, because urllib3 sets HTTP's ALPN name on the context that it gets.
 
     Raises:
         UsageError: see `create_context`.
     """
     paths = [each.path for each in settings.ca_files]
     paths += filter(None, (settings.certificate, settings.key, os.environ.get(_OPENSSL_VARIABLE)))
-    return _cached_context(settings, tuple(map(_file_version, paths)))
+    return _cached_context(settings, (protocol, *map(_file_version, paths)))
 
 
 @functools.lru_cache(maxsize=16)
-def _cached_context(settings: TlsSettings, _file_versions: object) -> ssl.SSLContext:
+def _cached_context(settings: TlsSettings, _cache_key: object) -> ssl.SSLContext:
     return create_context(settings)
 
 
@@ -150,11 +168,15 @@ def _load_ca_file(context: ssl.SSLContext, ca_file: CaFile) -> None:
         raise UsageError(f"{ca_file.setting}: cannot read {path}: {error.strerror}") from None
 
 
-def _load_client_certificate(context: ssl.SSLContext, certificate: str, key: str | None) -> None:
+def _load_client_certificate(
+    context: ssl.SSLContext, setting: str, certificate: str, key: str | None
+) -> None:
+    key_setting = KEY_VARIABLE if setting == CERT_VARIABLE else f"the key file beside {setting}"
+
     def refuse_passphrase() -> str:  # OpenSSL would ask on the terminal
         raise UsageError(f"the key in {key or certificate} is encrypted: store it without that")
 
-    for name, path in ((CERT_VARIABLE, certificate), (KEY_VARIABLE, key or certificate)):
+    for name, path in ((setting, certificate), (key_setting, key or certificate)):
         try:
             Path(path).open("rb").close()
         except OSError as error:
@@ -163,14 +185,16 @@ def _load_client_certificate(context: ssl.SSLContext, certificate: str, key: str
         context.load_cert_chain(certificate, key, refuse_passphrase)
     except ssl.SSLError as error:
         if error.reason == "KEY_VALUES_MISMATCH":
-            raise UsageError(f"{KEY_VARIABLE} is not the key of {CERT_VARIABLE}") from None
+            raise UsageError(f"{key_setting} is not the key of {setting}") from None
         raise UsageError(
-            f"{CERT_VARIABLE} must name a certificate in PEM, with its key in the same file or "
-            f"in {KEY_VARIABLE}"
+            f"{setting} must name a certificate in PEM, with its key in the same file or "
+            f"in {key_setting}"
         ) from None
 
 
-def explain_failure(error: BaseException, ca_setting: str = CA_VARIABLE) -> str | None:
+def explain_failure(
+    error: BaseException, certificate_setting: str | None = CERT_VARIABLE
+) -> str | None:
     """Return why TLS has failed and what to change, or None if `error` has another cause.
 
     The text speaks of the server as "it". `error` may be a library's wrapper of an `ssl.SSLError`.
@@ -178,28 +202,34 @@ def explain_failure(error: BaseException, ca_setting: str = CA_VARIABLE) -> str 
     cause = next((each for each in causes_of(error) if isinstance(each, ssl.SSLError)), None)
     if isinstance(cause, ssl.SSLCertVerificationError):
         why = getattr(cause, "verify_message", None) or str(cause)
-        remedy = _suggest_remedy(getattr(cause, "verify_code", 0), ca_setting)
+        remedy = _suggest_remedy(getattr(cause, "verify_code", 0))
         return f"its certificate is not trusted ({why.rstrip('.')}): {remedy}"
     reason = getattr(cause, "reason", None) or ""
     if reason in _NO_TLS:
         return f"it does not use TLS ({reason}): check the URL's scheme and port"
     if "ALERT" in reason and any(alert in reason for alert in _CLIENT_ALERTS):
-        return (
-            f"it asks for a client certificate that it trusts ({reason}): check {CERT_VARIABLE} "
-            f"and {KEY_VARIABLE}"
-        )
+        advice = ask_for_certificate(certificate_setting)
+        return f"it asks for a client certificate that it trusts ({reason}): {advice}"
     if "ALERT_HANDSHAKE_FAILURE" in reason:  # also TLS 1.2's answer to a missing certificate
-        return f"it ends the TLS handshake ({reason}): it may need {CERT_VARIABLE}"
+        advice = ask_for_certificate(certificate_setting)
+        return f"it ends the TLS handshake ({reason}), as without a client certificate: {advice}"
     return None
 
 
-def _suggest_remedy(verify_code: int, ca_setting: str) -> str:
+def ask_for_certificate(setting: str | None) -> str:
+    """Return the advice for a server that wants a client certificate, which `setting` gives."""
+    if setting is None:
+        return "this kind of connection has no client certificate, so it must not ask for one"
+    return f"set {setting} to a valid client certificate, with its key"
+
+
+def _suggest_remedy(verify_code: int) -> str:
     if verify_code in _WRONG_NAME:
         return "use a host name that the certificate lists"
     if verify_code in (_EXPIRED, _NOT_YET_VALID):
         return "renew it, or correct this machine's clock"
     if verify_code in _UNKNOWN_ISSUER:
-        return f"set {ca_setting} to the certificate of its CA"
+        return f"set {CA_VARIABLE} to the certificate of its CA"
     return "its operator must replace it"
 
 

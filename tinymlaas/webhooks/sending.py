@@ -7,12 +7,10 @@ from __future__ import annotations
 
 import base64
 import contextlib
-import functools
 import hmac
 import http.client
 import ipaddress
 import socket
-import ssl
 import threading
 import time
 from collections.abc import Sequence
@@ -22,6 +20,7 @@ from http import HTTPStatus
 
 from tinymlaas import __version__
 from tinymlaas.contract.errors import UsageError
+from tinymlaas.system import tls
 from tinymlaas.webhooks.hosts import HOSTS_VARIABLE, AllowedHosts, AllowedUrl
 
 SECRET_PREFIX = "whsec_"  # noqa: S105 - no secret
@@ -67,12 +66,11 @@ def post(
             return _post_on_socket(plain, target, headers, body, seconds)
     except UsageError as error:
         return Answer(str(error))
-    except ssl.SSLCertVerificationError as error:
-        return Answer(f"its certificate is not trusted: {error.verify_message}")
     except http.client.HTTPException:  # the message would quote what the server has sent
         return Answer(f"it gave no HTTP answer within {seconds:g} s")
     except OSError as error:
-        return Answer(f"it cannot be reached: {error.strerror or error}")
+        refusal = tls.explain_failure(error, certificate_setting=None)
+        return Answer(refusal or f"it cannot be reached: {error.strerror or error}")
 
 
 def _connect_if_allowed(allowed: AllowedHosts, target: AllowedUrl) -> socket.socket:
@@ -104,9 +102,9 @@ def _post_on_socket(
     try:
         connection.sock = plain.dup()
         if target.secure:
-            connection.sock = _tls_context().wrap_socket(
-                connection.sock, server_hostname=target.host
-            )
+            # No client certificate: a tenant chooses the URL, and must not act as the farm.
+            context = tls.shared_context(tls.read_settings())
+            connection.sock = context.wrap_socket(connection.sock, server_hostname=target.host)
         connection.request("POST", target.path, body, headers)
         with connection.getresponse() as answer:
             return _outcome_from_status(answer.status, answer.headers.get("Retry-After", ""))
@@ -130,8 +128,3 @@ def _parse_retry_after(text: str) -> float:
             return float(text)
         return parsedate_to_datetime(text).timestamp() - time.time()
     return 0.0
-
-
-@functools.cache
-def _tls_context() -> ssl.SSLContext:
-    return ssl.create_default_context()

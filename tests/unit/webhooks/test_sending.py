@@ -23,7 +23,7 @@ from tinymlaas.broker.topology import Names
 from tinymlaas.contract.webhooks import WebhookOrder
 from tinymlaas.storage.directory import DirectoryStore
 from tinymlaas.storage.retention import sweep
-from tinymlaas.webhooks import queues, sending
+from tinymlaas.webhooks import queues
 from tinymlaas.webhooks.hosts import HOSTS_VARIABLE, from_environment
 from tinymlaas.webhooks.registry import MAX_PER_TENANT, Registry, TooManyWebhooks
 from tinymlaas.webhooks.sending import post, signed_headers
@@ -94,7 +94,6 @@ def test_the_certificate_must_be_trusted_and_for_the_host(
     subprocess.run([*command.split(), *more], cwd=tmp_path, check=True, capture_output=True)
     tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     tls.load_cert_chain(tmp_path / "crt", tmp_path / "key")
-    monkeypatch.setattr(sending, "_tls_context", sending._tls_context.__wrapped__)
     monkeypatch.setattr(socket, "getaddrinfo", only_ipv4(socket.getaddrinfo))
     with receiving(tls) as server:
         named, other = (

@@ -1,26 +1,96 @@
-"""Configures urllib for requests that carry a token."""
+"""Sends one HTTP request that may carry a token, on a connection of its own."""
 
 from __future__ import annotations
 
-import ssl
-import urllib.request
-from typing import Any
+import contextlib
+import io
+import re
+from collections.abc import Iterable, Iterator, Mapping
+from typing import TYPE_CHECKING, Any
 
 from tinymlaas import __version__
-from tinymlaas.system.host import is_loopback
+from tinymlaas.system import tls
+from tinymlaas.system.routes import Pools, Route
 
-USER_AGENT = f"tinymlaas/{__version__}"
+if TYPE_CHECKING:
+    import urllib3
 
-
-class _NoRedirect(urllib.request.HTTPRedirectHandler):
-    """Refuses HTTP redirects, because urllib would send the bearer token to the new address."""
-
-    def redirect_request(self, *arguments: Any, **more: Any) -> None:
-        return None
+USER_AGENT = f"tinymlaas/{__version__}"  # some firewalls refuse those of libraries
+_DOT_SEGMENT = re.compile(r"(?<=/)\.\.?(?=[/?]|$)")
 
 
-def opener_for(host: str, tls: ssl.SSLContext | None = None) -> urllib.request.OpenerDirector:
-    """Return a urllib opener for `host` that follows no redirects."""
-    proxies = urllib.request.ProxyHandler({} if is_loopback(host) else None)
-    https = urllib.request.HTTPSHandler(context=tls)
-    return urllib.request.build_opener(proxies, https, _NoRedirect)
+class Unreachable(OSError):
+    """A request has got no whole answer; the text says who has failed, and what to change."""
+
+    @property
+    def is_tls_refusal(self) -> bool:
+        """Whether either side has refused the TLS handshake, which a retry does not change."""
+        return tls.explain_failure(self) is not None
+
+
+class Response(io.BufferedReader):
+    """The status and headers of an HTTP response, and its body as a file."""
+
+    def __init__(self, response: urllib3.BaseHTTPResponse, route: Route) -> None:
+        """Read `response`, which has come by `route`."""
+        super().__init__(_ArrivedBytes(response, route), 1 << 16)
+        self.status, self.headers = response.status, response.headers
+
+
+class _ArrivedBytes(io.RawIOBase):
+    """Gives out what has arrived. urllib3's own `readinto` would hold back a stream's events."""
+
+    def __init__(self, response: urllib3.BaseHTTPResponse, route: Route) -> None:
+        self._response, self._route = response, route
+
+    def readable(self) -> bool:
+        return True
+
+    def readinto(self, buffer: Any) -> int:
+        with _explain_failures(self._route):
+            data = self._response.read1(len(buffer))
+        buffer[: len(data)] = data
+        return len(data)
+
+
+@contextlib.contextmanager
+def open_url(
+    route: Route,
+    method: str,
+    url: str,
+    headers: Mapping[str, str],
+    *,
+    timeout: float,
+    body: Iterable[bytes] | None = None,
+) -> Iterator[Response]:
+    """Yield the response, whatever its status. No redirect is followed: it would get the token.
+
+    Raises:
+        Unreachable: also while the response is read.
+        UsageError: a certificate's file cannot be used.
+    """
+    # urllib3 would resolve a name such as ".." in the path, and so address another resource.
+    url = _DOT_SEGMENT.sub(lambda dots: "%2E" * len(dots[0]), url)
+    with Pools(route, timeout=timeout, retries=False).current() as pools:
+        with _explain_failures(route):
+            response = pools.urlopen(
+                method,
+                url,
+                redirect=False,
+                body=body,
+                headers={"User-Agent": USER_AGENT, "Connection": "close", **headers},
+                preload_content=False,
+                decode_content=False,
+            )
+        with contextlib.closing(response):
+            yield Response(response, route)
+
+
+@contextlib.contextmanager
+def _explain_failures(route: Route) -> Iterator[None]:
+    from urllib3.exceptions import HTTPError
+
+    try:
+        yield
+    except (HTTPError, OSError) as error:
+        raise Unreachable(route.explain_failure(error)) from error

@@ -5,20 +5,16 @@ from __future__ import annotations
 import contextlib
 import re
 import secrets
-import ssl
 import time
-import urllib.error
-import urllib.request
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass
 from http import HTTPStatus
-from http.client import HTTPException, HTTPResponse
 from typing import TypeVar
 from urllib.parse import urlsplit
 
 from pydantic import ValidationError
 
-from tinymlaas.client.http.opener import USER_AGENT, opener_for
+from tinymlaas.client.http.opener import Response, Unreachable, open_url
 from tinymlaas.client.http.tokens import Token, token_source
 from tinymlaas.contract.base import Model
 from tinymlaas.contract.client_errors import FarmBusy, FarmUnavailable
@@ -26,8 +22,10 @@ from tinymlaas.contract.coded_model import CodedModel, Sentences
 from tinymlaas.contract.errors import Failure, Rejection, TinymlaasError, UsageError
 from tinymlaas.contract.wire import parse_stored
 from tinymlaas.settings import API_TOKEN_VARIABLE
+from tinymlaas.system import tls
 from tinymlaas.system.host import is_loopback
 from tinymlaas.system.inputs import read_at_most
+from tinymlaas.system.routes import Route, find_route, format_status
 
 M = TypeVar("M", bound=Model)
 Errors = Mapping[HTTPStatus, type[TinymlaasError]]
@@ -89,7 +87,7 @@ class Requests:
         Without a `token`, the environment's is used.
 
         Raises:
-            UsageError: the URL or the token is malformed.
+            UsageError: the URL, the token or the proxy's URL is malformed.
         """
         self.url, host = _normalise_base_url(url)
         self.patience = patience
@@ -97,10 +95,9 @@ class Requests:
         self._tokens = token_source(token, self.url)
         self._headers = {
             "Accept": "*/*",  # earlier versions send none, and get errors as they know them
-            "User-Agent": USER_AGENT,
             "Tinymlaas-Spelling": "flags",  # each of our interfaces rewrites them itself
         }
-        self._opener = opener_for(host)
+        self._route = route_to_farm(self.url)
         self.has_answered = False
 
     def parse(self, data: bytes, kind: type[M]) -> M:
@@ -142,10 +139,6 @@ class Requests:
                     data = read_at_most(answer, limit + 1)
                     if len(data) > limit:
                         raise self._not_a_farm(f"it answers with more than {limit:,} bytes")
-                    if answer.length:
-                        raise FarmUnavailable(
-                            f"the answer of the farm at {self.url} was interrupted"
-                        )
                     return data
             except FarmUnavailable as error:
                 pause = error.retry_after if isinstance(error, _RateLimited) else 0
@@ -175,61 +168,55 @@ class Requests:
     @contextlib.contextmanager
     def _open_response(
         self, method: str, path: str, body: Body | None, errors: Errors, more: Mapping[str, str]
-    ) -> Iterator[HTTPResponse]:
+    ) -> Iterator[Response]:
         headers = {**self._headers, **more}
         if body is not None:
             headers["Content-Type"] = body.media_type
             headers["Content-Length"] = str(sum(map(len, body.pieces)))
         data = None if body is None else body.pieces
 
-        def send(token: str) -> HTTPResponse:
+        def send(token: str) -> Response:
             sent = {**headers, "Authorization": f"Bearer {token}"}
-            request = urllib.request.Request(self.url + path, data, sent, method=method)  # noqa: S310 - see `_normalise_base_url`
-            with self._translate_network_errors():
-                try:
-                    answer: HTTPResponse = self._opener.open(request, timeout=_SILENT_SECONDS)
-                except urllib.error.HTTPError as error:
-                    self.has_answered = True
-                    with error:
-                        raise self._error_from_response(error, errors) from None
+            request = open_url(
+                self._route, method, self.url + path, sent, body=data, timeout=_SILENT_SECONDS
+            )
+            answer = opened.enter_context(request)
             self.has_answered = True
+            if answer.status >= HTTPStatus.MULTIPLE_CHOICES:
+                raise self._error_from_response(answer, errors)
             return answer
 
         token = self._tokens.current()
-        try:
-            answer = send(token)
-        except _TokenRefused:
-            # The farm has done nothing, so any request may be repeated. Our clock may be behind.
-            if not self._tokens.replace_refused_token(token):
-                raise
-            answer = send(self._tokens.current())
-        with self._translate_network_errors(), answer:
+        with self._translate_network_errors(), contextlib.ExitStack() as opened:
+            try:
+                answer = send(token)
+            except _TokenRefused:
+                # The farm has done nothing, so any request may be repeated. Our clock may be slow.
+                if not self._tokens.replace_refused_token(token):
+                    raise
+                answer = send(self._tokens.current())
             yield answer
 
     @contextlib.contextmanager
     def _translate_network_errors(self) -> Iterator[None]:
         try:
             yield
-        except (OSError, HTTPException) as error:
-            raise self._unreachable_error(getattr(error, "reason", None) or error, error) from None
+        except Unreachable as error:
+            kind = Failure if error.is_tls_refusal else FarmUnavailable
+            raise kind(f"the farm at {self.url} cannot be reached: {error}") from None
 
-    def _error_from_response(self, error: urllib.error.HTTPError, errors: Errors) -> TinymlaasError:
-        status = error.code
+    def _error_from_response(self, answer: Response, errors: Errors) -> TinymlaasError:
+        status, body = answer.status, answer.read(1 << 20)
         try:
-            reasons = parse_stored(error.read(1 << 20), ErrorBody).reasons
+            reasons = parse_stored(body, ErrorBody).reasons
         except ValidationError:
-            said = f"it answers {status} {error.reason}"
-            if status in (*_AWAY, *_BY_A_PROXY):
-                return FarmUnavailable(f"the farm at {self.url} is unavailable: {said}")
-            if place := error.headers.get("Location"):
-                said += f" and points to {place[:200]}"
-            return self._not_a_farm(said)
+            return self._foreign_error(answer, body)
         if status == HTTPStatus.UNAUTHORIZED:
             refused = f"the farm at {self.url} does not accept {self._tokens.name}"
             return _TokenRefused(f"{refused}: {'; '.join(reasons)}")
         if status in _AWAY:
             told = [f"the farm at {self.url}: {each}" for each in reasons]
-            later = error.headers.get("Retry-After", "")
+            later = answer.headers.get("Retry-After", "")
             busy = status == HTTPStatus.TOO_MANY_REQUESTS and re.fullmatch("[0-9]{1,9}", later)
             return _RateLimited(*told, retry_after=int(later)) if busy else FarmUnavailable(*told)
         if status >= HTTPStatus.INTERNAL_SERVER_ERROR:
@@ -238,19 +225,27 @@ class Requests:
         kinds.update(errors.items())
         return kinds.get(status, Rejection)(*reasons)
 
-    def _unreachable_error(self, cause: object, error: Exception) -> Failure:
-        if isinstance(cause, ssl.SSLCertVerificationError):
-            return Failure(
-                f"the certificate of {self.url} is not trusted ({cause.verify_message}): set "
-                "SSL_CERT_FILE to the certificate of its CA"
-            )
-        if isinstance(cause, ssl.SSLError) and not self.has_answered:
-            return Failure(f"{self.url} does not use TLS ({cause.reason}): try http:// instead")
-        why = getattr(cause, "strerror", None) or str(cause) or type(error).__name__
-        return FarmUnavailable(f"the farm at {self.url} cannot be reached: {why}")
+    def _foreign_error(self, answer: Response, body: bytes) -> Failure:
+        """Return the error for a response that a proxy, an ingress or another server has sent."""
+        explained = self._route.explain_answer(answer.status, answer.headers, body)
+        said = explained or f"it answers {format_status(answer.status)}"
+        if answer.status in (*_AWAY, *_BY_A_PROXY):
+            return FarmUnavailable(f"the farm at {self.url} is unavailable: {said}")
+        if place := answer.headers.get("Location"):
+            said += f"; it points to {place[:200]}"
+        if explained:
+            return Failure(f"the request does not reach the farm at {self.url}: {said}")
+        if answer.status in (HTTPStatus.UNAUTHORIZED, HTTPStatus.FORBIDDEN):
+            said += "; if that is an ingress, it must pass /v1/ on without a sign-in of its own"
+        return self._not_a_farm(said)
 
     def _not_a_farm(self, why: str) -> Failure:
         return Failure(f"{self.url} is not the HTTP API of a farm: {why}")
+
+
+def route_to_farm(url: str) -> Route:
+    """Return the route to a farm's HTTP API. Raises UsageError if a setting is malformed."""
+    return find_route(_normalise_base_url(url)[0], tls.read_settings(client_certificate=True))
 
 
 def _normalise_base_url(url: str) -> tuple[str, str]:

@@ -8,22 +8,21 @@ import os
 import re
 import threading
 import time
-import urllib.error
-import urllib.request
 from collections.abc import Callable
 from functools import partial
 from http import HTTPStatus
-from http.client import HTTPException
 from pathlib import Path
 from typing import Any
 from urllib.parse import quote, urlsplit
 
-from tinymlaas.client.http.opener import USER_AGENT, opener_for
+from tinymlaas.client.http.opener import Unreachable, open_url
 from tinymlaas.contract.client_errors import FarmUnavailable
 from tinymlaas.contract.errors import TinymlaasError, UsageError
 from tinymlaas.contract.text import decode
 from tinymlaas.settings import API_AUDIENCE_VARIABLE, API_TOKEN_FILE_VARIABLE, API_TOKEN_VARIABLE
+from tinymlaas.system import tls
 from tinymlaas.system.inputs import read_input
+from tinymlaas.system.routes import find_route
 
 Token = str | Path | Callable[[], str]
 """A token, a file that always holds a current one, or a function that returns one."""
@@ -159,21 +158,20 @@ def _request_github_token(audience: str) -> str:
     """Ask the runner for a token: https://docs.github.com/en/actions/reference/security/oidc."""
     parts = urlsplit(os.environ[_GITHUB_URL])
     query = "&".join(filter(None, (parts.query, f"audience={quote(audience, safe='')}")))
-    headers = {"Authorization": f"Bearer {os.environ[_GITHUB_TOKEN]}", "User-Agent": USER_AGENT}
-    failed = "GitHub Actions gives no token"
+    headers = {"Authorization": f"Bearer {os.environ[_GITHUB_TOKEN].strip()}"}
+    url, failed = parts._replace(query=query).geturl(), "GitHub Actions gives no token"
     try:
-        request = urllib.request.Request(parts._replace(query=query).geturl(), headers=headers)  # noqa: S310 - the runner's own URL
-        with opener_for(parts.hostname or "").open(request, timeout=_GITHUB_SECONDS) as answer:
-            return str(json.loads(answer.read(MAX_TOKEN_BYTES))["value"])
-    except urllib.error.HTTPError as error:
-        error.close()
-        if error.code >= HTTPStatus.INTERNAL_SERVER_ERROR or error.code in (408, 429):
-            raise FarmUnavailable(f"{failed}: it answers {error.code}") from None
-        raise UsageError(
-            f"{failed}: it answers {error.code}; the workflow needs the permission "
-            "'id-token: write'"
-        ) from None
-    except (OSError, HTTPException) as error:
-        raise FarmUnavailable(f"{failed}: {getattr(error, 'reason', error)}") from None
+        route = find_route(url, tls.read_settings())
+        with open_url(route, "GET", url, headers, timeout=_GITHUB_SECONDS) as answer:
+            status, body = answer.status, answer.read(MAX_TOKEN_BYTES)
+        if status < HTTPStatus.MULTIPLE_CHOICES:
+            return str(json.loads(body)["value"])
+    except Unreachable as error:
+        raise FarmUnavailable(f"{failed}: {error}") from None
     except (ValueError, KeyError, TypeError):
         raise UsageError(f"{failed}: check {_GITHUB_URL}") from None
+    if status >= HTTPStatus.INTERNAL_SERVER_ERROR or status in (408, 429):
+        raise FarmUnavailable(f"{failed}: it answers {status}")
+    raise UsageError(
+        f"{failed}: it answers {status}; the workflow needs the permission 'id-token: write'"
+    )

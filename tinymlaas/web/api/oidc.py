@@ -8,23 +8,20 @@ from __future__ import annotations
 import contextlib
 import json
 import logging
-import ssl
 import threading
 import time
-import urllib.error
-import urllib.request
 from collections.abc import Callable, Mapping, Sequence
 from http import HTTPStatus
-from http.client import HTTPException
 from typing import Any
-from urllib.parse import urlsplit
 
 import jwt
 
-from tinymlaas.client.http.opener import USER_AGENT, opener_for
+from tinymlaas.client.http.opener import Unreachable, open_url
 from tinymlaas.client.http.tokens import token_source
 from tinymlaas.contract.errors import RetryableFailure, UsageError
+from tinymlaas.system import tls
 from tinymlaas.system.inputs import read_input
+from tinymlaas.system.routes import Route, find_route
 from tinymlaas.web.api.access_file import OidcRule, validate_secure_url
 from tinymlaas.web.api.claims import grant_for_claims
 from tinymlaas.web.api.grant import BadToken, Grant
@@ -38,7 +35,7 @@ _ASK_SECONDS = 10.0  # between two requests to a provider, whatever tokens arriv
 _STALE_SECONDS = 86_400.0  # for which keys outlast a provider that is away
 _TIMEOUT_SECONDS = 5.0
 _MAX_DOCUMENT_BYTES = 1 << 20
-_UNREADABLE = (OSError, HTTPException, UsageError, ValueError, KeyError, TypeError, AttributeError)
+_UNREADABLE = (OSError, UsageError, ValueError, KeyError, TypeError, AttributeError)
 _log = logging.getLogger(__name__)
 
 
@@ -161,27 +158,30 @@ def _discover_jwks_uri(rule: OidcRule) -> str:
     return validate_secure_url(found["jwks_uri"])
 
 
+def route_to_provider(url: str, rule: OidcRule) -> Route:
+    """Return the route to a URL of the provider of `rule`."""
+    own_ca = tls.CaFile("the rule's ca_file", str(rule.ca_file)) if rule.ca_file else None
+    return find_route(url, tls.read_settings(service_ca=own_ca))
+
+
 def _fetch_json(url: str, rule: OidcRule) -> Any:
     """Fetch JSON from an OIDC provider. Token and CA files are reread, as they are rotated."""
-    headers = {"User-Agent": USER_AGENT}  # some providers' firewalls refuse urllib's own
+    route, headers = route_to_provider(url, rule), {}
     if rule.token_file is not None:
         headers["Authorization"] = f"Bearer {token_source(rule.token_file, url).current()}"
-    tls = None
-    if rule.ca_file is not None and url.startswith("https:"):
-        tls = ssl.create_default_context(cafile=rule.ca_file)
-        # Strict since Python 3.13, which refuses the CA of many a cluster that kubectl accepts.
-        tls.verify_flags &= ~ssl.VERIFY_X509_STRICT
-    request = urllib.request.Request(url, headers=headers)  # noqa: S310 - see `validate_secure_url`
-    opener = opener_for(urlsplit(url).hostname or "", tls)
     try:
-        with opener.open(request, timeout=_TIMEOUT_SECONDS) as answer:
-            return json.loads(answer.read(_MAX_DOCUMENT_BYTES))
-    except urllib.error.HTTPError as error:
-        error.close()
-        hint = ""
-        if error.code in (HTTPStatus.UNAUTHORIZED, HTTPStatus.FORBIDDEN):
-            hint = (
-                "; the rule needs a token_file that may read it (on Kubernetes, by the role "
-                "system:service-account-issuer-discovery), or a jwks_file"
-            )
-        raise ValueError(f"{url} answers {error.code}{hint}") from None
+        with open_url(route, "GET", url, headers, timeout=_TIMEOUT_SECONDS) as answer:
+            body = answer.read(_MAX_DOCUMENT_BYTES)
+    except Unreachable as error:
+        raise OSError(f"{route.origin} cannot be reached: {error}") from None
+    if answer.status < HTTPStatus.MULTIPLE_CHOICES:
+        return json.loads(body)
+    if explained := route.explain_answer(answer.status, answer.headers, body):
+        raise ValueError(f"{url}: {explained}")
+    hint = ""
+    if answer.status in (HTTPStatus.UNAUTHORIZED, HTTPStatus.FORBIDDEN):
+        hint = (
+            "; the rule needs a token_file that may read it (on Kubernetes, by the role "
+            "system:service-account-issuer-discovery), or a jwks_file"
+        )
+    raise ValueError(f"{url} answers {answer.status}{hint}")

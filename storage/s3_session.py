@@ -1,0 +1,108 @@
+"""Makes botocore use our proxies, CAs and secret files, for S3 and for its token service."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Mapping
+from typing import Any
+
+from botocore import exceptions
+from botocore.httpsession import URLLib3Session, get_cert_path
+from botocore.session import Session
+
+from tinymlaas.system import tls
+from tinymlaas.system.routes import Pools, Route, find_route, format_status
+from tinymlaas.system.secret_variables import AWS_SECRETS, with_secrets
+
+_CA_VARIABLE = "AWS_CA_BUNDLE"
+_PUBLIC_CAS = get_cert_path(True)
+_REQUEST_IDS = ("x-amz-request-id", "x-amzn-requestid")
+_TRANSIENT_STATUS = {408, 425, 429}
+
+
+class Unreachable(exceptions.ConnectionError):  # type: ignore[misc]
+    """The server has not answered; botocore retries the request."""
+
+    fmt = "{why}"
+
+
+class RefusedOnTheWay(exceptions.BotoCoreError):  # type: ignore[misc]
+    """A proxy or an ingress has refused the request, so the credentials were not even checked."""
+
+    fmt = "{why}"
+
+
+class RoutedSession(Session):  # type: ignore[misc]
+    """A botocore session whose clients connect by `tinymlaas.system.routes`."""
+
+    def load_secrets(self) -> None:
+        """Take the credentials in the environment from their files, and trim them.
+
+        Raises:
+            UsageError: such a file cannot be read.
+        """
+        provider = self.get_component("credential_provider").get_provider("env")
+        provider.environ = with_secrets(os.environ, AWS_SECRETS)
+
+    def route_to(self, url: str) -> Route:
+        """Return the route to an endpoint. Raises UsageError if the proxy's URL is malformed."""
+        bundle = self.get_config_variable("ca_bundle")
+        setting = _CA_VARIABLE if _CA_VARIABLE in os.environ else "ca_bundle of the AWS profile"
+        named = {setting: bundle, tls.REQUESTS_VARIABLE: os.environ.get(tls.REQUESTS_VARIABLE)}
+        return find_route(url, tls.read_library_settings(named, _PUBLIC_CAS))
+
+    def create_client(self, *arguments: Any, **more: Any) -> Any:
+        """Create a client, as botocore does itself for the token service."""
+        client = super().create_client(*arguments, **more)
+        # botocore has no public way to give a client a TLS context.
+        endpoint = client._endpoint
+        route = self.route_to(client.meta.endpoint_url)
+        endpoint.http_session = _RoutedConnections(route, endpoint.http_session)
+        return client
+
+
+class _RoutedConnections(URLLib3Session):  # type: ignore[misc]
+    """botocore's HTTP client with the pools of a `Route`, and with errors that say who failed."""
+
+    def __init__(self, route: Route, replaced: URLLib3Session) -> None:
+        proxy = route.proxy and route.proxy.url
+        super().__init__(proxies={"http": proxy, "https": proxy})
+        self._route = route
+        options = replaced._get_pool_manager_kwargs()
+        self._pools = Pools(route, self._pool_classes_by_scheme, **options)
+
+    def close(self) -> None:
+        self._pools.close()
+
+    def _get_connection_manager(self, *_: object) -> Any:
+        return self._pools.current()
+
+    def _setup_ssl_cert(self, *_: object) -> None:
+        """Leave the route's context as it is."""
+
+    def send(self, request: Any) -> Any:
+        try:
+            response = super().send(request)
+        except (exceptions.ConnectionError, exceptions.HTTPClientError) as error:
+            why = self._route.explain_failure(error)
+            raise Unreachable(why=f"{self._route.origin} cannot be reached: {why}") from error
+        status, headers = response.status_code, response.headers
+        if not self._is_foreign(request.method, status, headers) or b"<Error" in response.content:
+            return response
+        why = self._route.explain_answer(status, headers, response.content) or (
+            f"an ingress or a web server answers {format_status(status)}, and not S3: check the "
+            "endpoint's URL, and the ingress's rules"
+        )
+        kind = Unreachable if status >= 500 or status in _TRANSIENT_STATUS else RefusedOnTheWay
+        raise kind(why=f"{self._route.origin}: {why}")
+
+    def _is_foreign(self, method: str, status: int, headers: Mapping[str, str]) -> bool:
+        """Return whether the head of a response shows an error that is not the server's own."""
+        # An ingress may put its own page on "not found", "exists already" and "full".
+        if status < 400 or status in (409, 412, 507) or (status == 404 and method != "PUT"):
+            return False
+        media_type = headers.get("Content-Type", "").lower()
+        if any(name in headers for name in _REQUEST_IDS) or "/xml" in media_type:
+            return False
+        by_proxy = self._route.proxy_can_answer and status in (403, 407, 503)
+        return by_proxy or "html" in media_type or status in (413, 502, 504)

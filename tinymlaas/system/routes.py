@@ -1,0 +1,168 @@
+"""The way to an HTTP server, through a proxy or not, and who on that way has caused a failure.
+
+boto3, OpenTelemetry's exporter and our own client all send with urllib3, and take their pools of
+connections from here.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import re
+import ssl
+from collections.abc import Mapping
+from dataclasses import dataclass
+from http import HTTPStatus
+from typing import TYPE_CHECKING, Any
+from urllib.parse import urlsplit
+
+from tinymlaas.contract.errors import UsageError
+from tinymlaas.system import tls
+from tinymlaas.system.proxies import Proxy, find_proxy, suggest_bypass
+
+if TYPE_CHECKING:
+    import urllib3
+
+_INGRESS_ADVICE = {
+    413: "raise its limit on the size of a request (nginx: client_max_body_size)",
+    502: "check that the server behind it runs, and the address that it has for it",
+    503: "check that the server behind it runs and is ready",
+    504: "check that the server behind it runs, or raise its timeout (nginx: proxy_read_timeout)",
+}
+
+
+@dataclass(frozen=True)
+class Route:
+    """How the server at `origin`, a URL without login and path, is reached and trusted."""
+
+    origin: str
+    proxy: Proxy | None
+    trust: tls.TlsSettings
+
+    @property
+    def is_secure(self) -> bool:
+        """Whether TLS protects the whole way to the server."""
+        return self.origin.startswith("https:")
+
+    @property
+    def proxy_can_answer(self) -> bool:
+        """Whether a response may be the proxy's own; inside a TLS tunnel it cannot."""
+        return self.proxy is not None and not self.is_secure
+
+    def describe(self) -> str:
+        """Return the server, its proxy and its CAs in one line, without any password."""
+        way = "directly" if self.proxy is None else f"through {self.proxy}"
+        return f"{self.origin}, {way}; {self.trust.describe() if self.is_secure else 'no TLS'}"
+
+    def explain_failure(self, error: BaseException) -> str:
+        """Return why a request has got no answer, and what to change. The server is "it"."""
+        from urllib3.exceptions import ProxyError
+
+        causes = list(tls.causes_of(error))
+        for each in causes:  # http.client has no type for it
+            if refused := re.match(r"Tunnel connection failed: (\d{3})", str(each)):
+                return self._explain_proxy_status(int(refused[1]), str(self.proxy))
+        if any(isinstance(each, ProxyError) for each in causes) and self.proxy is not None:
+            why = tls.explain_failure(error, None) or _system_reason(causes)
+            bypass = suggest_bypass(self.origin)
+            return f"{self.proxy} fails: {why}; correct {self.proxy.setting}, or {bypass}"
+        why = tls.explain_failure(error, self.trust.certificate_setting) or _system_reason(causes)
+        return why if self.proxy is None else f"{why} (through {self.proxy})"
+
+    def explain_answer(self, status: int, headers: Mapping[str, str], body: bytes) -> str | None:
+        """Return who has sent an error that is not in the server's own format, and what to change.
+
+        The result is None if nothing points to a proxy or an ingress.
+        """
+        product = re.match(r"[\w./-]{1,40}", headers.get("Server", ""), re.ASCII)
+        named = f" ({product[0]})" if product else ""
+        if self.proxy_can_answer and status == HTTPStatus.PROXY_AUTHENTICATION_REQUIRED:
+            return self._explain_proxy_status(status, str(self.proxy))
+        if self.proxy_can_answer and status != HTTPStatus.REQUEST_ENTITY_TOO_LARGE:
+            who = f"{self.proxy}, or a server behind it{named},"
+            return self._explain_proxy_status(status, who)
+        advice = _INGRESS_ADVICE.get(status)
+        if status == HTTPStatus.BAD_REQUEST and b"SSL certificate" in body:  # nginx's 495 and 496
+            advice = tls.ask_for_certificate(self.trust.certificate_setting)
+        who = f"{self.proxy} or an ingress" if self.proxy_can_answer else "an ingress"
+        return advice and f"{who}{named} answers {format_status(status)}: {advice}"
+
+    def _explain_proxy_status(self, status: int, who: str) -> str:
+        advice = f"allow the host on the proxy, or {suggest_bypass(self.origin)}"
+        if status == HTTPStatus.PROXY_AUTHENTICATION_REQUIRED:
+            advice = "check the login in its URL, as in http://USER:PASSWORD@HOST:PORT"
+        elif status >= HTTPStatus.INTERNAL_SERVER_ERROR:
+            advice = f"check that the server runs, or {suggest_bypass(self.origin)}"
+        return f"{who} answers {format_status(status)}: {advice}"
+
+
+class Pools:
+    """urllib3's pools of connections for a route; renewed certificate files give new ones."""
+
+    def __init__(self, route: Route, pool_classes: Any = None, **options: Any) -> None:
+        """Create the pools with `options`. Raises UsageError if a certificate's file is bad."""
+        self._route, self._pool_classes, self._options = route, pool_classes, options
+        self._context = self._current_context()
+        self._manager = self._create_manager()
+
+    def current(self) -> urllib3.PoolManager:
+        """Return the pools for the next request."""
+        with contextlib.suppress(UsageError):  # a certificate is renewed, and its key not yet
+            if (context := self._current_context()) is not self._context:
+                self._context = context
+                self._manager = self._create_manager()
+        return self._manager
+
+    def close(self) -> None:
+        """Close the idle connections."""
+        self._manager.clear()
+
+    def _current_context(self) -> ssl.SSLContext | None:
+        return tls.shared_context(self._route.trust, "http") if self._route.is_secure else None
+
+    def _create_manager(self) -> urllib3.PoolManager:
+        import urllib3
+
+        proxy, options = self._route.proxy, self._options | {"ssl_context": self._context}
+        if proxy is None:
+            manager = urllib3.PoolManager(**options)
+        else:
+            if proxy.url.startswith("https:"):
+                own = tls.shared_context(tls.read_settings(), "http")
+                # Without a tunnel, the only TLS connection is that to the proxy.
+                options |= {"proxy_ssl_context": own, "ssl_context": self._context or own}
+            manager = urllib3.ProxyManager(proxy.url, proxy_headers=proxy.headers, **options)
+        manager.pool_classes_by_scheme = self._pool_classes or manager.pool_classes_by_scheme
+        return manager
+
+
+def find_route(
+    url: str, trust: tls.TlsSettings, environment: Mapping[str, str] = os.environ
+) -> Route:
+    """Return the route to the server of `url`.
+
+    Raises:
+        UsageError: the proxy's URL is malformed.
+        ValueError: `url` is.
+    """
+    parts = urlsplit(url)
+    origin = f"{parts.scheme}://{parts.netloc.rpartition('@')[2]}"
+    return Route(origin, find_proxy(url, environment), trust)
+
+
+def format_status(status: int) -> str:
+    """Return an HTTP status with its standard phrase; a server's own might repeat a secret."""
+    try:
+        return f"{status} {HTTPStatus(status).phrase}"
+    except ValueError:
+        return str(status)
+
+
+def _system_reason(causes: list[BaseException]) -> str:
+    """Return the operating system's words for a failure, without those of the wrappers."""
+    for each in reversed(causes):
+        if isinstance(each, ssl.SSLError):
+            return f"TLS fails ({getattr(each, 'reason', None) or type(each).__name__})"
+        if isinstance(each, OSError) and each.args and isinstance(each.args[0], int | str):
+            return each.strerror or str(each)
+    return f"its answer is interrupted, or is not HTTP ({type(causes[-1]).__name__})"
