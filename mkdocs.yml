@@ -137,6 +137,7 @@ nav:
           - Options of a job: reference/options.md
           - Python: reference/python.md
           - Environment variables: reference/environment.md
+          - Connections: reference/connections.md
           - Codes of messages: reference/codes.md
       - Inputs:
           - Model formats: reference/model-formats.md
