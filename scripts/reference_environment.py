@@ -14,6 +14,11 @@ class Variable(NamedTuple):
     default: str = "–"
 
 
+def _secret_file(name: str, readers: str) -> Variable:
+    meaning = f"a [file with the value](connections.md#secrets) of `{name}`"
+    return Variable(f"{name}_FILE", readers, meaning)
+
+
 _SPANS = (
     "where spans are sent, by OTLP over HTTP. OpenTelemetry's other variables work too: "
     "[traces](../observability.md#traces)"
@@ -26,6 +31,7 @@ VARIABLES = (
         "clients, farm",
         "RabbitMQ: `amqp://user:secret@host:port/%2F` or `amqps://…`; several with commas",
     ),
+    _secret_file("TINYMLAAS_AMQP_URL", "clients, farm"),
     Variable(
         "TINYMLAAS_API_ACCESS",
         "scheduler",
@@ -46,6 +52,7 @@ VARIABLES = (
         "or spaces; a token has 16 to 256 ASCII characters",
         "no API",
     ),
+    _secret_file("TINYMLAAS_API_TOKENS", "scheduler"),
     Variable(
         "TINYMLAAS_API_TOKEN_FILE",
         "clients",
@@ -73,7 +80,8 @@ VARIABLES = (
     Variable(
         "TINYMLAAS_CA_FILE",
         "clients, farm",
-        "certificates of private CAs, which every connection trusts beside those of the system",
+        "[private CAs](connections.md#certificates), which every connection trusts beside the "
+        "system's",
     ),
     Variable(
         "TINYMLAAS_CLIENT_CERT_FILE",
@@ -290,6 +298,7 @@ VARIABLES = (
         "without spaces",
         "no page, unless a proxy is set",
     ),
+    _secret_file("TINYMLAAS_STATUS_TOKEN", "scheduler"),
     Variable(
         "TINYMLAAS_STORE",
         "command line",
@@ -331,7 +340,8 @@ It names everything that is wrong or missing, and ends with status 2.
 
 `farm` stands for scheduler, workers and `tinymlaas farm`.
 `XDG_CACHE_HOME` and `XDG_CONFIG_HOME` are honoured.
-If the home folder cannot be written, only `TINYMLAAS_KEYS` must name a folder that can.
+[Connections](connections.md) has the variables for proxies, and those of other programs for CAs.
+Without a home folder that can be written, only `TINYMLAAS_KEYS` must name a folder that can.
 Commands then do without their caches, and say so.
 
 | variable | read by | meaning | default |

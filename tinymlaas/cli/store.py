@@ -257,7 +257,8 @@ def open_store(local: bool, environment: Mapping[str, str] = os.environ) -> tupl
     if not local:
         unset = f"{settings.BUCKET_VARIABLE} is not set"
         advice = "load the farm's operator.env, or add --local"
-        for server in filter(environment.get, (settings.ENDPOINT_VARIABLE, settings.AMQP_VARIABLE)):
+        servers = settings.ENDPOINT_VARIABLE, settings.AMQP_VARIABLE, settings.AMQP_FILE_VARIABLE
+        for server in filter(environment.get, servers):
             raise UsageError(f"{unset}, although {server} is: {advice} for your own store")
         if environment.get(settings.API_URL_VARIABLE) or not environment.get(
             settings.STORE_VARIABLE

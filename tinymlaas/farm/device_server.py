@@ -34,6 +34,7 @@ from tinymlaas.storage.fleet_store import FleetStore
 from tinymlaas.storage.observed import ObservedStore
 from tinymlaas.storage.port import ObjectStore
 from tinymlaas.system.host import is_loopback
+from tinymlaas.system.secret_variables import with_secrets
 from tinymlaas.web.status.application import Health, Pages
 
 _LOOPBACK = "127.0.0.1"
@@ -94,7 +95,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
 def _run(addresses: ListenAddresses, http_port: int | None) -> None:
     host, port, style = metrics_and_log_settings()
     farm = settings.farm_from_environment() if settings.is_farm_configured() else None
-    configure(style, {"service": DEVICES_SERVICE, "process": "devices"})
+    configure(style, {"service": DEVICES_SERVICE, "process": "devices"}, with_secrets(os.environ))
     logging.getLogger("coap").setLevel(logging.ERROR)  # it logs each lost datagram
     stop, metrics = Stop(), DeviceMetrics(service_digest())
     store = ObservedStore(_open_store(farm), metrics.record_store_request)

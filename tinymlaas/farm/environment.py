@@ -6,7 +6,7 @@ import logging
 import os
 import re
 from collections.abc import Callable, Iterable, Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from functools import partial
 from pathlib import Path
 from typing import TypeVar
@@ -22,6 +22,8 @@ from tinymlaas.observability.logs import LogSettings
 from tinymlaas.observability.trace_settings import traces_wanted
 from tinymlaas.settings import FarmSettings, Settings
 from tinymlaas.settings import sandbox as sandbox_settings
+from tinymlaas.system import tls
+from tinymlaas.system.secret_variables import SECRETS, with_secrets
 from tinymlaas.web.api import tokens
 from tinymlaas.web.status import access as status
 from tinymlaas.web.status.reverse_proxy import PREFIX_VARIABLE, parse_prefix
@@ -93,6 +95,9 @@ def from_environment(environment: Mapping[str, str] = os.environ) -> Environment
         text = environment.get(name, "").strip()
         return read(lambda: meaning(name, text)) if text else None
 
+    for secret in SECRETS:
+        environment = read(partial(with_secrets, environment, [secret])) or environment
+    read(lambda: _check_certificate_files(environment))
     farm = read(lambda: settings.farm_from_environment(environment))
     own = read(lambda: settings.from_environment(environment))
     memory = one(MEMORY_VARIABLE, _parse_memory_bytes)
@@ -117,8 +122,15 @@ def from_environment(environment: Mapping[str, str] = os.environ) -> Environment
         one(PREFIX_VARIABLE, lambda _, text: parse_prefix(text)) or "",
     )
     if wrong or farm is None or own is None:
-        raise UsageError(*wrong)
+        raise UsageError(*dict.fromkeys(wrong))
     return Environment(farm, own, *found)
+
+
+def _check_certificate_files(environment: Mapping[str, str]) -> None:
+    """Refuse unusable files at the start, and not at the first webhook or sign-in."""
+    trust = tls.read_settings(environment, client_certificate=True)
+    own = tuple(each for each in trust.ca_files if each.setting == tls.CA_VARIABLE)
+    tls.create_context(replace(trust, ca_files=own, system=False))
 
 
 def metrics_and_log_settings(

@@ -13,7 +13,7 @@ from tinymlaas.farm.services.rabbitmq import AMQP_VARIABLE, RabbitMQ
 from tinymlaas.farm.services.seaweedfs import SeaweedFS
 
 # Variables of the user that would point to other servers than the private ones.
-_FOREIGN = ("AWS_PROFILE", "AWS_ENDPOINT_URL", "AWS_ENDPOINT_URL_S3")
+_FOREIGN = ("AWS_PROFILE", "AWS_ENDPOINT_URL", "AWS_ENDPOINT_URL_S3", "AWS_SESSION_TOKEN_FILE")
 
 DIRECT = ("no_proxy", "NO_PROXY")
 

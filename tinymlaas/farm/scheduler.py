@@ -49,6 +49,7 @@ from tinymlaas.signing.trust import make_pool_key_lookup
 from tinymlaas.storage import rights
 from tinymlaas.storage.outage import StoreOutageDetector
 from tinymlaas.storage.port import ObjectStore
+from tinymlaas.system.secret_variables import with_secrets
 from tinymlaas.targets import catalog
 from tinymlaas.web.api.application import Api
 from tinymlaas.web.app import files
@@ -108,7 +109,8 @@ def main(arguments: Sequence[str] | None = None) -> int:
         environment = from_environment()
         if asked.http_port is not None:
             environment = replace(environment, http_port=asked.http_port)
-        configure(environment.log, {"service": SCHEDULER_SERVICE, "process": "scheduler"})
+        who = {"service": SCHEDULER_SERVICE, "process": "scheduler"}
+        configure(environment.log, who, with_secrets(os.environ))
         stop = Stop()
         try:
             _Scheduler(environment, stop, _process_display_name(contained)).run()

@@ -53,7 +53,8 @@ from tinymlaas.settings import valid_tenant
 from tinymlaas.signing.own_keyring import KEYRING_NAME, add_folder_keys
 from tinymlaas.storage import s3_options
 from tinymlaas.storage.seaweedfs_compaction import MASTER_VARIABLE
-from tinymlaas.system import extras, files
+from tinymlaas.system import extras, files, tls
+from tinymlaas.system.secret_variables import AWS_SECRETS, FILE_SUFFIX, with_secrets
 from tinymlaas.web.api import tokens as api
 from tinymlaas.web.status import access as status
 from tinymlaas.web.status.access import TOKEN_VARIABLE
@@ -85,6 +86,9 @@ _CLIENTS = (
     "AWS_SESSION_TOKEN",
     "AWS_DEFAULT_REGION",
     *DIRECT,
+    # Present only if the user has set them, and then empty, so that the values above count.
+    *(name + FILE_SUFFIX for name in (settings.AMQP_VARIABLE, *AWS_SECRETS)),
+    tls.CA_VARIABLE,
 )
 
 
@@ -264,7 +268,7 @@ def _child_environment(
     wanted: FarmSpec, private: PrivateServers | None, removed: Sequence[str] = ()
 ) -> dict[str, str]:
     """Return the environment of all child processes."""
-    environment = with_absolute_paths(os.environ)  # they run in the folder of the logs
+    environment = with_absolute_paths(with_secrets(os.environ))  # they run in the logs' folder
     environment[POOLS_VARIABLE] = ",".join(sorted(wanted.workers))
     environment[REMOVED_VARIABLE] = " ".join([environment.get(REMOVED_VARIABLE, ""), *removed])
     if private is not None:

@@ -41,6 +41,7 @@ from tinymlaas.signing.remote_signer import RemoteSigner
 from tinymlaas.signing.signer_process import SignerProcess
 from tinymlaas.storage.s3_credentials import TemporaryCredentials
 from tinymlaas.system import fork_server
+from tinymlaas.system.secret_variables import with_secrets
 from tinymlaas.system.startup import module_names
 from tinymlaas.workers.compilers import registry
 from tinymlaas.workers.compilers.built_in_table import BUILT_IN
@@ -94,7 +95,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
         if len(pools) != 1:
             raise UsageError("--pool: name one pool, each worker has exactly one")
         process = {"process": f"worker {pools[0]}", "pool": pools[0]}
-        configure(environment.log, {"service": WORKER_SERVICE, **process})
+        configure(environment.log, {"service": WORKER_SERVICE, **process}, with_secrets(os.environ))
         for remark in remarks:
             _log.warning(remark)
         worker: list[WorkerProcess] = []

@@ -11,6 +11,7 @@ from pathlib import Path
 from tinymlaas.contract import patterns
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.patterns import TENANT
+from tinymlaas.system.secret_variables import is_set, read_secret
 
 STORE_VARIABLE = "TINYMLAAS_STORE"
 KEYS_VARIABLE = "TINYMLAAS_KEYS"
@@ -20,6 +21,7 @@ KEYRING_VARIABLE = "TINYMLAAS_KEYRING"
 CACHE_VARIABLE = "XDG_CACHE_HOME"
 
 AMQP_VARIABLE = "TINYMLAAS_AMQP_URL"
+AMQP_FILE_VARIABLE = "TINYMLAAS_AMQP_URL_FILE"
 ENDPOINT_VARIABLE = "TINYMLAAS_S3_ENDPOINT"
 BUCKET_VARIABLE = "TINYMLAAS_S3_BUCKET"
 PREFIX_VARIABLE = "TINYMLAAS_QUEUE_PREFIX"
@@ -36,6 +38,7 @@ DEVICES_ADDRESS_VARIABLE = "TINYMLAAS_DEVICES_ADDRESS"
 DEVICES_HOST_VARIABLE = "TINYMLAAS_DEVICES_HOST"
 DEVICES_URL_VARIABLE = "TINYMLAAS_DEVICES_URL"
 COAP_PORT = 5683
+_NO_HOME = Path("/nonexistent")  # as in the entries of Debian's system users
 
 
 @dataclass(frozen=True)
@@ -59,8 +62,10 @@ class Settings:
 def from_environment(environment: Mapping[str, str] = os.environ) -> Settings:
     """Read the user's store, cache, key and compiler folders from environment variables.
 
+    Without a home, the default folders do not exist; only what writes there is refused.
+
     Raises:
-        UsageError: there is no home folder to keep anything in.
+        UsageError: Windows names no home folder.
     """
     cache = _xdg_folder(environment, CACHE_VARIABLE, ".cache")
     folders = environment.get(COMPILERS_VARIABLE, "").split(os.pathsep)
@@ -79,9 +84,10 @@ def from_environment(environment: Mapping[str, str] = os.environ) -> Settings:
 def cache_folder(environment: Mapping[str, str]) -> Path | None:
     """Return tinymlaas's cache folder, or None if there is no home folder."""
     try:
-        return _xdg_folder(environment, CACHE_VARIABLE, ".cache")
+        folder = _xdg_folder(environment, CACHE_VARIABLE, ".cache")
     except UsageError:
         return None
+    return folder if environment.get("HOME") or _NO_HOME not in folder.parents else None
 
 
 def _xdg_folder(environment: Mapping[str, str], variable: str, below_home: str) -> Path:
@@ -97,6 +103,8 @@ def _home_folder(environment: Mapping[str, str]) -> Path:
     try:
         return Path(environment.get("HOME") or Path.home())
     except RuntimeError:  # a user without an entry in /etc/passwd, as in some containers
+        if os.name == "posix":
+            return _NO_HOME
         raise UsageError("there is no home folder: set HOME to a writable folder") from None
 
 
@@ -117,7 +125,12 @@ class FarmSettings:
 
 def is_farm_configured(environment: Mapping[str, str] = os.environ) -> bool:
     """Return whether the environment points at a farm, even if some variables are missing."""
-    return any(environment.get(name) for name in REQUIRED)
+    return len(_missing_variables(environment)) < len(REQUIRED)
+
+
+def _missing_variables(environment: Mapping[str, str]) -> list[str]:
+    missing = [] if is_set(AMQP_VARIABLE, environment) else [AMQP_VARIABLE]
+    return missing if environment.get(BUCKET_VARIABLE) else [*missing, BUCKET_VARIABLE]
 
 
 def api_url(environment: Mapping[str, str] = os.environ) -> str | None:
@@ -131,7 +144,7 @@ def farm_from_environment(environment: Mapping[str, str] = os.environ) -> FarmSe
     Raises:
         UsageError: variables are missing, all of which are named, or malformed.
     """
-    missing = [name for name in REQUIRED if not environment.get(name)]
+    missing = _missing_variables(environment)
     if missing:
         raise UsageError(
             f"no farm: set {' and '.join(missing)}; 'tinymlaas farm up --private --state DIR' "
@@ -140,9 +153,9 @@ def farm_from_environment(environment: Mapping[str, str] = os.environ) -> FarmSe
         )
     tenant = valid_tenant(environment.get(TENANT_VARIABLE) or "default", TENANT_VARIABLE)
     return FarmSettings(
-        amqp_url=environment[AMQP_VARIABLE],
-        bucket=environment[BUCKET_VARIABLE].removeprefix("s3://"),
-        endpoint=environment.get(ENDPOINT_VARIABLE) or None,
+        amqp_url=read_secret(AMQP_VARIABLE, environment),
+        bucket=environment[BUCKET_VARIABLE].strip().removeprefix("s3://"),
+        endpoint=environment.get(ENDPOINT_VARIABLE, "").strip() or None,
         prefix=prefix_from_environment(environment),
         tenant=tenant,
     )

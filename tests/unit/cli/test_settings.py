@@ -1,8 +1,5 @@
 from pathlib import Path
 
-import pytest
-
-from tinymlaas.contract.errors import UsageError
 from tinymlaas.settings import from_environment
 
 
@@ -28,12 +25,3 @@ def test_environment_variables_apply_and_empty_ones_are_ignored() -> None:
     assert (found.store, found.keys) == (Path("/s"), Path("/k"))
     assert found.toolchain_cache == Path("/c/tinymlaas/toolchain")
     assert found.compilers == (Path("/a"), Path("b"))
-
-
-def test_missing_home_directory_is_a_usage_error(monkeypatch: pytest.MonkeyPatch) -> None:
-    def nowhere() -> Path:
-        raise RuntimeError("Could not determine home directory.")
-
-    monkeypatch.setattr(Path, "home", nowhere)
-    with pytest.raises(UsageError, match="set HOME"):
-        from_environment({})
