@@ -5,6 +5,7 @@ A module would scale in float32, and so send a reading that lies on a threshold 
 
 from __future__ import annotations
 
+import copy
 from collections.abc import Sequence
 from functools import partial
 from typing import Any
@@ -14,7 +15,7 @@ import numpy as np
 from tinymlaas.frameworks.classical import tree_estimators
 from tinymlaas.frameworks.classical.readings import Scaling
 from tinymlaas.frameworks.classical.tree_model import TreeInputs, move_thresholds
-from tinymlaas.frameworks.classical.wrappers import find_selection
+from tinymlaas.frameworks.classical.wrappers import find_selection, select_columns
 from tinymlaas.models.arrays import Array
 
 _SCALERS = (
@@ -99,6 +100,8 @@ def _take_scalers(steps: list[tuple[str, Any]]) -> Scaling | None:
             if scale := _take_scalers(head):
                 earlier = partial(_scale_selected, scale, kept, step.n_features_in_)
             steps[:at] = head
+        elif hasattr(step, "powers_"):
+            earlier = _take_polynomial_scalers(steps, at)
         elif hasattr(step, "steps"):
             earlier = _take_scalers(step.steps)
         elif hasattr(step, "transformers_") and not step.transformer_weights:
@@ -119,6 +122,21 @@ def _take_column_scalers(step: Any) -> Scaling | None:
             functions.append(partial(_scale_slice, scale, places))
             step.transformers_[at] = name, steps[0][1], columns
     return partial(_chain, functions) if functions else None
+
+
+def _take_polynomial_scalers(steps: list[tuple[str, Any]], at: int) -> Scaling | None:
+    """Have the polynomial features `steps[at]` give their terms of degree one unscaled."""
+    from sklearn.pipeline import FeatureUnion, Pipeline
+
+    head, powers = copy.deepcopy(steps[:at]), steps[at][1].powers_
+    (total, count), linear = powers.shape, np.flatnonzero(powers.sum(axis=1) == 1)
+    if len(linear) != count or not (scale := _take_scalers(head)):
+        return None
+    both = FeatureUnion([("all", Pipeline(steps[: at + 1])), ("unscaled", Pipeline(head))])
+    places = np.arange(total)
+    places[linear] = total + np.arange(count)
+    steps[: at + 1] = [("both", both), ("terms", select_columns(places.tolist(), total + count))]
+    return partial(_scale_slice, scale, slice(linear[0], linear[-1] + 1))
 
 
 def _make_identity(features: int) -> Any:

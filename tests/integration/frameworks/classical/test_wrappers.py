@@ -117,6 +117,22 @@ def test_targets_are_transformed_back_from_the_inside_out():
     assert_same_predictions(multioutput.MultiOutputRegressor(outer).fit(X, np.c_[LIFE, 1 / LIFE]))
 
 
+@pytest.mark.parametrize(
+    "steps",
+    [
+        (preprocessing.PolynomialFeatures(2), ensemble.RandomForestRegressor(5, random_state=0)),
+        (ensemble.BaggingRegressor(n_estimators=5, max_features=2, random_state=0),),
+    ],
+    ids=["polynomial", "bagging"],
+)
+def test_rounded_readings_on_a_threshold_go_to_the_side_that_the_trees_choose(steps):
+    rows, fresh = ((300 + 8 * each.astype(float)).round(1) for each in (X, FRESH))
+    model = pipeline.make_pipeline(SCALER, *steps).fit(rows, Z)
+    reference = OnnxReference(serialise_model(model))
+    got = np.squeeze([reference.run([row[None]]) for row in fresh.astype(np.float32)])
+    np.testing.assert_allclose(got, model.predict(fresh), atol=1e-5)
+
+
 def test_the_steps_before_an_ensemble_are_computed_once():
     members = [(name, Ridge(alpha)) for name, alpha in (("a", 1), ("b", 50), ("c", 900))]
     root = preprocessing.FunctionTransformer(np.tanh)
