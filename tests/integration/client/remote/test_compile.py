@@ -46,7 +46,9 @@ def test_farm_compile_matches_local_compile(laptop: Cli, user: Cli, url: str) ->
 
     user.environment["TINYMLAAS_API_URL"] = url
     here, there = laptop(*words, "--json"), user(*words, "--json")
-    assert there.json == here.json
+    theirs = there.json
+    assert theirs["candidates"][theirs["chosen"]].pop("finish_digest"), "only a farm has that step"
+    assert theirs == here.json
     assert "first connection to the farm" not in there.err
     checked = user("verify", f"out/{MODULE}")
     assert (checked.status, f"signed by the farm at {url}" in checked.err) == (0, True)

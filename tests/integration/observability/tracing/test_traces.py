@@ -90,11 +90,11 @@ def test_a_jobs_spans_are_all_there_and_linked(
 ) -> None:
     job = submit(desk, stub.order("acme", "traced", board="host"), "job-traced")
     assert desk.end(job).state is JobState.DONE
-    spans = of_job(collector.until(whole(job, 2)), job)
+    spans = of_job(collector.until(whole(job, 3)), job)
     ours = {span.name: span for span in spans if span.service == SCHEDULER}
     request = ours["request"]
 
-    assert set(ours) == {"request", "wait", "plan", "prepare", "candidate", "publish"}
+    assert set(ours) == {"request", "wait", "plan", "prepare", "candidate", "finish", "publish"}
     assert request.links == (("a" * 32, "b" * 16),), "the sender's trace is linked"
     assert (request.parent, request.kind) == ("", CONSUMER)
     assert request.facts["tinymlaas.tenant"] == "acme"
@@ -107,21 +107,23 @@ def test_a_jobs_spans_are_all_there_and_linked(
         False,
     )
 
-    tasks = {span.resource["tinymlaas.pool"]: span for span in spans if span.name == "task"}
-    assert set(tasks) == {"prepare", "stub"}
-    for pool, before in (("prepare", ours["prepare"]), ("stub", candidate)):
-        task = tasks[pool]
+    in_order = sorted((span for span in spans if span.name == "task"), key=lambda span: span.start)
+    assert [task.resource["tinymlaas.pool"] for task in in_order] == ["prepare", "stub", "stub"]
+    tasks = dict(zip(("prepare", "candidate", "finish"), in_order, strict=True))
+    for name, task in tasks.items():
+        before = ours[name]
         assert (task.trace, task.id) != (before.trace, before.id)
         assert task.links == ((before.trace, before.id),), "a task links to what it was sent for"
         told = next(s for s in spans if s.trace == task.trace and s.name == "publish")
         assert before.links == ((told.trace, told.id),), "and what came of it links to the task"
         assert before.start < task.start < task.end
         assert "sent" in before.events
-    stages = [span for span in spans if span.parent == tasks["stub"].id]
-    assert {"start", "fetch", "compile", "library", "link", "reference", "simulate", "verify",
-            "pack", "sign", "store", "publish"} <= {span.name for span in stages}  # fmt: skip
-    for stage in stages:
-        assert tasks["stub"].start <= stage.start <= stage.end <= tasks["stub"].end
+    building = {"fetch", "compile", "library", "link", "reference", "simulate", "verify", "pack"}
+    for name, expected in (("candidate", building), ("finish", {"sign"})):
+        stages = [span for span in spans if span.parent == tasks[name].id]
+        assert {"start", "store", "publish", *expected} <= {span.name for span in stages}
+        for stage in stages:
+            assert tasks[name].start <= stage.start <= stage.end <= tasks[name].end
 
     assert request.resource["deployment.environment"] == "test"
     record = desk.farm.store.get(keys.job_result("acme", job))
@@ -142,19 +144,12 @@ def test_no_span_has_a_parent_across_the_queue(desk: Desk, collector: Collector)
 
 
 def test_logs_carry_the_same_ids_as_the_spans(desk: Desk, collector: Collector) -> None:
-    spans = collector.until(whole("job-traced", 2))
+    spans = collector.until(whole("job-traced", 3))
     (scheduler,) = desk.farm.schedulers
     request = next(span for span in of_job(spans, "job-traced") if span.name == "request")
     lines = [event for event in events(scheduler) if event.get("job_id") == "job-traced"]
     said = [event["event"] for event in lines]
-    assert said == [
-        "job begun",
-        "task sent",
-        "task ended",
-        "task sent",
-        "task ended",
-        "job ended",
-    ]
+    assert said == ["job begun", *["task sent", "task ended"] * 3, "job ended"]
     assert {(event["trace_id"], event["span_id"]) for event in lines} == {
         (request.trace, request.id)
     }
@@ -162,14 +157,12 @@ def test_logs_carry_the_same_ids_as_the_spans(desk: Desk, collector: Collector) 
 
     (worker,) = desk.farm.workers["stub"]
     ours = [event for event in events(worker) if "task_id" in event]
-    assert [event["event"] for event in ours] == ["task begun", "task ended"]
-    task = next(
-        span for span in spans if span.name == "task" and span.resource["tinymlaas.pool"] == "stub"
-    )
+    assert [event["event"] for event in ours] == ["task begun", "task ended"] * 2
+    tasks = {span.facts["tinymlaas.task_id"]: span for span in spans if span.name == "task"}
     for event in ours:
+        task = tasks[event["task_id"]]
         assert (event["trace_id"], event["span_id"]) == (task.trace, task.id)
         assert event["job_trace_id"] == request.trace
-        assert event["task_id"] == task.facts["tinymlaas.task_id"]
         assert event["service"] == WORKER
         assert event["worker"] == task.resource["service.instance.id"]
     url = desk.farm.amqp_url
@@ -193,11 +186,12 @@ def test_task_span_links_to_all_jobs_that_share_it(
     desk.cancel("acme", "blocker")
     desk.all_ended(["merged-1", "merged-2"])
     spans = collector.until(
-        lambda found: whole("merged-1", 1)(found) and whole("merged-2", 1)(found)
+        lambda found: whole("merged-1", 2)(found) and whole("merged-2", 2)(found)
     )
     for_both = [of_job(spans, job) for job in ("merged-1", "merged-2")]
     waiting = [span for found in for_both for span in found if span.name == "candidate"]
-    first, second = (next(s for s in found if s.name == "task") for found in for_both)
+    tasks = ([span for span in found if span.name == "task"] for found in for_both)
+    first, second = (min(each, key=lambda span: span.start) for each in tasks)
     assert first is second, "it was done once"
     assert set(first.links) == {(span.trace, span.id) for span in waiting}
     assert len(first.links) == 2
