@@ -7,9 +7,10 @@ the converted model. No framework is imported before one of its models is given.
 from __future__ import annotations
 
 from collections.abc import Callable
+from contextlib import nullcontext
 from dataclasses import dataclass
 
-from tinymlaas.contract.errors import UsageError
+from tinymlaas.contract.errors import CompilerCrashed, InvalidModel, UsageError
 from tinymlaas.frameworks import keras_objects
 from tinymlaas.frameworks.classical import files
 from tinymlaas.frameworks.conversion import Conversion, UserSamples
@@ -17,6 +18,7 @@ from tinymlaas.frameworks.pytorch_files import convert_exported_program
 from tinymlaas.models import classical_libraries
 from tinymlaas.models.other_files import is_exported_program
 from tinymlaas.system.host import is_linux
+from tinymlaas.system.sandbox_choice import use_sandbox
 
 
 @dataclass(frozen=True)
@@ -33,6 +35,7 @@ class FileConverter:
 
     `convert` gets the file's content and name; it runs in the sandbox, after `require_libraries`.
     Where there is no sandbox, only a file whose name ends in one of the `suffixes` is loaded.
+    A file that is `parsed_natively` can crash its reader, so it never is in the user's process.
     """
 
     kind: str
@@ -40,6 +43,7 @@ class FileConverter:
     recognises: Callable[[bytes], bool]
     require_libraries: Callable[[bytes], None]
     convert: Callable[[bytes, str, UserSamples], Conversion]
+    parsed_natively: bool = False
 
 
 def find_object_converter(model: object) -> ObjectConverter | None:
@@ -64,14 +68,28 @@ def convert_file(data: bytes, name: str, samples: Callable[[], UserSamples]) -> 
             f"{' or '.join(converter.suffixes)}"
         )
     converter.require_libraries(data)
-    if not is_linux():  # there is no sandbox, and this is the user's own process
+    if not is_linux() and not converter.parsed_natively:  # a pickle may need the user's classes
         return converter.convert(data, name, samples())
+    try:
+        with nullcontext() if is_linux() else use_sandbox(False):
+            return _convert_in_subprocess(converter, data, name, samples())
+    except CompilerCrashed as error:
+        if not converter.parsed_natively:
+            raise
+        raise InvalidModel(
+            f"{name}: is probably damaged, so copy or save it again: {error}"
+        ) from None
+
+
+def _convert_in_subprocess(
+    converter: FileConverter, data: bytes, name: str, samples: UserSamples
+) -> Conversion:
     from tinymlaas import sandbox
     from tinymlaas.settings.sandbox import configure_sandbox
 
     configure_sandbox()
     step, what = sandbox.WorkKind.QUANTISE, "converting the model"
-    return sandbox.call(converter.convert, data, name, samples(), step=step, what=what)
+    return sandbox.call(converter.convert, data, name, samples, step=step, what=what)
 
 
 def _convert_keras_model(model: object, example: object, samples: UserSamples) -> Conversion:
@@ -124,6 +142,7 @@ _FILE_CONVERTERS = (
         lambda data: classical_libraries.library_of_file(data) is not None,
         classical_libraries.require_file_libraries,
         files.convert_file,
+        parsed_natively=True,
     ),
     # Apart from the boosters, since nobody expects a file with their suffixes to be a pickle.
     FileConverter(

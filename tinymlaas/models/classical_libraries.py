@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import codecs
 import importlib.util
 import re
 from collections.abc import Iterable
@@ -19,9 +20,10 @@ _PICKLE = re.compile(rb"\x80[\x02-\x05]")
 _PICKLED_CLASS = re.compile(rb"(sklearn|xgboost|lightgbm|catboost)\.[a-z_]")
 _BEGINNINGS = {
     XGBOOST: re.compile(rb'\s*\{(\s*"|L\0{7}\x07)learner'),  # JSON and UBJSON
-    LIGHTGBM: re.compile(rb"tree\r?\nversion="),
+    LIGHTGBM: re.compile(rb"\s*tree\s+version="),
     CATBOOST: re.compile(rb'%b|\s*\{\s*"(ctr_data|features_info)"' % CATBOOST_BINARY),
 }
+_TEXT_BEGINNING_BYTES = 256
 _PEEKED_BYTES = 1 << 20
 
 
@@ -39,7 +41,15 @@ def is_model(model: object) -> bool:
 
 def library_of_file(data: bytes) -> str | None:
     """Return the package in whose own format `data` is; None for pickles and other files."""
-    return next((name for name, start in _BEGINNINGS.items() if start.match(data)), None)
+    start = to_utf8(data[:_TEXT_BEGINNING_BYTES])
+    return next((name for name, pattern in _BEGINNINGS.items() if pattern.match(start)), None)
+
+
+def to_utf8(data: bytes) -> bytes:
+    """Return a text that has a byte order mark, as Windows writes them, as plain UTF-8."""
+    if data.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)):
+        return data.decode("utf-16", "replace").encode()
+    return data.removeprefix(codecs.BOM_UTF8)
 
 
 def pickled_libraries(data: bytes) -> set[str]:

@@ -4,7 +4,9 @@ from __future__ import annotations
 
 import importlib.util
 import io
+import json
 import pickle
+import re
 import tempfile
 import warnings
 from pathlib import Path
@@ -14,6 +16,13 @@ from tinymlaas.contract.errors import InvalidModel, Rejection
 from tinymlaas.frameworks.conversion import Conversion, UserSamples
 from tinymlaas.models import classical_libraries
 from tinymlaas.models.library_output import first_line, suppress_output
+
+# The last line of a whole file; LightGBM's src/boosting/gbdt_model_text.cpp and its Python package.
+_LIGHTGBM_END = re.compile(r"end of (parameters|parser)|pandas_categorical:(null|\[.*\])")
+_TREE_SIZES = re.compile(r"^tree_sizes=(.*)\n", re.MULTILINE)
+# XGBoost writes the keys of a model in alphabetical order, and "version" is the last.
+_UBJSON_END = re.compile(rb"\x07version\[.{0,48}\}\s*\Z", re.DOTALL)
+_INCOMPLETE = "is an incomplete {} model: copy or save it again"
 
 
 def convert_file(data: bytes, name: str, samples: UserSamples) -> Conversion:
@@ -39,8 +48,11 @@ def _load_file(data: bytes) -> Any:
         classical_libraries.LIGHTGBM: _load_lightgbm,
         classical_libraries.CATBOOST: _load_catboost,
     }
+    library = classical_libraries.library_of_file(data)
     try:
-        model = loaders.get(classical_libraries.library_of_file(data) or "", _unpickle)(data)
+        model = loaders[library](classical_libraries.to_utf8(data)) if library else _unpickle(data)
+    except InvalidModel:
+        raise
     except Exception as error:  # a pickle can raise anything
         raise InvalidModel(
             f"cannot be loaded ({first_line(error)}): it is damaged, is from another version of "
@@ -66,6 +78,8 @@ def _load_xgboost(data: bytes) -> Any:
     """Load the file as the estimator that saved it, whose ``predict`` differs from a booster's."""
     import xgboost
 
+    if data.startswith(b"{L") and not _UBJSON_END.search(data[-128:]):
+        raise InvalidModel(_INCOMPLETE.format("XGBoost"))  # its reader may not end on such a file
     booster = xgboost.Booster({"nthread": 1}, model_file=bytearray(data))
     saved_by = booster.attr("scikit_learn")
     if saved_by is None or importlib.util.find_spec("sklearn") is None:
@@ -82,13 +96,28 @@ def _load_xgboost(data: bytes) -> Any:
 def _load_lightgbm(data: bytes) -> Any:
     import lightgbm
 
-    return lightgbm.Booster(model_str=data.decode())
+    try:
+        text = data.decode()
+    except UnicodeDecodeError:  # an editor on Windows has saved the names of its features
+        text = data.decode("cp1252", "replace")
+    text = re.sub(r"\r\n?", "\n", text.replace("\r\r\n", "\n")).strip() + "\n"
+    sizes = _TREE_SIZES.search(text)
+    lacks_trees = sizes is not None and len(sizes[1].split()) != text.count("\nTree=")
+    if lacks_trees or not _LIGHTGBM_END.fullmatch(text[:-1].rpartition("\n")[2]):
+        raise InvalidModel(_INCOMPLETE.format("LightGBM"))
+    # With these counts of bytes it reads trees on threads, where any error aborts the process.
+    return lightgbm.Booster(model_str=_TREE_SIZES.sub("", text, count=1))
 
 
 def _load_catboost(data: bytes) -> Any:
     import catboost
 
     form = "cbm" if data.startswith(classical_libraries.CATBOOST_BINARY) else "json"
+    if form == "json":
+        try:  # CatBoost would load the trees that are there
+            json.loads(data.decode(errors="replace"), strict=False)
+        except ValueError:
+            raise InvalidModel(_INCOMPLETE.format("CatBoost")) from None
     with tempfile.TemporaryDirectory() as folder:
         (path := Path(folder, "model")).write_bytes(data)
         model = catboost.CatBoost().load_model(str(path), form)

@@ -173,7 +173,7 @@ def test_a_saved_model_gives_the_probabilities_of_the_one_that_was_saved(suffix,
         inspect(path.read_bytes(), "upload")
     converted = convert_file(path.read_bytes(), path.name, NO_SAMPLES).model
     np.testing.assert_allclose(run_converted(converted), model.predict_proba(X), atol=1e-5)
-    with pytest.raises(InvalidModel, match="cannot be loaded"):
+    with pytest.raises(InvalidModel, match=r"cannot be loaded|is an incomplete"):
         convert_file(path.read_bytes()[:60], path.name, NO_SAMPLES)
 
 
