@@ -44,7 +44,8 @@ def find_fault(number: int, folder: Path) -> str | None:
         if spec.name == "probabilities":
             method = "predict_proba"
         elif spec.name == "scores":
-            method = "decision_function" if hasattr(model, "decision_function") else "transform"
+            methods = ("decision_function", "score_samples", "transform")
+            method = next(each for each in methods if hasattr(model, each))
         wanted = np.asarray(getattr(model, method)(case.to_input(rows))).reshape(len(rows), -1)
         if spec.name == "label_class_place":
             got = np.asarray(model.classes_)[got]
