@@ -19,6 +19,7 @@ CERT_VARIABLE = "TINYMLAAS_CLIENT_CERT_FILE"
 KEY_VARIABLE = "TINYMLAAS_CLIENT_KEY_FILE"
 _OPENSSL_VARIABLE = "SSL_CERT_FILE"
 REQUESTS_VARIABLE = "REQUESTS_CA_BUNDLE"
+_MIN_PUBLIC_CAS = 100  # Mozilla's list has more
 
 # X509_V_ERR_* of OpenSSL's x509_vfy.h.
 _NOT_YET_VALID, _EXPIRED = 9, 10
@@ -43,6 +44,7 @@ class TlsSettings:
 
     `system` says whether the operating system's CAs count, which SSL_CERT_FILE replaces.
     `certificate_setting` is the variable for a client certificate, if this connection has one.
+    `public_cas` is a library's own file, for a system without the public CAs.
     """
 
     ca_files: tuple[CaFile, ...] = ()
@@ -50,6 +52,7 @@ class TlsSettings:
     certificate: str | None = None
     key: str | None = None
     certificate_setting: str | None = None
+    public_cas: str | None = None
 
     def describe(self) -> str:
         """Return the trusted CAs and the client certificate in a few words."""
@@ -101,8 +104,7 @@ def read_library_settings(bundles: Mapping[str, str | None], built_in: str) -> T
     for setting, path in bundles.items():
         if path and path.strip():
             return read_settings(service_ca=CaFile(setting, path.strip()))
-    found = read_settings()
-    return replace(found, ca_files=(*found.ca_files, CaFile("built in", built_in)))
+    return replace(read_settings(), public_cas=built_in)
 
 
 def create_context(settings: TlsSettings) -> ssl.SSLContext:
@@ -117,6 +119,9 @@ def create_context(settings: TlsSettings) -> ssl.SSLContext:
     context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN
     if settings.system:
         context.load_default_certs()
+    # Not always: loading them twice would cost each task's process as much as a connection does.
+    if settings.public_cas and context.cert_store_stats()["x509_ca"] < _MIN_PUBLIC_CAS:
+        context.load_verify_locations(settings.public_cas)
     for ca_file in settings.ca_files:
         _load_ca_file(context, ca_file)
     if settings.certificate is not None:

@@ -62,6 +62,15 @@ def test_ca_of_a_service_replaces_those_of_the_system(
     assert refusal(context, public.issue().server_context())
 
 
+def test_public_cas_of_a_library_stay_if_ssl_cert_file_has_only_a_private_one(
+    ca: Authority, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    public = Authority(tmp_path)
+    monkeypatch.setenv("SSL_CERT_FILE", str(ca.file))
+    context = tls.create_context(tls.read_library_settings({"X": None}, str(public.file)))
+    assert refusal(context, public.issue().server_context()) is None
+
+
 def test_intermediate_ca_in_der_is_enough(ca: Authority, tmp_path: Path) -> None:
     intermediate = Authority(tmp_path, parent=ca)
     (tmp_path / "ca.cer").write_bytes(ssl.PEM_cert_to_DER_cert(intermediate.file.read_text()))
