@@ -97,6 +97,12 @@ class Code(Enum):
         "the module does not know these headings, so the columns were read by position: "
         "{columns}; if the model takes another order, reorder them or give --columns"
     )
+    BATCH_ABOVE_ONE = (
+        "the first axis of all inputs and outputs is {batch:,}: if that is a batch, each call "
+        "takes up to {batch:,} times the RAM and time of one sample, so export the model, or give "
+        "its example, with a batch of one"
+    )
+    KEEPS_LEARNT_SCALES = "the model keeps the scales of its training: --calibration is not needed"
     KEEPS_STATE = (
         "the module keeps the model's state ({names}) from one call to the next: call NAME_reset() "
         "between unrelated samples"
@@ -130,6 +136,7 @@ class Code(Enum):
         "'tinymlaas detect' counts misses and false accepts per hour"
     )
     RATE_NOT_CHECKED = "the rate was not checked{against}, since {why}"
+    SAMPLES_CUT = "{source}: only {which} {samples:,} samples were read; an array is read whole"
     COLUMNS_NOT_READ = "these columns were not read: {columns}"
     # Reasons
     REQUEST_EXPIRED = (

@@ -42,7 +42,7 @@ if TYPE_CHECKING:
     from tinymlaas.contract.requests.race import Race
 
 Samples = Any
-"""A file or its bytes, a folder, an array, arrays by name, a DataFrame, or the pair ``(x, y)``."""
+"""A file or its bytes, a folder, arrays, a DataFrame, the pair ``(x, y)``, or what yields them."""
 ModelSource = Any
 """A model as `compile` takes one: a file, its bytes, or a framework's object."""
 FeatureKeys = Any

@@ -60,6 +60,11 @@ def is_label(name: str) -> bool:
     return name.strip().casefold() in _CLASSES or name.startswith(OF_OUTPUT)
 
 
+def name_by_position(place: int) -> str:
+    """Return the name of the array for a model's input number `place`, whatever that is called."""
+    return f"input:{place}"
+
+
 def find_quantised_flag(names: Sequence[str]) -> str | None:
     """Return the name of the array that flags a file's samples as already quantised, if any."""
     return next((name for name in names if name.casefold() in _QUANTISED), None)
@@ -115,10 +120,15 @@ def _find_input_array(
     single = len(specs) == 1
     if spec.name in names:
         return spec.name
+    if (by_position := name_by_position(specs.index(spec))) in names:
+        return by_position
     if single and ANONYMOUS in names:
         return ANONYMOUS
     taken = {each.name for each in specs}
     loosely = [name for name in names if name not in taken and _stem(name) == _stem(spec.name)]
+    if not loosely and not single:  # PyTorch calls the entry 'imu' of its argument 'batch_imu'
+        free = (name for name in names if name not in taken)
+        loosely = [name for name in free if _stem(spec.name).endswith(f"_{_stem(name)}")]
     if not loosely and single:
         loosely = [name for name in names if name.casefold() in _DATA]
     if not loosely and single:

@@ -9,6 +9,7 @@ from __future__ import annotations
 import csv
 import io
 from collections.abc import Mapping, Sequence
+from contextlib import suppress
 from typing import Any
 
 import numpy as np
@@ -66,6 +67,22 @@ def pack_samples(
     if truth is not None:
         arrays[_name_truth(list(map(str, arrays)))] = truth
     return UserFile.of(encode_npz(arrays, rows), name + ".npz" * suffix)
+
+
+def take_first_sample(source: Any) -> dict[str, Array]:
+    """Return the inputs of the first of the samples `source` by name, each as a batch of one.
+
+    It is empty unless they are arrays or a DataFrame.
+    """
+    samples = source[0] if isinstance(source, tuple) and len(source) == 2 else source
+    with suppress(Exception):  # the job says what is wrong with them
+        if names := _list_text_headings(samples):
+            samples = samples[[*filter(_is_reading, names)]].to_numpy()
+        arrays = samples if isinstance(samples, Mapping) else {naming.ANONYMOUS: samples}
+        inputs = [name for name in arrays if not naming.is_label(str(name))] or arrays
+        first = {str(name): to_array(arrays[name][:1], str(name)) for name in inputs}
+        return {name: np.array(x) for name, x in first.items() if x.size and x.dtype.kind in "biuf"}
+    return {}
 
 
 def encode_npz(arrays: Any, rows: int | None = None) -> bytes:

@@ -3,12 +3,17 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
+from dataclasses import replace
 from pathlib import Path
+from typing import TYPE_CHECKING
 
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.requests.options import Options, Samples
 from tinymlaas.samples.user_files.excerpts import UserFile
 from tinymlaas.tools.inputs.class_files import classes_of
+
+if TYPE_CHECKING:
+    from tinymlaas.samples.readers.iterables import InputShapes
 
 DATA = "data"
 # Samples of a large array or folder that are sent: as many as the quantiser uses.
@@ -40,6 +45,29 @@ def read_samples_each_way(
             errors.append(error)
     if len(errors) == len(ways):
         raise errors[0]
+
+
+def collect_job_samples(options: Options, inputs: InputShapes) -> tuple[Options, tuple[str, ...]]:
+    """Return `options` with arrays in place of generators and data sets, and notes on those.
+
+    A job reads its samples several times, and these may yield others each time, or none.
+
+    Raises:
+        UsageError: see `collect_samples`.
+    """
+    collected: dict[int, Samples] = {}
+    notes: tuple[str, ...] = ()
+    for name in ("calibration", DATA):
+        source = options[name]
+        if isinstance(source, str | Path | bytes | UserFile | None):  # which need no NumPy
+            continue
+        from tinymlaas.samples.readers.iterables import collect_samples, is_iterable_source
+
+        if id(source) not in collected and is_iterable_source(source):
+            collected[id(source)], found = collect_samples(source, name, inputs)
+            notes += found
+    calibration, data = (collected.get(id(x), x) for x in (options.calibration, options.data))
+    return replace(options, calibration=calibration, data=data), notes
 
 
 def open_job_samples(

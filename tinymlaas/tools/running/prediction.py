@@ -21,6 +21,7 @@ from tinymlaas.models import class_names
 from tinymlaas.models.arrays import Array
 from tinymlaas.module.archive import Archive
 from tinymlaas.samples.readers import ModelTensors
+from tinymlaas.samples.readers.iterables import collect_samples, is_iterable_source
 from tinymlaas.samples.readers.logs import describe_use_by_position
 from tinymlaas.samples.readers.naming import name_list
 from tinymlaas.samples.readers.network_inputs import real_values
@@ -70,6 +71,11 @@ def predict(
     cache = from_environment().toolchain_cache
     run = partial(archive_run.run_archive, archive, cache=cache, sequence=sequence, runners=runners)
     pack = partial(pack_samples, name=_SAMPLES, known=ends.column_order)
+    cuts: Sequence[str] = ()
+    if is_iterable_source(given):
+        given, cuts = collect_samples(
+            given, _SAMPLES, [each.spec.shape for each in archive.manifest.inputs]
+        )
     file = Path(given) if isinstance(given, str | PathLike) else pack(given)
     done = BatchRunner(archive.manifest, ends, run, None, sequence, Silent()).run_on_data(
         file, None
@@ -81,7 +87,7 @@ def predict(
         values = [classes]
     if len(done.ran.outputs) == 1 and (is_row or _lacks_batch_axis(given, ends.inputs[0])):
         values = [each[0] if each.ndim > 1 else each[0].item() for each in values]
-    remarks = list(done.loaded.remarks)
+    remarks = [*cuts, *done.loaded.remarks]
     remarks += describe_use_by_position(list_lost_headings(given), ends.column_order)
     if not sequence and len(done.ran.outputs) > 1 and archive.manifest.stateful:
         remarks.append(
