@@ -19,7 +19,7 @@ from tinymlaas.client.compiled_model import (
 )
 from tinymlaas.client.jobs import module_download
 from tinymlaas.client.keywords import Keywords
-from tinymlaas.client.orders import Source, load_job_model, takes_options
+from tinymlaas.client.orders import Source, collect_samples_for, load_job_model, takes_options
 from tinymlaas.contract.client_errors import FarmUnavailable
 from tinymlaas.contract.codes import Code, with_text
 from tinymlaas.contract.device import DeviceProfile, MemoryKind
@@ -100,13 +100,14 @@ def compile(
     """Compile `model` for `board`, here or on a farm, and write the module into `directory`.
 
     Args:
-        model: The model's file, its bytes, an ONNX model in memory, a PyTorch `nn.Module` or
-            exported program, or a fitted model of scikit-learn, XGBoost, LightGBM or CatBoost.
+        model: The model's file, its bytes, an ONNX model in memory, a Keras model, a PyTorch
+            `nn.Module` or exported program, or a fitted model of scikit-learn, XGBoost, LightGBM
+            or CatBoost.
         board: A board's name, a part number, a core, or the path of a profile (.toml), a
             platformio.ini, a Zephyr build's .config or a linker's map file.
         directory: Where the module goes; made if it is missing.
-        example: One input of an `nn.Module`, to trace it with: a tensor or NumPy array, a tuple of
-            them, or a dictionary of keyword arguments.
+        example: One input of a network in memory, to trace it with: a tensor or NumPy array, a
+            tuple of them, or a dictionary. By default the first of the samples.
         farm: The URL of a farm's HTTP API, or ``none`` for this machine. By default the farm that
             TINYMLAAS_API_URL names, and without it this machine.
         token: Yours for that farm, as `HttpClient` takes it; by default the environment's.
@@ -128,6 +129,7 @@ def compile(
     if client is None:
         warn(farm_only_option_warnings(vars(given)), stacklevel=4)
     with open_progress(progress) as shown:
+        given, cuts = collect_samples_for(model, given, example)
         source = model if example is None else load_job_model(model, given, example)
         answer = compile_anywhere(client, source, str(board), Path(directory), given, shown)
         if answer.result.module is None or answer.order is None or answer.board is None:
@@ -135,7 +137,7 @@ def compile(
     notes = (Code.NO_SANDBOX(flag=sandbox_choice.FLAG),) * (client is None and is_disabled())
     typed = find_typed_values(model, board, checked, example)
     job = JobRecord(answer.result, answer.order, typed, answer.layer_names, client, answer.job_id)
-    return load_compiled_model(job, answer.board, (*notes, *answer.remarks))
+    return load_compiled_model(job, answer.board, (*notes, *cuts, *answer.remarks))
 
 
 def _check_argument_types(directory: object, farm: object, progress: object) -> None:
@@ -326,6 +328,11 @@ class _CompileSteps:
             replace(options, board=device.name) if shipped else replace(options, device=device)
         )
         self.model = load_job_model(model, options)
+        is_quantised = isinstance(self.model, ModelFile) and self.model.is_quantised
+        has_other_use = options.max_loss is not None or options.anomaly_score
+        if is_quantised and options.calibration is not None and not has_other_use:
+            self.options = replace(self.options, calibration=None, quantised_only=False)
+            self._remarks = (*self._remarks, Code.KEEPS_LEARNT_SCALES())
 
     def make_outcome(
         self,

@@ -33,6 +33,7 @@ from tinymlaas.contract.requests.options import OPTIONS, Options, Samples
 from tinymlaas.contract.requests.race import Race
 from tinymlaas.contract.wire import format_error
 from tinymlaas.frameworks.conversion import UserSamples
+from tinymlaas.frameworks.dispatch import find_object_converter
 from tinymlaas.samples.user_files.excerpts import UserFile
 from tinymlaas.system.inputs import read_input
 from tinymlaas.targets import catalog
@@ -41,12 +42,13 @@ from tinymlaas.targets.plausibility import fill_defaults
 from tinymlaas.targets.profile_files import file_of
 from tinymlaas.tools.inputs.class_files import classes_of
 from tinymlaas.tools.inputs.model_files import ModelFile, load_model
-from tinymlaas.tools.inputs.sample_files import DATA, open_job_samples
+from tinymlaas.tools.inputs.sample_files import DATA, collect_job_samples, open_job_samples
 from tinymlaas.tools.inputs.saved_models import is_keras_or_saved_model
 from tinymlaas.tools.inputs.uploads import Upload
 
 _FILE_NAME = 80
 _MODEL = "model"
+_FILES = (str, Path, bytes, bytearray, memoryview, UserFile)
 _ANY_TENANT = "default"
 _NAMES_BESIDE_FILES = 60_000  # bytes; more leave no room for files inside the same message
 
@@ -106,7 +108,7 @@ def make_farm_order(
     Raises:
         UsageError: a file cannot be read, or an option is malformed; the message says which.
     """
-    options = options.checked()
+    options = _check_and_collect(model, options)
     files = _collect_input_files(model, options, for_farm=True)
     names = () if options.classes is None else classes_of(options.classes, options.classes_encoding)
     options = replace(options, classes=names or None)
@@ -131,7 +133,7 @@ def make_http_order(model: Source, options: Options) -> tuple[CompileOrder, list
     Raises:
         UsageError: see `make_farm_order`.
     """
-    options = options.checked()
+    options = _check_and_collect(model, options)
     files = _collect_input_files(model, options, for_farm=True)
     order = _build_order(_ANY_TENANT, options, files, functools.partial(_by_reference, _ANY_TENANT))
     return order, [file.data or b"" for file in files]
@@ -143,9 +145,31 @@ def make_order(tenant: str, model: Source, options: Options) -> tuple[CompileOrd
     Raises:
         UsageError: see `make_farm_order`.
     """
-    options = options.checked()
+    options = _check_and_collect(model, options)
     files = _collect_input_files(model, options, for_farm=False)
     return _build_order(tenant, options, files, functools.partial(_by_reference, tenant)), files
+
+
+def collect_samples_for(
+    model: Source, options: Options, example: object = None
+) -> tuple[Options, tuple[str, ...]]:
+    """Return `options` with arrays in place of the generators and data sets for `model`, and notes.
+
+    Raises:
+        UsageError: one yields no samples, or something else.
+    """
+    converter = None if isinstance(model, _FILES) else find_object_converter(model)
+    known = converter is not None and options.features is None and options.stream is None
+    return collect_job_samples(
+        options, converter.inputs(model, example) if converter and known else ()
+    )
+
+
+def _check_and_collect(model: Source, options: Options) -> Options:
+    options, notes = collect_samples_for(model, options.checked())
+    for note in notes:
+        warnings.warn(note, stacklevel=2)
+    return options
 
 
 def load_job_model(model: Source, options: Options, example: object = None) -> UserFile:
@@ -162,12 +186,18 @@ def load_job_model(model: Source, options: Options, example: object = None) -> U
 
 def _samples_for_conversion(options: Options) -> UserSamples:
     """Return a job's files of samples, but for large ones and pipes, which can be read once."""
+    from tinymlaas.samples.readers.python_objects import take_first_sample
+
     options, files = options.checked(), []
+    first: dict[str, Any] = {}
     for source, what in ((options.calibration, "calibration file"), (options.data, DATA)):
         if source is None or (isinstance(source, str | Path) and Path(source).is_fifo()):
             continue
         files.append(open_job_samples(source, what, False, False, options))
-    return UserSamples.from_files(files, options.columns or (), options["shapes"] or {})
+        if not first and options.features is None and options.stream is None:
+            first = take_first_sample(source)
+    samples = UserSamples.from_files(files, options.columns or (), options["shapes"] or {})
+    return replace(samples, first=first, quantises=options.calibration is not None)
 
 
 def _by_reference(tenant: str, file: UserFile, name: str) -> Payload:
@@ -315,6 +345,8 @@ def _race_order_fields(options: Options) -> dict[str, Any]:
 
 
 def _is_keras_model(model: UserFile) -> bool:
+    if isinstance(model, ModelFile) and model.is_keras:
+        return True
     beginning = model.beginning if isinstance(model, Upload) else model.data or b""
     return is_keras_or_saved_model(beginning, model.name)
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
+from typing import Any
 
 from tinymlaas.samples.user_files.excerpts import UserFile
 
@@ -20,11 +21,17 @@ class SampleFile:
 
 @dataclass(frozen=True)
 class UserSamples:
-    """A job's files of samples, the chosen `columns` of tables, and the given input `shapes`."""
+    """A job's files of samples, the chosen `columns` of tables, and the given input `shapes`.
+
+    `first` has the inputs of one sample by name, as batches of one, if the samples are
+    arrays in memory. `quantises` says that the job has calibration samples.
+    """
 
     files: tuple[SampleFile, ...] = ()
     columns: tuple[str | int, ...] = ()
     shapes: Mapping[str, tuple[int, ...]] = field(default_factory=dict)
+    first: Mapping[str, Any] = field(default_factory=dict)
+    quantises: bool = False
 
     @staticmethod
     def from_files(
@@ -50,6 +57,8 @@ class Conversion:
     `layer_names` are the user's names for ONNX nodes, by a node's name and by its kind and index,
     as in ``Conv 0``; the key "" stands for all others. They stay on the user's machine.
     `notes` are for the user, as when the comparison was weak.
+    For those of Keras see `keras_names`. A traced model `is_keras`, and takes calibration samples
+    as a Keras file does, unless it `is_quantised` by its training.
     """
 
     model: bytes
@@ -57,3 +66,5 @@ class Conversion:
     meanings: tuple[tuple[str, str], ...] = ()
     layer_names: tuple[tuple[str, str], ...] = ()
     notes: tuple[str, ...] = ()
+    is_keras: bool = False
+    is_quantised: bool = False

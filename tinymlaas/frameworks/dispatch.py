@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from contextlib import nullcontext
 from dataclasses import dataclass
+from typing import TYPE_CHECKING
 
 from tinymlaas.contract.errors import CompilerCrashed, InvalidModel, UsageError
 from tinymlaas.frameworks import keras_objects
@@ -20,13 +21,20 @@ from tinymlaas.models.other_files import is_exported_program
 from tinymlaas.system.host import is_linux
 from tinymlaas.system.sandbox_choice import use_sandbox
 
+if TYPE_CHECKING:
+    from tinymlaas.samples.readers.iterables import InputShapes
+
 
 @dataclass(frozen=True)
 class ObjectConverter:
-    """Converts a framework's model in memory; `convert` also gets an example input, or None."""
+    """Converts a framework's model in memory; `convert` also gets an example input, or None.
+
+    `inputs` gets the model and that example, and returns the shapes of inputs that they show.
+    """
 
     recognises: Callable[[object], bool]
     convert: Callable[[object, object, UserSamples], Conversion]
+    inputs: Callable[[object, object], InputShapes] = lambda model, example: ()
 
 
 @dataclass(frozen=True)
@@ -93,7 +101,9 @@ def _convert_in_subprocess(
 
 
 def _convert_keras_model(model: object, example: object, samples: UserSamples) -> Conversion:
-    return Conversion(keras_objects.save_model(model, example))  # a worker converts it
+    from tinymlaas.frameworks.keras_in_memory import convert_model
+
+    return convert_model(model, example, samples)
 
 
 def _is_torch_model(model: object) -> bool:
@@ -106,6 +116,12 @@ def _convert_torch_model(model: object, example: object, samples: UserSamples) -
     from tinymlaas.frameworks import pytorch
 
     return pytorch.convert_to_onnx(model, example, samples)
+
+
+def _list_torch_inputs(model: object, example: object) -> InputShapes:
+    from tinymlaas.frameworks.pytorch_examples import list_input_shapes
+
+    return list_input_shapes(model, example)
 
 
 def _require_torch(data: bytes) -> None:
@@ -124,8 +140,8 @@ def _convert_classical_model(model: object, example: object, samples: UserSample
 
 _OBJECT_CONVERTERS = (
     # First, since a Keras model on the torch back end is an nn.Module too.
-    ObjectConverter(keras_objects.is_model, _convert_keras_model),
-    ObjectConverter(_is_torch_model, _convert_torch_model),
+    ObjectConverter(keras_objects.is_model, _convert_keras_model, keras_objects.list_input_shapes),
+    ObjectConverter(_is_torch_model, _convert_torch_model, _list_torch_inputs),
     ObjectConverter(classical_libraries.is_model, _convert_classical_model),
 )
 _FILE_CONVERTERS = (

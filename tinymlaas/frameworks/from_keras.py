@@ -40,40 +40,70 @@ _NO_CODE = f"Python code in a file is not run; {EXPORT_ADVICE}"
 _OTHER_FLOATS = ("float16", "bfloat16", "float64", "mixed_float16", "mixed_bfloat16")
 
 
+def load_keras_file(data: bytes, name: str, shapes: Shapes, scratch: Path) -> KerasModel:
+    """Load a ``.keras`` or HDF5 file without running any code in it.
+
+    Raises:
+        InvalidModel: it is no such file, or is damaged.
+        UnsupportedModel: it contains code, or layers that are not Keras's own.
+        UsageError: `shapes` names an unknown input, or leaves a dimension open.
+    """
+    config = check_keras_file(data, name)
+    reject_custom_code(config, name)
+    tf = libraries.import_tensorflow()
+    keras, reference = _import_matching_keras(data)
+    path = scratch / ("model.h5" if data.startswith(HDF5_MAGIC) else "model.keras")
+    path.write_bytes(data)
+    try:
+        original = keras.saving.load_model(path, compile=False, safe_mode=True)
+        model, types = copy_in_float32(original, config)
+    except Exception as error:  # a deserialised layer may raise anything
+        _reject_unknown_layers(config, keras, name)
+        raise UnsupportedModel(f"{name}: Keras cannot load it: {first_line(error)}") from error
+    if not getattr(model, "inputs", None):
+        raise UnsupportedModel(f"{name}: a subclassed model has no fixed inputs: {EXPORT_ADVICE}")
+    return KerasModel(tf, reference, original, model, types, name=name, shapes=shapes)
+
+
 class KerasModel:
     """A functional or sequential model, run by Keras itself on TensorFlow."""
 
-    def __init__(self, data: bytes, name: str, shapes: Shapes, scratch: Path) -> None:
-        """Load a ``.keras`` or HDF5 file without running any code in it.
+    def __init__(
+        self,
+        tf: Any,
+        reference: str,
+        original: Any,
+        in_float32: Any,
+        types: Sequence[str],
+        *,
+        name: str,
+        shapes: Shapes,
+    ) -> None:
+        """Take the `original`, which is the judge, and the model `in_float32` that is converted.
+
+        `types` are the other float types that the original uses.
 
         Raises:
-            InvalidModel: it is no such file, or is damaged.
-            UnsupportedModel: it contains code, or layers that are not Keras's own.
             UsageError: `shapes` names an unknown input, or leaves a dimension open.
         """
-        config = check_keras_file(data, name)
-        reject_custom_code(config, name)
-        self._tf = libraries.import_tensorflow()
-        keras, self.reference = _import_matching_keras(data)
-        path = scratch / ("model.h5" if data.startswith(HDF5_MAGIC) else "model.keras")
-        path.write_bytes(data)
-        try:
-            self._original = keras.saving.load_model(path, compile=False, safe_mode=True)
-            self._model, types = _copy_in_float32(self._original, config)
-        except Exception as error:  # a deserialised layer may raise anything
-            _reject_unknown_layers(config, keras, name)
-            raise UnsupportedModel(f"{name}: Keras cannot load it: {first_line(error)}") from error
+        self._tf, self.reference, self._original, self._model = tf, reference, original, in_float32
         self.tolerance = max(ROUNDING_TOLERANCES.get(each, NEAR) for each in ("float32", *types))
         self._state = RecurrentState(self._tf, self._model)
+        self._predict = tf.function(partial(self._call_keras, original), autograph=False)
         notes = (Code.COMPUTED_IN_FLOAT32(types=" and ".join(types)),) if types else ()
         self.boundary = replace(self._read_inputs_and_outputs(name, shapes), notes=notes)
 
+    def _list_inputs(self) -> Sequence[Any]:
+        """Return something with the name, shape and type of each input."""
+        return list(self._model.inputs)
+
+    def _name_outputs(self) -> Sequence[tuple[str, str]]:
+        """Return the exporter's name and the user's for each output."""
+        exported = [tensor.name for tensor in self._original.outputs]
+        return list(zip(exported, name_outputs(self._original), strict=True))
+
     def _read_inputs_and_outputs(self, name: str, shapes: Shapes) -> ModelInterface:
-        inputs = getattr(self._model, "inputs", None)
-        if not inputs:
-            raise UnsupportedModel(
-                f"{name}: a subclassed model has no fixed inputs: {EXPORT_ADVICE}"
-            )
+        inputs = self._list_inputs()
         shapes = match_shapes(shapes, [tensor.name for tensor in inputs])
         check_input_names(shapes, [tensor.name for tensor in inputs])
         given = [
@@ -90,14 +120,14 @@ class KerasModel:
         for (first, _), variable in zip(pairs, self._state.variables, strict=True):
             given.append(TensorSpec(name=first, shape=tuple(variable.shape), dtype=DType.FLOAT32))
         answers = self.run([np.zeros(spec.shape, spec.dtype.value) for spec in given])
-        exported = [tensor.name for tensor in self._original.outputs]
-        names = [*exported, *(second for _, second in pairs)]
+        exported = self._name_outputs()
+        names = [*(name for name, _ in exported), *(second for _, second in pairs)]
         outputs = tuple(
             TensorSpec(name=n, shape=tuple(a.shape), dtype=DType(a.dtype.name))
             for n, a in zip(names, answers, strict=True)
         )
         named = [(tensor.name, tensor.name) for tensor in inputs]
-        named += zip(exported, _name_outputs(self._original), strict=True)
+        named += exported
         return ModelInterface(tuple(given), outputs, user_names=pair_names(named))
 
     def _call_keras(self, model: Any, *inputs: Any) -> list[Any]:
@@ -107,7 +137,7 @@ class KerasModel:
 
     def _call_model(self, *inputs: Any) -> list[Any]:
         """Call the float32 model; its state is the last of the inputs and outputs."""
-        count = len(self._model.inputs)
+        count = len(inputs) - len(self._state.variables)
         with self._state.replaced_by([*map(self._tf.convert_to_tensor, inputs[count:])]) as state:
             return [*self._call_keras(self._model, *inputs[:count]), *state]
 
@@ -117,29 +147,29 @@ class KerasModel:
 
     def predict(self, calls: Calls) -> list[list[Array]]:
         """Return what the model as it was saved gives for `calls` in a row, after a reset."""
-        RecurrentState(self._tf, self._original).reset()
-        call = self._tf.function(partial(self._call_keras, self._original), autograph=False)
-        return [[np.asarray(output) for output in call(*inputs)] for inputs in calls]
+        with RecurrentState(self._tf, self._original).zeroed():
+            return [[np.asarray(y) for y in self._predict(*inputs)] for inputs in calls]
 
-    def to_tflite(self, *, unrolled: bool) -> bytes:
-        """Convert the Keras model to a float TFLite file; `unrolled` unrolls its
-        recurrent layers, as a mask does too: no compiler takes a loop with one.
+    def to_tflite(self, *, unrolled: bool) -> tuple[bytes, Any]:
+        """Convert the Keras model as `convert` does; `unrolled` unrolls its recurrent layers.
+
+        So does a mask: no compiler takes a loop with one.
         """
         every = self._model._flatten_layers()
         unrolled |= any(hasattr(x, "mask_value") or getattr(x, "mask_zero", False) for x in every)
         layers = [each for each in self._model._flatten_layers() if hasattr(each, "unroll")]
-        before = [layer.unroll for layer in layers]
+        before = [(x.unroll, getattr(x, "_could_use_gpu_kernel", False)) for x in layers]
         for layer in layers if unrolled else ():
             layer.unroll = True
             layer._could_use_gpu_kernel = False  # Keras 2 would ignore `unroll`
         try:
             return convert(self._tf, self._call_model, self.boundary)
         finally:
-            for layer, unroll in zip(layers, before, strict=True):
-                layer.unroll = unroll
+            for layer, settings in zip(layers, before, strict=True):
+                layer.unroll, layer._could_use_gpu_kernel = settings
 
 
-def _name_outputs(model: Any) -> list[str]:
+def name_outputs(model: Any) -> list[str]:
     """Return the keys of a Keras model's outputs, or else the names of their layers."""
     structure = model.outputs if hasattr(model, "add") else model.output  # sequential, functional
     if isinstance(structure, dict) and len(structure) == len(model.outputs):
@@ -151,7 +181,7 @@ def _name_outputs(model: Any) -> list[str]:
     ]
 
 
-def _copy_in_float32(model: Any, saved: Any) -> tuple[Any, list[str]]:
+def copy_in_float32(model: Any, saved: Any) -> tuple[Any, list[str]]:
     """Return a Keras model that computes in float32, and the other types that `model` uses.
 
     `saved` is the configuration in its file.

@@ -96,10 +96,8 @@ class SavedModel:
         """Return the outputs of the SavedModel's signature for `calls` in a row."""
         return [self.run(inputs) for inputs in calls]
 
-    def to_tflite(self, *, unrolled: bool) -> bytes:
-        """Convert the SavedModel to a float TFLite file. Its loops stay, whatever
-        `unrolled` says.
-        """
+    def to_tflite(self, *, unrolled: bool) -> tuple[bytes, Any]:
+        """Convert the SavedModel as `convert` does. Its loops stay, whatever `unrolled` says."""
         return convert(self._tf, self._call_signature, self.boundary)
 
 

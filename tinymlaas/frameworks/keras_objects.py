@@ -1,4 +1,4 @@
-"""Saves a Keras model in memory as a ``.keras`` file, which then takes the way of any such file."""
+"""Recognises a Keras model in memory, finds its inputs, and saves it as a ``.keras`` file."""
 
 from __future__ import annotations
 
@@ -8,10 +8,12 @@ import sys
 import tempfile
 import warnings
 import zipfile
+from collections.abc import Mapping
+from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-from tinymlaas.contract.errors import UnsupportedModel, UsageError
+from tinymlaas.contract.errors import UnsupportedModel
 from tinymlaas.models.library_output import first_line
 
 EXPORT_ADVICE = "save it with model.export('folder'), and compile that folder"
@@ -25,17 +27,55 @@ def is_model(given: object) -> bool:
     return any(isinstance(given, getattr(keras, "Model", ())) for keras in loaded)
 
 
-def save_model(model: Any, example: object = None) -> bytes:
+def find_input_structure(model: Any, example: object) -> Any:
+    """Return a model's argument, with a tuple of dimensions or an array in place of each tensor.
+
+    That is the `example`, or else what a subclassed model was built with; None if there is neither.
+    """
+    if example is not None:
+        return example
+    built = model.get_build_config() or {}
+    shapes = built.get("shapes_dict") or {"": built.get("input_shape")}
+    return _open_batches(*shapes.values()) if len(shapes) == 1 else None
+
+
+def _open_batches(shapes: Any) -> Any:
+    """Return nested `shapes` without the size of the batch that the model happened to get first."""
+    if isinstance(shapes, Mapping):
+        return {key: _open_batches(each) for key, each in shapes.items()}
+    if shapes is not None and all(isinstance(each, int | None) for each in shapes):
+        return Dimensions((None, *shapes[1:]))
+    return shapes and [*map(_open_batches, shapes)]
+
+
+@dataclass(frozen=True)
+class Dimensions:
+    """Stands for a float32 tensor of this `shape`."""
+
+    shape: tuple[int | None, ...]
+    dtype: str = "float32"
+
+
+def list_input_shapes(model: Any, example: object) -> list[tuple[int | None, ...]]:
+    """Return the shapes of a Keras model's inputs, as far as it or the `example` shows them."""
+
+    def flatten(nested: Any) -> list[Any]:
+        if isinstance(nested, Mapping):
+            nested = [nested[key] for key in sorted(nested)]
+        if isinstance(nested, tuple | list):
+            return [leaf for each in nested for leaf in flatten(each)]
+        return [nested] if hasattr(nested, "shape") else []
+
+    declared = getattr(model, "inputs", None) if example is None else None
+    return [tuple(x.shape) for x in flatten(declared or find_input_structure(model, example))]
+
+
+def save_model(model: Any) -> bytes:
     """Return the ``.keras`` file of a model; saving it again gives the same bytes.
 
     Raises:
-        UsageError: there is an `example`, or the model has no weights yet.
         UnsupportedModel: Keras cannot save it.
     """
-    if example is not None:
-        raise UsageError("a Keras model needs no example: leave it out, and see --shape")
-    if not model.built:
-        raise UsageError("the Keras model is not built: begin it with keras.Input, and train it")
     with tempfile.TemporaryDirectory() as folder, warnings.catch_warnings():
         warnings.simplefilter("ignore")
         path = Path(folder, "model.keras")

@@ -28,10 +28,17 @@ class RecurrentState:
                 self.names.append(name)
                 self.variables.append(variable)
 
-    def reset(self) -> None:
-        """Set the state to zeros, as Keras's ``reset_state`` does."""
+    @contextmanager
+    def zeroed(self) -> Iterator[None]:
+        """Set the state to zeros, as Keras's ``reset_state`` does, and restore it afterwards."""
+        before = [variable.numpy() for variable in self.variables]
         for variable in self.variables:
             variable.assign(self._tf.zeros(variable.shape, variable.dtype))
+        try:
+            yield
+        finally:
+            for variable, value in zip(self.variables, before, strict=True):
+                variable.assign(value)
 
     @contextmanager
     def replaced_by(self, tensors: Sequence[Any]) -> Iterator[list[Any]]:

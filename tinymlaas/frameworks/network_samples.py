@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import io
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
 
@@ -13,6 +14,7 @@ from tinymlaas.contract.tensors import TensorSpec
 from tinymlaas.frameworks.conversion import UserSamples
 from tinymlaas.models.arrays import Array
 from tinymlaas.samples.readers import ModelTensors, load
+from tinymlaas.samples.readers.python_objects import take_first_sample
 from tinymlaas.samples.user_files.excerpts import Excerpt, ExcerptReader
 
 MAX_USER_SAMPLES = 256
@@ -21,6 +23,8 @@ STATEFUL_CALLS = 64
 """The generated inputs of a model with state, which are given in a row."""
 ROUNDING_TOLERANCES = {"float16": 0.02, "bfloat16": 0.1}
 """By how much of an output's range a framework that rounds to these may differ from float32."""
+QUANTISED_TOLERANCE = 0.1
+"""The same for a quantised model: another order of a sum can change a rounding, which grows."""
 
 Calls = Sequence[Sequence[Array]]
 
@@ -39,6 +43,14 @@ def read_user_samples(
             reader = ExcerptReader(Excerpt.whole(file.data))
             found = load(reader, file.name, ends, MAX_USER_SAMPLES, spread=not in_order)
             yield found.to_samples().samples
+
+
+def find_first_sample(samples: UserSamples) -> dict[str, Array]:
+    """Return the inputs of one sample by name; only NumPy's files can be read without a model."""
+    for file in () if samples.first else samples.files:
+        with suppress(Exception):  # any other file
+            return take_first_sample(np.load(io.BytesIO(file.data)))
+    return dict(samples.first)
 
 
 def play_calls(

@@ -16,8 +16,6 @@ from collections.abc import Iterator, Mapping, Sequence
 from functools import partial
 from typing import Any
 
-import numpy as np
-
 from tinymlaas.contract.errors import InvalidModel, UnsupportedModel, UsageError
 from tinymlaas.frameworks import pytorch_names, pytorch_state
 from tinymlaas.frameworks.conversion import NO_SAMPLES, Conversion, UserSamples
@@ -29,9 +27,9 @@ from tinymlaas.frameworks.pytorch_calls import (
     vary_example,
 )
 from tinymlaas.frameworks.pytorch_comparison import compare_with_pytorch
+from tinymlaas.frameworks.pytorch_examples import make_arguments
 from tinymlaas.frameworks.pytorch_state import preserve_state
 from tinymlaas.models import user_names
-from tinymlaas.models.arrays import Array
 from tinymlaas.models.export_mark import add_mark
 from tinymlaas.models.library_output import first_line
 from tinymlaas.models.state_pairs import declare_state
@@ -96,10 +94,10 @@ def convert_to_onnx(
 ) -> Conversion:
     """Return the ONNX model of an `nn.Module` or an exported program.
 
-    `example` is one input: a tensor or NumPy array, a tuple of them, or a dictionary of keyword
-    arguments. An exported program brings its own. A module is converted in evaluation mode, and is
-    left as it was. The buffers that it writes become declared state. The result is compared with
-    PyTorch on variations of the example, and on the user's `samples`.
+    `example` is one input: a tensor or NumPy array, a tuple of them, or a dictionary. An exported
+    program brings its own, and else the first of the `samples` serves. A module is converted in
+    evaluation mode, and is left as it was. The buffers that it writes become declared state. The
+    result is compared with PyTorch on generated inputs, and on the user's `samples`.
 
     Raises:
         UsageError: a library or the example is missing, or the model does not accept the example.
@@ -112,12 +110,12 @@ def convert_to_onnx(
         if isinstance(model, torch.nn.Module):
             _reject_fused_observers(model)
             with _evaluation_mode(model):
-                return _convert(model, model, _example_arguments(model, example), samples)
+                return _convert(model, model, make_arguments(model, example, samples), samples)
         _reject_training_mode(model)
         module = model.module()
         if example is None and model.example_inputs is not None:
             return _convert(model, module, model.example_inputs, samples)
-        return _convert(model, module, _example_arguments(module, example), samples)
+        return _convert(model, module, make_arguments(module, example, samples), samples)
 
 
 def _convert(model: Any, module: Any, example: Arguments, samples: UserSamples) -> Conversion:
@@ -154,8 +152,9 @@ def _convert(model: Any, module: Any, example: Arguments, samples: UserSamples) 
     layers = pytorch_names.name_layers(proto.graph)
     _remove_source_references(proto)
     data = bytes(proto.SerializeToString(deterministic=True))
-    generated, own = compare_with_pytorch(data, module, example, states, samples)
-    return Conversion(add_mark(data, f"PyTorch {torch.__version__}", generated), own, (), layers)
+    generated, own, notes = compare_with_pytorch(data, module, example, states, samples)
+    marked = add_mark(data, f"PyTorch {torch.__version__}", generated)
+    return Conversion(marked, own, layer_names=layers, notes=notes)
 
 
 def _export_with_state(
@@ -199,6 +198,8 @@ def _export_onnx(model: Any, args: tuple[Any, ...], kwargs: dict[str, Any]) -> t
     from torch.ao.nn.quantized import Quantize
     from torch.ao.quantization import FakeQuantizeBase
 
+    if args and isinstance(args[-1], dict) and not kwargs:
+        args = (*args, {})  # both exporters take a last dictionary for the keyword arguments
     older = (torch.jit.ScriptModule, FakeQuantizeBase, Quantize)
     layers = list(model.modules()) if isinstance(model, torch.nn.Module) else []
     if not any(isinstance(each, older) for each in layers):
@@ -208,42 +209,6 @@ def _export_onnx(model: Any, args: tuple[Any, ...], kwargs: dict[str, Any]) -> t
     file = io.BytesIO()
     torch.onnx.export(model, args, file, kwargs=kwargs, dynamo=False)
     return onnx.load_from_string(file.getvalue()), set()
-
-
-def _example_arguments(module: Any, example: object) -> Arguments:
-    """Return the positional and keyword arguments that `example` stands for."""
-    import torch
-    from torch.utils._pytree import tree_map_only
-
-    if example is None:
-        raise UsageError(
-            "a PyTorch model needs one input to be traced with, as in "
-            "tinymlaas.compile(model, board, example=torch.randn(1, 1, 28, 28))"
-        )
-    weights = next((each for each in module.parameters() if each.is_floating_point()), None)
-
-    def tensor(array: Array) -> Any:
-        # NumPy computes in float64 by default, and torch refuses to mix that with float32.
-        own = torch.float32 if weights is None else weights.dtype
-        dtype = own if array.dtype.kind == "f" else None
-        return torch.tensor(array.copy(), dtype=dtype)
-
-    given = tree_map_only(np.ndarray, tensor, example)
-    if weights is not None:
-        given = tree_map_only(torch.Tensor, lambda each: each.to(weights.device), given)
-    if isinstance(given, Mapping):
-        return (), _order_keywords(module, given)
-    return (tuple(given) if isinstance(given, tuple | list) else (given,)), {}
-
-
-def _order_keywords(module: Any, keywords: Mapping[str, Any]) -> dict[str, Any]:
-    """Return keyword arguments in the order that the exporter gives the inputs of `module`.
-
-    That is the signature's for TorchScript, and the caller's for other modules.
-    """
-    schema = getattr(getattr(module, "forward", None), "schema", None)
-    names = [each.name for each in schema.arguments] if schema else []
-    return {name: keywords[name] for name in names if name in keywords} | dict(keywords)
 
 
 def _reject_fused_observers(module: Any) -> None:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from contextlib import suppress
 from typing import Any
 
 import numpy as np
@@ -10,7 +11,14 @@ import numpy as np
 from tinymlaas.contract.errors import TinymlaasError, UnsupportedModel
 from tinymlaas.contract.tensors import TensorSpec
 from tinymlaas.frameworks.conversion import UserSamples
+from tinymlaas.frameworks.network_probes import (
+    are_finite,
+    describe_weakness,
+    find_learnt_ranges,
+    search_classes,
+)
 from tinymlaas.frameworks.network_samples import (
+    QUANTISED_TOLERANCE,
     ROUNDING_TOLERANCES,
     STATEFUL_CALLS,
     Calls,
@@ -25,6 +33,7 @@ from tinymlaas.frameworks.pytorch_calls import (
     replace_tensors,
     vary_example,
 )
+from tinymlaas.frameworks.pytorch_gradients import differentiate, to_arrays
 from tinymlaas.frameworks.pytorch_state import preserve_state
 from tinymlaas.models.arrays import Array
 from tinymlaas.models.library_output import first_line
@@ -35,18 +44,17 @@ from tinymlaas.models.reference import OnnxReference
 from tinymlaas.models.summary_fields import module_dtype
 
 _CALLS = 16
-# The largest allowed difference, as a share of an output's range. Sums of floats may be in another
-# order; in a quantised model that can change a rounding, which grows in later layers.
-_FLOAT_TOLERANCE, _QUANTISED_TOLERANCE = 1e-3, 0.1
+_FLOAT_TOLERANCE = 1e-3  # of an output's range; sums of floats may be in another order
 # On a processor without VNNI these add pairs of products in 16 bits, which saturate.
 _SATURATING_ENGINES = ("x86", "fbgemm", "onednn")
 
 
 def compare_with_pytorch(
     model: bytes, module: Any, example: Arguments, states: int, samples: UserSamples
-) -> tuple[int, int]:
+) -> tuple[int, int, tuple[str, ...]]:
     """Compare an ONNX `model` with PyTorch; return on how many generated inputs and user's samples.
 
+    A note is returned too if the comparison was weak.
     The last `states` of the model's inputs and outputs are state.
 
     Raises:
@@ -54,11 +62,37 @@ def compare_with_pytorch(
     """
     comparison = _Comparison(model, module, example, states)
     varied = vary_example(example, STATEFUL_CALLS if states else _CALLS)
-    comparison.check([_to_arrays(each) for each in varied], "")
+    calls = [to_arrays(each) for each in varied]
+    outputs = comparison.check(calls, "")
+    counted = list(outputs)
+    # The example may lie far outside the learnt ranges, where large outputs would hide a fault.
+    if learnt := _draw_in_learnt_ranges(module, example, calls):
+        with suppress(IndexError, RuntimeError):
+            calls, outputs = learnt, comparison.check(learnt, "")
+            counted += outputs
+    if comparison.is_exact and not states and all(map(are_finite, outputs)):
+        found = search_classes(differentiate(module, example), calls, outputs)
+        counted += comparison.check([*calls, *found], "")[len(calls) :] if found else []
     own = 0
-    for calls in read_user_samples(samples, comparison.inputs, in_order=bool(states)):
-        own += comparison.check_if_accepted(calls)
-    return len(varied), own
+    for given in read_user_samples(samples, comparison.inputs, in_order=bool(states)):
+        own += comparison.check_if_accepted(given)
+    return len(counted), own, () if own else describe_weakness(counted, "PyTorch")
+
+
+def _draw_in_learnt_ranges(
+    module: Any, example: Arguments, calls: Sequence[list[Array]]
+) -> list[list[Array]]:
+    """Return as many inputs as `calls` in the ranges that `module` scales; none if it does not."""
+    ranges = find_learnt_ranges(differentiate(module, example, front=True), calls[0])
+    generator = np.random.Generator(np.random.Philox(0))
+    return [
+        [
+            own.place(generator.standard_normal(x.shape).astype(x.dtype)) if own else x
+            for x, own in zip(inputs, ranges, strict=True)
+        ]
+        for inputs in calls
+        if any(ranges)
+    ]
 
 
 class _Comparison:
@@ -73,7 +107,7 @@ class _Comparison:
         self._model, self._module, self._example = proto.SerializeToString(), module, example
         self._quantised = any(node.op_type == "QuantizeLinear" for node in proto.graph.node)
         self._tolerance = max(
-            _QUANTISED_TOLERANCE if self._quantised else _FLOAT_TOLERANCE,
+            QUANTISED_TOLERANCE if self._quantised else _FLOAT_TOLERANCE,
             *(ROUNDING_TOLERANCES.get(each, 0) for each in ("float32", *types)),
         )
 
@@ -98,12 +132,21 @@ class _Comparison:
             return 0
         return len(calls)
 
-    def check(self, calls: Calls, where: str) -> None:
-        """Check that both give the same for `calls` in a row; `where` is for the message."""
-        wanted: Calls = self._run_pytorch(calls)
+    @property
+    def is_exact(self) -> bool:
+        """Whether PyTorch computes in float32 or better; rounding decides near a class's border."""
+        return self._tolerance <= _FLOAT_TOLERANCE
+
+    def check(self, calls: Calls, where: str) -> list[list[Array]]:
+        """Check that both give the same for `calls` in a row, and return PyTorch's outputs.
+
+        `where` is for the message.
+        """
+        outputs = self._run_pytorch(calls)
+        wanted: Calls = outputs
         try:
             got: Calls = play_calls(OnnxReference(self._model).run, calls, self._state)
-            if self._tolerance > _FLOAT_TOLERANCE:
+            if not self.is_exact:
                 wanted, got = drop_worst_calls(wanted, got)
             error = compare(wanted, got, [self._tolerance] * len(wanted[0])).max_rel_error
         except (TinymlaasError, ValueError) as failure:
@@ -116,6 +159,7 @@ class _Comparison:
                 f"exported to ONNX, the model gives other results than in PyTorch{where} (off by "
                 f"{error:.2g} of the output's range): {self._advise()}"
             )
+        return outputs
 
     def _run_pytorch(self, calls: Calls) -> list[list[Array]]:
         import torch
@@ -125,7 +169,7 @@ class _Comparison:
             for inputs in calls:
                 tensors = (torch.tensor(x).to(own) for x, own in zip(inputs, like, strict=True))
                 result = call_module(self._module, replace_tensors(self._example, tensors))
-                results.append(_to_arrays(result))
+                results.append(to_arrays(result))
         return results
 
     def _advise(self) -> str:
@@ -142,9 +186,3 @@ class _Comparison:
                 "you call torch.ao.quantization.convert"
             )
         return advice
-
-
-def _to_arrays(nested: object) -> list[Array]:
-    """Return copies of the tensors in tuples and dictionaries, with all floats as float32."""
-    tensors = (x.float() if x.is_floating_point() else x for x in list_tensors(nested))
-    return [np.array(x.detach().cpu().numpy()) for x in tensors]

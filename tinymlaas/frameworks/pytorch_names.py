@@ -29,12 +29,14 @@ def name_outputs(result: object) -> list[str]:
 
 
 def name_inputs(module: Any, args: Sequence[Any]) -> list[str]:
-    """Return the parameters of `forward` that take `args`, if each takes one tensor.
+    """Return the parameters of `forward` that take the tensors `args`, or one dictionary's keys.
 
     torch's older exporter does not use them: it makes up names such as ``onnx::Gemm_0``.
     """
     import torch
 
+    if len(args) == 1 and isinstance(args[0], Mapping):
+        return name_outputs(args[0])
     if schema := getattr(module.forward, "schema", None):  # TorchScript
         names = [each.name for each in schema.arguments[1:]]
     else:

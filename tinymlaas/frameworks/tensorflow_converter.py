@@ -1,4 +1,4 @@
-"""Converts a function over TensorFlow's tensors into a float TFLite model."""
+"""Converts a function over TensorFlow's tensors into a TFLite model."""
 
 from __future__ import annotations
 
@@ -12,15 +12,8 @@ from tinymlaas.models.tflite.editing import pack, unpack
 from tinymlaas.quantise.source_model import ModelInterface
 
 
-def convert(tf: Any, function: Callable[..., Any], boundary: ModelInterface) -> bytes:
-    """Convert a TensorFlow `function` with the inputs and outputs of `boundary` to a TFLite file.
-
-    Variables are frozen. Metadata are left out: they name the converter and its environment, so
-    that equal models would differ. The description gets the marks of `boundary`.
-
-    Raises:
-        UnsupportedModel: TFLite lacks an operator; names those that the converter names.
-    """
+def _freeze(tf: Any, function: Callable[..., Any], boundary: ModelInterface) -> Any:
+    """Return the graph of a `function` with the inputs of `boundary`, with constant variables."""
     from tensorflow.python.framework.convert_to_constants import (
         convert_variables_to_constants_v2,
     )
@@ -29,10 +22,29 @@ def convert(tf: Any, function: Callable[..., Any], boundary: ModelInterface) -> 
         tf.TensorSpec(spec.shape, spec.dtype.value, name=f"in_{number}")
         for number, spec in enumerate(boundary.inputs)
     ]
+    concrete = tf.function(function).get_concrete_function(*signature)
+    return convert_variables_to_constants_v2(concrete, lower_control_flow=False)
+
+
+def is_quantisation_aware(frozen: Any) -> bool:
+    """Return whether a `frozen` function rounds as quantisation-aware training has taught it."""
+    return any(each.type.startswith("FakeQuant") for each in frozen.graph.get_operations())
+
+
+def convert(tf: Any, function: Callable[..., Any], boundary: ModelInterface) -> tuple[bytes, Any]:
+    """Convert a TensorFlow `function` with the inputs and outputs of `boundary` to a TFLite file.
+
+    The frozen function is returned too. Metadata are left out: they name the converter and its
+    environment, so that equal models would differ. The description gets the marks of `boundary`.
+
+    Raises:
+        UnsupportedModel: TFLite lacks an operator; names those that the converter names.
+    """
     try:
-        concrete = tf.function(function).get_concrete_function(*signature)
-        frozen = convert_variables_to_constants_v2(concrete, lower_control_flow=False)
+        frozen = _freeze(tf, function, boundary)
         converter = tf.lite.TFLiteConverter.from_concrete_functions([frozen])
+        if is_quantisation_aware(frozen):  # this turns the learnt ranges into integer operators
+            converter.optimizations = [tf.lite.Optimize.DEFAULT]
         # The loops of a SavedModel keep its open batch, although its inputs have a fixed one now.
         converter._experimental_default_to_single_batch_in_tensor_list_ops = True
         model = unpack(bytes(converter.convert()))
@@ -44,7 +56,7 @@ def convert(tf: Any, function: Callable[..., Any], boundary: ModelInterface) -> 
         graph.tensors[index].name = spec.name.encode()
     model.description += boundary.marks.encode()
     model.metadata = model.metadataBuffer = model.signatureDefs = None
-    return pack(model)
+    return pack(model), frozen
 
 
 def _reason(error: Exception) -> str:

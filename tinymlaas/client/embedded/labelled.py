@@ -77,7 +77,7 @@ def _collect_notes(
     if order.calibration is not None and order.features is None:
         given = ModelInput(
             content,
-            model.name,
+            model.name or order.model.filename,
             order.shapes,
             order.signature,
             None,
@@ -87,7 +87,7 @@ def _collect_notes(
         inspect_samples(given, data, Path(os.devnull), judged=True, need_labels=order.needs_labels)
         if not order.float_races:
             return ()
-    source = ModelSource(model.digest, model.name, lambda: content)
+    source = ModelSource(model.digest, model.name or order.model.filename, lambda: content)
     stages = (service_digest(), store, progress)
     try:
         inspection = inspect_cached(source, order.shapes, *stages, signature=order.signature)

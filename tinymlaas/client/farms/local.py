@@ -142,8 +142,9 @@ class LocalFarm:
             found = self._engine.check_labelled_samples(order)
             self.remarks += found
         if order.calibration is not None and order.calibration.only and not options.quantised_only:
+            name = files[0].name or "the model"
             self.remarks.append(
-                f"{files[0].name} is compiled as int8: for a float module leave out --calibration"
+                f"{name} is compiled as int8: for a float module leave out --calibration"
             )
         if order.compiler in RACES:
             self.remarks += [

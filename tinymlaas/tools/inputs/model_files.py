@@ -39,6 +39,8 @@ class ModelFile(UserFile):
     meanings: tuple[tuple[str, str], ...]
     layer_names: tuple[tuple[str, str], ...] = ()
     notes: tuple[str, ...] = ()
+    is_keras: bool = False
+    is_quantised: bool = False
 
 
 def load_model(
@@ -80,6 +82,8 @@ def load_model(
         meanings=found.meanings,
         layer_names=found.layer_names,
         notes=found.notes,
+        is_keras=found.is_keras,
+        is_quantised=found.is_quantised,
     )
 
 

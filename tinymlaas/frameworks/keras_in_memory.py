@@ -1,0 +1,332 @@
+"""Converts a Keras model in memory, with the object itself as the judge.
+
+A model that its ``.keras`` file reproduces takes the way of that file, and so keeps the names of
+its tensors. Any other is traced here, since only this process has the user's classes and functions.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import io
+import logging
+import random
+import sys
+import tempfile
+import warnings
+from collections.abc import Iterator, Mapping, Sequence
+from pathlib import Path
+from types import SimpleNamespace
+from typing import Any
+
+import numpy as np
+
+from tinymlaas.contract.errors import TinymlaasError, UnsupportedModel, UsageError
+from tinymlaas.frameworks import keras_names, libraries
+from tinymlaas.frameworks.conversion import Conversion, UserSamples
+from tinymlaas.frameworks.from_keras import (
+    KerasModel,
+    check_keras_file,
+    name_outputs,
+    reject_custom_code,
+)
+from tinymlaas.frameworks.keras_objects import Dimensions, find_input_structure, save_model
+from tinymlaas.frameworks.network_samples import find_first_sample, read_user_samples
+from tinymlaas.frameworks.tensorflow_comparison import (
+    ComparedConversion,
+    compare_outputs,
+    generate_inputs,
+    split_inputs,
+)
+from tinymlaas.models.export_mark import add_mark
+from tinymlaas.models.library_output import first_line
+from tinymlaas.models.static_shapes import Shapes
+from tinymlaas.quantise.source_model import NEAR, is_quantised
+from tinymlaas.samples.readers import naming
+
+_NAME = "the Keras model"
+_LIBRARIES = ("keras", "tf_keras")
+
+
+def convert_model(model: Any, example: object, samples: UserSamples) -> Conversion:
+    """Return a Keras model as its ``.keras`` file or as TFLite, and leave it as it was.
+
+    Raises:
+        UsageError: it has no weights yet, or the shapes of its inputs are not known.
+        UnsupportedModel: it cannot be converted, or then computes other numbers.
+    """
+    if not model.built:
+        raise UsageError("the Keras model is not built: begin it with keras.Input, and train it")
+    library = next(
+        x for x in _LIBRARIES if isinstance(model, getattr(sys.modules.get(x), "Model", ()))
+    )
+    keras = sys.modules[library]
+    is_plain = example is None and _is_functional(model) and not _find_own_code(model)
+    with _leave_no_trace():
+        if keras.backend.backend() != "tensorflow":
+            return _save_for_tensorflow(model, keras, is_plain=is_plain)
+        live = _LiveModel(model, f"Keras {libraries.version(library)}", example, samples)
+        if is_plain and (saved := _save_if_equal(live, keras, samples)):
+            return Conversion(saved, layer_names=live.name_layers())
+        return _trace(live, samples)
+
+
+def _trace(live: _LiveModel, samples: UserSamples) -> Conversion:
+    conversion = ComparedConversion(live, _NAME)
+    operators = (each.name for each in conversion.inspected.summary.operators)
+    if samples.quantises and any("SEQUENCE" in name for name in operators):
+        conversion = ComparedConversion(live, _NAME, unrolled=True)  # fused, it has no int8 form
+    inputs, weakness = conversion.compare_on_generated()
+    own = conversion.compare_on_samples(samples)
+    return Conversion(
+        add_mark(conversion.inspected.model, live.reference, inputs),
+        own,
+        layer_names=live.name_layers(conversion.frozen),
+        notes=(*live.boundary.notes, *(() if own else weakness)),
+        is_keras=True,
+        is_quantised=is_quantised(conversion.inspected.summary),
+    )
+
+
+def _save_if_equal(live: _LiveModel, keras: Any, samples: UserSamples) -> bytes | None:
+    """Return the model's file if the model that Keras loads from it computes the same."""
+    try:
+        data, copy = _save_and_load(live.object, keras)
+        loaded = _LiveModel(copy, live.reference, None, samples)
+        inputs, state = split_inputs(live.boundary)
+        files = read_user_samples(samples, inputs, in_order=bool(state))
+        for calls in (generate_inputs(live), *files):
+            compare_outputs(live.predict(calls), loaded.predict(calls), live.reference, NEAR)
+    except Exception:  # tracing either succeeds, or says what is wrong
+        return None
+    return data
+
+
+def _save_and_load(model: Any, keras: Any) -> tuple[bytes, Any]:
+    data = save_model(model)
+    reject_custom_code(check_keras_file(data, _NAME), _NAME)
+    with tempfile.TemporaryDirectory() as folder:
+        (path := Path(folder, "model.keras")).write_bytes(data)
+        return data, keras.saving.load_model(path, compile=False, safe_mode=True)
+
+
+def _save_for_tensorflow(model: Any, keras: Any, *, is_plain: bool) -> Conversion:
+    """Return the file of a model on the back end of JAX or PyTorch, which cannot be traced here."""
+    advice = (
+        "build it with KERAS_BACKEND=tensorflow, load its weights with load_weights, and pass that"
+    )
+    if not is_plain:
+        own = _find_own_code(model) or "an example"
+        raise UnsupportedModel(f"{_NAME} has {own}, which needs TensorFlow's back end: {advice}")
+    data, copy = _save_and_load(model, keras)
+    generator = np.random.Generator(np.random.Philox(0))
+    batch = [
+        generator.random([each or 8 for each in tensor.shape]).astype(tensor.dtype)
+        for tensor in model.inputs
+    ]
+    if not any(getattr(each, "stateful", False) for each in model._flatten_layers()):
+        with contextlib.suppress(ValueError):  # an open dimension may need to be larger
+            wanted, got = (
+                [
+                    *map(
+                        keras.ops.convert_to_numpy,
+                        keras.tree.flatten(each(batch if batch[1:] else batch[0])),
+                    )
+                ]
+                for each in (model, copy)
+            )
+            if not all(
+                np.allclose(*pair, equal_nan=True) for pair in zip(wanted, got, strict=True)
+            ):
+                raise UnsupportedModel(f"{_NAME} gives other results once it is saved: {advice}")
+    return Conversion(data, layer_names=keras_names.name_layers(model, _list_output_layers(model)))
+
+
+def _is_functional(model: Any) -> bool:
+    """Return whether a model declares its inputs; a subclass may do so and then override `call`."""
+    return bool(getattr(model, "inputs", None) and getattr(model, "outputs", None))
+
+
+def _find_own_code(model: Any) -> str:
+    """Name a class or function in a model that is not Keras's; empty if it has none.
+
+    A file has only the name of such a function, which Keras may take for one of its own.
+    """
+    for layer in model._flatten_layers():
+        functions = (
+            x for x in vars(layer).values() if hasattr(x, "__code__") or hasattr(x, "func")
+        )
+        for each in (type(layer), *(() if hasattr(layer, "layers") else functions)):
+            if str(getattr(each, "__module__", "")).partition(".")[0] not in _LIBRARIES:
+                return f"your own code ({getattr(each, '__name__', layer.name)})"
+    return ""
+
+
+def _list_output_layers(model: Any) -> list[str]:
+    """Return the path of the layer of each output, which may be inside an inner model."""
+
+    def name(layer: Any) -> str:
+        if _is_functional(layer) and len(layer.outputs) == 1:
+            return f"{layer.name}.{_list_output_layers(layer)[0]}"
+        return str(layer.name)
+
+    return [name(tensor._keras_history[0]) for tensor in model.outputs]
+
+
+class _LiveModel(KerasModel):
+    """The Keras model `object` that the user holds, of any class."""
+
+    def __init__(self, model: Any, reference: str, example: object, samples: UserSamples) -> None:
+        import tensorflow as tf
+
+        self.object, self._tf, self._result = model, tf, None
+        self._structure, self._tensors = self._find_inputs(example, samples)
+        policies = [each.dtype_policy for each in model._flatten_layers()]
+        types = sorted(
+            {each.compute_dtype for each in policies} & {"float16", "bfloat16", "float64"}
+        )
+        shapes: Shapes = samples.shapes
+        try:
+            super().__init__(tf, reference, model, model, types, name=_NAME, shapes=shapes)
+        except TinymlaasError:
+            raise
+        except Exception as error:  # the user's code may raise anything
+            given = ", ".join(str(tuple(each.shape)) for each in self._tensors)
+            raise UsageError(
+                f"{_NAME} does not accept float inputs of the shape {given} ({_cause(error)}): "
+                "give one input as example, with a batch of one"
+            ) from None
+
+    def _find_inputs(self, example: object, samples: UserSamples) -> tuple[Any, list[Any]]:
+        """Return the model's argument, and the name, shape and type of each tensor in it."""
+        model, nest = self.object, self._tf.nest
+        if _is_functional(model):
+            structure = getattr(model, "input", None)
+            if isinstance(example, Mapping) and not isinstance(structure, Mapping):
+                example = [example.get(each.name) for each in model.inputs]
+            given = [np.shape(each) for each in nest.flatten(example)]
+            if example is not None and len(given) != len(model.inputs):
+                raise UsageError(
+                    f"{_NAME} has {len(model.inputs)} inputs, its example {len(given)}"
+                )
+            return structure, [
+                SimpleNamespace(
+                    name=x.name,
+                    dtype=x.dtype,
+                    shape=_fill(x.shape, given[at] if example is not None else ()),
+                )
+                for at, x in enumerate(model.inputs)
+            ]
+        structure = find_input_structure(model, example)
+        is_open = structure is None or any(None in np.shape(x)[1:] for x in nest.flatten(structure))
+        if example is None and is_open and (first := find_first_sample(samples)):
+            arrays = list(first.values())
+            several = arrays if naming.name_by_position(0) in first else first
+            structure = several if arrays[1:] else arrays[0]
+        if structure is None:
+            raise UsageError(
+                f"{_NAME} does not tell the shape of its input: give samples as data, or one input "
+                "as in example=x[:1]"
+            )
+        keys = sorted(structure) if isinstance(structure, Mapping) else ()
+        leaves = nest.flatten(structure)
+        names = keys if len(keys) == len(leaves) else [f"input_{n}" for n in range(len(leaves))]
+        return structure, [
+            SimpleNamespace(name=str(name), shape=np.shape(x), dtype=_choose_type(x))
+            for name, x in zip(names, leaves, strict=True)
+        ]
+
+    def _list_inputs(self) -> Sequence[Any]:
+        return [
+            SimpleNamespace(
+                name=x.name, shape=x.shape, dtype=_narrow(self._tf.as_dtype(x.dtype).name)
+            )
+            for x in self._tensors
+        ]
+
+    def _name_outputs(self) -> Sequence[tuple[str, str]]:
+        """Name the outputs as the user has; Keras's numbers for them depend on earlier cells."""
+        count = len(self._tf.nest.flatten(self._result))
+        if isinstance(self._result, Mapping) and len(self._result) == count:
+            return [(str(key), str(key)) for key in sorted(self._result)]
+        if _is_functional(self.object) and len(self.object.outputs) == count:
+            taken = {each.name for each in self._tensors}
+            return [(name + "_" * (name in taken), name) for name in name_outputs(self.object)]
+        return [(f"output_{number}", "") for number in range(count)]
+
+    def _call_keras(self, model: Any, *inputs: Any) -> list[Any]:
+        tf = self._tf
+        given = [tf.cast(x, own.dtype) for x, own in zip(inputs, self._tensors, strict=True)]
+        result = model(tf.nest.pack_sequence_as(self._structure, given), training=False)
+        self._result = tf.nest.map_structure(lambda _: 0, result)
+        return [tf.cast(each, _narrow(each.dtype.name)) for each in tf.nest.flatten(result)]
+
+    def _call_model(self, *inputs: Any) -> list[Any]:
+        with _compute_in_float32(self.object):
+            return super()._call_model(*inputs)
+
+    def name_layers(self, frozen: Any = None) -> tuple[tuple[str, str], ...]:
+        """Return the `Conversion.layer_names`; a subclassed model needs its `frozen` function."""
+        if _is_functional(self.object):
+            return keras_names.name_layers(self.object, _list_output_layers(self.object))
+        outputs = frozen.outputs[: len(self.boundary.outputs)]  # taking gradients appends others
+        sources = [each.op.inputs[0].name for each in outputs if each.op.inputs]
+        return keras_names.name_layers(self.object, [f"/{each}" for each in sources])
+
+
+def _fill(declared: Sequence[int | None], given: Sequence[int]) -> tuple[int | None, ...]:
+    """Return a shape whose open dimensions are those `given`, if that has as many."""
+    if len(given) != len(declared):
+        return tuple(declared)
+    return tuple(own or other for own, other in zip(declared, given, strict=True))
+
+
+def _choose_type(given: Any) -> str:
+    kind = given.dtype if isinstance(given, Dimensions) else np.asarray(given).dtype.name
+    return _narrow(kind)
+
+
+def _narrow(kind: str) -> str:
+    """Return the type in which a module holds a tensor."""
+    return "float32" if "float" in kind else kind
+
+
+@contextlib.contextmanager
+def _compute_in_float32(model: Any) -> Iterator[None]:
+    """Suspend mixed precision, whose variables are float32 already."""
+
+    def set_policy(layer: Any, policy: Any) -> None:
+        if hasattr(layer, "_set_dtype_policy"):  # Keras 2
+            layer._set_dtype_policy(policy)
+        else:
+            layer.dtype_policy = policy
+
+    layers = model._flatten_layers()
+    mixed = [(x, x.dtype_policy) for x in layers if x.dtype_policy.name.startswith("mixed_")]
+    try:
+        for layer, _ in mixed:
+            set_policy(layer, "float32")
+        yield
+    finally:
+        for layer, policy in mixed:
+            set_policy(layer, policy)
+
+
+@contextlib.contextmanager
+def _leave_no_trace() -> Iterator[None]:
+    """Hide the converter's warnings, and keep the seed from which Keras draws new weights."""
+    state, level = random.getstate(), logging.root.manager.disable
+    logging.disable(logging.WARNING)
+    try:
+        with warnings.catch_warnings(), contextlib.redirect_stdout(io.StringIO()):
+            warnings.simplefilter("ignore")
+            yield
+    finally:
+        logging.disable(level)
+        random.setstate(state)
+
+
+def _cause(error: Exception) -> str:
+    """Return the line of an error that gives its cause; Keras begins with the layer's name."""
+    lines = [x.replace("\x1b[1m", "").replace("\x1b[0m", "") for x in str(error).splitlines()]
+    causes = (x.strip() for x in lines if x.strip() and not x.startswith("Exception encountered"))
+    return next(causes, first_line(error))[:200]

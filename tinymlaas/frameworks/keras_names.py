@@ -1,0 +1,40 @@
+"""Finds the user's Keras layer in the name that TensorFlow has given to a tensor.
+
+Such a name is a path of scopes, like ``model_1/block_1/dense_1/MatMul``, and a fused operator
+joins several with semicolons. Keras 3 adds a number to each scope; Keras 2 only to a repeated one.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Mapping, Sequence
+from typing import Any
+
+_NUMBER = re.compile(r"_\d+$")
+
+
+def name_layers(model: Any, output_layers: Sequence[str]) -> tuple[tuple[str, str], ...]:
+    """Return the `Conversion.layer_names` of a Keras model, for `find_layer`.
+
+    `output_layers` has the layer of each output, or else the name of its tensor in TensorFlow.
+    """
+    is_keras_2 = any(each.__module__.startswith("tf_keras") for each in type(model).__mro__)
+    every = model._flatten_layers(include_self=False)
+    layers = [x for x in every if hasattr(x, "cell") or not hasattr(x, "state_size")]  # no cells
+    names = {f"{each.name}_#/": each.name for each in layers}
+    names |= {f"{each.name}/": each.name for each in layers if is_keras_2}
+    for place, name in enumerate(output_layers):
+        names[f"/output {place}"] = find_layer(name, names, ()) if "/" in name else name
+    return tuple(names.items())
+
+
+def find_layer(tensor: str, names: Mapping[str, str], outputs: Sequence[str]) -> str:
+    """Return the path of the layer that computes `tensor`; empty if it is none of the `names`.
+
+    `outputs` are the model's, whose names have no scopes.
+    """
+    if tensor in outputs:
+        return names.get(f"/output {outputs.index(tensor)}", "")
+    *scopes, _ = tensor.partition(";")[0].split("/")
+    found = (names.get(f"{x}/") or names.get(_NUMBER.sub("_#", x) + "/") for x in scopes)
+    return ".".join(dict.fromkeys(filter(None, found)))

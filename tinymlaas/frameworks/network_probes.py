@@ -1,0 +1,172 @@
+"""Finds inputs that tell a network from a wrong copy: in its learnt ranges, and of each class.
+
+Both searches follow gradients, which the framework supplies. Where it has none they find nothing,
+and `describe_weakness` says what the comparison then lacks.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from contextlib import suppress
+from dataclasses import dataclass
+
+import numpy as np
+
+from tinymlaas.contract.codes import Code
+from tinymlaas.frameworks.network_samples import Calls
+from tinymlaas.models.arrays import Array
+
+Backward = Callable[[Sequence[Array]], list[Array]]
+"""Takes a weight for each element of the outputs; returns the weighted sum's gradient by input."""
+Differentiable = Callable[[Sequence[Array]], tuple[list[Array], Backward]]
+"""Takes a function's inputs, and returns its outputs and their `Backward`."""
+
+MAX_SEARCHED_CLASSES = 32
+_MAX_STEPS, _MAX_STEPS_FOR_A_CLASS = 192, 24
+_FIRST_STEP, _STEP_GROWTH = 0.1, 1.1  # of an input's spread
+_FAR = 1024.0  # so far from zero that float32 resolves a small scale beside a large offset
+_MIN_PROBABILITY = 1e-36  # whose inverse is a float32
+_ADVICE = "give real samples with --data FILE; they need no labels"
+
+
+@dataclass(frozen=True)
+class InputRange:
+    """The `centre` and `spread` of each element of an input, which the model maps to 0 and 1."""
+
+    centre: Array
+    spread: Array
+
+    def place(self, standard: Array) -> Array:
+        """Return the input that the model scales to `standard`."""
+        return np.asarray(self.centre + self.spread * standard, standard.dtype)
+
+
+def find_learnt_ranges(front: Differentiable, like: Sequence[Array]) -> list[InputRange | None]:
+    """Return for each input the range that a model undoes, or None if it takes it as it is.
+
+    `front` is the model up to its first layers with weights, and `like` any input. If that scales
+    and shifts each element, in whichever order of axes, half the square of its result is a parabola
+    in each element. The vertex is the centre, and the curvature gives the spread.
+    """
+
+    def find_slopes(values: Sequence[Array | float]) -> list[Array]:
+        pairs = zip(like, values, strict=True)
+        outputs, backward = front([(0 * x + v * _is_float(x)).astype(x.dtype) for x, v in pairs])
+        return [each.astype(np.float64) for each in backward(outputs)]
+
+    with suppress(Exception), np.errstate(all="ignore"):  # a user's layer may raise anything
+        ranges = []
+        at_zero, far = (find_slopes([value] * len(like)) for value in (0.0, _FAR))
+        for first, second in zip(at_zero, far, strict=True):
+            curvature = (second - first) / _FAR
+            used = curvature > 0
+            spread = np.where(used, curvature**-0.5, 1)
+            ranges.append(InputRange(np.where(used, -first / curvature, 0), spread))
+        slopes = find_slopes([each.centre + each.spread for each in ranges])
+        return [
+            each if _is_scaling(each, slope) else None
+            for each, slope in zip(ranges, slopes, strict=True)
+        ]
+    return [None] * len(like)
+
+
+def _is_scaling(found: InputRange, slope: Array) -> bool:
+    """Return whether the `slope` at one spread is that of a parabola, other than the identity's."""
+    is_parabola = np.median(np.abs(slope * found.spread - 1)) < 0.05
+    is_identity = np.allclose(found.centre, 0, atol=0.01) and np.allclose(found.spread, 1, 0.01)
+    return bool(is_parabola and np.isfinite(found.centre).all() and not is_identity)
+
+
+def search_classes(model: Differentiable, calls: Calls, outputs: Calls) -> Calls:
+    """Return an input for each class, which gives that class unless the search has failed.
+
+    It starts from the `calls`, for which the model gave `outputs`, and climbs the class's score.
+    """
+    place = next((at for at, y in enumerate(outputs[0]) if _is_float(y) and _is_row(y)), None)
+    if place is None:
+        return []
+    values = np.array([each[place].ravel() for each in outputs])
+    if values.shape[1] > MAX_SEARCHED_CLASSES and not _are_probabilities(values):
+        return []
+    threshold = 0.5 * _are_probabilities(values)
+    scores = _to_scores(values, threshold)
+    if values.shape[1] > 1 and _are_probabilities(values):
+        scores = np.log(np.maximum(scores, _MIN_PROBABILITY))
+    margins = scores - scores.max(axis=1, keepdims=True)
+    spreads = [np.std(each, axis=0) for each in zip(*calls, strict=True)]
+    found, steps = [], 0
+    with suppress(Exception):  # not every operator has a gradient
+        for wanted in range(min(scores.shape[1], MAX_SEARCHED_CLASSES)):
+            inputs = calls[int(margins[:, wanted].argmax())]
+            results, backward = model(inputs)
+            for step in range(_MAX_STEPS_FOR_A_CLASS):
+                own = _to_scores(results[place].reshape(1, -1), threshold)[0]
+                if step and (own.argmax() == wanted or steps >= _MAX_STEPS):
+                    break
+                weights = [np.zeros_like(y) for y in results]
+                weights[place] += _weigh_lead(own, wanted, results[place])
+                size, steps = _FIRST_STEP * _STEP_GROWTH**step, steps + 1
+                moved = [
+                    (x + size * spread * np.sign(slope)).astype(x.dtype) if _is_float(x) else x
+                    for x, spread, slope in zip(inputs, spreads, backward(weights), strict=True)
+                ]
+                results, backward = model(moved)
+                if not are_finite(results) or all(map(np.array_equal, moved, inputs)):
+                    break
+                inputs = moved
+            if not any(inputs is each for each in calls):
+                found.append(inputs)
+    return found
+
+
+def _weigh_lead(scores: Array, wanted: int, output: Array) -> Array:
+    """Return the weights of an `output` whose sum is the lead of a class over its best rival."""
+    weights = np.zeros_like(scores)
+    weights[wanted] = 1
+    weights[np.where(weights == 0, scores, -np.inf).argmax()] = -1
+    if output.size > 1 and _are_probabilities(scores[None]):
+        weights /= np.maximum(scores, _MIN_PROBABILITY)  # the logarithm's lead does not saturate
+    return weights[-output.size :].reshape(output.shape).astype(output.dtype)
+
+
+def describe_weakness(outputs: Calls, framework: str) -> tuple[str, ...]:
+    """Return a note if the `outputs` on which a conversion was compared could hide a fault.
+
+    Probabilities hide the classes that never win. Logits and other numbers hide nothing, unless
+    they never change.
+    """
+    compared = f"the {len(outputs):,} generated inputs for the comparison with {framework}"
+    for each in zip(*outputs, strict=True):
+        values = np.array(each, np.float64).reshape(len(each), -1)
+        why = f"{compared} all give the same output" * bool((values == values[0]).all())
+        if _is_float(each[0]) and _is_row(each[0]) and _are_probabilities(values):
+            scores = _to_scores(values, 0.5)
+            if (reached := len(set(scores.argmax(axis=1)))) < scores.shape[1]:
+                why = f"{compared} reach only {reached:,} of {scores.shape[1]:,} classes"
+        if why and values.size:
+            return (Code.WEAK_CHECK(why=why, advice=_ADVICE),)
+    return ()
+
+
+def are_finite(outputs: Sequence[Array]) -> bool:
+    """Return whether the `outputs` of a call have neither NaN nor infinity."""
+    return all(np.isfinite(each).all() for each in outputs)
+
+
+def _is_float(array: Array) -> bool:
+    return array.dtype.kind == "f"
+
+
+def _is_row(output: Array) -> bool:
+    return output.size > 0 and output.size == max(output.shape, default=1)
+
+
+def _are_probabilities(rows: Array) -> bool:
+    """Return whether `rows` are what a softmax gives, or a single sigmoid."""
+    in_range = rows.min() >= 0 and rows.max() <= 1
+    return bool(in_range and (rows.shape[1] == 1 or np.allclose(rows.sum(axis=1), 1, atol=0.02)))
+
+
+def _to_scores(rows: Array, threshold: float) -> Array:
+    """Return a score for each class; a single number decides between two, at `threshold`."""
+    return np.hstack([threshold - rows, rows - threshold]) if rows.shape[1] == 1 else rows

@@ -1,0 +1,118 @@
+"""Makes the arguments with which a PyTorch module is traced, of an example or of a sample."""
+
+from __future__ import annotations
+
+import inspect
+from collections.abc import Iterator, Mapping
+from contextlib import suppress
+from typing import Any
+
+import numpy as np
+
+from tinymlaas.contract.errors import UsageError
+from tinymlaas.frameworks.conversion import UserSamples
+from tinymlaas.frameworks.network_samples import find_first_sample
+from tinymlaas.frameworks.pytorch_calls import Arguments, call_module
+from tinymlaas.frameworks.pytorch_state import preserve_state
+from tinymlaas.models.arrays import Array
+from tinymlaas.models.library_output import first_line
+from tinymlaas.samples.readers import naming
+
+_GIVE_EXAMPLE = "tinymlaas.compile(model, board, example=torch.randn(1, 1, 28, 28))"
+
+
+def list_input_shapes(model: Any, example: object) -> list[tuple[int, ...] | None]:
+    """Return the shapes in `example`, or else None for each argument that `model` needs."""
+    from torch.utils._pytree import tree_leaves
+
+    if example is None:
+        example = getattr(model, "example_inputs", None)  # of an exported program
+    if example is not None:
+        return [tuple(each.shape) for each in tree_leaves(example) if hasattr(each, "shape")]
+    return [None] * sum(each.default is each.empty for each in _list_parameters(model))
+
+
+def make_arguments(module: Any, example: object, samples: UserSamples) -> Arguments:
+    """Return the arguments that `example` stands for, or else the first of the `samples`.
+
+    Raises:
+        UsageError: there is neither, or the module does not accept the sample.
+    """
+    if example is not None:
+        return _to_arguments(module, example)
+    if not (first := find_first_sample(samples)):
+        raise UsageError(
+            "a PyTorch model needs one input to be traced with: give samples as arrays or a "
+            f"DataLoader, or an example as in {_GIVE_EXAMPLE}"
+        )
+    errors = []
+    for guess in _guess_examples(first):
+        try:
+            arguments = _to_arguments(module, guess)
+            with preserve_state(module):
+                call_module(module, arguments)
+        except Exception as error:  # the user's code may raise anything
+            errors.append(error)
+        else:
+            return arguments
+    shapes = ", ".join(str(each.shape) for each in first.values())
+    raise UsageError(
+        f"the PyTorch model does not accept the first sample, of the shape {shapes} "
+        f"({first_line(errors[0])[:200]}): give an example, as in {_GIVE_EXAMPLE}"
+    )
+
+
+def _guess_examples(first: Mapping[str, Array]) -> Iterator[object]:
+    """Yield the forms in which a module may take a sample, as samples' files are read too."""
+    if len(first) > 1:
+        by_position = naming.name_by_position(0) in first
+        yield tuple(first.values()) if by_position else dict(first)
+        return
+    ((name, x),) = first.items()
+    for each in (x, x.astype(np.float32))[: 1 if x.dtype.kind == "f" else 2]:
+        yield each
+        yield {name: each}
+        yield each[:, None]  # one channel
+        if each.ndim > 2:
+            yield np.moveaxis(each, -1, 1)
+
+
+def _to_arguments(module: Any, example: object) -> Arguments:
+    import torch
+    from torch.utils._pytree import tree_map_only
+
+    weights = next((each for each in module.parameters() if each.is_floating_point()), None)
+
+    def tensor(array: Array) -> Any:
+        # NumPy computes in float64 by default, and torch refuses to mix that with float32.
+        own = torch.float32 if weights is None else weights.dtype
+        dtype = own if array.dtype.kind == "f" else None
+        return torch.tensor(array.copy(), dtype=dtype)
+
+    given = tree_map_only(np.ndarray, tensor, example)
+    if weights is not None:
+        given = tree_map_only(torch.Tensor, lambda each: each.to(weights.device), given)
+    if not isinstance(given, Mapping):
+        return (tuple(given) if isinstance(given, tuple | list) else (given,)), {}
+    needed = [each.name for each in _list_parameters(module) if each.default is each.empty]
+    if len(needed) == 1 and needed[0] not in given:  # as in forward(self, batch)
+        return (dict(given),), {}
+    return (), _order_keywords(module, given)
+
+
+def _list_parameters(module: Any) -> list[inspect.Parameter]:
+    """Return the parameters of `forward` that can be given by position; none for TorchScript."""
+    with suppress(AttributeError, TypeError, ValueError):
+        parameters = inspect.signature(module.forward).parameters.values()
+        return [each for each in parameters if each.kind <= each.POSITIONAL_OR_KEYWORD]
+    return []
+
+
+def _order_keywords(module: Any, keywords: Mapping[str, Any]) -> dict[str, Any]:
+    """Return keyword arguments in the order that the exporter gives the inputs of `module`.
+
+    That is the signature's for TorchScript, and the caller's for other modules.
+    """
+    schema = getattr(getattr(module, "forward", None), "schema", None)
+    names = [each.name for each in schema.arguments] if schema else []
+    return {name: keywords[name] for name in names if name in keywords} | dict(keywords)

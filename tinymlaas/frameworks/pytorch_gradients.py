@@ -1,0 +1,71 @@
+"""Gives `network_probes` the gradients of a PyTorch module, and of what precedes its layers."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable, Sequence
+from functools import partial
+from typing import Any
+
+import numpy as np
+
+from tinymlaas.frameworks.network_probes import Backward, Differentiable
+from tinymlaas.frameworks.pytorch_calls import Arguments, call_module, list_tensors, replace_tensors
+from tinymlaas.frameworks.pytorch_state import preserve_state
+from tinymlaas.models.arrays import Array
+
+_WEIGHTED = re.compile("linear|conv|lstm|gru|rnn|matmul|attention")
+
+
+def differentiate(module: Any, example: Arguments, *, front: bool = False) -> Differentiable:
+    """Return a `module` as a function of arrays like those of `example`, with its gradient.
+
+    With `front`, its outputs are what the layers with weights receive.
+    """
+    import torch
+
+    def call(inputs: Sequence[Array]) -> tuple[list[Array], Backward]:
+        pairs = zip(inputs, list_tensors(example), strict=True)
+        tensors = [torch.tensor(x).to(own) for x, own in pairs]
+        floats = [each.requires_grad_() for each in tensors if each.is_floating_point()]
+        with preserve_state(module), torch.enable_grad():
+            run = partial(call_module, module, replace_tensors(example, tensors))
+            outputs = _record_layer_inputs(run) if front else list_tensors(run())
+
+        def backward(weights: Sequence[Array]) -> list[Array]:
+            with torch.enable_grad():
+                products = (
+                    torch.tensor(w).to(y) * y for w, y in zip(weights, outputs, strict=True)
+                )
+                total = torch.stack([each.sum().float() for each in products]).sum()
+            slopes = iter(torch.autograd.grad(total, floats, materialize_grads=True))
+            return to_arrays([next(slopes) if x.is_floating_point() else 0 * x for x in tensors])
+
+        return to_arrays(outputs), backward
+
+    return call
+
+
+def _record_layer_inputs(run: Callable[[], object]) -> list[Any]:
+    """Return what the layers with weights receive in `run`; no gradient passes through them."""
+    import torch
+    from torch.utils._pytree import tree_map_only
+
+    received = {}
+
+    def record(_: object, function: Any, types: object, args: Any = (), kwargs: Any = None) -> Any:
+        result = function(*args, **(kwargs or {}))
+        if not (_WEIGHTED.search(getattr(function, "__name__", "")) and list_tensors(args[:1])):
+            return result
+        received[id(args[0])] = args[0]
+        return tree_map_only(torch.Tensor, torch.Tensor.detach, result)
+
+    with type("Recorder", (torch.overrides.TorchFunctionMode,), {"__torch_function__": record})():
+        run()
+    return list_tensors(list(received.values()))
+
+
+def to_arrays(nested: object) -> list[Array]:
+    """Return copies of the tensors in tuples and dictionaries, with all floats as float32."""
+    tensors = (x.float() if x.is_floating_point() else x for x in list_tensors(nested))
+    return [np.array(x.detach().cpu().numpy()) for x in tensors]

@@ -1,0 +1,193 @@
+"""Converts a Keras or TensorFlow model to TFLite, and compares the result with it."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from contextlib import suppress
+from typing import Any, Protocol
+
+import numpy as np
+
+from tinymlaas.contract.errors import UnsupportedModel
+from tinymlaas.contract.tensors import DType, TensorSpec
+from tinymlaas.frameworks import network_probes
+from tinymlaas.frameworks.conversion import UserSamples
+from tinymlaas.frameworks.network_probes import InputRange, are_finite
+from tinymlaas.frameworks.network_samples import (
+    QUANTISED_TOLERANCE,
+    STATEFUL_CALLS,
+    Calls,
+    drop_worst_calls,
+    play_calls,
+    read_user_samples,
+)
+from tinymlaas.frameworks.tensorflow_converter import is_quantisation_aware
+from tinymlaas.frameworks.tensorflow_gradients import cut_after_scaling, differentiate
+from tinymlaas.models.arrays import Array
+from tinymlaas.models.reference import TfliteReference
+from tinymlaas.models.state_pairs import find_declared_pairs
+from tinymlaas.models.summary import InspectedModel, inspect
+from tinymlaas.quantise.source_model import NEAR, ModelInterface, reject_different_outputs
+
+_CALLS = 8
+_READINGS = (DType.UINT8, DType.INT8, DType.INT16)  # wider integers are indices of tables
+
+
+class TensorFlowModel(Protocol):
+    """A model that TensorFlow runs; `reference` names its framework and the version."""
+
+    boundary: ModelInterface
+    reference: str
+    tolerance: float
+
+    def run(self, inputs: Sequence[Array]) -> list[Array]:
+        """Return the float outputs of one sample; state is among the inputs and outputs."""
+
+    def predict(self, calls: Calls) -> list[list[Array]]:
+        """Return what the model as the user has it gives for `calls` in a row."""
+
+    def to_tflite(self, *, unrolled: bool) -> tuple[bytes, Any]:
+        """Return the model as a TFLite file, and as a frozen function."""
+
+
+class ComparedConversion:
+    """A model beside its TFLite file, which is `inspected`, and its `frozen` function."""
+
+    def __init__(self, model: TensorFlowModel, name: str, *, unrolled: bool = False) -> None:
+        """Convert a model, with its recurrent layers as loops if possible and not `unrolled`.
+
+        Raises:
+            Rejection: it cannot be converted.
+        """
+        self._model = model
+        try:
+            self.inspected, self.frozen = _convert(model, name, unrolled=unrolled)
+        except UnsupportedModel:
+            self.inspected, self.frozen = _convert(model, name, unrolled=True)
+        self._rounds = is_quantisation_aware(self.frozen)
+        self._tolerance = QUANTISED_TOLERANCE if self._rounds else model.tolerance
+        self._inputs, self._state = split_inputs(model.boundary)
+
+    def compare_on_generated(self) -> tuple[int, tuple[str, ...]]:
+        """Compare on generated inputs; return on how many, and a note if that is weak.
+
+        Raises:
+            UnsupportedModel: the two differ.
+        """
+        import tensorflow as tf
+
+        calls = generate_inputs(self._model, self.frozen)
+        outputs = self._model.predict(calls)
+        # An input that has just crossed into a class is the worst for a model that rounds.
+        if self._tolerance <= NEAR and not self._state:
+            finite = [each for each in zip(calls, outputs, strict=True) if are_finite(each[1])]
+            starts, results = [x for x, _ in finite], [y for _, y in finite]
+            function = differentiate(tf, self.frozen)
+            calls = [*calls, *(finite and network_probes.search_classes(function, starts, results))]
+        compared = self._compare(calls)
+        framework = self._model.reference.split()[0]
+        return len(compared), network_probes.describe_weakness(compared, framework)
+
+    def compare_on_samples(self, samples: UserSamples) -> int:
+        """Compare on the user's `samples`, and return on how many.
+
+        Raises:
+            UnsupportedModel: the two differ.
+        """
+        import tensorflow as tf
+
+        try:
+            files = read_user_samples(samples, self._inputs, in_order=bool(self._state))
+            return sum(len(self._compare(calls)) for calls in files)
+        except UnsupportedModel as error:
+            raise UnsupportedModel(f"on your samples: {error}") from None
+        except tf.errors.InvalidArgumentError:  # an index beyond a table
+            return 0
+
+    def _compare(self, calls: Calls) -> Calls:
+        reference = TfliteReference(self.inspected.model)
+
+        def run(inputs: Sequence[Array]) -> list[Array]:
+            reference.reset()  # TFLite's fused LSTM keeps state even if Keras's does not
+            return reference.run(inputs)
+
+        wanted = self._model.predict(calls)
+        got = play_calls(run, calls, self._state)
+        return compare_outputs(wanted, got, self._model.reference, self._tolerance)
+
+
+def _convert(model: TensorFlowModel, name: str, *, unrolled: bool) -> tuple[InspectedModel, Any]:
+    data, frozen = model.to_tflite(unrolled=unrolled)
+    return inspect(data, name), frozen
+
+
+def compare_outputs(wanted: Calls, got: Calls, framework: str, tolerance: float) -> Calls:
+    """Compare a conversion's outputs with those `wanted` by its framework; return those that count.
+
+    Calls for which the framework gives NaN or infinity, as for a negative root, do not count.
+
+    Raises:
+        UnsupportedModel: they differ.
+    """
+    finite = [each for each in zip(wanted, got, strict=True) if are_finite(each[0])]
+    if finite:
+        wanted, got = [each[0] for each in finite], [each[1] for each in finite]
+    if tolerance > NEAR:
+        wanted, got = drop_worst_calls(wanted, got)
+    ours, theirs = ([*map(np.stack, zip(*each, strict=True))] for each in (got, wanted))
+    reject_different_outputs(ours, theirs, framework, (), tolerance)
+    return [each[0] for each in finite]
+
+
+def split_inputs(boundary: ModelInterface) -> tuple[Sequence[TensorSpec], Sequence[TensorSpec]]:
+    """Return a model's inputs that are not state, and those that are."""
+    count = len(boundary.inputs) - len(find_declared_pairs(boundary.inputs, boundary.outputs))
+    return boundary.inputs[:count], boundary.inputs[count:]
+
+
+def generate_inputs(model: TensorFlowModel, frozen: Any = None) -> Calls:
+    """Return random inputs: from 0 to 1, with both signs, and with zeros as masked steps are.
+
+    If the `frozen` model scales an input, they are such after the scaling.
+    """
+    specs, state = split_inputs(model.boundary)
+    ranges = _find_ranges(model.boundary.inputs, frozen)
+    generator = np.random.Generator(np.random.Philox(0))
+
+    def draw(spec: TensorSpec, learnt: InputRange | None, number: int) -> Array:
+        values = generator.random(spec.shape)
+        if spec.dtype in _READINGS and _is_cast_to_float(frozen, specs.index(spec)):
+            limits = np.iinfo(spec.dtype.value)
+            values = limits.min + values * (limits.max - limits.min)
+        elif spec.dtype is not DType.FLOAT32:
+            values = values.round() * (number > 0)  # any table has the indices 0 and 1
+        elif number % 4 == 1:
+            values = 2 * values - 1
+        elif number % 4 == 2 and learnt:
+            values = 4 * values - 2
+        elif number % 4 == 3 and values.ndim > 1:
+            values[:, values.shape[1] // 2 :] = 0
+        return np.asarray(learnt.place(values) if learnt else values, spec.dtype.value)
+
+    return [
+        [draw(spec, learnt, number) for spec, learnt in zip(specs, ranges, strict=False)]
+        for number in range(STATEFUL_CALLS if state else _CALLS)
+    ]
+
+
+def _find_ranges(specs: Sequence[TensorSpec], frozen: Any) -> Sequence[InputRange | None]:
+    import tensorflow as tf
+
+    front: Callable[..., Sequence[Any]] | None = None
+    with suppress(Exception):  # without the ranges the comparison is only weaker
+        front = frozen and cut_after_scaling(frozen)
+    if front is None:
+        return [None] * len(specs)
+    zeros = [np.zeros(spec.shape, spec.dtype.value) for spec in specs]
+    return network_probes.find_learnt_ranges(differentiate(tf, front), zeros)
+
+
+def _is_cast_to_float(frozen: Any, place: int) -> bool:
+    readers = frozen.inputs[place].consumers() if frozen else ()
+    is_gathered = frozen and any("Gather" in each.type for each in frozen.graph.get_operations())
+    return not is_gathered and any(each.outputs[0].dtype.is_floating for each in readers)
