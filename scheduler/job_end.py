@@ -12,7 +12,7 @@ from itertools import islice
 from pydantic_core import to_json
 
 from tinymlaas.contract.coded_model import entries_of
-from tinymlaas.contract.codes import with_default_code
+from tinymlaas.contract.codes import Code, with_default_code
 from tinymlaas.contract.digest import digest_of, sha256
 from tinymlaas.contract.errors import Failure, FarmBusy, Rejection
 from tinymlaas.contract.job.job_filter import JobFilter
@@ -104,6 +104,8 @@ def end_event(
     order = job.plan.order if job.plan else read_order(job.order)
     device = order.device.name if order.device else None
     notes = job.plan.notes if job.plan else ()
+    if job.plan and job.plan.compared_samples:  # the conversion had only generated inputs
+        notes = tuple(each for each in notes if not Code.WEAK_CHECK.matches(each))
     chosen = result.candidates[result.chosen] if result and result.chosen is not None else None
     notes += chosen.coverage.notes if chosen and chosen.coverage else ()
     notes += chosen.doubts if chosen and chosen.doubts else ()

@@ -143,6 +143,7 @@ class Origin:
         turn: The loop iteration, if the operator was made by unrolling a loop.
         part: The type of the ONNX node that was read. It differs from `label` if the file's node
             was decomposed.
+        result: The name of its first output in a TFLite file, whose operators have no names.
     """
 
     place: int = 0
@@ -150,6 +151,7 @@ class Origin:
     name: str = ""
     turn: LoopIteration | None = field(default=None, compare=False)
     part: str = field(default="", compare=False)
+    result: str = field(default="", compare=False)
 
     def __str__(self) -> str:
         if not self.label:

@@ -70,7 +70,8 @@ def _read_subgraph(stored: tflite_model.TfliteGraph, table: Any, buffers: list[b
         for position, x in enumerate(outputs):
             x.source = TensorSource(place, position, each.name)
         options = _read_options(each, table.Operators(place))
-        graph.append(Operator(each.name, inputs, outputs, options, Origin(place, each.name)))
+        origin = Origin(place, each.name, result=outputs[0].name if outputs else "")
+        graph.append(Operator(each.name, inputs, outputs, options, origin))
     graph.outputs = tensors(stored.outputs)
     return graph
 

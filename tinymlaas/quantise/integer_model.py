@@ -46,7 +46,8 @@ def name_origins(graph: Graph, quantised: Graph) -> dict[str, str]:
     """Return the `QuantisationReport.origins` of the `quantised` form of the float `graph`."""
     # TFLite names no operators, and joins the names of fused results with semicolons.
     names = {
-        each.origin: each.origin.name or each.outputs[0].name.partition(";")[0]
+        each.origin: each.origin.name
+        or (each.origin.result or each.outputs[0].name).partition(";")[0]
         for each in graph.operators
         if each.origin.label and each.outputs
     }

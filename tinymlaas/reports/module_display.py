@@ -81,9 +81,12 @@ def describe_module(
         for label, text in summary.brief(result, board, archive.manifest)
         if has_job or label != "accuracy"
     ]
+    before = next((at for at, (label, _) in enumerate(facts) if label == "precision"), len(facts))
+    facts.insert(before, ("input", summary.describe_inputs(archive.manifest)))
     facts += [("note", each) for each in summary.notes_to_show(remarks, details=False)]
     profile = board and profile_of(archive, board)
-    layers = _list_slowest_layers(rename_layers(profile, result, layer_names)) if profile else []
+    profile = profile and rename_layers(profile, result, layer_names, archive.manifest)
+    layers = _list_slowest_layers(profile) if profile else []
     omitted = len(profile.layers) - len(layers) if profile else 0
     verdict = result.candidates[result.chosen or 0].verdict
     return ModuleDisplay(str(path), verdict, facts, layers, omitted)

@@ -65,7 +65,9 @@ def render_report(
             archive = archive or read_archive(store.get(keys.module_archive(digest)))
             facts["manifest"] = archive.manifest
             if profile := board and profile_of(archive, board):
-                facts["profile"] = rename_layers(profile, result, layer_names or {})
+                facts["profile"] = rename_layers(
+                    profile, result, layer_names or {}, archive.manifest
+                )
             names = class_names_of(read_record(archive)) or names
             outputs = [each.spec for each in archive.manifest.outputs]
         envelopes = islice(store.list(keys.envelopes_prefix(digest)), dsse.MAX_ENVELOPES)

@@ -69,6 +69,25 @@ def brief(
     yield "checked", _describe_verification(chosen)
     if chosen.checked:
         yield from (("note", remark) for remark in chosen.reasons)
+    if manifest is not None and (batch := _find_batch(manifest)) > 1:
+        yield "note", Code.BATCH_ABOVE_ONE(batch=batch)
+
+
+def describe_inputs(manifest: ModuleManifest) -> str:
+    """Return the shape of each of a module's inputs, and their names if it has several."""
+    specs = [each.spec for each in manifest.inputs]
+    shapes = [" × ".join(map(str, spec.shape)) or "one number" for spec in specs]
+    if len(specs) == 1:
+        return shapes[0]
+    return ", ".join(f"{spec.name}: {shape}" for spec, shape in zip(specs, shapes, strict=True))
+
+
+def _find_batch(manifest: ModuleManifest) -> int:
+    """Return the first dimension that all inputs and outputs share, or else 1."""
+    if any(len(each.spec.shape) < 2 for each in manifest.inputs):
+        return 1
+    firsts = {each.spec.shape[:1] for each in (*manifest.inputs, *manifest.outputs)}
+    return max(firsts.pop(), default=1) if len(firsts) == 1 else 1
 
 
 def winner_rows(result: CompileResult) -> Iterator[tuple[str, str]]:
@@ -222,7 +241,22 @@ def _accuracy_rows(result: CompileResult, chosen: CandidateReport) -> Iterator[t
     ):
         yield from lines
         evaluation = result.quantisation.evaluation
+    elif not chosen.quantised and (why := _explain_float_module(result, chosen)):
+        yield (result.quantisation.activations.value if result.quantisation else "int8"), why
     yield from assumed_rows(chosen.loss.evaluation if chosen.loss else evaluation)
+
+
+def _explain_float_module(result: CompileResult, chosen: CandidateReport) -> str:
+    """Return why no quantised candidate won; empty if the job had no calibration samples."""
+    quantised = [each for each in result.candidates if each.quantised]
+    if not quantised or chosen.own_arithmetic is not None:
+        return ""
+    if result.quantisation is None:
+        return f"not made: {next(iter(quantised[0].reasons), 'the model cannot be quantised')}"
+    # The candidate that came nearest: one that was built, or else one of the winner's compiler.
+    nearest = min(quantised, key=lambda x: (not x.module_digest, x.compiler != chosen.compiler))
+    why = nearest.lost or next(iter(nearest.reasons), nearest.verdict)
+    return f"not chosen: {why}; --int8 builds only the quantised model"
 
 
 def _labelled_evaluations(result: CompileResult, chosen: CandidateReport) -> list[Evaluation]:

@@ -110,7 +110,7 @@ def _finish(work: FinishTask, task: PoolTask, bench: BuildTools) -> dict[str, ob
 
 def _inspect(work: InspectTask, service: str, bench: BuildTools) -> dict[str, object]:
     given = bench.given.get(work.model.digest)
-    name = given.name if given is not None else work.model.filename
+    name = given.name if given is not None and given.name else work.model.filename
     model = ModelSource(work.model.digest, name, lambda: _file_bytes(_load_file(work.model, bench)))
     found = inspect_cached(
         model,
@@ -140,7 +140,7 @@ def _quantise(work: QuantiseTask, seconds: float, bench: BuildTools) -> object:
     data = _load_file(work.data, bench) if work.data else None
     request = Request(
         _file_bytes(model),
-        model.name,
+        model.name or work.model.filename,
         samples,
         samples.name,
         work.activations,
