@@ -27,6 +27,7 @@ from tinymlaas.frameworks.classical import (
 from tinymlaas.frameworks.classical.categories import number_categories
 from tinymlaas.frameworks.classical.comparison import Comparison, Prediction
 from tinymlaas.frameworks.classical.composition import Composer, Source, is_composite
+from tinymlaas.frameworks.classical.formulas import is_users_transformer
 from tinymlaas.frameworks.classical.predictions import Predictor, find_columns, list_labels
 from tinymlaas.frameworks.classical.tree_model import (
     OPSETS,
@@ -92,7 +93,7 @@ def convert_model(model: Any, samples: UserSamples) -> Conversion:
     except Exception as error:  # skl2onnx raises all kinds for options that it does not know
         raise UnsupportedModel(
             f"{title} cannot be converted with these options: {first_line(error).rstrip('.')}; "
-            f"{_suggest_next_step(plain)}"
+            "fit it again with other options, or with another estimator"
         ) from error
 
 
@@ -111,15 +112,6 @@ def _unwrap_fitted(model: Any) -> Any:
         raise UsageError("the pipeline computes nothing: all its steps are passthrough")
     _reject_unfitted(found.model, _name_model(found.model))
     return found.model
-
-
-def _suggest_next_step(model: Any) -> str:
-    """Return what to change in a model that its converter has refused."""
-    for step in sklearn_export.walk_estimators(model):
-        kind = type(step).__name__
-        if kind == "KBinsDiscretizer" and step.encode == "onehot":
-            return "fit it again with KBinsDiscretizer(encode='onehot-dense')"
-    return "fit it again with other options, or with another estimator"
 
 
 def _name_model(model: Any) -> str:
@@ -197,6 +189,11 @@ def _count_columns(first: Any) -> int:
         return count
     if tree_estimators.is_tree_estimator(first):
         return tree_estimators.read_trees(first).features
+    if is_users_transformer(first):
+        raise UnsupportedModel(
+            f"its first step, {type(first).__name__}, does not record its columns: call "
+            "sklearn.utils.validation.validate_data(self, X) in its fit, and fit the model again"
+        )
     raise UnsupportedModel("it does not take rows of a table, and a module takes nothing else")
 
 

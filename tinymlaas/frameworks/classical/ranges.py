@@ -189,6 +189,11 @@ def _describe_training_data(model: Any, features: Sequence[Feature]) -> None:
         _cover_all(features, rows if spread is None else np.r_[rows - spread, rows + spread])
     elif "data_min_" in known:
         _cover_all(features, model.data_min_ + np.outer((0.25, 0.75), model.data_range_))
+    elif "lambdas_" in known and model.standardize:
+        _cover_all(features, model.inverse_transform(np.outer((-1, 0, 1), np.ones(len(features)))))
+    elif "bsplines_" in known:
+        for feature, spline in zip(features, model.bsplines_, strict=True):
+            feature.cover(spline.t[spline.k : len(spline.t) - spline.k])
     elif "bin_edges_" in known:
         for feature, edges in zip(features, model.bin_edges_, strict=True):
             feature.cover(edges)

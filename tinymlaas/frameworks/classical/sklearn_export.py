@@ -13,6 +13,8 @@ import numpy as np
 from tinymlaas.contract.errors import UnsupportedModel
 from tinymlaas.frameworks.classical import folding, tree_estimators
 from tinymlaas.frameworks.classical.column_flow import list_branches
+from tinymlaas.frameworks.classical.feature_maps import to_pca
+from tinymlaas.frameworks.classical.formulas import is_users_transformer
 from tinymlaas.frameworks.classical.sklearn_converters import use_own_converters
 from tinymlaas.frameworks.classical.transformers import use_own_transformers
 from tinymlaas.frameworks.classical.tree_model import OPSETS
@@ -109,15 +111,31 @@ def _simplify(model: Any, *, is_last: bool = True) -> Any:
     found = unwrap(model, is_last=is_last)
     if not found.steps:
         return "passthrough"
-    steps = [(f"step{at}", _simplify_step(step)) for at, (_, step) in enumerate(found.steps)]
+    steps = [
+        (f"step{at}", _simplify_step(step, is_last=is_last and step is found.last))
+        for at, (_, step) in enumerate(found.steps)
+    ]
     return replace(found, steps=tuple(steps)).model
 
 
-def _simplify_step(step: Any) -> Any:
+def _name_inputs(branch: Any, parent: Any, places: list[int]) -> None:
+    """Tell a user's transformer that begins a `branch` its columns; few of them record these."""
+    for _, first in unwrap(branch, is_last=False).steps[:1]:
+        if is_users_transformer(first) and hasattr(parent, "feature_names_in_"):
+            first.feature_names_in_ = parent.feature_names_in_[places]
+
+
+def _simplify_step(step: Any, *, is_last: bool) -> Any:
+    if is_kind(step, "FastICA") or (is_kind(step, "LinearDiscriminantAnalysis") and not is_last):
+        return to_pca(step)
+    if is_kind(step, "KBinsDiscretizer") and step.encode == "onehot":
+        step.encode = "onehot-dense"
     if is_kind(step, "SequentialFeatureSelector", "RFE"):
         step = select_columns(step.get_support(indices=True).tolist(), step.n_features_in_)
     if hasattr(step, "transformers_"):  # its columns may be given by name, mask or function
-        branches = list_branches(step)
+        branches = list(list_branches(step))
+        for _, branch, places in branches:
+            _name_inputs(branch, step, places)
         step.transformers_ = [(n, _simplify(each, is_last=False), at) for n, each, at in branches]
     elif is_kind(step, "FeatureUnion"):
         parts = (

@@ -1,4 +1,4 @@
-"""Writes encoders, imputers, functions and the inverses of targets' transformers as ONNX nodes."""
+"""Writes encoders, imputers, features and the inverses of targets' transformers as ONNX nodes."""
 
 from __future__ import annotations
 
@@ -13,6 +13,12 @@ import numpy as np
 from tinymlaas.contract.errors import UnsupportedModel
 from tinymlaas.frameworks.classical.categories import ENCODERS, Lookup, prepare_step
 from tinymlaas.frameworks.classical.column_flow import find_imputed_columns
+from tinymlaas.frameworks.classical.feature_maps import add_powers, add_splines
+from tinymlaas.frameworks.classical.formulas import (
+    add_formulas,
+    find_formulas,
+    is_users_transformer,
+)
 from tinymlaas.frameworks.classical.sklearn_converters import add_nodes
 from tinymlaas.frameworks.classical.tree_model import OPSETS
 from tinymlaas.frameworks.classical.wrappers import is_kind, unwrap
@@ -23,6 +29,7 @@ from tinymlaas.models.onnx.nodes import Builder
 _ALIAS = "TinymlaasTransformer"
 _FLOAT, _INT64 = 1, 7  # in onnx.TensorProto
 _SCALERS = ("StandardScaler", "MinMaxScaler", "RobustScaler", "MaxAbsScaler")
+_FEATURE_MAPS = ("PowerTransformer", "SplineTransformer")
 _NEAR = (0.3, 0.7, 1.1, 1.9, 3.7)
 _FAR = (0.0, 1e-9, 1e-3, 17.0, 230.0, 4.1e4, 1e9)
 
@@ -62,8 +69,10 @@ def use_own_transformers(parts: list[Any]) -> Iterator[None]:
 
     register_converter(_ALIAS, _convert, overwrite=True)
     register_shape_calculator(_ALIAS, _declare_shape, overwrite=True)
-    names = (*ENCODERS, "SimpleImputer", "FunctionTransformer")
+    names = (*ENCODERS, "SimpleImputer", "FunctionTransformer", *_FEATURE_MAPS)
     kinds = {type(each) for each in parts if is_kind(each, *names)}
+    own = {type(each) for each in parts if is_users_transformer(each)}
+    kinds |= own - sklearn_operator_name_map.keys()  # the user may have registered a converter
     splitters = {type(each) for each in parts if hasattr(each, "transformers_")}
     with (
         patch.dict(sklearn_operator_name_map, dict.fromkeys(kinds, _ALIAS)),
@@ -205,6 +214,10 @@ def _declare_shape(operator: Any) -> None:
         width = sum(each.rows.shape[1] for each in step.lookups_)
     elif is_kind(step, "SimpleImputer"):
         width = len(find_imputed_columns(step) + _list_indicated_columns(step))
+    elif is_kind(step, "SplineTransformer"):
+        width = step.n_features_out_
+    elif not is_kind(step, "PowerTransformer") and (formulas := find_formulas(step, width)):
+        width = len(formulas)
     operator.outputs[0].type = FloatTensorType([1, width])
 
 
@@ -218,7 +231,18 @@ def _convert(scope: Any, operator: Any, container: Any) -> None:
         )
     elif is_kind(step, "SimpleImputer"):
         x = _add_imputer(nodes, step, x)
-    elif step.func is not None:
+    elif is_kind(step, "PowerTransformer"):
+        x = add_powers(nodes, step, x)
+    elif is_kind(step, "SplineTransformer"):
+        columns = [add_columns(nodes, x, [at]) for at in _columns(step)]
+        x = _join(nodes, [add_splines(nodes, step, at, each) for at, each in enumerate(columns)])
+    elif formulas := find_formulas(step, given.type.shape[1]):
+        x = add_formulas(nodes, formulas, x)
+    elif not is_kind(step, "FunctionTransformer"):
+        x = _add_function(
+            nodes, step.transform, given.type.shape[1], x, f"of {type(step).__name__}"
+        )
+    elif step.func is not None:  # one that takes only numbers, such as SciPy's
         function = partial(step.func, **(step.kw_args or {}))
         x = _add_function(nodes, function, given.type.shape[1], x, "of a FunctionTransformer")
     nodes.add("Identity", x, output=operator.outputs[0].full_name)

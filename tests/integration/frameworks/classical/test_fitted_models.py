@@ -37,6 +37,7 @@ import lightgbm  # noqa: E402
 import pandas as pd  # noqa: E402
 import xgboost  # noqa: E402
 from sklearn import compose, ensemble, linear_model, metrics, pipeline, preprocessing, tree  # noqa: E402
+from sklearn.kernel_approximation import Nystroem  # noqa: E402
 
 X = np.random.default_rng(0).normal(size=(120, 3)).astype(np.float32)
 Z = X[:, 0] + X[:, 1] * X[:, 2]
@@ -255,8 +256,8 @@ def test_a_model_that_differs_from_its_conversion_is_refused(special, where, tmp
 def test_what_cannot_be_converted_is_refused_with_its_cause():
     with pytest.raises(UsageError, match="Ridge is not fitted"):
         serialise_model(linear_model.Ridge())
-    steps = preprocessing.SplineTransformer(), linear_model.Ridge()
-    with pytest.raises(UnsupportedModel, match="no converter for SplineTransformer"):
+    steps = Nystroem(n_components=5), linear_model.Ridge()
+    with pytest.raises(UnsupportedModel, match="no converter for Nystroem"):
         serialise_model(pipeline.make_pipeline(*steps).fit(X, Z))
     with pytest.raises(InvalidModel, match="holds a dict, not a model"):
         convert_file(pickle.dumps({"model": linear_model.Ridge()}), "m.pkl", NO_SAMPLES)
@@ -265,11 +266,6 @@ def test_what_cannot_be_converted_is_refused_with_its_cause():
 @pytest.mark.parametrize(
     ("step", "advice", "mended"),
     [
-        (
-            preprocessing.KBinsDiscretizer(),
-            "encode='onehot-dense'",
-            [preprocessing.KBinsDiscretizer(encode="onehot-dense")],
-        ),
         (preprocessing.FunctionTransformer(np.sort), "without that step", []),
     ],
 )

@@ -1,0 +1,102 @@
+"""Writes the numeric transformers that skl2onnx lacks, or computes too coarsely, as ONNX nodes."""
+
+from __future__ import annotations
+
+import math
+from typing import Any
+
+import numpy as np
+
+from tinymlaas.models.arrays import Array
+from tinymlaas.models.onnx.nodes import Builder
+
+_INT64 = 7  # in onnx.TensorProto
+_SERIES_LIMIT = 0.1  # below it, exp(t) - 1 loses more in float32 than four terms of its series
+
+
+def to_pca(step: Any) -> Any:
+    """Return a PCA that transforms as the linear projection `step` does."""
+    from sklearn.decomposition import PCA
+
+    width, found = step.n_features_in_, PCA()
+    centre = getattr(step, "xbar_", getattr(step, "mean_", np.zeros(width)))
+    found.components_ = step.transform(centre + np.eye(width)).T
+    found.mean_, found.n_features_in_ = centre, width
+    found.n_components = found.n_components_ = len(found.components_)
+    return found
+
+
+def add_powers(nodes: Builder, step: Any, x: str) -> str:
+    """Add the `transform` of a PowerTransformer.
+
+    Readings are divided by their centre first: the power of one such as 1013 hPa overflows, or
+    loses its variation, in float32.
+    """
+    powers, is_box_cox = step.lambdas_, step.method == "box-cox"
+    mean, scale = np.zeros_like(powers), np.ones_like(powers)
+    if step.standardize:
+        mean, scale = step._scaler.mean_, step._scaler.scale_
+    # The centre is what is transformed into the mean.
+    is_centred = (powers * mean > -1) & (is_box_cox | (mean > 0)) & (powers != 0)
+    growth = np.where(is_centred, powers * mean, 0)
+    centre = np.exp(np.log1p(growth) / np.where(is_centred, powers, 1))
+    positive = x if is_box_cox else nodes.add("Add", nodes.add("Abs", x), nodes.constant(1.0))
+    above = _add_box_cox(nodes, nodes.add("Div", positive, nodes.constant(centre)), powers)
+    above = nodes.add("Mul", above, nodes.constant((1 + growth) / scale))
+    above = nodes.add("Sub", above, nodes.constant(np.where(is_centred, 0, mean / scale)))
+    if is_box_cox:
+        return above
+    below = nodes.add("Add", _add_box_cox(nodes, positive, 2 - powers), nodes.constant(mean))
+    below = nodes.add("Div", below, nodes.constant(-scale))
+    return nodes.add("Where", nodes.add("Less", x, nodes.constant(0.0)), below, above)
+
+
+def _add_box_cox(nodes: Builder, x: str, powers: Array) -> str:
+    logarithm, one = nodes.add("Log", x), nodes.constant(1.0)
+    exponent = nodes.add("Mul", logarithm, nodes.constant(powers))
+    rise = nodes.add("Sub", nodes.add("Exp", exponent), one)
+    far = nodes.add("Div", rise, nodes.constant(np.where(powers == 0, 1, powers)))
+    series = _add_polynomial(nodes, exponent, [nodes.constant(1 / n) for n in (24, 6, 2, 1)])
+    is_near = nodes.add("Less", nodes.add("Abs", exponent), nodes.constant(_SERIES_LIMIT))
+    return nodes.add("Where", is_near, nodes.add("Mul", series, logarithm), far)
+
+
+def _add_polynomial(nodes: Builder, x: str, coefficients: list[str]) -> str:
+    """Add a polynomial of `x`, whose `coefficients` begin with that of the highest power."""
+    total = coefficients[0]
+    for each in coefficients[1:]:
+        total = nodes.add("Add", nodes.add("Mul", total, x), each)
+    return total
+
+
+def add_splines(nodes: Builder, step: Any, at: int, x: str) -> str:
+    """Add what a SplineTransformer makes of its column `at`, whose value is `x`."""
+    spline, degree = step.bsplines_[at], step.degree
+    knots = spline.t[degree : len(spline.t) - degree]
+    low, high = map(nodes.constant, knots[[0, -1]])
+    kept = slice(None if step.include_bias else -1)
+    given = x
+    if step.extrapolation == "periodic":
+        period = nodes.constant(np.ptp(knots))
+        turns = nodes.add("Floor", nodes.add("Div", nodes.add("Sub", x, low), period))
+        x = nodes.add("Sub", x, nodes.add("Mul", turns, period))
+    elif step.extrapolation != "continue":
+        x = nodes.add("Clip", x, low, high)
+    # Between two knots, each spline is a polynomial of the distance from the first.
+    starts = np.unique(knots[knots < knots[-1]])
+    is_past = nodes.add("GreaterOrEqual", x, nodes.constant([*starts[1:], np.inf]))
+    axis = nodes.constant([1], np.int64)
+    piece = nodes.add("ReduceSum", nodes.add("Cast", is_past, to=1), axis, keepdims=0)
+    piece = nodes.add("Cast", piece, to=_INT64)
+
+    def look_up(table: Array) -> str:
+        return nodes.add("Gather", nodes.constant(table), piece)
+
+    tables = [spline(starts, n)[:, kept] / math.factorial(n) for n in range(degree, -1, -1)]
+    distance = nodes.add("Sub", x, look_up(starts[:, None]))
+    result = _add_polynomial(nodes, distance, [*map(look_up, tables)])
+    if step.extrapolation == "linear" and degree:
+        first, last = map(nodes.constant, spline(knots[[0, -1]], 1)[:, kept])
+        slopes = nodes.add("Where", nodes.add("Less", given, low), first, last)
+        result = nodes.add("Add", result, nodes.add("Mul", slopes, nodes.add("Sub", given, x)))
+    return result
