@@ -5,6 +5,7 @@ from __future__ import annotations
 import io
 import json
 from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
 from dataclasses import replace
 from functools import partial
 from importlib.metadata import version
@@ -163,7 +164,8 @@ class KerasModel:
             layer.unroll = True
             layer._could_use_gpu_kernel = False  # Keras 2 would ignore `unroll`
         try:
-            return convert(self._tf, self._call_model, self.boundary)
+            with _suspend_cell_dropout(self._model):
+                return convert(self._tf, self._call_model, self.boundary)
         finally:
             for layer, settings in zip(layers, before, strict=True):
                 layer.unroll, layer._could_use_gpu_kernel = settings
@@ -208,6 +210,24 @@ def _find_other_floats(config: Any) -> list[tuple[dict[str, Any], str]]:
         if holder.get(key) in _OTHER_FLOATS:
             places.append((holder, key))
     return places
+
+
+@contextmanager
+def _suspend_cell_dropout(model: Any) -> Iterator[None]:
+    """Set the dropout of recurrent cells to zero.
+
+    Keras 3 draws their masks also in inference. It uses none of them, but that writes the state of
+    a random generator, which TensorFlow cannot freeze.
+    """
+    cells = [each for each in model._flatten_layers() if hasattr(each, "get_dropout_mask")]
+    rates = [(each.dropout, each.recurrent_dropout) for each in cells]
+    try:
+        for cell in cells:
+            cell.dropout = cell.recurrent_dropout = 0.0
+        yield
+    finally:
+        for cell, own in zip(cells, rates, strict=True):
+            cell.dropout, cell.recurrent_dropout = own
 
 
 def _reject_unknown_layers(config: Any, keras: Any, name: str) -> None:
