@@ -277,6 +277,8 @@ class Composer:
 
         graph = proto.graph
         names = {graph.input[0].name: x, "": ""}
+        # `step_names` finds the steps of a pipeline by skl2onnx's names in the first graph.
+        prefix = f"{self.nodes.fresh_name()}_" if self._written else "sklearn_"
         constants = [
             helper.make_node("Constant", [], [each.name], value=each) for each in graph.initializer
         ]
@@ -288,7 +290,7 @@ class Composer:
             attributes = (each.SerializeToString() for each in node.attribute)
             key = (node.domain, node.op_type, len(node.output), *inputs, *attributes)
             if key not in self._written:
-                self._written[key] = [self.nodes.fresh_name() for _ in node.output]
+                self._written[key] = [prefix + each for each in node.output]
                 made = helper.make_node(
                     node.op_type, inputs, self._written[key], domain=node.domain
                 )

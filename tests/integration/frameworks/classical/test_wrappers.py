@@ -10,6 +10,8 @@ import pytest
 
 import tinymlaas
 from tinymlaas.contract.errors import UnsupportedModel, UsageError
+from tinymlaas.frameworks.classical.convert import convert_model
+from tinymlaas.frameworks.conversion import NO_SAMPLES
 from tinymlaas.models.reference import OnnxReference
 from tinymlaas.tools.inputs.model_files import serialise_model
 
@@ -162,3 +164,9 @@ def test_a_wrapper_that_cannot_be_converted_is_refused_with_its_cause():
     model = compose.TransformedTargetRegressor(Ridge(), func=np.arctan, inverse_func=np.tan)
     with pytest.raises(UnsupportedModel, match="the function of the target is none that a module"):
         serialise_model(model.fit(X, Z))
+
+
+def test_layers_have_the_names_of_the_steps_inside_a_wrapper():
+    steps = pipeline.Pipeline([("scale", SCALER), ("decide", LogisticRegression())])
+    names = convert_model(Fixed(steps).fit(X, RARE), NO_SAMPLES).layer_names
+    assert {name for key, name in names if key} == {"scale", "decide"}
