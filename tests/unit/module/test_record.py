@@ -40,6 +40,7 @@ BUILT = {
     "own_arithmetic": {"reference": "LiteRT"},
     "export": {"checked": True, "framework": "Keras 3", "inputs": 9},
     "compressed_from": "c" * 64,
+    "columns": [{"place": 1, "name": "grade", "categories": ["H", "L"], "takes_unknown": True}],
 }
 STEP = {"kind": "quantised", "result": "b" * 64, "parameters": {"activations": "int8"}}
 ORIGIN = {"model": "1" * 64, "converted_from": "2" * 64, "calibration": "3" * 64, "steps": [STEP]}
