@@ -34,11 +34,20 @@ class Lookup:
 
 @dataclass
 class TextColumn:
-    """The `values` of a column of text, in the order of their codes, and its `missing` value."""
+    """The `values` of a column of text, in the order of their codes, and its `missing` value.
+
+    Some encoder stops with an error at the codes that are `refused`, which only another one knows.
+    """
 
     values: list[Any] = field(default_factory=list)
     missing: Any = np.nan
     takes_unknown: bool = True
+    refused: set[int] = field(default_factory=set)
+
+    def list_taken_codes(self) -> list[int]:
+        """Return the codes for which the whole model has an answer."""
+        codes = range(UNKNOWN_CATEGORY if self.takes_unknown else 0, len(self.values))
+        return [each for each in codes if each not in self.refused]
 
     def add(self, values: Iterable[Any]) -> None:
         """Give codes to those of `values` that have none."""
@@ -183,6 +192,7 @@ def _tabulate_encoder(encoder: Any, texts: Mapping[int, TextColumn]) -> None:
             other = np.full((1, widths[at]), -1.0 if is_kind(encoder, "OrdinalEncoder") else 0.0)
             if column is not None:
                 column.takes_unknown = False
+                column.refused |= set(range(len(column.values))).difference(keys.tolist())
         lookups.append(
             Lookup(keys, np.vstack([other, _encode(encoder, first, at, values)[:, part]]))
         )

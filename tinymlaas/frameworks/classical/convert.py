@@ -146,7 +146,7 @@ def _convert_and_compare(model: Any, samples: UserSamples) -> Conversion:
             numbered.model, count, predictor
         )
     for place, column in numbered.texts.items():
-        export.features[place].categories = range(-column.takes_unknown, len(column.values))
+        export.features[place].categories = column.list_taken_codes()
     special = numbered.describe_columns(columns)
     export.marks += input_columns.encode_columns(special)
     name = column_names.join_names(columns) or "input"

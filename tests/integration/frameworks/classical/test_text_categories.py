@@ -146,6 +146,12 @@ def test_members_that_order_the_categories_differently_share_one_enum():
     assert_same_predictions(ensemble.VotingRegressor(members).fit(TABLE, Y), TABLE)
 
 
+def test_members_may_fill_in_missing_text_differently():
+    fillers = (impute.SimpleImputer(strategy=each) for each in ("constant", "most_frequent"))
+    members = [(each.strategy, fit(make_pipeline(each, OneHotEncoder()), GAPS)) for each in fillers]
+    assert_same_predictions(ensemble.VotingRegressor(members).fit(GAPS, Y), GAPS)
+
+
 def test_a_column_with_a_category_for_each_row_is_refused():
     table = pd.DataFrame({"load": 0.0, "shift": [f"id {n}" for n in range(4097)]})
     model = make_pipeline(by_column((OrdinalEncoder(), ["shift"])), Ridge())
