@@ -5,7 +5,6 @@ It imports no pydantic, because errors and sandbox jobs use it.
 
 from __future__ import annotations
 
-import sys
 from collections.abc import Iterable, Mapping
 from enum import Enum, unique
 from typing import Self
@@ -28,30 +27,12 @@ class Message(str):
         return message
 
 
-def _register_with_yaml() -> None:
+def register_with_yaml() -> None:
     """Have PyYAML write a message as a plain string; it refuses unknown subclasses."""
     from yaml import representer
 
     for each in (representer.SafeRepresenter, representer.Representer):
         each.add_representer(Message, lambda dumper, text: dumper.represent_str(str(text)))
-
-
-class _YamlImportHook:
-    """Registers messages with PyYAML when somebody imports it: few do, and it is slow.
-
-    Python calls it under the global import lock, so it must load no module itself.
-    """
-
-    @staticmethod
-    def find_spec(name: str, *_: object) -> None:
-        if name == "yaml.cyaml":  # the last that PyYAML imports, with or without libyaml
-            _register_with_yaml()
-
-
-if sys.modules.get("yaml"):
-    _register_with_yaml()
-else:
-    sys.meta_path.insert(0, _YamlImportHook)
 
 
 @unique
