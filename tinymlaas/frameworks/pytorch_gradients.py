@@ -29,6 +29,7 @@ def differentiate(module: Any, example: Arguments, *, front: bool = False) -> Di
         tensors = [torch.tensor(x).to(own) for x, own in pairs]
         floats = [each.requires_grad_() for each in tensors if each.is_floating_point()]
         with preserve_state(module), torch.enable_grad():
+            _copy_buffers(module)
             run = partial(call_module, module, replace_tensors(example, tensors))
             outputs = _record_layer_inputs(run) if front else list_tensors(run())
 
@@ -44,6 +45,16 @@ def differentiate(module: Any, example: Arguments, *, front: bool = False) -> Di
         return to_arrays(outputs), backward
 
     return call
+
+
+def _copy_buffers(module: Any) -> None:
+    """Replace the buffers by copies: one that is written in place would keep its gradient."""
+    import torch
+
+    for layer in module.modules():
+        if not isinstance(layer, torch.jit.ScriptModule):
+            for name, buffer in list(layer.named_buffers(recurse=False)):
+                layer._buffers[name] = buffer.clone()
 
 
 def _record_layer_inputs(run: Callable[[], object]) -> list[Any]:
