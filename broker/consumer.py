@@ -10,9 +10,9 @@ from dataclasses import dataclass, replace
 from functools import partial
 from typing import Any
 
-from tinymlaas.broker.connection import DEATH_HEADER
 from tinymlaas.broker.link import Reconnector, SetupStep
 from tinymlaas.broker.lock import LockAttempt, LockQueues
+from tinymlaas.broker.pika_connection import DEATH_HEADER
 from tinymlaas.contract.job.delivery import AckToken, Delivery
 
 _BACKLOG_BYTES = 16 * 1024 * 1024
@@ -70,7 +70,6 @@ class Consumer(Reconnector):
         self._end: Callable[[], None] = lambda: None
         self._subscriptions = tuple(subscriptions)
         self._lock = lock
-        self._try: LockAttempt | None = None
         self._inbox: queue.SimpleQueue[Delivery | None] = queue.SimpleQueue()
         self._backlog = 0
         self._waited = False  # in this turn of the loop; used by the link's thread only
@@ -169,11 +168,7 @@ class Consumer(Reconnector):
 
     def _acquire_lock(self, channel: Any, go_on: Callable[..., None]) -> None:
         assert self._lock is not None  # noqa: S101 - for the type checker
-        self._try = LockAttempt(self._lock, self._connection, self._close_connection)
-        self._try.acquire(go_on)
-
-    def _may_setup_wait_forever(self) -> bool:
-        return self._try is not None and self._try.waits
+        LockAttempt(self._lock, self._connection, self._close_connection).acquire(go_on)
 
     def _reconnect_on_cancel(self, channel: Any, go_on: Callable[..., None]) -> None:
         """Reconnect when the broker ends a subscription, because its queue is deleted or moves."""
@@ -251,7 +246,6 @@ class Consumer(Reconnector):
 
     def _on_connection_lost(self) -> None:
         self._waited = False
-        self._try = None
         self._end()
 
     def _dispatch(self) -> None:

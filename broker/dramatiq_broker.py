@@ -13,12 +13,16 @@ from typing import Any
 
 import dramatiq
 from dramatiq.brokers.rabbitmq import RabbitmqBroker, _RabbitmqConsumer
+from dramatiq.errors import ConnectionClosed
+from dramatiq.logging import get_logger
 from dramatiq.middleware import Middleware, Retries, ShutdownNotifications
 from dramatiq.worker import Worker
+from pika.exceptions import AMQPConnectionError
 
-from tinymlaas.broker.connection import parse_node_urls
-from tinymlaas.broker.errors import BrokerError
+from tinymlaas.broker.errors import BrokerError, wrap_errors
+from tinymlaas.broker.nodes import Nodes
 from tinymlaas.broker.topology import REQUEST_DELIVERIES, Names, dead_queue_args, task_arguments
+from tinymlaas.contract.errors import TinymlaasError
 
 ACTOR = "work"
 DELIVERIES = "earlier_deliveries"  # option of a message: how often it was delivered before
@@ -62,17 +66,28 @@ class QuorumBroker(RabbitmqBroker):  # type: ignore[misc]
             confirm_delivery=True,
             middleware=[retries, ShutdownNotifications(), *(middleware or [])],
         )
-        self.parameters = parse_node_urls(url, name)
+        self.nodes = Nodes(url, name)
         self.turned_at: dict[str, float] = {}
         self._limited = limited
 
     def last_consumer_loop_time(self) -> float:
         """Return when the slowest consumer last ran its loop, in `time.monotonic` seconds.
 
-        While connected, each runs it twice a second. One that does not is waiting for an answer of
-        the broker, perhaps for ever: dramatiq's connection has no time limit for that.
+        While connected, each runs it twice a second. One that does not is connecting, or waits for
+        an answer of the broker.
         """
         return min(self.turned_at.values(), default=time.monotonic())
+
+    def _connection_of_thread(self) -> Any:
+        if getattr(self.state, "connection", None) is None:
+            try:
+                self.state.connection = self.nodes.open_blocking()
+            except TinymlaasError as error:
+                raise AMQPConnectionError(str(error)) from error  # which dramatiq retries
+            self.connections.add(self.state.connection)
+        return self.state.connection
+
+    connection = RabbitmqBroker.connection.getter(_connection_of_thread)
 
     @property
     def consumer_class(self) -> type[_QuorumConsumer]:
@@ -110,10 +125,19 @@ class _QuorumConsumer(_RabbitmqConsumer):  # type: ignore[misc]
     """
 
     def __init__(self, broker: QuorumBroker, queue_name: str, prefetch: int, timeout: int) -> None:
-        super().__init__(broker, queue_name, prefetch, timeout)
-        self._turned_at, self._queue = broker.turned_at, queue_name
+        # In place of dramatiq's constructor, which opens a connection of its own choice.
+        self.broker, self.queue_name = broker, queue_name
+        self.logger = get_logger(RabbitmqBroker.__module__, type(self))
+        self.known_tags: set[int] = set()
         self._counted = 0
-        fetched: Iterator[tuple[Any, Any, Any]] = self.iterator
+        try:
+            self.connection = broker.nodes.open_blocking()
+            with wrap_errors("ask for tasks"):
+                self.channel = self.connection.channel()
+                self.channel.basic_qos(prefetch_count=prefetch)
+        except TinymlaasError as error:
+            raise ConnectionClosed(error) from None
+        fetched = self.channel.consume(queue_name, inactivity_timeout=timeout / 1000)
         self.iterator: Iterator[tuple[Any, Any, Any]] = map(self._record_delivery_count, fetched)
 
     def _record_delivery_count(self, item: tuple[Any, Any, Any]) -> tuple[Any, Any, Any]:
@@ -123,7 +147,7 @@ class _QuorumConsumer(_RabbitmqConsumer):  # type: ignore[misc]
         return item
 
     def __next__(self) -> Any:
-        self._turned_at[self._queue] = time.monotonic()
+        self.broker.turned_at[self.queue_name] = time.monotonic()
         message = super().__next__()
         if message is not None:
             message.options[DELIVERIES] = self._counted

@@ -47,13 +47,9 @@ def wrap_errors(what: str) -> Iterator[None]:
         NotRouted: no queue takes the message.
         BrokerUnavailable: the connection is gone, or the broker refused a message for now.
         NotAllowed: the user lacks the right.
-        BrokerError: the broker refuses the credentials, arguments or names.
+        BrokerError: the broker refuses the arguments or names.
     """
     from pika import exceptions
-    from pika.adapters.utils.connection_workflow import (
-        AMQPConnectionWorkflowFailed,
-        AMQPConnectorException,
-    )
 
     try:
         yield
@@ -61,20 +57,6 @@ def wrap_errors(what: str) -> Iterator[None]:
         raise NotRouted(f"cannot {what}: no queue is bound for it in RabbitMQ") from error
     except exceptions.NackError as error:
         raise QueueRefused(f"cannot {what}: RabbitMQ refused it (is the queue full?)") from error
-    except (
-        exceptions.ProbableAuthenticationError,
-        exceptions.ProbableAccessDeniedError,
-        exceptions.AuthenticationError,
-    ) as error:
-        # pika guesses so for any connection that ends during the login, but RabbitMQ says when it
-        # refuses one (its documentation, "Authentication Failure Notifications").
-        if exceptions.StreamLostError.__name__ in str(error):
-            raise BrokerUnavailable(
-                f"cannot {what}: the connection to RabbitMQ was lost during the login"
-            ) from error
-        raise BrokerError(
-            f"cannot {what}: RabbitMQ refuses the login; check TINYMLAAS_AMQP_URL"
-        ) from error
     except exceptions.ConnectionBlockedTimeout as error:
         raise BrokerBlocked(
             f"cannot {what}: RabbitMQ takes no messages during a memory or disk alarm"
@@ -86,14 +68,6 @@ def wrap_errors(what: str) -> Iterator[None]:
         if error.reply_code == _PRECONDITION_FAILED:  # another version has declared it
             remedy = "; delete it when it is empty, and it will be declared again"
         raise BrokerError(f"cannot {what}: {error.reply_text}{remedy}") from error
-    except (
-        AMQPConnectorException,
-        AMQPConnectionWorkflowFailed,
-    ) as error:  # not derived from pika's AMQPError
-        raise BrokerUnavailable(
-            f"cannot {what}: the server does not speak AMQP, or is too slow; "
-            "check TINYMLAAS_AMQP_URL"
-        ) from error
     except (exceptions.AMQPError, OSError) as error:
         reason = str(error) or type(error).__name__
         raise BrokerUnavailable(f"cannot {what}: cannot reach RabbitMQ ({reason})") from error

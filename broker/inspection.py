@@ -117,7 +117,7 @@ def open_inspector(url: str, names: Names) -> Iterator[QueueInspector]:
         BrokerUnavailable: the broker does not answer.
         BrokerError: it refuses the login, or the URL is malformed.
     """
-    connection = connect(url, "look")
+    connection = connect(url, "look", quick=True)
     try:
         yield QueueInspector(connection, names)
     finally:

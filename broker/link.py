@@ -1,8 +1,7 @@
 """Keeps one connection to RabbitMQ on a thread of its own, and reconnects when it is lost.
 
 The thread does only the connection's work, so heartbeats and acknowledgements are sent however long
-other threads compute. It uses callbacks, not pika's blocking calls: these wait for ever for a
-quorum queue that has no leader, as may happen after a restart of the broker.
+other threads compute.
 """
 
 from __future__ import annotations
@@ -11,14 +10,13 @@ import logging
 import threading
 import time
 from abc import ABC, abstractmethod
-from collections import deque
 from collections.abc import Callable, Sequence
-from functools import partial
 from typing import Any, NamedTuple
 
-from tinymlaas.broker.connection import connection_class, parse_node_urls, reconnect_delays
+from tinymlaas.broker.connection import reconnect_delays
+from tinymlaas.broker.nodes import Nodes, run_loop_until
+from tinymlaas.contract.errors import TinymlaasError
 
-_READY_SECONDS = 15.0
 _CLOSE_SECONDS = 10.0
 _POLL_SECONDS = 0.1
 _LOG_AGAIN_SECONDS = 30.0
@@ -47,15 +45,13 @@ class Reconnector(ABC):
     Only the connection's own thread uses pika's objects.
     """
 
-    def __init__(self, url: str, name: str) -> None:
-        """Check the URL; see `open` for connecting.
+    def __init__(self, url: str, name: str, *, quick: bool = False) -> None:
+        """Check the URL; see `open` for connecting, and `Nodes` for `quick`.
 
         Raises:
             BrokerError: the URL is malformed.
         """
-        self._nodes = deque(parse_node_urls(url, name))  # the first is in use
-        for node in self._nodes:  # a new connection would be blocked too, and not know it
-            node.blocked_connection_timeout = None
+        self.nodes = Nodes(url, name, quick=quick)
         self.alarm: Alarm | None = None
         self._name = name
         self._thread = threading.Thread(target=self._run, name=f"broker-{name}", daemon=True)
@@ -93,9 +89,9 @@ class Reconnector(ABC):
     def close(self) -> None:
         """Disconnect from RabbitMQ after sending everything that was queued before this call."""
         self._ending.set()
-        self.call_on_io_thread(self._close_connection)
+        connected = self.call_on_io_thread(self._close_connection)
         if self._thread.is_alive() and self.alarm is None:  # else RabbitMQ would not read it
-            self._thread.join(_CLOSE_SECONDS)
+            self._thread.join(_CLOSE_SECONDS if connected else _POLL_SECONDS)
 
     def call_on_io_thread(self, work: Callable[[], None]) -> bool:
         """Run `work` on the link's thread if there is a connection; return whether there is."""
@@ -121,10 +117,8 @@ class Reconnector(ABC):
         """Return whether a connection to RabbitMQ may be opened now."""
         return True
 
-    def _may_setup_wait_forever(self) -> bool:
-        """Return whether the channel's setup may wait without a time limit, as it does for
-        a lock.
-        """
+    def _awaits_confirms(self) -> bool:
+        """Return whether RabbitMQ has yet to confirm a message that this connection has sent."""
         return False
 
     def _on_ready(self) -> None:  # noqa: B027 - not all subclasses need it
@@ -141,36 +135,38 @@ class Reconnector(ABC):
                 continue
             try:
                 was_ready = self._connect_and_serve()
+            except TinymlaasError as error:
+                self._log_connection_failure(error)
+                was_ready = False
             except Exception:  # the system may lack a socket, and the link must survive that
                 _log.exception("%s: a connection to RabbitMQ could not be started", self._name)
                 was_ready = False
                 self._reset_connection_state()
             if was_ready:
                 wait = reconnect_delays()
-            else:
-                self._nodes.rotate(-1)
             self._ending.wait(next(wait))
 
     def _connect_and_serve(self) -> bool:
         """Connect and serve until the connection is gone; return whether it became ready."""
-        connection = connection_class()(
-            self._nodes[0],
-            on_open_callback=self._on_open,
-            on_open_error_callback=self._on_connection_closed,
-            on_close_callback=self._on_connection_closed,
-        )
+        with self._guard:
+            self.epoch += 1
+        # After an alarm's time limit a new connection would be blocked too, and not know it.
+        connection = self.nodes.open(self._ending.is_set, outlast_alarms=True)
+        connection.watchdog.awaits_confirms = self._awaits_confirms
+        connection.add_on_close_callback(self._on_connection_closed)
         with self._guard:
             self._connection = connection
-            self.epoch += 1
-        if self._ending.is_set():  # `close` was called before there was a connection
-            connection.ioloop.call_later(0, self._close_connection)
-        connection.ioloop.call_later(_READY_SECONDS, self._time_out_setup)
         try:
-            connection.ioloop.start()
+            if self._ending.is_set():  # `close` was called before there was a connection
+                self._close_connection()
+            else:
+                self._on_open(connection)
+            run_loop_until(connection.ioloop, lambda: connection.is_closed)
         except Exception:  # an error in a callback must not end the link
             _log.exception("%s: the connection's loop failed", self._name)
-            connection.ioloop.stop()
         was_ready = self._ready.is_set()
+        if not was_ready and self._may_connect() and not self._ending.is_set():
+            self.nodes.avoid_last_node()
         self._reset_connection_state()
         self._on_connection_lost()
         connection.ioloop.close()
@@ -220,24 +216,18 @@ class Reconnector(ABC):
         self._close_connection()
 
     def _on_connection_closed(self, connection: Any, reason: Exception) -> None:
-        if not self._ending.is_set():
-            self._log_connection_failure(reason)
-        connection.ioloop.stop()
+        self._log_connection_failure(reason)
 
     def _log_connection_failure(self, reason: Exception) -> None:
         """Log why there is no connection, and repeat that every half minute."""
         now = time.monotonic()
         if not self._ending.is_set() and now - self._logged_at >= _LOG_AGAIN_SECONDS:
             self._logged_at = now
-            _log.warning("%s: connection to RabbitMQ: %r", self._name, reason)
-
-    def _time_out_setup(self, waited: bool = False) -> None:
-        waits = self._may_setup_wait_forever()
-        if waits or waited:  # the steps after a long wait have a time limit of their own
-            self._connection.ioloop.call_later(_READY_SECONDS, partial(self._time_out_setup, waits))
-        elif not self._ready.is_set():
-            _log.warning("%s: RabbitMQ does not answer; reconnecting", self._name)
-            self._close_connection()
+            if isinstance(reason, TinymlaasError):
+                _log.warning("%s: %s", self._name, reason)
+            else:
+                node = self.nodes.last_label
+                _log.warning("%s: connection to RabbitMQ at %s: %r", self._name, node, reason)
 
     def _close_connection(self) -> None:
         connection = self._connection

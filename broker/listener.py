@@ -30,7 +30,7 @@ class Listener(Reconnector):
         The link's thread calls `deliver` with each message, and whether that was sent to this queue
         alone. It must not block. Raises BrokerError for a malformed URL.
         """
-        super().__init__(url, name)
+        super().__init__(url, name, quick=True)
         self.queue = _new_reply_queue_name()
         self._exchange = exchange
         self._deliver = deliver

@@ -46,7 +46,7 @@ class LockAttempt:
         self._returned = 0
         self._had_no_consumer = False
         self._looking: Any = None
-        self.waits = True
+        self._waits = True
 
     def acquire(self, held: Callable[[], None]) -> None:
         """Call `held` once this connection has the lock, however long that takes."""
@@ -88,7 +88,7 @@ class LockAttempt:
             self._connection.channel(on_open_callback=ask)
 
     def _on_legacy_lock_refused(self, _: Any, reason: Any) -> None:
-        if not self.waits or not self._connection.is_open:
+        if not self._waits or not self._connection.is_open:
             return
         if getattr(reason, "reply_code", None) != _RESOURCE_LOCKED:
             self._lose()
@@ -114,5 +114,5 @@ class LockAttempt:
         self._connection.ioloop.call_later(_ASK_AGAIN_SECONDS, self._acquire_legacy_lock)
 
     def _on_acquired(self, *_: Any) -> None:
-        self.waits = False
+        self._waits = False
         self._held()

@@ -54,9 +54,9 @@ class Publisher(Reconnector):
     in order. So a message may arrive twice, but is not lost.
     """
 
-    def __init__(self, url: str, name: str) -> None:
+    def __init__(self, url: str, name: str, *, quick: bool = False) -> None:
         """Check the URL; see `open` for connecting. Raises BrokerError for a malformed URL."""
-        super().__init__(url, name)
+        super().__init__(url, name, quick=quick)
         self._state = threading.Lock()
         self._waiting: dict[str, tuple[Message, Confirmed]] = {}  # in the order of `publish`
         self._bytes = 0  # of the bodies in `_waiting`
@@ -149,6 +149,10 @@ class Publisher(Reconnector):
             channel.confirm_delivery(self._on_confirm, callback=go_on)
 
         return [confirms]
+
+    def _awaits_confirms(self) -> bool:
+        # On the only node, publishing again would not help, and would repeat the messages.
+        return self.nodes.are_several and bool(self._sent)
 
     def _on_ready(self) -> None:
         self._ready.set()  # first, so that a message published now is sent as well

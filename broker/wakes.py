@@ -18,7 +18,6 @@ from tinymlaas.broker.topology import Names
 from tinymlaas.contract.fleets.wake import Wake, WakeSent
 
 _WAIT_SECONDS, _LOOK_SECONDS = 2.0, 0.05
-_MAX_TRIES = 3  # to connect: one for each node of a cluster
 _PAUSE_SECONDS = 30.0  # after a failure, so that a series of changes waits only once
 
 
@@ -45,7 +44,7 @@ class WakeSender:
             if time.monotonic() < self._paused_until:
                 return
             if self._publisher is None:
-                self._publisher = Publisher(self._url, "wakes")
+                self._publisher = Publisher(self._url, "wakes", quick=True)
                 self._publisher.open()
             publisher = self._publisher
         if not self._send(publisher, tenant):
@@ -53,14 +52,15 @@ class WakeSender:
             threading.Thread(target=self.close, daemon=True).start()  # the broker may hang
 
     def _send(self, publisher: Publisher, tenant: str) -> bool:
-        deadline, attempts = time.monotonic() + _WAIT_SECONDS, publisher.epoch + _MAX_TRIES
+        seconds = _WAIT_SECONDS + publisher.nodes.failover_seconds
+        deadline = time.monotonic() + seconds
         while not publisher.await_ready(_LOOK_SECONDS):
-            if publisher.epoch > attempts or time.monotonic() > deadline:
+            if publisher.nodes.failure is not None or time.monotonic() > deadline:
                 return False
         event = WakeSent(id=secrets.token_hex(8), source="tinymlaas", data=Wake(tenant=tenant))
         message = Message(self._exchange, tenant, event.to_json(), lasting=False)
         try:
-            publisher.publish_and_wait(message, _WAIT_SECONDS)
+            publisher.publish_and_wait(message, seconds)
         except NotRouted:  # no server listens
             return True
         except BrokerError:

@@ -19,8 +19,8 @@ from dataclasses import dataclass, field
 from pathlib import Path
 
 from tinymlaas import settings
-from tinymlaas.broker.connection import split_node_urls
 from tinymlaas.broker.topology import Names
+from tinymlaas.broker.urls import split_node_urls, strip_secrets
 from tinymlaas.contract.errors import Failure, UsageError
 from tinymlaas.contract.job.delivery import TENANT_QUEUES, tenant_queue_prefix
 from tinymlaas.contract.job.pool_messages import PREPARE_POOL
@@ -497,7 +497,7 @@ def _format_service_address(name: str, environment: Mapping[str, str]) -> str:
         bucket = environment[settings.BUCKET_VARIABLE]
         return f"{environment[settings.ENDPOINT_VARIABLE]}, bucket {bucket}"
     return ", ".join(
-        re.sub(r"//.*@", "//", url) for url in split_node_urls(environment[settings.AMQP_VARIABLE])
+        strip_secrets(url) for url in split_node_urls(environment[settings.AMQP_VARIABLE])
     )
 
 

@@ -95,7 +95,7 @@ def test_heartbeats_continue_while_a_message_is_processed(amqp_url: str, names: 
     """The broker would end a connection that is silent for two intervals, here of one second."""
     done = threading.Event()
     consumer = Consumer(amqp_url, "test", [Subscription(names.pool_queue("p"), 1)])
-    consumer._nodes[0].heartbeat = 1
+    consumer.nodes._nodes[0].parameters.heartbeat = 1
 
     def work(_: object) -> None:
         time.sleep(4)

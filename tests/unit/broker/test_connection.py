@@ -4,19 +4,21 @@ from __future__ import annotations
 
 import socket
 import threading
+import traceback
 from collections.abc import Iterator
 
 import pytest
 
-from tinymlaas.broker import connection
-from tinymlaas.broker.connection import connect, parse_node_urls, parse_url_parameters
+from tinymlaas.broker import nodes
+from tinymlaas.broker.connection import connect
 from tinymlaas.broker.errors import BrokerError, BrokerUnavailable
+from tinymlaas.broker.urls import parse_node_urls, strip_secrets
 
 
 @pytest.mark.parametrize("url", ["http://x", "foo", "amqp://:port/x", ""])
 def test_invalid_amqp_url_is_refused_with_the_expected_format(url: str) -> None:
     with pytest.raises(BrokerError, match="write it like amqp://user:secret@host:port/%2F"):
-        parse_url_parameters(url, "test")
+        parse_node_urls(url, "test")
 
 
 @pytest.fixture
@@ -40,7 +42,7 @@ def mute() -> Iterator[int]:
 
 
 def test_non_amqp_server_is_reported(mute: int, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(connection, "_SOCKET_SECONDS", 0.3)
+    monkeypatch.setattr(nodes, "LONG_SECONDS", 0.3)
     with pytest.raises(BrokerUnavailable, match="does not speak AMQP"):
         connect(f"amqp://127.0.0.1:{mute}", "test")
 
@@ -55,16 +57,17 @@ def test_non_amqp_server_is_reported(mute: int, monkeypatch: pytest.MonkeyPatch)
 def test_at_sign_after_the_host_belongs_to_the_virtual_host(
     url: str, host: str, virtual: str
 ) -> None:
-    found = parse_url_parameters(url, "test")
+    found = parse_node_urls(url, "test")[0].parameters
 
     assert (found.host, found.virtual_host) == (host, virtual)
 
 
 @pytest.mark.parametrize("between", [",", ";", " ", ", ", "\n"])
 def test_url_list_names_the_nodes_of_a_cluster(between: str) -> None:
-    found = parse_node_urls(
+    listed = parse_node_urls(
         f" amqp://u:a,b;c@one/%2F{between}amqps://u:d@two:5671/farm{between}", "test"
     )
+    found = [each.parameters for each in listed]
     assert [(each.host, each.credentials.password, each.virtual_host) for each in found] == [
         ("one", "a,b;c", "/"),
         ("two", "d", "farm"),
@@ -75,3 +78,44 @@ def test_url_list_names_the_nodes_of_a_cluster(between: str) -> None:
 def test_several_hosts_in_one_url_are_refused(url: str) -> None:
     with pytest.raises(BrokerError, match="a whole URL for each host"):
         parse_node_urls(url, "test")
+
+
+@pytest.mark.parametrize(
+    ("query", "remedy"),
+    [
+        ("certfile=c.pem&keyfile=k.pem", "set TINYMLAAS_CLIENT_CERT_FILE"),
+        ("cacertfile=ca.pem", "set TINYMLAAS_CA_FILE"),
+        ("auth_mechanism=amqplain", "plain or external"),
+        ("ssl_options={'cafile':'no-such-file'}", "ssl_options cannot be used"),
+    ],
+)
+def test_unusable_tls_parameter_names_the_next_step(query: str, remedy: str) -> None:
+    with pytest.raises(BrokerError, match=remedy):
+        parse_node_urls(f"amqps://u:p@mq/%2F?{query}", "test")
+
+
+@pytest.mark.parametrize(
+    "url",
+    [
+        "amqp://user:hush",
+        "amqp://user:hush/4242@mq.invalid/%2F",
+        "amqp://user:4242/hush@mq.invalid/%2F",
+        "amqp://user:a@hush.invalid/4242@mq.invalid/%2F",
+        "amqp://user:hush#4242@mq.invalid",
+        "amqp://user:hush@mq.invalid:port",
+        "amqp://user:hush@mq.invalid,amqp://user:4242@other.invalid",
+        "amqps://user:hush@mq.invalid/?ssl_options={'password':'4242",
+        "amqps://user:hush@mq.invalid/?ssl_options={'password':'a@4242','cafile':'none'}",
+    ],
+)
+def test_no_part_of_a_password_is_shown(url: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    def unknown(host: str, *_: object, **__: object) -> None:
+        raise socket.gaierror(socket.EAI_NONAME, "Name or service not known")
+
+    monkeypatch.setattr(socket, "getaddrinfo", unknown)
+    with pytest.raises(BrokerError) as raised:
+        connect(url, "test")
+    shown = "".join(traceback.format_exception(raised.value))
+    shown += strip_secrets(url) if "@" in url else ""
+    assert "hush" not in shown
+    assert "4242" not in shown

@@ -29,7 +29,7 @@ def test_failed_connection_attempt_is_retried(
             enough.set()
         raise OSError("too many open files")
 
-    monkeypatch.setattr("tinymlaas.broker.link.connection_class", lambda: none)
+    monkeypatch.setattr("tinymlaas.broker.nodes.Nodes.open", none)
     link = Plain("amqp://localhost", "test")
     link.open()
     assert enough.wait(60)
@@ -48,7 +48,7 @@ def test_dependent_consumer_connects_only_while_its_link_is_ready(
         begun.set()
         raise OSError("enough is seen")
 
-    monkeypatch.setattr("tinymlaas.broker.link.connection_class", lambda: none)
+    monkeypatch.setattr("tinymlaas.broker.nodes.Nodes.open", none)
     other = Plain("amqp://localhost", "test")
     link = Consumer("amqp://localhost", "test", [Subscription("q", 1)], beside=other)
     link.start(lambda _: None)
@@ -97,34 +97,6 @@ def test_queued_calls_run_in_order_and_wake_the_link_once() -> None:
     assert link.call_on_io_thread(lambda: done.append(5))
     woken.pop()()
     assert done == [1, 2, 3, 5]
-
-
-def test_connection_timeout_restarts_after_a_permitted_long_wait() -> None:
-    """A standby that has just become the active scheduler is not cut off."""
-
-    class Patient(Plain):
-        waits = True
-
-        def _may_setup_wait_forever(self) -> bool:
-            return self.waits
-
-    link, later, closed = Patient("amqp://localhost", "test"), list[Callable[[], None]](), [0]
-
-    def close() -> None:
-        closed[0] += 1
-
-    link._connection = SimpleNamespace(
-        ioloop=SimpleNamespace(call_later=lambda _, call: later.append(call)),
-        is_closing=False,
-        is_closed=False,
-        close=close,
-    )
-    link._time_out_setup()
-    link.waits = False
-    later.pop()()
-    assert closed == [0]
-    later.pop()()
-    assert closed == [1]
 
 
 @pytest.mark.parametrize(("redelivered", "earlier"), [(False, 0), (True, 3)])

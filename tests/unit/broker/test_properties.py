@@ -9,9 +9,9 @@ from typing import Any
 import pika
 import pytest
 
-from tinymlaas.broker.connection import connection_class
 from tinymlaas.broker.consumer import Consumer, Subscription
 from tinymlaas.broker.inspection import DeadLetters
+from tinymlaas.broker.pika_connection import connection_class
 
 _CONTENT_TYPE, _HEADERS, _REPLY_TO = 1 << 15, 1 << 13, 1 << 9
 

@@ -6,7 +6,6 @@ from collections.abc import Callable, Iterator
 from types import SimpleNamespace
 from typing import Any
 
-import dramatiq.brokers.rabbitmq
 import pytest
 
 from tinymlaas.broker.dramatiq_broker import QuorumBroker, _QuorumConsumer, task_message
@@ -47,11 +46,7 @@ def connect(monkeypatch: pytest.MonkeyPatch) -> Callable[[str], tuple[_QuorumCon
 
     def connected(task: str) -> tuple[_QuorumConsumer, Channel]:
         channel = Channel(task)
-        monkeypatch.setattr(
-            dramatiq.brokers.rabbitmq.pika,
-            "BlockingConnection",
-            lambda parameters: Connection(channel),
-        )
+        monkeypatch.setattr(broker.nodes, "open_blocking", lambda: Connection(channel))
         return _QuorumConsumer(broker, "pool.p", 1, 500), channel
 
     return connected

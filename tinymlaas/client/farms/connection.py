@@ -6,6 +6,7 @@ import contextlib
 import threading
 import time
 from collections.abc import Callable, Iterable, Iterator
+from dataclasses import replace
 
 from tinymlaas.broker.errors import (
     BrokerBlocked,
@@ -45,7 +46,7 @@ class BrokerConnection(EventDispatcher):
         self.names = Names(prefix)
         self._url = url
         self._patience = patience
-        self._publisher = Publisher(url, "client")
+        self._publisher = Publisher(url, "client", quick=True)
         self._listener = Listener(url, "client-events", self.names.results, self.receive)
         self.wakes = WakeSender(url, self.names)
         self._opening = threading.Lock()
@@ -108,6 +109,8 @@ class BrokerConnection(EventDispatcher):
                 self._diagnose()
                 if time.monotonic() >= deadline:
                     raise
+                if reply is not None:  # a new connection has a new queue
+                    message = replace(message, reply_to=self._listener.queue)
 
     @contextlib.contextmanager
     def open_job_inbox(self, key: EventKey, *, events: bool) -> Iterator[Inbox]:
@@ -181,8 +184,13 @@ class BrokerConnection(EventDispatcher):
         deadline = time.monotonic() + self._patience
         while not link.await_ready(min(_SLICE_SECONDS, self._patience)):
             self._check_open()
-            problem = self._diagnose()
-            if time.monotonic() >= deadline:
+            problem = link.nodes.failure
+            if problem is None and link.nodes.is_first_round:
+                continue  # each node gets its turn, however short the patience is
+            if problem is None or not problem.retryable:  # a refusal may be out of date
+                problem = self._diagnose()
+            failover = link.nodes.failover_seconds if link.nodes.failure is None else 0.0
+            if time.monotonic() >= deadline + failover and not link.is_ready:
                 raise problem or BrokerUnavailable(
                     "RabbitMQ accepts the login but does not respond"
                 )

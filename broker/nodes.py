@@ -1,0 +1,218 @@
+"""Chooses the RabbitMQ node for each connection that we open, and leaves nodes that are gone.
+
+Pika is given one address at a time. With a list, it starts over at a name that is unknown, and has
+no time limit for looking a name up, or for a node that hangs after the login.
+"""
+
+from __future__ import annotations
+
+import queue
+import socket
+import threading
+import time
+from collections.abc import Callable
+from dataclasses import replace
+from functools import partial
+from typing import Any
+
+from tinymlaas.broker.errors import BrokerError, BrokerUnavailable
+from tinymlaas.broker.node_failures import NodeFailure, explain_node_failure
+from tinymlaas.broker.pika_connection import connection_class
+from tinymlaas.broker.urls import Node, parse_node_urls
+from tinymlaas.broker.watchdog import Limits, Watchdog
+
+# For each of looking up a name, logging in, and the first answer. Several nodes get the short time
+# first, and the long one only if none was that fast.
+SHORT_SECONDS, LONG_SECONDS = 3.0, 10.0
+ONLY_NODE = Limits(tick=5.0, quiet=None, ping=10.0, request=20.0)
+PATIENT = Limits(tick=1.0, quiet=2.0, ping=10.0, request=20.0)
+QUICK = Limits(tick=0.5, quiet=1.0, ping=3.0, request=6.0)
+
+# When each host or address with its port last failed. All connections of a process share this, so
+# that only one of them has to wait for a silent node.
+_failed_at: dict[tuple[str, int], float] = {}
+
+
+class Nodes:
+    """The nodes of a cluster, as the URLs in TINYMLAAS_AMQP_URL name them.
+
+    They are tried in the order of the URLs, but those that have failed come last.
+    """
+
+    def __init__(self, url: str, name: str, *, quick: bool = False) -> None:
+        """Check the URLs, and connect to nothing yet. RabbitMQ shows `name` for a connection.
+
+        A `quick` connection leaves a node that hangs sooner. That is for clients, for which
+        somebody waits. A server would lose its lock or its task with the connection.
+
+        Raises:
+            BrokerError: a URL is malformed.
+        """
+        self._nodes = parse_node_urls(url, name)
+        self.are_several = len(self._nodes) > 1
+        self._limits = (QUICK if quick else PATIENT) if self.are_several else ONLY_NODE
+        self._last = self._nodes[0]
+        self.failure: BrokerError | None = None  # of the last round, if no node has let us in since
+        self.is_first_round = False  # whether `open` is running, and has nodes left to try
+
+    @property
+    def last_label(self) -> str:
+        """The host and port of the node that the last connection went to."""
+        return self._last.label
+
+    @property
+    def failover_seconds(self) -> float:
+        """The time that it may take to leave all nodes but one, if each hangs at a request."""
+        return self._limits.request * (len(self._nodes) - 1)
+
+    def avoid_last_node(self) -> None:
+        """Try the node of the last connection after all others from now on."""
+        _note_failure(self._last.parameters.host, self._last)
+
+    def open(
+        self, cancelled: Callable[[], bool] = lambda: False, *, outlast_alarms: bool = False
+    ) -> Any:
+        """Return an open connection of `connection_class`, with a `watchdog` and an active loop.
+
+        No further node is tried once `cancelled` returns True. Unless `outlast_alarms` is set, the
+        connection ends when an alarm has blocked it for long.
+
+        Raises:
+            BrokerUnavailable: no node answers; says why for each.
+            BrokerError: all refuse the login.
+        """
+        failures: dict[int, NodeFailure] = {}
+        nodes = sorted(
+            enumerate(self._nodes), key=lambda each: _last_failure(each[1].parameters.host, each[1])
+        )
+        self.is_first_round = True
+        try:
+            for seconds in (SHORT_SECONDS, LONG_SECONDS) if self.are_several else (LONG_SECONDS,):
+                for number, node in nodes:
+                    if cancelled():
+                        raise BrokerUnavailable("cannot connect: the connection was closed")
+                    try:
+                        connection = self._open_node(node, seconds, outlast_alarms)
+                    except NodeFailure as failure:
+                        failures[number] = failure
+                        _note_failure(node.parameters.host, node)
+                    else:
+                        self._last, self.failure = node, None
+                        return connection
+                self.failure = error = self._combine(failures)
+                self.is_first_round = False
+                nodes = [(number, node) for number, node in nodes if failures[number].timed_out]
+        finally:
+            self.is_first_round = False
+        raise error
+
+    def open_blocking(self) -> Any:
+        """Return what `open` does as a `pika.BlockingConnection`, for one thread."""
+        import pika
+
+        opened = self.open()
+
+        class Connection(pika.BlockingConnection):  # type: ignore[misc]
+            def _create_connection(self, *_: object) -> Any:
+                return opened
+
+        return Connection()
+
+    def _combine(self, failures: dict[int, NodeFailure]) -> BrokerError:
+        each = (failures[number].describe(node.label) for number, node in enumerate(self._nodes))
+        kind = BrokerError if all(f.is_lasting for f in failures.values()) else BrokerUnavailable
+        return kind(f"cannot connect: {'; '.join(each)}")
+
+    def _open_node(self, node: Node, seconds: float, outlast_alarms: bool) -> Any:
+        """Connect to the first address of `node` that answers. Raises NodeFailure."""
+        try:
+            addresses = _resolve(node.parameters.host, node.parameters.port, seconds)
+        except (OSError, UnicodeError) as error:
+            raise explain_node_failure(error, node) from None
+        failures = []
+        for address in sorted(addresses, key=partial(_last_failure, node=node)):
+            parameters = node.parameters_at(address, seconds)
+            if outlast_alarms:
+                parameters.blocked_connection_timeout = None
+            found = _log_in(parameters, replace(self._limits, ping=seconds))
+            if not isinstance(found, BaseException):
+                found.watchdog.limits = self._limits
+                found.add_on_close_callback(partial(_on_close, node, address))
+                return found
+            _note_failure(address, node)
+            failures.append(explain_node_failure(found, node))
+        # Often a name also has an address at which nothing listens.
+        raise max(failures, key=lambda failure: (failure.is_lasting, failure.is_reachable))
+
+
+def run_loop_until(loop: Any, done: Callable[[], object]) -> None:
+    """Run pika's active I/O `loop` until `done` returns something true."""
+    while not done():
+        loop.poll()
+        loop.process_timeouts()
+
+
+def _log_in(parameters: Any, limits: Limits) -> Any:
+    """Return a connection that has answered its first ping, or the exception that ended it."""
+    from pika.adapters.select_connection import IOLoop
+
+    loop, ends = IOLoop(), list[Any]()
+
+    def on_done(found: Any) -> None:
+        if not isinstance(found, BaseException):
+            found.add_on_close_callback(lambda _, reason: ends.append(reason))
+            found.watchdog = Watchdog(found, limits)
+        ends.append(found)
+
+    try:
+        loop.activate_poller()
+        connection_class().create_connection([parameters], on_done, custom_ioloop=loop)
+        run_loop_until(
+            loop,
+            lambda: (
+                ends and (isinstance(ends[-1], BaseException) or ends[-1].watchdog.has_answered)
+            ),
+        )
+    except OSError as error:  # such as a socket for IPv6 on a machine without it
+        ends.append(error)
+    finally:
+        if not ends or isinstance(ends[-1], BaseException):
+            loop.close()
+    return ends[-1]
+
+
+def _resolve(host: str, port: int, seconds: float) -> list[str]:
+    """Return the addresses of `host`. Raises TimeoutError after `seconds`, and as getaddrinfo."""
+    answer: queue.SimpleQueue[list[Any] | Exception] = queue.SimpleQueue()
+
+    def look_up() -> None:
+        try:
+            answer.put(socket.getaddrinfo(host, port, type=socket.SOCK_STREAM))
+        except (OSError, UnicodeError) as error:
+            answer.put(error)
+
+    threading.Thread(target=look_up, name="broker-lookup", daemon=True).start()
+    try:
+        found = answer.get(timeout=seconds)
+    except queue.Empty:
+        raise TimeoutError("no name server answers") from None
+    if isinstance(found, Exception):
+        raise found
+    # A link-local IPv6 address needs its scope.
+    return [*dict.fromkeys(f"{at[0]}%{at[3]}" if at[3:] > (0,) else at[0] for *_, at in found)]
+
+
+def _on_close(node: Node, address: str, connection: Any, reason: Exception) -> None:
+    from pika.exceptions import ConnectionClosedByClient
+
+    if not isinstance(reason, ConnectionClosedByClient):
+        _note_failure(node.parameters.host, node)
+        _note_failure(address, node)
+
+
+def _note_failure(host: str, node: Node) -> None:
+    _failed_at[host, node.parameters.port] = time.monotonic()
+
+
+def _last_failure(host: str, node: Node) -> float:
+    return _failed_at.get((host, node.parameters.port), float("-inf"))

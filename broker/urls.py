@@ -1,0 +1,144 @@
+"""Reads the URLs of RabbitMQ's nodes. No message of this module shows a part of a password."""
+
+from __future__ import annotations
+
+import copy
+import re
+from dataclasses import dataclass, field
+from typing import Any
+from urllib.parse import parse_qsl, urlencode
+
+from tinymlaas.broker.errors import BrokerError
+
+HEARTBEAT_SECONDS = 10  # the broker closes a connection that is silent for two intervals
+_BLOCKED_SECONDS = 30.0
+# In such a URL, the part before the sign would be read as the host (RFC 3986, 3.2). A slash after a
+# host or a port starts the virtual host, which may contain an @.
+_UNESCAPED_CREDENTIALS = re.compile(r"[a-z]+://[^@/?#]*([?#]|:(?![0-9]*/)[^@/?#]*/)[^@]*@")
+_AT_SIGN_AFTER_HOST = re.compile(r"[a-z]+://[^/?#]*[/?#].*@")
+# Only before a scheme, as a password may contain these signs.
+_URL_SEPARATOR = re.compile(r"[\s,;]+(?=[A-Za-z]+://)")
+_HOSTS = re.compile(r"[a-z]+://([^/]*@)?[^/@]*[\s,;][^/@]*(/|$)")
+# https://www.rabbitmq.com/docs/uri-query-parameters
+_MECHANISM = "auth_mechanism"
+_VARIABLE_FOR_PARAMETER = {
+    "cacertfile": "TINYMLAAS_CA_FILE",
+    "certfile": "TINYMLAAS_CLIENT_CERT_FILE",
+    "keyfile": "TINYMLAAS_CLIENT_KEY_FILE",
+}
+
+
+@dataclass(frozen=True)
+class Node:
+    """A RabbitMQ node, with pika's `parameters` for a connection to it.
+
+    `label` names it in messages. If `is_ambiguous`, what was read as its host or virtual host may
+    be a part of a password with an unescaped slash, so neither may be shown.
+    """
+
+    label: str
+    parameters: Any = field(repr=False)
+    is_ambiguous: bool
+    has_own_tls: bool  # by pika's URL parameter `ssl_options`
+
+    def parameters_at(self, address: str, seconds: float) -> Any:
+        """Return pika's parameters for a login within `seconds`, at one of the node's addresses.
+
+        Raises:
+            UsageError: a file of the TLS settings cannot be used.
+        """
+        import pika
+
+        found = copy.copy(self.parameters)
+        found.host, found.connection_attempts = address, 1
+        found.socket_timeout = found.stack_timeout = seconds
+        if (options := found.ssl_options) is not None:
+            context = options.context if self.has_own_tls else _tls_context()
+            name = options.server_hostname or self.parameters.host
+            found.ssl_options = pika.SSLOptions(context, name)
+        return found
+
+
+def split_node_urls(text: str) -> list[str]:
+    """Return the URLs of a cluster's nodes, which commas, semicolons or spaces separate."""
+    return _URL_SEPARATOR.split(text.strip().rstrip(",;"))
+
+
+def strip_secrets(url: str) -> str:
+    """Return one URL without user and password, and without its query, which may hold a key's."""
+    return re.sub(r"//.*@", "//", re.sub(r"[?&]ssl_options=.*", "", url)).partition("?")[0]
+
+
+def parse_node_urls(text: str, name: str) -> list[Node]:
+    """Return the nodes whose URLs are in `text`. RabbitMQ shows `name` for a connection.
+
+    Raises:
+        BrokerError: a URL is malformed.
+        UsageError: a file of the TLS settings cannot be used.
+    """
+    return [_parse_node(url, number, name) for number, url in enumerate(split_node_urls(text), 1)]
+
+
+def _parse_node(url: str, number: int, name: str) -> Node:
+    import ssl
+
+    found = _parse_parameters(url)
+    found.heartbeat = HEARTBEAT_SECONDS
+    found.blocked_connection_timeout = _BLOCKED_SECONDS
+    found.client_properties = {"connection_name": name}
+    has_own_tls = found.ssl_options is not None and "ssl_options" in _query(url)
+    if has_own_tls:  # its option `protocol` would turn these checks off
+        found.ssl_options.context.verify_mode = ssl.CERT_REQUIRED
+        found.ssl_options.context.check_hostname = True
+    elif found.ssl_options is not None:
+        _tls_context()  # a wrong setting is reported now, and not retried
+    if _AT_SIGN_AFTER_HOST.match(url):
+        return Node(f"URL {number}", found, True, has_own_tls)
+    host = f"[{found.host}]" if ":" in found.host else found.host
+    return Node(f"{host}:{found.port}", found, False, has_own_tls)
+
+
+def _parse_parameters(url: str) -> Any:
+    import pika
+
+    if _UNESCAPED_CREDENTIALS.match(url):
+        raise BrokerError(
+            "TINYMLAAS_AMQP_URL: write a #, ? or / in the user's name or password as "
+            "%23, %3F or %2F"
+        )
+    if _HOSTS.match(url):
+        raise BrokerError(
+            "TINYMLAAS_AMQP_URL: write a whole URL for each host, like amqp://…@one,amqp://…@two"
+        )
+    query = _query(url)
+    for parameter, variable in _VARIABLE_FOR_PARAMETER.items():
+        if parameter in query:
+            raise BrokerError(f"TINYMLAAS_AMQP_URL: remove {parameter}, and set {variable} instead")
+    mechanism = query.pop(_MECHANISM, "plain").lower()
+    if mechanism not in ("plain", "external"):
+        raise BrokerError(f"TINYMLAAS_AMQP_URL: {_MECHANISM} must be plain or external")
+    try:
+        if not url.startswith(("amqp://", "amqps://")):
+            raise ValueError
+        found = pika.URLParameters(f"{url.partition('?')[0]}?{urlencode(query)}")
+    except OSError as error:
+        raise BrokerError(
+            f"TINYMLAAS_AMQP_URL: the files of its ssl_options cannot be used ({error.strerror})"
+        ) from None
+    except (ValueError, TypeError, IndexError, AttributeError, SyntaxError):
+        form = "amqp://user:secret@host:port/%2F"
+        # Without the cause, which quotes the URL.
+        raise BrokerError(f"TINYMLAAS_AMQP_URL is not an AMQP URL; write it like {form}") from None
+    if mechanism == "external":
+        found.credentials = pika.credentials.ExternalCredentials()
+    return found
+
+
+def _query(url: str) -> dict[str, str]:
+    return dict(parse_qsl(url.partition("#")[0].partition("?")[2]))
+
+
+def _tls_context() -> Any:
+    from tinymlaas.system import tls
+
+    return tls.shared_context(tls.read_settings(client_certificate=True))
