@@ -452,12 +452,16 @@ class Client(JobClient):
     ) -> FarmView | None:
         """Ask the scheduler which jobs wait; return None if it does not answer."""
         connection = self._access.connection
-        asked = QueueQuestion(reply=connection.reply, jobs=jobs)
         only = wanted.model_dump_json() if wanted and wanted != JobFilter() else None
-        question = QueueAsked(id=uuid.uuid4().hex, source=SOURCE, data=asked, jobfilter=only)
-        with connection.open_job_inbox(("", question.id), events=False) as inbox:
+        name = uuid.uuid4().hex
+
+        def ask() -> None:
+            asked = QueueQuestion(reply=connection.reply, jobs=jobs)
+            question = QueueAsked(id=name, source=SOURCE, data=asked, jobfilter=only)
             connection.send(question, None if everybody else self.tenant)
-            received = inbox.get(timeout)
+
+        with connection.open_job_inbox(("", name), events=False) as inbox:
+            received = next(self._access.await_answers(ask, inbox, timeout), None)
         if received is None or not isinstance(received.event, QueueStatusReply):
             return None
         return received.event.data

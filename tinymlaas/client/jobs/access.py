@@ -8,15 +8,16 @@ import threading
 import time
 import uuid
 from collections import OrderedDict
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Iterator
 from contextlib import AbstractContextManager
+from functools import partial
 from pathlib import Path
 from typing import NamedTuple, Protocol
 
 from pydantic import ValidationError
 
 from tinymlaas.broker.errors import BrokerError, BrokerUnavailable
-from tinymlaas.client.jobs.events import EventKey, Inbox, is_refusal, refusal_error
+from tinymlaas.client.jobs.events import EventKey, Inbox, ReceivedEvent, is_refusal, refusal_error
 from tinymlaas.client.jobs.timeouts import run_within
 from tinymlaas.client.orders import Source
 from tinymlaas.contract.client_errors import FarmBusy, JobLost, NoScheduler, Refused, UnknownJob
@@ -44,6 +45,8 @@ from tinymlaas.tools.outputs.written_modules import OutputGuard
 
 SOURCE = "tinymlaas/client"
 _REMEMBERED = 10_000
+_MAX_ASKS = 3
+_RECONNECTION_SECONDS = 0.5  # how often a wait for an answer looks for one
 _SOON_SECONDS = 1.0  # in which an active scheduler answers
 _QUICK_LOOKUP_SECONDS = 2.0  # for the store or the broker, where the other may know enough
 # A question may overtake the request it is about, which is in another queue.
@@ -372,16 +375,37 @@ class JobAccess:
     def _ask_scheduler(
         self, key: EventKey, seconds: float, *, details: bool = False
     ) -> JobStanding | JobEnded:
-        deadline = time.monotonic() + seconds
         with self.connection.open_job_inbox(key, events=False) as inbox:
-            self.request_status(key, details=details)
-            while (received := inbox.get(deadline - time.monotonic())) is not None:
+            ask = partial(self.request_status, key, details=details)
+            for received in self.await_answers(ask, inbox, seconds):
                 if isinstance(received.event, JobEnded):
                     if not received.refusal and self.is_latest(key, received.event):
                         return received.event
                 elif received.answer and isinstance(received.event, JobChanged):
                     return received.event.data
         raise self.no_scheduler_error(f"job {key[1]} has not ended")
+
+    def await_answers(
+        self, ask: Callable[[], None], inbox: Inbox, seconds: float
+    ) -> Iterator[ReceivedEvent]:
+        """Call `ask`, and yield what `inbox` receives within `seconds` after that.
+
+        An answer is lost with its connection, so after a reconnection the question is repeated.
+        """
+        for _ in range(_MAX_ASKS):
+            reply = self.connection.reply
+            ask()
+            deadline = time.monotonic() + seconds
+            epoch = self.connection.epoch
+            lost = reply != self.connection.reply
+            while not lost:
+                left = deadline - time.monotonic()
+                if (received := inbox.get(min(left, _RECONNECTION_SECONDS))) is not None:
+                    yield received
+                    continue
+                lost = epoch != self.connection.epoch
+                if not lost and left <= _RECONNECTION_SECONDS:
+                    return
 
     def unknown_error(
         self, key: EventKey, busy: tuple[str, ...] = ()
