@@ -4,19 +4,20 @@ from __future__ import annotations
 
 import os
 import secrets
+import signal
 import subprocess
 from pathlib import Path
 from typing import Self
 
+from tests.support.certificates import Authority, Identity
 from tests.support.ports import reserve_port
 from tinymlaas.farm.services.process import NotReady, ServerProcess
 
 _NODES = 3
 _READY_SECONDS = 240.0
-_USER = "tinymlaas"
+USER = "tinymlaas"
 _ERLANG = "-kernel inet_dist_use_interface {127,0,0,1} +sbwt none +sbwtdcpu none +sbwtdio none"
 _CONFIGURATION = """\
-listeners.tcp.1 = 127.0.0.1:{port}
 default_user = {user}
 default_pass = {secret}
 log.console = true
@@ -26,14 +27,32 @@ disk_free_limit.absolute = 64MB
 raft.wal_max_size_bytes = 67108864
 cluster_formation.peer_discovery_backend = classic_config
 """
+_PLAIN = "listeners.tcp.1 = 127.0.0.1:{port}\n"
+# https://www.rabbitmq.com/docs/ssl, and the README of the plugin rabbitmq_auth_mechanism_ssl
+_TLS = """\
+listeners.tcp = none
+listeners.ssl.1 = 127.0.0.1:{port}
+ssl_options.cacertfile = {authority.file}
+ssl_options.certfile = {identity.certificate}
+ssl_options.keyfile = {identity.key}
+ssl_options.verify = verify_peer
+ssl_options.fail_if_no_peer_cert = true
+auth_mechanisms.1 = PLAIN
+auth_mechanisms.2 = EXTERNAL
+ssl_cert_login_from = common_name
+"""
 
 
 class Cluster:
     """The nodes 0, 1 and 2, all on loopback, with everything they write in one folder."""
 
-    def __init__(self, program: Path, folder: Path) -> None:
-        """Choose ports; nothing is started yet. `program` is a ``rabbitmq-server``."""
-        self._program, self._folder = program, folder
+    def __init__(self, program: Path, folder: Path, authority: Authority | None = None) -> None:
+        """Choose ports; nothing is started yet. `program` is a ``rabbitmq-server``.
+
+        With `authority`, the nodes speak only TLS, and demand a client certificate of that CA.
+        """
+        self._program, self._folder, self._authority = program, folder, authority
+        self._identities = [authority.issue() for _ in range(_NODES)] if authority else []
         self._mapper_port, *ports = (reserve_port() for _ in range(1 + 2 * _NODES))
         self.ports, self._distribution = ports[:_NODES], ports[_NODES:]
         self._secret = secrets.token_hex(16)
@@ -60,15 +79,40 @@ class Cluster:
 
     def url(self, port: int) -> str:
         """The AMQP URL by which clients reach a node, or what forwards to one, at `port`."""
-        return f"amqp://{_USER}:{self._secret}@127.0.0.1:{port}/%2F"
+        scheme = "amqps" if self._authority else "amqp"
+        return f"{scheme}://{USER}:{self._secret}@127.0.0.1:{port}/%2F"
 
     def kill(self, number: int) -> None:
         """Kill a node (SIGKILL), as the loss of its machine would."""
         self._nodes[number].kill()
 
+    def stop(self, number: int) -> None:
+        """Shut a node down in order, as an upgrade would."""
+        self.control(number, "shutdown")
+        self.kill(number)
+
+    def suspend(self, number: int) -> None:
+        """Freeze a node (SIGSTOP): its connections stay open, and its port accepts new ones."""
+        self._signal(number, signal.SIGSTOP)
+
+    def _signal(self, number: int, kind: signal.Signals) -> None:
+        pid = self._nodes[number].pid
+        assert pid is not None
+        os.killpg(pid, kind)
+
+    def present(self, number: int, identity: Identity) -> None:
+        """Have a running node show another certificate to new connections."""
+        own = self._identities[number]
+        own.certificate.write_bytes(identity.certificate.read_bytes())
+        own.key.write_bytes(identity.key.read_bytes())
+        self.control(number, "eval", "ssl:clear_pem_cache().")
+
     def start(self, number: int) -> None:
-        """Bring a killed node back; return when it is in the cluster again."""
-        self._nodes[number].start()
+        """Bring a node back; return when it is in the cluster again."""
+        if self._nodes[number].running:
+            self._signal(number, signal.SIGCONT)
+        else:
+            self._nodes[number].start()
         self._await_ready(number, members=_NODES)
 
     def _await_ready(self, number: int, members: int) -> None:
@@ -94,11 +138,16 @@ class Cluster:
             raise NotReady(f"{count} nodes have joined")
 
     def _node(self, number: int) -> ServerProcess:
-        text = _CONFIGURATION.format(port=self.ports[number], user=_USER, secret=self._secret)
+        text, port = _CONFIGURATION.format(user=USER, secret=self._secret), self.ports[number]
+        if self._authority is None:
+            text, plugins = text + _PLAIN.format(port=port), ""
+        else:
+            identity, plugins = self._identities[number], "rabbitmq_auth_mechanism_ssl"
+            text += _TLS.format(port=port, authority=self._authority, identity=identity)
         for each in range(number + 1):  # it would wait for nodes that have not started
             text += f"cluster_formation.classic_config.nodes.{each + 1} = {_name(each)}\n"
         (self._folder / f"{number}.conf").write_text(text)
-        (self._folder / f"{number}.plugins").write_text("[].\n")
+        (self._folder / f"{number}.plugins").write_text(f"[{plugins}].\n")
         command = [str(self._program)]
         return ServerProcess(f"node{number}", command, self._environment(number), self._folder)
 

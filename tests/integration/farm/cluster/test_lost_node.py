@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import contextlib
 import socket
-import subprocess
 import time
 from collections.abc import Iterator
 from pathlib import Path
@@ -17,7 +16,6 @@ from tests.support.cluster import Cluster
 from tests.support.farm import farm
 from tests.support.stub_compiler import install
 from tests.support.waiting import until
-from tests.unit.project.project import ROOT
 from tinymlaas import Client
 from tinymlaas.client import Refused
 from tinymlaas.contract.job.messages import JobState
@@ -41,15 +39,10 @@ class Balancer(Proxy):
 
 
 @pytest.fixture
-def cluster() -> Iterator[Cluster]:
-    script = [str(ROOT / "scripts" / "rabbitmq42.sh"), str(ROOT / "out" / "rabbitmq42")]
-    found = subprocess.run(script, capture_output=True, text=True, check=False)
-    if found.returncode == 3:
-        pytest.skip(found.stderr.strip())
-    assert found.returncode == 0, found.stderr
+def cluster(rabbitmq42: Path) -> Iterator[Cluster]:
     with (
         guardian.scratch_folder("cluster") as folder,
-        Cluster(Path(found.stdout.strip()), folder) as running,
+        Cluster(rabbitmq42, folder) as running,
     ):
         yield running
 
