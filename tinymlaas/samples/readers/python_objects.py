@@ -54,6 +54,8 @@ def pack_samples(
     if isinstance(source, tuple) and len(source) == 2 and not np.isscalar(source[0]):
         samples, truth = source[0], None if source[1] is None else to_array(source[1], _TRUTH)
     if truth is not None:
+        if _is_array_list(samples) and (len(samples),) != truth.shape[:1] == samples[0].shape[:1]:
+            samples = name_inputs(samples, len(samples))
         _check_lengths(samples, truth)
     if _is_table(samples, truth):
         return UserFile.of(_encode_table(samples, truth), name + ".csv" * suffix)
@@ -67,6 +69,24 @@ def pack_samples(
     if truth is not None:
         arrays[_name_truth(list(map(str, arrays)))] = truth
     return UserFile.of(encode_npz(arrays, rows), name + ".npz" * suffix)
+
+
+def name_inputs(samples: Any, count: int) -> Any:
+    """Return a list with an array for each of `count` inputs, as Keras takes it, as arrays by name.
+
+    Any other `samples` are returned as they are.
+    """
+    if count < 2 or not _is_array_list(samples) or len(samples) != count:
+        return samples
+    return {naming.name_by_position(at): each for at, each in enumerate(samples)}
+
+
+def _is_array_list(given: Any) -> bool:
+    """Return whether `given` is a list or tuple of arrays that are equally long."""
+    if not isinstance(given, list | tuple):
+        return False
+    lengths = {tuple(getattr(each, "shape", ()))[:1] for each in given}
+    return len(lengths) == 1 and () not in lengths
 
 
 def take_first_sample(source: Any) -> dict[str, Array]:

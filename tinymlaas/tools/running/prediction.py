@@ -28,6 +28,7 @@ from tinymlaas.samples.readers.network_inputs import real_values
 from tinymlaas.samples.readers.python_objects import (
     has_headings,
     list_lost_headings,
+    name_inputs,
     pack_samples,
     to_array,
     to_text_rows,
@@ -66,6 +67,7 @@ def predict(
     number = None if output is None else _find_output(ends.outputs, output)
     is_row = _is_named_row(samples)
     given = samples.to_frame().T.infer_objects() if is_row else samples
+    given = name_inputs(given, len(ends.inputs))
     configure_sandbox()
     sequence = sequence or archive.manifest.is_streaming
     cache = from_environment().toolchain_cache
