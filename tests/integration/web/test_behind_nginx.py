@@ -149,6 +149,17 @@ def test_a_large_model_passes_but_metrics_do_not(ingress: Ingress) -> None:
     assert ingress.request("GET", "/metrics").status_code == 401
 
 
+def test_the_client_streams_events_through_it_without_polling(
+    ingress: Ingress, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("TINYMLAAS_CA_FILE", str(ingress.ca.file))
+    monkeypatch.setenv("TINYMLAAS_KEYS", str(tmp_path / "keys"))
+    client = HttpClient(ingress.url, API_TOKENS["acme"])
+    job = client.submit(model(), FAST, compiler="stub", options={"milliseconds": "10000"})
+    assert job.result(SECONDS).status == "done"
+    assert f"{PREFIX}/v1/jobs/{job.id}" not in ingress.nginx.paths()
+
+
 def test_waiting_and_watching_outlast_the_time_limit_of_nginx(ingress: Ingress) -> None:
     """One job is followed in every way at once, and cancelled after 70 seconds."""
     proxy = f"proxy_pass {ingress.scheduler}; proxy_http_version 1.1;"
