@@ -16,6 +16,7 @@ from tinymlaas.farm import environment as farm
 from tinymlaas.farm.policy import read_policy
 from tinymlaas.settings import AMQP_VARIABLE, SIGNER_VARIABLE
 from tinymlaas.settings.sandbox import UNSAFE_VARIABLE
+from tinymlaas.system.tls import CA_VARIABLE
 
 TOKENS = ("TINYMLAAS_STATUS_TOKEN", "TINYMLAAS_API_TOKENS")
 SECRETS = (AMQP_VARIABLE, "AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY", *TOKENS)
@@ -144,6 +145,11 @@ def _names(
         yield overlay.finding(pod, f"{path}.env", why)
 
 
+def _is_mounted(container: Mapping[str, Any], file: str) -> bool:
+    mounts = container.get("volumeMounts") or ()
+    return any(Path(file).is_relative_to(each.get("mountPath", "?")) for each in mounts)
+
+
 def _values(
     overlay: Overlay, pod: Pod, path: str, container: Mapping[str, Any]
 ) -> Iterator[Finding]:
@@ -153,6 +159,8 @@ def _values(
     found = environment_of(overlay, container)
     filled = {name: _FILLED.get(name, "what-is-in-the-secret") for name in found.secret}
     environment = {"HOME": "/nowhere", **found.plain, **filled}
+    if _is_mounted(container, environment.get(CA_VARIABLE, "")):
+        del environment[CA_VARIABLE]  # the file exists only in the pod
     try:
         read = farm.from_environment(environment)
     except UsageError as error:

@@ -55,7 +55,7 @@ policy: ""
 apiAccess: ""
 # The content of keyring.json, if the ConfigMap `keyring` is not applied with the Secrets.
 keyring: ""
-# For company-ca: all certificates to trust, as PEM.
+# For company-ca: the CAs to trust beside the image's, as PEM.
 companyCa: ""
 # For outbound-proxy, which also needs network.proxy. A URL with a password goes into a Secret: docs/network.md.
 outboundProxy:

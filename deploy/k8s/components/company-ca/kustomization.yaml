@@ -1,5 +1,4 @@
-# For RabbitMQ, S3 or a collector whose certificates a company has signed itself. The overlay makes the
-# ConfigMap, of all certificates to be trusted (those of the image do not count then):
+# Every connection trusts a company's CAs beside those of the image. The overlay makes the ConfigMap:
 #   configMapGenerator:
 #     - name: company-ca
 #       files: [ca.crt]
@@ -18,9 +17,7 @@ patches:
             containers:
               - name: scheduler
                 env:
-                  - {name: SSL_CERT_FILE, value: /etc/tinymlaas/ca/ca.crt}
-                  - {name: AWS_CA_BUNDLE, value: /etc/tinymlaas/ca/ca.crt}
-                  - {name: OTEL_EXPORTER_OTLP_CERTIFICATE, value: /etc/tinymlaas/ca/ca.crt}
+                  - {name: TINYMLAAS_CA_FILE, value: /etc/tinymlaas/ca/ca.crt}
                 volumeMounts:
                   - {name: ca, mountPath: /etc/tinymlaas/ca, readOnly: true}
             volumes:
@@ -37,9 +34,7 @@ patches:
             containers:
               - name: devices
                 env:
-                  - {name: SSL_CERT_FILE, value: /etc/tinymlaas/ca/ca.crt}
-                  - {name: AWS_CA_BUNDLE, value: /etc/tinymlaas/ca/ca.crt}
-                  - {name: OTEL_EXPORTER_OTLP_CERTIFICATE, value: /etc/tinymlaas/ca/ca.crt}
+                  - {name: TINYMLAAS_CA_FILE, value: /etc/tinymlaas/ca/ca.crt}
                 volumeMounts:
                   - {name: ca, mountPath: /etc/tinymlaas/ca, readOnly: true}
             volumes:
@@ -58,9 +53,7 @@ patches:
                 containers:
                   - name: store-gc
                     env:
-                      - {name: SSL_CERT_FILE, value: /etc/tinymlaas/ca/ca.crt}
-                      - {name: AWS_CA_BUNDLE, value: /etc/tinymlaas/ca/ca.crt}
-                      - {name: OTEL_EXPORTER_OTLP_CERTIFICATE, value: /etc/tinymlaas/ca/ca.crt}
+                      - {name: TINYMLAAS_CA_FILE, value: /etc/tinymlaas/ca/ca.crt}
                     volumeMounts:
                       - {name: ca, mountPath: /etc/tinymlaas/ca, readOnly: true}
                 volumes:
@@ -77,9 +70,7 @@ patches:
             containers:
               - name: worker
                 env:
-                  - {name: SSL_CERT_FILE, value: /etc/tinymlaas/ca/ca.crt}
-                  - {name: AWS_CA_BUNDLE, value: /etc/tinymlaas/ca/ca.crt}
-                  - {name: OTEL_EXPORTER_OTLP_CERTIFICATE, value: /etc/tinymlaas/ca/ca.crt}
+                  - {name: TINYMLAAS_CA_FILE, value: /etc/tinymlaas/ca/ca.crt}
                 volumeMounts:
                   - {name: ca, mountPath: /etc/tinymlaas/ca, readOnly: true}
             volumes:

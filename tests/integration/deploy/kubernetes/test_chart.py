@@ -192,7 +192,7 @@ def test_device_servers_and_the_sweep_get_what_other_pods_get(chart):
         spec = pods[name].spec
         account = find(made, f"ServiceAccount/{spec['serviceAccountName']}")["metadata"]
         assert account["annotations"]["eks.amazonaws.com/role-arn"].endswith(account["name"])
-        assert "AWS_CA_BUNDLE" in str(spec)
+        assert "TINYMLAAS_CA_FILE" in str(spec)
         assert (spec["imagePullSecrets"], pods[name].labels["team"]) == (
             [{"name": "registry"}],
             "ml",
