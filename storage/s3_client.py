@@ -27,6 +27,8 @@ from tinymlaas.system import extras
 if TYPE_CHECKING:
     from botocore.exceptions import ClientError
 
+    from tinymlaas.system.routes import Route
+
 DEFAULT_REGION = "us-east-1"
 _ATTEMPTS = 4
 _CONNECT_SECONDS = 5.0
@@ -81,7 +83,7 @@ class S3ClientFactory:
             core.register_component("data_loader", _model_loader())
             if lent is not None:
                 core.get_component("credential_provider").providers.insert(0, lent)
-            self._session = boto3.Session(botocore_session=core)
+            self._core, self._session = core, boto3.Session(botocore_session=core)
             self.region = str(region or self._session.region_name or DEFAULT_REGION)
             of_profile = (core.get_config_variable("s3") or {}).get("addressing_style")
         except BotoCoreError as error:
@@ -125,9 +127,34 @@ class S3ClientFactory:
                 self._made = self._create_client()
             return self._made
 
+    def route(self) -> Route:
+        """Return the route to the server, without asking any service for credentials.
+
+        Raises:
+            StoreError: endpoint or region are malformed.
+            UsageError: the proxy's URL is malformed, or a certificate's file cannot be used.
+        """
+        from botocore import UNSIGNED
+        from botocore.config import Config
+
+        offline = Config(signature_version=UNSIGNED, defaults_mode="legacy")
+        with contextlib.closing(self._client_with(offline)) as client:
+            found: Route = self._core.route_to(client.meta.endpoint_url)
+        return found
+
+    def _client_with(self, config: Any) -> Any:
+        from botocore.exceptions import BotoCoreError
+
+        try:
+            return self._session.client(
+                "s3", endpoint_url=self.endpoint, region_name=self.region, config=config
+            )
+        except (ValueError, BotoCoreError) as error:
+            why = re.sub(r"\S*@", "", str(error))  # it quotes the URL, which may have a login
+            raise StoreError(f"no S3 client for region {self.region}: {why}") from None
+
     def _create_client(self) -> Any:
         from botocore.config import Config
-        from botocore.exceptions import BotoCoreError
 
         self.credentials()  # so that a service that is away does not look like a wrong endpoint
         config = Config(
@@ -141,12 +168,7 @@ class S3ClientFactory:
             response_checksum_validation="when_required",
             s3={"addressing_style": self.addressing, "payload_signing_enabled": True},
         )
-        try:
-            client = self._session.client(
-                "s3", endpoint_url=self.endpoint, region_name=self.region, config=config
-            )
-        except (ValueError, BotoCoreError) as error:
-            raise StoreError(f"no S3 client for region {self.region}: {error}") from error
+        client = self._client_with(config)
         for upload in ("PutObject", "CreateMultipartUpload"):
             client.meta.events.register(f"provide-client-params.s3.{upload}", self._add_encryption)
         for upload in ("PutObject", "UploadPart"):

@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import itertools
+import os
+from collections.abc import Iterator
 from typing import TYPE_CHECKING, Annotated
 
 import typer
@@ -15,6 +17,8 @@ from tinymlaas.contract.quantities import parse, parse_positive_seconds
 
 if TYPE_CHECKING:
     from tinymlaas.checks.doctor.checks import Diagnosis, FarmOptions
+    from tinymlaas.checks.doctor.connections import Connection
+    from tinymlaas.system.routes import Route
 
 _FARM = {
     None: "not configured (TINYMLAAS_API_URL, or TINYMLAAS_AMQP_URL)",
@@ -62,6 +66,7 @@ def doctor(
     test = FarmOptions(not no_jobs, pools, board, seconds, tenant)
     silence_logs()
     output, found = Output(as_json), run_checks(test, farm_only=farm_only)
+    found = found.model_copy(update={"connections": (*found.connections, *_of_scheduler())})
     if as_json:
         output.json(found)
     else:
@@ -69,10 +74,41 @@ def doctor(
     raise typer.Exit(0 if found.ok else 1)
 
 
+def _of_scheduler() -> Iterator[Connection]:
+    """Yield the ways that only a scheduler takes, if this is its environment."""
+    from tinymlaas.checks.doctor.connections import describe_service
+
+    if access_file := os.environ.get("TINYMLAAS_API_ACCESS", "").strip():
+        yield from describe_service("sign-in keys", lambda: _to_providers(access_file), needs="jwt")
+    yield from describe_service("webhooks", _to_webhook_hosts)
+
+
+def _to_providers(access_file: str) -> Iterator[Route]:
+    from pathlib import Path
+
+    from tinymlaas.web.api.access_file import OWN_CLUSTER, read_access
+    from tinymlaas.web.api.oidc import route_to_provider
+    from tinymlaas.web.api.own_cluster import resolve_kubernetes_rule
+
+    for given in read_access(Path(access_file)).oidc:
+        rule = resolve_kubernetes_rule(given, os.environ) if given.issuer == OWN_CLUSTER else given
+        if rule.jwks_file is None:
+            yield route_to_provider(rule.jwks_uri or rule.issuer, rule)
+
+
+def _to_webhook_hosts() -> Iterator[str]:
+    from tinymlaas.system import tls
+    from tinymlaas.webhooks import hosts
+
+    if hosts.from_environment(os.environ).origins:
+        yield f"the hosts of {hosts.HOSTS_VARIABLE}, directly; {tls.read_settings().describe()}"
+
+
 def _show_findings(output: Output, found: Diagnosis, test: FarmOptions, *, farm_only: bool) -> None:
     """Print the findings of `tinymlaas doctor` without wrapping, so that commands can be copied."""
     output.line(found.system)
-    width = max(len(each.name) for each in found.findings)
+    names = [each.name for each in found.findings] + [each.service for each in found.connections]
+    width = max(map(len, names))
     for area, findings in itertools.groupby(found.findings, lambda each: each.area):
         output.line(f"\n{area}")
         for each in findings:
@@ -83,6 +119,10 @@ def _show_findings(output: Output, found: Diagnosis, test: FarmOptions, *, farm_
                 output.line(f"        {'':<{width}}  run: {each.remedy}")
             for alternative in each.alternatives:
                 output.line(f"        {'':<{width}}  {alternative}")
+    if found.connections:
+        output.line("\nconnections, as configured")
+    for way in found.connections:
+        output.line(f"  {'     ' if way.ok else 'WRONG'} {way.service:<{width}}  {way.detail}")
     output.line("")
     here = "compiles and verifies" if found.compiles else "cannot compile and verify"
     facts = [] if farm_only else [("here", f"{here} modules for Cortex-M")]

@@ -14,6 +14,7 @@ from pathlib import Path
 from typing import Literal
 
 from tinymlaas import settings
+from tinymlaas.checks.doctor.connections import Connection, list_connections
 from tinymlaas.contract.base import Model
 from tinymlaas.contract.compiler_names import NATIVE
 from tinymlaas.contract.device import Core
@@ -52,7 +53,7 @@ class Diagnosis(Model):
 
     `compiles` says whether modules for Cortex-M can be built and verified on this machine. `farm`
     says whether the configured farm answers and its pools finish jobs; it is None if no farm is
-    configured.
+    configured. `connections` say how each configured service is reached.
     """
 
     system: str
@@ -60,6 +61,7 @@ class Diagnosis(Model):
     farm: bool | None
     findings: tuple[Finding, ...]
     notes: tuple[str, ...] = ()
+    connections: tuple[Connection, ...] = ()
 
     @property
     def ok(self) -> bool:
@@ -103,6 +105,7 @@ def run_checks(test: FarmOptions = FarmOptions(), *, farm_only: bool = False) ->
         farm=usable,
         findings=(*found, *farm),
         notes=() if farm_only else tuple(_notes()),
+        connections=tuple(list_connections()),
     )
 
 

@@ -1,0 +1,91 @@
+"""Says how each configured service is reached: by which proxy, and with which CAs.
+
+Nothing is sent; the farm's own test shows whether the way works.
+"""
+
+from __future__ import annotations
+
+import importlib.util
+import os
+import re
+from collections.abc import Callable, Iterator
+
+from tinymlaas import settings
+from tinymlaas.contract.base import Model
+from tinymlaas.contract.errors import TinymlaasError
+from tinymlaas.observability.trace_settings import traces_wanted
+from tinymlaas.system import tls
+from tinymlaas.system.routes import Route
+from tinymlaas.system.secret_variables import read_secret
+
+# In any other URL, what looks like the host may be a part of the password.
+_PLAIN_AMQP_URL = re.compile(r"amqps?://(?:[^/@]*@)?([\w.-]+|\[[\w:.]+\])(:\d+)?(?:[/?][^@]*)?")
+
+
+class Connection(Model):
+    """The way to one service. If its settings are not `ok`, `detail` says what is wrong."""
+
+    service: str
+    ok: bool
+    detail: str
+
+
+def list_connections() -> Iterator[Connection]:
+    """Yield the way to the HTTP API, each RabbitMQ node, S3 and the collector, if they are set."""
+    yield from describe_service("HTTP API", _api)
+    if settings.is_farm_configured():
+        yield from describe_service("RabbitMQ", _brokers)
+        yield from describe_service("S3", _store, needs="boto3")
+    yield from describe_service("traces", _collector, needs="requests")
+
+
+def describe_service(
+    service: str, find: Callable[[], Iterator[Route | str]], needs: str | None = None
+) -> Iterator[Connection]:
+    """Yield the ways that `find` yields, or its error; nothing without the library `needs`."""
+    if needs is not None and importlib.util.find_spec(needs) is None:
+        return
+    try:
+        for way in find():
+            if isinstance(way, Route) and way.is_secure:
+                tls.shared_context(way.trust, "http")  # refuses unusable files
+            detail = way.describe() if isinstance(way, Route) else way
+            yield Connection(service=service, ok=True, detail=detail)
+    except TinymlaasError as error:
+        yield Connection(service=service, ok=False, detail=str(error))
+
+
+def _api() -> Iterator[Route]:
+    from tinymlaas.client.http.requests import route_to_farm
+
+    if url := settings.api_url():
+        yield route_to_farm(url)
+
+
+def _brokers() -> Iterator[str]:
+    urls = re.split(r"[\s,;]+(?=amqps?://)", read_secret(settings.AMQP_VARIABLE, os.environ))
+    for number, url in enumerate(filter(None, urls), 1):
+        found, is_secure = _PLAIN_AMQP_URL.fullmatch(url), url.startswith("amqps:")
+        node = f"{found[1]}{found[2] or (':5671' if is_secure else ':5672')}" if found else None
+        if not is_secure:
+            trust = "no TLS"
+        elif "ssl_options=" in url:
+            trust = "CAs of the URL's ssl_options"
+        else:
+            wanted = tls.read_settings(client_certificate=True)
+            tls.shared_context(wanted)  # refuses unusable files
+            trust = wanted.describe()
+        yield f"{node or f'URL {number}'}, directly; {trust}"
+
+
+def _store() -> Iterator[Route]:
+    from tinymlaas.storage.s3_client import S3ClientFactory
+
+    yield S3ClientFactory(os.environ.get(settings.ENDPOINT_VARIABLE, "").strip(), None).route()
+
+
+def _collector() -> Iterator[Route]:
+    from tinymlaas.settings.traces import route_to_collector
+
+    if traces_wanted(os.environ):
+        yield route_to_collector()
