@@ -301,14 +301,14 @@ def test_kernel_object_cache_key_covers_all_visible_inputs(tmp_path):
     cache = tmp_path / "cache"
     first = _with_kernel(cache)
     one = _kept(cache)
-    assert len(one) == 1
+    assert len(one) == 2, "the kernel, and the mark of the float ABI"
     assert _with_kernel(cache).library == first.library
     _with_kernel(cache, statement="y[0] += 1;", model="#define OTHER 1\n")
     assert _kept(cache) == one  # what was generated for one model is not in the key
     assert _with_kernel(cache, header="#define KERNEL 4\n").library != first.library
-    assert len(_kept(cache)) == 2
-    _with_kernel(cache, kernel=f"{KERNEL}\n")
     assert len(_kept(cache)) == 3
+    _with_kernel(cache, kernel=f"{KERNEL}\n")
+    assert len(_kept(cache)) == 4
 
 
 def test_kernel_build_cannot_see_model_specific_files(tmp_path):

@@ -1,5 +1,4 @@
 import os
-from types import SimpleNamespace
 
 import numpy as np
 import pytest
@@ -275,8 +274,7 @@ def _running_below(folder):
 @pytest.mark.parametrize("core", ["m4f", "rv32imac", "avr6", "host"])
 def test_an_endless_loop_is_ended_and_leaves_nothing(core, run, own_tmp, tmp_path, monkeypatch):
     # Outside the sandbox, whose end would take along a simulator that was left running.
-    unboxed = SimpleNamespace(call=lambda _, job, **__: link_and_run(job))
-    monkeypatch.setattr("tinymlaas.sandbox.shared_calls.sandbox", unboxed)
+    monkeypatch.setattr("tinymlaas.verify.run.call_shared", lambda _, job, **__: link_and_run(job))
     monkeypatch.chdir(tmp_path)
     endless = body('for (;;) { __asm volatile(""); }')
     with pytest.raises(RunFailed, match=f"did not finish on {MACHINES[core]} within 1 s"):
