@@ -7,7 +7,6 @@ from __future__ import annotations
 
 import importlib.util
 import os
-import re
 from collections.abc import Callable, Iterator
 
 from tinymlaas import settings
@@ -17,9 +16,6 @@ from tinymlaas.observability.trace_settings import traces_wanted
 from tinymlaas.system import tls
 from tinymlaas.system.routes import Route
 from tinymlaas.system.secret_variables import read_secret
-
-# In any other URL, what looks like the host may be a part of the password.
-_PLAIN_AMQP_URL = re.compile(r"amqps?://(?:[^/@]*@)?([\w.-]+|\[[\w:.]+\])(:\d+)?(?:[/?][^@]*)?")
 
 
 class Connection(Model):
@@ -34,7 +30,7 @@ def list_connections() -> Iterator[Connection]:
     """Yield the way to the HTTP API, each RabbitMQ node, S3 and the collector, if they are set."""
     yield from describe_service("HTTP API", _api)
     if settings.is_farm_configured():
-        yield from describe_service("RabbitMQ", _brokers)
+        yield from describe_service("RabbitMQ", _brokers, needs="pika")
         yield from describe_service("S3", _store, needs="boto3")
     yield from describe_service("traces", _collector, needs="requests")
 
@@ -63,19 +59,17 @@ def _api() -> Iterator[Route]:
 
 
 def _brokers() -> Iterator[str]:
-    urls = re.split(r"[\s,;]+(?=amqps?://)", read_secret(settings.AMQP_VARIABLE, os.environ))
-    for number, url in enumerate(filter(None, urls), 1):
-        found, is_secure = _PLAIN_AMQP_URL.fullmatch(url), url.startswith("amqps:")
-        node = f"{found[1]}{found[2] or (':5671' if is_secure else ':5672')}" if found else None
-        if not is_secure:
+    from tinymlaas.broker.urls import parse_node_urls
+
+    urls = read_secret(settings.AMQP_VARIABLE, os.environ)
+    for node in parse_node_urls(urls, "doctor") if urls else ():
+        if node.parameters.ssl_options is None:
             trust = "no TLS"
-        elif "ssl_options=" in url:
+        elif node.has_own_tls:
             trust = "CAs of the URL's ssl_options"
         else:
-            wanted = tls.read_settings(client_certificate=True)
-            tls.shared_context(wanted)  # refuses unusable files
-            trust = wanted.describe()
-        yield f"{node or f'URL {number}'}, directly; {trust}"
+            trust = tls.read_settings(client_certificate=True).describe()
+        yield f"{node.label}, directly; {trust}"
 
 
 def _store() -> Iterator[Route]:
