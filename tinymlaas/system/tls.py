@@ -239,10 +239,14 @@ def _suggest_remedy(verify_code: int) -> str:
 
 
 def causes_of(error: BaseException) -> Iterator[BaseException]:
-    """Yield `error` and the exceptions that it wraps, as urllib, urllib3, botocore and pika do."""
+    """Yield `error` and the exceptions that it wraps, as urllib, urllib3, botocore and pika do.
+
+    `__context__` is left out: it leads on to whatever exception our caller is handling.
+    """
     found = [error]
     for each in found:
         yield each
-        inner = [each.__cause__, each.__context__, *each.args, *getattr(each, "exceptions", ())]
+        inner = [each.__cause__, *each.args, *getattr(each, "exceptions", ())]
+        inner += getattr(each, "kwargs", {}).values()
         inner += [getattr(each, name, None) for name in ("reason", "exception")]
         found += [one for one in inner if isinstance(one, BaseException) and one not in found]

@@ -5,6 +5,7 @@ from __future__ import annotations
 import logging
 import os
 import socket
+import ssl
 from collections.abc import Callable, Iterator
 from pathlib import Path
 
@@ -289,3 +290,19 @@ def test_dots_in_a_path_stay_a_name() -> None:
     with fixed_answer() as server:
         Requests(f"127.0.0.1:{server.server_port}", "t", 0).call("GET", "/v1/a/../b/.")
     assert server.requests[0].startswith("GET /v1/a/%2E%2E/b/%2E ")
+
+
+@pytest.mark.parametrize("connect", [*PROXIED, webhook])
+@pytest.mark.parametrize(
+    "earlier", [FileNotFoundError(2, "not in the cache"), ssl.SSLCertVerificationError("expired")]
+)
+def test_error_that_the_caller_handles_is_not_taken_for_the_cause(
+    connect: Connect, earlier: OSError
+) -> None:
+    with socket.socket() as closed:
+        closed.bind(("127.0.0.1", 0))
+        try:
+            raise earlier
+        except OSError:
+            said = connect(f"https://{HOST}:{closed.getsockname()[1]}")
+    assert "Connection refused" in said
