@@ -37,6 +37,10 @@ class TraceSession(requests.Session):  # type: ignore[misc]
             self.failure = f"{route.origin}: {why or f'it answers {format_status(status)}'}"
         return response
 
+    def rebuild_proxies(self, _: requests.PreparedRequest, proxies: Any) -> Any:
+        """Keep the route after a redirect; `requests` would add a proxy's login to the request."""
+        return proxies
+
 
 class _RoutedAdapter(requests.adapters.HTTPAdapter):  # type: ignore[misc]
     def __init__(self, route: Route) -> None:

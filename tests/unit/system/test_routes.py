@@ -16,6 +16,8 @@ from tests.support.gateways import fixed_answer, forward_proxy
 from tinymlaas.client.http.requests import Requests
 from tinymlaas.contract.errors import TinymlaasError
 from tinymlaas.farm.spans import open_tracing
+from tinymlaas.farm.trace_session import TraceSession
+from tinymlaas.settings.traces import route_to_collector
 from tinymlaas.storage import s3_client
 from tinymlaas.web.api import oidc
 from tinymlaas.web.api.access_file import OidcRule
@@ -238,6 +240,22 @@ def test_network_in_no_proxy_is_reached_directly(
         monkeypatch.setenv("NO_PROXY", "198.51.100.0/24")
         assert connect(secure_url.replace(HOST, ADDRESS)) == ""
         assert "proxy" in connect(secure_url)
+
+
+def test_redirect_of_traces_does_not_get_the_login_of_a_bypassed_proxy(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    """Older versions of OpenTelemetry's exporter let their session follow redirects."""
+    with fixed_answer(403) as proxy, fixed_answer() as final:
+        monkeypatch.setenv("HTTP_PROXY", f"http://me:hunter2@127.0.0.1:{proxy.server_port}")
+        monkeypatch.setenv("NO_PROXY", "*.test")
+        moved = {"Location": f"http://{HOST}:{final.server_port}/"}
+        with fixed_answer(307, headers=moved) as first:
+            url = f"http://{HOST}:{first.server_port}"
+            monkeypatch.setenv("OTEL_EXPORTER_OTLP_ENDPOINT", url)
+            with TraceSession(route_to_collector()) as session:
+                assert session.post(url).ok
+    assert "proxy-authorization" not in final.requests[0].lower()
 
 
 def test_webhook_ignores_the_proxy(secure_url: str, monkeypatch: pytest.MonkeyPatch) -> None:
