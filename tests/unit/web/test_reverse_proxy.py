@@ -19,14 +19,15 @@ from tinymlaas.farm.http_server import serve
 from tinymlaas.web.api import tokens
 from tinymlaas.web.api.application import Api
 from tinymlaas.web.app.files import serve_app_file
+from tinymlaas.web.status import access
 from tinymlaas.web.status.application import Health, Pages
 from tinymlaas.web.status.reverse_proxy import parse_prefix
 
 PREFIX = "/tools/tiny.ml"
 
 
-def served(prefix: str) -> str:
-    farm, well = Farm(), Health(True, "well")
+def served(prefix: str, rules: access.AccessSettings | None = None) -> str:
+    farm, well = Farm(rules), Health(True, "well")
     farm.keep(record("job-9"))
     api = Api(tokens.from_environment({tokens.TOKENS_VARIABLE: f"acme={ACME}"}), Mock())
     client = Mock(tenant="acme", submit=Mock(return_value=Mock(id="a")))
@@ -135,6 +136,19 @@ def test_a_header_changes_neither_the_setting_nor_the_pages_of_others(urls: dict
         named = Proxy(url, "").ask(page, headers=signed_in | {"X-Forwarded-Prefix": "/other"})
         assert f'href="{prefix or "/other"}/fleets"' in named.text
         assert f'href="{prefix}/fleets"' in Proxy(url, "").ask(page, headers=signed_in).text
+
+
+@pytest.mark.parametrize("prefix", ["", "/app/ml"])
+def test_a_header_cannot_move_a_page_to_a_path_with_other_rules(prefix: str) -> None:
+    """A proxy may let all of its users open /app/, and only operators the status page."""
+    trusted = {access.HEADER_VARIABLE: "X-User", "TINYMLAAS_STATUS_PROXY_FROM": "127.0.0.1"}
+    url = served(prefix, access.from_environment(trusted))
+    page = f"{PREFIX}/jobs/acme/job-9"
+    headers = {"X-User": "ann", "X-Forwarded-Prefix": "/app/ml"}
+    assert Proxy(url, "").ask(page, headers=headers).status_code == 200
+    moved = Proxy(url, "/app/ml").ask(page, headers=headers)
+    assert moved.status_code == (200 if prefix else 403)
+    assert ("set TINYMLAAS_HTTP_PREFIX" in moved.text) == (not prefix)
 
 
 def test_the_cookie_is_secure_behind_a_chain_of_proxies(urls: dict[str, str]) -> None:

@@ -125,6 +125,8 @@ class Guard:
     def _identity_from_proxy(self, request: Request) -> str | None:
         if not self._access.header or self._access.header in request.repeated:
             return None  # of two identity headers, the visitor may have sent one
+        if request.is_rerouted:
+            return None  # the proxy may have let the visitor in for another page
         try:
             peer = ipaddress.ip_address(request.peer.partition("%")[0])
         except ValueError:

@@ -18,7 +18,7 @@ from starlette.types import ASGIApp, Receive, Scope, Send
 
 from tinymlaas.web.status.asgi import RequestLimiter
 from tinymlaas.web.status.http import MAX_FORM_BYTES, Busy, HttpResponse, Request, text_answer
-from tinymlaas.web.status.reverse_proxy import PREFIX, prefix_locations, remove_prefix
+from tinymlaas.web.status.reverse_proxy import PREFIX, REROUTED, prefix_locations, remove_prefix
 
 _FORM_SECONDS = 10.0
 _PAGES, _FORMS, _SCRAPES, _PROBES = 24, 24, 8, 64  # at a time
@@ -118,6 +118,7 @@ class Application:
             form,
             frozenset(name for name, count in Counter(asked.headers.keys()).items() if count > 1),
             asked.scope[PREFIX],
+            asked.scope[REROUTED],
         )
         try:
             return self._route_request(request)

@@ -30,6 +30,7 @@ SECURE = {
 class Request:
     """A request: `headers` by their names in lower case, those that came more than once named
     in `repeated`; `peer` is the address it came from, and `prefix` the farm's path prefix.
+    If it `is_rerouted`, a header has made `path` another one than a proxy has checked.
     """
 
     method: str
@@ -40,6 +41,7 @@ class Request:
     body: bytes = b""
     repeated: frozenset[str] = frozenset()
     prefix: str = ""
+    is_rerouted: bool = False
 
 
 @dataclass(frozen=True)

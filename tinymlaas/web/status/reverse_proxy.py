@@ -16,6 +16,8 @@ from tinymlaas.contract.errors import UsageError
 PREFIX_VARIABLE = "TINYMLAAS_HTTP_PREFIX"
 PREFIX = "tinymlaas.prefix"
 """The key of a request's path prefix in its ASGI scope; the prefix is empty or like ``/ml``."""
+REROUTED = "tinymlaas.rerouted"
+"""The key of whether a header, which the visitor may have sent, has changed the request's path."""
 _MAX_PREFIX_CHARS = 200
 # None of these characters needs escaping in a URL, a cookie or a page.
 _SEGMENTS = re.compile(r"(/[A-Za-z0-9_~-][A-Za-z0-9._~-]*)*")
@@ -51,7 +53,8 @@ def remove_prefix(scope: Scope, configured: str) -> Scope:
     path = scope["path"]
     if f"{path}/".startswith(f"{prefix}/"):
         path = path.removeprefix(prefix) or "/"
-    return {**scope, "path": path, PREFIX: prefix}
+    is_rerouted = not configured and path != scope["path"]
+    return {**scope, "path": path, PREFIX: prefix, REROUTED: is_rerouted}
 
 
 def _forwarded_prefix(headers: Headers) -> str:

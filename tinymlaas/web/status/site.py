@@ -24,7 +24,7 @@ from tinymlaas.system.recent_values import RecentValues
 from tinymlaas.web.status import access, views
 from tinymlaas.web.status.http import HTML, Busy, HttpResponse, Request, redirect_to, text_answer
 from tinymlaas.web.status.records import Download, Records
-from tinymlaas.web.status.reverse_proxy import prefix_links
+from tinymlaas.web.status.reverse_proxy import PREFIX_VARIABLE, prefix_links
 from tinymlaas.web.status.status_client import Snapshot, StatusClient
 
 _FOLDER = Path(__file__).parent
@@ -106,6 +106,8 @@ class StatusSite:
     def _unauthenticated_response(self, request: Request) -> HttpResponse:
         if not self._guard.has_token:
             line = "sign in at the proxy: this page needs the header that the proxy sets"
+            if request.is_rerouted:
+                line = f"set {PREFIX_VARIABLE}, or let the proxy remove the prefix from the path"
             return text_answer(HTTPStatus.FORBIDDEN, line)
         if "text/html" in request.headers.get("accept", ""):
             return redirect_to(
