@@ -60,6 +60,8 @@ class TlsSettings:
         if self.system:
             replaced = os.environ.get(_OPENSSL_VARIABLE)
             names.append(f"{replaced} ({_OPENSSL_VARIABLE})" if replaced else "the system")
+        if self.public_cas and _lacks_public_cas(shared_context(TlsSettings())):
+            names.append(f"{self.public_cas} (the library's public ones)")
         presented = f"; client certificate {self.certificate}" if self.certificate else ""
         return f"CAs of {' and '.join(names)}{presented}"
 
@@ -120,7 +122,7 @@ def create_context(settings: TlsSettings) -> ssl.SSLContext:
     if settings.system:
         context.load_default_certs()
     # Not always: loading them twice would cost each task's process as much as a connection does.
-    if settings.public_cas and context.cert_store_stats()["x509_ca"] < _MIN_PUBLIC_CAS:
+    if settings.public_cas and _lacks_public_cas(context):
         context.load_verify_locations(settings.public_cas)
     for ca_file in settings.ca_files:
         _load_ca_file(context, ca_file)
@@ -128,6 +130,10 @@ def create_context(settings: TlsSettings) -> ssl.SSLContext:
         setting = settings.certificate_setting or CERT_VARIABLE
         _load_client_certificate(context, setting, settings.certificate, settings.key)
     return context
+
+
+def _lacks_public_cas(context: ssl.SSLContext) -> bool:
+    return context.cert_store_stats()["x509_ca"] < _MIN_PUBLIC_CAS
 
 
 def shared_context(settings: TlsSettings, protocol: str = "") -> ssl.SSLContext:
