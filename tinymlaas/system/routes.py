@@ -142,10 +142,15 @@ def find_route(
     """Return the route to the server of `url`.
 
     Raises:
-        UsageError: the proxy's URL is malformed.
-        ValueError: `url` is.
+        UsageError: `url` or the proxy's URL is malformed. Neither is quoted.
     """
-    parts = urlsplit(url)
+    try:
+        parts = urlsplit(url)
+        _ = parts.port  # the start of a password, if that has an unescaped slash
+    except ValueError:
+        raise UsageError(
+            "the URL's host or port is malformed; in a password, write / as %2F"
+        ) from None
     origin = f"{parts.scheme}://{parts.netloc.rpartition('@')[2]}"
     return Route(origin, find_proxy(url, environment), trust)
 

@@ -304,6 +304,25 @@ def test_refusal_of_the_store_behind_a_proxy_is_its_own(monkeypatch: pytest.Monk
     assert "proxy" not in said
 
 
+@pytest.mark.parametrize("no_proxy", ["", "other.test"])
+def test_password_with_a_slash_is_not_shown_as_a_port(
+    no_proxy: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("NO_PROXY", no_proxy)
+    with pytest.raises(TinymlaasError, match="write / as %2F") as refused:
+        s3_client.S3ClientFactory(f"https://me:{PASSWORD}@{HOST}", None).route()
+    assert "hunter" not in str(refused.value)
+
+
+def test_description_names_the_public_cas_that_a_library_adds(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setenv("OTEL_EXPORTER_OTLP_ENDPOINT", f"https://{HOST}")
+    assert "the library's public ones" in route_to_collector().describe()
+    monkeypatch.setattr("tinymlaas.system.tls._MIN_PUBLIC_CAS", 1)
+    assert "public ones" not in route_to_collector().describe()
+
+
 def test_dots_in_a_path_stay_a_name() -> None:
     with fixed_answer() as server:
         Requests(f"127.0.0.1:{server.server_port}", "t", 0).call("GET", "/v1/a/../b/.")
