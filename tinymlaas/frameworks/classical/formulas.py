@@ -7,16 +7,20 @@ calling its method of that name. So the function may select, combine and add col
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
+from contextvars import ContextVar
 from dataclasses import dataclass
 from itertools import groupby
 from typing import Any
 
 import numpy as np
 
+from tinymlaas.contract.errors import UnsupportedModel
 from tinymlaas.frameworks.classical.wrappers import is_kind
 from tinymlaas.models.onnx.nodes import Builder
 
 _COLUMN, _NUMBER = "column", "number"
+# pandas's hash tables swallow errors, so raising one does not show that a value was tested.
+_WAS_TESTED = ContextVar("was_tested", default=False)
 
 
 @dataclass(frozen=True, eq=False)
@@ -29,13 +33,20 @@ class Formula:
 
     def __eq__(self, other: object) -> bool:
         """Refuse: the answer depends on the row, and only one branch would be recorded."""
-        raise ValueError("a formula has no conditions")  # pandas takes a TypeError for "unequal"
+        raise _note_test()
 
     def __bool__(self) -> bool:
         """Refuse, as for a comparison."""
-        raise ValueError("a formula has no conditions")
+        raise _note_test()
 
-    __hash__ = object.__hash__
+    def __hash__(self) -> int:
+        """Refuse: a lookup, as in `isin` or `map`, would find nothing whatever the row holds."""
+        raise _note_test()
+
+
+def _note_test() -> ValueError:
+    _WAS_TESTED.set(True)
+    return ValueError("a formula has no conditions")  # pandas takes a TypeError for "unequal"
 
 
 def _to_formula(value: Any) -> Formula:
@@ -95,7 +106,22 @@ def find_formulas(step: Any, width: int) -> list[Formula] | None:
     """Return each result of the transformer `step` for a row of `width` values.
 
     None if it does more than arithmetic, such as a comparison or a sort.
+
+    Raises:
+        UnsupportedModel: it treats single values specially, which no generated input would hit.
     """
+    _WAS_TESTED.set(False)
+    found = _call_on_symbols(step, width)
+    if _WAS_TESTED.get():
+        raise UnsupportedModel(
+            f"{type(step).__name__} looks for certain values, as ==, isin, map and replace do, and "
+            "a module computes only arithmetic: apply it yourself, also in the firmware, and fit "
+            "the model again without that step"
+        )
+    return found
+
+
+def _call_on_symbols(step: Any, width: int) -> list[Formula] | None:
     row: Any = np.empty((1, width), object)
     row[0] = [Formula(_COLUMN, value=at) for at in range(width)]
     try:
@@ -115,14 +141,14 @@ def add_formulas(nodes: Builder, formulas: Sequence[Formula], x: str) -> str:
 
     Neighbours with the same operator share one node.
     """
-    written: dict[tuple[Formula, ...], str] = {}
+    written: dict[tuple[int, ...], str] = {}
 
     def add_row(row: tuple[Formula, ...]) -> str:
-        if row not in written:
+        if (key := tuple(map(id, row))) not in written:
             runs = groupby(row, lambda each: each.operator)
             parts = [add_run(operator, list(run)) for operator, run in runs]
-            written[row] = parts[0] if len(parts) == 1 else nodes.add("Concat", *parts, axis=1)
-        return written[row]
+            written[key] = parts[0] if len(parts) == 1 else nodes.add("Concat", *parts, axis=1)
+        return written[key]
 
     def add_run(operator: str, run: list[Formula]) -> str:
         values = [each.value for each in run]

@@ -32,6 +32,8 @@ _SCALERS = ("StandardScaler", "MinMaxScaler", "RobustScaler", "MaxAbsScaler")
 _FEATURE_MAPS = ("PowerTransformer", "SplineTransformer")
 _NEAR = (0.3, 0.7, 1.1, 1.9, 3.7)
 _FAR = (0.0, 1e-9, 1e-3, 17.0, 230.0, 4.1e4, 1e9)
+# Categories, and what loggers write for a missing reading. A function may treat these specially.
+_CODES = (*range(1001), 9999, 99999, 32767, 32768, 65535, 99.9, 999.9, 9999.9)
 
 _Write = Callable[[Builder, str], str]
 
@@ -156,13 +158,16 @@ def _add_quantile(nodes: Builder, step: Any, row: str, at: int) -> str:
 def _add_function(nodes: Builder, function: Any, width: int, x: str, whose: str) -> str:
     points = np.array([*_NEAR, *_FAR, *np.negative((*_NEAR, *_FAR))])
     rows = points[:, None] * np.linspace(1, 1.5, width)
+    rows = np.vstack([rows, np.outer([*_CODES, *np.negative(_CODES)], np.ones(width))])
     with suppress(Exception):  # the user's function may need a DataFrame, or text
         wanted = np.asarray(function(rows.copy()), float).reshape(rows.shape)
         for compute, write in _FUNCTIONS:
             values = compute(rows)
             slope = (wanted[1] - wanted[0]) / (values[1] - values[0])
             offset = wanted[0] - slope * values[0]
-            if np.allclose(slope * values + offset, wanted, 1e-7, 1e-9, equal_nan=True):
+            same = np.isclose(slope * values + offset, wanted, 1e-7, 1e-9, equal_nan=True)
+            same[len(points) :] |= np.isinf(values[len(points) :])  # a multiple overflows later
+            if same.all():
                 slope, offset = slope.astype(np.float32), offset.round(12)
                 return _add_line(nodes, write(nodes, x), slope, offset)
     raise UnsupportedModel(

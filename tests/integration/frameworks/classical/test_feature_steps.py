@@ -107,6 +107,29 @@ def test_a_function_with_a_condition_is_refused_and_not_traced_on_one_side(funct
         serialise_model(model)
 
 
+@pytest.mark.parametrize(
+    "function",
+    [
+        lambda x: np.where(x == -999, 0, x),
+        lambda x: x.replace(-999, 0),
+        lambda x: x.assign(calm=x.wind.isin([1, 2])),
+        lambda x: x.assign(calm=(x.wind * 2).isin(range(100))),
+        lambda x: x.assign(force=x.wind.map({1: 5, 2: 7}).fillna(0)),
+    ],
+)
+def test_a_function_that_looks_for_values_is_refused_though_no_generated_row_has_them(function):
+    model = make_pipeline(FunctionTransformer(function), Ridge()).fit(X, Y)
+    with pytest.raises(UnsupportedModel, match="looks for certain values"):
+        serialise_model(model)
+
+
+@pytest.mark.parametrize("code", [-999, -1, 255, 9999])
+def test_a_code_for_missing_readings_is_noticed_in_a_function_that_takes_only_numbers(code):
+    step = FunctionTransformer(lambda x: np.where(np.asarray(x, float) == code, 0, x))
+    with pytest.raises(UnsupportedModel, match="without that step"):
+        serialise_model(make_pipeline(step, Ridge()).fit(X, Y))
+
+
 def test_a_first_step_that_does_not_record_its_columns_is_told_how_to():
     with pytest.raises(UnsupportedModel, match=r"Chill, does not record .*validate_data"):
         serialise_model(make_pipeline(Chill(), Ridge()).fit(X, Y))
