@@ -58,12 +58,13 @@ def _holds_arrays(item: object) -> bool:
 
 
 def collect_samples(
-    source: Any, name: str, inputs: InputShapes = ()
+    source: Any, name: str, inputs: InputShapes = (), *, in_order: bool = False
 ) -> tuple[dict[str, Array], tuple[str, ...]]:
     """Return the arrays of an iterable `source` by name, and a note if not all of it was read.
 
     Its items are samples or batches: an array, a list of the inputs, a dictionary, or a tuple of
     the inputs and their truth. The model's `inputs` decide where an item can be read in two ways.
+    With `in_order`, a long data set gives its first samples, and not a random choice.
 
     Raises:
         UsageError: it yields nothing, something else, or samples of several shapes.
@@ -71,11 +72,11 @@ def collect_samples(
     if callable(source) and not isinstance(source, Iterable) and not _is_indexed(source):
         source = _call_for_iterable(source, name)
     batched = _yields_batches(source)
-    is_loader = batched is not None
+    is_loader, at_random = batched is not None, _is_indexed(source) and not in_order
     parts: dict[str, list[Array]] = {}
     count = size = 0
     is_cut = False
-    for given in _iterate(source):
+    for given in _iterate(source, at_random=at_random):
         if count >= MAX_SAMPLES or size >= MAX_BYTES:
             is_cut = True
             break
@@ -95,7 +96,7 @@ def collect_samples(
         )
     joined = {key: _join(each, name) for key, each in parts.items()}
     count = len(next(iter(joined.values())))
-    notes = (_describe_cut(source, name, min(count, MAX_SAMPLES)),) * (
+    notes = (_describe_cut(name, min(count, MAX_SAMPLES), at_random=at_random),) * (
         is_cut or count > MAX_SAMPLES
     )
     return {key: each[:MAX_SAMPLES] for key, each in joined.items()}, notes
@@ -118,15 +119,15 @@ def _is_indexed(source: object) -> bool:
     return has_items and not isinstance(source, Iterable)
 
 
-def _iterate(source: Any) -> Iterator[Any]:
-    """Yield the items; those of a long data set from all over it, since it may be sorted."""
+def _iterate(source: Any, *, at_random: bool) -> Iterator[Any]:
+    """Yield the items; `at_random` those of a long data set from all over it: it may be sorted."""
     if hasattr(source, "on_epoch_end") and hasattr(source, "__getitem__") and _has_length(source):
         return (source[at] for at in range(len(source)))  # iterating Keras's may never end
     if not _is_indexed(source):
         return iter(source)
     count = len(source)
     places: Iterable[int] = range(count)
-    if count and (count > MAX_SAMPLES or count * _count_bytes(source[0]) > MAX_BYTES):
+    if at_random and count and (count > MAX_SAMPLES or count * _count_bytes(source[0]) > MAX_BYTES):
         places = np.random.default_rng(0).choice(count, min(count, MAX_SAMPLES + 1), False).tolist()
     return (source[at] for at in places)
 
@@ -146,8 +147,8 @@ def _count_bytes(item: object) -> int:
     return int(getattr(item, "nbytes", 0))
 
 
-def _describe_cut(source: object, name: str, count: int) -> str:
-    which = "a random choice of" if _is_indexed(source) else "the first"
+def _describe_cut(name: str, count: int, *, at_random: bool) -> str:
+    which = "a random choice of" if at_random else "the first"
     return Code.SAMPLES_CUT(source=name, which=which, samples=count)
 
 

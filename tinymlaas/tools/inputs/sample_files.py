@@ -57,6 +57,7 @@ def collect_job_samples(options: Options, inputs: InputShapes) -> tuple[Options,
     """
     collected: dict[int, Samples] = {}
     notes: tuple[str, ...] = ()
+    in_order = options.sequence or options.stream is not None  # the steps of one recording
     for name in ("calibration", DATA):
         source = options[name]
         if isinstance(source, str | Path | bytes | UserFile | None):  # which need no NumPy
@@ -64,7 +65,7 @@ def collect_job_samples(options: Options, inputs: InputShapes) -> tuple[Options,
         from tinymlaas.samples.readers.iterables import collect_samples, is_iterable_source
 
         if id(source) not in collected and is_iterable_source(source):
-            collected[id(source)], found = collect_samples(source, name, inputs)
+            collected[id(source)], found = collect_samples(source, name, inputs, in_order=in_order)
             notes += found
     calibration, data = (collected.get(id(x), x) for x in (options.calibration, options.data))
     return replace(options, calibration=calibration, data=data), notes

@@ -75,9 +75,8 @@ def predict(
     pack = partial(pack_samples, name=_SAMPLES, known=ends.column_order)
     cuts: Sequence[str] = ()
     if is_iterable_source(given):
-        given, cuts = collect_samples(
-            given, _SAMPLES, [each.spec.shape for each in archive.manifest.inputs]
-        )
+        shapes = [each.spec.shape for each in archive.manifest.inputs]
+        given, cuts = collect_samples(given, _SAMPLES, shapes, in_order=True)
     file = Path(given) if isinstance(given, str | PathLike) else pack(given)
     done = BatchRunner(archive.manifest, ends, run, None, sequence, Silent()).run_on_data(
         file, None

@@ -95,6 +95,13 @@ def test_long_sorted_data_set_keeps_all_its_classes():
     assert len(notes) == 1
 
 
+def test_long_data_set_keeps_its_order_where_that_matters(monkeypatch):
+    monkeypatch.setattr(iterables, "MAX_SAMPLES", 12)
+    arrays, (note,) = collect_samples(Indexed(len(X)), "data", in_order=True)
+    np.testing.assert_array_equal(arrays["x"], X[:12])
+    assert "the first 12" in note
+
+
 def test_one_generator_serves_both_options():
     source = batches(4)
     options, _ = collect_job_samples(Options(calibration=source, data=source), ())
