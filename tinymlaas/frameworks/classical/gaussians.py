@@ -38,7 +38,7 @@ def write_mixture(nodes: Builder, model: Any, x: str) -> tuple[str, str, str]:
     top = nodes.add("ReduceMax", logs, axes=[1])
     shares = nodes.add("Exp", nodes.add("Sub", logs, top))
     total = nodes.add("ReduceSum", shares, nodes.constant([1], np.int64))
-    label = nodes.add("ArgMax", logs, axis=1, keepdims=0)
+    label = nodes.add("ArgMax", logs, axis=1, keepdims=1)  # 1 x 1, as in released modules
     return label, nodes.add("Div", shares, total), nodes.add("Add", nodes.add("Log", total), top)
 
 

@@ -98,6 +98,7 @@ def _declare_gaussians(scope: Any, model: Any, inputs: Any, custom_parsers: Any 
     operator.inputs = inputs
     kinds = {"label": Int64TensorType([1])}
     if gaussians.is_mixture(model):
+        kinds["label"] = Int64TensorType([1, 1])
         kinds["probabilities"] = FloatTensorType([1, model.n_components])
     for name, kind in (*kinds.items(), ("scores", FloatTensorType([1, 1]))):
         operator.outputs.append(scope.declare_local_variable(name, kind))

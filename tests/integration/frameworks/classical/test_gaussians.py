@@ -9,6 +9,7 @@ import tinymlaas
 from tests.integration.frameworks.classical.judging import draw_readings, run_outputs
 from tinymlaas.frameworks.classical.convert import convert_model
 from tinymlaas.frameworks.conversion import NO_SAMPLES
+from tinymlaas.module.archive import read_archive
 
 # isort: split
 from sklearn import covariance, mixture, pipeline, preprocessing
@@ -48,6 +49,13 @@ def test_the_module_of_a_mixture_has_predict_proba(tmp_path):
     model = pipeline.make_pipeline(*steps).fit(X)
     compiled = tinymlaas.compile(model, "host", tmp_path, data=FRESH, **HERE)
     module = tinymlaas.load(compiled.path)
+    outputs = read_archive(compiled.path.read_bytes()).manifest.outputs
+    # Firmware reads the first two by their numbers.
+    assert [(each.spec.name, each.spec.shape) for each in outputs] == [
+        ("label", (1, 1)),
+        ("probabilities", (1, 3)),
+        ("scores", (1, 1)),
+    ]
     assert module.predict(FRESH).tolist() == model.predict(FRESH).tolist()
     np.testing.assert_allclose(module.predict_proba(FRESH), model.predict_proba(FRESH), atol=1e-4)
     scores = module.predict(FRESH, output="scores")
