@@ -155,6 +155,16 @@ def test_the_header_has_no_best_class_that_would_contradict_a_threshold(tmp_path
     assert module.report.accuracy == 1
 
 
+@pytest.mark.slow
+def test_a_quantised_module_has_no_best_class_that_would_contradict_a_threshold(tmp_path):
+    model = Fixed(LogisticRegression(), threshold=0.1).fit(X, np.where(Z > 1, "worn", "ok"))
+    how = {"calibration": FRESH, "quantised_only": True, "compiler": "native", "first": True}
+    module = tinymlaas.compile(model, "host", tmp_path, name="pump", **how)
+    header = zipfile.ZipFile(module.path).read("include/pump.h").decode()
+    assert "PUMP_CLASS_WORN" in header
+    assert "best_class" not in header
+
+
 def test_a_wrapper_that_cannot_be_converted_is_refused_with_its_cause():
     search = model_selection.GridSearchCV(Ridge(), {}, refit=False)
     with pytest.raises(UsageError, match="GridSearchCV is not fitted: call its fit method"):
