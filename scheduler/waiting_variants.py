@@ -138,5 +138,5 @@ def why_slower(variant: VariantEstimate, cycles: int, waits: int | None) -> str 
         return None
     saved = waits if variant.may_wait_less else 0
     if _TRUSTED_SHARE * variant.extra_cycles - _NOISE_CYCLES - saved > NEAR * cycles:
-        return f"estimated to take {variant.extra_cycles / cycles:.0%} more cycles"
+        return f"estimated to take roughly {variant.extra_cycles / cycles:.0%} more cycles"
     return None

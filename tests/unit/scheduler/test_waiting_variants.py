@@ -107,7 +107,7 @@ def test_a_variant_is_skipped_if_estimated_slower_by_the_margin(monkeypatch, ext
     world = farm(monkeypatch, {"extra_cycles": extra, "may_wait_less": smaller}, **TRACED)
     for job in ("cold", "stored"):
         assert len(raced(world, job)) == len(world.outcomes) == (1 if why else 2)
-        told = f"acme specialise=off (estimated to take {why} more cycles)"
+        told = f"acme specialise=off (estimated to take roughly {why} more cycles)"
         assert (told in "".join(notes(world, job))) == bool(why)
 
 
