@@ -74,3 +74,11 @@ def test_doctor_shows_each_service_with_its_proxy_and_cas(
     assert ["client certificate" in line for line in lines] == [True] * 2 + [False] * 5
     assert "answers 403 Forbidden: allow the host on the proxy" in report["findings"][0]["detail"]
     assert "WRONG HTTP API      TINYMLAAS_CA_FILE: cannot read" in text
+
+
+def test_doctor_says_why_it_does_not_name_a_broker(
+    monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    monkeypatch.setenv("TINYMLAAS_AMQP_URL", "amqp://me:12/hunter@mq.test/%2F")
+    monkeypatch.delenv("TINYMLAAS_S3_BUCKET", raising=False)
+    assert "write a / in a password as %2F" in run_doctor(capsys, as_json=False)

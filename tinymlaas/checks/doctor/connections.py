@@ -69,7 +69,8 @@ def _brokers() -> Iterator[str]:
             trust = "CAs of the URL's ssl_options"
         else:
             trust = tls.read_settings(client_certificate=True).describe()
-        yield f"{node.label}, directly; {trust}"
+        doubt = "; it has an @ after a /: write a / in a password as %2F" * node.is_ambiguous
+        yield f"{node.label}, directly; {trust}{doubt}"
 
 
 def _store() -> Iterator[Route]:
