@@ -13,6 +13,7 @@ from typing import Any
 import numpy as np
 
 from tinymlaas.frameworks.classical import tree_estimators
+from tinymlaas.frameworks.classical.products import Products
 from tinymlaas.frameworks.classical.readings import Scaling
 from tinymlaas.frameworks.classical.tree_model import TreeInputs, move_thresholds
 from tinymlaas.frameworks.classical.wrappers import find_selection, select_columns
@@ -36,13 +37,23 @@ def fold_scalers(model: Any) -> None:
     if len(getattr(model, "steps", ())) < 2 or not _can_fold(last := model.steps[-1][1]):
         return
     before = model.steps[:-1]
+    products = _find_products(before)
     scale = _take_scalers(before)
     model.steps = [*before, model.steps[-1]]
     exact = _find_exact_columns([step for _, step in before], tree_estimators.count_features(last))
     if tree_estimators.is_tree_estimator(last):
-        setattr(last, _INPUTS, TreeInputs(scale, exact))
-    elif scale is not None:
-        _move_members(last, scale)
+        setattr(last, _INPUTS, TreeInputs(scale, products.exact if products else exact, products))
+    elif scale or products:
+        _move_members(last, scale, products)
+
+
+def _find_products(steps: list[tuple[str, Any]]) -> Products | None:
+    """Return the terms of `steps` that end in scalers and then polynomial features."""
+    powers = getattr(steps[-1][1], "powers_", None)
+    if powers is None or not (scale := _take_scalers(head := copy.deepcopy(steps[:-1]))):
+        return None
+    copied = _find_exact_columns([step for _, step in head], powers.shape[1])
+    return Products(powers, scale, (powers.sum(axis=1) == 1) & (powers @ copied == 1))
 
 
 def _can_fold(model: Any) -> bool:
@@ -72,7 +83,7 @@ def _list_members(model: Any) -> list[Any]:
     return list(members.ravel() if isinstance(members, np.ndarray) else members)
 
 
-def _move_members(model: Any, scale: Scaling) -> None:
+def _move_members(model: Any, scale: Scaling | None, products: Products | None) -> None:
     trees = [each.tree_ for each in _list_members(model)]
     splits = [tree.children_left >= 0 for tree in trees]
     features, values = (
@@ -80,6 +91,8 @@ def _move_members(model: Any, scale: Scaling) -> None:
         for name in ("feature", "threshold")
     )
     moved = move_thresholds(features, values, model.n_features_in_, scale)
+    if products:
+        moved = products.settle_ties(features, values, moved, double=False, data_side=0)
     parts = np.split(moved, np.cumsum([at.sum() for at in splits])[:-1])
     for tree, at, part in zip(trees, splits, parts, strict=True):
         tree.threshold[at] = part

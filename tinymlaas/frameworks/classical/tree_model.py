@@ -11,6 +11,7 @@ from typing import Any
 import numpy as np
 
 from tinymlaas.contract.errors import UnsupportedModel
+from tinymlaas.frameworks.classical.products import Products
 from tinymlaas.frameworks.classical.readings import LARGEST, Scaling, place_thresholds, round_down
 from tinymlaas.models.arrays import Array
 from tinymlaas.models.onnx.nodes import Builder
@@ -49,10 +50,12 @@ class TreeInputs:
     """What trees are given in a module: features that still lack their `scale`.
 
     Those that are not `exact` are computed in float32, where the library has float64.
+    They may be the `products` of polynomial features.
     """
 
     scale: Scaling | None = None
     exact: Array | bool = True
+    products: Products | None = None
 
 
 class Link(Enum):
@@ -221,7 +224,10 @@ class TreeModel:
         largest = np.zeros(self.features)
         np.maximum.at(largest, features, np.where(np.abs(placed) < LARGEST, np.abs(placed), 0))
         margins = np.where(inputs.exact, 0, _ROUNDING * largest)
-        values[ordered] = placed - self.data_side * margins[features]
+        placed = placed - self.data_side * margins[features]
+        if inputs.products:
+            placed = inputs.products.settle_ties(features, values[ordered], placed, **how)
+        values[ordered] = placed
         return np.asarray(round_down(values))
 
     def write(self, nodes: Builder, x: str, inputs: TreeInputs | None = None) -> str:

@@ -135,6 +135,28 @@ def test_rounded_readings_on_a_threshold_go_to_the_side_that_the_trees_choose(st
     np.testing.assert_allclose(got, model.predict(fresh), atol=1e-5)
 
 
+@pytest.mark.parametrize(
+    "trees",
+    [
+        ensemble.RandomForestRegressor(10, random_state=0),
+        ensemble.GradientBoostingRegressor(n_estimators=20, max_depth=5, random_state=0),
+        ensemble.HistGradientBoostingRegressor(max_iter=20, min_samples_leaf=3),
+    ],
+    ids=["forest", "boosting", "histogram"],
+)
+def test_rounded_readings_times_a_code_go_to_the_side_that_the_trees_choose(trees):
+    rows, fresh = (
+        np.c_[(300 + 4 * each[:, 0].astype(float)).round(1), each[:, 1:] > 0] for each in (X, FRESH)
+    )
+    columns = compose.make_column_transformer(
+        (SCALER, [0, 1]), (preprocessing.OneHotEncoder(), [2])
+    )
+    model = pipeline.make_pipeline(columns, preprocessing.PolynomialFeatures(2), trees)
+    reference = OnnxReference(serialise_model(model.fit(rows, Z)))
+    got = np.squeeze([reference.run([row[None]]) for row in fresh.astype(np.float32)])
+    np.testing.assert_allclose(got, model.predict(fresh), atol=1e-5)
+
+
 def test_the_steps_before_an_ensemble_are_computed_once():
     members = [(name, Ridge(alpha)) for name, alpha in (("a", 1), ("b", 50), ("c", 900))]
     root = preprocessing.FunctionTransformer(np.tanh)

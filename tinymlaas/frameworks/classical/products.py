@@ -1,0 +1,84 @@
+"""Moves trees' thresholds on polynomial products clear of the rounded readings that lie on them.
+
+A reading times a one-hot column, an indicator or a code is as coarse as the reading, so many rows
+lie on a threshold. A module has that product in float32, with an error to either side.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+
+import numpy as np
+
+from tinymlaas.frameworks.classical.readings import Scaling, place_thresholds
+from tinymlaas.models.arrays import Array
+
+_CODES = np.arange(-2.0, 8.0)  # the values that the other factors may have before scaling
+_MAX_DECIMALS = 3
+_MAX_FACTOR = 8  # a code that is larger once scaled is too rare, or none of that column
+_ROUNDING = 2.0**-23  # two operations in float32
+_DOUBLE_ROUNDING = 1e-12
+
+
+@dataclass(frozen=True)
+class Products:
+    """The terms of `PolynomialFeatures` with these `powers`, of inputs that have had a `scale`.
+
+    The `exact` ones are inputs of the module, which the trees get unscaled.
+    """
+
+    powers: Array
+    scale: Scaling
+    exact: Array
+
+    def settle_ties(
+        self, terms: Array, thresholds: Array, placed: Array, *, double: bool, data_side: int
+    ) -> Array:
+        """Return the `placed` thresholds, moved so that such readings take the library's side.
+
+        `thresholds` are the library's, each on one of the `terms`. The rest is as in `TreeModel`.
+        """
+        placed, count = placed.astype(float), self.powers.shape[1]
+        levels = self.scale(np.repeat(_CODES[:, None], count, axis=1))
+        is_factor = (self.powers == 1) & (self.powers.sum(axis=1, keepdims=True) > 1)
+        # One candidate for each threshold, factor that may be the reading, and code of the others.
+        pairs, places = np.unique(np.c_[terms, thresholds], axis=0, return_inverse=True)
+        at, columns = np.nonzero(is_factor[pairs[:, 0].astype(int)])
+        others = self.powers[pairs[at, 0].astype(int)] - np.eye(count, dtype=int)[columns]
+        factors = np.concatenate([(each**others).prod(axis=1) for each in levels])
+        likely = (factors != 0) & (abs(factors) <= _MAX_FACTOR)
+        if not likely.any():
+            return placed
+        at, columns = (np.tile(each, len(levels))[likely] for each in (at, columns))
+        factors, wanted = factors[likely], pairs[at, 1]
+        near = self._apply(self._unscale, columns, wanted / factors)
+        # A threshold has the rounding of the two training values beside it, even if it is near 0.
+        sizes = abs(wanted) + abs(factors) / 10
+        tolerance = (_DOUBLE_ROUNDING if double else _ROUNDING) * sizes
+        origins = abs(self._unscale(np.zeros((1, count)))[0][columns])
+        low, high = np.full((2, len(pairs)), [[-np.inf], [np.inf]])
+        for decimals in range(_MAX_DECIMALS, -1, -1):  # the shortest reading is the likeliest
+            readings = near.round(decimals)
+            exact = self._apply(self.scale, columns, readings) * factors
+            off = readings + _ROUNDING * (abs(readings) + origins)
+            error = abs(self._apply(self.scale, columns, off) * factors - exact)
+            error += 2 * _ROUNDING * abs(exact)
+            left = (exact if double else exact.astype(np.float32)) <= wanted
+            moved = np.where(left, exact + error, exact - error)
+            # The many products that are 0 keep their side, and so do training values.
+            tie = (abs(exact - wanted) <= tolerance) & ((moved >= 0) == (wanted >= 0))
+            tie &= np.isfinite(moved) & ~(left & (data_side > 0))
+            low[at[tie]] = np.where(left, moved, -np.inf)[tie]
+            high[at[tie]] = np.where(left, np.inf, moved)[tie]
+        return np.asarray(np.clip(placed, low[places.ravel()], high[places.ravel()]))
+
+    def _unscale(self, values: Array) -> Array:
+        return place_thresholds(values, self.scale, double=False, data_side=0).astype(float)
+
+    def _apply(self, function: Scaling, columns: Array, values: Array) -> Array:
+        """Return `function` of each of the `values`, which belongs into one of the `columns`."""
+        order, rows = np.argsort(columns), np.empty_like(columns)
+        rows[order] = np.arange(len(order)) - np.searchsorted(columns[order], columns[order])
+        matrix = np.zeros((rows.max() + 1, self.powers.shape[1]))
+        matrix[rows, columns] = values
+        return np.asarray(function(matrix)[rows, columns])
