@@ -66,7 +66,10 @@ def export_estimator(model: Any, features: int, *, raw_scores: bool = False) -> 
     parts = list(walk_estimators(model))
     # Without options of its own, a LinearSVC in a pipeline gets one that its converter refuses.
     options = {id(each): {"nocl": False} for each in parts if type(each).__name__ == "LinearSVC"}
-    if raw_scores and hasattr(model, "predict_proba"):
+    if raw_scores and is_kind(svm := last_step(model), "BaseSVC"):
+        # Given these, skl2onnx writes probabilities even if it is asked for raw scores.
+        svm._probA = svm._probB = np.empty(0)
+    elif raw_scores and hasattr(model, "predict_proba"):
         options[id(last_step(model))] = {"raw_scores": True}
     with _TABLES, use_own_converters(parts), use_own_transformers(parts):
         _reject_unknown_steps(model)

@@ -157,6 +157,13 @@ def test_rounded_readings_times_a_code_go_to_the_side_that_the_trees_choose(tree
     np.testing.assert_allclose(got, model.predict(fresh), atol=1e-5)
 
 
+@pytest.mark.parametrize("kind", [svm.SVC, svm.NuSVC])
+@pytest.mark.parametrize("edges", [[0], [-0.5, 0.5]], ids=["two", "three"])
+def test_calibration_takes_the_decisions_of_an_svm_that_has_probabilities(kind, edges):
+    model = calibration.CalibratedClassifierCV(kind(probability=True, random_state=0), cv=2)
+    assert_same_predictions(model.fit(X, np.digitize(Z, edges)))
+
+
 def test_the_steps_before_an_ensemble_are_computed_once():
     members = [(name, Ridge(alpha)) for name, alpha in (("a", 1), ("b", 50), ("c", 900))]
     root = preprocessing.FunctionTransformer(np.tanh)
