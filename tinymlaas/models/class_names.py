@@ -8,7 +8,9 @@ from __future__ import annotations
 
 import json
 import re
+from array import array
 from collections.abc import Collection, Sequence
+from dataclasses import dataclass
 from itertools import count
 
 from tinymlaas.contract.errors import UsageError
@@ -17,14 +19,40 @@ from tinymlaas.contract.tensors import TensorSpec
 
 PLACE = "_class_place"
 """The name suffix of a model output that holds an index into the list of class names."""
-OWN_DECISION = "decision by tinymlaas: a threshold;"
-"""The mark of a model whose label need not be the class with the highest score."""
 JSON_STRING = rb'"(?:[ !#-\[\]-~]|\\["\\bfnrt]|\\u[0-9a-f]{4})*+"'
 """The pattern of a string as `json.dumps` writes it."""
 _MARK, _OWN_MARK = "classes by tinymlaas: ", " in place of: "
 _LIST = rb"(\[%b(?:, %b)*+\])" % (JSON_STRING, JSON_STRING)
 _MARKED = re.compile(rb"%b%b(?:%b%b)?" % (_MARK.encode(), _LIST, _OWN_MARK.encode(), _LIST))
 _NUMBER = re.compile(r"[+-]?[0-9]{1,18}")
+_DECISION = "decision by tinymlaas: a threshold;"
+_DECIDED = re.compile(_DECISION.encode() + rb"(?: class ([01]) from (-?\d\.\d{8}e[+-]\d\d);)?")
+
+
+@dataclass(frozen=True)
+class Decision:
+    """How a model chooses a label that need not be the class with the highest score.
+
+    It is the class at `place` if that has a probability of at least `threshold`. Without a
+    `threshold`, only the label tells.
+    """
+
+    place: int = 1
+    threshold: float | None = None
+
+    def encode(self) -> str:
+        """Return the text that embeds this in a model file."""
+        if self.threshold is None:
+            return _DECISION
+        (single,) = array("f", [self.threshold])  # as in the model; nine digits keep it
+        return f"{_DECISION} class {self.place:d} from {single:.8e};"
+
+
+def read_decision(data: bytes) -> Decision | None:
+    """Return the decision embedded in a model file; None if the highest score decides."""
+    if (found := _DECIDED.search(data)) is None:
+        return None
+    return Decision(int(found[1]), float(found[2])) if found[1] else Decision()
 
 
 class UserClassNames(tuple[str, ...]):

@@ -28,7 +28,7 @@ class ModelInterface:
 
     Tensors are in the model's own order and layout. `export_mark` says what the model's export was
     compared with; see `models.export_mark`. For `user_names`, see `models.user_names`, and for
-    `columns` `models.input_columns`. With `own_decision`, a threshold decides its label.
+    `columns` `models.input_columns`. With a `decision`, a threshold decides its label.
     """
 
     inputs: tuple[TensorSpec, ...]
@@ -39,13 +39,13 @@ class ModelInterface:
     head: Head | None = None
     user_names: Mapping[str, str] = field(default_factory=dict)
     columns: tuple[InputColumn, ...] = ()
-    own_decision: bool = False
+    decision: class_names.Decision | None = None
 
     @property
     def marks(self) -> str:
         """The text that gives a file made from this model its names and its export mark."""
         names = class_names.encode_names(self.classes) + user_names.encode_names(self.user_names)
-        names += class_names.OWN_DECISION * self.own_decision
+        names += self.decision.encode() if self.decision else ""
         return names + input_columns.encode_columns(self.columns) + self.export_mark
 
     def with_classes(self, given: Sequence[str]) -> ModelInterface:
@@ -102,7 +102,7 @@ def read_float_model(data: bytes, name: str, shapes: Shapes) -> tuple[bytes, Mod
         find_head(summary),
         names,
         input_columns.read_embedded(data),
-        class_names.OWN_DECISION.encode() in data,
+        class_names.read_decision(data),
     )
 
 

@@ -12,6 +12,7 @@ from collections.abc import Mapping, Sequence
 
 from tinymlaas.contract.module.input_columns import UNKNOWN_CATEGORY, InputColumn
 from tinymlaas.contract.tensors import TensorSpec
+from tinymlaas.models.class_names import Decision
 from tinymlaas.models.column_names import split_name
 
 _MAX_WORD_CHARS = 80
@@ -63,14 +64,16 @@ static inline int32_t {name}_best_class(const void *output) {{
   }}
   return best;
 }}
+"""
 
+_SCORE = """
 /* The score of class i as a real number. */
 static inline float {name}_class_score(const void *output, int32_t i) {{
   return {real}(((const {macro}_TYPE *)output)[i]);
 }}
 """
 
-_BEST_OF_TWO = """
+_SCORE_OF_TWO = """
 /* The score of class i as a real number. `output` is {name}_output({upper}_SCORES_OUTPUT): the
  * probability of class 1. */
 #define {upper}_SCORES_OUTPUT {number}u
@@ -78,14 +81,16 @@ static inline float {name}_class_score(const void *output, int32_t i) {{
   const float second = {real}(*(const {macro}_TYPE *)output);
   return i == 1 ? second : 1.0f - second;
 }}
+"""
 
+_BEST_OF_TWO = """
 /* Class 1 from a probability of 0.5 on, else class 0. */
 static inline int32_t {name}_best_class(const void *output) {{
   return {name}_class_score(output, 1) >= 0.5f;
 }}
 """
 
-_BEST_BY_LOGIT = """
+_LOGIT = """
 /* The logit of class i as a real number. `output` is {name}_output({upper}_SCORES_OUTPUT): the
  * logit of class 1, whose probability is 1 / (1 + exp(-logit)). */
 #define {upper}_SCORES_OUTPUT {number}u
@@ -93,10 +98,34 @@ static inline float {name}_class_score(const void *output, int32_t i) {{
   const float second = {real}(*(const {macro}_TYPE *)output);
   return i == 1 ? second : -second;
 }}
+"""
 
+_BEST_BY_LOGIT = """
 /* Class 1 if its logit is above 0, else class 0. */
 static inline int32_t {name}_best_class(const void *output) {{
   return {name}_class_score(output, 1) > 0.0f;
+}}
+"""
+
+_SCORES_OUTPUT = """
+/* The i for {name}_output(i) that has the score of each class. */
+#define {upper}_SCORES_OUTPUT {number}u
+"""
+
+_BEST_BY_THRESHOLD = """
+/* The class by the model's own threshold, as in its label. It need not have the highest score. */
+static inline int32_t {name}_best_class(const void *output) {{
+  const float score = {real}(((const {macro}_TYPE *)output)[{decision.place}]);
+  return score >= {decision.threshold:.8e}f ? {decision.place} : 1 - {decision.place};
+}}
+"""
+
+_BEST_BY_LABEL = """
+/* The class by the model's own threshold. It is read from the label beside the scores, so
+ * `output` must point to them in the arena, and not to a copy. */
+static inline int32_t {name}_best_class(const void *output) {{
+  const void *label = (const uint8_t *)output - {macro}_OFFSET + {upper}_OUTPUT0_OFFSET;
+  return {to_place}(*(const {upper}_OUTPUT0_TYPE *)label);
 }}
 """
 
@@ -139,10 +168,13 @@ def class_code(
     scored: int | None,
     *,
     logit: bool = False,
+    decision: Decision | None = None,
+    labels: Sequence[int] = (),
 ) -> str:
     """Return the class-name and best-class code for a module's C header; empty if no `classes`.
 
     `scored` is the index of the output that holds the class scores, or else one `logit`.
+    `labels` are the numbers by which output 0 tells the classes, if these are not their places.
     """
     if not classes:
         return ""
@@ -160,22 +192,25 @@ def class_code(
         ),
         texts="".join(f"      {_c_string_literal(each)},\n" for each in classes),
     )
+    if labels:
+        text += _LABELS.format(name=name, upper=upper, labels=", ".join(map(str, labels)))
     if scored is None or outputs[scored].dtype == "float16":
         return text
-    of_two = _BEST_BY_LOGIT if logit else _BEST_OF_TWO
-    return text + (_BEST if outputs[scored].size >= len(classes) else of_two).format(
+    if outputs[scored].size >= len(classes):
+        own = _BEST_BY_LABEL if decision and decision.threshold is None else _BEST_BY_THRESHOLD
+        code = (_SCORES_OUTPUT + own if decision else _BEST) + _SCORE
+    else:
+        score, best = (_LOGIT, _BEST_BY_LOGIT) if logit else (_SCORE_OF_TWO, _BEST_OF_TWO)
+        code = score + (_BEST_BY_LABEL if decision else best)
+    return text + code.format(
+        decision=decision,
+        to_place=f"{name}_class_of_label" if labels else "(int32_t)",
         name=name,
         upper=upper,
         number=scored,
         macro=f"{upper}_OUTPUT{scored}",
         real=f"{name}_dequantise_output{scored}" if outputs[scored].quantization else "",
     )
-
-
-def label_code(name: str, labels: Sequence[int]) -> str:
-    """Return the header's function from a model's own `labels` to its classes; empty if none."""
-    listed = ", ".join(map(str, labels))
-    return _LABELS.format(name=name, upper=name.upper(), labels=listed) if labels else ""
 
 
 def column_code(name: str, inputs: Sequence[TensorSpec]) -> str:

@@ -17,6 +17,7 @@ from tinymlaas.contract.module.anomaly import AnomalyThreshold
 from tinymlaas.contract.module.compiler import ArenaTensor, Compiled
 from tinymlaas.contract.module.input_columns import InputColumn
 from tinymlaas.contract.tensors import DType
+from tinymlaas.models.class_names import Decision
 from tinymlaas.toolchain.c_anomaly import header_code
 from tinymlaas.toolchain.c_camera import camera_header_code
 from tinymlaas.toolchain.c_helpers import (
@@ -24,7 +25,6 @@ from tinymlaas.toolchain.c_helpers import (
     class_code,
     column_code,
     conversion_code,
-    label_code,
     user_name_code,
 )
 from tinymlaas.toolchain.c_steps import steps_header, steps_source
@@ -207,6 +207,7 @@ def generate_header(
     detector: Detector | None = None,
     *,
     logit: bool = False,
+    decision: Decision | None = None,
     user_names: Mapping[str, str] | None = None,
     labels: Sequence[int] = (),
     columns: Sequence[InputColumn] = (),
@@ -216,12 +217,14 @@ def generate_header(
     With `classes` or an anomaly `threshold`, it also has inline helper functions. `user_names` are
     the user's names for inputs and outputs, by those of the tensors. `labels` are the numbers by
     which an output tells the `classes`, if these are not their places. `columns` are those of a
-    table that do not hold plain numbers.
+    table that do not hold plain numbers. A `decision` tells the best class.
     """
     upper = name.upper()
     inputs, outputs = ([t.spec for t in side] for side in (compiled.inputs, compiled.outputs))
-    helpers = class_code(name, outputs, classes, scored, logit=logit)
-    helpers += label_code(name, labels) + header_code(name, compiled, threshold)
+    helpers = class_code(
+        name, outputs, classes, scored, logit=logit, decision=decision, labels=labels
+    )
+    helpers += header_code(name, compiled, threshold)
     if helpers:
         helpers = conversion_code(name, inputs, outputs) + helpers
     exceptions = _STATIC_DATA if compiled.static_data else ""

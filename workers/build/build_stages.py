@@ -233,8 +233,7 @@ class Stages:
         numbered = class_names.are_output_numbers(self._classes, task.summary.outputs)
         classes = self._job.classes if numbered else self._classes
         scored = find_classification_output(task.summary, len(classes))
-        if class_names.OWN_DECISION.encode() in data:
-            scored = None
+        decision = class_names.read_decision(data)
         library = build_library(*made_of, cache=self._cache, classes=classes, scored=scored)
         check_static_data(library, compiled)
         proof = self._link_and_verify(files, compiled, library, unlinkable)
@@ -248,7 +247,8 @@ class Stages:
             class_names.find_label_numbers(self._classes, task.summary.outputs) if classes else ()
         )
         # The library depends on none of these.
-        if logit or names or labels or self._columns or any(each is not None for each in extras):
+        special = logit or decision or names or labels or self._columns
+        if special or any(each is not None for each in extras):
             header = c_interface.generate_header(
                 task.name,
                 compiled,
@@ -256,6 +256,7 @@ class Stages:
                 scored,
                 *extras,
                 logit=logit,
+                decision=decision,
                 user_names=names,
                 labels=labels,
                 columns=self._columns,

@@ -147,19 +147,16 @@ class Composer:
         return values
 
     def _add_threshold(self, model: Any, source: Source, threshold: Threshold) -> str:
-        nodes, value = self.nodes, threshold.value
+        nodes = self.nodes
         if threshold.method == "predict_proba":
             score = self._add_member(model, source, threshold.method, threshold.positive)
-            # Shares of votes lie right on a threshold such as 0.3, and float32 rounds them.
-            share = float(Fraction(value).limit_denominator(_MAX_VOTERS))
-            is_just_below = 0 < value - share < 1e-12
-            value += _ROUNDING * min(10 * abs(value), 1) * (1 if is_just_below else -1)
         else:
             score = self.add_decisions(model, source)
             score = score if threshold.positive else nodes.add("Neg", score)
-            value -= _ROUNDING * abs(value)
         operator = "GreaterOrEqual" if threshold.positive else "Less"
-        return self._to_place(nodes.add(operator, score, nodes.constant(value)))
+        return self._to_place(
+            nodes.add(operator, score, nodes.constant(place_threshold(threshold)))
+        )
 
     def _to_place(self, is_second: str) -> str:
         place = self.nodes.add("Cast", is_second, to=_INT64)
@@ -298,6 +295,17 @@ class Composer:
                 self.nodes.kept.append(made)
             names.update(zip(node.output, self._written[key], strict=True))
         return [names[each.name] for each in graph.output]
+
+
+def place_threshold(threshold: Threshold) -> float:
+    """Return the number with which a module compares its float32 score."""
+    value = threshold.value
+    if threshold.method != "predict_proba":
+        return value - _ROUNDING * abs(value)
+    # Shares of votes lie right on a threshold such as 0.3, and float32 rounds them.
+    share = float(Fraction(value).limit_denominator(_MAX_VOTERS))
+    is_just_below = 0 < value - share < 1e-12
+    return value + _ROUNDING * min(10 * abs(value), 1) * (1 if is_just_below else -1)
 
 
 def _open(model: Any, source: Source) -> tuple[Unwrapped, Source]:

@@ -26,7 +26,12 @@ from tinymlaas.frameworks.classical import (
 )
 from tinymlaas.frameworks.classical.categories import number_categories
 from tinymlaas.frameworks.classical.comparison import Comparison, Prediction
-from tinymlaas.frameworks.classical.composition import Composer, Source, is_composite
+from tinymlaas.frameworks.classical.composition import (
+    Composer,
+    Source,
+    is_composite,
+    place_threshold,
+)
 from tinymlaas.frameworks.classical.formulas import is_users_transformer
 from tinymlaas.frameworks.classical.predictions import Predictor, find_columns, list_labels
 from tinymlaas.frameworks.classical.tree_model import (
@@ -240,7 +245,12 @@ def _export_composite(model: Any, count: int, predictor: Predictor) -> _Export:
             _add_scores(export, predictor, composer.add_probabilities(model, source))
         elif hasattr(model, "decision_function"):
             _add_scores(export, predictor, composer.add_decisions(model, source))
-    export.marks += class_names.OWN_DECISION * composer.has_threshold
+    if (threshold := unwrap(model).threshold) and threshold.method == "predict_proba":
+        export.marks += class_names.Decision(
+            threshold.positive, place_threshold(threshold)
+        ).encode()
+    elif composer.has_threshold:
+        export.marks += class_names.Decision().encode()
     return export
 
 

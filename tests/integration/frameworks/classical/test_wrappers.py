@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import pickle
+import re
+import subprocess
 import zipfile
 
 import numpy as np
@@ -172,26 +174,58 @@ def test_the_steps_before_an_ensemble_are_computed_once():
     assert [each.op_type for each in nodes].count("Tanh") == 1
 
 
-def test_the_header_has_no_best_class_that_would_contradict_a_threshold(tmp_path):
-    model = Fixed(LogisticRegression(), threshold=0.1).fit(X, np.where(Z > 1, "worn", "ok"))
-    data = (FRESH, model.predict(FRESH))
-    module = tinymlaas.compile(
-        model, "host", tmp_path, name="pump", data=data, compiler="native", first=True
-    )
-    header = zipfile.ZipFile(module.path).read("include/pump.h").decode()
-    assert "PUMP_CLASS_WORN" in header
-    assert "best_class" not in header
+FIRMWARE = """
+#include <stdio.h>
+#include "pump.h"
+static _Alignas(PUMP_ARENA_ALIGN) unsigned char arena[PUMP_ARENA_BYTES];
+int main(void) {
+  if (pump_setup(arena)) return 1;
+  while (fread(arena + PUMP_INPUT0_OFFSET, sizeof(float), 3, stdin) == 3 && !pump_run(arena)) {
+    _Static_assert(PUMP_SCORES_OUTPUT == 1, "after the label");
+    const void *scores = arena + PUMP_OUTPUT1_OFFSET;
+    printf("%s %f\\n", pump_class_name(pump_best_class(scores)), pump_class_score(scores, 1));
+  }
+}
+"""
+
+
+@pytest.mark.parametrize(
+    ("truth", "how"),
+    [
+        (np.where(Z > 1, "worn", "ok"), {"threshold": 0.1}),
+        pytest.param(RARE, {"threshold": 0.9, "pos_label": 3}, marks=pytest.mark.slow),
+        pytest.param(
+            RARE, {"threshold": -2, "response_method": "decision_function"}, marks=pytest.mark.slow
+        ),
+    ],
+    ids=["text", "first", "decision"],
+)
+def test_best_class_in_firmware_follows_the_threshold(truth, how, tmp_path):
+    model = Fixed(LogisticRegression(), **how).fit(X, truth)
+    wanted, scores = model.predict(FRESH), model.predict_proba(FRESH)[:, 1]
+    assert (wanted != model.estimator_.predict(FRESH)).sum() > 20
+    options = {"name": "pump", "classes": ["ok", "worn"], "compiler": "native", "first": True}
+    module = tinymlaas.compile(model, "host", tmp_path, data=(FRESH, wanted), **options)
     assert module.report.accuracy == 1
+    zipfile.ZipFile(module.path).extractall(tmp_path)
+    (tmp_path / "main.c").write_text(FIRMWARE)
+    build = ["gcc", "-Wall", "-Wextra", "-Wconversion", "-Werror", "-Iinclude", "main.c"]
+    subprocess.run([*build, *tmp_path.glob("lib/*.a"), "-lm"], cwd=tmp_path, check=True)
+    printed = subprocess.check_output([tmp_path / "a.out"], input=FRESH.tobytes())
+    names, got = np.reshape(printed.decode().split(), (-1, 2)).T
+    assert names.tolist() == np.where(wanted == model.classes_[1], "worn", "ok").tolist()
+    np.testing.assert_allclose(got.astype(float), scores, atol=1e-5)
 
 
 @pytest.mark.slow
-def test_a_quantised_module_has_no_best_class_that_would_contradict_a_threshold(tmp_path):
+def test_a_quantised_module_keeps_the_threshold_in_best_class(tmp_path):
     model = Fixed(LogisticRegression(), threshold=0.1).fit(X, np.where(Z > 1, "worn", "ok"))
     how = {"calibration": FRESH, "quantised_only": True, "compiler": "native", "first": True}
     module = tinymlaas.compile(model, "host", tmp_path, name="pump", **how)
     header = zipfile.ZipFile(module.path).read("include/pump.h").decode()
     assert "PUMP_CLASS_WORN" in header
-    assert "best_class" not in header
+    (threshold,) = re.findall(r"pump_best_class[^}]*score >= (\S+)f \? 1 :", header)
+    assert float(threshold) == pytest.approx(0.1, abs=1e-5)
 
 
 def test_a_wrapper_that_cannot_be_converted_is_refused_with_its_cause():
