@@ -62,9 +62,16 @@ def assert_same_predictions(model, table) -> None:
 def compiled(tmp_path_factory):
     model = fit(OneHotEncoder())
     folder = tmp_path_factory.mktemp("text")
-    return model, tinymlaas.compile(
-        model, "host", folder, data=(TABLE, Y), calibration=TABLE, **HERE
+    return model, tinymlaas.compile(model, "host", folder, data=(TABLE, Y), **HERE)
+
+
+@pytest.mark.slow
+def test_a_table_of_text_calibrates_an_int8_candidate(tmp_path):
+    whole_race = HERE | {"first": False}
+    module = tinymlaas.compile(
+        fit(OneHotEncoder()), "host", tmp_path, calibration=TABLE, **whole_race
     )
+    assert any(each.quantised and each.status == "verified" for each in module.result.candidates)
 
 
 def test_the_enum_has_the_codes_that_the_module_takes(compiled, tmp_path):
