@@ -109,7 +109,7 @@ def one_of_each(tenant: str, pool: str) -> dict[str, keys.Key]:
 def test_permission_tests_cover_the_whole_key_layout() -> None:
     paths = [key.path for key in one_of_each("acme", "tvm").values()]
     for pattern in keys._LAYOUT:
-        assert any(pattern.fullmatch(path) for path in paths), pattern.pattern
+        assert any(re.fullmatch(pattern, path) for path in paths), pattern
 
 
 def by_policy(role: Role, action: str, path: str) -> bool:

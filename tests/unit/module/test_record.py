@@ -103,7 +103,7 @@ def test_a_module_of_an_earlier_version_has_the_same_record(tmp_path: Path) -> N
     Path(f"{path}.board.toml").write_text(profile_text.as_toml(BOARD))
     beside = {"headings": FACTS.headings, "task": FACTS.task, "board": BOARD}
     assert read_record(old, path) == ModuleRecord.model_validate(
-        BUILT | beside | {"tensor_names": {}}
+        BUILT | beside | {"tensor_names": {}, "columns": []}
     )
     other = read_record(read_archive(modules.archive()), path)
     assert other == ModuleRecord(), "the files are about another archive and target"
