@@ -89,7 +89,7 @@ def search_classes(model: Differentiable, calls: Calls, outputs: Calls) -> Calls
     if values.shape[1] > MAX_SEARCHED_CLASSES and not _are_probabilities(values):
         return []
     threshold = 0.5 * _are_probabilities(values)
-    scores = _to_scores(values, threshold)
+    scores = _to_class_scores(values, threshold)
     if values.shape[1] > 1 and _are_probabilities(values):
         scores = np.log(np.maximum(scores, _MIN_PROBABILITY))
     margins = scores - scores.max(axis=1, keepdims=True)
@@ -100,7 +100,7 @@ def search_classes(model: Differentiable, calls: Calls, outputs: Calls) -> Calls
             inputs = calls[int(margins[:, wanted].argmax())]
             results, backward = model(inputs)
             for step in range(_MAX_STEPS_FOR_A_CLASS):
-                own = _to_scores(results[place].reshape(1, -1), threshold)[0]
+                own = _to_class_scores(results[place].reshape(1, -1), threshold)[0]
                 if step and (own.argmax() == wanted or steps >= _MAX_STEPS):
                     break
                 weights = [np.zeros_like(y) for y in results]
@@ -140,7 +140,7 @@ def describe_weakness(outputs: Calls, framework: str) -> tuple[str, ...]:
         values = np.array(each, np.float64).reshape(len(each), -1)
         why = f"{compared} all give the same output" * bool((values == values[0]).all())
         if _is_float(each[0]) and _is_row(each[0]) and _are_probabilities(values):
-            scores = _to_scores(values, 0.5)
+            scores = _to_class_scores(values, 0.5)
             if (reached := len(set(scores.argmax(axis=1)))) < scores.shape[1]:
                 why = f"{compared} reach only {reached:,} of {scores.shape[1]:,} classes"
         if why and values.size:
@@ -167,6 +167,6 @@ def _are_probabilities(rows: Array) -> bool:
     return bool(in_range and (rows.shape[1] == 1 or np.allclose(rows.sum(axis=1), 1, atol=0.02)))
 
 
-def _to_scores(rows: Array, threshold: float) -> Array:
+def _to_class_scores(rows: Array, threshold: float) -> Array:
     """Return a score for each class; a single number decides between two, at `threshold`."""
     return np.hstack([threshold - rows, rows - threshold]) if rows.shape[1] == 1 else rows

@@ -69,7 +69,7 @@ def brief(
     yield "checked", _describe_verification(chosen)
     if chosen.checked:
         yield from (("note", remark) for remark in chosen.reasons)
-    if manifest is not None and (batch := _find_batch(manifest)) > 1:
+    if manifest is not None and (batch := _find_batch_size(manifest)) > 1:
         yield "note", Code.BATCH_ABOVE_ONE(batch=batch)
 
 
@@ -82,7 +82,7 @@ def describe_inputs(manifest: ModuleManifest) -> str:
     return ", ".join(f"{spec.name}: {shape}" for spec, shape in zip(specs, shapes, strict=True))
 
 
-def _find_batch(manifest: ModuleManifest) -> int:
+def _find_batch_size(manifest: ModuleManifest) -> int:
     """Return the first dimension that all inputs and outputs share, or else 1."""
     if any(len(each.spec.shape) < 2 for each in manifest.inputs):
         return 1

@@ -137,7 +137,7 @@ def test_heartbeats_are_full_after_a_lost_connection_and_when_leaving(wire: Wire
     assert wire.sent[-1]["data"]["description"] is not None
 
 
-def test_an_earlier_worker_causes_no_roll_call_and_can_read_those_for_others(wire: Wire) -> None:
+def test_old_worker_triggers_no_roll_call_and_can_parse_new_ones(wire: Wire) -> None:
     assert json.loads(wire.roll_calls[-1])["data"] == {"pool": "cc"}
     wire.roll_calls.clear()
     wire.now += 10

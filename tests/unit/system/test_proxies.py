@@ -58,7 +58,7 @@ AS_IN_GO = [
 
 
 @pytest.mark.parametrize(("no_proxy", "host", "direct"), AS_IN_CURL + AS_IN_GO)
-def test_no_proxy(no_proxy: str, host: str, direct: bool) -> None:
+def test_no_proxy_decides_which_hosts_are_direct(no_proxy: str, host: str, direct: bool) -> None:
     for name in ("NO_PROXY", "no_proxy"):
         found = find_proxy(f"http://{host}/x", {"HTTP_PROXY": "proxy.test:3128", name: no_proxy})
         assert (found is None) == direct

@@ -76,7 +76,7 @@ def collect_samples(
     parts: dict[str, list[Array]] = {}
     count = size = 0
     is_cut = False
-    for given in _iterate(source, at_random=at_random):
+    for given in _iterate_source(source, at_random=at_random):
         if count >= MAX_SAMPLES or size >= MAX_BYTES:
             is_cut = True
             break
@@ -119,7 +119,7 @@ def _is_indexed(source: object) -> bool:
     return has_items and not isinstance(source, Iterable)
 
 
-def _iterate(source: Any, *, at_random: bool) -> Iterator[Any]:
+def _iterate_source(source: Any, *, at_random: bool) -> Iterator[Any]:
     """Yield the items; `at_random` those of a long data set from all over it: it may be sorted."""
     if hasattr(source, "on_epoch_end") and hasattr(source, "__getitem__") and _has_length(source):
         return (source[at] for at in range(len(source)))  # iterating Keras's may never end

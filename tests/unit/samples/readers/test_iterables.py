@@ -71,7 +71,7 @@ def test_models_input_tells_bare_batches_from_samples():
         assert arrays["x"].shape == shape
 
 
-def test_list_holds_several_inputs_by_position():
+def test_a_list_gives_one_array_to_each_model_input():
     arrays, _ = collect_samples(([x, x[:, 0]] for x, _ in batches(1)), "data")
     assert {name: x.shape for name, x in arrays.items()} == {"input:0": X.shape, "input:1": (20, 3)}
 
