@@ -86,7 +86,9 @@ def _boards_with_core(target: CapabilityClass) -> Iterator[DeviceProfile]:
             yield board
 
 
-def measure(cases: Iterable[tuple[str, bytes, str]], cache: Path) -> Iterator[list[RaceComparison]]:
+def build_and_compare(
+    cases: Iterable[tuple[str, bytes, str]], cache: Path
+) -> Iterator[list[RaceComparison]]:
     """Yield the races of each name, model and board, unless `native` refuses the model."""
     for name, model, board in cases:
         try:
@@ -152,9 +154,9 @@ def main() -> int:
             for number, path in enumerate(files)
         )
         if given.cores:
-            passed.append(summarise("networks on a core", measure(cases, cache)))
+            passed.append(summarise("networks on a core", build_and_compare(cases, cache)))
         if given.graphs:
-            graphs = measure(random_graphs(itertools.count(given.seed)), cache)
+            graphs = build_and_compare(random_graphs(itertools.count(given.seed)), cache)
             passed.append(summarise("random graphs", itertools.islice(graphs, given.graphs)))
     return int(not passed or not all(passed))
 

@@ -29,7 +29,7 @@ def list_input_shapes(model: Any, example: object) -> list[tuple[int, ...] | Non
         example = getattr(model, "example_inputs", None)  # of an exported program
     if example is not None:
         return [tuple(each.shape) for each in tree_leaves(example) if hasattr(each, "shape")]
-    return [None] * sum(each.default is each.empty for each in _list_parameters(model))
+    return [None] * sum(each.default is each.empty for each in _list_forward_arguments(model))
 
 
 def make_arguments(module: Any, example: object, samples: UserSamples) -> Arguments:
@@ -94,13 +94,13 @@ def _to_arguments(module: Any, example: object) -> Arguments:
         given = tree_map_only(torch.Tensor, lambda each: each.to(weights.device), given)
     if not isinstance(given, Mapping):
         return (tuple(given) if isinstance(given, tuple | list) else (given,)), {}
-    needed = [each.name for each in _list_parameters(module) if each.default is each.empty]
+    needed = [each.name for each in _list_forward_arguments(module) if each.default is each.empty]
     if len(needed) == 1 and needed[0] not in given:  # as in forward(self, batch)
         return (dict(given),), {}
     return (), _order_keywords(module, given)
 
 
-def _list_parameters(module: Any) -> list[inspect.Parameter]:
+def _list_forward_arguments(module: Any) -> list[inspect.Parameter]:
     """Return the parameters of `forward` that can be given by position; none for TorchScript."""
     with suppress(AttributeError, TypeError, ValueError):
         parameters = inspect.signature(module.forward).parameters.values()

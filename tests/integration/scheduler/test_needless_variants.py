@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from benchmarks.variants import ROOT, RaceComparison, measure, random_graphs
+from benchmarks.variants import ROOT, RaceComparison, build_and_compare, random_graphs
 from tests.integration.scheduler.services import MLPERF, Laptop
 from tests.integration.workers.build.networks import five_layers
 from tinymlaas.contract.requests.options import Options
@@ -90,7 +90,7 @@ def test_the_first_build_of_vww_shows_that_all_other_variants_are_slower(
 
 
 def races_of(cases: Iterable[tuple[str, bytes, str]], cache: Path) -> list[RaceComparison]:
-    return [race for races in measure(cases, cache) for race in races]
+    return [race for races in build_and_compare(cases, cache) for race in races]
 
 
 def test_skipping_variants_keeps_the_winner_on_all_boards_with_a_core(cache: Path) -> None:

@@ -15,7 +15,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Unpack
 from urllib.parse import urlencode
 
-from tinymlaas.client.http.events import Subject, follow
+from tinymlaas.client.http.events import WatchTarget, follow
 from tinymlaas.client.http.requests import Body, Errors, Requests, multipart
 from tinymlaas.client.job_client import PATIENCE_SECONDS, Job, JobClient
 from tinymlaas.client.jobs import module_download
@@ -197,7 +197,7 @@ class HttpClient(JobClient):
 
     def watch(self, job_id: str, timeout: float | None = None) -> Iterator[JobStatus]:
         """Yield a compile job's status whenever it changes; see `Client.watch`."""
-        job = Subject(
+        job = WatchTarget(
             events=_route(job_id, "/events"),
             status=_route(job_id),
             errors={**_OF_A_JOB, HTTPStatus.CONFLICT: Refused},

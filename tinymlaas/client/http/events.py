@@ -26,7 +26,7 @@ _STATUS, _END = "status", "end"
 
 
 @dataclass(frozen=True)
-class Subject:
+class WatchTarget:
     """A job or a rollout: the paths of its `events` and its `status`, and the `errors` of both.
 
     `has_ended` reads a status. If the end is `provisional`, only the stream can confirm it.
@@ -40,7 +40,7 @@ class Subject:
 
 
 def follow(
-    requests: Requests, subject: Subject, timeout: float | None, unfinished: str
+    requests: Requests, subject: WatchTarget, timeout: float | None, unfinished: str
 ) -> Iterator[bytes]:
     """Yield the status of `subject` until it has ended; a status may come more than once.
 
@@ -96,7 +96,7 @@ def _read_in_thread(items: Iterator[T]) -> Generator[T | None]:
 class _Follower:
     """Reads the stream while it delivers, and polls while it does not, until `left` is set."""
 
-    def __init__(self, requests: Requests, subject: Subject) -> None:
+    def __init__(self, requests: Requests, subject: WatchTarget) -> None:
         self._requests, self._subject = requests, subject
         self._away_since: float | None = None
         self._polled = b""

@@ -11,7 +11,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 from urllib.parse import quote, urlencode
 
-from tinymlaas.client.http.events import Subject, follow
+from tinymlaas.client.http.events import WatchTarget, follow
 from tinymlaas.client.http.requests import Body, Errors, Requests, multipart
 from tinymlaas.contract.client_errors import UnknownDevice, UnknownRollout
 from tinymlaas.contract.errors import UsageError
@@ -236,7 +236,7 @@ class HttpFleet:
         self, rollout_id: str, timeout: float | None = None, *, limit: int | None = None
     ) -> Iterator[RolloutStatus]:
         """Yield a rollout's status whenever it changes; see `Fleet.watch`."""
-        rollout = Subject(
+        rollout = WatchTarget(
             events=_route(rollout_id, "/events"),
             status=_route(rollout_id, _to_query(limit=0)),
             errors=_OF_A_ROLLOUT,
