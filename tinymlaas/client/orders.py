@@ -279,7 +279,7 @@ def _build_order(
 def _describe_preparation(model: UserFile, options: Options) -> Prepared | None:
     """Return what the job's files no longer say of those that the user gave."""
     first = options.data if options.calibration is None else options.calibration
-    if first is None or isinstance(first, str | Path | UserFile) or options.columns:
+    if first is None or isinstance(first, _FILES) or options.columns:
         return model.prepared
     from tinymlaas.samples.readers.python_objects import list_lost_headings
 

@@ -33,6 +33,20 @@ def test_starting_a_scheduler_loads_no_compiler() -> None:
     }
 
 
+def test_the_doctor_can_order_its_trial_job_in_the_schedulers_image_which_has_no_numpy() -> None:
+    code = """
+import sys
+sys.modules["numpy"] = None
+from tinymlaas.checks.doctor import sample_model
+from tinymlaas.client.orders import Options, make_http_order
+options = Options("nucleo-l4r5zi", calibration=sample_model.make_calibration_samples())
+order, files = make_http_order(b"a model", options)
+print(order.calibration is not None, len(files))
+"""
+    said = subprocess.check_output([sys.executable, "-c", code], cwd=ROOT, text=True)
+    assert said.split() == ["True", "2"]
+
+
 def test_the_zygote_of_an_external_compiler_stays_small() -> None:
     modules = "tinymlaas.sandbox.zygote, tinymlaas.workers.compilers.external_job"
     code = f"import sys, {modules}; print(*sys.modules)"
