@@ -191,9 +191,10 @@ def test_comparison_that_misses_a_class_asks_for_samples(keras3, activation, tmp
         module = tinymlaas.compile(
             model, "host", tmp_path, compiler="native", first=True, data=data
         )
-        *of_export, of_module = filter(Code.WEAK_CHECK.matches, module.remarks)
-        assert ["2 of 3 classes" in each for each in of_export] == [True] * count
-        assert "class 2 never won" in of_module  # no sample can make it win
+        weak = [*filter(Code.WEAK_CHECK.matches, module.remarks)]
+        assert len(weak) == count + 1
+        assert sum("2 of 3 classes" in each for each in weak) == count
+        assert sum("class 2 never won" in each for each in weak) == 1  # no sample can make it win
 
 
 def test_keras_and_tensorflow_data_sets_give_the_arrays_that_they_hold(keras3):
