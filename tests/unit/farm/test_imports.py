@@ -33,7 +33,7 @@ def test_starting_a_scheduler_loads_no_compiler() -> None:
     }
 
 
-def test_the_doctor_can_order_its_trial_job_in_the_schedulers_image_which_has_no_numpy() -> None:
+def test_doctor_builds_its_job_request_without_numpy() -> None:
     code = """
 import sys
 sys.modules["numpy"] = None

@@ -83,7 +83,7 @@ def rig(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Rig]:
         yield Rig(started, stub, tokens, held.enter_context(Client(farm_from_environment())))
 
 
-def assert_done_as_without_an_outage(job: Job) -> None:
+def assert_done_without_retries(job: Job) -> None:
     result = job.result()
     # Every module of the stub compiler lacks an image; any other note would tell of a retry.
     others = [note for note in result.notes if not note.startswith("the module has no image")]
@@ -155,7 +155,7 @@ def test_a_job_says_that_it_waits_for_the_store(rig: Rig, kind: str) -> None:
         until(lambda: rig.http("GET", f"/v1/jobs/{kind}").json()["waits_for"] == [said])
         worker.await_page("/readyz", said)
         worker.await_page("/metrics", "tinymlaas_store_away 1.0")
-    assert_done_as_without_an_outage(job)
+    assert_done_without_retries(job)
 
 
 def test_a_job_says_that_it_waits_for_the_token_service(rig: Rig) -> None:
@@ -168,7 +168,7 @@ def test_a_job_says_that_it_waits_for_the_token_service(rig: Rig) -> None:
     job = rig.submit("tokens")
     assert any("token service" in str(status.waits_for) for status in job.watch(120))
     rig.tokens.fault, rig.tokens.seconds = None, 3600
-    assert_done_as_without_an_outage(job)
+    assert_done_without_retries(job)
 
 
 @pytest.mark.parametrize("queue", ["pool.stub", "compile.requests", "scheduler.outcomes"])
