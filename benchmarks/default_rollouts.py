@@ -29,16 +29,10 @@ sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
 
 from benchmarks.trained_world import BAD, DAY, GOOD, NEW_TASKS, TASKS, World
 from tinymlaas.contract.fleets.device_report import decode_state
+from tinymlaas.contract.fleets.devices import DeviceFacts, DeviceStatus, Fault
 from tinymlaas.contract.fleets.field import AnswerComparison, Counters
-from tinymlaas.contract.fleets.fleet import (
-    DeviceFacts,
-    DeviceStatus,
-    Fault,
-    RolloutImage,
-    RolloutOrder,
-    RolloutStatus,
-    Step,
-)
+from tinymlaas.contract.fleets.rollout_order import RolloutImage, RolloutOrder
+from tinymlaas.contract.fleets.rollout_status import RolloutStatus, Step
 from tinymlaas.contract.models.evaluation import Meaning
 from tinymlaas.devices import tally
 from tinymlaas.devices.rollout import Rollout

@@ -20,7 +20,7 @@ sys.path.insert(0, str(ROOT))
 
 import tinymlaas  # noqa: E402
 from tests.integration.devices.fleets import Site  # noqa: E402
-from tinymlaas.contract.fleets.fleet import DeviceCounts  # noqa: E402
+from tinymlaas.contract.fleets.rollout_status import DeviceCounts  # noqa: E402
 from tinymlaas.devices.simulation import compile_simulator  # noqa: E402
 from tinymlaas.module import image  # noqa: E402
 from tinymlaas.module.archive import read_archive  # noqa: E402

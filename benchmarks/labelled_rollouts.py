@@ -33,7 +33,8 @@ from benchmarks.labelled_world import (
 from benchmarks.replaying_device import EPOCH, ReplayingDevice, make_image
 from benchmarks.trained_world import DAY, NEW_TASKS
 from tinymlaas.contract.fleets.field import ExpectedChange
-from tinymlaas.contract.fleets.fleet import RolloutImage, RolloutOrder, RolloutStatus, Step
+from tinymlaas.contract.fleets.rollout_order import RolloutImage, RolloutOrder
+from tinymlaas.contract.fleets.rollout_status import RolloutStatus, Step
 from tinymlaas.contract.models.evaluation import Meaning
 from tinymlaas.devices.management.fleet_preflight import MAX_LABELLED_SAMPLES, choose_rows
 from tinymlaas.devices.management.sample_verdict import judge_samples

@@ -19,7 +19,7 @@ import numpy as np
 from benchmarks.labelled_world import SMOOTHING
 from tinymlaas.contract.device import CapabilityClass, Core
 from tinymlaas.contract.fleets.device_report import ON_TRIAL, decode_report
-from tinymlaas.contract.fleets.fleet import DeviceFacts, DeviceStatus, Fault, Registration
+from tinymlaas.contract.fleets.devices import DeviceFacts, DeviceStatus, Fault, Registration
 from tinymlaas.contract.models.evaluation import Meaning
 from tinymlaas.contract.module.compiler import ArenaTensor
 from tinymlaas.contract.tensors import DType, TensorSpec

@@ -20,15 +20,10 @@ from pathlib import Path
 sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
 
 from benchmarks.field_world import BAD, DAY, GOOD, World
+from tinymlaas.contract.fleets.devices import DeviceFacts, DeviceStatus, Fault
 from tinymlaas.contract.fleets.field import Counters
-from tinymlaas.contract.fleets.fleet import (
-    DeviceFacts,
-    DeviceStatus,
-    Fault,
-    RolloutImage,
-    RolloutOrder,
-    RolloutStatus,
-)
+from tinymlaas.contract.fleets.rollout_order import RolloutImage, RolloutOrder
+from tinymlaas.contract.fleets.rollout_status import RolloutStatus
 from tinymlaas.devices import tally
 from tinymlaas.devices.rollout import Rollout
 from tinymlaas.module.image import MEANINGS

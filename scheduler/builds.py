@@ -11,8 +11,8 @@ import sys
 from collections.abc import Mapping, Sequence
 
 from tinymlaas.contract.compiler_names import RACES
+from tinymlaas.contract.job.client_messages import JobState
 from tinymlaas.contract.job.jobs import Outcome
-from tinymlaas.contract.job.messages import JobState
 from tinymlaas.contract.job.pool_messages import JudgeTask, TaskEnd, TaskStatus, TimeTask
 from tinymlaas.contract.module.board_times import MeasureTask
 from tinymlaas.contract.results.history import RaceRecord

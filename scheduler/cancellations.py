@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections import OrderedDict
 from typing import NamedTuple
 
-from tinymlaas.contract.job.messages import JobEnded
+from tinymlaas.contract.job.client_messages import JobEnded
 from tinymlaas.scheduler.effects import JobKey
 from tinymlaas.scheduler.jobs import FarmJob
 

@@ -25,7 +25,7 @@ from tinymlaas.contract.digest import digest_of
 from tinymlaas.contract.errors import ReasonCode, Rejection, UsageError
 from tinymlaas.contract.front_ends.stream import HeaderDetector, is_continuous, scores_index
 from tinymlaas.contract.job.jobs import CandidateJob, Inspection, ModuleSettings
-from tinymlaas.contract.job.messages import CompileOrder
+from tinymlaas.contract.job.order import CompileOrder
 from tinymlaas.contract.job.pool_messages import (
     BuildTask,
 )

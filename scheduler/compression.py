@@ -17,8 +17,9 @@ from tinymlaas.contract.compiler_names import PACKED, RACES
 from tinymlaas.contract.device import CapabilityClass, DeviceProfile, MemoryKind, Timing
 from tinymlaas.contract.digest import digest_of
 from tinymlaas.contract.errors import ReasonCode, Rejection
+from tinymlaas.contract.job.client_messages import JobState
 from tinymlaas.contract.job.jobs import compressed_action_digest
-from tinymlaas.contract.job.messages import CompileOrder, JobState
+from tinymlaas.contract.job.order import CompileOrder
 from tinymlaas.contract.job.pool_messages import (
     PREPARE_POOL,
     CompressedForm,

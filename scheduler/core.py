@@ -22,10 +22,10 @@ from datetime import datetime
 
 from tinymlaas.contract.codes import Code
 from tinymlaas.contract.errors import FarmBusy
+from tinymlaas.contract.job.client_messages import JobEnded, JobName, JobState
 from tinymlaas.contract.job.delivery import AckToken, Delivery, Reply
 from tinymlaas.contract.job.jobs import Outcome
 from tinymlaas.contract.job.load import PoolLoad
-from tinymlaas.contract.job.messages import JobEnded, JobName, JobState
 from tinymlaas.contract.job.pool_messages import (
     PREPARE_POOL,
     BuildTask,

@@ -5,8 +5,9 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 
+from tinymlaas.contract.job.client_messages import JobChanged, JobEnded
 from tinymlaas.contract.job.delivery import AckToken, Reply
-from tinymlaas.contract.job.messages import CompileOrder, JobChanged, JobEnded
+from tinymlaas.contract.job.order import CompileOrder
 from tinymlaas.contract.job.pool_messages import PoolDescription
 from tinymlaas.contract.module.board_times import TimingConditions
 from tinymlaas.contract.results.history import RaceRecord

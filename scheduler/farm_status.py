@@ -7,8 +7,8 @@ import json
 from collections.abc import Iterator
 from itertools import islice
 
+from tinymlaas.contract.job.client_messages import JobState
 from tinymlaas.contract.job.job_filter import JobFilter
-from tinymlaas.contract.job.messages import JobState
 from tinymlaas.contract.job.queue_messages import (
     FarmView,
     JobLine,

@@ -11,8 +11,8 @@ from collections.abc import Collection, Mapping
 
 from tinymlaas.contract.compiler_names import WEIGHTS_BLOCK
 from tinymlaas.contract.digest import digest_of
+from tinymlaas.contract.job.client_messages import JobState
 from tinymlaas.contract.job.jobs import Outcome
-from tinymlaas.contract.job.messages import JobState
 from tinymlaas.contract.job.pool_messages import FinishTask, TaskEnd, TaskStatus
 from tinymlaas.contract.module.module_record import (
     COMPRESSED,

@@ -5,8 +5,8 @@ from __future__ import annotations
 import threading
 from typing import TypeVar
 
+from tinymlaas.contract.job.client_messages import CancelRequested, StatusAsked
 from tinymlaas.contract.job.delivery import Delivery, Reply
-from tinymlaas.contract.job.messages import CancelRequested, StatusAsked
 from tinymlaas.contract.job.pool_messages import (
     TaskEnd,
     TaskEnded,

@@ -15,8 +15,8 @@ from tinymlaas.contract.coded_model import entries_of
 from tinymlaas.contract.codes import Code, with_default_code
 from tinymlaas.contract.digest import digest_of, sha256
 from tinymlaas.contract.errors import Failure, FarmBusy, Rejection
+from tinymlaas.contract.job.client_messages import JobEnd, JobEnded, JobState
 from tinymlaas.contract.job.job_filter import JobFilter
-from tinymlaas.contract.job.messages import JobEnd, JobEnded, JobState
 from tinymlaas.contract.job.pool_messages import BuildTask, TaskEnd, TaskStatus
 from tinymlaas.contract.job.queue_messages import MAX_LISTED, EndLine, summarise
 from tinymlaas.contract.results.report import (

@@ -6,9 +6,7 @@ from collections import Counter
 from collections.abc import Iterator, Mapping
 from typing import Any
 
-from tinymlaas.contract.job.delivery import Reply
-from tinymlaas.contract.job.load import TenantLoad
-from tinymlaas.contract.job.messages import (
+from tinymlaas.contract.job.client_messages import (
     CandidateStanding,
     JobChanged,
     JobDetails,
@@ -16,6 +14,8 @@ from tinymlaas.contract.job.messages import (
     JobStanding,
     JobState,
 )
+from tinymlaas.contract.job.delivery import Reply
+from tinymlaas.contract.job.load import TenantLoad
 from tinymlaas.contract.job.pool_messages import TaskStanding
 from tinymlaas.contract.results.report import CandidateStatus, candidate_name, name_of
 from tinymlaas.scheduler.actions import SOURCE, Actions

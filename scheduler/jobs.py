@@ -9,9 +9,10 @@ from dataclasses import dataclass, field
 from enum import IntEnum
 
 from tinymlaas.contract.device import DeviceProfile
+from tinymlaas.contract.job.client_messages import JobEnded, JobState
 from tinymlaas.contract.job.delivery import AckToken, Reply
 from tinymlaas.contract.job.jobs import Inspection, VariantEstimate
-from tinymlaas.contract.job.messages import CompileOrder, JobEnded, JobState
+from tinymlaas.contract.job.order import CompileOrder
 from tinymlaas.contract.job.pool_messages import (
     CompressedForm,
     CompressionOutcome,

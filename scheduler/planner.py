@@ -14,8 +14,9 @@ from tinymlaas.contract.codes import Code
 from tinymlaas.contract.compiler_names import RACES
 from tinymlaas.contract.device import DeviceProfile
 from tinymlaas.contract.errors import Rejection
+from tinymlaas.contract.job.client_messages import JobState
 from tinymlaas.contract.job.jobs import Inspection
-from tinymlaas.contract.job.messages import CompileOrder, JobState
+from tinymlaas.contract.job.order import CompileOrder
 from tinymlaas.contract.job.pool_messages import (
     PREPARE_POOL,
     InspectTask,

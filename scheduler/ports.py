@@ -7,9 +7,10 @@ from dataclasses import dataclass
 from datetime import datetime
 from typing import Protocol
 
+from tinymlaas.contract.job.client_messages import JobEnded
 from tinymlaas.contract.job.delivery import AckToken, Delivery, Reply
 from tinymlaas.contract.job.jobs import Inspection, Outcome
-from tinymlaas.contract.job.messages import CompileOrder, JobEnded
+from tinymlaas.contract.job.order import CompileOrder
 from tinymlaas.contract.job.pool_messages import PoolDescription
 from tinymlaas.contract.module.board_times import BoardTime, TimingConditions
 from tinymlaas.contract.results.history import RaceRecord

@@ -6,7 +6,7 @@ from collections.abc import Iterator
 
 from tinymlaas.contract.codes import Code
 from tinymlaas.contract.errors import UsageError
-from tinymlaas.contract.job.messages import CompileOrder
+from tinymlaas.contract.job.order import CompileOrder
 from tinymlaas.contract.models.model import ModelSummary
 from tinymlaas.contract.results.report import CandidateReport
 

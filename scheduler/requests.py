@@ -12,6 +12,13 @@ from pydantic import TypeAdapter, ValidationError
 from tinymlaas.contract.codes import Code
 from tinymlaas.contract.digest import sha256
 from tinymlaas.contract.errors import InvalidBoard, UnknownBoard, UsageError
+from tinymlaas.contract.job.client_messages import (
+    CompileRequested,
+    JobEnd,
+    JobEnded,
+    JobId,
+    JobState,
+)
 from tinymlaas.contract.job.delivery import (
     DIRECT_REPLY_TO,
     TENANT_QUEUES,
@@ -19,16 +26,7 @@ from tinymlaas.contract.job.delivery import (
     Reply,
     tenant_queue_prefix,
 )
-from tinymlaas.contract.job.messages import (
-    CompileOrder,
-    CompileRequested,
-    JobEnd,
-    JobEnded,
-    JobId,
-    JobState,
-    ReplyQueue,
-    TenantName,
-)
+from tinymlaas.contract.job.order import CompileOrder, ReplyQueue, TenantName
 from tinymlaas.contract.patterns import BOARD
 from tinymlaas.contract.wire import MalformedMessage, loads, parse
 from tinymlaas.scheduler.jobs import FarmJob

@@ -26,9 +26,9 @@ from typing import Any, TypeVar
 
 from tinymlaas.contract.digest import digest_of
 from tinymlaas.contract.errors import TinymlaasError
+from tinymlaas.contract.job.client_messages import JobEnded, JobState, routing_key
 from tinymlaas.contract.job.delivery import AckToken, Delivery, Reply
 from tinymlaas.contract.job.faults import Fault, find_causing_fault
-from tinymlaas.contract.job.messages import JobEnded, JobState, routing_key
 from tinymlaas.contract.job.pool_messages import PREPARE_POOL
 from tinymlaas.contract.module.board_times import BoardTime
 from tinymlaas.observability.log_context import bind

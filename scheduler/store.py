@@ -16,8 +16,9 @@ from pydantic import ValidationError
 
 from tinymlaas.contract.digest import sha256
 from tinymlaas.contract.errors import StoreError
+from tinymlaas.contract.job.client_messages import JobEnded
 from tinymlaas.contract.job.jobs import Inspection, Outcome
-from tinymlaas.contract.job.messages import MAX_FILE_BYTES, CompileOrder, JobEnded, Payload
+from tinymlaas.contract.job.order import MAX_FILE_BYTES, CompileOrder, Payload
 from tinymlaas.contract.job.pool_messages import PoolDescription
 from tinymlaas.contract.module.board_times import BoardTime, TimingConditions
 from tinymlaas.contract.module.timing import Times

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import NamedTuple, Protocol
 
-from tinymlaas.contract.job.messages import JobEnded, JobState
+from tinymlaas.contract.job.client_messages import JobEnded, JobState
 from tinymlaas.contract.job.pool_messages import PREPARE_POOL, TaskEnd
 from tinymlaas.contract.module.board_times import TimingOutcome
 from tinymlaas.contract.results.report import CandidateReport

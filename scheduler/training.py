@@ -5,7 +5,7 @@ from __future__ import annotations
 from tinymlaas.contract.device import DeviceProfile, MemoryKind
 from tinymlaas.contract.digest import digest_of
 from tinymlaas.contract.errors import UsageError
-from tinymlaas.contract.job.messages import CompileOrder, Payload, upload_key
+from tinymlaas.contract.job.order import CompileOrder, Payload, upload_key
 from tinymlaas.contract.job.pool_messages import PREPARE_POOL, InspectTask
 from tinymlaas.contract.job.training import TrainedModel, Training, TrainingGoal
 from tinymlaas.contract.models.evaluation import EVERY_OUTPUT

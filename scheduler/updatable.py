@@ -7,7 +7,7 @@ from collections.abc import Sequence
 from tinymlaas.contract.compiler_names import PACKED, RACES, WEIGHTS_BLOCK
 from tinymlaas.contract.device import DeviceProfile
 from tinymlaas.contract.errors import UsageError
-from tinymlaas.contract.job.messages import CompileOrder
+from tinymlaas.contract.job.order import CompileOrder
 from tinymlaas.contract.module.compiler import CompilerDescription
 from tinymlaas.targets.core_record import CoreFamily
 from tinymlaas.targets.cores import family_of

@@ -10,7 +10,7 @@ from dataclasses import dataclass, field
 
 from tinymlaas.contract.digest import digest_of
 from tinymlaas.contract.job.jobs import CandidateJob
-from tinymlaas.contract.job.messages import CompileOrder, Payload
+from tinymlaas.contract.job.order import CompileOrder, Payload
 from tinymlaas.contract.job.pool_messages import (
     PREPARE_POOL,
     BuildTask,

@@ -9,10 +9,12 @@ from typing import Any
 from tinymlaas.checks.gate import config
 from tinymlaas.client.http import tokens
 from tinymlaas.contract import patterns, wire
-from tinymlaas.contract.fleets import device_conditions, fleet
+from tinymlaas.contract.fleets import device_conditions
+from tinymlaas.contract.fleets.devices import MAX_DEVICES
 from tinymlaas.contract.front_ends import stream
 from tinymlaas.contract.front_ends.image_keys import MAX_FRAME_BYTES
-from tinymlaas.contract.job import messages, pins
+from tinymlaas.contract.job import pins
+from tinymlaas.contract.job.order import MAX_FILE_BYTES, CompileOrder
 from tinymlaas.contract.models import classes
 from tinymlaas.contract.toml_text import MAX_KEY_PARTS
 from tinymlaas.contract.webhooks import WebhookOrder
@@ -58,7 +60,7 @@ def _files() -> Rows:
             f"{_size(file_formats.MAX_SAMPLES_BYTES)}, "
             f"of which {_size(excerpts._MAX_BYTES)} is read; "
             f"from a pipe {_size(excerpts._MAX_BYTES)}; "
-            f"on a farm {_size(messages.MAX_FILE_BYTES)}"
+            f"on a farm {_size(MAX_FILE_BYTES)}"
         ),
         "samples converted to the input's type": (
             f"{_size(loading._MAX_BYTES)} to calibrate, {_size(loading.MAX_OUT_BYTES)} to run"
@@ -82,7 +84,7 @@ def _files() -> Rows:
 
 
 def _texts() -> Rows:
-    order: dict[str, Any] = messages.CompileOrder.model_json_schema()["properties"]
+    order: dict[str, Any] = CompileOrder.model_json_schema()["properties"]
     shapes = order["shapes"]
     return {
         "class names": (
@@ -102,7 +104,7 @@ def _texts() -> Rows:
         ),
         "compiler options; states": f"{order['options']['maxProperties']}; {stream.MAX_STATES}",
         "labels of a job": f"{patterns.MAX_LABELS}, of {patterns.MAX_LABEL_CHARS} characters",
-        "devices of a tenant": f"{fleet.MAX_DEVICES:,}",
+        "devices of a tenant": f"{MAX_DEVICES:,}",
         "labels of a device": (
             f"{fleet_devices.MAX_LABELS}, of {fleet_devices.MAX_VALUE} characters; one "
             f"command sets {_size(fleet_devices.MAX_TOTAL_LABEL_CHARS)} over all its devices"

@@ -9,28 +9,22 @@ from pathlib import Path
 from tinymlaas.checks.gate.verdict import CheckReport
 from tinymlaas.contract.base import Model
 from tinymlaas.contract.device import DeviceProfile
+from tinymlaas.contract.envelope import Event
 from tinymlaas.contract.fleets.device_keys import FleetKeys
-from tinymlaas.contract.fleets.fleet import (
-    DeviceList,
-    Enrolment,
-    ImportedKeys,
-    RolloutChanged,
-    RolloutList,
-    RolloutOrder,
-    RolloutStatus,
-)
+from tinymlaas.contract.fleets.devices import DeviceList, Enrolment, ImportedKeys
+from tinymlaas.contract.fleets.rollout_order import RolloutOrder
+from tinymlaas.contract.fleets.rollout_status import RolloutChanged, RolloutList, RolloutStatus
 from tinymlaas.contract.fleets.wake import WakeSent
 from tinymlaas.contract.front_ends.feature_reports import FeatureCheck, WrittenFeatures
-from tinymlaas.contract.job.job_status import FetchedModule, JobStatus, Submitted
-from tinymlaas.contract.job.jobs import CandidateJob, Inspection, Outcome
-from tinymlaas.contract.job.messages import (
+from tinymlaas.contract.job.client_messages import (
     CancelRequested,
     CompileRequested,
-    Event,
     JobChanged,
     JobEnded,
     StatusAsked,
 )
+from tinymlaas.contract.job.job_status import FetchedModule, JobStatus, Submitted
+from tinymlaas.contract.job.jobs import CandidateJob, Inspection, Outcome
 from tinymlaas.contract.job.pins import Pin, PinList
 from tinymlaas.contract.job.pool_messages import (
     RollCalled,

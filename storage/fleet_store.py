@@ -16,15 +16,12 @@ from pydantic import Field
 from tinymlaas.contract.base import Model
 from tinymlaas.contract.digest import sha256
 from tinymlaas.contract.fleets.device_report import LastReport
-from tinymlaas.contract.fleets.fleet import (
+from tinymlaas.contract.fleets.devices import DeviceList, DeviceStatus, Enrolled, Enrolment
+from tinymlaas.contract.fleets.rollout_order import RolloutOrder
+from tinymlaas.contract.fleets.rollout_status import (
     Command,
-    DeviceList,
     DeviceProgress,
-    DeviceStatus,
-    Enrolled,
-    Enrolment,
     RolloutCommand,
-    RolloutOrder,
     RolloutStatus,
 )
 from tinymlaas.storage.keys import FLEETS, Key, parse_pin_key

@@ -47,12 +47,13 @@ if TYPE_CHECKING:
         UsageError,
         VerificationError,
     )
-    from tinymlaas.contract.fleets.fleet import RolloutPlan, RolloutStatus
+    from tinymlaas.contract.fleets.rollout_order import RolloutPlan
+    from tinymlaas.contract.fleets.rollout_status import RolloutStatus
     from tinymlaas.contract.front_ends.feature_keys import Features
     from tinymlaas.contract.front_ends.feature_reports import FeatureCheck, WrittenFeatures
     from tinymlaas.contract.front_ends.image_keys import ImageFeatures
+    from tinymlaas.contract.job.client_messages import JobState
     from tinymlaas.contract.job.job_status import FetchedModule, JobStatus
-    from tinymlaas.contract.job.messages import JobState
     from tinymlaas.contract.progress import Progress
     from tinymlaas.contract.requests.activations import Activations
     from tinymlaas.contract.requests.options import Options
@@ -109,9 +110,10 @@ _MODULES = (
     "tinymlaas.contract.results.report",
     "tinymlaas.contract.requests.race",
     "tinymlaas.contract.device",
-    "tinymlaas.contract.job.messages",
+    "tinymlaas.contract.job.client_messages",
     "tinymlaas.contract.job.job_status",
-    "tinymlaas.contract.fleets.fleet",
+    "tinymlaas.contract.fleets.rollout_order",
+    "tinymlaas.contract.fleets.rollout_status",
     "tinymlaas.contract.results.detection",
     "tinymlaas.storage.port",
     "tinymlaas.broker.errors",

@@ -56,12 +56,25 @@ _PRESENT_NAMES = {
     for (former, present), names in _MOVED.items()
     for name in names.split()
 }
+# The parts of each module that was split, by the name that it had last.
+_SPLIT = {
+    "contract.job.messages": "contract.envelope contract.job.order contract.job.client_messages",
+    "contract.fleets.fleet": (
+        "contract.fleets.devices contract.fleets.rollout_order contract.fleets.rollout_status"
+    ),
+}
 
 
-def find_present_name(name: str) -> str | None:
-    """Return the present name of the module `name`, if it or its package has moved."""
-    parts = name.removeprefix("tinymlaas.").split(".")
+def find_present_names(name: str) -> list[str]:
+    """Return the modules that now have the names of the module `name`; none if it has not moved."""
+    name = name.removeprefix("tinymlaas.")
+    moved = _find_moved(name)
+    return [f"tinymlaas.{each}" for each in _SPLIT.get(moved or name, moved).split()]
+
+
+def _find_moved(name: str) -> str:
+    parts = name.split(".")
     for length in range(len(parts), 0, -1):
         if present := _PRESENT_NAMES.get(".".join(parts[:length])):
-            return ".".join(("tinymlaas", present, *parts[length:]))
-    return None
+            return ".".join((present, *parts[length:]))
+    return ""

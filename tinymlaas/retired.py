@@ -14,7 +14,7 @@ from pathlib import Path
 from types import ModuleType, SimpleNamespace
 from typing import Any
 
-from tinymlaas.moved_modules import find_present_name
+from tinymlaas.moved_modules import find_present_names
 
 _Names = dict[str, Any]
 
@@ -140,16 +140,17 @@ class _MovedLoader(_Loader):
     """Gives no warning, since most former names come from pickles, which nobody can edit."""
 
     def exec_module(self, module: ModuleType) -> None:
-        names = vars(import_module(find_present_name(module.__name__) or "")).items()
-        # Not `__path__`, by which a package's files would be loaded a second time.
-        vars(module).update({name: value for name, value in names if not name.startswith("__")})
+        for present in find_present_names(module.__name__):
+            names = vars(import_module(present)).items()
+            # Not `__path__`, by which a package's files would be loaded a second time.
+            vars(module).update({name: value for name, value in names if not name.startswith("__")})
 
 
 def find_spec(name: str) -> ModuleSpec | None:
     """Return how to import the module `name`; None unless it is retired or has moved."""
     if _full_module_name(name) in _MODULES:
         loader = _Loader()
-    elif (present := find_present_name(name)) and util.find_spec(present):
+    elif any(map(util.find_spec, find_present_names(name))):
         loader = _MovedLoader()
     else:
         return None

@@ -9,7 +9,7 @@ from benchmarks.farm_figures.figure import Figure
 from benchmarks.farm_figures.load import Client, connected, cpu_seconds, metric_total
 from benchmarks.farm_figures.stored import BUILD_SECONDS, digits_order
 from tests.support.farm import RunningFarm
-from tinymlaas.contract.job.messages import Payload
+from tinymlaas.contract.job.order import Payload
 
 _JOBS = 4
 _IDLE_SECONDS = 20.0

@@ -11,7 +11,7 @@ from pathlib import Path
 from benchmarks.farm_figures.figure import Figure
 from benchmarks.farm_figures.load import Client, connected
 from tests.support.farm import RunningFarm
-from tinymlaas.contract.job.messages import CompileOrder, Payload
+from tinymlaas.contract.job.order import CompileOrder, Payload
 
 ROOT = Path(__file__).parents[2]
 MODEL = ROOT / "examples" / "digits" / "digits.onnx"

@@ -16,7 +16,7 @@ from pathlib import Path
 
 from benchmarks.farm_figures.figure import Figure
 from tests.support.farm import RunningFarm
-from tinymlaas.contract.job.messages import JobState
+from tinymlaas.contract.job.client_messages import JobState
 from tinymlaas.contract.job.queue_messages import EndLine
 from tinymlaas.storage import job_history
 

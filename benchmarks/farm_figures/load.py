@@ -19,8 +19,9 @@ from tinymlaas.broker.consumer import Consumer
 from tinymlaas.broker.publisher import Message, Publisher
 from tinymlaas.broker.subscriptions import event_subscription
 from tinymlaas.broker.topology import COMPILE_KEY, Names, sender_routing_key
+from tinymlaas.contract.job.client_messages import CompileRequested, JobState
 from tinymlaas.contract.job.delivery import Delivery
-from tinymlaas.contract.job.messages import CompileOrder, CompileRequested, JobState
+from tinymlaas.contract.job.order import CompileOrder
 
 _FINAL = {state.value for state in JobState if state.final}
 _PATIENCE_SECONDS = 120.0

@@ -10,7 +10,8 @@ from tests.support.farm import RunningFarm
 from tests.support.stub_compiler import Stub, model
 from tinymlaas.broker.connection import connect
 from tinymlaas.contract.digest import sha256
-from tinymlaas.contract.job.messages import CompileRequested, Payload, upload_key
+from tinymlaas.contract.job.client_messages import CompileRequested
+from tinymlaas.contract.job.order import Payload, upload_key
 from tinymlaas.storage import keys
 
 JOBS = 50_000  # the most that a scheduler takes from the broker at a time; two of them run

@@ -13,7 +13,7 @@ from tests.support.farm import RunningFarm
 from tests.support.stub_compiler import Stub
 from tests.unit.contract.malformed import kinds
 from tinymlaas.broker.topology import COMPILE_KEY, sender_routing_key
-from tinymlaas.contract.job.messages import JobState
+from tinymlaas.contract.job.client_messages import JobState
 
 WORKERS = 2
 _CROWD, _SAME = 1000, 100

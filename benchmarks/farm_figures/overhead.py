@@ -12,7 +12,7 @@ from benchmarks.farm_figures.load import Client, Sent, connected, farm_cpu, p50_
 from tests.support.farm import RunningFarm
 from tests.support.stub_compiler import Stub
 from tinymlaas.broker.topology import task_arguments
-from tinymlaas.contract.job.messages import CompileRequested
+from tinymlaas.contract.job.client_messages import CompileRequested
 from tinymlaas.storage import keys
 
 _MODULES = 20  # different modules, each requested many times

@@ -17,7 +17,7 @@ from benchmarks.farm_figures.load import Client, connected, cpu_seconds
 from benchmarks.farm_figures.stand_ins import StandIns, record, stand_ins
 from benchmarks.farm_figures.stored import BUILD_SECONDS, digits_order
 from tests.support.farm import RunningFarm, stop
-from tinymlaas.contract.job.messages import CompileOrder
+from tinymlaas.contract.job.order import CompileOrder
 
 _CASES = ((2, 100), (20, 100), (200, 100), (200, 10_000))  # workers, waiting jobs
 _JOBS = 200

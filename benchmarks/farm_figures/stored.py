@@ -26,7 +26,7 @@ from benchmarks.farm_figures.load import (
 from tests.support.farm import RunningFarm
 from tinymlaas.broker.connection import connect
 from tinymlaas.broker.publisher import Message
-from tinymlaas.contract.job.messages import CompileOrder, Payload
+from tinymlaas.contract.job.order import CompileOrder, Payload
 from tinymlaas.storage import keys
 
 _ROUNDS, _JOBS = 6, 150

@@ -16,7 +16,8 @@ from benchmarks.farm_figures.figure import Figure
 from benchmarks.farm_figures.load import Client, Sent, connected, cpu_seconds, farm_cpu
 from tests.support.farm import RunningFarm
 from tests.support.stub_compiler import Stub
-from tinymlaas.contract.job.messages import CompileOrder, CompileRequested, JobState
+from tinymlaas.contract.job.client_messages import CompileRequested, JobState
+from tinymlaas.contract.job.order import CompileOrder
 
 _WATCHERS, _PROCESSES, _VIEWERS = 1000, 4, 200
 _WATCHED = 100  # unfinished jobs; one of them is compiling and reports progress every second

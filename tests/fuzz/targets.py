@@ -15,7 +15,8 @@ from tests.fuzz.bytes_ import BYTES, Mutation
 from tests.unit.module import modules
 from tinymlaas.contract import wire
 from tinymlaas.contract.digest import sha256
-from tinymlaas.contract.job import messages, pool_messages, queue_messages
+from tinymlaas.contract.envelope import Event
+from tinymlaas.contract.job import client_messages, pool_messages, queue_messages
 from tinymlaas.contract.job.jobs import Inspection
 from tinymlaas.contract.tensors import DType, Quantization, TensorSpec
 from tinymlaas.models.model_limits import DEFAULT_LIMITS
@@ -87,11 +88,11 @@ def _npz(data: bytes) -> None:
     check_labelled(data, "s.npz")
 
 
-_KINDS: dict[str, type[messages.Event]] = {
+_KINDS: dict[str, type[Event]] = {
     kind.TYPE: kind
-    for module in (messages, pool_messages, queue_messages)
+    for module in (client_messages, pool_messages, queue_messages)
     for kind in vars(module).values()
-    if isinstance(kind, type) and issubclass(kind, messages.Event) and hasattr(kind, "TYPE")
+    if isinstance(kind, type) and issubclass(kind, Event) and hasattr(kind, "TYPE")
 }
 
 
@@ -103,7 +104,7 @@ def _message(data: bytes) -> None:
     kind = kind or sorted(_KINDS.values(), key=lambda each: each.TYPE)[len(data) % len(_KINDS)]
     message = wire.parse(data, kind, wire.MAX_TRUSTED_BYTES)
     assert wire.parse(message.to_json(), kind, wire.MAX_TRUSTED_BYTES) == message
-    if isinstance(message, messages.CompileRequested):
+    if isinstance(message, client_messages.CompileRequested):
         for payload in message.data.payloads():
             assert payload.inline is None or sha256(payload.content()) == payload.digest
         message.data.by_reference()

@@ -10,7 +10,8 @@ from tests.integration.farm.jobs.desk import Desk
 from tests.security.hostile import NEEDLE, install, planted
 from tests.support.farm import farm
 from tests.support.stub_compiler import FAST, model
-from tinymlaas.contract.job.messages import CompileOrder, JobState, Payload
+from tinymlaas.contract.job.client_messages import JobState
+from tinymlaas.contract.job.order import CompileOrder, Payload
 
 HOSTILE = {
     "environment": (JobState.FAILED, "contained"),

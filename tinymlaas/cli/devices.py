@@ -21,7 +21,7 @@ from tinymlaas.system.host import require_linux
 from tinymlaas.system.inputs import read_input
 
 if TYPE_CHECKING:
-    from tinymlaas.contract.fleets.fleet import DeviceStatus
+    from tinymlaas.contract.fleets.devices import DeviceStatus
 
 app = typer.Typer(
     help="Manage devices that are updated over the air.", no_args_is_help=True, add_completion=False

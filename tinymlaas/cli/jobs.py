@@ -103,7 +103,7 @@ def _read_trace_context() -> str | None:
 
 def _check_data(data: Path, model: Path, *, need_labels: bool) -> None:
     """Check the ``--data`` file before submitting; the farm would reject it only after a build."""
-    from tinymlaas.contract.job.messages import MAX_FILE_BYTES
+    from tinymlaas.contract.job.order import MAX_FILE_BYTES
     from tinymlaas.models.classical_libraries import is_model_file
     from tinymlaas.samples.readers import check_file
 
@@ -187,7 +187,7 @@ def cancel(
     as_json: JsonOption = False,
 ) -> None:
     """Cancel a job."""
-    from tinymlaas.contract.job.messages import JobState
+    from tinymlaas.contract.job.client_messages import JobState
 
     output = Output(as_json)
     with _open_farm_client(tenant, farm) as client:
@@ -335,7 +335,7 @@ def queue(everybody: AllOption = False, as_json: JsonOption = False) -> None:
 def _follow_job(output: Output, client: JobClient, job: str, *, quiet: bool, details: bool) -> None:
     """Show a farm job's progress and then its result; exit with 1 if it failed, 2 if not done."""
     from tinymlaas.cli.watch import display_status_changes
-    from tinymlaas.contract.job.messages import JobState
+    from tinymlaas.contract.job.client_messages import JobState
     from tinymlaas.reports.render import jobs as render_jobs
 
     last = list(display_status_changes(client.watch(job), output, quiet=quiet, details=details))[-1]
@@ -352,7 +352,7 @@ def _follow_job(output: Output, client: JobClient, job: str, *, quiet: bool, det
 
 
 def _show_job_result(output: Output, found: JobStatus, *, details: bool) -> None:
-    from tinymlaas.contract.job.messages import JobState
+    from tinymlaas.contract.job.client_messages import JobState
     from tinymlaas.reports import summary
     from tinymlaas.reports.hints import hints_for_failed_job
     from tinymlaas.reports.render import jobs as render_jobs

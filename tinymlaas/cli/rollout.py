@@ -152,7 +152,7 @@ def start(
     as_json: JsonOption = False,
 ) -> None:
     """Compile a model for each class of devices, sign it, and bring it to them."""
-    from tinymlaas.contract.fleets.fleet import OnFailure, RolloutPlan
+    from tinymlaas.contract.fleets.rollout_order import OnFailure, RolloutPlan
 
     if bool(files) == bool(firmware):
         raise UsageError(
@@ -342,7 +342,7 @@ def _check_approval(fleet: Fleet | HttpFleet, rollout_id: str) -> None:
 
 
 def _check_class_names(options: Options) -> tuple[str, ...]:
-    from tinymlaas.contract.fleets.fleet import MAX_NAMED_CLASSES
+    from tinymlaas.contract.fleets.rollout_order import MAX_NAMED_CLASSES
 
     names = tuple(options["classes"] or ())
     if len(names) > MAX_NAMED_CLASSES:

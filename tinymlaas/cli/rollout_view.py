@@ -10,7 +10,7 @@ from tinymlaas.cli.output import Output
 
 if TYPE_CHECKING:
     from tinymlaas.contract.fleets.field import FieldReport
-    from tinymlaas.contract.fleets.fleet import RolloutStatus, RolloutSummary
+    from tinymlaas.contract.fleets.rollout_status import RolloutStatus, RolloutSummary
 
 _TITLES = ("version", "devices", "inferences", "errors", "saturated", "mean", "longest", "resets")
 _WHEN_GOING_BACK = {"waiting": "not updated", "updating": "going back", "done": "not back"}

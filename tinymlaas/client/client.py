@@ -22,16 +22,16 @@ from tinymlaas.client.orders import Source, deadline_seconds, takes_options
 from tinymlaas.contract.client_errors import NoScheduler, NotFinished, Refused
 from tinymlaas.contract.device import DeviceProfile
 from tinymlaas.contract.errors import UsageError
-from tinymlaas.contract.job.job_filter import JobFilter, When, parse_job_filter
-from tinymlaas.contract.job.job_status import FetchedModule, JobStatus
-from tinymlaas.contract.job.messages import (
+from tinymlaas.contract.job.client_messages import (
     CancelRequested,
     CandidateStanding,
-    CompileOrder,
     CompileRequested,
     JobEnded,
     JobName,
 )
+from tinymlaas.contract.job.job_filter import JobFilter, When, parse_job_filter
+from tinymlaas.contract.job.job_status import FetchedModule, JobStatus
+from tinymlaas.contract.job.order import CompileOrder
 from tinymlaas.contract.job.queue_messages import (
     MAX_LISTED,
     FarmView,

@@ -25,8 +25,9 @@ from tinymlaas.contract.codes import Code, with_text
 from tinymlaas.contract.compiler_names import VECTOR_UNIT
 from tinymlaas.contract.device import DeviceProfile, MemoryKind
 from tinymlaas.contract.errors import Failure, Rejection, TinymlaasError, UsageError, one_line
+from tinymlaas.contract.job.client_messages import JobState
 from tinymlaas.contract.job.job_status import JobStatus
-from tinymlaas.contract.job.messages import CompileOrder, JobState
+from tinymlaas.contract.job.order import CompileOrder
 from tinymlaas.contract.names import module_name, symbol_prefix, to_identifier
 from tinymlaas.contract.progress import Progress, Silent
 from tinymlaas.contract.requests.option_parsers import parse_compiler_options

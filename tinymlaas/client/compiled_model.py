@@ -12,8 +12,9 @@ from pydantic import PrivateAttr
 
 from tinymlaas.contract.device import DeviceProfile
 from tinymlaas.contract.errors import UsageError
+from tinymlaas.contract.job.client_messages import JobState
 from tinymlaas.contract.job.job_status import FetchedModule, JobStatus
-from tinymlaas.contract.job.messages import CompileOrder, JobState
+from tinymlaas.contract.job.order import CompileOrder
 from tinymlaas.contract.models.evaluation import TaskName
 from tinymlaas.contract.results.report import CandidateReport, CompileResult, ResultStatus
 from tinymlaas.contract.text import path_text

@@ -14,9 +14,10 @@ from tinymlaas.client.orders import Source
 from tinymlaas.contract.codes import about_file
 from tinymlaas.contract.errors import Failure, Rejection, ToolchainError, UsageError
 from tinymlaas.contract.fleets.device_keys import FleetKeys
-from tinymlaas.contract.fleets.fleet import MAX_NAMED_CLASSES, DeviceFacts, RolloutPlan
+from tinymlaas.contract.fleets.devices import DeviceFacts
+from tinymlaas.contract.fleets.rollout_order import MAX_NAMED_CLASSES, RolloutPlan
+from tinymlaas.contract.job.client_messages import JobState
 from tinymlaas.contract.job.job_status import JobStatus
-from tinymlaas.contract.job.messages import JobState
 from tinymlaas.contract.requests.options import Options, Samples
 from tinymlaas.contract.results.report import CandidateStatus, Objective
 from tinymlaas.devices.management.fleet import Modules, with_class_names

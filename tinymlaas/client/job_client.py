@@ -12,7 +12,7 @@ from tinymlaas.client.orders import Source
 from tinymlaas.contract.device import DeviceProfile
 from tinymlaas.contract.job.job_filter import When
 from tinymlaas.contract.job.job_status import FetchedModule, JobStatus
-from tinymlaas.contract.job.messages import CompileOrder
+from tinymlaas.contract.job.order import CompileOrder
 from tinymlaas.contract.job.queue_messages import JobList
 from tinymlaas.contract.job.usage import Usage
 from tinymlaas.system.sandbox_choice import takes_choice

@@ -18,7 +18,7 @@ from tinymlaas.contract.errors import Rejection, UsageError
 from tinymlaas.contract.front_ends.feature_keys import Features
 from tinymlaas.contract.front_ends.sensor import Sensor
 from tinymlaas.contract.job.jobs import CandidateJob, Inspection, ModuleSettings
-from tinymlaas.contract.job.messages import CompileOrder
+from tinymlaas.contract.job.order import CompileOrder
 from tinymlaas.contract.job.pool_messages import InspectTask, QuantiseTask
 from tinymlaas.contract.models.classes import check_classes
 from tinymlaas.contract.module.module_record import ModuleRecord

@@ -17,7 +17,7 @@ from pydantic import ValidationError
 from tinymlaas.contract.device import DeviceProfile
 from tinymlaas.contract.errors import InvalidBoard, UnknownBoard, UsageError
 from tinymlaas.contract.front_ends.sensor import Sensor
-from tinymlaas.contract.job.messages import (
+from tinymlaas.contract.job.order import (
     MAX_FILE_BYTES,
     Calibration,
     CompileOrder,

@@ -17,7 +17,7 @@ from tinymlaas.client.compiled_model import CompiledModel, JobRecord, load_compi
 from tinymlaas.client.keywords import Keywords
 from tinymlaas.contract.codes import Code
 from tinymlaas.contract.errors import Failure, Rejection, UsageError
-from tinymlaas.contract.job.messages import MAX_FILE_BYTES
+from tinymlaas.contract.job.order import MAX_FILE_BYTES
 from tinymlaas.contract.job.training import Training
 from tinymlaas.contract.module.training_report import TrainingReport
 from tinymlaas.contract.names import module_name

@@ -9,8 +9,9 @@ from pydantic import AwareDatetime, Field
 
 from tinymlaas.contract.base import Model, omittable
 from tinymlaas.contract.digest import Sha256
-from tinymlaas.contract.fleets.fleet import RolloutSummary
-from tinymlaas.contract.job.messages import JobId, JobState, TenantName
+from tinymlaas.contract.fleets.rollout_status import RolloutSummary
+from tinymlaas.contract.job.client_messages import JobId, JobState
+from tinymlaas.contract.job.order import TenantName
 
 WEBHOOK_ID = "[0-9a-f]{16}"
 MAX_DELIVERIES = 100

@@ -18,7 +18,7 @@ from tinymlaas.contract.fleets.device_report import (
     decode_state,
     decode_trusted_keys,
 )
-from tinymlaas.contract.fleets.fleet import BOARD_LABEL, MODULE_FAULTS, Fault
+from tinymlaas.contract.fleets.devices import BOARD_LABEL, MODULE_FAULTS, Fault
 from tinymlaas.devices import tally
 from tinymlaas.devices.lwm2m import CoapError, NoAnswer, Server
 from tinymlaas.devices.registry import Device, Registry

@@ -6,8 +6,8 @@ from collections import defaultdict
 from collections.abc import Iterable, Sequence
 from itertools import zip_longest
 
+from tinymlaas.contract.fleets.devices import LINKED_VERSION
 from tinymlaas.contract.fleets.field import Counters, FieldReport
-from tinymlaas.contract.fleets.fleet import LINKED_VERSION
 
 
 def sum_by_version(

@@ -7,16 +7,16 @@ import math
 from collections.abc import Callable
 
 from tinymlaas.contract.codes import Code
-from tinymlaas.contract.fleets.fleet import (
+from tinymlaas.contract.fleets.rollout_order import OnFailure
+from tinymlaas.contract.fleets.rollout_status import (
     Command,
     Gates,
     Hold,
-    OnFailure,
     RolloutDetail,
     RolloutStatus,
     Step,
 )
-from tinymlaas.contract.fleets.fleet import RolloutState as State
+from tinymlaas.contract.fleets.rollout_status import RolloutState as State
 from tinymlaas.devices.judgement import Evaluator, HaltReason
 from tinymlaas.devices.membership import Membership
 

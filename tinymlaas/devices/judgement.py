@@ -26,7 +26,7 @@ from tinymlaas.contract.fleets.field import (
     Verdict,
     Watch,
 )
-from tinymlaas.contract.fleets.fleet import DeviceProgress, Gates, RolloutStatus, Step
+from tinymlaas.contract.fleets.rollout_status import DeviceProgress, Gates, RolloutStatus, Step
 from tinymlaas.devices import field
 from tinymlaas.devices.answers import AnswerVerdict, judge_answers
 from tinymlaas.devices.comparison import ControlGroupComparison, Regression, Snapshots

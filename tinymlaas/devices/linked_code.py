@@ -6,7 +6,7 @@ from dataclasses import replace
 from pathlib import Path
 
 from tinymlaas.contract.errors import UsageError
-from tinymlaas.contract.fleets.fleet import LINKED_VERSION
+from tinymlaas.contract.fleets.devices import LINKED_VERSION
 from tinymlaas.devices.management.fleet_room import measure_room
 from tinymlaas.devices.simulation import AGENT
 from tinymlaas.module import image

@@ -13,16 +13,10 @@ from collections import Counter
 from collections.abc import Callable, Iterable, Sequence
 from typing import Any
 
+from tinymlaas.contract.fleets.devices import MODULE_FAULTS, DeviceStatus, Fault
 from tinymlaas.contract.fleets.field import AnswerComparison
-from tinymlaas.contract.fleets.fleet import (
-    MODULE_FAULTS,
-    DeviceProgress,
-    DeviceStatus,
-    Fault,
-    RolloutOrder,
-    RolloutStatus,
-    Step,
-)
+from tinymlaas.contract.fleets.rollout_order import RolloutOrder
+from tinymlaas.contract.fleets.rollout_status import DeviceProgress, RolloutStatus, Step
 from tinymlaas.devices.patience import Patience
 from tinymlaas.devices.roster import ProgressIndex
 from tinymlaas.devices.tally import sum_comparisons

@@ -11,7 +11,7 @@ import time
 from dataclasses import dataclass
 from typing import Protocol
 
-from tinymlaas.contract.fleets.fleet import HEARTBEAT_SECONDS
+from tinymlaas.contract.fleets.devices import HEARTBEAT_SECONDS
 
 _LEASE_SECONDS = 600.0
 

@@ -4,8 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
+from tinymlaas.contract.fleets.devices import DeviceStatus
 from tinymlaas.contract.fleets.field import Counters
-from tinymlaas.contract.fleets.fleet import DeviceProgress, DeviceStatus
+from tinymlaas.contract.fleets.rollout_status import DeviceProgress
 
 _TRIAL_INFERENCES = 12  # the agent's default, with the self-test and one to spare
 _MAX_SECONDS = 14 * 86_400.0  # a device that has idled for months must not hold its place as long

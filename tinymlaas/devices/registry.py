@@ -18,8 +18,7 @@ from tinymlaas.contract.fleets.device_report import (
     LastReport,
     ReportAnswer,
 )
-from tinymlaas.contract.fleets.field import AnswerComparison, Counters
-from tinymlaas.contract.fleets.fleet import (
+from tinymlaas.contract.fleets.devices import (
     BOARD_LABEL,
     KEPT_SECONDS,
     MAX_DEVICES,
@@ -30,6 +29,7 @@ from tinymlaas.contract.fleets.fleet import (
     Fault,
     Registration,
 )
+from tinymlaas.contract.fleets.field import AnswerComparison, Counters
 from tinymlaas.contract.models.evaluation import Meaning
 from tinymlaas.contract.patterns import DEVICE
 from tinymlaas.devices import resources, tally

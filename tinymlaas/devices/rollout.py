@@ -9,19 +9,19 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Sequence
 
+from tinymlaas.contract.fleets.devices import DeviceStatus
 from tinymlaas.contract.fleets.field import Evidence
-from tinymlaas.contract.fleets.fleet import (
+from tinymlaas.contract.fleets.rollout_order import RolloutOrder
+from tinymlaas.contract.fleets.rollout_status import (
     KEY_REVOKED,
     Command,
     DeviceCounts,
-    DeviceStatus,
     Hold,
     RolloutDetail,
-    RolloutOrder,
     RolloutStatus,
     Step,
 )
-from tinymlaas.contract.fleets.fleet import RolloutState as State
+from tinymlaas.contract.fleets.rollout_status import RolloutState as State
 from tinymlaas.devices.gates import Gatekeeper
 from tinymlaas.devices.judgement import Evaluator
 from tinymlaas.devices.membership import Membership

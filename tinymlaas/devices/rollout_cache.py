@@ -13,13 +13,9 @@ from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, field
 
 from tinymlaas.contract.errors import VerificationError
-from tinymlaas.contract.fleets.fleet import (
-    DeviceStatus,
-    RolloutOrder,
-    RolloutState,
-    RolloutSummary,
-    Step,
-)
+from tinymlaas.contract.fleets.devices import DeviceStatus
+from tinymlaas.contract.fleets.rollout_order import RolloutOrder
+from tinymlaas.contract.fleets.rollout_status import RolloutState, RolloutSummary, Step
 from tinymlaas.devices.membership import is_superseded
 from tinymlaas.devices.registry import Registry
 from tinymlaas.devices.rollout import Rollout, precedence_key

@@ -6,7 +6,7 @@ import heapq
 from collections import defaultdict
 from collections.abc import Mapping
 
-from tinymlaas.contract.fleets.fleet import DeviceCounts, DeviceProgress, Step
+from tinymlaas.contract.fleets.rollout_status import DeviceCounts, DeviceProgress, Step
 
 _MAX_REASONS, _NAMED = 100, 3
 

@@ -17,16 +17,17 @@ from functools import partial
 from typing import Any
 
 from tinymlaas.contract.errors import Failure, StoreError
-from tinymlaas.contract.fleets.fleet import (
+from tinymlaas.contract.fleets.devices import (
     ABSENT_SECONDS,
     HEARTBEAT_SECONDS,
     KEPT_SECONDS,
     DeviceFacts,
     DeviceList,
+)
+from tinymlaas.contract.fleets.rollout_order import RolloutImage, RolloutOrder
+from tinymlaas.contract.fleets.rollout_status import (
     DeviceProgress,
     RolloutDetail,
-    RolloutImage,
-    RolloutOrder,
     RolloutState,
     RolloutStatus,
     RolloutSummary,

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections import Counter
 
-from tinymlaas.contract.fleets.fleet import Step
+from tinymlaas.contract.fleets.rollout_status import Step
 from tinymlaas.devices.membership import Membership
 
 _NO_ROOM = 4

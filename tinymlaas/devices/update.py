@@ -13,7 +13,7 @@ from dataclasses import dataclass, field
 
 from aiocoap import Code
 
-from tinymlaas.contract.fleets.fleet import LINKED_VERSION, MODULE_FAULTS, Fault
+from tinymlaas.contract.fleets.devices import LINKED_VERSION, MODULE_FAULTS, Fault
 from tinymlaas.devices import facts
 from tinymlaas.devices.lwm2m import CoapError, NoAnswer, Server
 from tinymlaas.devices.packages import Package

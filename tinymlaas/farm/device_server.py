@@ -18,7 +18,7 @@ from tinymlaas import settings
 from tinymlaas.broker.publisher import Message, Publisher
 from tinymlaas.broker.topology import Names
 from tinymlaas.broker.wakes import WakeListener
-from tinymlaas.contract.fleets.fleet import RolloutChanged, RolloutSummary
+from tinymlaas.contract.fleets.rollout_status import RolloutChanged, RolloutSummary
 from tinymlaas.devices.pace import NoWakes, Wakes
 from tinymlaas.devices.service import DeviceService, ListenAddresses, ServerSuperseded
 from tinymlaas.farm.environment import metrics_and_log_settings

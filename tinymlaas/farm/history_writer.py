@@ -20,8 +20,8 @@ from typing import NamedTuple
 from pydantic import ValidationError
 
 from tinymlaas.contract.errors import StoreError
+from tinymlaas.contract.job.client_messages import JobEnded
 from tinymlaas.contract.job.job_filter import JobFilter
-from tinymlaas.contract.job.messages import JobEnded
 from tinymlaas.contract.job.queue_messages import EndLine, summarise
 from tinymlaas.contract.job.usage import Amounts, MonthlyLimits, month_of
 from tinymlaas.contract.wire import parse_stored

@@ -14,7 +14,7 @@ from dataclasses import dataclass, field
 from opentelemetry.trace import INVALID_SPAN, Span, SpanKind
 from opentelemetry.util.types import AttributeValue
 
-from tinymlaas.contract.job.messages import JobEnded, JobState
+from tinymlaas.contract.job.client_messages import JobEnded, JobState
 from tinymlaas.contract.job.pool_messages import (
     MAX_LINKS,
     BuildTask,

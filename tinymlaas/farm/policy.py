@@ -31,7 +31,7 @@ from pydantic import Field, ValidationError
 
 from tinymlaas.contract.base import SECONDS, SIZE, Model
 from tinymlaas.contract.errors import UsageError
-from tinymlaas.contract.job.messages import TenantName
+from tinymlaas.contract.job.order import TenantName
 from tinymlaas.contract.job.usage import MonthlyLimits
 from tinymlaas.contract.text import decode
 from tinymlaas.scheduler.admission import Policy

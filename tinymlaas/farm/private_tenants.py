@@ -10,7 +10,7 @@ from pydantic import ValidationError
 
 from tinymlaas.contract.base import Model
 from tinymlaas.contract.errors import Failure, UsageError
-from tinymlaas.contract.job.messages import TenantName
+from tinymlaas.contract.job.order import TenantName
 from tinymlaas.system import files
 
 _FILE = "tenants.json"

@@ -17,7 +17,7 @@ from functools import partial
 from tinymlaas.broker.farm_publisher import ignoring_listeners
 from tinymlaas.broker.publisher import Message, Publisher
 from tinymlaas.contract.errors import TinymlaasError
-from tinymlaas.contract.fleets.fleet import RolloutChanged, RolloutSummary
+from tinymlaas.contract.fleets.rollout_status import RolloutChanged, RolloutSummary
 from tinymlaas.contract.webhooks import ROLLOUT_END
 from tinymlaas.observability.logs import get_logger
 from tinymlaas.storage.fleet_store import FleetStore, parse_number

@@ -28,7 +28,7 @@ _FLOAT32_BYTES = 4  # a float32 tensor takes four times the bytes of an int8 ten
 
 def hints_for_failed_job(job: JobStatus) -> Iterator[str]:
     """Yield hints for a farm job that failed or was rejected, without reading its model."""
-    from tinymlaas.contract.job.messages import JobState
+    from tinymlaas.contract.job.client_messages import JobState
 
     found = {report.cause for report in job.candidates}
     if job.status is JobState.FAILED and ReasonCode.NOT_INSTALLED in found:

@@ -14,7 +14,7 @@ from tinymlaas import __version__
 from tinymlaas.contract.compiler_names import pools_of
 from tinymlaas.contract.device import DeviceProfile
 from tinymlaas.contract.errors import UnknownBoard
-from tinymlaas.contract.job.messages import CompileOrder
+from tinymlaas.contract.job.order import CompileOrder
 from tinymlaas.contract.results.report import CompileResult
 from tinymlaas.contract.tensors import TensorSpec
 from tinymlaas.models import class_names

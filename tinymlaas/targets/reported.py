@@ -7,7 +7,7 @@ from collections.abc import Mapping
 
 from tinymlaas.contract.device import DeviceProfile, FloatAbi, Fpu, MemoryKind
 from tinymlaas.contract.errors import Rejection
-from tinymlaas.contract.fleets.fleet import DeviceFacts
+from tinymlaas.contract.fleets.devices import DeviceFacts
 from tinymlaas.targets import catalog
 
 # A profile is of a whole firmware, with start-up code and stack beside slot and arena. The image

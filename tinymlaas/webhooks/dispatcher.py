@@ -29,7 +29,7 @@ from tinymlaas.contract.base import Model
 from tinymlaas.contract.digest import digest_of
 from tinymlaas.contract.errors import StoreError
 from tinymlaas.contract.job.delivery import Delivery
-from tinymlaas.contract.job.messages import TenantName
+from tinymlaas.contract.job.order import TenantName
 from tinymlaas.contract.webhooks import WebhookDelivery
 from tinymlaas.observability.logs import get_logger
 from tinymlaas.webhooks import queues

@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Sequence
 from datetime import UTC, datetime
 
-from tinymlaas.contract.fleets.fleet import RolloutChanged
-from tinymlaas.contract.job.messages import JobEnded
+from tinymlaas.contract.fleets.rollout_status import RolloutChanged
+from tinymlaas.contract.job.client_messages import JobEnded
 from tinymlaas.contract.results.report import name_of
 from tinymlaas.contract.webhooks import ROLLOUT_END, EndedJob, WebhookEvent, WebhookType
 from tinymlaas.contract.wire import MAX_TRUSTED_BYTES, loads, parse

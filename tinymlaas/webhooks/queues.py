@@ -9,7 +9,7 @@ RabbitMQ expires only the first message of a queue, so each pause has a queue of
 from __future__ import annotations
 
 from tinymlaas.broker.topology import Argument, Binding, Names, Queue, Topology, task_arguments
-from tinymlaas.contract.job.messages import JobState
+from tinymlaas.contract.job.client_messages import JobState
 
 PAUSES = (5, 5, 60, 60, 600, 600, *[3600] * 5, *[21_600] * 11)  # seconds; three days in all
 _DELIVERIES = 1000  # each restart of a scheduler is one

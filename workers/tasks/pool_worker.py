@@ -22,9 +22,9 @@ from typing import Any, Protocol
 from pydantic import ValidationError
 
 from tinymlaas.contract.digest import sha256
+from tinymlaas.contract.envelope import Event
 from tinymlaas.contract.errors import RetryableFailure, StoreError, TinymlaasError
 from tinymlaas.contract.job.jobs import Outcome
-from tinymlaas.contract.job.messages import Event
 from tinymlaas.contract.job.pool_messages import (
     SHORT_HEARTBEAT_SECONDS,
     BuildTask,

@@ -27,7 +27,7 @@ from tinymlaas.broker.topology import Names, Queue, Topology
 from tinymlaas.broker.wakes import WakeListener, WakeSender
 from tinymlaas.broker.watchdog import Limits
 from tinymlaas.client.farms.connection import BrokerConnection
-from tinymlaas.contract.job.messages import JobName, StatusAsked
+from tinymlaas.contract.job.client_messages import JobName, StatusAsked
 from tinymlaas.farm.connections import declare_all, retry_until_success
 
 Use = Callable[[], None]  # does one piece of work over the connection, and checks its effect

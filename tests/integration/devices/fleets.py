@@ -12,7 +12,9 @@ from typing import Any
 
 from tests.support.farm import FarmProcess
 from tests.support.ports import reserve_port
-from tinymlaas.contract.fleets.fleet import DeviceStatus, RolloutPlan, RolloutStatus
+from tinymlaas.contract.fleets.devices import DeviceStatus
+from tinymlaas.contract.fleets.rollout_order import RolloutPlan
+from tinymlaas.contract.fleets.rollout_status import RolloutStatus
 from tinymlaas.devices.management.fleet import Fleet
 from tinymlaas.devices.simulation import Devices
 from tinymlaas.signing.keys import LocalSigner, PublicKey

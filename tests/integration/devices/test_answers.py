@@ -23,17 +23,10 @@ from tinymlaas import HttpClient
 from tinymlaas.client.fleet_images import ImageMaker
 from tinymlaas.client.http import fleet as http_fleet
 from tinymlaas.contract.errors import Rejection
+from tinymlaas.contract.fleets.devices import DeviceFacts, DeviceList, DeviceStatus
 from tinymlaas.contract.fleets.field import ExpectedChange
-from tinymlaas.contract.fleets.fleet import (
-    DeviceCounts,
-    DeviceFacts,
-    DeviceList,
-    DeviceProgress,
-    DeviceStatus,
-    RolloutOrder,
-    RolloutPlan,
-    RolloutStatus,
-)
+from tinymlaas.contract.fleets.rollout_order import RolloutOrder, RolloutPlan
+from tinymlaas.contract.fleets.rollout_status import DeviceCounts, DeviceProgress, RolloutStatus
 from tinymlaas.contract.module.compiler import ArenaTensor
 from tinymlaas.devices.management.fleet import Fleet
 from tinymlaas.devices.management.fleet_preflight import match_outputs

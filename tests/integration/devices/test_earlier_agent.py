@@ -12,7 +12,7 @@ from tests.integration.devices.fleets import Site
 from tests.integration.devices.test_trust import with_longer_input
 from tests.unit.devices import images
 from tinymlaas.contract.errors import UsageError
-from tinymlaas.contract.fleets.fleet import DeviceCounts
+from tinymlaas.contract.fleets.rollout_status import DeviceCounts
 
 
 def test_released_agent_takes_images_and_deltas_and_rolls_back(

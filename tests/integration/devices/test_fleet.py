@@ -12,7 +12,7 @@ from tests.integration.devices.fleets import Site
 from tests.integration.devices.lines import Line, SecureLine, relay
 from tests.unit.devices import images
 from tinymlaas.contract.errors import UsageError
-from tinymlaas.contract.fleets.fleet import DeviceCounts
+from tinymlaas.contract.fleets.rollout_status import DeviceCounts
 from tinymlaas.devices.simulation import compile_simulator
 from tinymlaas.module.image import Image
 

@@ -10,7 +10,8 @@ import pytest
 from tests.integration.devices.fleets import Site
 from tests.unit.devices import images
 from tests.unit.devices.owners import Owner, ReadyMaker
-from tinymlaas.contract.fleets.fleet import DeviceCounts, RolloutPlan
+from tinymlaas.contract.fleets.rollout_order import RolloutPlan
+from tinymlaas.contract.fleets.rollout_status import DeviceCounts
 from tinymlaas.devices.management.fleet import Fleet
 
 AT_ONCE = RolloutPlan(groups=("100%",))

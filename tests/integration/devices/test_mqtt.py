@@ -25,7 +25,7 @@ from tests.unit.devices.test_agent_keys import SECOND, listing
 from tests.unit.devices.updater_device import SOURCES
 from tests.unit.project.project import ROOT
 from tests.unit.web.api.test_requests import ACME, served
-from tinymlaas.contract.fleets.fleet import DeviceCounts
+from tinymlaas.contract.fleets.rollout_status import DeviceCounts
 from tinymlaas.devices.export import export_agent_sources
 from tinymlaas.devices.management.fleet import Fleet
 from tinymlaas.storage.fleet_store import FleetStore

@@ -16,7 +16,7 @@ from tinymlaas import Client, HttpClient, RolloutPlan
 from tinymlaas.broker.connection import connect
 from tinymlaas.contract.digest import sha256
 from tinymlaas.contract.errors import ToolchainError
-from tinymlaas.contract.fleets.fleet import DeviceCounts, RolloutChanged
+from tinymlaas.contract.fleets.rollout_status import DeviceCounts, RolloutChanged
 from tinymlaas.devices.simulation import Devices
 from tinymlaas.module import image
 from tinymlaas.tools import modules

@@ -16,7 +16,8 @@ from tests.integration.devices.others import Other
 from tests.integration.devices.test_protocol import ask
 from tests.unit.devices import images
 from tinymlaas.contract.errors import UsageError
-from tinymlaas.contract.fleets.fleet import Command, RolloutPlan, RolloutState
+from tinymlaas.contract.fleets.rollout_order import RolloutPlan
+from tinymlaas.contract.fleets.rollout_status import Command, RolloutState
 
 OWN = {0: "host", 1: "host", 5: 1 << 18, 6: 1 << 19, 9: 0, 11: 0}
 

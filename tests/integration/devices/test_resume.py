@@ -12,7 +12,7 @@ from aiocoap import Message
 from tests.integration.devices.fleets import Site
 from tests.integration.devices.lines import Line, relay
 from tests.unit.devices import images
-from tinymlaas.contract.fleets.fleet import RolloutPlan
+from tinymlaas.contract.fleets.rollout_order import RolloutPlan
 
 BYTES = 40_000
 

@@ -9,7 +9,7 @@ import pytest
 
 from tests.integration.devices.fleets import Site
 from tests.unit.devices import images
-from tinymlaas.contract.fleets.fleet import DeviceCounts, RolloutStatus
+from tinymlaas.contract.fleets.rollout_status import DeviceCounts, RolloutStatus
 from tinymlaas.signing.keys import LocalSigner
 
 PLAN = {"groups": ("5", "20%", "100%"), "timeout": 60}

@@ -17,7 +17,8 @@ from tests.integration.devices.lines import Line, relay
 from tests.unit.devices import images
 from tests.unit.devices.test_firmware_file import mcuboot_image
 from tinymlaas.contract.errors import UsageError
-from tinymlaas.contract.fleets.fleet import DeviceCounts, RolloutPlan
+from tinymlaas.contract.fleets.rollout_order import RolloutPlan
+from tinymlaas.contract.fleets.rollout_status import DeviceCounts
 from tinymlaas.module.image import HEADER_BYTES, Image
 from tinymlaas.signing.keys import LocalSigner
 

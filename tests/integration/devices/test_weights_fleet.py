@@ -18,7 +18,9 @@ from tests.unit.devices.updater_device import KEY, SIGNER
 from tests.unit.devices.weights import NET, OTHER, Code
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.fleets.device_report import Action
-from tinymlaas.contract.fleets.fleet import LINKED_VERSION, DeviceCounts, RolloutPlan, RolloutStatus
+from tinymlaas.contract.fleets.devices import LINKED_VERSION
+from tinymlaas.contract.fleets.rollout_order import RolloutPlan
+from tinymlaas.contract.fleets.rollout_status import DeviceCounts, RolloutStatus
 from tinymlaas.devices.simulation import compile_simulator
 from tinymlaas.module import image
 from tinymlaas.module.image import Image

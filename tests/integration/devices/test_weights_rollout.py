@@ -14,7 +14,7 @@ from tests.integration.cli.test_new_weights import compile_module, predict
 from tests.integration.devices.fleets import Site
 from tests.support import retrained_models as models
 from tests.unit.web.api.test_requests import ACME, served
-from tinymlaas.contract.fleets.fleet import LINKED_VERSION
+from tinymlaas.contract.fleets.devices import LINKED_VERSION
 from tinymlaas.devices.linked_code import updatable_sources
 from tinymlaas.devices.simulation import compile_simulator
 from tinymlaas.module.archive import read_archive

@@ -13,7 +13,7 @@ from tests.integration.devices.fleets import Site
 from tests.integration.devices.lines import Line
 from tests.integration.devices.zephyr_client import DOWNLOADING, Zephyr, small_records
 from tests.unit.devices.test_firmware_file import mcuboot_image
-from tinymlaas.contract.fleets.fleet import RolloutPlan
+from tinymlaas.contract.fleets.rollout_order import RolloutPlan
 
 FILE = mcuboot_image(2, 0, 0)
 KEY = "11" * 16

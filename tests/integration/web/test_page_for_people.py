@@ -24,7 +24,7 @@ from tests.unit.project.project import DIGITS
 from tests.unit.web.status.evaluations import EVALUATED
 from tests.unit.web.status.facts import order
 from tinymlaas import Client
-from tinymlaas.contract.job.messages import CompileOrder
+from tinymlaas.contract.job.order import CompileOrder
 from tinymlaas.module.archive import read_archive
 from tinymlaas.reports.page import render_report
 from tinymlaas.storage.memory import MemoryStore

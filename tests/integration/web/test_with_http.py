@@ -16,7 +16,7 @@ from tests.support.http_api import Http
 from tests.support.stub_compiler import FAST, model
 from tinymlaas import Client, HttpClient
 from tinymlaas.contract.digest import sha256
-from tinymlaas.contract.job.messages import JobEnd, JobEnded, JobState
+from tinymlaas.contract.job.client_messages import JobEnd, JobEnded, JobState
 from tinymlaas.module.archive import read_archive
 from tinymlaas.module.exports.package import Metadata
 from tinymlaas.module.exports.systems import find_build_systems

@@ -20,11 +20,10 @@ from tests.support.stub_compiler import FAST, install, model
 from tests.support.waiting import until
 from tinymlaas import HttpClient
 from tinymlaas.contract.digest import sha256
-from tinymlaas.contract.fleets.fleet import (
+from tinymlaas.contract.fleets.rollout_order import RolloutImage, RolloutOrder
+from tinymlaas.contract.fleets.rollout_status import (
     Command,
     RolloutDetail,
-    RolloutImage,
-    RolloutOrder,
     RolloutState,
     RolloutStatus,
 )

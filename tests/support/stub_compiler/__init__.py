@@ -33,7 +33,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, NamedTuple
 
-from tinymlaas.contract.job.messages import CompileOrder, Payload
+from tinymlaas.contract.job.order import CompileOrder, Payload
 
 FAST = "msp-exp430fr5994"
 

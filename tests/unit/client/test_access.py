@@ -12,14 +12,8 @@ from tinymlaas.client.farms.remote import RemoteFarm
 from tinymlaas.client.jobs.access import JobAccess
 from tinymlaas.contract.client_errors import FarmBusy, Refused
 from tinymlaas.contract.errors import StoreError
-from tinymlaas.contract.job.messages import (
-    CompileOrder,
-    CompileRequested,
-    JobEnd,
-    JobEnded,
-    JobStanding,
-    Payload,
-)
+from tinymlaas.contract.job.client_messages import CompileRequested, JobEnd, JobEnded, JobStanding
+from tinymlaas.contract.job.order import CompileOrder, Payload
 from tinymlaas.settings import FarmSettings
 
 

@@ -19,7 +19,8 @@ from tinymlaas import Client
 from tinymlaas.client.orders import MAX_FILE_BYTES, deadline_seconds, make_farm_order
 from tinymlaas.contract.digest import sha256
 from tinymlaas.contract.errors import UsageError
-from tinymlaas.contract.job.messages import MAX_INLINE, CompileOrder, CompileRequested
+from tinymlaas.contract.job.client_messages import CompileRequested
+from tinymlaas.contract.job.order import MAX_INLINE, CompileOrder
 from tinymlaas.contract.requests.options import OPTIONS, Options
 from tinymlaas.contract.requests.race import Limits, Race
 from tinymlaas.contract.results.quantisation import Activations

@@ -9,7 +9,7 @@ import pytest
 from tinymlaas.client.farms.connection import BrokerConnection
 from tinymlaas.client.jobs.events import RecentResults
 from tinymlaas.contract.errors import UsageError
-from tinymlaas.contract.job.messages import JobEnd, JobEnded, JobState
+from tinymlaas.contract.job.client_messages import JobEnd, JobEnded, JobState
 
 
 def end(job_id: str) -> bytes:

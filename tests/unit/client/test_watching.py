@@ -12,8 +12,14 @@ import pytest
 from tinymlaas.client.jobs import job_watch
 from tinymlaas.client.jobs.events import ReceivedEvent
 from tinymlaas.client.jobs.job_watch import JobWatcher
+from tinymlaas.contract.job.client_messages import (
+    JobChanged,
+    JobEnd,
+    JobEnded,
+    JobStanding,
+    JobState,
+)
 from tinymlaas.contract.job.job_status import JobStatus
-from tinymlaas.contract.job.messages import JobChanged, JobEnd, JobEnded, JobStanding, JobState
 
 KEY = ("t", "j")
 

@@ -10,7 +10,8 @@ from collections.abc import Callable, Iterator
 from typing import Any
 
 from tinymlaas.contract.digest import sha256
-from tinymlaas.contract.job.messages import CompileOrder, CompileRequested, Payload
+from tinymlaas.contract.job.client_messages import CompileRequested
+from tinymlaas.contract.job.order import CompileOrder, Payload
 
 MODEL = b"a model"
 

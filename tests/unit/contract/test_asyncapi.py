@@ -22,7 +22,8 @@ from tinymlaas.broker.topology import (
     sender_routing_key,
 )
 from tinymlaas.contract import wire
-from tinymlaas.contract.job.messages import Event, JobState
+from tinymlaas.contract.envelope import Event
+from tinymlaas.contract.job.client_messages import JobState
 from tinymlaas.contract.job.pool_messages import TaskStatus
 
 API = yaml.safe_load((ROOT / "asyncapi.yaml").read_text())

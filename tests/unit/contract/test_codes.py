@@ -22,10 +22,11 @@ from tinymlaas import code_of
 from tinymlaas.contract.additions import EACH
 from tinymlaas.contract.coded_model import CodedModel
 from tinymlaas.contract.codes import GENERAL_CODES, Code, fields_of
+from tinymlaas.contract.envelope import Event
 from tinymlaas.contract.errors import Rejection, TooBigToAddress, UsageError
 from tinymlaas.contract.front_ends.feature_reports import FeatureCheck
+from tinymlaas.contract.job.client_messages import JobEnd, JobEnded
 from tinymlaas.contract.job.job_status import JobStatus
-from tinymlaas.contract.job.messages import Event, JobEnd, JobEnded
 from tinymlaas.contract.module.compressed_modules import suggest_compressing
 from tinymlaas.contract.requests.spelling import HTTP
 from tinymlaas.contract.results.compiler_check import CompilerTest

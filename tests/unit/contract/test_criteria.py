@@ -9,7 +9,8 @@ import pytest
 
 from tinymlaas.client.orders import make_farm_order
 from tinymlaas.contract.errors import UsageError
-from tinymlaas.contract.job.messages import CompileOrder, JobEnd, JobEnded, JobState
+from tinymlaas.contract.job.client_messages import JobEnd, JobEnded, JobState
+from tinymlaas.contract.job.order import CompileOrder
 from tinymlaas.contract.job.pool_messages import PoolTask, TaskSent
 from tinymlaas.contract.models.evaluation import Criteria, Meaning, MetricLimit, MetricName
 from tinymlaas.contract.requests.options import Options, flag

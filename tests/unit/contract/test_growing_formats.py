@@ -14,7 +14,7 @@ from pydantic import BaseModel, ValidationError
 from tests.unit.module import modules, test_record
 from tinymlaas.contract.digest import sha256
 from tinymlaas.contract.errors import TinymlaasError, VerificationError
-from tinymlaas.contract.job.messages import CompileRequested, JobChanged, JobEnded
+from tinymlaas.contract.job.client_messages import CompileRequested, JobChanged, JobEnded
 from tinymlaas.contract.module.module_record import RECORD_PATH
 from tinymlaas.contract.wire import MalformedMessage, parse, parse_stored
 from tinymlaas.module import stored_zip

@@ -12,15 +12,14 @@ from pydantic import ValidationError
 from scripts.schemas import FOLDER
 from tests.unit.contract.malformed import MODEL, sound
 from tinymlaas.contract.digest import sha256
-from tinymlaas.contract.job.messages import (
-    MAX_INLINE,
+from tinymlaas.contract.job.client_messages import (
     CompileRequested,
     JobEnd,
     JobEnded,
     JobState,
-    Payload,
     routing_key,
 )
+from tinymlaas.contract.job.order import MAX_INLINE, Payload
 from tinymlaas.contract.wire import MalformedMessage, parse
 
 

@@ -18,10 +18,15 @@ from tests.unit.scheduler.world import BOARD, World, ended
 from tinymlaas.checks.doctor import trial_jobs
 from tinymlaas.contract.codes import Code, code_of, fields_of
 from tinymlaas.contract.errors import DoesNotFit, Failure
-from tinymlaas.contract.fleets.fleet import KEY_REVOKED, Command, RolloutDetail, RolloutSummary
+from tinymlaas.contract.fleets.rollout_status import (
+    KEY_REVOKED,
+    Command,
+    RolloutDetail,
+    RolloutSummary,
+)
+from tinymlaas.contract.job.client_messages import JobChanged, JobEnded, JobName, JobState
 from tinymlaas.contract.job.delivery import Reply
 from tinymlaas.contract.job.job_status import unfinished_job_status
-from tinymlaas.contract.job.messages import JobChanged, JobEnded, JobName, JobState
 from tinymlaas.contract.module.compiler import Estimate, SitsOut
 from tinymlaas.contract.requests.race import Limits, Race
 from tinymlaas.contract.results.report import CandidateReport, CompileResult, Objective

@@ -10,7 +10,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from tests.unit.contract.malformed import kinds, sound
-from tinymlaas.contract.job.messages import CompileRequested
+from tinymlaas.contract.job.client_messages import CompileRequested
 from tinymlaas.contract.wire import MAX_BYTES, MalformedMessage, loads, parse
 
 MALFORMED = kinds()

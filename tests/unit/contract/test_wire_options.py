@@ -6,8 +6,8 @@ import pytest
 
 from tests.unit.contract.test_criteria import messages, order
 from tests.unit.scheduler.test_candidates import _digest
+from tinymlaas.contract.job.client_messages import CompileRequested, JobEnded
 from tinymlaas.contract.job.jobs import ModuleSettings
-from tinymlaas.contract.job.messages import CompileRequested, JobEnded
 from tinymlaas.contract.wire import MalformedMessage, parse
 
 

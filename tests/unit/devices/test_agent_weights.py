@@ -24,7 +24,7 @@ from tests.unit.devices.updater_device import (
 )
 from tests.unit.devices.weights import NET, OTHER, Code
 from tests.unit.devices.weights_device import Device, compile_library
-from tinymlaas.contract.fleets.fleet import LINKED_VERSION
+from tinymlaas.contract.fleets.devices import LINKED_VERSION
 from tinymlaas.module.image import Image
 from tinymlaas.signing.keys import LocalSigner
 

@@ -9,7 +9,7 @@ from collections.abc import Iterable
 import pytest
 from aiocoap import Code
 
-from tinymlaas.contract.fleets.fleet import DeviceFacts, Registration
+from tinymlaas.contract.fleets.devices import DeviceFacts, Registration
 from tinymlaas.devices import facts
 from tinymlaas.devices.firmware_update import FirmwareUpdate
 from tinymlaas.devices.lwm2m import CoapError

@@ -15,7 +15,8 @@ from tinymlaas import RolloutPlan
 from tinymlaas.cli.fleet_options import parse_share, split_pairs
 from tinymlaas.client import UnknownDevice, UnknownRollout
 from tinymlaas.contract.errors import Rejection, StoreError, UsageError
-from tinymlaas.contract.fleets.fleet import DeviceFacts, DeviceList, DeviceStatus, RolloutDetail
+from tinymlaas.contract.fleets.devices import DeviceFacts, DeviceList, DeviceStatus
+from tinymlaas.contract.fleets.rollout_status import RolloutDetail
 from tinymlaas.devices.management.fleet import Fleet
 from tinymlaas.signing.keys import LocalSigner
 from tinymlaas.storage.directory import DirectoryStore

@@ -20,7 +20,8 @@ from tinymlaas.cli import device_keys
 from tinymlaas.cli.output import Output
 from tinymlaas.contract.errors import Failure, UsageError, VerificationError
 from tinymlaas.contract.fleets.device_keys import DeviceKeys, FleetKeys
-from tinymlaas.contract.fleets.fleet import DeviceFacts, DeviceList, DeviceStatus, RolloutOrder
+from tinymlaas.contract.fleets.devices import DeviceFacts, DeviceList, DeviceStatus
+from tinymlaas.contract.fleets.rollout_order import RolloutOrder
 from tinymlaas.devices.management import fleet_keys
 from tinymlaas.devices.management.fleet import Fleet
 from tinymlaas.module import image

@@ -12,15 +12,14 @@ from tests.unit.web.api.test_requests import ACME, served
 from tinymlaas import HttpClient, RolloutPlan
 from tinymlaas.client import UnknownRollout
 from tinymlaas.contract.errors import Rejection
-from tinymlaas.contract.fleets.fleet import (
+from tinymlaas.contract.fleets.devices import (
     DeviceFacts,
     DeviceList,
-    DeviceProgress,
     DeviceStatus,
     Enrolled,
     ImportedKeys,
-    RolloutStatus,
 )
+from tinymlaas.contract.fleets.rollout_status import DeviceProgress, RolloutStatus
 from tinymlaas.devices.management.fleet import Fleet
 from tinymlaas.storage.fleet_store import FleetStore
 from tinymlaas.storage.memory import MemoryStore

@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from tinymlaas.contract.fleets.field import LIMITS, Counters, Signal, Watch
-from tinymlaas.contract.fleets.fleet import Gates, Step
+from tinymlaas.contract.fleets.rollout_status import Gates, Step
 from tinymlaas.devices.comparison import Regression
 from tinymlaas.devices.differences import Difference
 from tinymlaas.devices.events import EventVerdict

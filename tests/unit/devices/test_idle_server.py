@@ -12,13 +12,8 @@ import pytest
 
 from tests.support.ports import reserve_port
 from tests.unit.devices.test_rollout import IMAGE
-from tinymlaas.contract.fleets.fleet import (
-    DeviceFacts,
-    DeviceList,
-    DeviceStatus,
-    Registration,
-    RolloutOrder,
-)
+from tinymlaas.contract.fleets.devices import DeviceFacts, DeviceList, DeviceStatus, Registration
+from tinymlaas.contract.fleets.rollout_order import RolloutOrder
 from tinymlaas.devices.management.fleet import Fleet
 from tinymlaas.devices.service import DeviceService, ListenAddresses
 from tinymlaas.observability.metrics import DeviceMetrics

@@ -7,7 +7,7 @@ import base64
 import pytest
 
 from tinymlaas.contract.errors import UsageError
-from tinymlaas.contract.fleets.fleet import ImportedKeys
+from tinymlaas.contract.fleets.devices import ImportedKeys
 from tinymlaas.devices.management.fleet import Fleet
 from tinymlaas.devices.management.key_table import Columns, KeyFormat, read
 from tinymlaas.storage.fleet_store import FleetStore

@@ -17,7 +17,7 @@ from pydantic import ValidationError
 from tinymlaas.contract import wire
 from tinymlaas.contract.client_errors import UnknownDevice
 from tinymlaas.contract.errors import StoreError, UsageError
-from tinymlaas.contract.fleets.fleet import (
+from tinymlaas.contract.fleets.devices import (
     DeviceFacts,
     DeviceList,
     DeviceStatus,

@@ -16,7 +16,7 @@ from tests.unit.devices.updater_device import KEY, OK, ROOT, SIGNER, UpdaterDevi
 from tests.unit.web.api.test_requests import ACME, served
 from tinymlaas.contract.errors import Rejection, VerificationError
 from tinymlaas.contract.fleets.device_report import Action, LastReport, ReportAnswer, decode_report
-from tinymlaas.contract.fleets.fleet import DeviceList
+from tinymlaas.contract.fleets.devices import DeviceList
 from tinymlaas.devices.management.fleet import Fleet
 from tinymlaas.devices.registry import Registry
 from tinymlaas.devices.relay import ReportInbox

@@ -8,20 +8,10 @@ from collections.abc import Callable
 import pytest
 
 from tinymlaas.cli.rollout_view import explain_unsuccessful_rollout, state_lines
+from tinymlaas.contract.fleets.devices import DeviceFacts, DeviceStatus, Fault, Registration
 from tinymlaas.contract.fleets.field import Counters
-from tinymlaas.contract.fleets.fleet import (
-    Command,
-    DeviceCounts,
-    DeviceFacts,
-    DeviceStatus,
-    Fault,
-    Registration,
-    RolloutFirmware,
-    RolloutImage,
-    RolloutOrder,
-    RolloutStatus,
-    Step,
-)
+from tinymlaas.contract.fleets.rollout_order import RolloutFirmware, RolloutImage, RolloutOrder
+from tinymlaas.contract.fleets.rollout_status import Command, DeviceCounts, RolloutStatus, Step
 from tinymlaas.devices.rollout import Rollout, advance_all
 
 IMAGE = RolloutImage(

@@ -13,8 +13,10 @@ from benchmarks.default_rollouts import CompareRows
 from tests.unit.devices.test_rollout import IMAGE, World, held
 from tests.unit.devices.test_rollout_evaluation import Counting
 from tinymlaas.contract.fleets.device_report import decode_state
+from tinymlaas.contract.fleets.devices import DeviceStatus
 from tinymlaas.contract.fleets.field import LIMITS, AnswerComparison, Moments
-from tinymlaas.contract.fleets.fleet import Command, DeviceStatus, RolloutOrder, Step
+from tinymlaas.contract.fleets.rollout_order import RolloutOrder
+from tinymlaas.contract.fleets.rollout_status import Command, Step
 from tinymlaas.contract.models.evaluation import Meaning, TaskName
 from tinymlaas.devices import tally
 from tinymlaas.devices.answers import judge_answers

@@ -7,7 +7,8 @@ import time
 from pathlib import Path
 
 from tests.unit.devices.test_rollout import IMAGE
-from tinymlaas.contract.fleets.fleet import Gates, RolloutOrder, RolloutStatus
+from tinymlaas.contract.fleets.rollout_order import RolloutOrder
+from tinymlaas.contract.fleets.rollout_status import Gates, RolloutStatus
 from tinymlaas.devices.registry import Registry
 from tinymlaas.devices.rollout_cache import RolloutCache
 from tinymlaas.storage.directory import DirectoryStore

@@ -13,8 +13,9 @@ from benchmarks import rollouts
 from benchmarks.field_world import BAD
 from tests.unit.devices.test_rollout import World, groups, held
 from tinymlaas.cli.rollout_view import state_lines
+from tinymlaas.contract.fleets.devices import DeviceFacts
 from tinymlaas.contract.fleets.field import Counters, Evidence
-from tinymlaas.contract.fleets.fleet import Command, DeviceFacts, RolloutStatus
+from tinymlaas.contract.fleets.rollout_status import Command, RolloutStatus
 from tinymlaas.contract.models.evaluation import Meaning
 from tinymlaas.devices import tally
 from tinymlaas.devices.rollout import Rollout

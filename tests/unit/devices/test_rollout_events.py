@@ -13,8 +13,9 @@ from benchmarks.labelled_world import BETTER
 from tests.unit.devices.test_rollout import World, held
 from tests.unit.devices.test_rollout_answers import CLASSIFIER, DAY, of_values
 from tests.unit.devices.test_rollout_evaluation import Counting, evidence
+from tinymlaas.contract.fleets.devices import DeviceFacts, Registration
 from tinymlaas.contract.fleets.field import Counters, FieldReport, Signal
-from tinymlaas.contract.fleets.fleet import DeviceFacts, Registration, RolloutStatus
+from tinymlaas.contract.fleets.rollout_status import RolloutStatus
 from tinymlaas.devices import differences, tally
 
 

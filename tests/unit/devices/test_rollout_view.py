@@ -8,7 +8,7 @@ from tests.unit.devices.test_rollout import IMAGE, World
 from tests.unit.devices.test_rollout_evaluation import Counting, evidence
 from tinymlaas.cli import rollout_view as view
 from tinymlaas.cli.output import Output
-from tinymlaas.contract.fleets.fleet import Command, DeviceCounts
+from tinymlaas.contract.fleets.rollout_status import Command, DeviceCounts
 from tinymlaas.devices.rollout import Rollout
 
 Capture = pytest.CaptureFixture[str]

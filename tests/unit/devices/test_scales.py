@@ -11,7 +11,8 @@ from aiocoap import Code
 
 from tests.unit.devices import images
 from tests.unit.devices.bench import SIGNER, Device
-from tinymlaas.contract.fleets.fleet import DeviceFacts, RolloutImage, RolloutOrder
+from tinymlaas.contract.fleets.devices import DeviceFacts
+from tinymlaas.contract.fleets.rollout_order import RolloutImage, RolloutOrder
 from tinymlaas.module import image
 from tinymlaas.module.image import HEADER_BYTES, Image
 

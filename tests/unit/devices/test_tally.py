@@ -7,8 +7,8 @@ import struct
 import numpy as np
 import pytest
 
+from tinymlaas.contract.fleets.devices import DeviceFacts, DeviceStatus
 from tinymlaas.contract.fleets.field import Counters
-from tinymlaas.contract.fleets.fleet import DeviceFacts, DeviceStatus
 from tinymlaas.contract.models.evaluation import Meaning
 from tinymlaas.devices import tally
 from tinymlaas.devices.registry import Registry

@@ -7,7 +7,7 @@ from unittest.mock import AsyncMock
 
 import pytest
 
-from tinymlaas.contract.fleets.fleet import DeviceFacts
+from tinymlaas.contract.fleets.devices import DeviceFacts
 from tinymlaas.devices.packages import Package
 from tinymlaas.devices.registry import Device
 from tinymlaas.devices.transfer import DOWNLOADING, PackageResources, Transfer

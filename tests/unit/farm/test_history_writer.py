@@ -10,8 +10,9 @@ from typing import Any
 import pytest
 
 from tinymlaas.contract.errors import FarmBusy, StoreError
+from tinymlaas.contract.job.client_messages import JobEnd, JobEnded
 from tinymlaas.contract.job.job_filter import JobFilter
-from tinymlaas.contract.job.messages import CompileOrder, JobEnd, JobEnded, Payload
+from tinymlaas.contract.job.order import CompileOrder, Payload
 from tinymlaas.contract.job.usage import Amounts, MonthlyLimits, month_of
 from tinymlaas.farm.history_writer import HistoryWriter
 from tinymlaas.scheduler.admission import Admission, Policy, Quota

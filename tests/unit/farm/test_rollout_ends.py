@@ -8,13 +8,8 @@ from unittest.mock import Mock
 
 from tests.support.waiting import until
 from tinymlaas.broker.errors import QueueRefused
-from tinymlaas.contract.fleets.fleet import (
-    RolloutDetail,
-    RolloutImage,
-    RolloutOrder,
-    RolloutState,
-    RolloutStatus,
-)
+from tinymlaas.contract.fleets.rollout_order import RolloutImage, RolloutOrder
+from tinymlaas.contract.fleets.rollout_status import RolloutDetail, RolloutState, RolloutStatus
 from tinymlaas.farm.rollout_ends import RolloutEndPublisher
 from tinymlaas.storage.fleet_store import FleetStore
 from tinymlaas.storage.memory import MemoryStore

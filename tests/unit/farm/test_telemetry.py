@@ -8,9 +8,9 @@ from pathlib import Path
 from prometheus_client.parser import text_string_to_metric_families
 
 from tests.unit.project.project import ROOT
+from tinymlaas.contract.job.client_messages import JobState
 from tinymlaas.contract.job.jobs import Outcome
 from tinymlaas.contract.job.load import PoolLoad, TenantLoad
-from tinymlaas.contract.job.messages import JobState
 from tinymlaas.contract.job.pool_messages import TaskEnd, TaskStatus
 from tinymlaas.contract.module.board_times import BoardOffer
 from tinymlaas.contract.results.report import CandidateReport, CandidateStatus

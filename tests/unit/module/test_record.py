@@ -11,7 +11,7 @@ from tests.unit.module import modules
 from tinymlaas.client.jobs.module_download import _find_job_facts
 from tinymlaas.contract.errors import UsageError, VerificationError
 from tinymlaas.contract.job.job_status import JobStatus
-from tinymlaas.contract.job.messages import CompileOrder, Payload
+from tinymlaas.contract.job.order import CompileOrder, Payload
 from tinymlaas.contract.module.module_record import RECORD_PATH, BuildFacts, JobFacts, ModuleRecord
 from tinymlaas.module import stored_zip
 from tinymlaas.module.archive import Archive, read_archive, write_archive

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import ast
 import importlib
 import importlib.util
 import pickle
@@ -27,8 +28,22 @@ sys.stdout.buffer.write(pickle.dumps(things))
 
 
 def test_every_former_name_leads_to_a_module_that_exists() -> None:
-    present = [f"tinymlaas.{name}" for name in moved_modules._PRESENT_NAMES.values()]
+    found = map(moved_modules.find_present_names, moved_modules._PRESENT_NAMES)
+    present = [name for names in found for name in names]
+    assert len(present) >= len(moved_modules._PRESENT_NAMES)
     assert [name for name in present if importlib.util.find_spec(name) is None] == []
+
+
+@pytest.mark.parametrize(
+    ("former", "package"), [("messages", "contract.job"), ("fleet", "contract.fleets")]
+)
+def test_a_split_module_has_all_its_released_classes(former: str, package: str) -> None:
+    with released(BEFORE_THE_MOVES) as tree:
+        source = (tree / f"tinymlaas/contract/{former}.py").read_text(encoding="utf-8")
+    classes = {node.name for node in ast.parse(source).body if isinstance(node, ast.ClassDef)}
+    assert len(classes) > 10
+    for name in (f"tinymlaas.contract.{former}", f"tinymlaas.{package}.{former}"):
+        assert classes - set(vars(importlib.import_module(name))) == set()
 
 
 def test_a_module_of_a_moved_package_has_the_same_objects() -> None:

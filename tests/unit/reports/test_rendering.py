@@ -9,8 +9,8 @@ from rich.console import Console
 
 from tinymlaas.cli.output import Output
 from tinymlaas.cli.watch import _progress_bar_amounts, display_status_changes
+from tinymlaas.contract.job.client_messages import JobEnd, JobStanding, JobState
 from tinymlaas.contract.job.job_status import JobStatus, finished_job_status, unfinished_job_status
-from tinymlaas.contract.job.messages import JobEnd, JobStanding, JobState
 from tinymlaas.contract.job.queue_messages import PoolQueue, QueueReport, TenantQueue
 from tinymlaas.contract.results.report import CompileResult, ResultStatus
 from tinymlaas.reports import report_text

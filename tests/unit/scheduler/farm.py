@@ -14,8 +14,8 @@ from tests.unit.scheduler.memory_ports import MemoryPools, MemoryPublisher
 from tests.unit.scheduler.world import MODEL, SERVICE, board, built
 from tinymlaas.contract.digest import sha256
 from tinymlaas.contract.errors import StoreError
+from tinymlaas.contract.job.client_messages import JobEnded, JobState
 from tinymlaas.contract.job.jobs import Outcome
-from tinymlaas.contract.job.messages import JobEnded, JobState
 from tinymlaas.contract.job.pool_messages import (
     PREPARE_POOL,
     BuildTask,

@@ -8,7 +8,7 @@ from tests.unit.scheduler.facts import compiler, inspection, summary
 from tinymlaas.contract.device import Core
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.front_ends.stream import Stream, StreamRequest
-from tinymlaas.contract.job.messages import CompileOrder, Payload
+from tinymlaas.contract.job.order import CompileOrder, Payload
 from tinymlaas.contract.module.timing import Work
 from tinymlaas.contract.results.report import CandidateReport, CompileResult
 from tinymlaas.reports.report_text import unused_accelerator

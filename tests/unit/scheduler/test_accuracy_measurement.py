@@ -7,8 +7,9 @@ from typing import Any
 import pytest
 
 from tests.unit.scheduler.world import World, ended, request
+from tinymlaas.contract.job.client_messages import CompileRequested, JobName, JobState
 from tinymlaas.contract.job.delivery import AckToken
-from tinymlaas.contract.job.messages import CompileRequested, JobName, JobState, Payload
+from tinymlaas.contract.job.order import Payload
 from tinymlaas.contract.requests.race import Limits, Race
 from tinymlaas.contract.results.report import CandidateStatus
 

@@ -9,9 +9,9 @@ import pytest
 
 from tests.unit.scheduler.world import Worker, World, board, built, ended, request
 from tinymlaas.contract.device import Timing
+from tinymlaas.contract.job.client_messages import JobEnded, JobName
 from tinymlaas.contract.job.delivery import Reply
 from tinymlaas.contract.job.jobs import Outcome
-from tinymlaas.contract.job.messages import JobEnded, JobName
 from tinymlaas.contract.job.pool_messages import TaskStatus, WorkerSeen, WorkerStanding
 from tinymlaas.contract.module.board_times import PROTOCOL, BoardOffer, BoardTime, BoardTimes
 from tinymlaas.contract.module.timing import Work

@@ -12,9 +12,10 @@ from tests.unit.scheduler.world import BOARD, MODEL, Worker, World, built, ended
 from tinymlaas.contract.device import MemoryKind
 from tinymlaas.contract.digest import sha256
 from tinymlaas.contract.errors import ReasonCode
+from tinymlaas.contract.job.client_messages import CompileRequested, JobEnded, JobName, JobState
 from tinymlaas.contract.job.delivery import AckToken
 from tinymlaas.contract.job.jobs import Outcome
-from tinymlaas.contract.job.messages import CompileRequested, JobEnded, JobName, JobState, Payload
+from tinymlaas.contract.job.order import Payload
 from tinymlaas.contract.job.pool_messages import (
     BuildTask,
     CompressedForm,

@@ -11,8 +11,8 @@ from tests.unit.contract.malformed import kinds
 from tests.unit.scheduler.facts import compiler
 from tests.unit.scheduler.world import START, Worker, World, request
 from tinymlaas.broker.scheduler_source import REQUESTS_AT_ONCE
+from tinymlaas.contract.job.client_messages import JobEnded, JobName, JobState
 from tinymlaas.contract.job.delivery import AckToken, Reply
-from tinymlaas.contract.job.messages import JobEnded, JobName, JobState
 from tinymlaas.contract.job.pool_messages import PREPARE_POOL, PoolTask, TaskStatus
 from tinymlaas.contract.wire import MalformedMessage, parse
 from tinymlaas.scheduler import effects as do

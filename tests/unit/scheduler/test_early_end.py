@@ -9,8 +9,8 @@ import pytest
 from tests.unit.scheduler.facts import BOARD, compiler, inspection, summary
 from tests.unit.scheduler.test_choice import report
 from tests.unit.scheduler.world import MODEL, World, request
+from tinymlaas.contract.job.client_messages import JobEnd, JobName, JobState
 from tinymlaas.contract.job.delivery import AckToken
-from tinymlaas.contract.job.messages import JobEnd, JobName, JobState
 from tinymlaas.contract.job.pool_messages import PoolTask, TaskStatus
 from tinymlaas.contract.module.compiler import CompilerDescription
 from tinymlaas.contract.requests.race import Limits, Race

@@ -10,8 +10,9 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from tests.unit.scheduler.world import World, request
+from tinymlaas.contract.job.client_messages import JobName, JobState
 from tinymlaas.contract.job.delivery import AckToken, Delivery
-from tinymlaas.contract.job.messages import JobName, JobState, Payload
+from tinymlaas.contract.job.order import Payload
 from tinymlaas.contract.job.pool_messages import PoolTask
 from tinymlaas.scheduler.admission import Policy
 

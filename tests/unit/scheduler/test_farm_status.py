@@ -10,8 +10,8 @@ import pytest
 from tests.unit.contract.test_asyncapi import payload
 from tests.unit.scheduler.facts import compiler
 from tests.unit.scheduler.world import World, request
+from tinymlaas.contract.job.client_messages import JobChanged, JobName, JobStanding, JobState
 from tinymlaas.contract.job.delivery import AckToken, Delivery, Reply
-from tinymlaas.contract.job.messages import JobChanged, JobName, JobStanding, JobState
 from tinymlaas.contract.job.queue_messages import (
     FarmView,
     QueueAsked,

@@ -7,8 +7,8 @@ from collections.abc import Callable
 import pytest
 
 from tests.unit.scheduler.world import World, request
+from tinymlaas.contract.job.client_messages import JobName
 from tinymlaas.contract.job.delivery import AckToken, Reply
-from tinymlaas.contract.job.messages import JobName
 from tinymlaas.contract.job.pool_messages import TaskStatus
 from tinymlaas.scheduler import planner
 from tinymlaas.scheduler.actions import Actions

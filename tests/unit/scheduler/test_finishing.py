@@ -9,8 +9,9 @@ import pytest
 from tests.unit.scheduler.world import Worker, World, board, built, ended, request
 from tinymlaas.contract.codes import Code
 from tinymlaas.contract.digest import sha256
+from tinymlaas.contract.job.client_messages import JobEnded, JobState
 from tinymlaas.contract.job.jobs import Outcome
-from tinymlaas.contract.job.messages import Calibration, JobEnded, JobState, Payload
+from tinymlaas.contract.job.order import Calibration, Payload
 from tinymlaas.contract.job.pool_messages import TaskSent, TaskStatus
 from tinymlaas.contract.prepared import Prepared
 from tinymlaas.contract.wire import parse

@@ -7,7 +7,7 @@ import json
 import pytest
 
 from tests.unit.scheduler.world import World, board, request
-from tinymlaas.contract.job.messages import JobState
+from tinymlaas.contract.job.client_messages import JobState
 
 
 @pytest.mark.parametrize("key", ["origin", "length"])

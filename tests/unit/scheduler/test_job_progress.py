@@ -6,16 +6,16 @@ import json
 
 from tests.unit.scheduler.test_quantised_variants import calibrated
 from tests.unit.scheduler.world import World, request
-from tinymlaas.contract.job.delivery import AckToken, Reply
-from tinymlaas.contract.job.job_status import finished_job_status, unfinished_job_status
-from tinymlaas.contract.job.messages import (
+from tinymlaas.contract.job.client_messages import (
     JobChanged,
     JobEnded,
     JobName,
     JobStanding,
     JobState,
-    Payload,
 )
+from tinymlaas.contract.job.delivery import AckToken, Reply
+from tinymlaas.contract.job.job_status import finished_job_status, unfinished_job_status
+from tinymlaas.contract.job.order import Payload
 from tinymlaas.contract.wire import parse
 from tinymlaas.webhooks.events import to_webhook_event
 

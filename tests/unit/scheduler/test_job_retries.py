@@ -9,8 +9,8 @@ import pytest
 
 from tests.unit.scheduler.farm import Farm, scheduler
 from tests.unit.scheduler.world import START, World, request
+from tinymlaas.contract.job.client_messages import CompileRequested, JobEnded, JobName, JobState
 from tinymlaas.contract.job.delivery import AckToken, Reply
-from tinymlaas.contract.job.messages import CompileRequested, JobEnded, JobName, JobState
 from tinymlaas.contract.job.pool_messages import TaskStatus
 from tinymlaas.contract.wire import parse
 from tinymlaas.scheduler.admission import Policy

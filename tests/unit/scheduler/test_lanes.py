@@ -11,8 +11,9 @@ import pytest
 from tests.unit.scheduler.test_compression import Farm, lossy, what
 from tests.unit.scheduler.test_rolling_update import NEW, Updating
 from tests.unit.scheduler.world import Worker, request
+from tinymlaas.contract.job.client_messages import JobName, JobState
 from tinymlaas.contract.job.delivery import AckToken
-from tinymlaas.contract.job.messages import JobName, JobState, Payload
+from tinymlaas.contract.job.order import Payload
 from tinymlaas.contract.job.pool_messages import PREPARE_POOL, PoolTask, TaskStatus
 from tinymlaas.scheduler.lanes import LONG_TURN_SECONDS
 

@@ -8,9 +8,9 @@ import pytest
 
 from tests.unit.scheduler import world as worlds
 from tests.unit.scheduler.world import World, request
+from tinymlaas.contract.job.client_messages import JobEnd, JobEnded
 from tinymlaas.contract.job.job_status import finished_job_status
 from tinymlaas.contract.job.jobs import Inspection
-from tinymlaas.contract.job.messages import JobEnd, JobEnded
 from tinymlaas.contract.results.report import CompileResult, ResultStatus
 from tinymlaas.contract.wire import parse
 

@@ -9,8 +9,8 @@ import pytest
 
 from tests.unit.scheduler.test_outages import build_all, slow, standing, wait
 from tests.unit.scheduler.world import SERVICE, START, World, built, ended, request
+from tinymlaas.contract.job.client_messages import JobState
 from tinymlaas.contract.job.faults import Cause, Fault
-from tinymlaas.contract.job.messages import JobState
 from tinymlaas.contract.job.pool_messages import TaskStatus, WorkerSeen, WorkerStanding
 from tinymlaas.contract.wire import parse
 from tinymlaas.scheduler.admission import Policy

@@ -10,8 +10,8 @@ from tests.unit.scheduler import world as worlds
 from tests.unit.scheduler.facts import compiler
 from tests.unit.scheduler.farm import Farm
 from tests.unit.scheduler.world import SERVICE, START, World, board, ended, request
+from tinymlaas.contract.job.client_messages import JobChanged, JobName, JobStanding, JobState
 from tinymlaas.contract.job.delivery import Reply
-from tinymlaas.contract.job.messages import JobChanged, JobName, JobStanding, JobState
 from tinymlaas.contract.job.pool_messages import TaskStatus
 from tinymlaas.contract.results.report import CandidateStatus
 from tinymlaas.scheduler.admission import Policy

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from tests.unit.scheduler.world import request
-from tinymlaas.contract.job.messages import Calibration, CompileOrder, Payload
+from tinymlaas.contract.job.order import Calibration, CompileOrder, Payload
 from tinymlaas.contract.job.pool_messages import InspectTask, QuantiseTask
 from tinymlaas.scheduler.work_items import inspection_work_item, quantisation_item
 

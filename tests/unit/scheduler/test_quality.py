@@ -13,8 +13,9 @@ from tests.unit.scheduler.facts import quantisation
 from tests.unit.scheduler.world import World, built, ended, request
 from tinymlaas.compression.judging import summarise_loss
 from tinymlaas.contract.digest import sha256
+from tinymlaas.contract.job.client_messages import JobEnd, JobEnded, JobState
 from tinymlaas.contract.job.jobs import Outcome
-from tinymlaas.contract.job.messages import JobEnd, JobEnded, JobState, Payload
+from tinymlaas.contract.job.order import Payload
 from tinymlaas.contract.job.pool_messages import JudgeTask, QuantiseTask
 from tinymlaas.contract.models.evaluation import Evaluation, MetricLimit, MetricName
 from tinymlaas.contract.module.own_arithmetic import OwnArithmetic

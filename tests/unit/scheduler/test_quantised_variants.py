@@ -8,14 +8,9 @@ import pytest
 
 from tests.unit.scheduler.facts import quantisation
 from tests.unit.scheduler.world import MODEL, World, ended, request
+from tinymlaas.contract.job.client_messages import CompileRequested, JobName, JobState
 from tinymlaas.contract.job.delivery import AckToken
-from tinymlaas.contract.job.messages import (
-    Calibration,
-    CompileRequested,
-    JobName,
-    JobState,
-    Payload,
-)
+from tinymlaas.contract.job.order import Calibration, Payload
 from tinymlaas.contract.job.pool_messages import PREPARE_POOL, TaskStatus
 from tinymlaas.contract.results.quantisation import FloatFormat, QuantisationOutcome
 from tinymlaas.contract.results.report import CandidateStatus

@@ -9,7 +9,8 @@ from hypothesis import strategies as st
 
 from tests.unit.scheduler.facts import quantisation, summary
 from tests.unit.scheduler.test_choice import BUILT, FAILED, REJECTED, VERIFIED, report
-from tinymlaas.contract.job.messages import CompileOrder, JobState, Payload
+from tinymlaas.contract.job.client_messages import JobState
+from tinymlaas.contract.job.order import CompileOrder, Payload
 from tinymlaas.contract.requests.race import NEAR, Limits, Race
 from tinymlaas.contract.results.report import (
     CandidateReport,

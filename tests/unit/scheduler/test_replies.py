@@ -7,8 +7,9 @@ from typing import Any
 import pytest
 
 from tests.unit.scheduler.world import World, request
+from tinymlaas.contract.envelope import Event
+from tinymlaas.contract.job.client_messages import JobName, StatusAsked
 from tinymlaas.contract.job.delivery import AckToken, Delivery
-from tinymlaas.contract.job.messages import Event, JobName, StatusAsked
 from tinymlaas.contract.job.queue_messages import QueueAsked, QueueQuestion
 from tinymlaas.scheduler.effects import Refuse
 from tinymlaas.scheduler.inbox import MessageDispatcher

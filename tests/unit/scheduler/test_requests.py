@@ -10,7 +10,7 @@ import pytest
 from pydantic import TypeAdapter
 
 from tinymlaas.contract.job.delivery import AckToken, Delivery
-from tinymlaas.contract.job.messages import BoardName, CompileOrder, Payload
+from tinymlaas.contract.job.order import BoardName, CompileOrder, Payload
 from tinymlaas.contract.patterns import BOARD
 from tinymlaas.contract.requests.options import Options
 from tinymlaas.contract.wire import MalformedMessage

@@ -9,7 +9,7 @@ import pytest
 from tests.unit.scheduler.facts import compiler
 from tests.unit.scheduler.test_finishing import Finishing
 from tests.unit.scheduler.world import SERVICE, Worker, World, ended, request
-from tinymlaas.contract.job.messages import JobState
+from tinymlaas.contract.job.client_messages import JobState
 from tinymlaas.contract.job.pool_messages import PREPARE_POOL, TaskStatus
 from tinymlaas.scheduler.admission import Policy
 

@@ -17,15 +17,15 @@ from tests.unit.scheduler.memory_ports import MemoryPublisher
 from tests.unit.scheduler.world import MODEL, SERVICE, board, request
 from tinymlaas.broker.errors import BrokerUnavailable, QueueRefused
 from tinymlaas.contract.digest import sha256
-from tinymlaas.contract.job.delivery import AckToken, Reply
-from tinymlaas.contract.job.messages import (
+from tinymlaas.contract.job.client_messages import (
     CancelRequested,
     JobEnded,
     JobName,
     JobState,
-    Payload,
     StatusAsked,
 )
+from tinymlaas.contract.job.delivery import AckToken, Reply
+from tinymlaas.contract.job.order import Payload
 from tinymlaas.contract.job.pool_messages import (
     PREPARE_POOL,
     TaskKilled,

@@ -8,8 +8,8 @@ from typing import Any
 import pytest
 
 from tests.unit.scheduler.world import World, board, request
+from tinymlaas.contract.job.client_messages import JobName, JobState
 from tinymlaas.contract.job.delivery import AckToken
-from tinymlaas.contract.job.messages import JobName, JobState
 from tinymlaas.contract.job.pool_messages import TaskStatus
 
 

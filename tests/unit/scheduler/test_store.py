@@ -7,8 +7,8 @@ import pytest
 from tests.unit.scheduler.world import SERVICE, request
 from tinymlaas.contract.digest import sha256
 from tinymlaas.contract.errors import StoreError
+from tinymlaas.contract.job.client_messages import JobEnd, JobEnded, JobState
 from tinymlaas.contract.job.jobs import Outcome
-from tinymlaas.contract.job.messages import JobEnd, JobEnded, JobState
 from tinymlaas.contract.results.report import (
     CandidateReport,
     CandidateStatus,

@@ -8,19 +8,17 @@ import pytest
 
 from tests.unit.scheduler.world import SERVICE, World, request
 from tinymlaas.contract.digest import sha256
-from tinymlaas.contract.job.delivery import AckToken, Delivery
-from tinymlaas.contract.job.jobs import Inspection, Outcome
-from tinymlaas.contract.job.messages import (
+from tinymlaas.contract.job.client_messages import (
     CancelRequested,
-    CompileOrder,
     JobEnd,
     JobEnded,
     JobName,
     JobState,
-    Payload,
     StatusAsked,
-    upload_key,
 )
+from tinymlaas.contract.job.delivery import AckToken, Delivery
+from tinymlaas.contract.job.jobs import Inspection, Outcome
+from tinymlaas.contract.job.order import CompileOrder, Payload, upload_key
 from tinymlaas.contract.results.report import (
     CandidateReport,
     CandidateStatus,

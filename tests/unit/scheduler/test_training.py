@@ -7,8 +7,8 @@ from typing import Any
 
 from tests.unit.scheduler.world import Worker, World, ended, request
 from tinymlaas.contract.codes import Code
+from tinymlaas.contract.job.client_messages import JobName, JobState
 from tinymlaas.contract.job.delivery import AckToken
-from tinymlaas.contract.job.messages import JobName, JobState
 from tinymlaas.contract.job.pool_messages import PREPARE_POOL, PoolTask, TaskSent, TaskStatus
 from tinymlaas.contract.job.training import TrainedModel, TrainingOutcome
 from tinymlaas.contract.module.training_report import TrainingReport

@@ -9,7 +9,7 @@ from collections.abc import Callable
 import pytest
 
 from tests.unit.scheduler.world import Worker, World, request
-from tinymlaas.contract.job.messages import JobState
+from tinymlaas.contract.job.client_messages import JobState
 from tinymlaas.contract.job.pool_messages import PoolTask
 from tinymlaas.scheduler.worker_deaths import DEATHS, Death, RecentDeaths, is_guilty
 

@@ -10,8 +10,8 @@ import pytest
 
 from tests.unit.scheduler.test_lanes import LONG, Lanes, lanes
 from tests.unit.scheduler.world import SERVICE, World, board, request
+from tinymlaas.contract.job.client_messages import JobChanged, JobName, JobStanding
 from tinymlaas.contract.job.delivery import Reply
-from tinymlaas.contract.job.messages import JobChanged, JobName, JobStanding
 from tinymlaas.contract.job.pool_messages import PREPARE_POOL, TaskStanding
 from tinymlaas.scheduler.core import Core
 from tinymlaas.scheduler.effects import PublishStatus

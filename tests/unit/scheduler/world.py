@@ -19,15 +19,10 @@ from tests.unit.scheduler.facts import BOARD, compiler, inspection, quantisation
 from tinymlaas.contract.device import DeviceProfile
 from tinymlaas.contract.digest import sha256
 from tinymlaas.contract.errors import UnknownBoard
+from tinymlaas.contract.job.client_messages import CompileRequested, JobEnd, JobEnded
 from tinymlaas.contract.job.delivery import AckToken, Delivery
 from tinymlaas.contract.job.jobs import Outcome
-from tinymlaas.contract.job.messages import (
-    CompileOrder,
-    CompileRequested,
-    JobEnd,
-    JobEnded,
-    Payload,
-)
+from tinymlaas.contract.job.order import CompileOrder, Payload
 from tinymlaas.contract.job.pool_messages import (
     PREPARE_POOL,
     BuildTask,

@@ -6,7 +6,7 @@ import json
 
 import pytest
 
-from tinymlaas.contract.job.messages import JobEnd, JobEnded, JobState
+from tinymlaas.contract.job.client_messages import JobEnd, JobEnded, JobState
 from tinymlaas.storage import keys
 from tinymlaas.storage.finished_work import read_finished
 from tinymlaas.storage.memory import MemoryStore

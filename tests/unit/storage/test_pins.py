@@ -12,7 +12,7 @@ from tests.unit.devices.test_fleet_client import M55
 from tests.unit.devices.test_image_format import IMAGE
 from tests.unit.storage.stored_modules import SIGNER, keys_in, store_module, sweep_years_later
 from tinymlaas.contract.errors import UsageError
-from tinymlaas.contract.fleets.fleet import DeviceFacts, DeviceList, DeviceStatus
+from tinymlaas.contract.fleets.devices import DeviceFacts, DeviceList, DeviceStatus
 from tinymlaas.devices.management.fleet import Fleet
 from tinymlaas.storage import fleet_store, keys, pins
 from tinymlaas.storage.directory import DirectoryStore

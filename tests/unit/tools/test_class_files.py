@@ -17,7 +17,7 @@ from tests.unit.cli.test_options import from_command_line, from_http, from_pytho
 from tinymlaas.client.orders import make_farm_order
 from tinymlaas.contract import wire
 from tinymlaas.contract.errors import UsageError
-from tinymlaas.contract.job.messages import MAX_INLINE
+from tinymlaas.contract.job.order import MAX_INLINE
 from tinymlaas.contract.models.classes import (
     MAX_BYTES,
     MAX_CLASSES,

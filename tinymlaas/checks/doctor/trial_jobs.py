@@ -27,8 +27,8 @@ from tinymlaas.contract.errors import (
     TinymlaasError,
     UsageError,
 )
+from tinymlaas.contract.job.client_messages import JobState
 from tinymlaas.contract.job.job_status import JobStatus
-from tinymlaas.contract.job.messages import JobState
 from tinymlaas.contract.job.pool_messages import PREPARE_POOL
 from tinymlaas.contract.results.report import CandidateStatus, name_of
 from tinymlaas.settings import API_URL_VARIABLE, farm_from_environment, valid_tenant

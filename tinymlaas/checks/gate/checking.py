@@ -14,7 +14,7 @@ from tinymlaas.checks.gate.history import Repository
 from tinymlaas.checks.gate.verdict import CheckReport, Figures, Row, regressions, untimed_notes
 from tinymlaas.client import Client, Job
 from tinymlaas.contract.errors import Failure, Rejection, UsageError
-from tinymlaas.contract.job.messages import JobState
+from tinymlaas.contract.job.client_messages import JobState
 from tinymlaas.contract.progress import Progress, Silent
 from tinymlaas.contract.wire import parse_stored
 from tinymlaas.evaluate.mistakes import warn_of_chance

@@ -5,7 +5,7 @@ from __future__ import annotations
 import itertools
 from collections.abc import Callable
 
-from tinymlaas.contract.job.messages import JobEnded
+from tinymlaas.contract.job.client_messages import JobEnded
 from tinymlaas.contract.job.pool_messages import BuildTask, TaskEnd
 from tinymlaas.contract.progress import Progress, Silent
 from tinymlaas.contract.results.report import (

@@ -20,9 +20,10 @@ from tinymlaas.client.embedded.task_logs import run_task
 from tinymlaas.client.embedded.workers import SOURCE, Workers
 from tinymlaas.client.jobs.events import EventDispatcher
 from tinymlaas.contract.digest import digest_of
+from tinymlaas.contract.envelope import Event
 from tinymlaas.contract.errors import Failure, StoreError, UsageError
 from tinymlaas.contract.job.delivery import Reply
-from tinymlaas.contract.job.messages import CompileOrder, Event
+from tinymlaas.contract.job.order import CompileOrder
 from tinymlaas.contract.job.pool_messages import (
     PREPARE_POOL,
     InspectTask,

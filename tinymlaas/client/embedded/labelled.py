@@ -8,7 +8,7 @@ from pathlib import Path
 from tinymlaas.contract.base import Model
 from tinymlaas.contract.digest import digest_of
 from tinymlaas.contract.errors import Rejection
-from tinymlaas.contract.job.messages import CompileOrder
+from tinymlaas.contract.job.order import CompileOrder
 from tinymlaas.contract.progress import Progress
 from tinymlaas.models import class_names, input_columns, missing_values
 from tinymlaas.models.float_origin import was_quantised_from_float

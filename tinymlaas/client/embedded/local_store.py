@@ -7,8 +7,9 @@ from collections.abc import Callable, Mapping, Sequence
 
 from tinymlaas import sandbox
 from tinymlaas.contract.errors import StoreError
+from tinymlaas.contract.job.client_messages import JobEnded
 from tinymlaas.contract.job.jobs import Inspection, Outcome
-from tinymlaas.contract.job.messages import CompileOrder, JobEnded
+from tinymlaas.contract.job.order import CompileOrder
 from tinymlaas.contract.job.pool_messages import PoolDescription
 from tinymlaas.contract.module.board_times import BoardTime, TimingConditions
 from tinymlaas.contract.module.timing import Times

@@ -22,8 +22,9 @@ from tinymlaas.broker.publisher import Message, Publisher
 from tinymlaas.broker.topology import CANCEL_KEY, COMPILE_KEY, STATUS_KEY, Names, sender_routing_key
 from tinymlaas.broker.wakes import WakeSender
 from tinymlaas.client.jobs.events import EventDispatcher, EventKey, Inbox
+from tinymlaas.contract.envelope import Event
 from tinymlaas.contract.errors import UsageError
-from tinymlaas.contract.job.messages import CancelRequested, CompileRequested, Event
+from tinymlaas.contract.job.client_messages import CancelRequested, CompileRequested
 
 _SLICE_SECONDS = 1.0
 _CONFIRM_SECONDS = 5.0

@@ -12,8 +12,10 @@ from tinymlaas.client.jobs.events import EventDispatcher, EventKey, Inbox
 from tinymlaas.client.orders import Source, make_order
 from tinymlaas.contract.accelerators import COMPILER_OF
 from tinymlaas.contract.compiler_names import RACES
+from tinymlaas.contract.envelope import Event
 from tinymlaas.contract.errors import InvalidBoard, UnknownBoard, UsageError
-from tinymlaas.contract.job.messages import CompileOrder, CompileRequested, Event
+from tinymlaas.contract.job.client_messages import CompileRequested
+from tinymlaas.contract.job.order import CompileOrder
 from tinymlaas.contract.names import module_name
 from tinymlaas.contract.progress import Progress
 from tinymlaas.contract.requests.options import Options

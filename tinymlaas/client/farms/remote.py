@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING
 from tinymlaas.client.farms.connection import BrokerConnection
 from tinymlaas.client.orders import Source, make_farm_order
 from tinymlaas.contract.digest import sha256
-from tinymlaas.contract.job.messages import CompileOrder
+from tinymlaas.contract.job.order import CompileOrder
 from tinymlaas.contract.requests.options import Options
 from tinymlaas.settings import FarmSettings, from_environment
 from tinymlaas.signing.trust import Trust, default_trust

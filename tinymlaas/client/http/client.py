@@ -28,7 +28,7 @@ from tinymlaas.contract.device import DeviceProfile
 from tinymlaas.contract.errors import UsageError, VerificationError
 from tinymlaas.contract.job.job_filter import When, parse_job_filter
 from tinymlaas.contract.job.job_status import FetchedModule, JobStatus
-from tinymlaas.contract.job.messages import CompileOrder
+from tinymlaas.contract.job.order import CompileOrder
 from tinymlaas.contract.job.queue_messages import MAX_LISTED, FarmCompilers, JobList
 from tinymlaas.contract.job.usage import Usage
 from tinymlaas.contract.requests.options import Options, unalias

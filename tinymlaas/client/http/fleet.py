@@ -19,18 +19,15 @@ from tinymlaas.contract.client_errors import UnknownDevice, UnknownRollout
 from tinymlaas.contract.errors import Rejection, UsageError
 from tinymlaas.contract.fleets.device_keys import FleetKeys
 from tinymlaas.contract.fleets.device_report import ReportAnswer
-from tinymlaas.contract.fleets.fleet import (
-    Command,
+from tinymlaas.contract.fleets.devices import (
     DeviceList,
     DeviceStatus,
     Enrolled,
     Enrolment,
     ImportedKeys,
-    RolloutList,
-    RolloutOrder,
-    RolloutPlan,
-    RolloutStatus,
 )
+from tinymlaas.contract.fleets.rollout_order import RolloutOrder, RolloutPlan
+from tinymlaas.contract.fleets.rollout_status import Command, RolloutList, RolloutStatus
 from tinymlaas.contract.results.report import Objective
 from tinymlaas.devices.management import firmware_file, fleet_keys
 from tinymlaas.devices.management.fleet import (

@@ -21,13 +21,10 @@ from tinymlaas.client.jobs.events import EventKey, Inbox, ReceivedEvent, is_refu
 from tinymlaas.client.jobs.timeouts import run_within
 from tinymlaas.client.orders import Source
 from tinymlaas.contract.client_errors import FarmBusy, JobLost, NoScheduler, Refused, UnknownJob
+from tinymlaas.contract.envelope import Event
 from tinymlaas.contract.errors import StoreError, UsageError
-from tinymlaas.contract.job.faults import StoreFault
-from tinymlaas.contract.job.job_status import JobStatus, finished_job_status, unfinished_job_status
-from tinymlaas.contract.job.messages import (
-    CompileOrder,
+from tinymlaas.contract.job.client_messages import (
     CompileRequested,
-    Event,
     JobChanged,
     JobDetails,
     JobEnded,
@@ -35,6 +32,9 @@ from tinymlaas.contract.job.messages import (
     JobStanding,
     StatusAsked,
 )
+from tinymlaas.contract.job.faults import StoreFault
+from tinymlaas.contract.job.job_status import JobStatus, finished_job_status, unfinished_job_status
+from tinymlaas.contract.job.order import CompileOrder
 from tinymlaas.contract.patterns import JOB_ID
 from tinymlaas.contract.requests.options import Options
 from tinymlaas.contract.wire import parse_stored

@@ -12,8 +12,9 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 
 from tinymlaas.contract.client_errors import FarmBusy, Refused
+from tinymlaas.contract.envelope import Event
 from tinymlaas.contract.errors import Failure
-from tinymlaas.contract.job.messages import Event, JobChanged, JobEnded
+from tinymlaas.contract.job.client_messages import JobChanged, JobEnded
 from tinymlaas.contract.job.queue_messages import QueueStatusReply
 from tinymlaas.contract.wire import (
     MAX_TRUSTED_BYTES,

@@ -7,7 +7,8 @@ from collections.abc import Callable
 from tinymlaas.client.jobs.access import JobAccess
 from tinymlaas.client.jobs.events import EventKey
 from tinymlaas.contract.errors import Rejection
-from tinymlaas.contract.job.messages import CompileOrder, CompileRequested
+from tinymlaas.contract.job.client_messages import CompileRequested
+from tinymlaas.contract.job.order import CompileOrder
 from tinymlaas.contract.wire import MalformedMessage, loads, parse
 
 Send = Callable[[CompileOrder], None]

@@ -16,9 +16,9 @@ from tinymlaas.broker.errors import BrokerUnavailable
 from tinymlaas.client.jobs.access import JobAccess
 from tinymlaas.client.jobs.events import EventKey, Inbox, ReceivedEvent, refusal_error
 from tinymlaas.contract.client_errors import NotFinished
+from tinymlaas.contract.job.client_messages import JobEnded, JobState
 from tinymlaas.contract.job.faults import StoreFault
 from tinymlaas.contract.job.job_status import JobStatus, unfinished_job_status
-from tinymlaas.contract.job.messages import JobEnded, JobState
 from tinymlaas.contract.job.queue_messages import QueueStatusReply
 from tinymlaas.storage.port import StoreUnavailable
 

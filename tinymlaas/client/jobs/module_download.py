@@ -12,8 +12,9 @@ from tinymlaas.client.jobs.access import Farm
 from tinymlaas.contract.client_errors import NoModule
 from tinymlaas.contract.compiler_names import pools_of
 from tinymlaas.contract.errors import VerificationError
+from tinymlaas.contract.job.client_messages import JobState
 from tinymlaas.contract.job.job_status import FetchedModule, JobStatus
-from tinymlaas.contract.job.messages import CompileOrder, JobState
+from tinymlaas.contract.job.order import CompileOrder
 from tinymlaas.contract.module.module_record import JobFacts
 from tinymlaas.contract.names import symbol_prefix
 from tinymlaas.contract.patterns import BOARD

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import ClassVar, Literal
 
 from tinymlaas.contract.base import Model
-from tinymlaas.contract.job.messages import Event
+from tinymlaas.contract.envelope import Event
 
 
 class Wake(Model):

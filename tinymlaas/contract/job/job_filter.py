@@ -10,7 +10,8 @@ from pydantic import AwareDatetime, ValidationError
 
 from tinymlaas.contract.base import Model
 from tinymlaas.contract.errors import UsageError
-from tinymlaas.contract.job.messages import JobState, Labels
+from tinymlaas.contract.job.client_messages import JobState
+from tinymlaas.contract.job.order import Labels
 from tinymlaas.contract.quantities import parse, parse_age
 from tinymlaas.contract.requests.option_parsers import read_labels
 from tinymlaas.contract.wire import format_error

@@ -5,7 +5,8 @@ from __future__ import annotations
 from tinymlaas.contract.base import Model, omittable
 from tinymlaas.contract.coded_model import CodedModel, Sentences
 from tinymlaas.contract.digest import Sha256
-from tinymlaas.contract.job.messages import JobEnd, JobId, JobStanding, JobState, TenantName
+from tinymlaas.contract.job.client_messages import JobEnd, JobId, JobStanding, JobState
+from tinymlaas.contract.job.order import TenantName
 from tinymlaas.contract.results.quantisation import QuantisationReport
 from tinymlaas.contract.results.report import CandidateReport
 

@@ -1,4 +1,4 @@
-"""Defines the messages between the scheduler and worker pools; CloudEvents as in `messages`."""
+"""Defines the messages between the scheduler and worker pools."""
 
 from __future__ import annotations
 
@@ -14,12 +14,13 @@ from tinymlaas.contract.coded_model import CodedModel, Sentences
 from tinymlaas.contract.compiler_names import NATIVE
 from tinymlaas.contract.device import CapabilityClass, Timing
 from tinymlaas.contract.digest import Sha256
+from tinymlaas.contract.envelope import Event, ExtendedEvent, Traceparent
 from tinymlaas.contract.front_ends.features import GivenFeatures
 from tinymlaas.contract.front_ends.sensor import Sensor
 from tinymlaas.contract.front_ends.stream import StreamRequest
 from tinymlaas.contract.job.faults import Fault
 from tinymlaas.contract.job.jobs import CandidateJob, Inspection, Outcome
-from tinymlaas.contract.job.messages import Event, ExtendedEvent, Shape, TensorName, Traceparent
+from tinymlaas.contract.job.order import Shape, TensorName
 from tinymlaas.contract.job.training import TrainingGoal, TrainingOutcome
 from tinymlaas.contract.models.evaluation import Criteria, Evaluation
 from tinymlaas.contract.module.board_times import BoardOffer, BoardTimes, MeasureTask

@@ -1,4 +1,4 @@
-"""Defines the query for a farm's queue, and its answer; CloudEvents as in `messages`."""
+"""Defines the query for a farm's queue, and its answer."""
 
 from __future__ import annotations
 
@@ -9,15 +9,9 @@ from pydantic import AwareDatetime, ConfigDict, Field
 
 from tinymlaas.contract.additions import EACH, Fields
 from tinymlaas.contract.base import Model, omittable
-from tinymlaas.contract.job.messages import (
-    Event,
-    ExtendedEvent,
-    JobEnded,
-    JobId,
-    JobState,
-    ReplyQueue,
-    TenantName,
-)
+from tinymlaas.contract.envelope import Event, ExtendedEvent
+from tinymlaas.contract.job.client_messages import JobEnded, JobId, JobState
+from tinymlaas.contract.job.order import ReplyQueue, TenantName
 from tinymlaas.contract.job.pool_messages import PoolName
 from tinymlaas.contract.module.compiler import CompilerDescription
 from tinymlaas.contract.results.report import name_of

@@ -8,7 +8,7 @@ from typing import Annotated
 from pydantic import Field
 
 from tinymlaas.contract.base import SECONDS, SIZE, Model
-from tinymlaas.contract.job.messages import TenantName
+from tinymlaas.contract.job.order import TenantName
 
 
 class Amounts(Model):

@@ -16,19 +16,20 @@ from tinymlaas.contract.digest import sha256
 from tinymlaas.contract.errors import UsageError, VerificationError
 from tinymlaas.contract.fleets.device_keys import FleetKeys
 from tinymlaas.contract.fleets.device_report import ReportAnswer
-from tinymlaas.contract.fleets.fleet import (
+from tinymlaas.contract.fleets.devices import DeviceFacts, DeviceStatus
+from tinymlaas.contract.fleets.rollout_order import (
     FIRMWARE_OBJECT,
     MAX_NAMED_CLASSES,
-    Command,
-    DeviceCounts,
-    DeviceFacts,
-    DeviceProgress,
-    DeviceStatus,
     RolloutFirmware,
     RolloutImage,
-    RolloutList,
     RolloutOrder,
     RolloutPlan,
+)
+from tinymlaas.contract.fleets.rollout_status import (
+    Command,
+    DeviceCounts,
+    DeviceProgress,
+    RolloutList,
     RolloutState,
     RolloutStatus,
 )

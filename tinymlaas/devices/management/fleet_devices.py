@@ -17,7 +17,7 @@ from typing import Any
 from tinymlaas.contract.client_errors import UnknownDevice
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.fleets import device_conditions
-from tinymlaas.contract.fleets.fleet import (
+from tinymlaas.contract.fleets.devices import (
     ABSENT_SECONDS,
     BOARD_LABEL,
     MAX_DEVICES,

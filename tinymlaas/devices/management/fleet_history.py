@@ -8,9 +8,9 @@ from typing import Protocol
 
 from tinymlaas.contract.client_errors import UnknownRollout
 from tinymlaas.contract.errors import VerificationError
-from tinymlaas.contract.fleets.fleet import (
+from tinymlaas.contract.fleets.rollout_order import RolloutOrder
+from tinymlaas.contract.fleets.rollout_status import (
     DeviceProgress,
-    RolloutOrder,
     RolloutState,
     RolloutStatus,
     Step,

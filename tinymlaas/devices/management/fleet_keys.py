@@ -10,7 +10,9 @@ from typing import Protocol
 
 from tinymlaas.contract.errors import UsageError, VerificationError
 from tinymlaas.contract.fleets.device_keys import DeviceKeys, FleetKeys, KeyGroup
-from tinymlaas.contract.fleets.fleet import DeviceFacts, RolloutList, RolloutOrder
+from tinymlaas.contract.fleets.devices import DeviceFacts
+from tinymlaas.contract.fleets.rollout_order import RolloutOrder
+from tinymlaas.contract.fleets.rollout_status import RolloutList
 from tinymlaas.settings import from_environment
 from tinymlaas.signing import key_list
 from tinymlaas.signing.image_keys import OWN, ImageKeys, load_signer_file

@@ -14,15 +14,10 @@ import numpy as np
 
 from tinymlaas.contract.client_errors import UnknownRollout
 from tinymlaas.contract.errors import Failure, Rejection, UsageError
+from tinymlaas.contract.fleets.devices import LINKED_VERSION, DeviceFacts
 from tinymlaas.contract.fleets.field import ExpectedChange
-from tinymlaas.contract.fleets.fleet import (
-    LINKED_VERSION,
-    DeviceFacts,
-    DeviceProgress,
-    RolloutOrder,
-    RolloutPlan,
-    RolloutStatus,
-)
+from tinymlaas.contract.fleets.rollout_order import RolloutOrder, RolloutPlan
+from tinymlaas.contract.fleets.rollout_status import DeviceProgress, RolloutStatus
 from tinymlaas.contract.models.evaluation import Meaning
 from tinymlaas.contract.requests.options import Samples as GivenSamples
 from tinymlaas.devices.management.fleet_history import find_earlier_rollout

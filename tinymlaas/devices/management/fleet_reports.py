@@ -13,7 +13,7 @@ from tinymlaas.contract.fleets.device_report import (
     decode_report,
     decode_trusted_keys,
 )
-from tinymlaas.contract.fleets.fleet import MODULE_FAULTS, Fault
+from tinymlaas.contract.fleets.devices import MODULE_FAULTS, Fault
 from tinymlaas.devices.management import fleet_keys
 from tinymlaas.signing import key_list
 from tinymlaas.storage.fleet_store import FleetStore

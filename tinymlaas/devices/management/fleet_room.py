@@ -9,7 +9,9 @@ from typing import Protocol
 
 from tinymlaas.contract.client_errors import UnknownRollout
 from tinymlaas.contract.errors import VerificationError
-from tinymlaas.contract.fleets.fleet import DeviceFacts, RolloutList, RolloutOrder, RolloutPlan
+from tinymlaas.contract.fleets.devices import DeviceFacts
+from tinymlaas.contract.fleets.rollout_order import RolloutOrder, RolloutPlan
+from tinymlaas.contract.fleets.rollout_status import RolloutList
 from tinymlaas.module import image
 from tinymlaas.module.image import Image
 from tinymlaas.module.weights_image import decode_weights

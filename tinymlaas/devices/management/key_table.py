@@ -11,7 +11,7 @@ from dataclasses import dataclass
 from enum import StrEnum
 
 from tinymlaas.contract.errors import UsageError
-from tinymlaas.contract.fleets.fleet import MAX_DEVICES, Enrolled
+from tinymlaas.contract.fleets.devices import MAX_DEVICES, Enrolled
 from tinymlaas.contract.patterns import DEVICE, IDENTITY
 from tinymlaas.contract.text import decode
 

@@ -8,10 +8,10 @@ from prometheus_client import Counter
 from prometheus_client.core import GaugeMetricFamily
 from prometheus_client.registry import Collector
 
+from tinymlaas.contract.fleets.devices import Fault
 from tinymlaas.contract.fleets.field import FieldReport, Verdict
-from tinymlaas.contract.fleets.fleet import (
+from tinymlaas.contract.fleets.rollout_status import (
     DeviceCounts,
-    Fault,
     Hold,
     RolloutDetail,
     RolloutState,

@@ -6,8 +6,8 @@ import re
 from collections import Counter as Count
 from collections.abc import Callable, Iterable, Mapping
 
+from tinymlaas.contract.job.client_messages import JobState
 from tinymlaas.contract.job.load import PoolLoad, TenantLoad
-from tinymlaas.contract.job.messages import JobState
 from tinymlaas.contract.job.pool_messages import PREPARE_POOL, TaskEnd, TaskStatus
 from tinymlaas.contract.module.board_times import TimingOutcome
 from tinymlaas.contract.results.report import CandidateStatus

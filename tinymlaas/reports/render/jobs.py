@@ -11,8 +11,8 @@ from rich.table import Table
 from rich.text import Text
 
 from tinymlaas.contract.errors import one_line
+from tinymlaas.contract.job.client_messages import JobState
 from tinymlaas.contract.job.job_status import FetchedModule, JobStatus
-from tinymlaas.contract.job.messages import JobState
 from tinymlaas.contract.job.queue_messages import JobLine, JobList, QueueReport
 from tinymlaas.contract.job.usage import Usage
 from tinymlaas.contract.results.report import CompileResult, ResultStatus

@@ -16,7 +16,7 @@ from tinymlaas.contract.base import Model, omittable
 from tinymlaas.contract.compiler_names import NATIVE, PORTABLE, WITH_TVM
 from tinymlaas.contract.digest import sha256
 from tinymlaas.contract.errors import UsageError, VerificationError
-from tinymlaas.contract.job.messages import MAX_FILE_BYTES
+from tinymlaas.contract.job.order import MAX_FILE_BYTES
 from tinymlaas.module.archive import read_archive
 from tinymlaas.module.makers import Maker, list_build_components
 from tinymlaas.module.record import has_record, read_record

@@ -6,7 +6,7 @@ import hashlib
 from dataclasses import dataclass
 from typing import BinaryIO
 
-from tinymlaas.contract.job.messages import MAX_INLINE
+from tinymlaas.contract.job.order import MAX_INLINE
 from tinymlaas.samples.user_files.excerpts import UserFile
 
 _PIECE = 256 << 10

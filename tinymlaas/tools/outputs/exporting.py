@@ -11,7 +11,7 @@ from tinymlaas.contract.base import Model, omittable
 from tinymlaas.contract.codes import Code
 from tinymlaas.contract.digest import sha256
 from tinymlaas.contract.errors import UsageError
-from tinymlaas.contract.job.messages import MAX_FILE_BYTES
+from tinymlaas.contract.job.order import MAX_FILE_BYTES
 from tinymlaas.module.archive import Archive
 from tinymlaas.module.exports import teensy
 from tinymlaas.module.exports.package import Metadata, make_files, path_placeholders

@@ -15,7 +15,7 @@ from pydantic import ValidationError
 from tinymlaas.contract.base import Model
 from tinymlaas.contract.digest import Sha256, sha256
 from tinymlaas.contract.errors import UsageError
-from tinymlaas.contract.job.messages import CompileOrder
+from tinymlaas.contract.job.order import CompileOrder
 from tinymlaas.contract.names import module_name
 from tinymlaas.contract.text import path_text
 from tinymlaas.contract.wire import parse_stored

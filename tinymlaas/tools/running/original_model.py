@@ -7,7 +7,7 @@ from pathlib import Path
 
 from tinymlaas.contract.digest import sha256
 from tinymlaas.contract.errors import UsageError
-from tinymlaas.contract.job.messages import MAX_FILE_BYTES
+from tinymlaas.contract.job.order import MAX_FILE_BYTES
 from tinymlaas.contract.module.manifest import ModuleManifest
 from tinymlaas.contract.progress import Silent
 from tinymlaas.contract.tensors import TensorSpec

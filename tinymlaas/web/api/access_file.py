@@ -40,7 +40,7 @@ from pydantic import (
 from tinymlaas.contract.base import Model
 from tinymlaas.contract.digest import Sha256, sha256
 from tinymlaas.contract.errors import UsageError
-from tinymlaas.contract.job.messages import TenantName
+from tinymlaas.contract.job.order import TenantName
 from tinymlaas.contract.patterns import TENANT
 from tinymlaas.contract.quantities import parse_age, parse_deadline
 from tinymlaas.contract.text import decode

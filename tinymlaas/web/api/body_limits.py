@@ -11,7 +11,7 @@ from http import HTTPStatus
 from typing import Any
 
 from tinymlaas.contract.errors import UsageError
-from tinymlaas.contract.fleets.fleet import MAX_DEVICES
+from tinymlaas.contract.fleets.devices import MAX_DEVICES
 from tinymlaas.contract.wire import MAX_OBJECTS, MAX_VALUES, JsonSize, measure
 from tinymlaas.web.api.errors import HttpError
 

@@ -15,18 +15,19 @@ from tinymlaas.contract.client_errors import NotFinished
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.fleets.device_keys import FleetKeys, NewKeyList
 from tinymlaas.contract.fleets.device_report import NewReport, ReportAnswer
-from tinymlaas.contract.fleets.fleet import (
+from tinymlaas.contract.fleets.devices import (
     MAX_DEVICES,
-    Command,
     DeviceList,
     DeviceStatus,
     Enrolled,
     Enrolment,
     ImportedKeys,
+)
+from tinymlaas.contract.fleets.rollout_order import RolloutOrder, RolloutPlan
+from tinymlaas.contract.fleets.rollout_status import (
+    Command,
     RolloutCommand,
     RolloutList,
-    RolloutOrder,
-    RolloutPlan,
     RolloutStatus,
     RolloutSummary,
 )

@@ -6,7 +6,7 @@ from pydantic import AwareDatetime
 
 from tinymlaas.contract.base import Model
 from tinymlaas.contract.errors import Rejection
-from tinymlaas.contract.job.messages import TenantName
+from tinymlaas.contract.job.order import TenantName
 
 
 class Grant(Model):

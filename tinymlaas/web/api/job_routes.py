@@ -27,13 +27,9 @@ from tinymlaas.contract.client_errors import (
 )
 from tinymlaas.contract.device import DeviceProfile
 from tinymlaas.contract.errors import TinymlaasError, UnknownBoard, UsageError
+from tinymlaas.contract.job.client_messages import CandidateStanding, JobEnd, JobState
 from tinymlaas.contract.job.job_status import JobStatus
-from tinymlaas.contract.job.messages import (
-    CandidateStanding,
-    CompileOrder,
-    JobEnd,
-    JobState,
-)
+from tinymlaas.contract.job.order import CompileOrder
 from tinymlaas.contract.job.queue_messages import MAX_LISTED, JobList
 from tinymlaas.contract.job.training import Training
 from tinymlaas.contract.job.usage import Usage

@@ -8,7 +8,7 @@ from __future__ import annotations
 import json
 from http import HTTPStatus
 
-from tinymlaas.contract.job.messages import JobState
+from tinymlaas.contract.job.client_messages import JobState
 from tinymlaas.contract.job.queue_messages import QueueStatusReply
 from tinymlaas.web.status.http import HttpResponse, text_answer
 from tinymlaas.web.status.status_client import StatusClient

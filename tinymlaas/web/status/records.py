@@ -14,7 +14,7 @@ from itertools import islice
 from pydantic import ValidationError
 
 from tinymlaas.contract.client_errors import NoScheduler
-from tinymlaas.contract.job.messages import JobEnd, JobEnded
+from tinymlaas.contract.job.client_messages import JobEnd, JobEnded
 from tinymlaas.contract.job.pool_messages import PREPARE_POOL, PoolDescription
 from tinymlaas.contract.job.queue_messages import FarmCompiler, FarmCompilers, QueueReport
 from tinymlaas.contract.wire import parse_stored

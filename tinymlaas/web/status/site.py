@@ -15,7 +15,7 @@ from typing import Any
 from urllib.parse import parse_qs
 
 from tinymlaas.contract.errors import StoreError
-from tinymlaas.contract.job.messages import JobChanged, JobEnded
+from tinymlaas.contract.job.client_messages import JobChanged, JobEnded
 from tinymlaas.contract.job.queue_messages import QueueStatusReply
 from tinymlaas.contract.patterns import JOB_ID, TENANT
 from tinymlaas.reports.templating import STYLE_SHEET, Templates, format_iso_time

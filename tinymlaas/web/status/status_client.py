@@ -19,7 +19,7 @@ from tinymlaas.broker.listener import Listener
 from tinymlaas.broker.publisher import Message
 from tinymlaas.broker.topology import STATUS_KEY, Names, sender_routing_key
 from tinymlaas.contract.digest import sha256
-from tinymlaas.contract.job.messages import JobChanged, JobName, StatusAsked
+from tinymlaas.contract.job.client_messages import JobChanged, JobName, StatusAsked
 from tinymlaas.contract.job.queue_messages import QueueAsked, QueueQuestion, QueueStatusReply
 from tinymlaas.contract.wire import MAX_TRUSTED_BYTES, MalformedMessage, loads, parse
 from tinymlaas.web.status.http import Busy

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from typing import Any
 
+from tinymlaas.contract.job.client_messages import JobChanged, JobEnded, JobState
 from tinymlaas.contract.job.job_status import finished_job_status
-from tinymlaas.contract.job.messages import JobChanged, JobEnded, JobState
 from tinymlaas.contract.job.pool_messages import describe_missing_kernels
 from tinymlaas.contract.job.queue_messages import FarmView
 from tinymlaas.contract.results.report import CompileResult, ResultStatus

@@ -30,7 +30,8 @@ from tinymlaas.client import (
 )
 from tinymlaas.contract.digest import sha256
 from tinymlaas.contract.errors import UsageError, VerificationError
-from tinymlaas.contract.job.messages import MAX_INLINE, JobState
+from tinymlaas.contract.job.client_messages import JobState
+from tinymlaas.contract.job.order import MAX_INLINE
 from tinymlaas.farm.services.rabbitmq import RabbitMQ
 from tinymlaas.settings import farm_from_environment
 from tinymlaas.signing.keys import LocalSigner

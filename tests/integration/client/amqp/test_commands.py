@@ -17,7 +17,7 @@ from tests.support.stub_compiler import FAST, model
 from tests.support.waiting import until
 from tests.unit.project.project import ROOT
 from tinymlaas.cli import app as cli
-from tinymlaas.contract.job.messages import CompileRequested
+from tinymlaas.contract.job.client_messages import CompileRequested
 
 TENANT = "typist"
 

@@ -16,7 +16,7 @@ from tests.support.waiting import until
 from tinymlaas import Client
 from tinymlaas.client import NoModule, NotFinished, Refused, UnknownJob
 from tinymlaas.contract.errors import Rejection, UsageError
-from tinymlaas.contract.job.messages import JobState
+from tinymlaas.contract.job.client_messages import JobState
 from tinymlaas.contract.requests.race import Limits, Race
 from tinymlaas.contract.results.report import CandidateStatus
 from tinymlaas.settings import Settings

@@ -11,7 +11,7 @@ from tests.integration.client.amqp.test_commands import Desk, desk  # noqa: F401
 from tests.support.faulty_node import FAULTS, FaultyNode
 from tests.support.stub_compiler import FAST
 from tinymlaas import Client
-from tinymlaas.contract.job.messages import JobState
+from tinymlaas.contract.job.client_messages import JobState
 from tinymlaas.settings import farm_from_environment
 
 

@@ -28,7 +28,7 @@ from tests.support.optional import optional
 from tests.unit.project.project import DIGITS, ROOT
 from tinymlaas import Client
 from tinymlaas.contract.device import Core
-from tinymlaas.contract.job.messages import JobState
+from tinymlaas.contract.job.client_messages import JobState
 from tinymlaas.system import guardian
 from tinymlaas.targets import catalog
 from tinymlaas.targets.xtensa import rv32_stand_in_target

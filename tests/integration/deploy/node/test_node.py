@@ -25,7 +25,7 @@ from tests.integration.deploy.node.node import TOOLS, Node, opened
 from tests.support.optional import optional
 from tests.unit.project.project import DIGITS, ROOT
 from tinymlaas import HttpClient
-from tinymlaas.contract.job.messages import JobState
+from tinymlaas.contract.job.client_messages import JobState
 from tinymlaas.signing import key_folder
 from tinymlaas.signing.provenance import pool_builder
 from tinymlaas.system import guardian

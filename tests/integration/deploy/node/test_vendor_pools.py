@@ -17,8 +17,8 @@ from tests.integration.deploy.node.node import opened
 from tests.support.optional import optional
 from tests.unit.project.project import ROOT
 from tinymlaas import HttpClient
+from tinymlaas.contract.job.client_messages import JobState
 from tinymlaas.contract.job.job_status import JobStatus
-from tinymlaas.contract.job.messages import JobState
 from tinymlaas.signing.provenance import pool_builder
 from tinymlaas.system import guardian
 from tinymlaas.tools import modules

@@ -20,7 +20,7 @@ from tests.integration.deploy.pods.pods import RunningPod
 from tests.unit.project.project import ROOT
 from tinymlaas import Client
 from tinymlaas.client import Job
-from tinymlaas.contract.job.messages import JobState
+from tinymlaas.contract.job.client_messages import JobState
 from tinymlaas.tools import modules
 from tinymlaas.tools.modules import SignaturePolicy
 

@@ -11,7 +11,7 @@ from tests.integration.deploy.pods.manifests import Cluster, overlay, rendered
 from tests.integration.farm.versions.released import released
 from tests.support.optional import optional
 from tests.unit.project.project import ROOT
-from tinymlaas.contract.job.messages import JobState
+from tinymlaas.contract.job.client_messages import JobState
 from tinymlaas.system import guardian
 
 pytestmark = [

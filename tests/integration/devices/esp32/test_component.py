@@ -22,7 +22,7 @@ from tests.integration.devices.esp32.chip import (
     orders_for,
 )
 from tests.unit.project.project import ROOT
-from tinymlaas.contract.fleets.fleet import LINKED_VERSION
+from tinymlaas.contract.fleets.devices import LINKED_VERSION
 
 DIGITS = ROOT / "examples" / "digits"
 SOFTWARE, PANIC, TASK_WATCHDOG, DEEP_SLEEP, BROWNOUT = 3, 4, 6, 8, 9  # esp_reset_reason_t

@@ -19,7 +19,7 @@ from tests.integration.devices.zephyr.device import Client, Firmware
 from tests.unit.devices import images
 from tests.unit.devices.weights import NET
 from tinymlaas.contract.fleets.device_report import decode_report
-from tinymlaas.contract.fleets.fleet import DeviceCounts
+from tinymlaas.contract.fleets.rollout_status import DeviceCounts
 from tinymlaas.devices import flash_layout
 from tinymlaas.devices.simulation import AGENT
 from tinymlaas.module.archive_layout import write_to_new_folder

@@ -13,7 +13,8 @@ from tests.support.ports import reserve_port
 from tests.support.probe.boards import qemu_board
 from tests.support.waiting import until
 from tests.unit.project.project import DIGITS
-from tinymlaas.contract.job.messages import CompileOrder, JobEnd, JobEnded, JobState, Payload
+from tinymlaas.contract.job.client_messages import JobEnd, JobEnded, JobState
+from tinymlaas.contract.job.order import CompileOrder, Payload
 from tinymlaas.contract.results.report import CandidateReport
 from tinymlaas.contract.wire import parse_stored
 from tinymlaas.storage import keys

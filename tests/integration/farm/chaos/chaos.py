@@ -33,8 +33,9 @@ from tinymlaas.broker.connection import connect
 from tinymlaas.broker.consumer import Consumer, Subscription
 from tinymlaas.broker.publisher import Message, Publisher
 from tinymlaas.broker.topology import COMPILE_KEY, Names, dead_queue_args, sender_routing_key
+from tinymlaas.contract.job.client_messages import CompileRequested, JobState
 from tinymlaas.contract.job.delivery import Delivery
-from tinymlaas.contract.job.messages import CompileOrder, CompileRequested, JobState, Payload
+from tinymlaas.contract.job.order import CompileOrder, Payload
 from tinymlaas.system import guardian
 
 TENANTS = ("red", "green", "blue", "grey")

@@ -27,7 +27,8 @@ from tests.support import running
 from tests.support.farm import RunningFarm, farm, stop
 from tests.support.stub_compiler import FAST, Stub, install
 from tests.support.waiting import eventually
-from tinymlaas.contract.job.messages import CompileOrder, JobEnded
+from tinymlaas.contract.job.client_messages import JobEnded
+from tinymlaas.contract.job.order import CompileOrder
 from tinymlaas.contract.wire import MAX_TRUSTED_BYTES, parse
 from tinymlaas.farm.services.private import PrivateServer
 from tinymlaas.system import guardian

@@ -12,7 +12,7 @@ from pathlib import Path
 from tests.support.stub_compiler import Entry
 from tinymlaas.broker.connection import connect
 from tinymlaas.broker.topology import Names, topology
-from tinymlaas.contract.job.messages import JobEnded, JobState
+from tinymlaas.contract.job.client_messages import JobEnded, JobState
 from tinymlaas.contract.wire import MAX_TRUSTED_BYTES, parse
 from tinymlaas.storage import keys
 from tinymlaas.storage.port import AgedStore

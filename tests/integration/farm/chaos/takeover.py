@@ -11,7 +11,7 @@ from dataclasses import dataclass
 from tests.integration.farm.jobs.desk import Desk
 from tests.support.farm import FarmProcess, RunningFarm
 from tests.support.stub_compiler import Stub
-from tinymlaas.contract.job.messages import JobState
+from tinymlaas.contract.job.client_messages import JobState
 
 TAKEOVER_SECONDS = 15.0
 _JOBS = 20

@@ -7,7 +7,7 @@ import pytest
 from tests.integration.farm.chaos.takeover import TAKEOVER_SECONDS, kill_active_scheduler
 from tests.support.farm import farm
 from tests.support.stub_compiler import install
-from tinymlaas.contract.job.messages import JobState
+from tinymlaas.contract.job.client_messages import JobState
 from tinymlaas.system import guardian
 
 

@@ -18,7 +18,7 @@ from tests.support.stub_compiler import install
 from tests.support.waiting import until
 from tinymlaas import Client
 from tinymlaas.client import Refused
-from tinymlaas.contract.job.messages import JobState
+from tinymlaas.contract.job.client_messages import JobState
 from tinymlaas.system import guardian
 
 _JOBS = 12

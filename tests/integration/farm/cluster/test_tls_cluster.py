@@ -21,7 +21,7 @@ from tests.support.stub_compiler import install
 from tinymlaas import Client
 from tinymlaas.broker.connection import connect
 from tinymlaas.broker.errors import BrokerError
-from tinymlaas.contract.job.messages import JobEnded, JobState
+from tinymlaas.contract.job.client_messages import JobEnded, JobState
 from tinymlaas.system import guardian
 
 pytestmark = pytest.mark.slow

@@ -16,10 +16,8 @@ from tests.support.farm import FarmProcess, RunningFarm
 from tinymlaas.broker.consumer import Consumer, Subscription
 from tinymlaas.broker.publisher import Message, Publisher
 from tinymlaas.broker.topology import CANCEL_KEY, COMPILE_KEY, Names, sender_routing_key
-from tinymlaas.contract.job.delivery import Delivery
-from tinymlaas.contract.job.messages import (
+from tinymlaas.contract.job.client_messages import (
     CancelRequested,
-    CompileOrder,
     CompileRequested,
     JobChanged,
     JobEnd,
@@ -28,6 +26,8 @@ from tinymlaas.contract.job.messages import (
     JobStanding,
     JobState,
 )
+from tinymlaas.contract.job.delivery import Delivery
+from tinymlaas.contract.job.order import CompileOrder
 from tinymlaas.contract.wire import parse
 from tinymlaas.storage import keys
 

@@ -12,7 +12,7 @@ from tests.support.stub_compiler import Stub
 from tests.support.waiting import alive
 from tests.unit.contract.malformed import kinds
 from tinymlaas.broker.topology import CANCEL_KEY, COMPILE_KEY, sender_routing_key
-from tinymlaas.contract.job.messages import JobState
+from tinymlaas.contract.job.client_messages import JobState
 from tinymlaas.contract.results.report import CandidateStatus
 
 WORKERS = 2

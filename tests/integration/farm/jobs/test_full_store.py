@@ -14,7 +14,7 @@ from tests.support.farm import farm
 from tests.support.full_store import full_store
 from tests.support.stub_compiler import install
 from tests.support.waiting import until
-from tinymlaas.contract.job.messages import JobState
+from tinymlaas.contract.job.client_messages import JobState
 
 FULL = "the store is full (XMinioStorageFull)"
 

@@ -12,7 +12,7 @@ from tests.integration.cli.runner import Cli
 from tests.integration.farm.jobs.desk import Desk
 from tests.support.farm import farm
 from tests.support.stub_compiler import install
-from tinymlaas.contract.job.messages import JobState
+from tinymlaas.contract.job.client_messages import JobState
 from tinymlaas.signing.own_keyring import rotate
 from tinymlaas.signing.provenance import pool_builder
 

@@ -13,7 +13,8 @@ from tests.support.farm import farm
 from tests.support.stub_compiler import Stub, install
 from tests.support.waiting import alive
 from tests.unit.project.project import DIGITS
-from tinymlaas.contract.job.messages import Calibration, CompileOrder, JobEnd, JobState, Payload
+from tinymlaas.contract.job.client_messages import JobEnd, JobState
+from tinymlaas.contract.job.order import Calibration, CompileOrder, Payload
 from tinymlaas.contract.requests.race import Limits, Race
 from tinymlaas.contract.results.report import CandidateReport, CandidateStatus
 from tinymlaas.scheduler.race_history import read_race_records

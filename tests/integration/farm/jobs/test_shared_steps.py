@@ -10,7 +10,8 @@ import pytest
 from tests.integration.farm.jobs.desk import Desk
 from tests.integration.workers.build.networks import five_layers
 from tests.support.farm import FarmProcess, farm
-from tinymlaas.contract.job.messages import CompileOrder, JobState, Payload
+from tinymlaas.contract.job.client_messages import JobState
+from tinymlaas.contract.job.order import CompileOrder, Payload
 from tinymlaas.storage import keys
 from tinymlaas.storage.erasure import erase, plan_erasure
 from tinymlaas.storage.retention import sweep

@@ -20,12 +20,8 @@ import pika
 
 from tests.support import waiting
 from tests.unit.project.project import ROOT
-from tinymlaas.contract.job.messages import (
-    CancelRequested,
-    CompileOrder,
-    CompileRequested,
-    JobName,
-)
+from tinymlaas.contract.job.client_messages import CancelRequested, CompileRequested, JobName
+from tinymlaas.contract.job.order import CompileOrder
 
 SECONDS = 120.0
 

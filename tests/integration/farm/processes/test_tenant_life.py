@@ -34,7 +34,7 @@ from tests.support.waiting import until
 from tinymlaas import HttpClient
 from tinymlaas.broker.topology import Names
 from tinymlaas.contract.digest import sha256
-from tinymlaas.contract.fleets.fleet import RolloutImage, RolloutOrder
+from tinymlaas.contract.fleets.rollout_order import RolloutImage, RolloutOrder
 from tinymlaas.storage.fleet_store import FleetStore
 from tinymlaas.storage.s3 import S3Store
 from tinymlaas.system import guardian

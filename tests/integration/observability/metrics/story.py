@@ -14,7 +14,8 @@ import numpy as np
 from tests.integration.farm.jobs.desk import Desk, kept_alive
 from tests.support.stub_compiler import Stub
 from tinymlaas.broker.topology import COMPILE_KEY, sender_routing_key
-from tinymlaas.contract.job.messages import CompileOrder, JobState, Payload
+from tinymlaas.contract.job.client_messages import JobState
+from tinymlaas.contract.job.order import CompileOrder, Payload
 
 POLICY = """
 worker_seconds = 10

@@ -14,7 +14,8 @@ from tests.support.collector import Collector, Received
 from tests.support.farm import FarmProcess, farm
 from tests.support.stub_compiler import Stub, install
 from tinymlaas.broker.topology import COMPILE_KEY, sender_routing_key
-from tinymlaas.contract.job.messages import CompileOrder, CompileRequested, JobEnded, JobState
+from tinymlaas.contract.job.client_messages import CompileRequested, JobEnded, JobState
+from tinymlaas.contract.job.order import CompileOrder
 from tinymlaas.contract.wire import parse
 from tinymlaas.storage import keys
 

@@ -12,13 +12,8 @@ from tests.integration.cli.models import small_onnx
 from tests.integration.workers.tasks.benches import open_bench
 from tests.support.waiting import until
 from tests.unit.scheduler.memory_ports import MemoryPools, MemoryPublisher
-from tinymlaas.contract.job.messages import (
-    CompileOrder,
-    CompileRequested,
-    JobEnded,
-    JobState,
-    Payload,
-)
+from tinymlaas.contract.job.client_messages import CompileRequested, JobEnded, JobState
+from tinymlaas.contract.job.order import CompileOrder, Payload
 from tinymlaas.contract.job.pool_messages import PREPARE_POOL
 from tinymlaas.contract.wire import parse
 from tinymlaas.module.archive import read_archive

@@ -10,7 +10,7 @@ import pytest
 from tests.unit.client.embedded.test_race import BOARD, MODEL, Race
 from tinymlaas import Client
 from tinymlaas.contract.errors import Failure
-from tinymlaas.contract.job.messages import JobState
+from tinymlaas.contract.job.client_messages import JobState
 from tinymlaas.contract.progress import Silent
 
 

@@ -17,7 +17,7 @@ from tinymlaas.client.embedded import engine
 from tinymlaas.contract.digest import digest_of, sha256
 from tinymlaas.contract.errors import Failure
 from tinymlaas.contract.job.jobs import CandidateJob, Outcome
-from tinymlaas.contract.job.messages import CompileOrder, Payload
+from tinymlaas.contract.job.order import CompileOrder, Payload
 from tinymlaas.contract.results.report import CandidateReport, CandidateStatus
 from tinymlaas.contract.tensors import DType
 from tinymlaas.samples.user_files.excerpts import UserFile

@@ -7,8 +7,8 @@ import subprocess
 import pytest
 
 from tinymlaas import sandbox
+from tinymlaas.contract.job.client_messages import JobState
 from tinymlaas.contract.job.load import PoolLoad, TenantLoad
-from tinymlaas.contract.job.messages import JobState
 from tinymlaas.observability.metrics import SchedulerMetrics, WorkerMetrics
 from tinymlaas.workers.tasks.observations import STAGES
 

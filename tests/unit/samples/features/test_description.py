@@ -12,7 +12,7 @@ from tinymlaas import Features, UsageError, compute_features, read_features
 from tinymlaas.checks.gate.config import read_config
 from tinymlaas.client.orders import make_farm_order
 from tinymlaas.contract.front_ends.features import front_end
-from tinymlaas.contract.job.messages import CompileOrder
+from tinymlaas.contract.job.order import CompileOrder
 from tinymlaas.contract.requests.options import Options
 from tinymlaas.contract.tensors import Quantization, TensorSpec
 from tinymlaas.module.notice import notice

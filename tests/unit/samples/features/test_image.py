@@ -10,7 +10,7 @@ import tinymlaas
 from tests.unit.compiler.onnx_networks import Net
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.front_ends.image_front_end import image_front_end
-from tinymlaas.contract.job.messages import CompileOrder, Payload
+from tinymlaas.contract.job.order import CompileOrder, Payload
 from tinymlaas.contract.tensors import Quantization, TensorSpec
 from tinymlaas.models.onnx.ort import ort
 from tinymlaas.samples.features.image import encode_camera_frame

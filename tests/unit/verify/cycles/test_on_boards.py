@@ -7,14 +7,8 @@ import pytest
 from tests.unit.scheduler.test_choice import VERIFIED, report
 from tinymlaas.contract.device import Timing
 from tinymlaas.contract.errors import ReasonCode
-from tinymlaas.contract.job.messages import (
-    CompileOrder,
-    JobEnd,
-    JobEnded,
-    JobState,
-    Payload,
-    upload_key,
-)
+from tinymlaas.contract.job.client_messages import JobEnd, JobEnded, JobState
+from tinymlaas.contract.job.order import CompileOrder, Payload, upload_key
 from tinymlaas.contract.module.coverage import SampleCheck
 from tinymlaas.contract.module.timing import CACHE_BYTES, FlashReads, Work
 from tinymlaas.contract.requests.race import Limits

@@ -12,7 +12,7 @@ from tests.support.http_api import Http
 from tests.unit.web.api.test_requests import ACME, MODEL, served, typed
 from tinymlaas.client.http.requests import multipart
 from tinymlaas.contract.client_errors import NoScheduler
-from tinymlaas.contract.fleets.fleet import ImportedKeys
+from tinymlaas.contract.fleets.devices import ImportedKeys
 from tinymlaas.contract.models.classes import MAX_CLASSES
 
 ORDER = {"model": {"content": "eA=="}, "board": "host"}

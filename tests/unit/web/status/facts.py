@@ -7,9 +7,8 @@ from datetime import UTC, datetime
 from typing import Any
 
 from tinymlaas.contract.digest import sha256
-from tinymlaas.contract.job.messages import (
+from tinymlaas.contract.job.client_messages import (
     CandidateStanding,
-    CompileOrder,
     JobChanged,
     JobDetails,
     JobEnd,
@@ -17,9 +16,9 @@ from tinymlaas.contract.job.messages import (
     JobName,
     JobStanding,
     JobState,
-    Payload,
     StatusAsked,
 )
+from tinymlaas.contract.job.order import CompileOrder, Payload
 from tinymlaas.contract.job.queue_messages import (
     EndLine,
     FarmView,

@@ -14,8 +14,8 @@ import pytest
 from tests.unit.devices.test_rollout_evaluation import Counting
 from tests.unit.web.status.facts import ARCHIVE, EVIL, TRACE, Farm, record, report, standing, view
 from tinymlaas.contract.digest import sha256
-from tinymlaas.contract.fleets.fleet import DeviceFacts, DeviceList, DeviceStatus
-from tinymlaas.contract.job.messages import JobState
+from tinymlaas.contract.fleets.devices import DeviceFacts, DeviceList, DeviceStatus
+from tinymlaas.contract.job.client_messages import JobState
 from tinymlaas.contract.job.queue_messages import PoolQueue, QueueStatusReply
 from tinymlaas.contract.results.report import CompileResult, ResultStatus
 from tinymlaas.reports import report_text

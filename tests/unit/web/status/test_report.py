@@ -13,7 +13,7 @@ from tests.unit.web.status.evaluations import EVALUATED, MARKUP
 from tests.unit.web.status.facts import ARCHIVE, EVIL, order, report
 from tests.unit.web.status.test_pages import Outline, ready
 from tinymlaas.contract.digest import sha256
-from tinymlaas.contract.job.messages import Payload
+from tinymlaas.contract.job.order import Payload
 from tinymlaas.contract.results.report import CompileResult, ResultStatus
 from tinymlaas.module.source_digest import service_digest
 from tinymlaas.reports.page import render_report

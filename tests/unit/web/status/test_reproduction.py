@@ -12,7 +12,7 @@ import typer
 
 from tinymlaas.cli.options import job_options
 from tinymlaas.client.orders import make_farm_order
-from tinymlaas.contract.job.messages import CompileOrder
+from tinymlaas.contract.job.order import CompileOrder
 from tinymlaas.contract.requests.options import OPTIONS, Options
 from tinymlaas.reports.reproduction import reproduce_order
 

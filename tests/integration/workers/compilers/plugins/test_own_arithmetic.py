@@ -18,7 +18,7 @@ from tests.integration.workers.compilers.plugins.test_chips import SIMULATOR, bo
 from tests.integration.workers.compilers.plugins.vendor import times
 from tests.unit.models.builders import float_onnx
 from tests.unit.project.project import ROOT
-from tinymlaas.contract.job.messages import JobEnd, JobEnded
+from tinymlaas.contract.job.client_messages import JobEnd, JobEnded
 from tinymlaas.contract.results.report import CompileResult
 from tinymlaas.module.archive import read_archive
 

@@ -1,35 +1,16 @@
-"""Defines the messages between clients and the farm: CloudEvents 1.0 in structured JSON mode.
-
-https://github.com/cloudevents/spec/blob/v1.0.2/cloudevents/formats/json-format.md. Unknown
-attributes of the envelope are ignored, as the specification demands. Unknown fields in `data` are
-errors.
-"""
+"""Defines a compile order: what a client wants compiled, with its files."""
 
 from __future__ import annotations
 
 import base64
 import binascii
 import contextlib
-import re
 from datetime import datetime
-from enum import StrEnum
-from typing import Annotated, Any, ClassVar, Literal, Self
+from typing import Annotated
 
-from pydantic import (
-    AfterValidator,
-    AwareDatetime,
-    BeforeValidator,
-    ConfigDict,
-    Field,
-    TypeAdapter,
-    ValidationError,
-    model_validator,
-)
-from pydantic_core import to_json
+from pydantic import AfterValidator, AwareDatetime, BeforeValidator, Field, model_validator
 
-from tinymlaas.contract.additions import EACH, Fields, extract, merge_into
 from tinymlaas.contract.base import WHOLE, Model, omittable
-from tinymlaas.contract.coded_model import CodedModel, CodeEntry, Sentences, attach_codes
 from tinymlaas.contract.device import DeviceProfile
 from tinymlaas.contract.digest import Sha256, sha256
 from tinymlaas.contract.front_ends.features import GivenFeatures
@@ -48,7 +29,6 @@ from tinymlaas.contract.models.evaluation import EVERY_OUTPUT, Criteria, Meaning
 from tinymlaas.contract.module.compiler import CIdentifier
 from tinymlaas.contract.patterns import (
     COMPILER_CHOICE,
-    JOB_ID,
     LABEL,
     MAX_LABEL_CHARS,
     MAX_LABELS,
@@ -58,15 +38,9 @@ from tinymlaas.contract.patterns import (
 )
 from tinymlaas.contract.prepared import Prepared
 from tinymlaas.contract.requests.race import Race
-from tinymlaas.contract.requests.wire_options import ORDER_OPTIONS, OrderOptions
-from tinymlaas.contract.results.quantisation import NEWER_IN_QUANTISATION, Activations
-from tinymlaas.contract.results.report import (
-    CandidateReport,
-    CandidateStatus,
-    CompileResult,
-    Objective,
-)
-from tinymlaas.contract.wire import MAX_TRUSTED_BYTES, MalformedMessage, loads
+from tinymlaas.contract.requests.wire_options import OrderOptions
+from tinymlaas.contract.results.quantisation import Activations
+from tinymlaas.contract.results.report import Objective
 
 MAX_INLINE = 48 * 1024 - 1  # bytes of a file inside a message; larger ones are uploaded
 MAX_FILE_BYTES = 64 * 1024 * 1024  # limit for uploaded files
@@ -75,8 +49,6 @@ _MAX_BOARD_CHARS = 64
 LOWEST, HIGHEST = 0, 9
 
 TenantName = Annotated[str, Field(pattern=rf"^{TENANT}$")]
-JobId = Annotated[str, Field(pattern=rf"^{JOB_ID}$")]
-Traceparent = Annotated[str, Field(pattern=r"^00-[0-9a-f]{32}-[0-9a-f]{16}-[0-9a-f]{2}$")]
 Priority = Annotated[int, Field(ge=LOWEST, le=HIGHEST), WHOLE]
 CompilerChoice = Annotated[str, Field(pattern=rf"^{COMPILER_CHOICE}$")]
 # Only queues made for replies. With another name, the farm would publish into its own queues.
@@ -122,137 +94,7 @@ BoardName = Annotated[
     Field(pattern=rf"^[A-Za-z0-9]([./]?{_WORDS}([./]{_WORDS})*)?\.?$"),
     AfterValidator(_check_board_name),
 ]
-DeadlineSeconds = Annotated[float, Field(gt=0, le=36_500 * 86_400)]
 Deadline = Annotated[AwareDatetime, BeforeValidator(_parse_rfc3339_time)]
-
-
-class JobState(StrEnum):
-    """The state of a job. All states from `done` on are final."""
-
-    QUEUED = "queued"
-    PLANNING = "planning"
-    COMPILING = "compiling"
-    DONE = "done"
-    FAILED = "failed"
-    REJECTED = "rejected"
-    CANCELLED = "cancelled"
-    QUARANTINED = "quarantined"
-
-    @property
-    def final(self) -> bool:
-        """Whether the job has ended."""
-        return self not in (JobState.QUEUED, JobState.PLANNING, JobState.COMPILING)
-
-    @property
-    def repeatable(self) -> bool:
-        """Whether a job that ended in this state runs again if it is submitted again."""
-        return self in (JobState.FAILED, JobState.QUARANTINED)
-
-
-def _accept_json_media_type(value: object) -> object:
-    """Accept any JSON media type (RFC 9110, 8.3.1). A missing type means JSON too."""
-    if value is None:
-        return _JSON
-    kind, *parameters = str(value).lower().replace(" ", "").split(";")
-    utf8 = all(each in {"", "charset=utf-8", 'charset="utf-8"'} for each in parameters)
-    return _JSON if utf8 and (kind == _JSON or kind.endswith("+json")) else value
-
-
-def _normalise_traceparent(value: object) -> object:
-    """Reduce a W3C traceparent of any version to version 00; return None if it is invalid."""
-    found = _TRACE.match(value) if isinstance(value, str) else None
-    return f"00-{found[1]}" if found else None
-
-
-def _validate_tracestate(value: object) -> object:
-    """Return a W3C tracestate if it is valid, and otherwise None: no job depends on it."""
-    return value if isinstance(value, str) and _STATE.fullmatch(value) else None
-
-
-_JSON = "application/json"
-_TRACE = re.compile(r"(?!ff)[0-9a-f]{2}-([0-9a-f]{32}-[0-9a-f]{16}-[0-9a-f]{2})(?:-|$)")
-_STATE = re.compile(r"[ -~]{0,512}")
-ContentType = Annotated[Literal["application/json"], BeforeValidator(_accept_json_media_type)]
-Tracestate = Annotated[str, Field(pattern=r"^[ -~]{0,512}$")]
-
-
-class Event(Model):
-    """The CloudEvents envelope of every message. `time` is when it was sent.
-
-    `traceparent` is W3C trace context. An invalid one is ignored, as a job does not depend on it.
-    """
-
-    model_config = ConfigDict(frozen=True, extra="ignore", protected_namespaces=())
-    TYPE: ClassVar[str]
-
-    specversion: Literal["1.0"] = "1.0"
-    id: Annotated[str, Field(pattern=r"^[!-~]{1,128}$")]
-    source: Annotated[str, Field(pattern=r"^[!-~]{1,200}$")]
-    type: str
-    time: AwareDatetime | None = None
-    datacontenttype: ContentType = "application/json"
-    traceparent: Annotated[Traceparent | None, BeforeValidator(_normalise_traceparent)] = None
-    tracestate: Annotated[Tracestate | None, BeforeValidator(_validate_tracestate)] = None
-
-    def to_json(self) -> bytes:
-        """Return the message as JSON."""
-        return self.model_dump_json().encode()
-
-
-class ExtendedEvent(Event):
-    """An event whose `data` has fields (`NEWER`) that older versions would refuse.
-
-    For backward compatibility, they are sent as JSON in the string `additions` of the envelope,
-    where older readers ignore them.
-    """
-
-    NEWER: ClassVar[Fields]
-
-    data: Any
-    additions: str | None = omittable(None)
-
-    def to_json(self) -> bytes:
-        """Return the message as JSON."""
-        newer = extract(self.data, self.NEWER)
-        if newer is None:
-            return super().to_json()
-        sent = self.model_copy(update={"additions": to_json(newer).decode()})
-        return sent.model_dump_json(exclude={"data": self.NEWER}).encode()
-
-    @model_validator(mode="after")
-    def _merge_newer_fields(self) -> Self:
-        if self.additions is None:
-            return self
-        try:
-            newer = loads(self.additions.encode(), MAX_TRUSTED_BYTES)
-        except MalformedMessage as error:
-            raise ValueError(f"additions: {error}") from None
-        data = merge_into(self.data, self.NEWER, newer)
-        return self.model_copy(update={"data": data, "additions": None})
-
-
-_NEWER_IN_ORDER: Fields = {
-    "device": {"timing": True, "flash": True},
-    "labels": True,
-    "prepared": True,
-}
-_NEWER_LIMITS = dict.fromkeys(("loss", "metrics", "accept_loss", "seconds"), True)
-# Older schedulers have to refuse these in a request, but older clients must read the answers.
-_NEWER_IN_ANSWERED_ORDER: Fields = {
-    "race": {"limits": _NEWER_LIMITS},
-    **dict.fromkeys(("meanings", "anomaly_score", "columns", "detector", "measure"), True),
-    **dict.fromkeys(("student", "training"), True),
-    **dict.fromkeys(ORDER_OPTIONS, True),
-}
-_NEWER_IN_REPORT = dict.fromkeys(
-    (
-        *("cycles", "milliseconds", "microjoules", "cycle_level", "coverage", "reason_code"),
-        *("chip", "own_memory", "emulated", "mixed", "shortfalls", "doubts", "evaluation"),
-        *("anomaly_threshold", "on_board", "codes", "own_arithmetic"),
-        *("worst_case", "built_digest", "finish_digest"),
-    ),
-    True,
-)
 
 
 class Payload(Model):
@@ -527,218 +369,3 @@ class CompileOrder(OrderOptions):
     def _payload_as_reference(self, payload: Payload) -> Payload:
         where = upload_key(self.tenant, payload.digest)
         return payload.model_copy(update={"inline": None, "reference": where})
-
-
-class CompileRequested(ExtendedEvent):
-    """A client's request to compile a model. The client chooses its `id`, the job's id.
-
-    `deadlineseconds` count from when the scheduler reads the request, whatever the client's clock
-    says, and start again when another scheduler takes over. The order's `deadline` is the same
-    moment by the client's clock, for schedulers that do not know `deadlineseconds`.
-
-    `promised` marks the copy of a request whose sender waits no longer for "try later". Over a
-    limit it ends as a failed job, with a record.
-    """
-
-    TYPE: ClassVar[str] = "tinymlaas.compile.request.v1"
-    NEWER: ClassVar[Fields] = _NEWER_IN_ORDER
-    type: Literal["tinymlaas.compile.request.v1"] = "tinymlaas.compile.request.v1"
-    id: JobId
-    deadlineseconds: DeadlineSeconds | None = None
-    promised: bool = omittable(False)
-    data: CompileOrder
-
-    def submission_id(self) -> str:
-        """Return an id for this submission of the request, derived from `source` and `time`."""
-        return sha256(f"{self.source} {self.time and self.time.timestamp()}".encode())[:12]
-
-
-class JobName(Model):
-    """Identifies the job of a status query or cancellation, and the queue for the reply.
-
-    With `details`, the reply includes `JobDetails`.
-    """
-
-    tenant: TenantName
-    job_id: JobId
-    reply: ReplyQueue | None = None
-    details: bool = False
-
-
-class CancelRequested(Event):
-    """A client's request to cancel a job."""
-
-    TYPE: ClassVar[str] = "tinymlaas.job.cancel.v1"
-    type: Literal["tinymlaas.job.cancel.v1"] = "tinymlaas.job.cancel.v1"
-    data: JobName
-
-
-class StatusAsked(Event):
-    """A client's query for a job's status, answered by a `JobChanged` on its reply queue."""
-
-    TYPE: ClassVar[str] = "tinymlaas.job.query.v1"
-    type: Literal["tinymlaas.job.query.v1"] = "tinymlaas.job.query.v1"
-    data: JobName
-
-
-class CandidateStanding(Model):
-    """The status of one candidate build of an unfinished job.
-
-    `status` is None until it is finished, and `running` is true while it is being built or
-    measured. Once it is finished, `report` has its figures; why it won or lost is only known when
-    the job has ended. While it runs, `stage`, `percent`, the log's last `line` and its `tail` are
-    the progress of its task.
-    """
-
-    name: str
-    status: CandidateStatus | None = None
-    running: bool = False
-    report: CandidateReport | None = omittable(None)
-    stage: str | None = omittable(None)
-    percent: int | None = omittable(None)
-    line: str | None = omittable(None)
-    tail: str | None = omittable(None)
-
-
-class JobDetails(Model):
-    """The details of an unfinished job: its order, age, candidates and latest log lines.
-
-    The order refers to all files in the store. `seconds` is the job's age, and `tail` the end of
-    the log of a running task.
-    """
-
-    order: CompileOrder
-    seconds: float
-    candidates: tuple[CandidateStanding, ...] = ()
-    tail: str | None = None
-
-
-class JobStanding(CodedModel):
-    """The status of an unfinished job.
-
-    `position` is the number of jobs before it. `waits_for` says in words what it waits for.
-    `estimate_seconds` is a guess of when its present tasks end, from earlier ones of their kind, or
-    None. `stage`, `percent` and `line` are the latest progress of any work for the job, done by
-    `pool` for `candidate`. `candidate` is None if that work is for all candidates. While candidates
-    are built, `candidates_done` of `candidates_total` are finished. `details` are only sent if
-    asked for. `labels` are those of the job's order.
-    """
-
-    tenant: TenantName
-    job_id: JobId
-    state: JobState | None
-    position: int | None = None
-    waits_for: Sentences = ()
-    estimate_seconds: float | None = None
-    pool: str | None = None
-    candidate: str | None = None
-    stage: str | None = None
-    percent: int | None = None
-    line: str | None = None
-    candidates_done: int | None = None
-    candidates_total: int | None = None
-    reasons: Sentences = ()
-    details: JobDetails | None = None
-    labels: Labels | None = omittable(None)
-
-
-class JobChanged(ExtendedEvent):
-    """The status of a job, sent after a change or as an answer. It may be lost.
-
-    `additions` is JSON with the job's `labels` and its candidates' reports and progress, which
-    older readers would refuse in `data`.
-    """
-
-    TYPE: ClassVar[str] = "tinymlaas.job.state.v1"
-    NEWER: ClassVar[Fields] = {
-        "labels": True,
-        "codes": True,
-        "details": {
-            "candidates": {
-                EACH: dict.fromkeys(("report", "stage", "percent", "line", "tail"), True)
-            },
-            "order": _NEWER_IN_ANSWERED_ORDER,
-        },
-    }
-    type: Literal["tinymlaas.job.state.v1"] = "tinymlaas.job.state.v1"
-    data: JobStanding
-
-
-class JobEnd(CodedModel):
-    """The final result of a compile job. `result` is what ``compile --json`` prints.
-
-    Its `module` is the module's key in the store. `log` is the digest of the log of a failed build.
-    `order` is the order with references to all files, so that it can be sent again.
-    """
-
-    tenant: TenantName
-    job_id: JobId
-    state: JobState
-    reasons: Sentences = ()
-    result: CompileResult | None = None
-    board: str | None = None
-    log: Sha256 | None = None
-    order: CompileOrder | None = None
-
-    @property
-    def labels(self) -> dict[str, str]:
-        """The labels that the job was given."""
-        return (self.order and self.order.labels) or {}
-
-
-class JobEnded(ExtendedEvent):
-    """The final event of a job, which is also stored as its record. A repetition has the same `id`.
-
-    `notes` are the notes of the result, as a JSON array in a string, since CloudEvents has no
-    lists. They are part of the envelope, where older readers ignore them. The event may also be the
-    refusal of a request. Then `subject` is the id in that request, even if it is not a valid job
-    id. `additions` is JSON in the shape of `data`, with the fields that older readers would refuse
-    there: each candidate's `cycles`, `milliseconds`, `microjoules`, `cycle_level`, `coverage` and
-    `reason_code`, and the order's `labels` and its device's `timing`. The job took `milliseconds`
-    since its request was read, and workers spent `buildmilliseconds` on it.
-
-    `notecodes` are the codes of the notes, as a JSON array like `codes` in a string.
-
-    With `retryafter` the farm is busy, or the request has expired: the state is `failed`, but no
-    job was made and nothing is stored. Send the same request again after that many seconds. A job
-    that is `failed` or `quarantined` runs again if its request is sent again, and its new end has
-    another `id`; `sendings` names the requests that such an end answers.
-    """
-
-    TYPE: ClassVar[str] = "tinymlaas.job.result.v1"
-    NEWER: ClassVar[Fields] = {
-        "order": {**_NEWER_IN_ORDER, **_NEWER_IN_ANSWERED_ORDER},
-        "result": {
-            "candidates": {EACH: {**_NEWER_IN_REPORT, "compression": True, "loss": True}},
-            "quantisation": NEWER_IN_QUANTISATION,
-            "codes": True,
-        },
-        "codes": True,
-    }
-    type: Literal["tinymlaas.job.result.v1"] = "tinymlaas.job.result.v1"
-    data: JobEnd
-    notes: str | None = omittable(None)
-    notecodes: str | None = omittable(None)
-    subject: Annotated[str, Field(max_length=200)] | None = omittable(None)
-    retryafter: Annotated[int, Field(ge=0)] | None = omittable(None)
-    sendings: str | None = omittable(None)
-    milliseconds: Annotated[int, Field(ge=0)] | None = omittable(None)
-    buildmilliseconds: Annotated[int, Field(ge=0)] | None = omittable(None)
-
-    @property
-    def user_notes(self) -> tuple[str, ...]:
-        """The finished job's notes for the user, parsed from `notes`; empty if that is invalid."""
-        try:
-            codes = _CODES.validate_json(self.notecodes or "[]", extra="ignore")
-            return attach_codes(_NOTES.validate_json(self.notes or "[]"), codes)
-        except ValidationError:
-            return ()
-
-
-_NOTES = TypeAdapter(tuple[str, ...])
-_CODES = TypeAdapter(tuple[CodeEntry, ...], config=ConfigDict(defer_build=True))
-
-
-def routing_key(tenant: str, job_id: str, state: JobState) -> str:
-    """Return the topic under which a job's events are published."""
-    return f"{tenant}.{job_id}.{state}"

@@ -1,0 +1,102 @@
+"""Defines the envelope of all messages: CloudEvents 1.0 in structured JSON mode.
+
+https://github.com/cloudevents/spec/blob/v1.0.2/cloudevents/formats/json-format.md. Unknown
+attributes of the envelope are ignored, as the specification demands. Unknown fields in `data` are
+errors.
+"""
+
+from __future__ import annotations
+
+import re
+from typing import Annotated, Any, ClassVar, Literal, Self
+
+from pydantic import AwareDatetime, BeforeValidator, ConfigDict, Field, model_validator
+from pydantic_core import to_json
+
+from tinymlaas.contract.additions import Fields, extract, merge_into
+from tinymlaas.contract.base import Model, omittable
+from tinymlaas.contract.wire import MAX_TRUSTED_BYTES, MalformedMessage, loads
+
+Traceparent = Annotated[str, Field(pattern=r"^00-[0-9a-f]{32}-[0-9a-f]{16}-[0-9a-f]{2}$")]
+
+
+def _accept_json_media_type(value: object) -> object:
+    """Accept any JSON media type (RFC 9110, 8.3.1). A missing type means JSON too."""
+    if value is None:
+        return _JSON
+    kind, *parameters = str(value).lower().replace(" ", "").split(";")
+    utf8 = all(each in {"", "charset=utf-8", 'charset="utf-8"'} for each in parameters)
+    return _JSON if utf8 and (kind == _JSON or kind.endswith("+json")) else value
+
+
+def _normalise_traceparent(value: object) -> object:
+    """Reduce a W3C traceparent of any version to version 00; return None if it is invalid."""
+    found = _TRACE.match(value) if isinstance(value, str) else None
+    return f"00-{found[1]}" if found else None
+
+
+def _validate_tracestate(value: object) -> object:
+    """Return a W3C tracestate if it is valid, and otherwise None: no job depends on it."""
+    return value if isinstance(value, str) and _STATE.fullmatch(value) else None
+
+
+_JSON = "application/json"
+_TRACE = re.compile(r"(?!ff)[0-9a-f]{2}-([0-9a-f]{32}-[0-9a-f]{16}-[0-9a-f]{2})(?:-|$)")
+_STATE = re.compile(r"[ -~]{0,512}")
+ContentType = Annotated[Literal["application/json"], BeforeValidator(_accept_json_media_type)]
+Tracestate = Annotated[str, Field(pattern=r"^[ -~]{0,512}$")]
+
+
+class Event(Model):
+    """The CloudEvents envelope of every message. `time` is when it was sent.
+
+    `traceparent` is W3C trace context. An invalid one is ignored, as a job does not depend on it.
+    """
+
+    model_config = ConfigDict(frozen=True, extra="ignore", protected_namespaces=())
+    TYPE: ClassVar[str]
+
+    specversion: Literal["1.0"] = "1.0"
+    id: Annotated[str, Field(pattern=r"^[!-~]{1,128}$")]
+    source: Annotated[str, Field(pattern=r"^[!-~]{1,200}$")]
+    type: str
+    time: AwareDatetime | None = None
+    datacontenttype: ContentType = "application/json"
+    traceparent: Annotated[Traceparent | None, BeforeValidator(_normalise_traceparent)] = None
+    tracestate: Annotated[Tracestate | None, BeforeValidator(_validate_tracestate)] = None
+
+    def to_json(self) -> bytes:
+        """Return the message as JSON."""
+        return self.model_dump_json().encode()
+
+
+class ExtendedEvent(Event):
+    """An event whose `data` has fields (`NEWER`) that older versions would refuse.
+
+    For backward compatibility, they are sent as JSON in the string `additions` of the envelope,
+    where older readers ignore them.
+    """
+
+    NEWER: ClassVar[Fields]
+
+    data: Any
+    additions: str | None = omittable(None)
+
+    def to_json(self) -> bytes:
+        """Return the message as JSON."""
+        newer = extract(self.data, self.NEWER)
+        if newer is None:
+            return super().to_json()
+        sent = self.model_copy(update={"additions": to_json(newer).decode()})
+        return sent.model_dump_json(exclude={"data": self.NEWER}).encode()
+
+    @model_validator(mode="after")
+    def _merge_newer_fields(self) -> Self:
+        if self.additions is None:
+            return self
+        try:
+            newer = loads(self.additions.encode(), MAX_TRUSTED_BYTES)
+        except MalformedMessage as error:
+            raise ValueError(f"additions: {error}") from None
+        data = merge_into(self.data, self.NEWER, newer)
+        return self.model_copy(update={"data": data, "additions": None})

@@ -1,0 +1,215 @@
+"""Defines a tenant's devices. Times are seconds since 1970."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from enum import StrEnum
+from typing import Annotated
+
+from pydantic import Field
+
+from tinymlaas.contract.base import Model, omittable
+from tinymlaas.contract.device import FloatAbi, Fpu, Mve
+from tinymlaas.contract.fleets.device_conditions import read_condition
+from tinymlaas.contract.fleets.device_keys import DeviceKeys
+from tinymlaas.contract.fleets.device_report import LastReport, ReportAnswer
+from tinymlaas.contract.fleets.field import AnswerComparison, Counters
+from tinymlaas.contract.patterns import IDENTITY
+
+MAX_DEVICES = 100_000
+HEARTBEAT_SECONDS = 30.0
+"""A device server writes its list of devices at least this often, or dates it ahead."""
+KEPT_SECONDS = 90 * 86_400
+"""A device that is offline for this long is forgotten, unless it has a key or labels."""
+ABSENT_SECONDS = 3 * HEARTBEAT_SECONDS
+BOARD_LABEL = "board"
+"""The label that names the board of a device which does not report one."""
+LINKED_VERSION = 1
+"""The version that a device with a `code_id` reports while it runs its firmware's own weights."""
+
+
+class Fault(StrEnum):
+    """Why a device has abandoned a module, in the order of the device agent's error codes."""
+
+    NONE = "none"
+    SELF_TEST = "self-test"
+    CRASHED = "crashed"
+    ERRORS = "errors"
+    REJECTED = "rejected"
+    INTERFACE = "interface"
+    STACK = "stack"
+    FLASH = "flash"
+    DAMAGED = "damaged"
+    RESETS = "resets"
+
+
+MODULE_FAULTS = {
+    Fault.SELF_TEST: "the module failed its self-test",
+    Fault.CRASHED: "the module crashed on trial",
+    Fault.ERRORS: "the module returned errors on trial",
+    Fault.REJECTED: "the firmware rejected the module on trial",
+    Fault.RESETS: "the device kept resetting while the module was on trial",
+}
+"""The faults that count against a module, with their reasons."""
+
+
+class DeviceFacts(Model):
+    """What a device reports about itself; empty or 0 where it reports nothing.
+
+    `arena_bytes` and `slot_bytes` are its RAM and flash for a module. `module` and `version` say
+    what it runs. `newest` is the highest version that it has ever run: it accepts only higher ones.
+    `built_for` and `module_interface` are the inputs and outputs that its firmware expects and that
+    its module has. It gave up the module with `fault_version` for `module_fault`, and stopped
+    the one with `revoked_version` because its key was revoked.
+
+    `module_scales` are those of its module, if a rollout has brought that. Bit n of
+    `scaled_tensors` is set if its firmware follows the scale of tensor n, inputs first; bit 30
+    stands for the later ones too.
+
+    A device with a `code_id` has an updatable module in its firmware, and takes only weights for
+    that. The image with `other_code_version` was not such weights, so it refused or dropped it.
+    """
+
+    name: str
+    maker: str = ""
+    model: str = ""
+    serial: str = ""
+    firmware: str = ""
+    battery: int | None = None
+    board: str = ""
+    core: str = ""
+    fpu: Fpu = Fpu.NONE
+    mve: Mve = Mve.NONE
+    dsp: bool = False
+    float_abi: FloatAbi = FloatAbi.SOFT
+    arena_bytes: int = 0
+    slots: int = 0
+    slot_bytes: int = 0
+    system: str = ""
+    peripherals: str = ""
+    module: str = ""
+    version: int = 0
+    newest: int = 0
+    built_for: str = omittable("")
+    module_interface: str = omittable("")
+    stack_bytes: int = omittable(0)
+    on_trial: bool = omittable(False)
+    module_fault: Fault = omittable(Fault.NONE)
+    fault_version: int = omittable(0)
+    trusted_keys: DeviceKeys | None = omittable(None)
+    revoked_version: int = omittable(0)
+    module_scales: str = omittable("")
+    scaled_tensors: int = omittable(0)
+    code_id: str = omittable("")
+    other_code_version: int = omittable(0)
+
+    @property
+    def runs_linked_weights(self) -> bool:
+        """Whether the device runs the weights that its firmware was built with."""
+        return bool(self.code_id) and self.version == LINKED_VERSION
+
+    @property
+    def hardware(self) -> str:
+        """The device's maker, model and board, which decide what firmware it can run."""
+        return " ".join(filter(None, (self.maker, self.model, self.board)))
+
+    def fault_with(self, version: int) -> Fault:
+        """Return why the device abandoned the module with this version, or `Fault.NONE`."""
+        return self.module_fault if self.fault_version == version else Fault.NONE
+
+    def accepts(self, version: int) -> bool:
+        """Return whether the device accepts a module version: a newer one, or one it has lost."""
+        lost = self.fault_with(version) is Fault.DAMAGED or self.other_code_version == version
+        return (lost and self.version < version) or self.newest < version
+
+
+class Registration(Model):
+    """A device's LwM2M registration at ``/rd/<location>``; `secure` if it came over DTLS.
+
+    `root` is the alternate path below which it has its objects, if any. A `relayed` device has no
+    LwM2M: a gateway hands in its reports, and its lifetime counts from the last.
+    """
+
+    location: str
+    address: tuple[str, int]
+    lifetime: int
+    objects: tuple[int, ...] = ()
+    queue_mode: bool = False
+    secure: bool = False
+    root: str = omittable("")
+    relayed: bool = omittable(False)
+
+
+class DeviceStatus(Model):
+    """The status of a fleet's device. It is `online` while it is registered and answers.
+
+    `seen` is 0 if it was never seen. `counters` are the totals for its module, including its last
+    `reading`. `comparisons` are those of its module with the former one: the sum of earlier series
+    if it has been reset, and the last. A relayed device's next report is answered with its `order`.
+    """
+
+    facts: DeviceFacts
+    labels: dict[str, str] = {}
+    online: bool = False
+    seen: float = 0.0
+    registration: Registration | None = None
+    counters: Counters | None = omittable(None)
+    reading: Counters | None = omittable(None)
+    comparisons: tuple[AnswerComparison, ...] = omittable(())
+    last_report: LastReport | None = omittable(None)
+    order: ReportAnswer | None = omittable(None)
+
+    def meets(self, conditions: Iterable[str]) -> bool:
+        """Return whether the device matches all filters ``NAME=PATTERN,…`` on facts or labels.
+
+        Patterns are shell wildcards that ignore case; one pattern of each filter must match.
+        """
+        for condition in map(read_condition, conditions):
+            name = condition.name
+            value = vars(self.facts).get(name, self.labels.get(name))
+            if value is None:
+                return False
+            text = str(value).lower()
+            values = [part.strip() for part in text.split(",")] if name == "peripherals" else [text]
+            if not any(map(condition.matches, values)):
+                return False
+        return True
+
+
+class DeviceList(Model):
+    """A list of devices, as the device server `server` knew them at the time `written`.
+
+    `server` is empty once the server has stopped. In a page that is not the last, `next` is the
+    name after which the next page begins.
+    """
+
+    written: float = 0.0
+    server: str = ""
+    devices: tuple[DeviceStatus, ...] = ()
+    next: str | None = omittable(None)
+
+
+class Enrolled(Model):
+    """What the owner has set for a device: its pre-shared key in hexadecimal, and labels.
+
+    `identity` is the key's PSK identity, if that is not the device's name.
+    """
+
+    key: Annotated[str, Field(pattern=r"^(([0-9a-f]{2}){16,64})?$", repr=False)] = ""
+    labels: dict[str, str] = {}
+    identity: Annotated[str, Field(pattern=rf"^({IDENTITY})?$")] = omittable("")
+
+
+class Enrolment(Model):
+    """The DTLS keys and labels of devices, by name, and the times when devices were `removed`."""
+
+    devices: dict[str, Enrolled] = {}
+    removed: dict[str, float] = omittable({})
+
+
+class ImportedKeys(Model):
+    """The result of importing device keys: how many were added, replaced or unchanged."""
+
+    added: int = 0
+    replaced: int = 0
+    unchanged: int = 0

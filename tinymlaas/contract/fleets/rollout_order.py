@@ -1,0 +1,302 @@
+"""Defines what a rollout installs, how it proceeds, and which devices can take it."""
+
+from __future__ import annotations
+
+import re
+from enum import StrEnum
+from typing import Annotated, Self
+
+from pydantic import Field, model_validator
+
+from tinymlaas.contract.base import Model, omittable
+from tinymlaas.contract.device import Fpu, Mve
+from tinymlaas.contract.fleets.devices import DeviceFacts, DeviceStatus
+from tinymlaas.contract.fleets.field import ExpectedChange, Signal
+from tinymlaas.contract.models.evaluation import Meaning, TaskName
+from tinymlaas.contract.module.scales import describe_scale_change
+from tinymlaas.contract.patterns import GROUP, ROLLOUT
+
+MAX_NAMED_CLASSES = 1024
+FIRMWARE_OBJECT = 5
+_MAX_REPORTED_TEXT_CHARS = 120  # that a device reports
+
+
+class RolloutImage(Model):
+    """The image for one class of devices; `digest` is that of its signed file.
+
+    `signers` are the ids of the two keys that verify its signature; one of them has made it.
+    `scales` has each tensor's scale and zero point, as ``0.1@-128->0.25@0``; empty if none has any.
+    `meaning` and `task` are those of its first output, and `model_digest` is the model's SHA-256.
+    An image of weights has the `code_id` of the code that it belongs to.
+    """
+
+    core: str
+    fpu: Fpu
+    mve: Mve
+    dsp: bool
+    bytes: int
+    arena_bytes: int
+    digest: Annotated[str, Field(pattern=r"^[0-9a-f]{64}$")]
+    interface: str = omittable("")
+    scales: str = omittable("")
+    stack_bytes: int = omittable(0)
+    signers: tuple[str, ...] = omittable(())
+    meaning: Meaning | None = omittable(None)
+    task: TaskName | None = omittable(None)
+    model_digest: str = omittable("")
+    code_id: str = omittable("")
+
+    def suits(self, facts: DeviceFacts) -> bool:
+        """Return whether it is weights for a device's code, or else code that its core can run."""
+        if self.code_id or facts.code_id:
+            return self.code_id == facts.code_id
+        levels = zip(self.extensions, _cpu_extension_levels(facts), strict=True)
+        return self.core == facts.core and all(needed <= there for needed, there in levels)
+
+    def may_verify_on(self, facts: DeviceFacts) -> bool:
+        """Return False if a device is known not to trust the key that has signed the image."""
+        keys = facts.trusted_keys
+        return keys is None or not self.signers or any(at in keys.keys for at in self.signers)
+
+    @property
+    def extensions(self) -> tuple[int, int, int]:
+        """The processor extensions that the image needs, numbered as in its header."""
+        return _cpu_extension_levels(self)
+
+
+def _cpu_extension_levels(of: RolloutImage | DeviceFacts) -> tuple[int, int, int]:
+    return tuple(Mve).index(of.mve), tuple(Fpu).index(of.fpu), int(of.dsp)
+
+
+class RolloutFirmware(Model):
+    """The firmware file of a rollout. Devices that run it report `version`, if that is known.
+
+    `hardware` and `replaces` are the hardware and firmware versions of the devices at the rollout's
+    start. The version was `stated` by the owner, or else read from the file.
+    """
+
+    digest: Annotated[str, Field(pattern=r"^[0-9a-f]{64}$")]
+    bytes: int
+    version: str = ""
+    hardware: tuple[str, ...] = ()
+    replaces: tuple[str, ...] = ()
+    stated: bool = omittable(False)
+
+    def is_run_by(self, facts: DeviceFacts) -> bool:
+        """Return whether a device reports this version, as ``1.2.0``, ``v1.2`` or ``1.2.0+0``."""
+        return self._matches_version(facts.firmware)
+
+    def _matches_version(self, reported: str) -> bool:
+        numbers = _parse_version_numbers(self.version)
+        alike = numbers is not None and numbers == _parse_version_numbers(reported)
+        return alike or (bool(self.version) and reported == self.version)
+
+    def shortfall(self, reported: str, former: str) -> str:
+        """Return why the firmware version `reported` does not confirm an update; "" if it does.
+
+        A firmware may word its file's version differently, as ``2.0.0-rc1`` for ``2.0.0+7``. If the
+        version is not known, any other than the `former` one confirms the update.
+        """
+        if self._matches_version(reported):
+            return ""
+        release = re.escape(self.version.partition("+")[0])
+        worded = re.search(rf"(?<![0-9.]){release}(?![0-9]|[.+][0-9])", reported)
+        if reported not in ("", former) and (not self.version or (worded and not self.stated)):
+            return ""
+        what = f"firmware {reported}" if reported else "no firmware version"
+        if not self.version:
+            return f"after its update it reports {what}, so nothing shows that it runs the new one"
+        reason = f"after its update it reports {what}, not the expected {self.version}"
+        if self.stated or reported in ("", former):
+            return reason
+        return f"{reason}: if that is right, start again with --firmware-version"
+
+    def obstacle(self, device: DeviceStatus) -> str:
+        """Return why a device must not get the firmware; empty if it may."""
+        facts, registration = device.facts, device.registration
+        if registration is not None and FIRMWARE_OBJECT not in registration.objects:
+            return "it cannot update its firmware: it has no LwM2M object 5"
+        if facts.hardware not in self.hardware:
+            return f"the rollout was not started for its hardware ({facts.hardware})"
+        its, ours = _parse_version_numbers(facts.firmware), _parse_version_numbers(self.version)
+        if facts.firmware not in self.replaces and (its is None or ours is None or its > ours):
+            return f"its firmware {facts.firmware} may be newer: start a new rollout to replace it"
+        return ""
+
+
+def _parse_version_numbers(version: str) -> list[int] | None:
+    if not re.fullmatch(r"[vV]?[0-9]{1,10}(\.[0-9]{1,10})*(\+[0-9]{1,10})?", version):
+        return None
+    release, _, build = version.lstrip("vV").partition("+")
+    parts = release.split(".")
+    return [*map(int, parts), *[0] * (4 - len(parts)), int(build or 0)]
+
+
+class OnFailure(StrEnum):
+    """What a rollout does when its module has failed on too many devices."""
+
+    BACK = "back"
+    PAUSE = "pause"
+
+
+class RolloutPlan(Model):
+    """Which devices a rollout is for, and how it proceeds.
+
+    `to` are conditions (`DeviceStatus.meets`). Each of `groups` is the total number of devices
+    updated by the end of that group, as ``5`` or ``20%``. Each group is then watched for `soak`
+    seconds and, with `approve`, waits for the command ``resume``. At most `at_once` devices are
+    updated at a time. An update that makes no progress for `timeout` seconds is postponed.
+
+    `on_failure` applies when the module has failed on more than the share `stop_at` of the started
+    devices, and on at least `min_failed`. `worse` replaces limits of a comparison with the former
+    version; null turns one off. The rollout can be done once the share `done_at` runs the module.
+    `change_interface` allows other inputs and outputs than those of a device's present module,
+    and `change_scales` only other scales and zero points. With `change_answers` the module is
+    meant to answer differently, so without labelled samples only dead answers stop it.
+    With `accept_worse` it starts although labelled samples show it to be worse.
+
+    Two fields are set by the start. `classes` are the names of the first output's classes, unless
+    you give them. `expected` is what labelled samples have shown, which devices are judged against.
+    """
+
+    to: tuple[str, ...] = ()
+    groups: Annotated[
+        tuple[Annotated[str, Field(pattern=rf"^({GROUP})$")], ...], Field(min_length=1)
+    ] = ("1", "20%", "100%")
+    stop_at: Annotated[float, Field(ge=0, le=1)] = 0.02
+    timeout: Annotated[float, Field(gt=0, allow_inf_nan=False)] = 900.0
+    at_once: Annotated[int, Field(ge=1, le=2000)] = 250
+    soak: Annotated[float, Field(ge=0, allow_inf_nan=False)] = omittable(0.0)
+    approve: bool = omittable(False)
+    on_failure: OnFailure = omittable(OnFailure.BACK)
+    min_failed: Annotated[int, Field(ge=1)] = omittable(1)
+    done_at: Annotated[float, Field(ge=0, le=1)] = omittable(0.8)
+    worse: dict[Signal, Annotated[float, Field(ge=0, allow_inf_nan=False)] | None] = omittable({})
+    change_interface: bool = omittable(False)
+    change_scales: bool = omittable(False)
+    change_answers: bool = omittable(False)
+    accept_worse: bool = omittable(False)
+    classes: Annotated[tuple[str, ...], Field(max_length=MAX_NAMED_CLASSES)] = omittable(())
+    expected: ExpectedChange | None = omittable(None)
+
+
+class RolloutOrder(RolloutPlan):
+    """A rollout's plan with its content: module images of one `version`, or a `firmware`.
+
+    `devices` is the number of devices that it targeted at its start. If it `returns_to` the model
+    of an earlier rollout, its answers are not judged against those that it replaces.
+    """
+
+    rollout_id: Annotated[str, Field(pattern=rf"^{ROLLOUT}$")]
+    model: str
+    version: int
+    images: tuple[RolloutImage, ...]
+    firmware: RolloutFirmware | None = omittable(None)
+    devices: int = omittable(0)
+    returns_to: str = omittable("")
+
+    @model_validator(mode="after")
+    def _check_images_xor_firmware(self) -> Self:
+        if bool(self.images) == bool(self.firmware):
+            raise ValueError(
+                "a rollout's order has either images or a firmware, not both or neither"
+            )
+        return self
+
+    @property
+    def digests(self) -> set[str]:
+        """The SHA-256 digests of the rollout's image or firmware files."""
+        return {self.firmware.digest} if self.firmware else {each.digest for each in self.images}
+
+    def is_run_by(self, facts: DeviceFacts) -> bool:
+        """Return whether a device reports that it runs the rollout's module or firmware."""
+        return self.firmware.is_run_by(facts) if self.firmware else facts.version == self.version
+
+    def is_for(self, device: DeviceStatus) -> bool:
+        """Return whether the rollout targets a device that lacks its update, compatible or not."""
+        facts = device.facts
+        if self.firmware:
+            known = bool(device.online or facts.hardware or facts.firmware)
+            return known and not self.firmware.is_run_by(facts) and device.meets(self.to)
+        return bool(facts.core) and facts.accepts(self.version) and device.meets(self.to)
+
+    def obstacle_for(self, device: DeviceStatus) -> str:
+        """Return why a device cannot install the rollout's module or firmware; "" if it can."""
+        return self.firmware.obstacle(device) if self.firmware else self.obstacle(device.facts)
+
+    def image_for(self, facts: DeviceFacts) -> RolloutImage | None:
+        """Return the image that makes the most of a device's core, or None if it can run none."""
+        return next(iter(self.images_for(facts)), None)
+
+    def images_for(self, facts: DeviceFacts) -> list[RolloutImage]:
+        """Return the rollout's images that suit a device's core or code, the best first.
+
+        The device may trust the signer of none of them.
+        """
+        usable = (image for image in self.images if image.suits(facts))
+        return sorted(
+            usable, key=lambda image: (image.may_verify_on(facts), image.extensions), reverse=True
+        )
+
+    def obstacle(self, facts: DeviceFacts) -> str:
+        """Return why a device cannot take the module; empty if it can."""
+        if not facts.accepts(self.version):
+            return (
+                f"it has already run version {facts.newest}, and refuses lower ones: start a new "
+                "rollout"
+            )
+        image = self.image_for(facts)
+        if image is None:
+            return self._explain_missing_image(facts)
+        if facts.trusted_keys and not image.may_verify_on(facts):
+            return (
+                "the image is not signed by a key that it trusts "
+                f"({', '.join(facts.trusted_keys.keys)}): see 'tinymlaas devices keys'"
+            )
+        return self._incompatibility_reason(image, facts)
+
+    def _explain_missing_image(self, facts: DeviceFacts) -> str:
+        if facts.code_id:
+            return (
+                f"it takes only weights for the code in its firmware ({facts.code_id[:12]}): start "
+                "with --for and that firmware's module, or update its firmware"
+            )
+        if all(image.code_id for image in self.images):
+            return (
+                "the rollout has only weights, but its firmware has no updatable module: start "
+                "without --for, or update its firmware"
+            )
+        return f"the rollout has no image for its core ({facts.core}, FPU {facts.fpu})"
+
+    def _incompatibility_reason(self, image: RolloutImage, facts: DeviceFacts) -> str:
+        if image.bytes > facts.slot_bytes:
+            return f"the image has {image.bytes:,} bytes, but its slots hold {facts.slot_bytes:,}"
+        if image.arena_bytes > facts.arena_bytes:
+            return f"the arena needs {image.arena_bytes:,} bytes, but it has {facts.arena_bytes:,}"
+        if 0 < facts.stack_bytes < image.stack_bytes:
+            return f"the stack needs {image.stack_bytes:,} bytes, but it has {facts.stack_bytes:,}"
+        interface = image.interface[:_MAX_REPORTED_TEXT_CHARS]
+        return self._interface_mismatch(interface, facts) or self._scale_mismatch_reason(
+            image, facts
+        )
+
+    def _scale_mismatch_reason(self, image: RolloutImage, facts: DeviceFacts) -> str:
+        allowed = self.change_interface or self.change_scales or facts.built_for.strip() == "*"
+        if allowed or facts.module_interface != image.interface[:_MAX_REPORTED_TEXT_CHARS]:
+            return ""
+        return describe_scale_change(facts.module_scales, image.scales, facts.scaled_tensors)
+
+    def _interface_mismatch(self, interface: str, facts: DeviceFacts) -> str:
+        declared = facts.built_for.replace(" ", "")  # the agent ignores blanks too
+        is_cut = len(facts.built_for) >= _MAX_REPORTED_TEXT_CHARS
+        if not interface or declared in ("*", interface[: len(declared)] if is_cut else interface):
+            return ""
+        has = f"the module's inputs and outputs are {interface}"
+        if facts.built_for:
+            return f"{has}, but its firmware was built for {facts.built_for}: update that first"
+        if self.change_interface or facts.module_interface in ("", interface):
+            return ""
+        return (
+            f"{has}, but it runs one with {facts.module_interface}: give --change-interface if its "
+            "firmware can use both"
+        )

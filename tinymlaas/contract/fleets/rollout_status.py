@@ -1,0 +1,231 @@
+"""Defines a rollout's state, and the commands that change it. Times are seconds since 1970."""
+
+from __future__ import annotations
+
+from enum import StrEnum
+from typing import ClassVar, Literal
+
+from tinymlaas.contract.additions import Fields
+from tinymlaas.contract.base import Model, omittable
+from tinymlaas.contract.coded_model import CodedModel, Sentence
+from tinymlaas.contract.envelope import ExtendedEvent
+from tinymlaas.contract.fleets.field import Counters, Evidence, FieldReport, Signal, Watch
+
+KEY_REVOKED = "it no longer runs the module, because the key that signed it was revoked"
+"""In a rollout's `reasons`, this counts devices whose step is still ``done``."""
+
+
+class Command(StrEnum):
+    """What the owner can tell a rollout to do."""
+
+    PAUSE = "pause"
+    RESUME = "resume"
+    STOP = "stop"
+    BACK = "back"
+
+
+class RolloutCommand(Model):
+    """A pause, resume, stop or rollback command for a rollout, as it is stored."""
+
+    command: Command
+
+
+class RolloutState(StrEnum):
+    """A rollout's state. It is `BACK` once no device that is online runs its module any more."""
+
+    RUNNING = "running"
+    PAUSED = "paused"
+    DONE = "done"
+    STOPPED = "stopped"
+    BACK = "back"
+
+
+class Step(StrEnum):
+    """A device's state in a rollout."""
+
+    WAITING = "waiting"
+    UPDATING = "updating"
+    DONE = "done"
+    FAILED = "failed"
+    RETURNING = "returning"
+    BACK = "back"
+
+
+class DeviceProgress(Model):
+    """A device's `step` in a rollout, since when, and the `reason` if it failed or is stuck.
+
+    `former` is the version that it ran when its turn came; None until then. `answered` is set once
+    its update has really begun, and `activated` once the device may be running what it was sent.
+    A failed device is `excluded` if the trouble is its own; it is tried again later. `tries` counts
+    the updates that came to nothing. `before` and `after` are its counters for the two versions.
+    It has `lost` the module if it was done once, and needs it again. A long push has `pushed` at
+    least so many bytes, in blocks of this CoAP size exponent.
+    `mark` are its counters when the present group's comparison began; a waiting device that has one
+    is in the control.
+    """
+
+    step: Step = Step.WAITING
+    since: float = 0.0
+    reason: str = ""
+    former: int | None = None
+    answered: bool = False
+    activated: bool = omittable(False)
+    on_trial: bool = omittable(False)
+    excluded: bool = omittable(False)
+    tries: int = omittable(0)
+    former_firmware: str = omittable("")
+    before: Counters | None = omittable(None)
+    after: Counters | None = omittable(None)
+    lost: bool = omittable(False)
+    pushed: tuple[int, int] | None = omittable(None)
+    mark: Counters | None = omittable(None)
+
+
+class DeviceCounts(Model):
+    """The number of devices at each step of a rollout; trials and rollbacks are `updating`."""
+
+    waiting: int = 0
+    updating: int = 0
+    done: int = 0
+    failed: int = 0
+    back: int = 0
+
+
+class Hold(StrEnum):
+    """What a rollout waits for. One that has `HALTED` itself needs its owner's decision."""
+
+    SOAK = "soak"
+    APPROVAL = "approval"
+    DEVICES = "devices"
+    HALTED = "halted"
+
+
+class RolloutDetail(CodedModel):
+    """Further details of a rollout's state; its counts overlap with the counts by step.
+
+    `running` devices last reported its version. `unreachable` ones are offline, and wait for it or
+    for their rollback. `damaged` counts the slots that had to be written again. `why` explains a
+    `hold`, which is `overdue` once devices have been waited for longer than the plan's timeout. It
+    is `incomplete` while less than the plan's `done_at` of all its devices have it, and `replaced`
+    once all of them run a newer module, or are meant for a later firmware. `evidence` compares its
+    module with the former one; while it waits for more of that, its hold is ``devices``.
+    `revoked` devices have dropped it, because the key that signed it was revoked.
+    """
+
+    running: int = 0
+    unreachable: int = 0
+    on_trial: int = 0
+    excluded: int = 0
+    damaged: int = 0
+    hold: Hold | None = None
+    why: Sentence = ""
+    overdue: bool = False
+    incomplete: bool = False
+    firmware: bool = False
+    replaced: bool = omittable(False)
+    evidence: Evidence | None = omittable(None)
+    revoked: int = omittable(0)
+
+
+class Gates(Model):
+    """The state of the checks between a rollout's groups: soak time, approval and halts.
+
+    The first `cleared` groups have passed their watch. The present hold began at `held`. Failures
+    before the time `accepted`, and the signals `waived`, were accepted by the command ``resume``;
+    `tripped` is the signal that it would waive now. A group waits for its devices' comparisons
+    until `answers_due`. Once `finished`, the module is still judged until `judged_until`.
+    """
+
+    cleared: int = 0
+    held: float = 0.0
+    soak_ends: float = 0.0
+    approved: bool = False
+    accepted: float = -1.0
+    tripped: Signal | None = None
+    waived: tuple[Signal, ...] = ()
+    finished: bool = False
+    answers_due: float = omittable(0.0)
+    judged_until: float = omittable(0.0)
+
+
+class RolloutSummary(Model):
+    """A rollout's state. `going_back` is the reason for its rollback, if there is one.
+
+    `reasons` counts devices by the reason why they failed or cannot go on.
+    """
+
+    rollout_id: str
+    model: str
+    version: int
+    state: RolloutState = RolloutState.RUNNING
+    going_back: str = ""
+    devices: DeviceCounts = DeviceCounts()
+    reasons: dict[str, int] = {}
+    detail: RolloutDetail | None = omittable(None)
+
+    @property
+    def revoked(self) -> int:
+        """The number of updated devices that dropped the module because its key was revoked."""
+        counted = self.detail.revoked if self.detail else 0
+        return counted or self.reasons.get(KEY_REVOKED, 0)  # released servers give only the reason
+
+    @property
+    def has_gone_back(self) -> bool:
+        """Whether the rollout is fully rolled back, with no offline device still to follow."""
+        return self.state is RolloutState.BACK and not (self.detail and self.detail.unreachable)
+
+    @property
+    def rollback_label(self) -> str:
+        """How far a rollback has come, as the words that stand before its reason."""
+        if self.has_gone_back:
+            return "rolled back"
+        is_stuck = self.state is RolloutState.STOPPED and self.has_ended
+        return "withdrawn" if is_stuck else "going back"
+
+    @property
+    def has_ended(self) -> bool:
+        """Whether the rollout is idle until it gets a command or a device comes back online."""
+        detail = self.detail or RolloutDetail()
+        if self.devices.updating:
+            return False
+        if self.state is RolloutState.STOPPED and self.going_back:
+            return bool(detail.hold)  # it still waits for sleeping devices, unless one has failed
+        if self.state in (RolloutState.RUNNING, RolloutState.PAUSED):
+            return detail.overdue or detail.hold is Hold.HALTED
+        return True
+
+
+class RolloutStatus(RolloutSummary):
+    """The state of a rollout and of each device. `commands` counts the commands carried out.
+
+    `field` has the counters of its devices by version, the newest first. `examples` names a few
+    devices for each reason. In a page that is not the last, `next` is the name after which the
+    next page of `progress` begins.
+    """
+
+    commands: int = 0
+    progress: dict[str, DeviceProgress] = {}
+    field: tuple[FieldReport, ...] = omittable(())
+    examples: dict[str, tuple[str, ...]] = omittable({})
+    gates: Gates | None = omittable(None)
+    watch: Watch | None = omittable(None)
+    next: str | None = omittable(None)
+
+    def summary(self) -> RolloutSummary:
+        """Return the rollout's status without the state of each device."""
+        return RolloutSummary(**{name: getattr(self, name) for name in RolloutSummary.model_fields})
+
+
+class RolloutList(Model):
+    """A list of a tenant's rollouts to devices, the newest first."""
+
+    rollouts: tuple[RolloutSummary, ...] = ()
+
+
+class RolloutChanged(ExtendedEvent):
+    """A rollout's state or its counts have changed. It may be lost; the store has the state."""
+
+    TYPE: ClassVar[str] = "tinymlaas.rollout.state.v1"
+    NEWER: ClassVar[Fields] = {"detail": True}
+    type: Literal["tinymlaas.rollout.state.v1"] = "tinymlaas.rollout.state.v1"
+    data: RolloutSummary

@@ -1,0 +1,284 @@
+"""Defines the messages between clients and the farm: a job's request, status and end."""
+
+from __future__ import annotations
+
+from enum import StrEnum
+from typing import Annotated, ClassVar, Literal
+
+from pydantic import ConfigDict, Field, TypeAdapter, ValidationError
+
+from tinymlaas.contract.additions import EACH, Fields
+from tinymlaas.contract.base import Model, omittable
+from tinymlaas.contract.coded_model import CodedModel, CodeEntry, Sentences, attach_codes
+from tinymlaas.contract.digest import Sha256, sha256
+from tinymlaas.contract.envelope import Event, ExtendedEvent
+from tinymlaas.contract.job.order import CompileOrder, Labels, ReplyQueue, TenantName
+from tinymlaas.contract.patterns import JOB_ID
+from tinymlaas.contract.requests.wire_options import ORDER_OPTIONS
+from tinymlaas.contract.results.quantisation import NEWER_IN_QUANTISATION
+from tinymlaas.contract.results.report import CandidateReport, CandidateStatus, CompileResult
+
+JobId = Annotated[str, Field(pattern=rf"^{JOB_ID}$")]
+DeadlineSeconds = Annotated[float, Field(gt=0, le=36_500 * 86_400)]
+
+
+class JobState(StrEnum):
+    """The state of a job. All states from `done` on are final."""
+
+    QUEUED = "queued"
+    PLANNING = "planning"
+    COMPILING = "compiling"
+    DONE = "done"
+    FAILED = "failed"
+    REJECTED = "rejected"
+    CANCELLED = "cancelled"
+    QUARANTINED = "quarantined"
+
+    @property
+    def final(self) -> bool:
+        """Whether the job has ended."""
+        return self not in (JobState.QUEUED, JobState.PLANNING, JobState.COMPILING)
+
+    @property
+    def repeatable(self) -> bool:
+        """Whether a job that ended in this state runs again if it is submitted again."""
+        return self in (JobState.FAILED, JobState.QUARANTINED)
+
+
+_NEWER_IN_ORDER: Fields = {
+    "device": {"timing": True, "flash": True},
+    "labels": True,
+    "prepared": True,
+}
+_NEWER_LIMITS = dict.fromkeys(("loss", "metrics", "accept_loss", "seconds"), True)
+# Older schedulers have to refuse these in a request, but older clients must read the answers.
+_NEWER_IN_ANSWERED_ORDER: Fields = {
+    "race": {"limits": _NEWER_LIMITS},
+    **dict.fromkeys(("meanings", "anomaly_score", "columns", "detector", "measure"), True),
+    **dict.fromkeys(("student", "training"), True),
+    **dict.fromkeys(ORDER_OPTIONS, True),
+}
+_NEWER_IN_REPORT = dict.fromkeys(
+    (
+        *("cycles", "milliseconds", "microjoules", "cycle_level", "coverage", "reason_code"),
+        *("chip", "own_memory", "emulated", "mixed", "shortfalls", "doubts", "evaluation"),
+        *("anomaly_threshold", "on_board", "codes", "own_arithmetic"),
+        *("worst_case", "built_digest", "finish_digest"),
+    ),
+    True,
+)
+
+
+class CompileRequested(ExtendedEvent):
+    """A client's request to compile a model. The client chooses its `id`, the job's id.
+
+    `deadlineseconds` count from when the scheduler reads the request, whatever the client's clock
+    says, and start again when another scheduler takes over. The order's `deadline` is the same
+    moment by the client's clock, for schedulers that do not know `deadlineseconds`.
+
+    `promised` marks the copy of a request whose sender waits no longer for "try later". Over a
+    limit it ends as a failed job, with a record.
+    """
+
+    TYPE: ClassVar[str] = "tinymlaas.compile.request.v1"
+    NEWER: ClassVar[Fields] = _NEWER_IN_ORDER
+    type: Literal["tinymlaas.compile.request.v1"] = "tinymlaas.compile.request.v1"
+    id: JobId
+    deadlineseconds: DeadlineSeconds | None = None
+    promised: bool = omittable(False)
+    data: CompileOrder
+
+    def submission_id(self) -> str:
+        """Return an id for this submission of the request, derived from `source` and `time`."""
+        return sha256(f"{self.source} {self.time and self.time.timestamp()}".encode())[:12]
+
+
+class JobName(Model):
+    """Identifies the job of a status query or cancellation, and the queue for the reply.
+
+    With `details`, the reply includes `JobDetails`.
+    """
+
+    tenant: TenantName
+    job_id: JobId
+    reply: ReplyQueue | None = None
+    details: bool = False
+
+
+class CancelRequested(Event):
+    """A client's request to cancel a job."""
+
+    TYPE: ClassVar[str] = "tinymlaas.job.cancel.v1"
+    type: Literal["tinymlaas.job.cancel.v1"] = "tinymlaas.job.cancel.v1"
+    data: JobName
+
+
+class StatusAsked(Event):
+    """A client's query for a job's status, answered by a `JobChanged` on its reply queue."""
+
+    TYPE: ClassVar[str] = "tinymlaas.job.query.v1"
+    type: Literal["tinymlaas.job.query.v1"] = "tinymlaas.job.query.v1"
+    data: JobName
+
+
+class CandidateStanding(Model):
+    """The status of one candidate build of an unfinished job.
+
+    `status` is None until it is finished, and `running` is true while it is being built or
+    measured. Once it is finished, `report` has its figures; why it won or lost is only known when
+    the job has ended. While it runs, `stage`, `percent`, the log's last `line` and its `tail` are
+    the progress of its task.
+    """
+
+    name: str
+    status: CandidateStatus | None = None
+    running: bool = False
+    report: CandidateReport | None = omittable(None)
+    stage: str | None = omittable(None)
+    percent: int | None = omittable(None)
+    line: str | None = omittable(None)
+    tail: str | None = omittable(None)
+
+
+class JobDetails(Model):
+    """The details of an unfinished job: its order, age, candidates and latest log lines.
+
+    The order refers to all files in the store. `seconds` is the job's age, and `tail` the end of
+    the log of a running task.
+    """
+
+    order: CompileOrder
+    seconds: float
+    candidates: tuple[CandidateStanding, ...] = ()
+    tail: str | None = None
+
+
+class JobStanding(CodedModel):
+    """The status of an unfinished job.
+
+    `position` is the number of jobs before it. `waits_for` says in words what it waits for.
+    `estimate_seconds` is a guess of when its present tasks end, from earlier ones of their kind, or
+    None. `stage`, `percent` and `line` are the latest progress of any work for the job, done by
+    `pool` for `candidate`. `candidate` is None if that work is for all candidates. While candidates
+    are built, `candidates_done` of `candidates_total` are finished. `details` are only sent if
+    asked for. `labels` are those of the job's order.
+    """
+
+    tenant: TenantName
+    job_id: JobId
+    state: JobState | None
+    position: int | None = None
+    waits_for: Sentences = ()
+    estimate_seconds: float | None = None
+    pool: str | None = None
+    candidate: str | None = None
+    stage: str | None = None
+    percent: int | None = None
+    line: str | None = None
+    candidates_done: int | None = None
+    candidates_total: int | None = None
+    reasons: Sentences = ()
+    details: JobDetails | None = None
+    labels: Labels | None = omittable(None)
+
+
+class JobChanged(ExtendedEvent):
+    """The status of a job, sent after a change or as an answer. It may be lost.
+
+    `additions` is JSON with the job's `labels` and its candidates' reports and progress, which
+    older readers would refuse in `data`.
+    """
+
+    TYPE: ClassVar[str] = "tinymlaas.job.state.v1"
+    NEWER: ClassVar[Fields] = {
+        "labels": True,
+        "codes": True,
+        "details": {
+            "candidates": {
+                EACH: dict.fromkeys(("report", "stage", "percent", "line", "tail"), True)
+            },
+            "order": _NEWER_IN_ANSWERED_ORDER,
+        },
+    }
+    type: Literal["tinymlaas.job.state.v1"] = "tinymlaas.job.state.v1"
+    data: JobStanding
+
+
+class JobEnd(CodedModel):
+    """The final result of a compile job. `result` is what ``compile --json`` prints.
+
+    Its `module` is the module's key in the store. `log` is the digest of the log of a failed build.
+    `order` is the order with references to all files, so that it can be sent again.
+    """
+
+    tenant: TenantName
+    job_id: JobId
+    state: JobState
+    reasons: Sentences = ()
+    result: CompileResult | None = None
+    board: str | None = None
+    log: Sha256 | None = None
+    order: CompileOrder | None = None
+
+    @property
+    def labels(self) -> dict[str, str]:
+        """The labels that the job was given."""
+        return (self.order and self.order.labels) or {}
+
+
+class JobEnded(ExtendedEvent):
+    """The final event of a job, which is also stored as its record. A repetition has the same `id`.
+
+    `notes` are the notes of the result, as a JSON array in a string, since CloudEvents has no
+    lists. They are part of the envelope, where older readers ignore them. The event may also be the
+    refusal of a request. Then `subject` is the id in that request, even if it is not a valid job
+    id. `additions` is JSON in the shape of `data`, with the fields that older readers would refuse
+    there: each candidate's `cycles`, `milliseconds`, `microjoules`, `cycle_level`, `coverage` and
+    `reason_code`, and the order's `labels` and its device's `timing`. The job took `milliseconds`
+    since its request was read, and workers spent `buildmilliseconds` on it.
+
+    `notecodes` are the codes of the notes, as a JSON array like `codes` in a string.
+
+    With `retryafter` the farm is busy, or the request has expired: the state is `failed`, but no
+    job was made and nothing is stored. Send the same request again after that many seconds. A job
+    that is `failed` or `quarantined` runs again if its request is sent again, and its new end has
+    another `id`; `sendings` names the requests that such an end answers.
+    """
+
+    TYPE: ClassVar[str] = "tinymlaas.job.result.v1"
+    NEWER: ClassVar[Fields] = {
+        "order": {**_NEWER_IN_ORDER, **_NEWER_IN_ANSWERED_ORDER},
+        "result": {
+            "candidates": {EACH: {**_NEWER_IN_REPORT, "compression": True, "loss": True}},
+            "quantisation": NEWER_IN_QUANTISATION,
+            "codes": True,
+        },
+        "codes": True,
+    }
+    type: Literal["tinymlaas.job.result.v1"] = "tinymlaas.job.result.v1"
+    data: JobEnd
+    notes: str | None = omittable(None)
+    notecodes: str | None = omittable(None)
+    subject: Annotated[str, Field(max_length=200)] | None = omittable(None)
+    retryafter: Annotated[int, Field(ge=0)] | None = omittable(None)
+    sendings: str | None = omittable(None)
+    milliseconds: Annotated[int, Field(ge=0)] | None = omittable(None)
+    buildmilliseconds: Annotated[int, Field(ge=0)] | None = omittable(None)
+
+    @property
+    def user_notes(self) -> tuple[str, ...]:
+        """The finished job's notes for the user, parsed from `notes`; empty if that is invalid."""
+        try:
+            codes = _CODES.validate_json(self.notecodes or "[]", extra="ignore")
+            return attach_codes(_NOTES.validate_json(self.notes or "[]"), codes)
+        except ValidationError:
+            return ()
+
+
+_NOTES = TypeAdapter(tuple[str, ...])
+_CODES = TypeAdapter(tuple[CodeEntry, ...], config=ConfigDict(defer_build=True))
+
+
+def routing_key(tenant: str, job_id: str, state: JobState) -> str:
+    """Return the topic under which a job's events are published."""
+    return f"{tenant}.{job_id}.{state}"
