@@ -34,7 +34,8 @@ STEPS, HOP = 32, 2
 def test_elementwise_function_is_imported_quantised_and_streamed(function, tmp_path):
     n, rng = Net(1, 3, STEPS), np.random.default_rng(0)
     positive = n("Add", n("Sigmoid", n.conv("x", 8, 3, 3)), 0.25)
-    onnx = inspect(n.model(n.conv(n(function, positive), 2, 8, 3)), "m.onnx")
+    opset = 18 if function == "Mish" else 17  # the first that has it
+    onnx = inspect(n.model(n.conv(n(function, positive), 2, 8, 3), opset=opset), "m.onnx")
     samples = rng.normal(size=(20, 1, 3, STEPS)).astype(np.float32)
     (want,) = OnnxReference(onnx.model).run([samples[0]])
     files = {ModelFormat.ONNX: onnx.model}
