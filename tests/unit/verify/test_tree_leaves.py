@@ -9,6 +9,8 @@ from onnx.helper import make_node
 
 from benchmarks import tree_faults
 from tests.unit.models.builders import onnx_model
+from tinymlaas.client.orders import load_job_model
+from tinymlaas.contract.requests.options import Options
 from tinymlaas.models.summary import inspect
 from tinymlaas.verify.reference import jobs
 from tinymlaas.verify.reference.runners import ModelFiles
@@ -90,6 +92,35 @@ def test_features_are_followed_through_an_imputer() -> None:
         make_node("Where", ["absent", "c", "x"], ["features"]),
     ]
     assert {LIMIT, ABOVE} <= set(generate("LEQ", LIMIT, before=imputer))
+
+
+@pytest.mark.parametrize("encoded_first", [False, True])
+@pytest.mark.parametrize("encoder", ["OrdinalEncoder", "OneHotEncoder"])
+def test_numeric_columns_are_followed_past_an_encoded_one(encoder, encoded_first) -> None:
+    pytest.importorskip("skl2onnx", reason="skl2onnx (extra dev) is not installed")
+    from sklearn import compose, pipeline, preprocessing, tree
+
+    random = np.random.default_rng(0)
+    # Far from 0, where random inputs all end in one leaf.
+    rows = np.c_[random.normal((300, 1500), (2, 100), (400, 2)), random.integers(3, size=400)]
+    parts = [("passthrough", [0, 1]), (getattr(preprocessing, encoder)(), [2])]
+    model = pipeline.make_pipeline(
+        compose.make_column_transformer(*parts[:: -1 if encoded_first else 1]),
+        tree.DecisionTreeRegressor(max_depth=5, random_state=0),
+    ).fit(rows, 50 * rows[:, 0] + rows[:, 1] + 500 * (rows[:, 2] == 1) * (rows[:, 0] > 302))
+    found = inspect(load_job_model(model, Options("host", None)).data, "trees")
+    vectors = jobs.generate_vectors(
+        ModelFiles(found.summary, found.model), jobs.Effort.ONE_REFERENCE
+    )
+    tried, nodes = vectors.inputs[0][:, 0], model[-1].tree_
+    assert vectors.needed > len(tried)  # the leaves behind a category are left to chance
+
+    # The leaves that scikit-learn reaches with the numbers tried, whatever their category.
+    reached = set()
+    for category in range(3):
+        table = np.c_[tried[:, :2], np.full(len(tried), category)]
+        reached |= set(model[-1].apply(model[0].transform(table)))
+    assert len(reached) == nodes.n_leaves > 20
 
 
 def test_nan_is_tried_only_where_its_effect_is_defined() -> None:

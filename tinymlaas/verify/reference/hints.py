@@ -6,9 +6,11 @@ and a table which indices exist. `onnx_hints` and `tflite_hints` tell a `Tracer`
 
 from __future__ import annotations
 
-from collections.abc import Callable, Hashable, Iterator, Sequence
+import math
+from collections.abc import Callable, Hashable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from operator import itemgetter
+from typing import Any
 
 import numpy as np
 
@@ -16,6 +18,7 @@ from tinymlaas.contract.tensors import TensorSpec
 from tinymlaas.models.arrays import Array
 
 Name = Hashable
+Shapes = Mapping[Any, Sequence[int]]
 PartialInput = tuple[Array, Array]
 """Places among the elements of all inputs, and their values. Any value will do elsewhere."""
 
@@ -54,6 +57,7 @@ class AffineTensor:
     """A tensor whose elements are `gain` × the input's element at `places` + `offset`.
 
     If it is not `shaped`, the tensor holds some of these elements, in an unknown order.
+    An element whose `gain` is NaN is computed in another way, and its place means nothing.
     """
 
     places: Array
@@ -66,6 +70,11 @@ class AffineTensor:
         if not self.shaped:
             return self
         return AffineTensor(move(self.places), move(self.gain), move(self.offset))
+
+    @property
+    def known(self) -> Array:
+        """Which elements follow from an element of the input."""
+        return ~np.isnan(self.gain)
 
     def inputs_for(self, values: Array | float) -> Array:
         """Invert the affine map: return the model inputs that give this tensor `values`."""
@@ -109,12 +118,21 @@ class Tracer:
     def trace_cast(self, result: Name, source: Name, *, real: bool) -> None:
         """Trace a type conversion of the tensor `source`; `real` means a cast to floats."""
         if (tensor := self.traced.get(source)) is not None:
-            self.hints.real[tensor.places] |= real
+            self.hints.real[tensor.places[tensor.known]] |= real
             self.traced[result] = tensor
 
-    def trace_concat(self, result: Name, sources: Sequence[Name], axis: int) -> None:
-        """Trace a concatenation of the tensors `sources` along `axis`."""
+    def trace_concat(
+        self, result: Name, sources: Sequence[Name], axis: int, shapes: Shapes | None = None
+    ) -> None:
+        """Trace a concatenation of the tensors `sources` along `axis`.
+
+        With their `shapes`, those that are not traced do not hide the others.
+        """
         parts = [self.traced.get(source) for source in sources]
+        for at, source in enumerate(sources):
+            if parts[at] is None and shapes and 0 < math.prod(shapes[source]) <= self._room:
+                unknown = np.broadcast_to(np.nan, shapes[source])
+                parts[at] = AffineTensor(np.broadcast_to(0, unknown.shape), unknown, unknown)
         known = [part for part in parts if part is not None and part.shaped]
         if len(known) == len(parts):
             fields = zip(*((part.places, part.gain, part.offset) for part in known), strict=True)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import math
 from typing import Any
 
 import numpy as np
@@ -86,6 +87,9 @@ class _Graph:
             (self._constants[node.output[0]],) = _attributes(node).values()
         elif kind in ("Identity", "Cast") and node.input[0] in self._constants:
             self._constants[node.output[0]] = self._constants[node.input[0]]
+        elif kind == "Reshape" and node.input[0] in self._constants:
+            shape = self._shapes[node.output[0]]
+            self._constants[node.output[0]] = self._constant(node.input[0]).reshape(shape)
         elif not any(name in tracer.traced for name in node.input):
             return
         elif kind in _INDEXED and node.input[1] in tracer.traced:
@@ -123,7 +127,7 @@ class _Graph:
         result, source = node.output[0], node.input[0]
         if kind == "Cast":
             tracer.trace_cast(result, source, real=given["to"] in _REAL)
-        elif kind in _RESHAPES:
+        elif kind in _RESHAPES or (kind == "Expand" and self._has_same_size(source, result)):
             shape = self._shapes.get(result)
             tracer.rearrange(result, source, None if shape is None else lambda x: x.reshape(shape))
         elif kind == "Transpose":
@@ -136,7 +140,7 @@ class _Graph:
         elif kind == "Where" and node.input[1] in self._constants:  # replaces missing values
             tracer.rearrange(result, node.input[2], lambda x: x.reshape(self._shapes[result]))
         elif kind == "Concat":
-            tracer.trace_concat(result, node.input, given["axis"])
+            tracer.trace_concat(result, node.input, given["axis"], self._shapes)
         elif kind == "Slice" and self._constants.keys() >= set(node.input[1:]):
             tracer.rearrange(result, source, lambda x: x[self._read_slices(node, x.ndim)])
         elif kind == "Split":
@@ -144,6 +148,10 @@ class _Graph:
         elif kind in _MOVES:
             for each in node.output:
                 tracer.rearrange(each, source, None)
+
+    def _has_same_size(self, one: str, other: str) -> bool:
+        known = one in self._shapes and other in self._shapes
+        return known and math.prod(self._shapes[one]) == math.prod(self._shapes[other])
 
     def _read_slices(self, node: Any, rank: int) -> tuple[slice, ...]:
         starts, ends, *rest = (self._constant(name).tolist() for name in node.input[1:])

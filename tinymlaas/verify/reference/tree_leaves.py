@@ -68,6 +68,7 @@ def trace_trees(
     search = _TreeSearch(trees, values, missing, row)
     hints.leaves += search.reach_leaves(most - len(hints.leaves))
     hints.all_leaves &= len(trees) == len(ensemble.trees) and search.reached_all_leaves
+    hints.all_leaves &= bool(row.known[list(values)].all())
     hints.borders.append(search.try_thresholds())
 
 
@@ -80,7 +81,9 @@ def _choose_values(
     members = np.unique([value for each in branches for value in each.members or ()])
     others = [members.max() + 1] if members.size else []
     recorded = (np.r_[limits, members] - offset) / gain
-    if whole[place]:
+    if np.isnan(gain):  # such as an encoded category; `_pick_input` leaves it to chance
+        beside = _neighbouring_floats(limits)
+    elif whole[place]:
         below = np.floor((limits - offset) / gain)
         beside = np.r_[below, below + 1] * gain + offset
     elif gain == 1 and not offset:
@@ -281,6 +284,8 @@ class _TreeSearch:
     def _pick_input(self, box: Box, start: Box) -> PartialInput:
         """Return values for the features that `box` has narrowed since `start`."""
         features = [n for n, mask in box.items() if mask != start[n] or len(self._values[n]) == 1]
+        known = self._row.known
+        features = [n for n in features if known[n]]
         bits = [box[n].bit_length() - 1 for n in features]
         values = [
             self._values[n][bit - 1] if bit else np.nan
