@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import tracemalloc
+
 import numpy as np
 import pytest
 from onnx import TensorProto
@@ -13,6 +15,7 @@ from tinymlaas.client.orders import load_job_model
 from tinymlaas.contract.requests.options import Options
 from tinymlaas.models.summary import inspect
 from tinymlaas.verify.reference import jobs
+from tinymlaas.verify.reference.onnx_hints import onnx_hints
 from tinymlaas.verify.reference.runners import ModelFiles
 
 FLOAT = TensorProto.FLOAT
@@ -121,6 +124,26 @@ def test_numeric_columns_are_followed_past_an_encoded_one(encoder, encoded_first
         table = np.c_[tried[:, :2], np.full(len(tried), category)]
         reached |= set(model[-1].apply(model[0].transform(table)))
     assert len(reached) == nodes.n_leaves > 20
+
+
+@pytest.mark.parametrize("kind", ["Reshape", "Concat"])
+def test_memory_for_hints_does_not_grow_with_the_uses_of_a_large_tensor(kind: str) -> None:
+    size, uses = 100_000, 40
+    if kind == "Reshape":
+        nodes = [make_node("Reshape", ["w", "row"], [f"part{n}"]) for n in range(uses)]
+    else:
+        nodes = [make_node("Relu", ["x"], [f"part{n}"]) for n in range(uses)]
+    nodes.append(make_node("Concat", ["x", *(each.output[0] for each in nodes)], ["y"], axis=0))
+    ends = {"x": ((1, size), FLOAT)}, {"y": ((uses + 1, size), FLOAT)}
+    constants = {"w": np.ones(size, np.float32), "row": np.int64([1, size])}
+    found = inspect(onnx_model(nodes, *ends, constants).SerializeToString(), "wide")
+    tracemalloc.start()
+    try:
+        onnx_hints(found.model, found.summary)
+        _, peak = tracemalloc.get_traced_memory()
+    finally:
+        tracemalloc.stop()
+    assert peak < 4 * size * uses
 
 
 def test_nan_is_tried_only_where_its_effect_is_defined() -> None:

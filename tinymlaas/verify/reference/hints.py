@@ -23,6 +23,7 @@ PartialInput = tuple[Array, Array]
 """Places among the elements of all inputs, and their values. Any value will do elsewhere."""
 
 _MAX_TRACED = 1 << 23  # elements of all traced tensors together
+_MAX_PARTLY_TRACED = 1 << 14  # elements of one tensor: a table's row, not a feature map
 _MAX_SOLVED = 1 << 15  # weights of a layer whose middle is solved for
 _MAX_VALUE = 1e12
 
@@ -64,6 +65,11 @@ class AffineTensor:
     gain: Array
     offset: Array
     shaped: bool = True
+
+    @staticmethod
+    def unknown(shape: Sequence[int]) -> AffineTensor:
+        """Return a tensor of which no element follows from an element of the input."""
+        return AffineTensor(np.zeros(shape, int), np.full(shape, np.nan), np.full(shape, np.nan))
 
     def rearrange(self, move: Callable[[Array], Array]) -> AffineTensor:
         """Return this traced tensor after a reshape, transpose or slice, given as `move`."""
@@ -129,10 +135,9 @@ class Tracer:
         With their `shapes`, those that are not traced do not hide the others.
         """
         parts = [self.traced.get(source) for source in sources]
-        for at, source in enumerate(sources):
-            if parts[at] is None and shapes and 0 < math.prod(shapes[source]) <= self._room:
-                unknown = np.broadcast_to(np.nan, shapes[source])
-                parts[at] = AffineTensor(np.broadcast_to(0, unknown.shape), unknown, unknown)
+        if shapes and not all(parts) and math.prod(shapes[result]) <= _MAX_PARTLY_TRACED:
+            pairs = zip(parts, sources, strict=True)
+            parts = [part or AffineTensor.unknown(shapes[source]) for part, source in pairs]
         known = [part for part in parts if part is not None and part.shaped]
         if len(known) == len(parts):
             fields = zip(*((part.places, part.gain, part.offset) for part in known), strict=True)

@@ -78,18 +78,17 @@ class _Graph:
         from onnx import TensorProto, numpy_helper
 
         found = self._constants[name]
-        return np.asarray(numpy_helper.to_array(found) if isinstance(found, TensorProto) else found)
+        value = numpy_helper.to_array(found) if isinstance(found, TensorProto) else found
+        return np.reshape(value, self._shapes.get(name, np.shape(value)))
 
     def trace(self, node: Any) -> None:
         """Record what the ONNX `node` reveals about the likely range of the model's inputs."""
         kind, tracer = node.op_type, self._tracer
         if kind == "Constant":
             (self._constants[node.output[0]],) = _attributes(node).values()
-        elif kind in ("Identity", "Cast") and node.input[0] in self._constants:
-            self._constants[node.output[0]] = self._constants[node.input[0]]
-        elif kind == "Reshape" and node.input[0] in self._constants:
-            shape = self._shapes[node.output[0]]
-            self._constants[node.output[0]] = self._constant(node.input[0]).reshape(shape)
+        elif kind in ("Identity", "Cast", "Reshape") and node.input[0] in self._constants:
+            if kind != "Reshape" or node.output[0] in self._shapes:
+                self._constants[node.output[0]] = self._constants[node.input[0]]
         elif not any(name in tracer.traced for name in node.input):
             return
         elif kind in _INDEXED and node.input[1] in tracer.traced:
