@@ -68,11 +68,11 @@ _SPLIT = {
 def find_present_names(name: str) -> list[str]:
     """Return the modules that now have the names of the module `name`; none if it has not moved."""
     name = name.removeprefix("tinymlaas.")
-    moved = _find_moved(name)
+    moved = _find_name_after_move(name)
     return [f"tinymlaas.{each}" for each in _SPLIT.get(moved or name, moved).split()]
 
 
-def _find_moved(name: str) -> str:
+def _find_name_after_move(name: str) -> str:
     parts = name.split(".")
     for length in range(len(parts), 0, -1):
         if present := _PRESENT_NAMES.get(".".join(parts[:length])):

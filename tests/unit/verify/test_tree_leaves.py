@@ -99,7 +99,7 @@ def test_features_are_followed_through_an_imputer() -> None:
 
 @pytest.mark.parametrize("encoded_first", [False, True])
 @pytest.mark.parametrize("encoder", ["OrdinalEncoder", "OneHotEncoder"])
-def test_numeric_columns_are_followed_past_an_encoded_one(encoder, encoded_first) -> None:
+def test_inputs_cover_numeric_splits_behind_a_column_transformer(encoder, encoded_first) -> None:
     pytest.importorskip("skl2onnx", reason="skl2onnx (extra dev) is not installed")
     from sklearn import compose, pipeline, preprocessing, tree
 
@@ -127,7 +127,7 @@ def test_numeric_columns_are_followed_past_an_encoded_one(encoder, encoded_first
 
 
 @pytest.mark.parametrize("kind", ["Reshape", "Concat"])
-def test_memory_for_hints_does_not_grow_with_the_uses_of_a_large_tensor(kind: str) -> None:
+def test_input_tracing_does_not_copy_a_large_tensor_for_each_node(kind: str) -> None:
     size, uses = 100_000, 40
     if kind == "Reshape":
         nodes = [make_node("Reshape", ["w", "row"], [f"part{n}"]) for n in range(uses)]

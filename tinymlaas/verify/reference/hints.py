@@ -67,7 +67,7 @@ class AffineTensor:
     shaped: bool = True
 
     @staticmethod
-    def unknown(shape: Sequence[int]) -> AffineTensor:
+    def make_untraced(shape: Sequence[int]) -> AffineTensor:
         """Return a tensor of which no element follows from an element of the input."""
         return AffineTensor(np.zeros(shape, int), np.full(shape, np.nan), np.full(shape, np.nan))
 
@@ -78,7 +78,7 @@ class AffineTensor:
         return AffineTensor(move(self.places), move(self.gain), move(self.offset))
 
     @property
-    def known(self) -> Array:
+    def traced_mask(self) -> Array:
         """Which elements follow from an element of the input."""
         return ~np.isnan(self.gain)
 
@@ -124,7 +124,7 @@ class Tracer:
     def trace_cast(self, result: Name, source: Name, *, real: bool) -> None:
         """Trace a type conversion of the tensor `source`; `real` means a cast to floats."""
         if (tensor := self.traced.get(source)) is not None:
-            self.hints.real[tensor.places[tensor.known]] |= real
+            self.hints.real[tensor.places[tensor.traced_mask]] |= real
             self.traced[result] = tensor
 
     def trace_concat(
@@ -137,7 +137,7 @@ class Tracer:
         parts = [self.traced.get(source) for source in sources]
         if shapes and not all(parts) and math.prod(shapes[result]) <= _MAX_PARTLY_TRACED:
             pairs = zip(parts, sources, strict=True)
-            parts = [part or AffineTensor.unknown(shapes[source]) for part, source in pairs]
+            parts = [part or AffineTensor.make_untraced(shapes[source]) for part, source in pairs]
         known = [part for part in parts if part is not None and part.shaped]
         if len(known) == len(parts):
             fields = zip(*((part.places, part.gain, part.offset) for part in known), strict=True)

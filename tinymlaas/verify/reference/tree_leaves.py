@@ -68,7 +68,7 @@ def trace_trees(
     search = _TreeSearch(trees, values, missing, row)
     hints.leaves += search.reach_leaves(most - len(hints.leaves))
     hints.all_leaves &= len(trees) == len(ensemble.trees) and search.reached_all_leaves
-    hints.all_leaves &= bool(row.known[list(values)].all())
+    hints.all_leaves &= bool(row.traced_mask[list(values)].all())
     hints.borders.append(search.try_thresholds())
 
 
@@ -284,8 +284,8 @@ class _TreeSearch:
     def _pick_input(self, box: Box, start: Box) -> PartialInput:
         """Return values for the features that `box` has narrowed since `start`."""
         features = [n for n, mask in box.items() if mask != start[n] or len(self._values[n]) == 1]
-        known = self._row.known
-        features = [n for n in features if known[n]]
+        traced = self._row.traced_mask
+        features = [n for n in features if traced[n]]
         bits = [box[n].bit_length() - 1 for n in features]
         values = [
             self._values[n][bit - 1] if bit else np.nan
