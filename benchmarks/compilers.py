@@ -30,7 +30,7 @@ from tinymlaas.contract.results.report import (
     Objective,
     candidate_name,
 )
-from tinymlaas.scheduler.race_rules import rank
+from tinymlaas.scheduler.rules.race_rules import rank
 
 DIGITS = Path(__file__).parents[1] / "examples" / "digits"
 MODELS = ("digits", "digits_int8", "kws_int8", "ic_int8", "vww_int8", "ad_int8", "ad_fp32")

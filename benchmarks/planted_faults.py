@@ -34,7 +34,7 @@ from tinymlaas.contract.job.jobs import CandidateJob, Inspection
 from tinymlaas.contract.tensors import TensorSpec
 from tinymlaas.models.summary import inspect
 from tinymlaas.models.tflite import tflm_host
-from tinymlaas.scheduler.candidates import Candidate, make_job
+from tinymlaas.scheduler.rules.candidates import Candidate, make_job
 from tinymlaas.targets import catalog
 from tinymlaas.verify.reference import budget
 from tinymlaas.verify.reference.runners import ModelFiles

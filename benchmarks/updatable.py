@@ -24,7 +24,7 @@ from tflite_graph import RELU, Graph, Tensor
 
 from tinymlaas.contract.compiler_names import WEIGHTS_BLOCK
 from tinymlaas.contract.errors import UnsupportedModel
-from tinymlaas.scheduler.board_options import board_options
+from tinymlaas.scheduler.rules.board_options import board_options
 from tinymlaas.targets import catalog, speed
 
 MAX_RATIO = 1.1

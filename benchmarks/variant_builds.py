@@ -18,7 +18,7 @@ from tinymlaas.contract.module.variants import needs_much_ram
 from tinymlaas.contract.results.report import CandidateReport, CandidateStatus
 from tinymlaas.models.summary import inspect
 from tinymlaas.sandbox import job_files
-from tinymlaas.scheduler.candidates import list_candidates
+from tinymlaas.scheduler.rules.candidates import list_candidates
 from tinymlaas.toolchain.board_fit import link
 from tinymlaas.toolchain.static_library import build_library
 from tinymlaas.verify.run import run_module

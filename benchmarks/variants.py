@@ -28,8 +28,8 @@ from tinymlaas.contract.errors import Rejection
 from tinymlaas.contract.module.variants import variants_to_estimate
 from tinymlaas.contract.requests.race import NEAR
 from tinymlaas.contract.results.report import Objective, name_of
-from tinymlaas.scheduler.race_rules import rank
-from tinymlaas.scheduler.waiting_variants import why_slower
+from tinymlaas.scheduler.race.waiting_variants import why_slower
+from tinymlaas.scheduler.rules.race_rules import rank
 from tinymlaas.targets import catalog, speed
 from tinymlaas.workers.build.size_estimate import compare_variant
 from tinymlaas.workers.compilers.native import plugin as native

@@ -16,7 +16,7 @@ Argument = str | int | bool
 
 # After so many deliveries a message is dead; this only ends endless loops. Each restart of a
 # scheduler is one more delivery of each waiting request. A task that is delivered a third time goes
-# back to the scheduler, which finds out why (scheduler/worker_deaths.py). Further deliveries mean
+# back to the scheduler, which finds out why (see its worker_deaths.py). Further deliveries mean
 # that workers died before they could return it, which is not the task's fault.
 REQUEST_DELIVERIES = 1000
 TASK_DELIVERIES = 12

@@ -41,14 +41,19 @@ from tinymlaas.contract.job.pool_messages import (
 from tinymlaas.contract.module.board_times import BoardTime, MeasureTask
 from tinymlaas.contract.results.history import RaceRecord
 from tinymlaas.contract.wire import MalformedMessage
-from tinymlaas.scheduler.actions import Actions
-from tinymlaas.scheduler.admission import Admission, NotAdmitted, Policy, Quota
-from tinymlaas.scheduler.board_pools import BoardPools
-from tinymlaas.scheduler.builds import Builds
-from tinymlaas.scheduler.cancellations import PendingCancellations
-from tinymlaas.scheduler.candidates import Boards
-from tinymlaas.scheduler.deadlines import Deadlines
-from tinymlaas.scheduler.descriptions import Descriptions
+from tinymlaas.scheduler.dispatch.actions import Actions
+from tinymlaas.scheduler.dispatch.board_pools import BoardPools
+from tinymlaas.scheduler.dispatch.descriptions import Descriptions
+from tinymlaas.scheduler.dispatch.faults import Faults, NoKeyring, PoolKeys
+from tinymlaas.scheduler.dispatch.pools import KnownPools
+from tinymlaas.scheduler.dispatch.telemetry import (
+    JobObserver,
+    Meter,
+    NullJobObserver,
+    NullMeter,
+    infer_kind,
+)
+from tinymlaas.scheduler.dispatch.worker_deaths import last_log_lines
 from tinymlaas.scheduler.effects import (
     Ack,
     DeadLetter,
@@ -62,9 +67,19 @@ from tinymlaas.scheduler.effects import (
     StoreFiles,
     StorePool,
 )
-from tinymlaas.scheduler.fair_queue import PlanningQueue
-from tinymlaas.scheduler.faults import Faults, NoKeyring, PoolKeys
-from tinymlaas.scheduler.job_end import (
+from tinymlaas.scheduler.jobs.admission import Admission, NotAdmitted, Policy, Quota
+from tinymlaas.scheduler.jobs.cancellations import PendingCancellations
+from tinymlaas.scheduler.jobs.deadlines import Deadlines
+from tinymlaas.scheduler.jobs.fair_queue import PlanningQueue
+from tinymlaas.scheduler.jobs.job import CurrentJobs, FarmJob, Phase, plan_of
+from tinymlaas.scheduler.jobs.requests import (
+    has_same_order,
+    make_refusal,
+    read_request,
+    retries_failure,
+)
+from tinymlaas.scheduler.phases.builds import Builds
+from tinymlaas.scheduler.phases.job_end import (
     FinishedJobs,
     JobFinisher,
     busy_event,
@@ -72,16 +87,16 @@ from tinymlaas.scheduler.job_end import (
     end_event,
     refused_event,
 )
-from tinymlaas.scheduler.job_status import StatusMessages, UnfinishedJobs, missed_deadline_message
-from tinymlaas.scheduler.jobs import CurrentJobs, FarmJob, Phase, plan_of
-from tinymlaas.scheduler.outages import Outages
-from tinymlaas.scheduler.planner import Planner
-from tinymlaas.scheduler.pools import KnownPools
+from tinymlaas.scheduler.phases.job_status import (
+    StatusMessages,
+    UnfinishedJobs,
+    missed_deadline_message,
+)
+from tinymlaas.scheduler.phases.outages import Outages
+from tinymlaas.scheduler.phases.planner import Planner
+from tinymlaas.scheduler.phases.state import SharedState
 from tinymlaas.scheduler.ports import Clock, OrderFacts, Unreachable
-from tinymlaas.scheduler.requests import has_same_order, make_refusal, read_request, retries_failure
-from tinymlaas.scheduler.state import SharedState
-from tinymlaas.scheduler.telemetry import JobObserver, Meter, NullJobObserver, NullMeter, infer_kind
-from tinymlaas.scheduler.worker_deaths import last_log_lines
+from tinymlaas.scheduler.rules.candidates import Boards
 
 _BUSY_REJECTIONS = 10_000
 _REDELIVERY_SECONDS = 1.0  # enough for most unacknowledged messages to be delivered again

@@ -1,4 +1,4 @@
-"""Defines the I/O that the core asks for. `scheduler.service` performs it and reports back."""
+"""Defines the I/O that the core asks for. `runtime.service` performs it and reports back."""
 
 from __future__ import annotations
 

@@ -18,10 +18,10 @@ from tinymlaas.contract.job.queue_messages import (
     TenantQueue,
 )
 from tinymlaas.contract.wire import parse
-from tinymlaas.scheduler.actions import SOURCE
 from tinymlaas.scheduler.core import Core
-from tinymlaas.scheduler.job_status import progress_of, short_wait_reason
-from tinymlaas.scheduler.jobs import FarmJob, Phase
+from tinymlaas.scheduler.dispatch.actions import SOURCE
+from tinymlaas.scheduler.jobs.job import FarmJob, Phase
+from tinymlaas.scheduler.phases.job_status import progress_of, short_wait_reason
 
 
 def farm_overview(

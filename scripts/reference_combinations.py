@@ -18,7 +18,7 @@ from tinymlaas.contract.front_ends.stream import Stream, StreamRequest, Window
 from tinymlaas.contract.models.model import ModelFormat, ModelSummary, OperatorUse
 from tinymlaas.contract.module.compiler import CompilerDescription
 from tinymlaas.contract.tensors import DType, TensorSpec
-from tinymlaas.scheduler.candidates import Candidate, find_rejection
+from tinymlaas.scheduler.rules.candidates import Candidate, find_rejection
 from tinymlaas.targets import catalog
 from tinymlaas.workers.compilers.registry import load_single_compiler
 

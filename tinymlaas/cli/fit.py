@@ -56,7 +56,7 @@ def fit(
     from tinymlaas.contract.results.fit import FitReport, Verdict
     from tinymlaas.contract.tensors import DType
     from tinymlaas.reports.render.fit import board_fits
-    from tinymlaas.scheduler.fitting import sort_board_fits
+    from tinymlaas.scheduler.rules.fitting import sort_board_fits
     from tinymlaas.targets import catalog
     from tinymlaas.tools.model_tools.this_machine import LocalMachine
 
@@ -106,7 +106,7 @@ def _compare_boards(model: Path, options: Options, boards: str | None, output: O
     from tinymlaas.cli.comparison import CLASSES, compile_for_boards
     from tinymlaas.contract.results.fit import FitReport
     from tinymlaas.reports.render.comparison import render_board_comparison
-    from tinymlaas.scheduler.fitting import fit_from_result
+    from tinymlaas.scheduler.rules.fitting import fit_from_result
     from tinymlaas.tools.model_tools.this_machine import LocalMachine
 
     LocalMachine().inspect(model, options)  # a bad model is refused once, not for each board
@@ -122,8 +122,8 @@ def _compare_boards(model: Path, options: Options, boards: str | None, output: O
 
 def estimate_board_fits(machine: LocalMachine, model: Path, options: Options) -> list[BoardFit]:
     """Estimate whether the model fits each known board. Compilers are asked once for each core."""
-    from tinymlaas.scheduler.fitting import apply_clock_requirement, core_group_key
-    from tinymlaas.scheduler.fitting import fit as judged
+    from tinymlaas.scheduler.rules.fitting import apply_clock_requirement, core_group_key
+    from tinymlaas.scheduler.rules.fitting import fit as judged
     from tinymlaas.targets import catalog
 
     by_core: dict[str, list[DeviceProfile]] = {}
@@ -150,7 +150,7 @@ def verify_best_boards(
     from tinymlaas.contract.progress import PrefixedProgress
     from tinymlaas.contract.results.fit import Verdict
     from tinymlaas.contract.results.report import CompileResult
-    from tinymlaas.scheduler.fitting import update_fit_from_result
+    from tinymlaas.scheduler.rules.fitting import update_fit_from_result
     from tinymlaas.toolchain.cross_compilers import why_cannot_link
 
     done = []

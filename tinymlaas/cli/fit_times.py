@@ -19,7 +19,7 @@ from tinymlaas.contract.progress import PrefixedProgress, Progress
 from tinymlaas.contract.requests.options import Options
 from tinymlaas.contract.results.fit import BoardFit, Verdict
 from tinymlaas.module.archive import Archive, read_archive
-from tinymlaas.scheduler.fitting import apply_time_limit, core_group_key
+from tinymlaas.scheduler.rules.fitting import apply_time_limit, core_group_key
 from tinymlaas.tools.running.profiles import profile_of
 
 

@@ -35,7 +35,7 @@ from tinymlaas.module.archive import Archive
 from tinymlaas.module.record import read_record
 from tinymlaas.module.source_digest import service_digest
 from tinymlaas.module.updatable import require_updatable
-from tinymlaas.scheduler.candidates import Candidate, make_job
+from tinymlaas.scheduler.rules.candidates import Candidate, make_job
 from tinymlaas.scheduler.work_items import (
     framework_check_item,
     inspection_work_item,

@@ -31,10 +31,10 @@ from tinymlaas.farm.spans import message_attrs
 from tinymlaas.observability.logs import get_logger
 from tinymlaas.observability.metrics import task_outcome_label
 from tinymlaas.observability.tracing import SpanRef, Tracing, end_span, reference_to
+from tinymlaas.scheduler.dispatch.pools import Action
+from tinymlaas.scheduler.dispatch.telemetry import TraceContexts
 from tinymlaas.scheduler.effects import JobKey
-from tinymlaas.scheduler.jobs import FarmJob
-from tinymlaas.scheduler.pools import Action
-from tinymlaas.scheduler.telemetry import TraceContexts
+from tinymlaas.scheduler.jobs.job import FarmJob
 from tinymlaas.scheduler.work_items import WorkItem, candidate_of
 
 _BAD = (JobState.FAILED, JobState.QUARANTINED)

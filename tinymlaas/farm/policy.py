@@ -34,7 +34,7 @@ from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.job.order import TenantName
 from tinymlaas.contract.job.usage import MonthlyLimits
 from tinymlaas.contract.text import decode
-from tinymlaas.scheduler.admission import Policy
+from tinymlaas.scheduler.jobs.admission import Policy
 
 STANDARD = "standard"
 _TOTAL = 55_000  # the broker delivers more than that at once, so that the rest can be refused

@@ -36,12 +36,12 @@ from tinymlaas.farm.spans import open_tracing
 from tinymlaas.module.source_digest import service_digest
 from tinymlaas.observability.logs import SCHEDULER_SERVICE, configure, get_logger
 from tinymlaas.observability.metrics import SchedulerMetrics
-from tinymlaas.scheduler.admission import Policy, Quota
 from tinymlaas.scheduler.core import Core
-from tinymlaas.scheduler.in_memory import SystemClock
+from tinymlaas.scheduler.jobs.admission import Policy, Quota
 from tinymlaas.scheduler.ports import Unreachable
-from tinymlaas.scheduler.service import Ports, QueueRole, Service
-from tinymlaas.scheduler.store import FarmStore
+from tinymlaas.scheduler.runtime.in_memory import SystemClock
+from tinymlaas.scheduler.runtime.service import Ports, QueueRole, Service
+from tinymlaas.scheduler.runtime.store import FarmStore
 from tinymlaas.settings import KEYRING_VARIABLE
 from tinymlaas.settings.sandbox import ignore_user_choice
 from tinymlaas.signing.farm_keyring import FarmKeyring

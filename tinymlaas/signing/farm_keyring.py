@@ -50,7 +50,7 @@ def pool_signers(keyring: Keyring, pool: str, *, include_retiring: bool = False)
 
 
 class FarmKeyring:
-    """Caches the farm's keyring for the scheduler. Implements `scheduler.faults.PoolKeys`."""
+    """Caches the farm's keyring for the scheduler. Implements its `PoolKeys`."""
 
     def __init__(self, path: Path | None) -> None:
         """Remember the keyring's path; the file is not read until `refresh` is called."""

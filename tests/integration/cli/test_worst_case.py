@@ -13,7 +13,7 @@ from tinymlaas.contract.progress import Silent
 from tinymlaas.contract.requests.options import Options
 from tinymlaas.contract.results.fit import Verdict
 from tinymlaas.contract.results.report import CompileResult
-from tinymlaas.scheduler.fitting import fit_from_result
+from tinymlaas.scheduler.rules.fitting import fit_from_result
 from tinymlaas.targets import catalog
 
 DEPTH = 60

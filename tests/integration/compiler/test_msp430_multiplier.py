@@ -11,7 +11,7 @@ import pytest
 from tests.integration.compiler.measuring import measure
 from tests.integration.compiler.test_small_cores import dense_model
 from tinymlaas.compiler.kernels.common.library import inline_library_files
-from tinymlaas.scheduler.board_options import board_options
+from tinymlaas.scheduler.rules.board_options import board_options
 from tinymlaas.targets import catalog
 from tinymlaas.targets.msp430_multiplier import multiplier_address
 from tinymlaas.workers.compilers.native import plugin as native

@@ -21,7 +21,7 @@ from tinymlaas.contract.results.report import (
     Objective,
     ResultStatus,
 )
-from tinymlaas.scheduler.race_rules import make_compile_result
+from tinymlaas.scheduler.rules.race_rules import make_compile_result
 
 BOARD = "nucleo-l4r5zi"
 

@@ -32,7 +32,7 @@ from tinymlaas.contract.requests.race import Limits, Race
 from tinymlaas.contract.results.report import CandidateReport, CompileResult, Objective
 from tinymlaas.contract.wire import parse_stored
 from tinymlaas.reports.summary import notes_to_show
-from tinymlaas.scheduler.race_rules import make_compile_result
+from tinymlaas.scheduler.rules.race_rules import make_compile_result
 from tinymlaas.workers.build.size_estimate import check_estimate_fits
 
 

@@ -15,8 +15,8 @@ from tinymlaas.contract.job.job_filter import JobFilter
 from tinymlaas.contract.job.order import CompileOrder, Payload
 from tinymlaas.contract.job.usage import Amounts, MonthlyLimits, month_of
 from tinymlaas.farm.history_writer import HistoryWriter
-from tinymlaas.scheduler.admission import Admission, Policy, Quota
-from tinymlaas.scheduler.store import FarmStore
+from tinymlaas.scheduler.jobs.admission import Admission, Policy, Quota
+from tinymlaas.scheduler.runtime.store import FarmStore
 from tinymlaas.storage import job_history, keys, retention
 from tinymlaas.storage.ledger import read_ledger
 from tinymlaas.storage.memory import MemoryStore

@@ -12,7 +12,7 @@ from tests.unit.project.project import ROOT
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.farm import policy
 from tinymlaas.farm.policy import STANDARD, read_policy
-from tinymlaas.scheduler.admission import Policy
+from tinymlaas.scheduler.jobs.admission import Policy
 
 
 def written(folder: Path, text: str) -> Path:

@@ -296,7 +296,8 @@ print(sorted({{'structlog', 'opentelemetry', 'rich'}} & sys.modules.keys()))
     "modules",
     [
         "tinymlaas.workers.tasks.task_process, tinymlaas.workers.build.build_stages",
-        "tinymlaas.workers.tasks.pool_worker, tinymlaas.scheduler.service, tinymlaas.client",
+        "tinymlaas.workers.tasks.pool_worker, tinymlaas.scheduler.runtime.service, "
+        "tinymlaas.client",
         "tinymlaas.farm.workbench, tinymlaas.signing.signer, tinymlaas.system.guardian",
         "tinymlaas.sandbox.inside",
     ],

@@ -28,11 +28,11 @@ from tinymlaas.contract.job.pool_messages import (
     WorkerStanding,
 )
 from tinymlaas.contract.wire import MAX_TRUSTED_BYTES, parse
-from tinymlaas.scheduler.admission import Policy
 from tinymlaas.scheduler.core import Core
-from tinymlaas.scheduler.in_memory import JoinedSources, MemorySource, SystemClock
-from tinymlaas.scheduler.service import Ports, QueueRole, Service
-from tinymlaas.scheduler.store import FarmStore
+from tinymlaas.scheduler.jobs.admission import Policy
+from tinymlaas.scheduler.runtime.in_memory import JoinedSources, MemorySource, SystemClock
+from tinymlaas.scheduler.runtime.service import Ports, QueueRole, Service
+from tinymlaas.scheduler.runtime.store import FarmStore
 from tinymlaas.storage import keys
 from tinymlaas.storage.keys import Key
 from tinymlaas.storage.memory import MemoryStore

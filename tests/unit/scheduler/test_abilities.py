@@ -21,8 +21,8 @@ from tinymlaas.contract.requests.race import Limits, Race
 from tinymlaas.contract.results.report import CandidateReport, Objective
 from tinymlaas.contract.tensors import DType
 from tinymlaas.contract.wire import parse
-from tinymlaas.scheduler.candidates import make_build_work_items
-from tinymlaas.scheduler.race_rules import rank
+from tinymlaas.scheduler.rules.candidates import make_build_work_items
+from tinymlaas.scheduler.rules.race_rules import rank
 from tinymlaas.scheduler.work_items import WorkItem, candidate_of
 from tinymlaas.targets import catalog
 from tinymlaas.workers.compilers.built_in_table import BUILT_IN, FOR_ACCELERATORS
@@ -196,7 +196,7 @@ def test_first_mode_takes_an_emulation_only_if_integer_kernels_fail(choice, dies
 def test_only_the_former_names_module_hard_codes_compiler_names():
     constants = {"NATIVE", "PORTABLE", "WITH_TVM", "TFLM", "TFLM_SOURCE", "FPGA", "GPU"}
     names, found = {*BUILT_IN, *FOR_ACCELERATORS}, set()
-    for path in (ROOT / "scheduler").glob("*.py"):
+    for path in (ROOT / "scheduler").rglob("*.py"):
         for node in ast.walk(ast.parse(path.read_text())):
             imported = isinstance(node, ast.alias) and node.name in constants
             if imported or (isinstance(node, ast.Constant) and node.value in names):

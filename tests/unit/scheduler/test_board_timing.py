@@ -17,7 +17,7 @@ from tinymlaas.contract.module.board_times import PROTOCOL, BoardOffer, BoardTim
 from tinymlaas.contract.module.timing import Work
 from tinymlaas.contract.requests.race import Limits, Race
 from tinymlaas.contract.wire import MAX_TRUSTED_BYTES, parse
-from tinymlaas.scheduler.admission import Policy
+from tinymlaas.scheduler.jobs.admission import Policy
 
 MODELLED = {"aa": 1000, "bb": 1100, "cc": 1200, "dd": 1300}
 REAL = {"aa": 2000, "bb": 1500, "cc": 1800, "dd": 900}

@@ -18,7 +18,7 @@ from tinymlaas.contract.module.compiler import (
 from tinymlaas.contract.results.report import CandidateReport, Objective
 from tinymlaas.contract.tensors import DType
 from tinymlaas.contract.wire import parse
-from tinymlaas.scheduler.candidates import (
+from tinymlaas.scheduler.rules.candidates import (
     BuildSettings,
     Candidate,
     find_rejection,

@@ -6,7 +6,7 @@ from tinymlaas.contract.results.report import (
     Objective,
     ResultStatus,
 )
-from tinymlaas.scheduler.race_rules import make_compile_result, rank
+from tinymlaas.scheduler.rules.race_rules import make_compile_result, rank
 
 VERIFIED, BUILT = CandidateStatus.VERIFIED, CandidateStatus.BUILT
 REJECTED, FAILED = CandidateStatus.REJECTED, CandidateStatus.FAILED

@@ -16,8 +16,8 @@ from tinymlaas.contract.job.delivery import AckToken, Reply
 from tinymlaas.contract.job.pool_messages import PREPARE_POOL, PoolTask, TaskStatus
 from tinymlaas.contract.wire import MalformedMessage, parse
 from tinymlaas.scheduler import effects as do
-from tinymlaas.scheduler.admission import Policy
 from tinymlaas.scheduler.effects import Effect, SaveFinalRecord
+from tinymlaas.scheduler.jobs.admission import Policy
 
 CONTROL = AckToken("control", 1, 7)
 

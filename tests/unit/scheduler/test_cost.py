@@ -14,8 +14,8 @@ from tests.unit.scheduler.farm import Farm, scheduler
 from tests.unit.scheduler.world import MODEL, SERVICE, World, request
 from tinymlaas.contract.digest import sha256
 from tinymlaas.contract.job.pool_messages import PREPARE_POOL, WorkerSeen, WorkerStanding
-from tinymlaas.scheduler.admission import Policy
-from tinymlaas.scheduler.pools import LiveWorkers
+from tinymlaas.scheduler.dispatch.pools import LiveWorkers
+from tinymlaas.scheduler.jobs.admission import Policy
 from tinymlaas.scheduler.work_items import inspection_hash
 from tinymlaas.storage import keys
 from tinymlaas.storage.observed import ObservedStore

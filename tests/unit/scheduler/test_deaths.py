@@ -12,7 +12,7 @@ from tinymlaas.contract.job.pool_messages import (
     TaskEnd,
     TaskStatus,
 )
-from tinymlaas.scheduler.worker_deaths import DEATHS
+from tinymlaas.scheduler.dispatch.worker_deaths import DEATHS
 
 
 def running(world: World, name: str) -> None:

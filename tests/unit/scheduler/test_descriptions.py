@@ -11,9 +11,9 @@ from tests.unit.scheduler.facts import compiler
 from tinymlaas.contract.job.delivery import AckToken, Delivery
 from tinymlaas.contract.job.pool_messages import RollCall, RollCalled, WorkerSeen, WorkerStanding
 from tinymlaas.scheduler import effects as do
-from tinymlaas.scheduler.admission import Policy
 from tinymlaas.scheduler.core import Core
-from tinymlaas.scheduler.inbox import MessageDispatcher
+from tinymlaas.scheduler.jobs.admission import Policy
+from tinymlaas.scheduler.runtime.inbox import MessageDispatcher
 from tinymlaas.storage.memory import MemoryStore
 from tinymlaas.workers.tasks import pool_worker
 

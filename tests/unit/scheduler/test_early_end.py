@@ -15,9 +15,9 @@ from tinymlaas.contract.job.pool_messages import PoolTask, TaskStatus
 from tinymlaas.contract.module.compiler import CompilerDescription
 from tinymlaas.contract.requests.race import Limits, Race
 from tinymlaas.contract.results.report import CandidateReport, CandidateStatus
-from tinymlaas.scheduler.candidates import Candidate, make_job
-from tinymlaas.scheduler.race_history import core_kind_digest, make_record
-from tinymlaas.scheduler.race_rules import EarlyEndRules
+from tinymlaas.scheduler.rules.candidates import Candidate, make_job
+from tinymlaas.scheduler.rules.race_history import core_kind_digest, make_record
+from tinymlaas.scheduler.rules.race_rules import EarlyEndRules
 
 SKIPPED, VERIFIED = CandidateStatus.SKIPPED, CandidateStatus.VERIFIED
 POOLS = {"cc": 1, "dd": 1}

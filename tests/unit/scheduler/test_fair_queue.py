@@ -8,7 +8,7 @@ from collections import Counter
 from hypothesis import given
 from hypothesis import strategies as st
 
-from tinymlaas.scheduler.fair_queue import FairQueue
+from tinymlaas.scheduler.jobs.fair_queue import FairQueue
 
 TENANTS = st.sampled_from("abcd")
 PUSH = st.tuples(TENANTS, st.integers(0, 9), st.integers(1, 4))

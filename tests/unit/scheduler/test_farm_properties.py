@@ -14,7 +14,7 @@ from tinymlaas.contract.job.client_messages import JobName, JobState
 from tinymlaas.contract.job.delivery import AckToken, Delivery
 from tinymlaas.contract.job.order import Payload
 from tinymlaas.contract.job.pool_messages import PoolTask
-from tinymlaas.scheduler.admission import Policy
+from tinymlaas.scheduler.jobs.admission import Policy
 
 
 def varied(seed: int, longest: float = 3.0):

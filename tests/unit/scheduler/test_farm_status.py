@@ -19,10 +19,10 @@ from tinymlaas.contract.job.queue_messages import (
     QueueStatusReply,
 )
 from tinymlaas.scheduler import effects as do
-from tinymlaas.scheduler.admission import Policy
 from tinymlaas.scheduler.effects import PublishStatus
 from tinymlaas.scheduler.farm_status import answer_query, farm_overview
-from tinymlaas.scheduler.inbox import MessageDispatcher
+from tinymlaas.scheduler.jobs.admission import Policy
+from tinymlaas.scheduler.runtime.inbox import MessageDispatcher
 
 
 def asked(world: World) -> QueueStatusReply:

@@ -10,11 +10,11 @@ from tests.unit.scheduler.world import World, request
 from tinymlaas.contract.job.client_messages import JobName
 from tinymlaas.contract.job.delivery import AckToken, Reply
 from tinymlaas.contract.job.pool_messages import TaskStatus
-from tinymlaas.scheduler import planner
-from tinymlaas.scheduler.actions import Actions
-from tinymlaas.scheduler.builds import Builds
-from tinymlaas.scheduler.job_end import JobFinisher
-from tinymlaas.scheduler.planner import Planner
+from tinymlaas.scheduler.dispatch.actions import Actions
+from tinymlaas.scheduler.phases import planner
+from tinymlaas.scheduler.phases.builds import Builds
+from tinymlaas.scheduler.phases.job_end import JobFinisher
+from tinymlaas.scheduler.phases.planner import Planner
 
 
 def broken(*_: object, **__: object) -> None:

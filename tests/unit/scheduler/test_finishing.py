@@ -15,7 +15,7 @@ from tinymlaas.contract.job.order import Calibration, Payload
 from tinymlaas.contract.job.pool_messages import TaskSent, TaskStatus
 from tinymlaas.contract.prepared import Prepared
 from tinymlaas.contract.wire import parse
-from tinymlaas.scheduler.admission import Policy
+from tinymlaas.scheduler.jobs.admission import Policy
 
 BUILT = "e" * 64
 LOGITS = {"meanings": {"*": "logits"}}

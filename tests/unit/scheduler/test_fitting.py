@@ -7,8 +7,8 @@ from tinymlaas.contract.module.compiler import Estimate
 from tinymlaas.contract.module.manifest import Level
 from tinymlaas.contract.results.fit import Verdict
 from tinymlaas.contract.results.report import CandidateReport, CompileResult, ResultStatus
-from tinymlaas.scheduler.candidates import Candidate
-from tinymlaas.scheduler.fitting import (
+from tinymlaas.scheduler.rules.candidates import Candidate
+from tinymlaas.scheduler.rules.fitting import (
     CandidateEstimate,
     fit,
     sort_board_fits,

@@ -13,8 +13,8 @@ from tinymlaas.contract.job.client_messages import CompileRequested, JobEnded, J
 from tinymlaas.contract.job.delivery import AckToken, Reply
 from tinymlaas.contract.job.pool_messages import TaskStatus
 from tinymlaas.contract.wire import parse
-from tinymlaas.scheduler.admission import Policy
 from tinymlaas.scheduler.effects import ReplyBusy
+from tinymlaas.scheduler.jobs.admission import Policy
 from tinymlaas.storage import keys
 
 REPLY = "reply.me"

@@ -15,7 +15,7 @@ from tinymlaas.contract.job.client_messages import JobName, JobState
 from tinymlaas.contract.job.delivery import AckToken
 from tinymlaas.contract.job.order import Payload
 from tinymlaas.contract.job.pool_messages import PREPARE_POOL, PoolTask, TaskStatus
-from tinymlaas.scheduler.lanes import LONG_TURN_SECONDS
+from tinymlaas.scheduler.dispatch.lanes import LONG_TURN_SECONDS
 
 LONG = 600.0
 

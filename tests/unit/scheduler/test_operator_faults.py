@@ -13,8 +13,8 @@ from tinymlaas.contract.job.client_messages import JobState
 from tinymlaas.contract.job.faults import Cause, Fault
 from tinymlaas.contract.job.pool_messages import TaskStatus, WorkerSeen, WorkerStanding
 from tinymlaas.contract.wire import parse
-from tinymlaas.scheduler.admission import Policy
-from tinymlaas.scheduler.faults import PoolKeys
+from tinymlaas.scheduler.dispatch.faults import PoolKeys
+from tinymlaas.scheduler.jobs.admission import Policy
 
 DENIED = Fault(cause=Cause.STORE_DENIED, summary="the store denies it")
 UNTRUSTED = Fault(cause=Cause.UNTRUSTED_KEY, summary="the key is unknown")

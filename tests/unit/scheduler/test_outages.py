@@ -14,11 +14,11 @@ from tinymlaas.contract.job.client_messages import JobChanged, JobName, JobStand
 from tinymlaas.contract.job.delivery import Reply
 from tinymlaas.contract.job.pool_messages import TaskStatus
 from tinymlaas.contract.results.report import CandidateStatus
-from tinymlaas.scheduler.admission import Policy
 from tinymlaas.scheduler.core import Core
-from tinymlaas.scheduler.in_memory import SystemClock
+from tinymlaas.scheduler.jobs.admission import Policy
 from tinymlaas.scheduler.ports import Unreachable
-from tinymlaas.scheduler.service import Service
+from tinymlaas.scheduler.runtime.in_memory import SystemClock
+from tinymlaas.scheduler.runtime.service import Service
 
 STORE, BROKER = "the store, which does not answer", "RabbitMQ, which does not answer"
 

@@ -7,7 +7,7 @@ from tests.unit.scheduler.world import SERVICE, World, request
 from tinymlaas.contract.job.client_messages import JobName, JobState
 from tinymlaas.contract.job.delivery import Reply
 from tinymlaas.contract.job.pool_messages import PREPARE_POOL, PoolDescription, WorkerStanding
-from tinymlaas.scheduler.admission import Policy
+from tinymlaas.scheduler.jobs.admission import Policy
 
 
 class Away(World):

@@ -25,8 +25,8 @@ from tinymlaas.contract.results.report import CandidateReport, CandidateStatus, 
 from tinymlaas.contract.tensors import DType
 from tinymlaas.evaluate.evaluation import evaluate
 from tinymlaas.evaluate.meanings import Context
-from tinymlaas.scheduler.quality import QualityChecks, check_own_arithmetic
-from tinymlaas.scheduler.race_rules import broken_limits
+from tinymlaas.scheduler.rules.quality import QualityChecks, check_own_arithmetic
+from tinymlaas.scheduler.rules.race_rules import broken_limits
 
 SAMPLES, DATA = Payload.of(b"samples", "a"), Payload.of(b"data", "a")
 LABELS = np.repeat([0, 1], [900, 100])

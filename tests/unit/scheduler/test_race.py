@@ -19,9 +19,14 @@ from tinymlaas.contract.results.report import (
     ResultStatus,
     error_against_original,
 )
-from tinymlaas.scheduler.job_end import final_state_and_result
-from tinymlaas.scheduler.jobs import CandidateRow, Plan
-from tinymlaas.scheduler.race_rules import make_compile_result, pareto_front, rank, tag_quantised
+from tinymlaas.scheduler.jobs.job import CandidateRow, Plan
+from tinymlaas.scheduler.phases.job_end import final_state_and_result
+from tinymlaas.scheduler.rules.race_rules import (
+    make_compile_result,
+    pareto_front,
+    rank,
+    tag_quantised,
+)
 
 LATENCY, FLASH, RAM = Objective.LATENCY, Objective.FLASH, Objective.RAM
 

@@ -7,16 +7,15 @@ from tinymlaas.contract.job.jobs import CandidateJob
 from tinymlaas.contract.results.history import RaceRecord
 from tinymlaas.contract.results.report import CandidateReport, CandidateStatus, Objective
 from tinymlaas.contract.tensors import DType
-from tinymlaas.scheduler.candidates import Candidate, make_job
-from tinymlaas.scheduler.race_history import (
+from tinymlaas.scheduler.rules.candidates import Candidate, make_job
+from tinymlaas.scheduler.rules.race_history import (
     core_kind_digest,
     make_record,
     merge_race_records,
     model_similarity,
     rank_by_history,
-    read_race_records,
-    store_race_record,
 )
+from tinymlaas.scheduler.runtime.race_records import read_race_records, store_race_record
 from tinymlaas.storage import keys
 from tinymlaas.storage.memory import MemoryStore
 

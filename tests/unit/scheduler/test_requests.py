@@ -14,9 +14,9 @@ from tinymlaas.contract.job.order import BoardName, CompileOrder, Payload
 from tinymlaas.contract.patterns import BOARD
 from tinymlaas.contract.requests.options import Options
 from tinymlaas.contract.wire import MalformedMessage
-from tinymlaas.scheduler.in_memory import SystemClock
-from tinymlaas.scheduler.jobs import FarmJob, read_order
-from tinymlaas.scheduler.requests import read_request
+from tinymlaas.scheduler.jobs.job import FarmJob, read_order
+from tinymlaas.scheduler.jobs.requests import read_request
+from tinymlaas.scheduler.runtime.in_memory import SystemClock
 from tinymlaas.targets import board_table, catalog
 from tinymlaas.web.api.job_routes import _board_name_or_profile
 

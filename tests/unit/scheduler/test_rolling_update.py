@@ -11,7 +11,7 @@ from tests.unit.scheduler.test_finishing import Finishing
 from tests.unit.scheduler.world import SERVICE, Worker, World, ended, request
 from tinymlaas.contract.job.client_messages import JobState
 from tinymlaas.contract.job.pool_messages import PREPARE_POOL, TaskStatus
-from tinymlaas.scheduler.admission import Policy
+from tinymlaas.scheduler.jobs.admission import Policy
 
 NEW = "service-2"
 

@@ -30,17 +30,17 @@ from tinymlaas.contract.job.pool_messages import (
     PREPARE_POOL,
     TaskKilled,
 )
-from tinymlaas.scheduler.admission import Policy
-from tinymlaas.scheduler.builds import Builds
 from tinymlaas.scheduler.core import Core
-from tinymlaas.scheduler.fair_queue import PlanningQueue
-from tinymlaas.scheduler.in_memory import MemorySource, SystemClock
-from tinymlaas.scheduler.inbox import MessageMemoryBudget
-from tinymlaas.scheduler.job_end import JobFinisher
-from tinymlaas.scheduler.planner import Planner
+from tinymlaas.scheduler.jobs.admission import Policy
+from tinymlaas.scheduler.jobs.fair_queue import PlanningQueue
+from tinymlaas.scheduler.phases.builds import Builds
+from tinymlaas.scheduler.phases.job_end import JobFinisher
+from tinymlaas.scheduler.phases.planner import Planner
 from tinymlaas.scheduler.ports import Confirmed
-from tinymlaas.scheduler.service import Service
-from tinymlaas.scheduler.store import FarmStore
+from tinymlaas.scheduler.runtime.in_memory import MemorySource, SystemClock
+from tinymlaas.scheduler.runtime.inbox import MessageMemoryBudget
+from tinymlaas.scheduler.runtime.service import Service
+from tinymlaas.scheduler.runtime.store import FarmStore
 from tinymlaas.scheduler.work_items import inspection_hash
 from tinymlaas.storage import keys
 from tinymlaas.storage.keys import Key
@@ -258,8 +258,8 @@ def test_fault_during_a_store_outage_loses_no_request(
 
     monkeypatch.setattr(Planner, "on_order_facts_read", looked)
     monkeypatch.setattr(FarmStore, "save_final", silent)
-    monkeypatch.setattr("tinymlaas.scheduler.service._RECORD_SECONDS", 0.1)
-    monkeypatch.setattr("tinymlaas.scheduler.service._LETTER_SECONDS", 0.0)
+    monkeypatch.setattr("tinymlaas.scheduler.runtime.service._RECORD_SECONDS", 0.1)
+    monkeypatch.setattr("tinymlaas.scheduler.runtime.service._LETTER_SECONDS", 0.0)
     core = Core(Policy(settle_seconds=0.0), SystemClock(), board, ["cc", PREPARE_POOL], SERVICE)
     service = Service(core, farm.ports())
     farm.requests.put(request("a", "1").to_json())
@@ -286,8 +286,8 @@ def test_the_end_after_a_fault_is_published_though_the_broker_fails(
         if confirmed is not None and answer is not None:
             confirmed(answer)
 
-    monkeypatch.setattr("tinymlaas.scheduler.service._RECORD_SECONDS", 0.5)
-    monkeypatch.setattr("tinymlaas.scheduler.service._LETTER_SECONDS", 0.0)
+    monkeypatch.setattr("tinymlaas.scheduler.runtime.service._RECORD_SECONDS", 0.5)
+    monkeypatch.setattr("tinymlaas.scheduler.runtime.service._LETTER_SECONDS", 0.0)
     model = "m" * 50_000  # not inline, so that the job waits as soon as its request is read
     farm.store.put(keys.tenant_blob("a", sha256(model.encode())), model.encode())
     farm.requests.put(request("a", "1", model).to_json())

@@ -6,9 +6,9 @@ from tests.unit.scheduler.test_choice import VERIFIED, report
 from tinymlaas.contract.module.manifest import RegionUse
 from tinymlaas.contract.requests.race import Limits
 from tinymlaas.contract.results.report import Objective
-from tinymlaas.scheduler.candidates import list_candidates
-from tinymlaas.scheduler.race_rules import make_compile_result
-from tinymlaas.scheduler.smaller_modules import smaller_module_notes
+from tinymlaas.scheduler.rules.candidates import list_candidates
+from tinymlaas.scheduler.rules.race_rules import make_compile_result
+from tinymlaas.scheduler.rules.smaller_modules import smaller_module_notes
 from tinymlaas.workers.compilers.native.plugin import describe
 
 

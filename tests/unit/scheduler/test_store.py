@@ -16,8 +16,8 @@ from tinymlaas.contract.results.report import (
     ResultStatus,
 )
 from tinymlaas.contract.wire import MAX_TRUSTED_BYTES
-from tinymlaas.scheduler import store as store_module
-from tinymlaas.scheduler.store import FarmStore
+from tinymlaas.scheduler.runtime import store as store_module
+from tinymlaas.scheduler.runtime.store import FarmStore
 from tinymlaas.signing.dsse import MAX_ENVELOPE_BYTES
 from tinymlaas.storage import keys
 from tinymlaas.storage.memory import MemoryStore

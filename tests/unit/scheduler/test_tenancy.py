@@ -25,9 +25,9 @@ from tinymlaas.contract.results.report import (
     CompileResult,
     ResultStatus,
 )
-from tinymlaas.scheduler.inbox import MessageDispatcher
 from tinymlaas.scheduler.ports import CacheMiss
-from tinymlaas.scheduler.store import FarmStore
+from tinymlaas.scheduler.runtime.inbox import MessageDispatcher
+from tinymlaas.scheduler.runtime.store import FarmStore
 from tinymlaas.storage import keys
 from tinymlaas.storage.memory import MemoryStore
 

@@ -11,7 +11,7 @@ import pytest
 from tests.unit.scheduler.world import Worker, World, request
 from tinymlaas.contract.job.client_messages import JobState
 from tinymlaas.contract.job.pool_messages import PoolTask
-from tinymlaas.scheduler.worker_deaths import DEATHS, Death, RecentDeaths, is_guilty
+from tinymlaas.scheduler.dispatch.worker_deaths import DEATHS, Death, RecentDeaths, is_guilty
 
 POOLS = {"tvm": 2, "cc": 2}
 

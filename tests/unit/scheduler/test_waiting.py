@@ -14,9 +14,9 @@ from tinymlaas.contract.job.client_messages import JobChanged, JobName, JobStand
 from tinymlaas.contract.job.delivery import Reply
 from tinymlaas.contract.job.pool_messages import PREPARE_POOL, TaskStanding
 from tinymlaas.scheduler.core import Core
+from tinymlaas.scheduler.dispatch.telemetry import Meter
 from tinymlaas.scheduler.effects import PublishStatus
 from tinymlaas.scheduler.farm_status import farm_overview
-from tinymlaas.scheduler.telemetry import Meter
 
 
 def status_event(world: World, tenant: str, job: str) -> JobChanged:

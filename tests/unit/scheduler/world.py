@@ -45,8 +45,8 @@ from tinymlaas.contract.results.report import CandidateReport, CandidateStatus
 from tinymlaas.contract.tensors import DType
 from tinymlaas.contract.wire import MAX_TRUSTED_BYTES, parse
 from tinymlaas.scheduler import effects as do
-from tinymlaas.scheduler.admission import Policy
 from tinymlaas.scheduler.core import Core
+from tinymlaas.scheduler.jobs.admission import Policy
 from tinymlaas.scheduler.ports import OrderFacts
 
 START = datetime(2026, 1, 1, tzinfo=UTC)

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from tinymlaas.contract.errors import UnknownBoard
-from tinymlaas.scheduler.board_options import board_build_options, board_options
+from tinymlaas.scheduler.rules.board_options import board_build_options, board_options
 from tinymlaas.targets import catalog
 from tinymlaas.targets.overrides import Overrides
 

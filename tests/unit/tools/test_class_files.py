@@ -26,7 +26,7 @@ from tinymlaas.contract.models.classes import (
     read_classes,
 )
 from tinymlaas.contract.requests.options import Options
-from tinymlaas.scheduler.admission import Admission, NotAdmitted, Policy
+from tinymlaas.scheduler.jobs.admission import Admission, NotAdmitted, Policy
 from tinymlaas.tools.inputs.class_files import classes_of, encoding_note
 
 NAMES = ("cat", "big dog", "möwe")

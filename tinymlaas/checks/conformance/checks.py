@@ -32,7 +32,12 @@ from tinymlaas.contract.results.report import CandidateReport, CandidateStatus, 
 from tinymlaas.models.model_limits import DEFAULT_LIMITS
 from tinymlaas.module.archive import Archive, read_archive
 from tinymlaas.module.source_list import symbols_header
-from tinymlaas.scheduler.candidates import Candidate, find_rejection, list_candidates, make_job
+from tinymlaas.scheduler.rules.candidates import (
+    Candidate,
+    find_rejection,
+    list_candidates,
+    make_job,
+)
 from tinymlaas.settings import from_environment
 from tinymlaas.settings.sandbox import configure_sandbox
 from tinymlaas.signing.keys import LocalSigner

@@ -13,8 +13,8 @@ from tinymlaas.contract.results.report import (
     candidate_name,
     name_of,
 )
-from tinymlaas.scheduler.jobs import FarmJob, plan_of
-from tinymlaas.scheduler.telemetry import NullJobObserver
+from tinymlaas.scheduler.dispatch.telemetry import NullJobObserver
+from tinymlaas.scheduler.jobs.job import FarmJob, plan_of
 from tinymlaas.scheduler.work_items import WorkItem, candidate_of
 
 

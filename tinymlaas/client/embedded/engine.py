@@ -41,12 +41,12 @@ from tinymlaas.contract.module.board_times import MeasureTask
 from tinymlaas.contract.progress import Progress, Silent
 from tinymlaas.module.source_digest import identify_tools, service_digest
 from tinymlaas.samples.user_files.excerpts import UserFile
-from tinymlaas.scheduler.admission import Policy
 from tinymlaas.scheduler.core import Core
 from tinymlaas.scheduler.effects import Effect
-from tinymlaas.scheduler.in_memory import JoinedSources, MemorySource, SystemClock
+from tinymlaas.scheduler.jobs.admission import Policy
 from tinymlaas.scheduler.ports import Confirmed
-from tinymlaas.scheduler.service import Ports, QueueRole, Service
+from tinymlaas.scheduler.runtime.in_memory import JoinedSources, MemorySource, SystemClock
+from tinymlaas.scheduler.runtime.service import Ports, QueueRole, Service
 from tinymlaas.settings import Settings
 from tinymlaas.settings.sandbox import configure_sandbox
 from tinymlaas.signing.signer_process import UserSigner

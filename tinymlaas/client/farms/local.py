@@ -19,7 +19,7 @@ from tinymlaas.contract.job.order import CompileOrder
 from tinymlaas.contract.names import module_name
 from tinymlaas.contract.progress import Progress
 from tinymlaas.contract.requests.options import Options
-from tinymlaas.scheduler.service import QueueRole
+from tinymlaas.scheduler.runtime.service import QueueRole
 from tinymlaas.settings import LOCAL_TENANT, Settings
 from tinymlaas.signing.provenance import LOCAL_BUILDER
 from tinymlaas.signing.ready import new_key_notice

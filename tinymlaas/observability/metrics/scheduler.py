@@ -31,7 +31,7 @@ ClassOf = Callable[[str], str]
 
 
 class SchedulerMetrics(FarmMetrics):
-    """Metrics of a scheduler. It implements the core's `scheduler.telemetry.Meter`."""
+    """Metrics of a scheduler. It implements the core's `scheduler.dispatch.telemetry.Meter`."""
 
     def __init__(self, version: str, class_of: ClassOf) -> None:
         """Create the scheduler's metrics. `class_of` returns a tenant's class, for labels."""

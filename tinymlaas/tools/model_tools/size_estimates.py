@@ -14,14 +14,14 @@ from tinymlaas.contract.job.jobs import Inspection
 from tinymlaas.contract.module.compiler import CompilerDescription
 from tinymlaas.contract.requests.options import Options
 from tinymlaas.contract.results.report import Objective
-from tinymlaas.scheduler.candidates import (
+from tinymlaas.scheduler.rules.candidates import (
     Candidate,
     chosen_compilers,
     find_rejection,
     list_candidates,
     make_job,
 )
-from tinymlaas.scheduler.fitting import CandidateEstimate, fit
+from tinymlaas.scheduler.rules.fitting import CandidateEstimate, fit
 from tinymlaas.system.sandbox_choice import bind_choice
 from tinymlaas.workers.build.size_estimate import checked_estimates
 from tinymlaas.workers.compilers.registry import Registry

@@ -16,7 +16,7 @@ from tinymlaas.contract.progress import Progress, Silent
 from tinymlaas.contract.requests.options import Options
 from tinymlaas.models.model_limits import DEFAULT_LIMITS
 from tinymlaas.module.source_digest import service_digest
-from tinymlaas.scheduler.fitting import CandidateEstimate
+from tinymlaas.scheduler.rules.fitting import CandidateEstimate
 from tinymlaas.settings import from_environment
 from tinymlaas.settings.sandbox import configure_sandbox
 from tinymlaas.storage import keys

@@ -17,7 +17,7 @@ from tinymlaas.contract.job.client_messages import JobEnd, JobState
 from tinymlaas.contract.job.order import Calibration, CompileOrder, Payload
 from tinymlaas.contract.requests.race import Limits, Race
 from tinymlaas.contract.results.report import CandidateReport, CandidateStatus
-from tinymlaas.scheduler.race_history import read_race_records
+from tinymlaas.scheduler.runtime.race_records import read_race_records
 
 BOARD = "nucleo-l4r5zi"
 AUTO = {"board": "host"}  # where what the stub makes is run and verified

@@ -22,7 +22,7 @@ from tinymlaas.contract.module.compiler import CompileTask
 from tinymlaas.contract.progress import Silent
 from tinymlaas.contract.results.report import CandidateStatus
 from tinymlaas.models.summary import inspect
-from tinymlaas.scheduler.candidates import Candidate, make_job
+from tinymlaas.scheduler.rules.candidates import Candidate, make_job
 from tinymlaas.signing.keys import LocalSigner
 from tinymlaas.storage import keys
 from tinymlaas.storage.memory import MemoryStore

@@ -17,11 +17,11 @@ from tinymlaas.contract.job.order import CompileOrder, Payload
 from tinymlaas.contract.job.pool_messages import PREPARE_POOL
 from tinymlaas.contract.wire import parse
 from tinymlaas.module.archive import read_archive
-from tinymlaas.scheduler.admission import Policy
 from tinymlaas.scheduler.core import Core
-from tinymlaas.scheduler.in_memory import JoinedSources, MemorySource, SystemClock
-from tinymlaas.scheduler.service import Ports, QueueRole, Service
-from tinymlaas.scheduler.store import FarmStore
+from tinymlaas.scheduler.jobs.admission import Policy
+from tinymlaas.scheduler.runtime.in_memory import JoinedSources, MemorySource, SystemClock
+from tinymlaas.scheduler.runtime.service import Ports, QueueRole, Service
+from tinymlaas.scheduler.runtime.store import FarmStore
 from tinymlaas.signing.verify import trusted_key, verify_module
 from tinymlaas.storage import keys
 from tinymlaas.system import tool_versions

@@ -3,7 +3,7 @@
 import pytest
 
 from tests.unit.compiler.memory.test_kernel_choice import built
-from tinymlaas.scheduler.board_options import board_options
+from tinymlaas.scheduler.rules.board_options import board_options
 from tinymlaas.targets import catalog
 
 _QUAD_BYTES = 4 * 2 * 9 * 32  # four windows of int16

@@ -10,8 +10,8 @@ from tests.unit.compiler.memory.tall_networks import Branching, Network
 from tests.unit.compiler.memory.test_strips import TARGETS, built, check
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.module.timing import CACHE_BYTES, FlashReads, Work
-from tinymlaas.scheduler.board_options import board_options
-from tinymlaas.scheduler.candidates import list_candidates
+from tinymlaas.scheduler.rules.board_options import board_options
+from tinymlaas.scheduler.rules.candidates import list_candidates
 from tinymlaas.targets import catalog, speed
 from tinymlaas.targets.plausibility import find_implausible
 from tinymlaas.workers.compilers.native import plugin as native

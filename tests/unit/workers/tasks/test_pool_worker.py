@@ -40,7 +40,7 @@ from tinymlaas.contract.job.pool_messages import (
 from tinymlaas.contract.results.report import CandidateReport, CandidateStatus
 from tinymlaas.contract.tensors import DType
 from tinymlaas.contract.wire import MAX_TRUSTED_BYTES, MalformedMessage, parse
-from tinymlaas.scheduler.candidates import Candidate, make_job
+from tinymlaas.scheduler.rules.candidates import Candidate, make_job
 from tinymlaas.storage import keys
 from tinymlaas.storage.directory import DirectoryStore
 from tinymlaas.workers.tasks import task_process

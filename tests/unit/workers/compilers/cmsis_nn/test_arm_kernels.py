@@ -29,7 +29,7 @@ from tinymlaas.contract.errors import ToolchainError, UnsupportedModel, UsageErr
 from tinymlaas.contract.module.compiler import Compiled, CompileTask
 from tinymlaas.contract.results.report import Objective
 from tinymlaas.sandbox import job_files
-from tinymlaas.scheduler.candidates import list_candidates
+from tinymlaas.scheduler.rules.candidates import list_candidates
 from tinymlaas.toolchain.static_library import build_library
 from tinymlaas.workers.compilers.cmsis_nn import plugin
 from tinymlaas.workers.compilers.cmsis_nn.arm_kernels import generate

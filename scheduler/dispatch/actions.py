@@ -1,0 +1,634 @@
+"""Sends work to the pools in fair order, only once for all jobs that need the same work.
+
+A piece of work is an *action*, named by the digest of everything that its result depends on. Each
+time an action is sent, that is a new *task*.
+"""
+
+from __future__ import annotations
+
+from collections import Counter, OrderedDict
+from collections.abc import Callable, Iterable
+from functools import partial
+
+from tinymlaas.contract.digest import sha256
+from tinymlaas.contract.job.load import PoolLoad
+from tinymlaas.contract.job.pool_messages import (
+    BuildTask,
+    FinishTask,
+    PoolTask,
+    RollCall,
+    RollCalled,
+    TaskEnd,
+    TaskKill,
+    TaskKilled,
+    TaskSent,
+    TaskStanding,
+    TaskStatus,
+    WorkerStanding,
+)
+from tinymlaas.scheduler.dispatch.lanes import LONG_TURN_SECONDS, Lane
+from tinymlaas.scheduler.dispatch.pools import Action, LiveWorker, Pool
+from tinymlaas.scheduler.dispatch.suspect_tasks import SuspectTasks
+from tinymlaas.scheduler.dispatch.telemetry import JobObserver, Meter, TraceContexts
+from tinymlaas.scheduler.dispatch.worker_deaths import DEATHS, heartbeat_to_progress
+from tinymlaas.scheduler.effects import Effect, KillTask, PollWorkers, SendTask
+from tinymlaas.scheduler.jobs.admission import Policy
+from tinymlaas.scheduler.jobs.job import CurrentJobs, FarmJob
+from tinymlaas.scheduler.work_items import WorkItem
+
+SOURCE = "tinymlaas/scheduler"
+
+
+def task_message(action: Action, policy: Policy, sent: TraceContexts | None) -> bytes:
+    """Return the message that sends a task to its worker pool.
+
+    `sent` holds the trace contexts.
+    """
+    need, first = action.need, next(iter(action.waiters.values()))
+    task = PoolTask(
+        task_id=action.task_id,
+        action=need.action,
+        pool=need.pool,
+        service=need.service,
+        seconds=policy.build_seconds,
+        suspect=action.is_crash_suspect,
+        work=need.work,
+        links=sent.others if sent else (),
+        signs_winners_only=policy.signs_winners_only and isinstance(need.work, BuildTask),
+    )
+    event = TaskSent(
+        id=action.task_id,
+        source=SOURCE,
+        data=task,
+        traceparent=sent.traceparent if sent else first.traceparent,
+        tracestate=None if sent else first.tracestate,
+    )
+    return event.to_json()
+
+
+def kill_message(task_id: str, action: str) -> bytes:
+    """Return the message that tells workers to abort a task."""
+    kill = TaskKill(task_id=task_id, action=action)
+    return TaskKilled(id=f"kill-{task_id}", source=SOURCE, data=kill).to_json()
+
+
+def heartbeat_request_message(pool: str, now: float, known: tuple[str, ...] = ()) -> bytes:
+    """Return the message that asks every worker of `pool` for a heartbeat; see `RollCall`."""
+    called = RollCall(pool=pool, known=known)
+    return RollCalled(id=f"roll-call-{now!r}", source=SOURCE, data=called).to_json()
+
+
+_REMEMBERED = 10_000
+_NO_END = frozenset(
+    {TaskStatus.KILLED, TaskStatus.RETRY, TaskStatus.SUSPECT}
+)  # task ends after which the work is still to be done
+_UNSEEN_SENDINGS = 10  # then the task fails: perhaps no worker can read it
+_UNWANTED_SECONDS = 30.0  # an unwanted task may go on if jobs are still to be planned
+_FIRST_RETRY_SECONDS = 0.5
+_MAX_RETRY_SECONDS = 30.0
+_MAX_OUTAGE_SECONDS = 10.0  # between two tries while a service is away
+_MISDELIVERIES = 20  # and one for each worker; about as many seconds
+
+
+class Actions:
+    """The deduplicated work items (actions) that jobs wait for, and their dispatch to workers.
+
+    Messages to send are appended to the `effects` list.
+    """
+
+    def __init__(
+        self,
+        policy: Policy,
+        effects: list[Effect],
+        meter: Meter,
+        current: CurrentJobs,
+        trail: JobObserver,
+    ) -> None:
+        """Start with no pending work and no known worker pools."""
+        self._policy = policy
+        self._effects = effects
+        self._meter = meter
+        self._current = current
+        self._trail = trail
+        self._suspects = SuspectTasks(policy.worker_seconds)
+        self._send_from = 0.0
+        self._sendings = 0
+        self._actions: dict[str, Action] = {}
+        self._retries: dict[str, Action] = {}
+        self._over: OrderedDict[str, None] = OrderedDict()  # recently finished tasks
+        self.pools: dict[str, Pool] = {}
+        self.merged = 0
+
+    def __len__(self) -> int:
+        return len(self._actions)
+
+    def __contains__(self, action: object) -> bool:
+        return action in self._actions
+
+    def pool(self, name: str) -> Pool:
+        """Return the pool called `name`. It is created if it is new."""
+        if name not in self.pools:
+            self.pools[name] = Pool(name, self._policy)
+        return self.pools[name]
+
+    def add_waiting_job(self, job: FarmJob, needs: Iterable[WorkItem], now: float) -> None:
+        """Make `job` wait for the work items `needs`.
+
+        Work that another job also needs is shared.
+        """
+        for need in needs:
+            action = self._actions.get(need.action)
+            if action is None:
+                action = self._actions[need.action] = Action(need, idle_since=now)
+            else:
+                self.merged += 1
+                self._meter.count_shared_task(job.tenant)
+            action.waiters[job.key] = job
+            self._trail.on_task_requested(job, need)
+            if action.sent is None and action.retry_at is None:
+                self._lane_of(action).add(job, need.action)
+
+    def send_next(self, job: FarmJob, digest: str) -> None:
+        """Move an action to the front, as the rest of the turn of `job`.
+
+        The job's other actions in that pool leave the queue, so each of them must be moved too.
+        """
+        action = self._actions.get(digest)
+        if action is not None and action.sent is None and action.retry_at is None:
+            self._lane_of(action).discard(job)
+            self._lane_of(action).ready.appendleft(digest)
+
+    def _lane_of(self, action: Action) -> Lane:
+        return self.pool(action.need.pool).lane_of(action.need)
+
+    def detach(self, job: FarmJob, actions: Iterable[str]) -> None:
+        """Stop `job` from waiting for `actions`.
+
+        Work that no other job needs is dropped or aborted.
+        """
+        for digest in actions:
+            action = self._actions.get(digest)
+            if action is None or action.waiters.pop(job.key, None) is None:
+                continue
+            self._trail.on_task_abandoned(job, digest)
+            self._lane_of(action).discard(job)
+            if action.waiters:
+                self._requeue(action)  # perhaps it was queued only in this job's group
+            elif action.sent is None:
+                self._remove_action(digest)
+            elif not action.killed:
+                self._kill(action)
+
+    def _requeue(self, action: Action) -> None:
+        """Make sure that an unsent work item is in its pool's queue, under one of the jobs that
+        need it.
+        """
+        digest, lane = action.need.action, self._lane_of(action)
+        if action.sent is not None or action.retry_at is not None or digest in lane.ready:
+            return
+        if not any(digest in lane.groups.get(key, ()) for key in action.waiters):
+            lane.add(next(iter(action.waiters.values())), digest)
+
+    def _kill(self, action: Action) -> None:
+        action.killed = True
+        self._kill_task(action.need.pool, action.task_id, action.need.action)
+
+    def _kill_task(self, pool: str, task_id: str, action: str) -> None:
+        self._effects.append(KillTask(pool, kill_message(task_id, action)))
+
+    def kill_unwanted(self, now: float, all_planned: Callable[[], bool]) -> None:
+        """Kill tasks that no job needs: an earlier scheduler has sent them, or the message to kill
+        them was lost.
+
+        A job that is not planned yet may need such a task, so killing waits for that, but not for
+        long.
+        """
+        for pool in self.pools.values():
+            for worker in pool.workers.busy_workers():
+                digest = worker.action or ""
+                if worker.kill_sent or digest in self._actions or worker.task in self._over:
+                    continue
+                if now - worker.since > _UNWANTED_SECONDS or all_planned():
+                    worker.kill_sent = True
+                    self._kill_task(pool.name, worker.task, digest)
+
+    def _remove_action(self, digest: str) -> None:
+        if (action := self._actions.pop(digest, None)) is not None:
+            self.pool(action.need.pool).siblings.forget(digest)
+        self._retries.pop(digest, None)
+        self._suspects.forget(digest)
+
+    def on_scheduler_activated(self, names: Iterable[str], now: float) -> None:
+        """Start as the active scheduler. The tasks that waited in the queues of pools have been
+        dropped.
+
+        An earlier scheduler may have sent the tasks that are running. So nothing is sent for a
+        moment, in which all workers of the pools `names` are asked what they are doing.
+        """
+        self._send_from = now + self._policy.settle_seconds
+        for name in names:
+            self._effects.append(PollWorkers(name, heartbeat_request_message(name, now)))
+        for pool in self.pools.values():
+            for digest in sorted(pool.out):
+                action = self._actions.get(digest)
+                if action is not None and action.begun:
+                    continue
+                pool.out.discard(digest)
+                if action is not None and action.waiters:
+                    action.sent, action.killed = None, False
+                    self._requeue(action)
+                else:
+                    self._remove_action(digest)
+
+    def on_heartbeat(self, standing: WorkerStanding, now: float) -> None:
+        """Process a worker's heartbeat. The task it reports is not sent again, whichever scheduler
+        sent it.
+        """
+        if (
+            standing.task_id in self._over
+        ):  # heartbeats come by another queue, so this one may be late
+            standing = standing.model_copy(update={"action": None, "task_id": None})
+        self._suspects.on_heartbeat(standing.worker, now)
+        pool = self.pool(standing.pool)
+        pool.workers.on_heartbeat(standing, now)
+        if standing.leaving:  # it stopped properly, so its task did not kill it
+            self._suspects.on_worker_stopped(standing.worker)
+            for digest in pool.out:
+                if (left := self._actions.get(digest)) is not None:
+                    left.begun.pop(standing.worker, None)
+            return
+        action = self._find_action_in_pool(standing.pool, standing.action or "")
+        if action is not None:
+            self._mark_running(action, standing.task_id or "", now)
+            action.begun.setdefault(standing.worker, heartbeat_to_progress(standing))
+
+    def on_task_progress(self, standing: TaskStanding, now: float) -> Action | None:
+        """Process a task's progress. Return its action if any job waits for it."""
+        action = self._find_action_in_pool(standing.pool, standing.action)
+        if action is None:
+            return None
+        if action.suspected is not None and standing.task_id == action.task_id:
+            action.begun[standing.worker] = (
+                standing  # progress comes by another queue, so it may be late
+            )
+        if standing.task_id in self._over:
+            return None
+        self._mark_running(action, standing.task_id, now)
+        action.begun[standing.worker] = standing
+        return action
+
+    def _find_action_in_pool(self, pool: str, digest: str) -> Action | None:
+        """Return the work item `digest` if it belongs to `pool`, so other pools cannot report on
+        it.
+        """
+        action = self._actions.get(digest)
+        return action if action is not None and action.need.pool == pool else None
+
+    def _mark_running(self, action: Action, task_id: str, now: float) -> None:
+        action.seen = now
+        if action.sent is None and action.retry_at is None:  # an earlier scheduler has sent it
+            action.sent, action.task_id = now, task_id
+            self.pool(action.need.pool).out.add(action.need.action)
+        self._record_wait(action, now)
+        if (
+            action.killed and not action.waiters
+        ):  # this worker has not received the message to give it up
+            self._kill(action)
+
+    def _record_wait(self, action: Action, began: float) -> None:
+        """End the action's wait for a worker, if it was waiting."""
+        if action.idle_since is not None:
+            waited, action.idle_since = max(0.0, began - action.idle_since), None
+            self._meter.record_task_wait(action.need.pool, action.need.kind, waited)
+
+    def on_task_end(self, end: TaskEnd, now: float) -> Action | None:
+        """Process the end of a task.
+
+        Return its work item if that is finished and jobs wait for it.
+        """
+        digest, status = end.action, end.status
+        pool = self.pool(end.pool)
+        pool.workers.mark_task_finished(end.worker, digest)
+        self._over[end.task_id] = None
+        while len(self._over) > _REMEMBERED:
+            self._over.popitem(last=False)
+        action = self._find_action_in_pool(end.pool, digest)
+        if action is None:
+            return None
+        older = action.sent is None or end.task_id != action.task_id
+        misdelivered = status is TaskStatus.STALE and self._needs_another_worker(action, end.worker)
+        if older and (misdelivered or status in _NO_END):  # the latest task's result is to come
+            return None
+        pool.out.discard(digest)
+        if status is TaskStatus.DONE:
+            self._record_wait(action, now - end.seconds)  # its progress may be lost, or late
+        if status is TaskStatus.DONE and end.seconds > 0:
+            pool.record_task_duration(action.need, end.seconds)
+        again = status is TaskStatus.RETRY and action.tries <= self._policy.retries
+        if not action.waiters:
+            self._remove_action(digest)
+        elif status is TaskStatus.SUSPECT:
+            self._suspects.add(action, now)
+        elif misdelivered:
+            self._resend_to_another_worker(action, end.worker, now)
+        elif status is TaskStatus.RETRY and end.waits_for and self._policy.patient:
+            self._retry_after_outage(action, end.waits_for, now)
+        elif again or status is TaskStatus.KILLED:
+            self._schedule_retry(action, status, now)
+        else:
+            self._remove_action(digest)
+            return action
+        return None
+
+    def _needs_another_worker(self, action: Action, worker: str) -> bool:
+        """Return whether a task that `worker` refused should wait for another worker of the pool.
+
+        The wait is short, because the other worker may be draining and take no more tasks.
+        """
+        workers = self.pool(action.need.pool).workers
+        patient = action.misdelivered < _MISDELIVERIES + workers.count()
+        return patient and bool(self._other_capable_workers(action, worker))
+
+    def _other_capable_workers(self, action: Action, worker: str) -> list[LiveWorker]:
+        """Return the workers besides `worker` that can do `action`, and may soon be free."""
+        others = self.pool(action.need.pool).workers.other_capable_workers(action.need, worker)
+        return [each for each in others if not self.is_long(each.action)]
+
+    def _resend_to_another_worker(self, action: Action, worker: str, now: float) -> None:
+        """Resend a task that `worker` cannot do because its pool runs two versions during an
+        update.
+
+        RabbitMQ serves idle workers in turn. A job that was planned again for the version of
+        `worker` would therefore reach the other version next, time after time.
+        """
+        workers = self.pool(action.need.pool).workers
+        others = self._other_capable_workers(action, worker)
+        action.sent, action.killed = None, False
+        action.begun.pop(worker, None)
+        action.tries -= 1
+        action.misdelivered += 1
+        running = [self._actions[each.action] for each in others if each.action in self._actions]
+        if any(not each.waiters.keys().isdisjoint(action.waiters) for each in running):
+            action.misdelivered = 0  # its job makes progress, which planning it again would discard
+        idle = any(each.action is None for each in others)
+        if idle and action.misdelivered % (workers.count() + 1):  # pause after a round in vain
+            self._requeue(action)
+        else:
+            action.retry_at = now + _FIRST_RETRY_SECONDS
+            self._retries[action.need.action] = action
+
+    def _schedule_retry(self, action: Action, status: TaskStatus, now: float) -> None:
+        action.sent, action.killed = None, False
+        if status is TaskStatus.KILLED:  # a new job needs it, which came while it was being killed
+            self._requeue(action)
+            return
+        action.retry_at = now + _backoff_seconds(action.tries - 1, _MAX_RETRY_SECONDS)
+        self._retries[action.need.action] = action
+
+    def _retry_after_outage(self, action: Action, service: str, now: float) -> None:
+        """Schedule a retry of a task that failed because `service` was down, without
+        counting it.
+        """
+        action.sent, action.killed, action.waits_for = None, False, service
+        action.retry_at = now + _backoff_seconds(action.outages, _MAX_OUTAGE_SECONDS)
+        action.tries -= 1
+        action.outages += 1
+        self._retries[action.need.action] = action
+
+    def blocker(self, digest: str) -> str | None:
+        """Return the name of the unavailable service that blocks a work item, or None."""
+        action = self._actions.get(digest)
+        if action is None:
+            return None
+        return action.waits_for or self.pool(action.need.pool).workers.blocker(digest)
+
+    def any_blocked(self) -> bool:
+        """Return whether any task may be blocked by the outage of a service."""
+        retried = any(action.waits_for for action in self._retries.values())
+        return retried or any(pool.workers.any_blocked() for pool in self.pools.values())
+
+    def tick(self, now: float, *, cut_off: bool = False) -> list[TaskEnd]:
+        """Repeat failed tasks that are due, drop silent workers, and send lost tasks again.
+
+        Return the ends of tasks that kill their workers, and of tasks that no worker begins. While
+        we are `cut_off` from the broker no task can begin, so none counts as lost.
+        """
+        lost = []
+        for action in [a for a in self._retries.values() if (a.retry_at or 0.0) <= now]:
+            del self._retries[action.need.action]
+            action.retry_at = action.waits_for = None
+            self._requeue(action)
+        for pool in self.pools.values():
+            for name, action_of in pool.workers.forget_silent(now):
+                self._suspects.on_worker_died(name, action_of, now)
+            if cut_off:
+                for digest in pool.out & self._actions.keys():
+                    self._actions[digest].seen = now
+            elif pool.workers.count_idle():
+                lost += [self._resend_lost_task(pool, digest, now) for digest in [*pool.out]]
+        for action in self._actions.values():
+            if action.idle_since is None and not self.is_running(action):
+                action.idle_since = now  # its worker has died, or it is to be tried again
+        judged = []
+        for action in self._suspects.ready_for_decision(self.pools.values()):
+            with self._current.mark_in_progress(*action.waiters):
+                judged.append(self._resolve_suspect_task(action, now))
+        return [end for end in (*lost, *judged) if end is not None]
+
+    def _resolve_suspect_task(self, action: Action, now: float) -> TaskEnd | None:
+        """Decide on a task that is suspected of crashing workers: return its failure, or
+        resend it.
+        """
+        end = self._suspects.quarantine_if_guilty(action, self.pool(action.need.pool), now)
+        if not action.waiters:
+            self._remove_action(action.need.action)
+            return None
+        if end is None:
+            action.sent, action.killed = None, False
+            self._requeue(action)
+        return end
+
+    def _resend_lost_task(self, pool: Pool, digest: str, now: float) -> TaskEnd | None:
+        """Send a lost task again. Return its end if that cannot be expected to help."""
+        action = self._actions.get(digest)
+        if action is None:
+            pool.out.discard(digest)
+            return None
+        unseen = now - action.seen > self._policy.unseen_seconds
+        if not unseen or pool.workers.task_id_for_action(digest) is not None:
+            return None
+        pool.out.discard(digest)
+        if not action.waiters:
+            self._remove_action(digest)
+            return None
+        end = partial(
+            TaskEnd, task_id=action.task_id, action=digest, pool=pool.name, worker="unknown"
+        )
+        capable = pool.workers.other_capable_workers(action.need, "")
+        if isinstance(action.need.work, FinishTask) and len(capable) < pool.workers.count():
+            return end(status=TaskStatus.STALE)  # older workers drop it without an answer
+        action.unseen += 1
+        if action.unseen > _UNSEEN_SENDINGS:
+            reason = (
+                f"the task was sent {action.unseen} times and no idle worker of {pool.name} started"
+            )
+            reasons = (f"{reason} it: see the dead letters of the pool",)
+            return end(status=TaskStatus.FAILED, reasons=reasons)
+        action.sent, action.killed = None, False
+        self._requeue(action)
+        return None
+
+    def send_queued_tasks(self, now: float) -> None:
+        """Send as many tasks as pools may have. An action that a worker is already doing is not
+        sent.
+
+        A pool without workers gets one task, so that an autoscaler that looks at the length of its
+        queue starts a worker.
+        """
+        if now < self._send_from:
+            return
+        for pool in self.pools.values():
+            self._release_siblings(pool)
+            window = max(pool.workers.count(), 1) * self._policy.per_worker
+            while len(pool.out) < window:
+                lanes = self._open_lanes(pool, now)
+                found = (self._pop_next_action(pool, lane, now) for lane in lanes)
+                if (action := next(filter(None, found), None)) is None:
+                    break
+                with self._current.mark_in_progress(*action.waiters):
+                    self._send(pool, action, now)
+
+    def _release_siblings(self, pool: Pool) -> None:
+        """Put builds that have waited for another board's at the front: they had their turn.
+
+        Any number may have been held while a worker was idle. So those for which the pool has no
+        workers go only before their tenant's other jobs, or they would hold up all tenants.
+        """
+        lane, further = pool.short, []
+        for action in filter(None, map(self._actions.get, pool.siblings.release())):
+            action.held_once = True
+            if len(lane.ready) < pool.workers.count():
+                lane.ready.append(action.need.action)
+            elif action.sent is None:
+                further.append(action)
+        for action in reversed(further):
+            job = next(iter(action.waiters.values()))
+            lane.add(job, action.need.action)
+            lane.queue.move_to_front(job.tenant, job.priority, job.key)
+
+    def _open_lanes(self, pool: Pool, now: float) -> tuple[Lane, ...]:
+        """Return the lanes from which `pool` may be sent a task now, the preferred one first."""
+        running = pool.long.has_waiting() and any(map(self.is_long, pool.out))
+        if running or not pool.long.has_waiting():
+            pool.long_passed_over = None
+        elif pool.long_passed_over is None:
+            pool.long_passed_over = now
+        if not pool.long.has_waiting() or not self._has_room_for_long_task(pool):
+            return (pool.short,)
+        since = pool.long_passed_over
+        due = since is not None and now - since >= LONG_TURN_SECONDS
+        return (pool.long, pool.short) if due else (pool.short, pool.long)
+
+    def _has_room_for_long_task(self, pool: Pool) -> bool:
+        """Return whether another long task would leave a worker for short ones.
+
+        A pool's only worker has to take both. An unknown task, which an earlier scheduler has sent,
+        may be long.
+        """
+        if pool.workers.count() < 2:
+            return True
+        workers = pool.workers.confirmed_workers()
+        tasks = [each.action for each in workers if each.action is not None]
+        taken = [each for each in tasks if each not in self._actions or self.is_long(each)]
+        taken += filter(self.is_long, pool.out.difference(taken))
+        return len(workers) - len(taken) >= 2
+
+    def is_long(self, digest: str | None) -> bool:
+        """Return whether `digest` is that of a pending action of the long lane."""
+        action = self._actions.get(digest or "")
+        return action is not None and action.need.is_long
+
+    def _pop_next_action(self, pool: Pool, lane: Lane, now: float) -> Action | None:
+        while (digest := lane.pop()) is not None:
+            action = self._actions.get(digest)
+            if action is None or action.sent is not None or action.retry_at is not None:
+                continue
+            if (task := pool.workers.task_id_for_action(digest)) is not None:
+                self._mark_running(action, task, now)  # an earlier scheduler has sent it
+            elif action.held_once or not pool.siblings.hold(action.need):
+                return action
+        return None
+
+    def _send(self, pool: Pool, action: Action, now: float) -> None:
+        self._sendings += 1
+        action.sent = action.seen = now
+        action.tries += 1
+        facts = f"{action.need.action} {now!r} {self._sendings} {id(self)}"
+        action.task_id = sha256(facts.encode())[:32]
+        action.begun = {}
+        action.patience = 1 if action.is_crash_suspect else DEATHS
+        pool.out.add(action.need.action)
+        if action.need.is_long:
+            pool.long_passed_over = None
+        sent = self._trail.on_task_sent(action)
+        message = task_message(action, self._policy, sent)
+        self._effects.append(SendTask(pool.name, message))
+
+    def has_no_workers(self, digest: str) -> bool:
+        """Return whether the pool of an action has no workers."""
+        action = self._actions.get(digest)
+        return action is not None and not self.pool(action.need.pool).workers.count()
+
+    def has_work(self, pool: str) -> bool:
+        """Return whether any job waits for an action of `pool`. Takes O(actions)."""
+        return any(action.need.pool == pool for action in self._actions.values())
+
+    def get(self, digest: str) -> Action | None:
+        """Return the pending work item with the digest `digest`, or None."""
+        return self._actions.get(digest)
+
+    def wanted_by(self, job: FarmJob) -> list[Action]:
+        """Return the pending work items that `job` waits for."""
+        wants = sorted(job.plan.wants) if job.plan else ()
+        return [self._actions[digest] for digest in wants if digest in self._actions]
+
+    def sent_to(self, pool: Pool) -> list[Action]:
+        """Return the pending work items that have been sent to `pool`."""
+        return [self._actions[digest] for digest in pool.out if digest in self._actions]
+
+    def is_running(self, action: Action) -> bool:
+        """Return whether a live worker is working on `action`."""
+        return self.pool(action.need.pool).is_running(action)
+
+    def oldest_requests(self) -> dict[str, float]:
+        """Return for each pool when the oldest job came that waits for a worker. O(actions)."""
+        found: dict[str, float] = {}
+        for action in self._actions.values():
+            if action.waiters and not self.is_running(action):
+                first, pool = next(iter(action.waiters.values())).received, action.need.pool
+                found[pool] = min(first, found.get(pool, first))
+        return found
+
+    def current_pool_loads(self, now: float) -> dict[str, PoolLoad]:
+        """Return the load of each pool. Takes O(actions)."""
+        waiting = Counter(a.need.pool for a in self._actions.values() if a.sent is None)
+        oldest: dict[str, float] = {}
+        for action in self._actions.values():
+            if action.idle_since is not None:
+                pool = action.need.pool
+                oldest[pool] = max(oldest.get(pool, 0.0), now - action.idle_since)
+        return {
+            name: PoolLoad(
+                pool.workers.count(),
+                pool.workers.count() - pool.workers.count_idle(),
+                waiting[name],
+                len(pool.out),
+                oldest.get(name, 0.0),
+            )
+            for name, pool in self.pools.items()
+        }
+
+
+def _backoff_seconds(tries: int, longest: float) -> float:
+    """Return a pause that doubles with each try. There may be thousands, too many for a float."""
+    return min(_FIRST_RETRY_SECONDS * 2.0 ** min(tries, 16), longest)

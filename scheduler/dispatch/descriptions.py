@@ -1,0 +1,53 @@
+"""Keeps the compiler descriptions that workers have sent, so that heartbeats need not repeat them.
+
+A roll call names the descriptions that this scheduler has. Their workers then send short
+heartbeats for `SHORT_HEARTBEAT_SECONDS`, and all others send full ones.
+"""
+
+from __future__ import annotations
+
+import math
+from collections import defaultdict
+
+from tinymlaas.contract.job.pool_messages import SHORT_HEARTBEAT_SECONDS, WorkerStanding
+from tinymlaas.contract.module.compiler import CompilerDescription
+from tinymlaas.scheduler.dispatch.actions import heartbeat_request_message
+from tinymlaas.scheduler.effects import Effect, PollWorkers
+
+_MAX_DESCRIPTIONS = 32  # of one pool; it has two during an update
+_RENEW_SECONDS = SHORT_HEARTBEAT_SECONDS * 2 / 3
+_MIN_PAUSE_SECONDS = 5.0  # between two roll calls of a pool, since all its workers answer
+
+
+class Descriptions:
+    """The descriptions of each pool's workers, by their digests."""
+
+    def __init__(self, effects: list[Effect]) -> None:
+        """Start with no description. Roll calls are appended to `effects`."""
+        self._effects = effects
+        self._known: dict[str, dict[str, CompilerDescription]] = defaultdict(dict)
+        self._called: dict[str, float] = {}
+
+    def complete(self, standing: WorkerStanding, now: float) -> WorkerStanding | None:
+        """Return a heartbeat with its description; None if its worker has to send that first."""
+        digest, pool = standing.description_digest, standing.pool
+        if digest is None:  # the worker has no compiler, or is of an earlier version
+            return standing
+        known = self._known[pool]
+        was_short = standing.description is None
+        description = known.pop(digest, None) if was_short else standing.description
+        if description is not None:
+            known[digest] = description
+            if len(known) > _MAX_DESCRIPTIONS:
+                del known[next(iter(known))]
+        pause = _RENEW_SECONDS if was_short and description is not None else _MIN_PAUSE_SECONDS
+        if not standing.leaving and now - self._called.get(pool, -math.inf) >= pause:
+            self._called[pool] = now
+            self._effects.append(PollWorkers(pool, heartbeat_request_message(pool, now, (*known,))))
+        if description is None:
+            return None
+        return standing.model_copy(update={"description": description}) if was_short else standing
+
+    def closing_roll_calls(self, now: float) -> list[PollWorkers]:
+        """Return the roll calls that end short heartbeats, which older schedulers cannot read."""
+        return [PollWorkers(pool, heartbeat_request_message(pool, now)) for pool in self._called]

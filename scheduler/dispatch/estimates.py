@@ -1,0 +1,84 @@
+"""Estimates when a job's present tasks will end, from recent tasks of the same kind and pool.
+
+There is no estimate if it would depend on a kind of task that the pool has not finished yet, or on
+a task that has already taken far longer than usual.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from tinymlaas.scheduler.dispatch.actions import Actions
+from tinymlaas.scheduler.dispatch.lanes import Lane
+from tinymlaas.scheduler.dispatch.pools import Action, Pool
+from tinymlaas.scheduler.jobs.job import FarmJob
+
+_OVERDUE = 2.0  # times the usual time
+_OVERDUE_SLACK_SECONDS = 5.0
+_MIN_SHARE_LEFT = 0.25  # of the usual time, for a task that still runs
+
+
+def estimate_seconds(job: FarmJob, actions: Actions, now: float) -> float | None:
+    """Return the seconds until the tasks that `job` waits for have ended, or None if unknown."""
+    by_lane: dict[tuple[Pool, Lane], list[Action]] = {}
+    for action in actions.wanted_by(job):
+        pool = actions.pool(action.need.pool)
+        by_lane.setdefault((pool, pool.lane_of(action.need)), []).append(action)
+    try:
+        ends = [_end_in_lane(job, own, *where, actions, now) for where, own in by_lane.items()]
+    except _Unknown:
+        return None
+    return round(max(ends), 1) if ends else None
+
+
+class _Unknown(Exception):
+    """The time of a task cannot be told."""
+
+
+def _end_in_lane(
+    job: FarmJob, own: Sequence[Action], pool: Pool, lane: Lane, actions: Actions, now: float
+) -> float:
+    if not pool.workers.count():
+        raise _Unknown
+    ends = [_seconds_left(each, pool, now) for each in own if each.sent is not None]
+    waiting = [each for each in own if each.sent is None]
+    if not waiting:
+        return max(ends)
+    free_at = _when_workers_are_free(pool, lane, actions, now)
+    if job.key in lane.groups:
+        turns = (lane.count_jobs_ahead(job) + 1) * lane.queue.tenant_count() - 1
+        if before := turns + len(lane.ready):
+            usual, (rounds, rest) = _known(lane.average), divmod(before, len(free_at))
+            free_at = [at + usual * (rounds + (n < rest)) for n, at in enumerate(sorted(free_at))]
+    for action in waiting:
+        first = free_at.index(min(free_at))
+        free_at[first] += _seconds_left(action, pool, now)
+        ends.append(free_at[first])
+    return max(ends)
+
+
+def _when_workers_are_free(pool: Pool, lane: Lane, actions: Actions, now: float) -> list[float]:
+    """Return for each worker that serves `lane` the seconds until its task has ended."""
+    workers, out = pool.workers.count(), actions.sent_to(pool)
+    if workers > 1:
+        long = [each for each in out if each.need.is_long]
+        short = [each for each in out if not each.need.is_long]
+        out, workers = (long, workers - 1) if lane is pool.long else (short, workers - len(long))
+    left = [_seconds_left(each, pool, now) for each in out]
+    if not left and workers < 1:  # the pool has lost the worker that was kept for short tasks
+        raise _Unknown
+    return left + [0.0] * (workers - len(left))
+
+
+def _seconds_left(action: Action, pool: Pool, now: float) -> float:
+    usual = _known(pool.averages.get(action.need.kind))
+    spent = now - action.sent if action.sent is not None and action.begun else 0.0
+    if spent > _OVERDUE * usual + _OVERDUE_SLACK_SECONDS:
+        raise _Unknown
+    return max(usual - spent, _MIN_SHARE_LEFT * usual)
+
+
+def _known(seconds: float | None) -> float:
+    if seconds is None:
+        raise _Unknown
+    return seconds

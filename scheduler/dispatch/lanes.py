@@ -1,0 +1,67 @@
+"""Keeps long tasks from holding up short ones in the same pool.
+
+A pool has two lanes, each with a fair queue of its own. Compression and training take the long
+lane, which never gets the last of several workers. All workers read the same queue of the broker
+and can do either, so a lane needs no setting, credential or version of its own.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+
+from tinymlaas.scheduler.effects import JobKey
+from tinymlaas.scheduler.jobs.admission import Policy
+from tinymlaas.scheduler.jobs.fair_queue import FairQueue
+from tinymlaas.scheduler.jobs.job import FarmJob
+
+# Short tasks go first, but for no longer than this while no long one runs.
+LONG_TURN_SECONDS = 60.0
+_SMOOTHING = 0.2  # weight of the latest task in an average duration
+
+
+def moving_average(before: float | None, seconds: float) -> float:
+    """Return an average duration after one more task."""
+    return seconds if before is None else before + _SMOOTHING * (seconds - before)
+
+
+class Lane:
+    """The actions that wait for a pool's workers, grouped by job.
+
+    `ready` is the rest of a group of which some were sent. `average` is the time of a task.
+    """
+
+    def __init__(self, policy: Policy) -> None:
+        """Start with no work."""
+        self.queue: FairQueue[JobKey] = FairQueue(policy.weight)
+        self.groups: dict[JobKey, list[str]] = {}
+        self.ready: deque[str] = deque()
+        self.average: float | None = None
+
+    def has_waiting(self) -> bool:
+        """Return whether any action may be waiting."""
+        return bool(self.ready or self.groups)
+
+    def add(self, job: FarmJob, digest: str) -> None:
+        """Queue an action in the group of `job`."""
+        group = self.groups.setdefault(job.key, [])
+        group.append(digest)
+        self.queue.push(job.tenant, job.priority, job.key, len(group))
+
+    def discard(self, job: FarmJob) -> None:
+        """Remove the group of `job`, if it has one."""
+        if self.groups.pop(job.key, None) is not None:
+            self.queue.discard(job.tenant, job.priority, job.key)
+
+    def pop(self) -> str | None:
+        """Remove and return the next action in fair order, or None if none waits."""
+        while not self.ready:
+            key = self.queue.pop()
+            if key is None:
+                return None
+            self.ready.extend(self.groups.pop(key, ()))
+        return self.ready.popleft()
+
+    def count_jobs_ahead(self, job: FarmJob) -> int:
+        """Return how many jobs of the same tenant are before `job`."""
+        keys = self.queue.keys_of(job.tenant) if job.key in self.groups else ()
+        return next((position for position, key in enumerate(keys) if key == job.key), 0)

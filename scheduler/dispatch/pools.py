@@ -1,0 +1,339 @@
+"""Worker pools: their workers, what their compilers can do, and the work that waits for them."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import dataclass, field
+
+from tinymlaas.contract.compiler_names import RACES
+from tinymlaas.contract.job.pool_messages import (
+    PREPARE_POOL,
+    BuildTask,
+    PoolDescription,
+    TaskStanding,
+    WorkerStanding,
+    missing_kernels,
+)
+from tinymlaas.contract.module.board_times import BoardOffer, MeasureTask
+from tinymlaas.contract.module.compiler import CompilerDescription
+from tinymlaas.scheduler.dispatch.lanes import Lane, moving_average
+from tinymlaas.scheduler.dispatch.sibling_builds import SiblingBuilds
+from tinymlaas.scheduler.dispatch.worker_deaths import DEATHS, can_blame
+from tinymlaas.scheduler.effects import JobKey
+from tinymlaas.scheduler.jobs.admission import Policy
+from tinymlaas.scheduler.jobs.job import FarmJob
+from tinymlaas.scheduler.rules.former_names import required_pools, served_under_former_names
+from tinymlaas.scheduler.work_items import WorkItem
+
+_DOUBTFUL = 2 / 3  # of the time after which a worker counts as gone: two heartbeats are missing
+
+
+@dataclass(slots=True)
+class LiveWorker:
+    """One worker: its last heartbeat's time, and the task that it has reported since `since`.
+
+    `service` is its version of tinymlaas, and `compiler` its compiler's version and build.
+    `kill_sent` is True once the worker was told to give up its task. `waits_for` is a service that
+    is away for it. `board` is the one that it owns.
+    """
+
+    seen: float
+    action: str | None
+    task: str
+    since: float
+    service: str
+    compiler: tuple[str, str] | None
+    waits_for: str | None = None
+    board: BoardOffer | None = None
+    kill_sent: bool = False
+
+    def can_do(self, need: WorkItem) -> bool:
+        """Return whether the worker has the versions, or the board, that `need` was planned for."""
+        work = need.work
+        if isinstance(work, MeasureTask):
+            return self.board is not None and self.board.is_usable_by(work.board, work.tenant)
+        if isinstance(work, BuildTask) and (work.version, work.build) != self.compiler:
+            return False
+        return self.service == need.service
+
+
+class LiveWorkers:
+    """The workers of one pool that send heartbeats."""
+
+    def __init__(self, worker_seconds: float) -> None:
+        """Start with no workers. One counts as gone after `worker_seconds` of silence."""
+        self._limit = worker_seconds
+        self._workers: dict[str, LiveWorker] = {}
+        # Looked up for each task and each job, which must not take longer with more workers.
+        self._by_action: dict[str, dict[str, LiveWorker]] = {}
+        self._blocked: dict[str, str] = {}  # what each of these workers waits for
+        self._last_join = 0.0
+
+    def on_heartbeat(self, standing: WorkerStanding, now: float) -> None:
+        """Process a heartbeat."""
+        if standing.leaving:
+            self._remove(standing.worker)
+            return
+        known, task = self._workers.get(standing.worker), standing.task_id or ""
+        if known is None:
+            self._last_join = now
+        since = known.since if known is not None and known.task == task else now
+        about = standing.description
+        compiler = None if about is None else (about.version, about.build)
+        self._workers[standing.worker] = LiveWorker(
+            now,
+            standing.action,
+            task,
+            since,
+            standing.service,
+            compiler,
+            standing.waits_for,
+            standing.board,
+        )
+        self._reindex(standing.worker, known.action if known else None, standing.action)
+        if standing.waits_for:
+            self._blocked[standing.worker] = standing.waits_for
+        else:
+            self._blocked.pop(standing.worker, None)
+
+    def _remove(self, name: str) -> None:
+        self._blocked.pop(name, None)
+        if (worker := self._workers.pop(name, None)) is not None:
+            self._reindex(name, worker.action, None)
+
+    def _reindex(self, name: str, before: str | None, action: str | None) -> None:
+        """Record that the worker `name` has turned from the action `before` to `action`."""
+        if before is not None and before != action:
+            del self._by_action[before][name]
+            if not self._by_action[before]:
+                del self._by_action[before]
+        if action is not None:
+            self._by_action.setdefault(action, {})[name] = self._workers[name]
+
+    def forget_silent(self, now: float) -> list[tuple[str, str | None]]:
+        """Remove workers that are gone. Return each with the action that it was working on.
+
+        The broker delivers their tasks to other workers.
+        """
+        silent = [(n, w.action) for n, w in self._workers.items() if now - w.seen > self._limit]
+        for name, _ in silent:
+            self._remove(name)
+        return silent
+
+    def has_overdue_heartbeat(self, now: float) -> bool:
+        """Return whether heartbeats of a worker are missing, so that it may soon count as gone."""
+        return any(now - worker.seen > _DOUBTFUL * self._limit for worker in self._workers.values())
+
+    def last_heartbeat_time(self, worker: str) -> float | None:
+        """Return the time of the last heartbeat of `worker`, or None if it is not known."""
+        known = self._workers.get(worker)
+        return known.seen if known is not None else None
+
+    def count(self) -> int:
+        """Return the number of workers."""
+        return len(self._workers)
+
+    def confirmed_workers(self) -> list[LiveWorker]:
+        """Return the workers that have sent a heartbeat since the newest one joined.
+
+        The newest may replace any other, which is dead but not yet known to be.
+        """
+        return [worker for worker in self._workers.values() if worker.seen >= self._last_join]
+
+    def count_idle(self) -> int:
+        """Return the number of workers without a task."""
+        return sum(worker.action is None for worker in self._workers.values())
+
+    def task_id_for_action(self, action: str) -> str | None:
+        """Return the id of the task under which a worker is running the work item `action`, or
+        None.
+        """
+        return next((each.task for each in self._by_action.get(action, {}).values()), None)
+
+    def blocker(self, action: str | None = None) -> str | None:
+        """Return the unavailable service that blocks the worker on `action`, or else
+        all workers.
+        """
+        if at_it := self._by_action.get(action or ""):
+            words = [worker.waits_for for worker in at_it.values()]
+            return words[0] if all(words) else None
+        if len(self._blocked) < len(self._workers):
+            return None
+        return next(iter(self._blocked.values()), None)
+
+    def any_blocked(self) -> bool:
+        """Return whether any worker of the pool is waiting for an unavailable service."""
+        return bool(self._blocked)
+
+    def busy_workers(self) -> list[LiveWorker]:
+        """Return the workers that have a task."""
+        return [worker for worker in self._workers.values() if worker.action is not None]
+
+    def other_capable_workers(self, need: WorkItem, worker: str) -> list[LiveWorker]:
+        """Return the pool's workers, other than `worker`, that are able to run the task `need`."""
+        return [w for name, w in self._workers.items() if name != worker and w.can_do(need)]
+
+    def mark_task_finished(self, worker: str, action: str) -> None:
+        """Record that `worker` has finished a task, before its next heartbeat says so."""
+        known = self._workers.get(worker)
+        if known is not None and known.action == action:
+            known.action = None
+            self._reindex(worker, action, None)
+
+
+class KnownPools:
+    """The compilers of all pools, as their workers describe them or as the store remembers them.
+
+    An expected pool that is still unknown is *missing*. Jobs that may need its compiler wait for
+    it, but only for a while: then jobs for any compiler are planned without it, and their result
+    says so.
+    """
+
+    def __init__(self, expected: Sequence[str], service: str) -> None:
+        """Start with no pool known. `expected` are the names of pools, `service` is our own
+        version.
+        """
+        self._expected = tuple(expected)
+        self._own = service
+        self._descriptions: dict[str, PoolDescription] = {}
+        self._described: tuple[CompilerDescription, ...] | None = None
+        self._since: float | None = None
+        self.not_installed: Sequence[str] = ()  # compilers that a laptop could have
+
+    def seconds_waited_for_pools(self, now: float) -> float:
+        """Return for how many seconds jobs have waited for missing pools."""
+        if self._since is None:
+            self._since = now
+        return now - self._since
+
+    def restart_wait_timer(self) -> None:
+        """Restart the timer that limits how long jobs wait for pools that never had a worker."""
+        self._since = None
+
+    def missing_pools(self) -> list[str]:
+        """Return the expected pools that are not known yet."""
+        known = {*self._descriptions, *served_under_former_names(self.all_compilers())}
+        return [name for name in self._expected if name not in known]
+
+    def missing_pools_for(self, compiler: str) -> list[str]:
+        """Return the missing pools that an order for `compiler` has to wait for."""
+        missing = [pool for pool in self.missing_pools() if pool != PREPARE_POOL]
+        if compiler in RACES or not missing:
+            return missing
+        names = required_pools(compiler, self.all_compilers())
+        return [pool for pool in missing if pool in names]
+
+    def on_heartbeat(self, standing: WorkerStanding) -> PoolDescription | None:
+        """Process a worker's description of its pool. Return it if it is new and should be
+        stored.
+        """
+        description = PoolDescription(
+            pool=standing.pool,
+            service=standing.service,
+            description=standing.description,
+        )
+        if standing.leaving or self._descriptions.get(standing.pool) == description:
+            return None
+        self._descriptions[standing.pool] = description
+        self._described = None
+        return description
+
+    def load_stored_description(self, description: PoolDescription) -> None:
+        """Add a stored description, unless a worker has already described the pool."""
+        if description.pool in self._expected:
+            self._descriptions.setdefault(description.pool, description)
+            self._described = None
+
+    def service_version(self, pool: str) -> str:
+        """Return the version of our software that the workers of `pool` run."""
+        description = self._descriptions.get(pool)
+        return description.service if description is not None else self._own
+
+    def missing_kernels(self) -> dict[str, dict[str, str]]:
+        """Return for each pool the kernel libraries that it cannot build with, and why."""
+        return {name: missing_kernels(it.description) for name, it in self._descriptions.items()}
+
+    def all_compilers(self) -> tuple[CompilerDescription, ...]:
+        """Return the descriptions of all known compilers: the same tuple until any pool changes."""
+        if self._described is None:
+            found = [pool.description for pool in self._descriptions.values()]
+            self._described = tuple(each for each in found if each is not None)
+        return self._described
+
+
+@dataclass(slots=True, eq=False)
+class Action:
+    """One piece of work, such as building a candidate, and the jobs that wait for it.
+
+    An action is sent to its pool as a task, and again as another task if that is lost. `sent` is
+    None while the action waits. `begun` has the last report of each worker that has begun the
+    present task, and `died` that of workers that died while they worked on the action. `suspected`
+    is the time since which the action is suspected of killing its workers. The broker delivers the
+    task `patience` times before a worker returns it untried. `idle_since` is the time since which
+    no worker has been working on the action. `misdelivered` counts the tasks that reached a worker
+    of another version since its jobs last made progress. `waits_for` is the service for whose lack
+    the action waits to be retried, and `outages` counts the tries that ended so.
+    `held_once` says that it has waited for the same build for another board.
+    """
+
+    need: WorkItem
+    waiters: dict[JobKey, FarmJob] = field(default_factory=dict)
+    task_id: str = ""
+    sent: float | None = None
+    seen: float = 0.0
+    tries: int = 0
+    retry_at: float | None = None
+    killed: bool = False
+    begun: dict[str, TaskStanding] = field(default_factory=dict)
+    died: dict[str, TaskStanding] = field(default_factory=dict)
+    suspected: float | None = None
+    suspicions: int = 0
+    deliveries: int = 0
+    patience: int = DEATHS
+    unseen: int = 0
+    misdelivered: int = 0
+    idle_since: float | None = None
+    waits_for: str | None = None
+    outages: int = 0
+    held_once: bool = False
+
+    @property
+    def is_crash_suspect(self) -> bool:
+        """Whether so many workers have died on this work item that it is probably the cause."""
+        return can_blame(self.died)
+
+
+class Pool:
+    """One worker pool: its live workers, and its two lanes of waiting work.
+
+    `out` holds the work items that have been sent to it. `average` is the time of a task, and
+    `averages` that of each kind. `long_passed_over` is the time since which long work has waited
+    while none was running.
+    """
+
+    def __init__(self, name: str, policy: Policy) -> None:
+        """Create the worker pool `name`, with no workers and no queued work."""
+        self.name = name
+        self.workers = LiveWorkers(policy.worker_seconds)
+        self.short, self.long = Lane(policy), Lane(policy)
+        self.out: set[str] = set()
+        self.siblings = SiblingBuilds(self.out)
+        self.average: float | None = None
+        self.averages: dict[str, float] = {}
+        self.long_passed_over: float | None = None
+
+    def lane_of(self, need: WorkItem) -> Lane:
+        """Return the lane in which `need` waits."""
+        return self.long if need.is_long else self.short
+
+    def is_running(self, action: Action) -> bool:
+        """Return whether a live worker has begun the present task of `action`."""
+        heard = map(self.workers.last_heartbeat_time, action.begun)
+        return action.sent is not None and any(each is not None for each in heard)
+
+    def record_task_duration(self, need: WorkItem, seconds: float) -> None:
+        """Add a task's duration to the moving averages."""
+        lane = self.lane_of(need)
+        lane.average = moving_average(lane.average, seconds)
+        self.average = moving_average(self.average, seconds)
+        self.averages[need.kind] = moving_average(self.averages.get(need.kind), seconds)

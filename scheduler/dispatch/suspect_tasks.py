@@ -1,0 +1,138 @@
+"""Holds back tasks that may have crashed their workers, until it is clear whether they did.
+
+`scheduler.dispatch.worker_deaths` has the rules.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Collection
+
+from tinymlaas.contract.job.pool_messages import TaskEnd, TaskStanding, TaskStatus
+from tinymlaas.scheduler.dispatch.pools import Action, Pool
+from tinymlaas.scheduler.dispatch.worker_deaths import (
+    Death,
+    RecentDeaths,
+    can_blame,
+    explain,
+    has_begun,
+    is_guilty,
+)
+
+_MAX_PAUSE = 20.0  # the longest wait, in multiples of the time after which a worker counts as gone
+_WATCH = 2.0  # likewise the time to watch: deaths in its first half are known at its end
+_LATE_SECONDS = 1.0  # a message may arrive this late, after later ones from other queues
+
+
+class SuspectTasks:
+    """The tasks suspected of crashing workers, each held until those could send a heartbeat.
+
+    Quarantine cannot be undone. So a task is quarantined only after heartbeats were received for a
+    while, and after it is clear whether other silent workers are dead too.
+    """
+
+    def __init__(self, seconds: float) -> None:
+        """Start with no suspect tasks. A worker counts as dead after `seconds` of silence."""
+        self._seconds = seconds
+        self._toll = RecentDeaths()
+        self._held: dict[str, Action] = {}
+        self._sent_again: dict[str, Action] = {}  # tasks sent again although workers have died
+        self._last_heartbeat = -math.inf  # time of the last heartbeat of any worker
+        self._listening = 0.0  # since when heartbeats come without a gap
+
+    def on_heartbeat(self, worker: str, now: float) -> None:
+        """Record that a worker is alive, so no task has killed it."""
+        if now - self._last_heartbeat > self._seconds:
+            self._listening = now
+        self._last_heartbeat = now
+        self._toll.retract_death(worker)
+        for action in self._sent_again.values():
+            action.died.pop(worker, None)
+        for action in self._held.values():
+            if now - (action.suspected or 0.0) > _LATE_SECONDS:
+                action.begun.pop(worker, None)
+
+    def on_worker_stopped(self, worker: str) -> None:
+        """Record that a worker has stopped properly, so its silence does not mean death."""
+        for action in self._held.values():
+            action.begun.pop(worker, None)
+
+    def on_worker_died(self, worker: str, action: str | None, now: float) -> None:
+        """Record that a worker has fallen silent while it did `action`, or while it was idle."""
+        self._toll.add(Death(worker, action, now))
+
+    def add(self, action: Action, now: float) -> None:
+        """Hold back a task that a worker returned unstarted because it was redelivered
+        too often.
+        """
+        action.deliveries += action.patience
+        action.suspected = now
+        action.suspicions += 1
+        self._held[action.need.action] = action
+
+    def forget(self, digest: str) -> None:
+        """Stop tracking a work item that was suspected of crashing workers."""
+        self._held.pop(digest, None)
+        self._sent_again.pop(digest, None)
+
+    def ready_for_decision(self, pools: Collection[Pool]) -> list[Action]:
+        """Return the tasks suspected of crashing workers that have been held long enough to decide.
+
+        Time counts only while heartbeats arrive: otherwise it may be this scheduler that is cut
+        off.
+        """
+        now = self._last_heartbeat
+        clear = not any(pool.workers.has_overdue_heartbeat(now) for pool in pools)
+        known = {pool.name: pool for pool in pools}
+        found = []
+        for action in self._held.values():
+            held = now - (action.suspected or 0.0) - self._hold_seconds(action)
+            if held <= 0.0:
+                continue
+            harmless = not can_blame(self._dead_workers_reports(action, known[action.need.pool]))
+            watched = now - self._listening >= _WATCH * self._seconds
+            if harmless or (watched and (clear or held > _WATCH * self._seconds)):
+                found.append(action)
+        return found
+
+    def _hold_seconds(self, action: Action) -> float:
+        """Return how long to hold a task. The time grows with the number of workers that died."""
+        times = 2.0 ** (action.suspicions - 1) if action.died else 1.0
+        return self._seconds * min(times, _MAX_PAUSE)
+
+    def _dead_workers_reports(self, action: Action, pool: Pool) -> dict[str, TaskStanding]:
+        """Return the last report of each worker that died while it did `action`.
+
+        A worker is dead if it was working on the action and has sent no heartbeat since the task
+        was returned.
+        """
+        since = (action.suspected or 0.0) + _LATE_SECONDS
+        return action.died | {
+            worker: standing
+            for worker, standing in action.begun.items()
+            if (pool.workers.last_heartbeat_time(worker) or 0.0) <= since and has_begun(standing)
+        }
+
+    def quarantine_if_guilty(self, action: Action, pool: Pool, now: float) -> TaskEnd | None:
+        """Quarantine a task that crashes its workers and return that result, or None to
+        resend it.
+        """
+        action.died = self._dead_workers_reports(action, pool)
+        for each in self._held.values():
+            self._toll.attribute_to_action(each.need.action, {*each.begun, *each.died})
+        others = self._toll.count_other_causes(action.need.action, self._held, now)
+        action.suspected, action.begun = None, {}
+        self.forget(action.need.action)
+        if not is_guilty(len(action.died), action.suspicions, others):
+            if action.died:
+                self._sent_again[action.need.action] = action
+            return None
+        self._toll.forget_caused_by(action.need.action)
+        return TaskEnd(
+            task_id=action.task_id,
+            action=action.need.action,
+            pool=action.need.pool,
+            worker=[*action.died][-1] if action.died else "unknown",
+            status=TaskStatus.QUARANTINED,
+            reasons=(explain(action.died.values(), action.deliveries, others),),
+        )

@@ -1,0 +1,72 @@
+"""Remembers cancellations of jobs that are not in memory.
+
+Requests and cancellations have different queues, so a cancellation may overtake its request. But it
+may also come after its job has failed or was refused, and must then leave the next try alone.
+"""
+
+from __future__ import annotations
+
+from collections import OrderedDict
+from typing import NamedTuple
+
+from tinymlaas.contract.job.client_messages import JobEnded
+from tinymlaas.scheduler.effects import JobKey
+from tinymlaas.scheduler.jobs.job import FarmJob
+
+_MAX_CANCELLATIONS = 10_000
+
+
+class _Cancellation(NamedTuple):
+    received: float  # by the scheduler's clock
+    sent: float | None  # by the client's
+    refused: str | None  # the sending that was refused as busy before it came
+
+    def is_meant_for(self, job: FarmJob, answered: str) -> bool:
+        """Return whether it was sent after `job`, which is none of the `answered` sendings."""
+        # A request that is sent again byte for byte still has the time of its first sending.
+        is_new = job.sendings[0] not in answered.split()
+        return bool(is_new and job.sent and self.sent and self.sent > job.sent)
+
+
+class PendingCancellations:
+    """The latest cancellations that have found no job."""
+
+    def __init__(self) -> None:
+        """Start with none."""
+        self._pending: OrderedDict[JobKey, _Cancellation] = OrderedDict()
+
+    def __contains__(self, key: JobKey) -> bool:
+        return key in self._pending
+
+    def add(self, key: JobKey, received: float, sent: float | None, refused: str | None) -> None:
+        """Remember a cancellation. `sent` is its event's time, if it has one.
+
+        `refused` names the job's last request, if that was refused as busy.
+        """
+        self._pending[key] = _Cancellation(received, sent, refused)
+        if len(self._pending) > _MAX_CANCELLATIONS:
+            self._pending.popitem(last=False)
+
+    def pop(self, key: JobKey) -> bool:
+        """Forget a job's cancellation, and return whether there was one."""
+        return self._pending.pop(key, None) is not None
+
+    def drop_if_after_refusal(self, job: FarmJob) -> None:
+        """Forget a cancellation that came after a refusal, unless it is known to be meant for the
+        new try `job`.
+        """
+        found = self._pending.get(job.key)
+        if found is not None and found.refused and not found.is_meant_for(job, found.refused):
+            del self._pending[job.key]
+
+    def drop_if_late(self, job: FarmJob, record: JobEnded, active_since: float) -> None:
+        """Forget the cancellation of a job that has ended with `record`, unless it is known to be
+        meant for the new try `job`.
+        """
+        found = self._pending.get(job.key)
+        if found is None or found.received > job.received:
+            return
+        if job.redelivered and found.received >= active_since:  # an earlier scheduler had the job
+            return
+        if not found.is_meant_for(job, record.sendings or ""):
+            del self._pending[job.key]

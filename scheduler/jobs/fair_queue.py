@@ -1,0 +1,247 @@
+"""Fair queueing: decides whose job is planned next, and how many are planned at a time.
+
+The order follows tenants' shares, then priority, then arrival. The algorithm is start-time fair
+queueing (Goyal, Vin, Cheng: "Start-time Fair Queueing", SIGCOMM 1996), with jobs in place of
+packets. Each tenant has a tag: the virtual time at which its next job may start. The tenant with
+the lowest tag is served, and its tag grows by cost ÷ weight. A tenant that was idle starts at the
+present virtual time, so it neither saves up a share nor loses the record of what it has used.
+"""
+
+from __future__ import annotations
+
+from collections import Counter, OrderedDict
+from collections.abc import Callable, Hashable, Iterator
+from typing import Generic, TypeVar
+
+from tinymlaas.scheduler.effects import JobKey
+from tinymlaas.scheduler.jobs.admission import Policy
+from tinymlaas.scheduler.jobs.job import FarmJob
+
+K = TypeVar("K", bound=Hashable)
+
+_PURGE_ABOVE = 64
+
+
+def _allow_any_tenant(tenant: str, priority: int) -> bool:
+    return True
+
+
+class _TenantQueue(Generic[K]):
+    """One tenant's entries in the fair queue, grouped by priority and in order of arrival."""
+
+    __slots__ = ("levels", "order", "tag")
+
+    def __init__(self, tag: float, order: int) -> None:
+        self.tag = tag
+        self.order = order
+        self.levels: dict[int, OrderedDict[K, float]] = {}
+
+    def highest_priority(self) -> int:
+        return max(self.levels)
+
+
+class FairQueue(Generic[K]):
+    """A queue that is shared fairly between tenants. `pop` takes O(tenants), all else O(1)."""
+
+    def __init__(self, weight: Callable[[str], float] = lambda tenant: 1.0) -> None:
+        """Create an empty fair queue. `weight` returns a tenant's share, which must be above 0."""
+        self._weight = weight
+        self._lanes: dict[str, _TenantQueue[K]] = {}
+        self._past: dict[str, float] = {}  # tags of idle tenants, if later than the virtual time
+        self._now = 0.0
+        self._count = 0
+        self._arrivals = 0
+        self._purge_above = _PURGE_ABOVE
+
+    def __len__(self) -> int:
+        return self._count
+
+    def push(self, tenant: str, priority: int, key: K, cost: float = 1.0) -> None:
+        """Queue `key` for a tenant. A key that already waits at this priority keeps its place."""
+        lane = self._lanes.get(tenant)
+        if lane is None:
+            self._arrivals += 1
+            tag = max(self._now, self._past.pop(tenant, 0.0))
+            lane = self._lanes[tenant] = _TenantQueue(tag, self._arrivals)
+        level = lane.levels.setdefault(priority, OrderedDict())
+        self._count += key not in level
+        level[key] = cost
+
+    def move_to_front(self, tenant: str, priority: int, key: K) -> None:
+        """Put a waiting `key` before the tenant's others of this priority."""
+        self._lanes[tenant].levels[priority].move_to_end(key, last=False)
+
+    def discard(self, tenant: str, priority: int, key: K) -> bool:
+        """Remove `key`. Return False if it was not waiting."""
+        lane = self._lanes.get(tenant)
+        if lane is None or key not in lane.levels.get(priority, {}):
+            return False
+        self._remove_entry(tenant, lane, priority, key)
+        return True
+
+    def pop(self, may: Callable[[str, int], bool] = _allow_any_tenant) -> K | None:
+        """Remove and return the next key, or None if there is none.
+
+        Only tenants for which `may` returns True are considered. It gets the tenant and the
+        priority of the tenant's first key.
+        """
+        best: tuple[float, int, str] | None = None
+        for tenant, lane in self._lanes.items():
+            rank = (lane.tag, lane.order, tenant)
+            if (best is None or rank < best) and may(tenant, lane.highest_priority()):
+                best = rank
+        if best is None:
+            return None
+        tag, _, tenant = best
+        lane = self._lanes[tenant]
+        priority = lane.highest_priority()
+        key = next(iter(lane.levels[priority]))
+        self._now = max(self._now, tag)
+        # A tenant that was held back by its own limit must not be favoured for that later.
+        lane.tag = max(tag, self._now) + lane.levels[priority][key] / self._weight(tenant)
+        self._remove_entry(tenant, lane, priority, key)
+        return key
+
+    def keys_of(self, tenant: str) -> Iterator[K]:
+        """Yield the keys of `tenant` in the order in which they will be served."""
+        lane = self._lanes.get(tenant)
+        for priority in sorted(lane.levels, reverse=True) if lane else ():
+            yield from lane.levels[priority] if lane else ()
+
+    def tenant_count(self) -> int:
+        """Return the number of tenants that have waiting keys."""
+        return len(self._lanes)
+
+    def _remove_entry(self, tenant: str, lane: _TenantQueue[K], priority: int, key: K) -> None:
+        level = lane.levels[priority]
+        del level[key]
+        self._count -= 1
+        if not level:
+            del lane.levels[priority]
+        if not lane.levels:
+            del self._lanes[tenant]
+            self._remember_tenant_tag(tenant, lane.tag)
+
+    def _remember_tenant_tag(self, tenant: str, tag: float) -> None:
+        if not self._lanes:  # nobody waits: continue from the latest tag
+            self._now = max(self._now, tag, *self._past.values())
+            self._past.clear()
+        elif tag > self._now:
+            self._past[tenant] = tag
+        if len(self._past) > self._purge_above:
+            self._past = {t: tag for t, tag in self._past.items() if tag > self._now}
+            self._purge_above = 2 * len(self._past) + _PURGE_ABOVE
+
+
+class PlanningQueue:
+    """The jobs that wait to be planned. Planned jobs take memory, so each tenant has only a few."""
+
+    def __init__(self, policy: Policy) -> None:
+        """Start with no job."""
+        self._policy = policy
+        self.queue: FairQueue[JobKey] = FairQueue(policy.weight)
+        self.workers = 0  # of all pools: one tenant's jobs may keep them all busy
+        self._asking: set[JobKey] = set()
+        self._saving: set[JobKey] = set()
+        self._planned: dict[JobKey, FarmJob] = {}
+        self._by_level: Counter[tuple[str, int]] = Counter()
+        self._by_tenant: Counter[str] = Counter()
+        self._parked: dict[JobKey, FarmJob] = {}
+        self._parked_by_tenant: Counter[str] = Counter()
+
+    def enqueue(self, job: FarmJob) -> None:
+        """Add `job` to the queue."""
+        self.queue.push(job.tenant, job.priority, job.key)
+
+    def withdraw(self, job: FarmJob) -> None:
+        """Remove `job` from the queue."""
+        self.queue.discard(job.tenant, job.priority, job.key)
+
+    def pop_next_job(self) -> JobKey | None:
+        """Return the next job to plan, or None if no more may be planned now.
+
+        Jobs whose end is being stored count too: otherwise one tenant's finished jobs could fill
+        the queue for the store, which is served in order of arrival.
+        """
+        if not len(self.queue) or self.is_full():
+            return None
+        return self.queue.pop(self._may_plan_another)
+
+    def is_full(self) -> bool:
+        """Return whether so many jobs wait for the store that no other may be planned."""
+        return len(self._asking) + len(self._saving) >= self._policy.planning
+
+    def _may_plan_another(self, tenant: str, priority: int) -> bool:
+        most = self._policy.planned
+        total = len(self._planned)
+        room = total < most if self._by_tenant[tenant] else total < 2 * most
+        return room and self._by_level[tenant, priority] < max(self._policy.lookahead, self.workers)
+
+    def mark_planned(self, job: FarmJob) -> None:
+        """Count `job` as planned."""
+        self._planned[job.key] = job
+        self._adjust_planned_counts(job, 1)
+
+    def unmark_planned(self, job: FarmJob) -> None:
+        """Stop counting `job` as planned."""
+        if self._parked.pop(job.key, None) is not None:
+            _adjust_counter(self._parked_by_tenant, job.tenant, -1)
+        elif self._planned.pop(job.key, None) is not None:
+            self._adjust_planned_counts(job, -1)
+
+    def set_parked(self, job: FarmJob, away: bool) -> None:
+        """Count a planned job separately while none of the pools it waits for has workers (`away`).
+
+        It then does not take a planning slot from other jobs. There is room for `Policy.planned`
+        such jobs, and a quarter of that for one tenant.
+        """
+        most = self._policy.planned
+        if away and job.key in self._planned:
+            if len(self._parked) < most and self._parked_by_tenant[job.tenant] < most // 4:
+                self._adjust_planned_counts(self._planned.pop(job.key), -1)
+                self._parked[job.key] = job
+                _adjust_counter(self._parked_by_tenant, job.tenant, 1)
+        elif not away and job.key in self._parked:
+            self.unmark_planned(job)
+            self.mark_planned(job)
+
+    def planned_jobs(self) -> list[FarmJob]:
+        """Return all planned jobs."""
+        return [*self._planned.values(), *self._parked.values()]
+
+    def _adjust_planned_counts(self, job: FarmJob, change: int) -> None:
+        _adjust_counter(self._by_level, (job.tenant, job.priority), change)
+        _adjust_counter(self._by_tenant, job.tenant, change)
+
+    def on_store_read_started(self, key: JobKey) -> None:
+        """Record that a job is waiting for a read from the store."""
+        self._asking.add(key)
+
+    def on_store_read_finished(self, key: JobKey) -> None:
+        """Record that a job's read from the store has finished."""
+        self._asking.discard(key)
+
+    def on_record_write_started(self, key: JobKey) -> None:
+        """Record that a job's final record is being written to the store."""
+        self._saving.add(key)
+
+    def on_record_write_finished(self, key: JobKey) -> None:
+        """Record that the write of a job's final record has finished or failed."""
+        self._saving.discard(key)
+
+    def has_pending_store_reads(self) -> bool:
+        """Return whether any job is waiting for a read from the store."""
+        return bool(self._asking)
+
+    def is_idle(self) -> bool:
+        """Return whether no job waits or is planned."""
+        waiting = len(self.queue) or self._asking or self._saving
+        return not (waiting or self._planned or self._parked) and not (
+            self._by_level or self._by_tenant or self._parked_by_tenant
+        )
+
+
+def _adjust_counter(counter: Counter[K], key: K, change: int) -> None:
+    counter[key] += change
+    if not counter[key]:
+        del counter[key]

@@ -1,0 +1,216 @@
+"""Reads requests: turns a message into a job, or into a refusal for its sender."""
+
+from __future__ import annotations
+
+import json
+import re
+import uuid
+from typing import Any
+
+from pydantic import TypeAdapter, ValidationError
+
+from tinymlaas.contract.codes import Code
+from tinymlaas.contract.digest import sha256
+from tinymlaas.contract.errors import InvalidBoard, UnknownBoard, UsageError
+from tinymlaas.contract.job.client_messages import (
+    CompileRequested,
+    JobEnd,
+    JobEnded,
+    JobId,
+    JobState,
+)
+from tinymlaas.contract.job.delivery import (
+    DIRECT_REPLY_TO,
+    TENANT_QUEUES,
+    Delivery,
+    Reply,
+    tenant_queue_prefix,
+)
+from tinymlaas.contract.job.order import CompileOrder, ReplyQueue, TenantName
+from tinymlaas.contract.patterns import BOARD
+from tinymlaas.contract.wire import MalformedMessage, loads, parse
+from tinymlaas.scheduler.jobs.job import FarmJob
+from tinymlaas.scheduler.ports import Clock
+from tinymlaas.targets import catalog
+
+_UNKNOWN = "unknown"
+_MAX_ID_CHARS = 200
+_EXPIRED_RETRY_SECONDS = 1
+_REPLY: TypeAdapter[str] = TypeAdapter(ReplyQueue)
+# A process id and a key, both in base64 (`rabbit_direct_reply_to:compute_key_and_suffix_v2/1`).
+_DIRECT_REPLY = re.compile(re.escape(DIRECT_REPLY_TO) + r"[A-Za-z0-9+/=]{16,}\.[A-Za-z0-9+/=]{16,}")
+_TENANT: TypeAdapter[str] = TypeAdapter(TenantName)
+_JOB: TypeAdapter[str] = TypeAdapter(JobId)
+
+
+def check_sender(delivery: Delivery, tenant: str, verb: str) -> None:
+    """Raise `MalformedMessage` unless the broker has checked that `tenant` sent the message."""
+    if delivery.forwarded:
+        raise MalformedMessage(
+            "the message came through another exchange or was dead-lettered, so its sender is not "
+            "known: publish it to the exchange of requests, without an x-death header"
+        )
+    if not delivery.is_from(tenant):
+        raise MalformedMessage(
+            f"a message about tenant {tenant} needs the routing key {verb}.{tenant}"
+        )
+
+
+def has_same_order(job: FarmJob, record: JobEnded) -> bool:
+    """Return whether `record` belongs to this job, not to an earlier job with the same id."""
+    if record is job.end:
+        return True
+    order = record.data.order
+    return order is None or bytes.fromhex(order.mark()) == job.mark
+
+
+def retries_failure(job: FarmJob, record: JobEnded) -> bool:
+    """Return whether `job` is a retry whose result should replace the failed `record`.
+
+    A redelivery or a copy of a request that the record already answers is not a retry.
+    """
+    if not record.data.state.repeatable or not has_same_order(job, record):
+        return False
+    if not job.redelivered and not job.promised:
+        return True
+    return record.sendings is not None and not {*job.sendings} <= {*record.sendings.split()}
+
+
+def read_request(delivery: Delivery, clock: Clock) -> tuple[FarmJob, tuple[bytes, ...]]:
+    """Return the job that a message asks for, and the files inside the message.
+
+    Raises:
+        MalformedMessage: the message is not a valid request, names another tenant than its
+            sender, or has expired.
+    """
+    if delivery.expired:
+        raise MalformedMessage(Code.REQUEST_EXPIRED())
+    message = parse(delivery.body, CompileRequested)
+    check_sender(delivery, message.data.tenant, "compile")
+    order = _with_resolved_board(message.data.by_reference())
+    encoded = order.asked("reply")
+    omitted = (order.deadline, order.device, order.labels, order.prepared)  # by the mark
+    whole = all(each is None for each in omitted)
+    mark = sha256(encoded)[:32] if whole else order.mark()
+    now, deadline = clock.seconds(), None
+    reply = find_reply_queue(delivery, order.reply)
+    if message.deadlineseconds is not None:
+        deadline = now + message.deadlineseconds
+    elif order.deadline is not None:
+        deadline = now + (order.deadline - clock.utc()).total_seconds()
+    job = FarmJob(
+        tenant=order.tenant,
+        job_id=message.id,
+        order=encoded,
+        mark=bytes.fromhex(mark),
+        priority=order.priority,
+        tokens=(delivery.token,),
+        received=now,
+        deadline=deadline,
+        replies=(reply,) if reply else (),
+        sent=message.time.timestamp() if message.time else None,
+        correlation_id=delivery.correlation_id,
+        traceparent=message.traceparent,
+        tracestate=message.tracestate,
+        sendings=(message.submission_id(),),
+        redelivered=delivery.earlier > 0,
+        promised=message.promised,
+    )
+    inline = (each.content() for each in message.data.payloads() if each.inline is not None)
+    return job, tuple(inline)
+
+
+def _with_resolved_board(order: CompileOrder) -> CompileOrder:
+    """Return the order with its board's own name, or with the profile that is made for it.
+
+    Released clients read no other spelling in a job's record.
+
+    Raises:
+        MalformedMessage: the text means no board.
+    """
+    if order.board is None or re.fullmatch(BOARD, order.board):
+        return order
+    try:
+        found = catalog.find_by_name(order.board)
+    except (UnknownBoard, InvalidBoard, UsageError) as error:
+        raise MalformedMessage(*error.reasons) from None
+    if found.made:
+        return order.model_copy(update={"board": None, "device": found.profile})
+    return order.model_copy(update={"board": found.profile.name})
+
+
+def make_refusal(delivery: Delivery, reasons: tuple[str, ...]) -> tuple[Reply, JobEnded] | None:
+    """Return the reply queue and the refusal for a malformed message, or None if no queue is named.
+
+    Fields that can still be read are used if they are valid. `subject` repeats the id exactly as it
+    was sent. A message that has expired is answered as by a busy farm: it may be sent again.
+    """
+    try:
+        value = loads(delivery.body)
+    except MalformedMessage:
+        value = None
+    whole: dict[str, Any] = value if isinstance(value, dict) else {}
+    inner = whole.get("data")
+    data: dict[str, Any] = inner if isinstance(inner, dict) else {}
+    reply = _allowed_reply_queue(delivery, delivery.reply_to) or _allowed_reply_queue(
+        delivery, data.get("reply")
+    )
+    if reply is None:
+        return None
+    end = JobEnd(
+        tenant=_if_valid(_TENANT, data.get("tenant")) or _UNKNOWN,
+        job_id=_if_valid(_JOB, whole.get("id")) or _UNKNOWN,
+        state=JobState.FAILED if delivery.expired else JobState.REJECTED,
+        reasons=reasons,
+    )
+    sent = whole.get("id")
+    subject = str(sent).encode(errors="replace").decode() if isinstance(sent, str | int) else ""
+    # Receivers drop events whose id they know, and the next try may expire too.
+    suffix = f"-{uuid.uuid4().hex[:12]}" if delivery.expired else ""
+    return reply, JobEnded(
+        id=f"refusal-{end.job_id}{suffix}",
+        source="tinymlaas/scheduler",
+        subject=subject[:_MAX_ID_CHARS] or None,
+        data=end,
+        retryafter=_EXPIRED_RETRY_SECONDS if delivery.expired else None,
+    )
+
+
+def find_reply_queue(delivery: Delivery, named: str | None) -> Reply | None:
+    """Return where a message's answer goes: to the queue `named` in its body, or else `reply_to`.
+
+    A `reply_to` that its sender may not use is ignored.
+
+    Raises:
+        MalformedMessage: `named` belongs to another tenant.
+    """
+    if named is not None and not _may_use_reply_queue(delivery, named):
+        raise MalformedMessage(f"the reply queue {named} belongs to another tenant than the sender")
+    return _allowed_reply_queue(delivery, named or delivery.reply_to)
+
+
+def _allowed_reply_queue(delivery: Delivery, name: object) -> Reply | None:
+    queue = (
+        name if isinstance(name, str) and _DIRECT_REPLY.fullmatch(name) else _if_valid(_REPLY, name)
+    )
+    if queue is None or not _may_use_reply_queue(delivery, queue):
+        return None
+    return Reply(queue, delivery.correlation_id, delivery.sender)
+
+
+def _may_use_reply_queue(delivery: Delivery, queue: str) -> bool:
+    """Return whether the sender may have answers put into `queue`.
+
+    RabbitMQ cannot check this, as it is the scheduler that publishes them.
+    """
+    sender = delivery.sender
+    if sender is None or not queue.startswith(TENANT_QUEUES):
+        return True
+    return not delivery.forwarded and queue.startswith(tenant_queue_prefix(sender))
+
+
+def _if_valid(kind: TypeAdapter[str], value: object) -> str | None:
+    try:
+        return kind.validate_json(json.dumps(value)) if isinstance(value, str) else None
+    except ValidationError:
+        return None

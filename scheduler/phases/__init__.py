@@ -1,0 +1,1 @@
+"""The phases of a job, from its planning to its end."""

@@ -1,0 +1,363 @@
+"""Ends jobs: chooses the result, has it stored and published, and lists recently finished jobs."""
+
+from __future__ import annotations
+
+import json
+from collections import Counter
+from collections.abc import Iterable, Iterator
+from datetime import datetime
+from functools import partial
+from itertools import islice
+
+from pydantic_core import to_json
+
+from tinymlaas.contract.coded_model import entries_of
+from tinymlaas.contract.codes import Code, with_default_code
+from tinymlaas.contract.digest import digest_of, sha256
+from tinymlaas.contract.errors import Failure, FarmBusy, Rejection
+from tinymlaas.contract.job.client_messages import JobEnd, JobEnded, JobState
+from tinymlaas.contract.job.job_filter import JobFilter
+from tinymlaas.contract.job.pool_messages import BuildTask, TaskEnd, TaskStatus
+from tinymlaas.contract.job.queue_messages import MAX_LISTED, EndLine, summarise
+from tinymlaas.contract.results.report import (
+    CandidateReport,
+    CandidateStatus,
+    CompileResult,
+    ResultStatus,
+)
+from tinymlaas.evaluate.mistakes import warn_of_chance
+from tinymlaas.scheduler.dispatch.actions import SOURCE, Actions
+from tinymlaas.scheduler.dispatch.pools import Action
+from tinymlaas.scheduler.dispatch.telemetry import JobObserver, Meter
+from tinymlaas.scheduler.effects import Ack, Effect, JobKey, SaveFinalRecord
+from tinymlaas.scheduler.jobs.admission import Admission
+from tinymlaas.scheduler.jobs.fair_queue import PlanningQueue
+from tinymlaas.scheduler.jobs.job import FarmJob, Phase, Plan, read_order
+from tinymlaas.scheduler.jobs.requests import retries_failure
+from tinymlaas.scheduler.ports import Clock
+from tinymlaas.scheduler.race.missed_candidates import missed_candidate_notes
+from tinymlaas.scheduler.race.nearest_miss import suggest_max_loss, with_loss_or_nearest_miss
+from tinymlaas.scheduler.race.skipped_compilers import skipped_compilers_note
+from tinymlaas.scheduler.rules.race_rules import make_compile_result
+from tinymlaas.scheduler.rules.smaller_modules import smaller_module_notes
+from tinymlaas.system.recent_values import RecentValues
+
+_RESULT_BYTES, _RESULT_SECONDS = 8 << 20, 60.0
+_PARSED = 8  # approximate bytes of memory for each byte of a result's JSON
+_STATES = {
+    ResultStatus.DONE: JobState.DONE,
+    ResultStatus.FAILED: JobState.FAILED,
+    ResultStatus.REJECTED: JobState.REJECTED,
+}
+
+
+def final_state_and_result(plan: Plan) -> tuple[JobState, CompileResult]:
+    """Return the final state and the result of a job whose candidates are all finished.
+
+    A quarantined candidate makes the job quarantined only if no other candidate can be used.
+    """
+    reports = plan.reports()
+    result = make_compile_result(reports, plan.order.objective, plan.order.race)
+    result = result.model_copy(update={"quantisation": plan.quantisation})
+    result = result.with_compared_samples(plan.compared_samples or 0)
+    if plan.loss_limit is not None:
+        result = with_loss_or_nearest_miss(plan, result)
+    elif result.chosen is None:
+        plan.notes += suggest_max_loss(plan, result)
+    if result.chosen is not None:
+        module = reports[result.chosen].module_digest
+        path = module_key(plan.order.tenant, module) if module else None
+        candidates = _with_evaluation(plan, result.candidates, result.chosen)
+        return JobState.DONE, result.model_copy(update={"module": path, "candidates": candidates})
+    return JobState.QUARANTINED if plan.quarantined else _STATES[result.status], result
+
+
+def module_key(tenant: str, digest: str) -> str:
+    """Return where in the store `tenant` finds the module with this `digest`."""
+    return f"tenants/{tenant}/modules/{digest}/module.zip"
+
+
+def _with_evaluation(
+    plan: Plan, reports: tuple[CandidateReport, ...], chosen: int
+) -> tuple[CandidateReport, ...]:
+    """Attach the evaluation to the winning candidate's report only, to keep the result small."""
+    evaluation = [row for row in plan.table if row.report is not None][chosen].evaluation
+    winner = reports[chosen].model_copy(update={"evaluation": evaluation})
+    return (*reports[:chosen], winner, *reports[chosen + 1 :])
+
+
+def end_event(
+    job: FarmJob,
+    state: JobState,
+    reasons: tuple[str, ...],
+    result: CompileResult | None,
+    time: datetime,
+    last_words: bytes | None = None,
+    seconds: float = 0.0,
+) -> JobEnded:
+    """Return the final event of `job`. Its id depends only on the job, so a repetition is
+    recognised.
+
+    It refers to the log of the job's build, or to `last_words`.
+    """
+    log = job.plan.log if job.plan else None
+    order = job.plan.order if job.plan and not job.plan.trained else read_order(job.order)
+    device = order.device.name if order.device else None
+    notes = job.plan.notes if job.plan else ()
+    if job.plan and job.plan.compared_samples:  # the conversion had only generated inputs
+        notes = tuple(each for each in notes if not Code.WEAK_CHECK.matches(each))
+    chosen = result.candidates[result.chosen] if result and result.chosen is not None else None
+    notes += chosen.coverage.notes if chosen and chosen.coverage else ()
+    notes += chosen.doubts if chosen and chosen.doubts else ()
+    if result and chosen:
+        quantised = result.quantisation.evaluation if result.quantisation else None
+        notes += tuple(
+            warn_of_chance(quantised if quantised and quantised.labelled else chosen.evaluation)
+        )
+    notes += tuple(missed_candidate_notes(job.plan, result)) if job.plan and result else ()
+    if job.plan and result:
+        notes += tuple(smaller_module_notes(result, job.plan.order.race.limits))
+    notes = with_default_code(notes, "job-note")
+    end = JobEnd(
+        tenant=job.tenant,
+        job_id=job.job_id,
+        state=state,
+        reasons=with_default_code(reasons, _error_code(state)),
+        result=result,
+        board=order.board or device,
+        log=log or (sha256(last_words) if last_words else None),
+        order=order,
+    )
+    return JobEnded(
+        id=digest_of([job.tenant, job.job_id, "end"])[:32],
+        source=SOURCE,
+        time=time,
+        traceparent=job.traceparent,
+        tracestate=job.tracestate,
+        data=end,
+        notes=json.dumps(notes) if notes else None,
+        notecodes=to_json(entries_of(notes)).decode() if notes else None,
+        sendings=" ".join(job.sendings) if state.repeatable else None,
+        milliseconds=round(1000 * seconds) or None,
+        buildmilliseconds=round(1000 * job.build_seconds) or None,
+    )
+
+
+def _error_code(state: JobState) -> str:
+    return Rejection.code if state is JobState.REJECTED else Failure.code
+
+
+def refused_event(job: FarmJob, reasons: tuple[str, ...]) -> JobEnded:
+    """Return the answer to a request that does not become a job. It is not stored."""
+    end = JobEnd(tenant=job.tenant, job_id=job.job_id, state=JobState.REJECTED, reasons=reasons)
+    return JobEnded(id=f"refusal-{job.job_id}", source=SOURCE, data=end)
+
+
+def busy_event(job: FarmJob, busy: FarmBusy) -> JobEnded:
+    """Return the "farm busy, try later" answer to a request. It is not stored.
+
+    Clients that do not know `retryafter` read a failure, which may be tried again.
+    """
+    end = JobEnd(tenant=job.tenant, job_id=job.job_id, state=JobState.FAILED, reasons=busy.reasons)
+    name = f"refusal-{job.job_id}-{job.received:.6f}"  # receivers drop events whose id they know
+    return JobEnded(id=name, source=SOURCE, data=end, retryafter=busy.retry_after)
+
+
+def check_outcome_matches_task(end: TaskEnd) -> TaskEnd:
+    """Return a task's result, or a failure if the worker sent the outcome of different work."""
+    if end.outcome is None or end.outcome.is_valid_for(end.pool, end.action):
+        return end
+    reason = f"worker {end.worker} returned the outcome of another action"
+    return end.model_copy(
+        update={"status": TaskStatus.FAILED, "reasons": (reason,), "outcome": None}
+    )
+
+
+def candidate_report_of(action: Action, end: TaskEnd) -> CandidateReport:
+    """Return the candidate's report. If the task has no outcome, the report says that it failed."""
+    if end.outcome is not None:
+        return end.outcome.report.model_copy(update={"cached": end.cached})
+    work = action.need.work
+    assert isinstance(work, BuildTask)  # noqa: S101 - for the type checker: the caller has asked
+    reasons: Iterable[str] = end.reasons or ("the worker returned no outcome",)
+    return CandidateReport(
+        compiler=work.job.compiler,
+        kernels=work.job.task.kernels,
+        options=work.job.task.options,
+        status=CandidateStatus.FAILED,
+        reasons=tuple(reasons),
+        action_digest=work.job.action_digest,
+    )
+
+
+class JobFinisher:
+    """Ends jobs. New `effects` are appended to the list."""
+
+    def __init__(
+        self,
+        jobs: dict[JobKey, FarmJob],
+        effects: list[Effect],
+        clock: Clock,
+        turns: PlanningQueue,
+        actions: Actions,
+        meter: Meter,
+        trail: JobObserver,
+        count: Counter[JobState],
+        finished_jobs: FinishedJobs,
+    ) -> None:
+        """Share the core's state. `count` counts finished jobs by state."""
+        self._jobs = jobs
+        self._effects = effects
+        self._clock = clock
+        self._turns = turns
+        self._actions = actions
+        self._meter = meter
+        self._trail = trail
+        self._count = count
+        self._finished_jobs = finished_jobs
+        self._results = RecentValues[bytes, tuple[object, CompileResult]](
+            _RESULT_BYTES, _RESULT_SECONDS, clock.seconds
+        )
+
+    def end_with_best_candidate(self, job: FarmJob) -> None:
+        """End a job whose candidates are all finished."""
+        state, result = self.choose_result(job)
+        self.end_with_state(job, state, result.reasons, result)
+
+    def choose_result(self, job: FarmJob) -> tuple[JobState, CompileResult]:
+        """Return the final state and the result of a job whose candidates are all finished."""
+        assert job.plan is not None  # noqa: S101 - for the type checker: it has candidates
+        state, result = self._cached_final_result(job.mark, job.plan)
+        job.plan.notes += skipped_compilers_note(job.plan, has_module=result.chosen is not None)
+        return state, result
+
+    def _cached_final_result(self, mark: bytes, plan: Plan) -> tuple[JobState, CompileResult]:
+        """Return a job's final state and result, cached for jobs with the same order
+        and reports.
+        """
+        if plan.loss_limit is not None:  # it depends on more
+            return final_state_and_result(plan)
+        facts, known = (plan.reports(), plan.quantisation), self._results.get(mark)
+        if known is not None and known[0] == facts:
+            return JobState.DONE, known[1]
+        state, result = final_state_and_result(plan)
+        if state is JobState.DONE and all(each.cached for each in facts[0] if each.module_digest):
+            self._results.put(mark, (facts, result), _PARSED * len(result.model_dump_json()))
+        return state, result
+
+    def end_with_state(
+        self,
+        job: FarmJob,
+        state: JobState,
+        reasons: tuple[str, ...],
+        result: CompileResult | None = None,
+    ) -> None:
+        """End a job with `state`, unless the store already has its record."""
+        log = job.plan.last_words if job.plan and state is JobState.QUARANTINED else None
+        now, took = self._clock.utc(), max(0.0, self._clock.seconds() - job.received)
+        self.save_and_publish_end(job, end_event(job, state, reasons, result, now, log, took), log)
+
+    def save_and_publish_end(self, job: FarmJob, event: JobEnded, log: bytes | None = None) -> None:
+        """Have `event` stored and published as the end of `job`."""
+        stage = job.before_end = job.state
+        if stage is not JobState.QUEUED:
+            self.record_stage_duration(job, stage)
+        elif not job.replans:
+            job.waited_seconds = self._clock.seconds() - job.received
+        job.since = self._clock.seconds()
+        self._turns.withdraw(job)
+        self.drop_plan(job)
+        self._turns.on_record_write_started(job.key)
+        job.step, job.end = Phase.ENDING, event
+        self._trail.on_job_ending(job, event)
+        for each in event.data.result.candidates if event.data.result else ():
+            if each.status is CandidateStatus.FAILED:
+                self._meter.candidate_failed(each.compiler)
+        self._finished_jobs.add_unpublished(job.key, event, self._clock.utc())
+        outdated = partial(retries_failure, job)
+        self._effects.append(
+            SaveFinalRecord(
+                job.key, event, job.replies, log, outdated, job.received, job.correlation_id
+            )
+        )
+
+    def record_stage_duration(self, job: FarmJob, stage: str) -> None:
+        """Record how long `job` was in `stage`, which is over."""
+        now = self._clock.seconds()
+        self._meter.record_stage_duration(stage, now - job.since)
+        job.since = now
+
+    def drop_plan(self, job: FarmJob) -> None:
+        """Drop the job's plan. Work that no other job needs is stopped."""
+        self._turns.on_store_read_finished(job.key)
+        if job.plan is not None:
+            self._actions.detach(job, sorted(job.plan.wants))
+            job.plan = None
+            self._turns.unmark_planned(job)
+
+    def forget_finished_job(self, key: JobKey, state: JobState, admission: Admission) -> None:
+        """Forget a job whose final record is stored and published. `state` is the record's.
+
+        If the request was delivered again meanwhile, the job has restarted: it will find its
+        record.
+        """
+        self._turns.on_record_write_finished(key)
+        job = self._jobs.get(key)
+        if job is None or job.step is not Phase.ENDING:
+            return
+        del self._jobs[key]
+        if job.order:
+            admission.release(job.tenant, job.order)
+        self._count[state] += 1
+        self._trail.on_finished(job, state)
+        seconds = self._clock.seconds() - job.received
+        self.record_stage_duration(job, "publishing")
+        self._meter.record_finished_job(job.tenant, state, seconds)
+        self._meter.record_total_wait(job.tenant, job.waited_seconds)
+        self._finished_jobs.mark_published(key)
+        for token in job.tokens:
+            self._effects.append(Ack(token))
+
+
+class FinishedJobs:
+    """The jobs that finished last, for lists. A job is listed once its record is published.
+
+    Only its line is kept: a whole record takes a hundred times as much memory.
+    """
+
+    def __init__(self) -> None:
+        self._ending: dict[JobKey, EndLine] = {}
+        self._ended: dict[JobKey, EndLine] = {}  # the oldest first
+
+    def forget_unfinished(self) -> None:
+        """Drop jobs whose record is not published yet, as their requests will be delivered
+        again.
+        """
+        self._ending.clear()
+
+    def add_unpublished(self, key: JobKey, record: JobEnded, now: datetime) -> None:
+        """Remember a job's summary line while its final record is being stored."""
+        self._ending[key] = summarise(record, now)
+
+    def mark_published(self, key: JobKey) -> None:
+        """List a job as finished. A repetition is ignored."""
+        line = self._ending.pop(key, None)
+        if line is not None and key in self._ended and self._ended[key].state.repeatable:
+            del self._ended[key]  # it was tried again
+        if line is not None and key not in self._ended:
+            self._ended[key] = line
+            if len(self._ended) > MAX_LISTED:
+                del self._ended[next(iter(self._ended))]
+
+    def has_ended_permanently(self, key: JobKey) -> bool:
+        """Return whether a job is known to have ended in a state that resending cannot change."""
+        return key in self._ended and not self._ended[key].state.repeatable
+
+    def latest_summaries(
+        self, most: int, of: str | None = None, wanted: JobFilter | None = None
+    ) -> Iterator[EndLine]:
+        """Yield up to `most` finished jobs, the latest first. `of` selects one tenant."""
+        own = (line for line in reversed(self._ended.values()) if of in {None, line.tenant})
+        if wanted is not None:
+            own = (line for line in own if wanted.matches(line.state, line.board, line.labels))
+        return islice(own, most)

@@ -1,0 +1,357 @@
+"""Reports the status of unfinished jobs: counts, events for watchers, and answers to queries."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterator, Mapping
+from typing import Any
+
+from tinymlaas.contract.job.client_messages import (
+    CandidateStanding,
+    JobChanged,
+    JobDetails,
+    JobName,
+    JobStanding,
+    JobState,
+)
+from tinymlaas.contract.job.delivery import Reply
+from tinymlaas.contract.job.load import TenantLoad
+from tinymlaas.contract.job.pool_messages import TaskStanding
+from tinymlaas.contract.results.report import CandidateStatus, candidate_name, name_of
+from tinymlaas.scheduler.dispatch.actions import SOURCE, Actions
+from tinymlaas.scheduler.dispatch.estimates import estimate_seconds
+from tinymlaas.scheduler.dispatch.pools import Action, KnownPools, Pool
+from tinymlaas.scheduler.effects import Effect, JobKey, PublishStatus
+from tinymlaas.scheduler.jobs.fair_queue import FairQueue, PlanningQueue
+from tinymlaas.scheduler.jobs.job import (
+    CandidateRow,
+    FarmJob,
+    Phase,
+    Plan,
+    public_state,
+    read_order,
+)
+from tinymlaas.scheduler.ports import Clock
+from tinymlaas.scheduler.work_items import candidate_of
+
+_PROGRESS_FIELDS = {"stage", "percent", "line", "tail"}
+
+
+def current_job_status(
+    job: FarmJob, queue: FairQueue[JobKey], actions: Actions, known: KnownPools, now: float
+) -> JobStanding:
+    """Return the status of `job`. Takes O(waiting jobs of the tenant)."""
+    plan = job.plan
+    position: int | None = None
+    waits: list[str] = []
+    estimate: float | None = None
+    if job.held_up is not None:
+        waits.append(job.held_up)
+    elif job.step is Phase.STORING_FILES:
+        waits.append("the store, which is saving its files")
+    elif job.step is Phase.ENDING:
+        waits.append("the store, which is saving its result")
+    elif job.step is Phase.QUEUED:
+        position = next((i for i, key in enumerate(queue.keys_of(job.tenant)) if key == job.key), 0)
+        waits.append(f"its turn; {_describe_jobs_ahead(position)}")
+    elif plan is not None and job.step is Phase.WAITING_FOR_POOL:
+        waits += _describe_missing_pools(plan, known)
+    elif plan is not None and plan.wants:
+        wanted = actions.wanted_by(job)
+        lanes = {actions.pool(each.need.pool).lane_of(each.need) for each in wanted}
+        position = max((lane.count_jobs_ahead(job) for lane in lanes), default=None)
+        for name in sorted({each.need.pool for each in wanted}):
+            own = [each for each in wanted if each.need.pool == name]
+            waits.append(_describe_pool_wait(job, own, actions.pool(name), actions))
+        estimate = estimate_seconds(job, actions, now)
+    progress = progress_of(job)
+    return JobStanding(
+        tenant=job.tenant,
+        job_id=job.job_id,
+        state=job.state,
+        position=position,
+        waits_for=tuple(waits),
+        estimate_seconds=estimate,
+        labels=_labels(job),
+        **progress,
+    )
+
+
+def _labels(job: FarmJob) -> dict[str, str] | None:
+    if job.plan is not None:
+        return job.plan.order.labels
+    if job.end is not None:  # its order may have been released already
+        return job.end.data.labels or None
+    return read_order(job.order).labels
+
+
+def _describe_missing_pools(plan: Plan, known: KnownPools) -> list[str]:
+    needed = known.missing_pools_for(plan.order.compiler)
+    return [f"pool {name}, which has never had a worker" for name in needed]
+
+
+def missed_deadline_message(job: FarmJob, actions: Actions, known: KnownPools) -> str:
+    """Return the message for a job that missed its deadline, with what it was waiting for."""
+    plan, waits = job.plan, list[str]()
+    wanted = actions.wanted_by(job)
+    if job.held_up is not None:
+        waits = [job.held_up]
+    elif job.step is Phase.QUEUED:
+        waits = ["its turn"]
+    elif plan is not None and job.step is Phase.WAITING_FOR_POOL:
+        waits = _describe_missing_pools(plan, known)
+    elif not any(action.sent is not None and action.begun for action in wanted):
+        for name in sorted({action.need.pool for action in wanted}):
+            alive = actions.pool(name).workers.count()
+            waits.append(f"a worker of pool {name}" + ("" if alive else ", which has none"))
+    doing = f"waited for {' and for '.join(waits)}" if waits else f"was {job.state}"
+    return f"its deadline passed while it {doing}"
+
+
+def job_details(job: FarmJob, actions: Actions, now: float) -> JobDetails:
+    """Return the details for one job's status: order, age, candidates and the log's last lines."""
+    plan = job.plan
+    order = plan.order if plan and not plan.trained else read_order(job.order)
+    progress = _latest_progress(plan) if plan else None
+    return JobDetails(
+        order=order,
+        seconds=max(0.0, now - job.received),
+        candidates=tuple(_candidate_statuses(plan, actions)) if plan else (),
+        tail=progress.tail if progress else None,
+    )
+
+
+def _candidate_statuses(plan: Plan, actions: Actions) -> Iterator[CandidateStanding]:
+    judging = {id(row): action for action, rows in (plan.judging or {}).items() for row in rows}
+    for place in plan.table:
+        report = place.report
+        if report is not None:
+            status = report.status if report.applicable else CandidateStatus.SKIPPED
+            yield CandidateStanding(name=name_of(report), status=status, report=report)
+        elif place.need is not None:
+            digest = judging.get(id(place), place.need.action)
+            action = actions.get(digest)
+            begun = action is not None and bool(action.begun)
+            progress = plan.progress.get(digest) if begun else None
+            facts = progress.model_dump(include=_PROGRESS_FIELDS) if progress else {}
+            name = _candidate_name_for_row(place)
+            yield CandidateStanding(name=name, running=begun or id(place) in judging, **facts)
+
+
+def _latest_progress(plan: Plan) -> TaskStanding | None:
+    """Return the most recent report of the job's tasks that have not ended."""
+    return next(
+        (each for each in reversed(plan.progress.values()) if each.action in plan.wants), None
+    )
+
+
+def short_wait_reason(job: FarmJob, actions: Actions) -> str:
+    """Return a few words on what `job` waits for, without scanning any queue."""
+    plan = job.plan
+    if job.held_up is not None:
+        return job.held_up
+    if job.step in {Phase.STORING_FILES, Phase.ENDING, Phase.CHECKING, Phase.READING_CACHED_BUILDS}:
+        return "the store"
+    if job.step is Phase.QUEUED or plan is None:
+        return "its turn"
+    if job.step is Phase.WAITING_FOR_POOL:
+        return "a pool's first worker"
+    names = {a.need.pool for digest in plan.wants if (a := actions.get(digest))}
+    return f"pool {', '.join(sorted(names))}" if names else ""
+
+
+def progress_of(job: FarmJob) -> dict[str, Any]:
+    """Return the fields of a status that describe the work being done for `job`."""
+    plan = job.plan
+    if plan is None:
+        return {}
+    found: dict[str, Any] = {}
+    if job.step is Phase.BUILDING:
+        found["candidates_done"] = sum(each.report is not None for each in plan.places.values())
+        found["candidates_total"] = len(plan.places)
+    # Clients show it in place of `waits_for`.
+    progress = None if job.held_up else _latest_progress(plan)
+    if progress is not None:
+        found |= {"pool": progress.pool, "candidate": _candidate_name(plan, progress.action)}
+        found |= {"stage": progress.stage, "percent": progress.percent, "line": progress.line}
+    return found
+
+
+def _candidate_name(plan: Plan, action: str) -> str | None:
+    """Return the name of the candidate that `action` builds or measures, as the result will show
+    it.
+    """
+    judged = (plan.judging or {}).get(action, [])
+    place = judged[0] if judged else plan.places.get(action)
+    return None if place is None or place.need is None else _candidate_name_for_row(place)
+
+
+def _candidate_name_for_row(place: CandidateRow) -> str:
+    assert place.need is not None  # noqa: S101 - for the type checker: the caller has asked
+    job = candidate_of(place.need)
+    quantised = place.quantisation is not None
+    return candidate_name(
+        job.compiler,
+        job.task.kernels,
+        job.task.options,
+        quantised=quantised,
+        mixed=place.quantisation is not None and place.quantisation.mixed,
+        whole=bool(job.task.target.vendor_chip),
+        compression=place.compression,
+    )
+
+
+def _describe_jobs_ahead(count: int) -> str:
+    if not count:
+        return "it is the tenant's next job"
+    return f"{count:,} {'jobs' if count > 1 else 'job'} of the tenant ahead of it"
+
+
+def _describe_pool_wait(job: FarmJob, own: list[Action], pool: Pool, actions: Actions) -> str:
+    """Say why `job` waits for `pool`, in which it needs the actions `own`."""
+    workers = pool.workers.count()
+    if any(each.suspected is not None for each in own):
+        return f"pool {pool.name}, which is checking whether this job kills its workers"
+    if not workers and job.plan and job.plan.board_wait and job.plan.board_wait.need:
+        return f"pool {pool.name}, which has no working board now"
+    if not workers:
+        return f"pool {pool.name}, which has no workers now"
+    if any(each.sent is not None for each in own):
+        return f"pool {pool.name}, which is working on it"
+    lane = pool.lane_of(own[0].need)
+    busy = "whose worker is busy" if workers == 1 else f"whose {workers} workers are busy"
+    if workers > 1 and lane is pool.long:
+        busy = f"which compresses and trains on {workers - 1} of its {workers} workers"
+    elif workers == 1 and any(map(actions.is_long, pool.out)):
+        busy = "whose only worker is compressing or training a model"
+    tenants = lane.queue.tenant_count()
+    turns = f", {tenants} tenants take turns" if tenants > 1 else ""
+    return f"pool {pool.name}, {busy}; {_describe_jobs_ahead(lane.count_jobs_ahead(job))}{turns}"
+
+
+class StatusMessages:
+    """Publishes the status of jobs. New `effects` are appended to the list."""
+
+    def __init__(self, effects: list[Effect], clock: Clock) -> None:
+        """Start with no message. Times are those of `clock`."""
+        self._effects = effects
+        self._clock = clock
+        self.count = 0
+
+    def publish_change(self, job: FarmJob) -> None:
+        """Publish the state and progress of `job`."""
+        standing = JobStanding(
+            tenant=job.tenant,
+            job_id=job.job_id,
+            state=job.state,
+            waits_for=(job.held_up,) if job.held_up else (),
+            labels=_labels(job),
+            **progress_of(job),
+        )
+        self._emit_status(standing, job, None)
+
+    def answer_query(
+        self,
+        name: JobName,
+        reply: Reply,
+        job: FarmJob,
+        queue: FairQueue[JobKey],
+        actions: Actions,
+        known: KnownPools,
+    ) -> None:
+        """Send a job's status to the client that asked for it."""
+        standing = current_job_status(job, queue, actions, known, self._clock.seconds())
+        if name.details and job.order:
+            details = job_details(job, actions, self._clock.seconds())
+            standing = standing.model_copy(update={"details": details})
+        self._emit_status(standing, job, reply)
+
+    def answer_unknown_job(self, name: JobName, reply: Reply, busy: tuple[str, ...]) -> None:
+        """Tell a client that its job is not in memory: it has ended, or was refused as `busy`."""
+        standing = JobStanding(tenant=name.tenant, job_id=name.job_id, state=None, reasons=busy)
+        self._emit_status(standing, None, reply)
+
+    def _emit_status(self, standing: JobStanding, job: FarmJob | None, reply: Reply | None) -> None:
+        self.count += 1
+        event = JobChanged(
+            id=f"{standing.job_id}-{self._clock.seconds():.6f}-{self.count}",
+            source=SOURCE,
+            time=self._clock.utc(),
+            traceparent=job.traceparent if job else None,
+            data=standing,
+        )
+        self._effects.append(PublishStatus(event, reply))
+
+
+_COUNT_SECONDS = 0.9  # less than the time between two ticks
+_AT_THE_STORE = frozenset({Phase.STORING_FILES, Phase.ENDING})
+
+
+class UnfinishedJobs:
+    """Counts and lists `jobs`, which are in order of arrival."""
+
+    def __init__(self, jobs: Mapping[JobKey, FarmJob], turns: PlanningQueue, clock: Clock) -> None:
+        """Share the core's state."""
+        self._jobs = jobs
+        self._turns = turns
+        self._clock = clock
+        self._counted: dict[tuple[str, JobState], TenantLoad] = {}
+        self._counted_at = float("-inf")
+
+    def count_by_state(self) -> Counter[JobState]:
+        """Return the number of unfinished jobs in each state."""
+        return Counter(job.state for job in self._jobs.values())
+
+    def count_by_tenant_and_state(self) -> dict[tuple[str, JobState], TenantLoad]:
+        """Return for each tenant and state the number of unfinished jobs, and the age of the
+        oldest.
+
+        There may be 50,000 jobs, so only a few fields of each are read. Jobs are in order of
+        arrival, so the first of a kind is the oldest.
+        """
+        alike: dict[tuple[str, Phase, JobState | None], list[float]] = {}
+        for job in self._jobs.values():
+            kind = job.tenant, job.step, job.before_end
+            if kind in alike:
+                alike[kind][0] += 1
+            else:
+                alike[kind] = [1, job.received]
+        now, found = self._clock.seconds(), dict[tuple[str, JobState], TenantLoad]()
+        for (tenant, step, before), (number, received) in alike.items():
+            state = public_state(step, before)
+            others, oldest = found.get((tenant, state), (0, 0.0))
+            found[tenant, state] = TenantLoad(others + int(number), max(oldest, now - received))
+        return found
+
+    def cached_counts(self) -> dict[tuple[str, JobState], TenantLoad]:
+        """Return the job counts by tenant and state, recomputed at most about once a second."""
+        now = self._clock.seconds()
+        if now - self._counted_at >= _COUNT_SECONDS:
+            self._counted_at, self._counted = now, self.count_by_tenant_and_state()
+        return self._counted
+
+    def get(self, key: JobKey) -> FarmJob | None:
+        """Return an unfinished job, or None."""
+        return self._jobs.get(key)
+
+    def planned_jobs(self) -> list[FarmJob]:
+        """Return the planned jobs, which are a few thousand at most."""
+        return self._turns.planned_jobs()
+
+    def unplanned(self, of: str | None = None) -> Iterator[FarmJob]:
+        """Yield the unfinished jobs that have no plan, of all tenants or of the tenant `of`.
+
+        Those of all tenants come in order of arrival. One tenant's come in order of service,
+        followed by those whose files or result are still being stored.
+        """
+        if of is None:
+            yield from (job for job in self._jobs.values() if job.plan is None)
+            return
+        yield from map(self._jobs.__getitem__, self._turns.queue.keys_of(of))
+        for job in self._jobs.values():
+            if job.tenant == of and job.step in _AT_THE_STORE and not job.saved:
+                yield job
+
+    def clock_seconds(self) -> float:
+        """Return the current time, in seconds, on the clock that timestamps jobs."""
+        return self._clock.seconds()

@@ -1,0 +1,75 @@
+"""Finds the jobs that are blocked by a service outage, or by a fault the operator must fix.
+
+Such a job reports what it waits for, and its time budget is paused. Its deadline still applies.
+"""
+
+from __future__ import annotations
+
+from itertools import chain
+
+from tinymlaas.scheduler.dispatch.faults import Faults
+from tinymlaas.scheduler.jobs.job import FarmJob, Phase
+from tinymlaas.scheduler.phases.builds import Builds
+from tinymlaas.scheduler.phases.state import SharedState
+from tinymlaas.scheduler.ports import Unreachable
+
+_WITH_WORKERS = frozenset({Phase.PREPARING_MODEL, Phase.WAITING_FOR_POOL, Phase.BUILDING})
+
+
+class Outages:
+    """Records in each job's `held_up` field which outage or fault is blocking it, if any."""
+
+    def __init__(self, shared: SharedState, builds: Builds, faults: Faults) -> None:
+        """Start with no outage."""
+        self._shared = shared
+        self._builds = builds
+        self._faults = faults
+        self._any = False
+        self._at = shared.clock.seconds()
+
+    def tick(self, away: Unreachable) -> None:
+        """Update what blocks each job, if there is an outage or fault now or was one last time."""
+        shared, now = self._shared, self._shared.clock.seconds()
+        seconds, self._at = now - self._at, now
+        if own := bool(away.store or away.broker):
+            shared.pools.restart_wait_timer()  # a missing pool had no way to make itself known
+        before, self._any = self._any, own or bool(self._faults) or shared.actions.any_blocked()
+        for job in shared.jobs.values() if before or self._any else ():
+            service = self._find_blocking_cause(job, away)
+            if service is not None:
+                self._builds.extend_time_budget(job, seconds)
+            # As for any pool without workers, the budget goes on.
+            service = service or self._find_worker_start_fault(job)
+            if service != job.held_up:
+                job.held_up = service
+                if job.step is not Phase.QUEUED and not job.saved:  # those may be 50,000
+                    shared.status.publish_change(job)
+
+    def _find_blocking_cause(self, job: FarmJob, away: Unreachable) -> str | None:
+        if job.step not in _WITH_WORKERS or job.plan is None:
+            return self._find_store_fault(job) or away.store or away.broker
+        wants = sorted(job.plan.wants)
+        words = chain(map(self._faults.wait_text, wants), map(self._shared.actions.blocker, wants))
+        return away.broker or next(filter(None, words), None)
+
+    def _find_store_fault(self, job: FarmJob) -> str | None:
+        """Return the store fault that blocks a job, directly or by keeping it from
+        being planned.
+        """
+        requests = self._faults.requests
+        fault = requests.get(job.key)
+        if job.step is Phase.QUEUED and requests and self._shared.turns.is_full():
+            fault = requests[next(iter(requests))]
+        return None if fault is None else fault.waiting_status_text()
+
+    def _find_worker_start_fault(self, job: FarmJob) -> str | None:
+        """Return why the workers of a pool that `job` waits for cannot start, if that is known."""
+        actions, plan = self._shared.actions, job.plan
+        if plan is None:
+            return None
+        if job.step is Phase.WAITING_FOR_POOL:
+            pools = self._shared.pools.missing_pools_for(plan.order.compiler)
+        else:
+            idle = filter(actions.has_no_workers, sorted(plan.wants))
+            pools = [each.need.pool for each in map(actions.get, idle) if each is not None]
+        return next(filter(None, map(self._faults.worker_start_fault_text, pools)), None)

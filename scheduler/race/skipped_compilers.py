@@ -1,0 +1,110 @@
+"""Decides which compilers a job does not try, and writes the note that lists them."""
+
+from __future__ import annotations
+
+from tinymlaas.contract.codes import Code
+from tinymlaas.contract.compiler_names import ALL, AUTO, RACES
+from tinymlaas.contract.module.compiler import CompilerDescription
+from tinymlaas.contract.results.report import candidate_name
+from tinymlaas.scheduler.dispatch.pools import KnownPools
+from tinymlaas.scheduler.jobs.job import CandidateRow, Plan
+from tinymlaas.scheduler.rules.former_names import means_native
+from tinymlaas.scheduler.work_items import WorkItem, candidate_of
+
+_NOT_INSTALLED = "not installed: see 'tinymlaas doctor'"
+_ONLY_SOURCE = "it makes source code that cannot be measured here"
+
+
+def drop_skipped_compilers(plan: Plan, pools: KnownPools) -> None:
+    """Take from the table the kernels that are not installed, and compilers that cannot win.
+
+    The rules read only the order, the model's summary and the descriptions, so the same request
+    always has the same racers.
+    """
+    described = pools.all_compilers()
+    compilers = {each.name: each for each in described}
+    if plan.order.compiler in RACES or means_native(plan.order.compiler, described):
+        _hold_back_source_only(plan, compilers)
+    if plan.order.compiler not in RACES:
+        return
+    table = plan.table
+    plan.table = []
+    for row in table:
+        lack = _not_installed_reason(row, compilers)
+        absence = lack or _cannot_win_reason(row, compilers, plan)
+        if absence is not None and row.need is not None:
+            plan.reserve.append(row)
+        if absence is None:
+            plan.table.append(row)
+        else:
+            (plan.not_installed if lack else plan.absent).setdefault(*absence)
+    if not plan.table and not plan.reserve:  # only they can say why there is no module
+        plan.table, plan.absent, plan.not_installed = table, {}, {}
+    if pools.not_installed:
+        plan.not_installed[", ".join(pools.not_installed)] = _NOT_INSTALLED
+
+
+def _hold_back_source_only(plan: Plan, compilers: dict[str, CompilerDescription]) -> None:
+    """Keep candidates that emit only source code in reserve, since they cannot be measured."""
+    table, plan.table = plan.table, []
+    for row in table:
+        if row.need is None or not _emits_only_source(row.need):
+            plan.table.append(row)
+            continue
+        plan.reserve.append(row)
+        if plan.order.compiler in RACES:
+            about = compilers[candidate_of(row.need).compiler]
+            absent = plan.not_installed if about.unavailable else plan.absent
+            absent[about.name] = next(iter(about.unavailable.values()), _ONLY_SOURCE)
+
+
+def _emits_only_source(need: WorkItem) -> bool:
+    return candidate_of(need).task.kernels in need.abilities.source_kernels
+
+
+def _not_installed_reason(
+    row: CandidateRow, compilers: dict[str, CompilerDescription]
+) -> tuple[str, str] | None:
+    report = row.report
+    about = compilers.get(report.compiler) if report else None
+    if report is None or about is None:
+        return None
+    why = about.unavailable.get(report.kernels)
+    return None if why is None else (_compiler_display_name(about, report.kernels), why)
+
+
+def _cannot_win_reason(
+    row: CandidateRow, compilers: dict[str, CompilerDescription], plan: Plan
+) -> tuple[str, str] | None:
+    """Return a compiler's name and the reason if it cannot win this job, or else None.
+
+    This also applies to its rejections, which would only obscure those of the competing compilers.
+    """
+    order, made_by = plan.order, candidate_of(row.need) if row.need else row.report
+    about = compilers.get(made_by.compiler) if made_by else None
+    if about is None or row.summary is None or order.compiler != AUTO:
+        return None
+    objectives = [*order.race.of(order.objective)]
+    why = about.cannot_win(row.summary, objectives)
+    return None if why is None else (about.name, why)
+
+
+def _compiler_display_name(about: CompilerDescription, kernels: str) -> str:
+    return candidate_name(about.name, kernels if len(about.kernels) > 1 else "", {})
+
+
+def skipped_compilers_note(plan: Plan, *, has_module: bool) -> tuple[str, ...]:
+    """Return the line that names the compilers and variants that did not race, if there are any.
+
+    Those that are not installed are named only if there is no module, as they may be the remedy.
+    """
+    left_out = plan.absent if has_module else plan.absent | plan.not_installed
+    raced = {report.compiler for report in plan.reports() if report.action_digest}
+    absent = [f"{name} ({why})" for name, why in sorted(left_out.items()) if name not in raced]
+    absent += (f"{name} ({why})" for name, why in sorted(plan.needless.items()))
+    if not absent:
+        return ()
+    held = (row.need for row in plan.reserve if row.need and not _emits_only_source(row.need))
+    waiting = {candidate_of(need).compiler for need in held} - raced
+    more = f"; --compiler {ALL} tries all that are installed" if waiting or plan.needless else ""
+    return (Code.DID_NOT_RACE(compilers=", ".join(absent), advice=more),)

@@ -1,0 +1,142 @@
+"""Holds back variants of a compiler until its first one has shown whether they are worth a build.
+
+The build of the first variant also asks the compiler for estimates of the others, which takes a
+small part of a build's time. A variant is not built if it has the same code as the first, or if
+only latency counts, the first is usable, and a bound or an estimate with a wide margin says that
+it is slower. ``--compiler all`` builds all, and ``benchmarks/variants.py`` compares the two.
+
+Waiting costs time where workers are idle, so a variant waits only if it is likely to be needless;
+see `contract.module.variants`.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Container, Mapping, Sequence
+
+from tinymlaas.contract.compiler_names import ALL
+from tinymlaas.contract.job.jobs import VariantEstimate
+from tinymlaas.contract.module.compiler import CompilerDescription
+from tinymlaas.contract.module.variants import variants_to_estimate
+from tinymlaas.contract.requests.race import NEAR
+from tinymlaas.contract.results.report import CandidateReport, CandidateStatus, Objective, name_of
+from tinymlaas.scheduler.jobs.job import CandidateRow, Plan
+from tinymlaas.scheduler.race.early_choice import is_fallback
+from tinymlaas.scheduler.rules.race_rules import broken_limits
+from tinymlaas.scheduler.rules.smaller_modules import crowded_memories
+from tinymlaas.scheduler.work_items import candidate_of
+
+# Of a variant's estimated extra cycles, only this share counts, less the cycles by which the
+# estimate may be wrong for the smallest layers.
+_TRUSTED_SHARE = 0.5
+_NOISE_CYCLES = 5_000
+
+
+def hold_back_variants(plan: Plan, described: Sequence[CompilerDescription]) -> None:
+    """Make compiler variants that may be unnecessary wait for their compiler's first build.
+
+    Nothing is held back with ``--compiler all``, or with ``--budget``, which builds the most
+    promising candidates first. With ``--first`` only fallback variants are held back, because they
+    could not end the race before the first variant anyway.
+    """
+    if plan.order.compiler == ALL or plan.order.budget is not None:
+        return
+    compilers = {each.name: each for each in described}
+    firsts: dict[object, tuple[CandidateRow, list[dict[str, str]]]] = {}
+    for row in plan.table:
+        if row.need is None or not row.need.abilities.compares_variants:
+            continue
+        job = candidate_of(row.need)
+        family = (id(row.summary), job.compiler, job.task.kernels)
+        if family not in firsts:
+            firsts[family] = row, variants_to_estimate(compilers[job.compiler], job.task)
+        first, waiting = firsts[family]
+        if not plan.order.first:
+            waits = job.task.options in waiting
+        else:
+            waits = row is not first and is_fallback(job.task.options, plan)
+        if waits:
+            row.after = first
+
+
+def release_stored_variants(plan: Plan, stored: Container[str]) -> None:
+    """With ``--first``, stop holding back the variants whose results are already `stored`.
+
+    `stored` holds action digests. Such variants need no build, so they all take part in the race.
+    """
+    for row in plan.table if plan.order.first else ():
+        if row.after is not None and row.need is not None and row.need.action in stored:
+            row.after = None
+            plan.places[row.need.action] = row
+
+
+def release_variants(plan: Plan) -> list[CandidateRow]:
+    """Return the held-back variants that are worth building now that the first is built.
+
+    A variant that cannot win is removed from the table, and `plan.needless` records the reason.
+    """
+    wanted = []
+    for row in [*plan.table]:
+        first = row.after
+        if first is None or first.report is None or row.need is None:
+            continue
+        row.after = None
+        options = candidate_of(row.need).task.options
+        estimate = _estimate_for(options, first.variants)
+        why = _skip_reason(plan, first.report, estimate, first.wait_cycles)
+        if why is None:
+            plan.places[row.need.action] = row
+            wanted.append(row)
+        else:
+            plan.table.remove(row)
+            plan.needless[name_of(first.report.model_copy(update={"options": options}))] = why
+    return wanted
+
+
+def _estimate_for(
+    options: Mapping[str, str], estimates: Sequence[VariantEstimate]
+) -> VariantEstimate | None:
+    return next((each for each in estimates if each.options == options), None)
+
+
+def _skip_reason(
+    plan: Plan, first: CandidateReport, variant: VariantEstimate | None, waits: int | None
+) -> str | None:
+    """Return the reason to skip a variant, or None if it must be built.
+
+    `first` is the report of the compiler's first variant, whose build made the estimate `variant`.
+    """
+    order, limits = plan.order, plan.order.race.limits
+    if variant is None:
+        return None
+    # A variant over the RAM limit is recompiled with that limit, and its code may then differ.
+    over_ram = limits.ram_bytes is not None and (first.ram_bytes or 0) > limits.ram_bytes
+    if variant.same_code and not over_ram:
+        return f"the same code as {name_of(first)}"
+    linked = first.status is CandidateStatus.BUILT and not broken_limits(first, limits)
+    if order.first and linked and variant.too_large_to_run:
+        return f"like {name_of(first)}, it is too large for every simulator"
+    by_modelled_cycles = [*order.race.of(order.objective)] == [Objective.LATENCY]
+    if not by_modelled_cycles or order.measure or first.cycles is None:
+        return None
+    # The loss of accuracy is measured later, and is the same for all bit-exact variants.
+    exact = first.equal if limits.loss is None else first.bit_exact
+    usable = first.status is CandidateStatus.VERIFIED and not broken_limits(first, limits)
+    if crowded_memories(first):  # the result is to name a smaller module, so only a bound counts
+        waits = None
+    return why_slower(variant, first.cycles, waits) if usable and exact else None
+
+
+def why_slower(variant: VariantEstimate, cycles: int, waits: int | None) -> str | None:
+    """Return why `variant` is too slow to beat a module that takes `cycles`; None if it may.
+
+    `waits` of those cycles are for memory, and a smaller variant might save all of them. Without
+    that number, only the variant's certain bound counts.
+    """
+    if variant.cycles_at_least > (1 + NEAR) * cycles:
+        return f"at least {variant.cycles_at_least:,} cycles, against {cycles:,}"
+    if waits is None:
+        return None
+    saved = waits if variant.may_wait_less else 0
+    if _TRUSTED_SHARE * variant.extra_cycles - _NOISE_CYCLES - saved > NEAR * cycles:
+        return f"estimated to take roughly {variant.extra_cycles / cycles:.0%} more cycles"
+    return None

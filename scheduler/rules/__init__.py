@@ -1,0 +1,1 @@
+"""Functions without state: which candidates an order has, and which of them is the best."""

@@ -1,0 +1,248 @@
+"""Estimates on which boards a model fits, the smallest board first."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+from dataclasses import dataclass
+
+from tinymlaas.contract.device import DeviceProfile, MemoryKind
+from tinymlaas.contract.module.compiler import ESTIMATE_ERROR, Estimate
+from tinymlaas.contract.module.manifest import Level
+from tinymlaas.contract.module.timing import ModuleProfile
+from tinymlaas.contract.results.fit import BoardFit, Verdict
+from tinymlaas.contract.results.report import (
+    CandidateReport,
+    CandidateStatus,
+    CompileResult,
+    ResultStatus,
+)
+from tinymlaas.scheduler.rules.candidates import Candidate
+
+_ABLE = (Verdict.FITS, Verdict.TIGHT)
+_ORDER = {verdict: place for place, verdict in enumerate(Verdict)}  # the best first
+
+
+@dataclass(frozen=True)
+class CandidateEstimate:
+    """A candidate with its compiler's estimate, or with the reasons why it cannot be built."""
+
+    candidate: Candidate
+    estimate: Estimate | None = None
+    reasons: tuple[str, ...] = ()
+
+
+def fit(profile: DeviceProfile, found: Sequence[CandidateEstimate]) -> BoardFit:
+    """Return the best verdict of all candidates on a board, and the numbers of one of them.
+
+    The numbers are those of the compiler that leaves most room. Of its variants, the first with the
+    same verdict is taken, as the objective prefers it and `compile` would choose it too. If a
+    compiler accepts the model but gives no estimate, the verdict is uncertain. The exception is a
+    model that is far too large even by the lowest estimate.
+    """
+    room = _MemoryCapacity.from_profile(profile)
+    known = [(each, each.estimate) for each in found if each.estimate is not None]
+    silent = any(each.estimate is None and not each.reasons for each in found)
+    if not known:
+        reasons = tuple(
+            f"{each.candidate.compiler.name}: {reason}" for each in found for reason in each.reasons
+        )
+        verdict = Verdict.TIGHT if silent else Verdict.NO
+        return _bare_fit(profile, verdict, tuple(dict.fromkeys(reasons)))
+    verdict = min((room.verdict(size) for _, size in known), key=_ORDER.__getitem__)
+    if verdict in _ABLE:
+        known = [(each, size) for each, size in known if room.verdict(size) is verdict]
+    best, estimate = min(known, key=lambda pair: room.used_fraction(pair[1]))
+    if verdict not in _ABLE:
+        uncertain = silent or verdict is Verdict.UNLIKELY
+        far = room.min_used_fraction(estimate) > 1 + ESTIMATE_ERROR
+        verdict = Verdict.UNLIKELY if uncertain and not far else Verdict.NO
+    else:
+        best, estimate = next(pair for pair in known if _differ_only_in_options(pair[0], best))
+    return _bare_fit(profile, verdict, room.shortage_reasons(estimate)).model_copy(
+        update={
+            "level": Level.ESTIMATED,
+            "compiler": best.candidate.compiler.name,
+            "kernels": best.candidate.kernels,
+            "options": best.candidate.options,
+            "flash_bytes": estimate.flash_bytes,
+            "ram_bytes": estimate.ram_bytes,
+        }
+    )
+
+
+def apply_clock_requirement(board: BoardFit, profile: DeviceProfile, hertz: int | None) -> BoardFit:
+    """Mark a board as not fitting if its maximum clock is below the requested `hertz`."""
+    if hertz is None or profile.clock_hz is None or hertz <= profile.clock_hz:
+        return board
+    reason = f"its clock is at most {profile.clock_hz / 1e6:g} MHz"
+    return board.model_copy(update={"verdict": Verdict.NO, "reasons": (*board.reasons, reason)})
+
+
+def apply_time_limit(
+    board: BoardFit, priced: ModuleProfile | None, seconds: float, worst_factor: float = 1.0
+) -> BoardFit:
+    """Update the verdict of a board with enough memory by a limit of `seconds` per inference.
+
+    `priced` has the modelled time of a module that was built for another board with the same core.
+    The board's own module may be slower if it has less memory, or faster with another compiler. So
+    the verdict is at worst UNLIKELY, never NO. The board gets that time, which is the mean; the
+    limit is held against the worst case, which is `worst_factor` times as long.
+    """
+    if priced is None or priced.milliseconds is None:
+        unknown = {"verdict": Verdict.UNLIKELY, "reasons": ("its time is not known",)}
+        return board.model_copy(update=unknown)
+    took, most = worst_factor * priced.milliseconds, 1e3 * seconds
+    found: dict[str, object] = {"milliseconds": priced.milliseconds, "time_level": Level.ESTIMATED}
+    if took > most * (1 + ESTIMATE_ERROR):
+        case = " in the worst case" if worst_factor > 1 else ""
+        reason = f"takes {took:.4g} ms of {most:g} ms{case} (estimated)"
+        found |= {"verdict": Verdict.UNLIKELY, "reasons": (reason,)}
+    elif took > most * (1 - ESTIMATE_ERROR):
+        found["verdict"] = Verdict.TIGHT
+    return board.model_copy(update=found)
+
+
+def _differ_only_in_options(one: CandidateEstimate, other: CandidateEstimate) -> bool:
+    """Return whether two candidates differ only in their options."""
+    a, b = one.candidate, other.candidate
+    return (a.compiler.name, a.kernels) == (b.compiler.name, b.kernels)
+
+
+def update_fit_from_result(board: BoardFit, result: CompileResult) -> BoardFit:
+    """Return the verdict for a board after the model was compiled for it.
+
+    Numbers replace the estimate only if the module was linked or run. If the build failed by our
+    fault, the estimate stays and the reason is added.
+    """
+    if result.chosen is not None:
+        return _with_linked_figures(board, result.candidates[result.chosen])
+    if result.status is ResultStatus.FAILED:
+        return board.model_copy(update={"reasons": (*board.reasons, *result.reasons)})
+    linked = [r for r in result.candidates if r.size_level is Level.LINKED and r.flash_bytes]
+    if not linked:  # rejected without linking
+        return board.model_copy(update={"verdict": Verdict.NO, "reasons": result.reasons})
+    capacities = (board.flash_capacity, board.ram_capacity)
+    nearest = min(linked, key=lambda r: _usage((r.flash_bytes or 0, r.ram_bytes or 0), capacities))
+    return board.model_copy(
+        update={**_fit_fields_of_report(nearest), "verdict": Verdict.NO, "reasons": result.reasons}
+    )
+
+
+def fit_from_result(profile: DeviceProfile, result: CompileResult) -> BoardFit:
+    """Return whether a model fits a board, from its compile result alone (there is no estimate)."""
+    board = update_fit_from_result(_bare_fit(profile, Verdict.TIGHT, ()), result)
+    if result.chosen is None:
+        return board
+    return board.model_copy(update=_fit_fields_of_report(result.candidates[result.chosen]))
+
+
+def _with_linked_figures(board: BoardFit, report: CandidateReport) -> BoardFit:
+    """Return a board's verdict with the chosen candidate's figures, if that was linked."""
+    if report.size_level is Level.ESTIMATED and not report.checked:  # no linker is installed
+        return board.model_copy(update={"reasons": report.reasons})
+    found = {"verdict": Verdict.FITS, "reasons": report.reasons}
+    return board.model_copy(update={**_fit_fields_of_report(report), **found})
+
+
+def _fit_fields_of_report(report: CandidateReport) -> dict[str, object]:
+    proven = report.status is CandidateStatus.VERIFIED
+    return {
+        "level": report.level if proven else report.size_level,
+        "compiler": report.compiler,
+        "kernels": report.kernels,
+        "options": report.options,
+        "flash_bytes": report.flash_bytes,
+        "ram_bytes": report.ram_bytes,
+        "instructions": report.instructions,
+        "cycles": report.cycles,
+        "milliseconds": report.milliseconds,
+        "microjoules": report.microjoules,
+        "time_level": report.cycle_level,
+        "module_digest": report.module_digest,
+    }
+
+
+def sort_board_fits(boards: Iterable[BoardFit]) -> list[BoardFit]:
+    """Sort boards by verdict, then by memory: a smaller memory stands for a lower price.
+
+    Profiles contain no prices, as those change.
+    """
+    return sorted(
+        boards,
+        key=lambda b: (_ORDER[b.verdict], b.flash_capacity, b.ram_capacity, b.board),
+    )
+
+
+@dataclass(frozen=True)
+class _MemoryCapacity:
+    """Bytes of flash and RAM of a board: all regions together, and the largest one.
+
+    The arena must fit into one region, and so must the constants.
+    """
+
+    total: tuple[int, int]
+    largest: tuple[int, int]
+
+    @staticmethod
+    def from_profile(profile: DeviceProfile) -> _MemoryCapacity:
+        """Return the memory of a board."""
+        flash, ram = (
+            [region.length for region in profile.memory if region.kind is kind] or [0]
+            for kind in (MemoryKind.FLASH, MemoryKind.RAM)
+        )
+        return _MemoryCapacity((sum(flash), sum(ram)), (max(flash), max(ram)))
+
+    def used_fraction(self, estimate: Estimate) -> float:
+        """Return the used share of flash or RAM, whichever is larger."""
+        return _usage((estimate.flash_bytes, estimate.ram_bytes), self.total)
+
+    def min_used_fraction(self, estimate: Estimate) -> float:
+        """Return the minimum share of flash or RAM that is used, if the estimate is at
+        its lowest.
+        """
+        return _usage((estimate.flash_at_least, estimate.ram_at_least), self.total)
+
+    def verdict(self, estimate: Estimate) -> Verdict:
+        """Return whether a module of the estimated size fits, allowing for the estimate's error."""
+        needed = (estimate.flash_bytes, estimate.ram_bytes)
+        if _usage(needed, self.largest) <= 1 - ESTIMATE_ERROR:
+            return Verdict.FITS
+        if self.min_used_fraction(estimate) > 1:
+            return Verdict.NO
+        likely = self.used_fraction(estimate) <= 1 + ESTIMATE_ERROR
+        return Verdict.TIGHT if likely else Verdict.UNLIKELY
+
+    def shortage_reasons(self, estimate: Estimate) -> tuple[str, ...]:
+        """Return a reason for each kind of memory that is too small."""
+        needed = (
+            max(estimate.flash_bytes, estimate.flash_at_least),
+            max(estimate.ram_bytes, estimate.ram_at_least),
+        )
+        return tuple(
+            f"needs {size:,} B {what} of {room:,} B (estimated)"
+            for what, size, room in zip(("flash", "RAM"), needed, self.total, strict=True)
+            if size > room
+        )
+
+
+def _usage(needed: tuple[int, int], capacities: tuple[int, int]) -> float:
+    """Return the used share of flash or RAM, whichever is larger."""
+    return max(a / max(b, 1) for a, b in zip(needed, capacities, strict=True))
+
+
+def _bare_fit(profile: DeviceProfile, verdict: Verdict, reasons: tuple[str, ...]) -> BoardFit:
+    flash, ram = _MemoryCapacity.from_profile(profile).total
+    return BoardFit(
+        board=profile.name,
+        mcu=profile.mcu,
+        core=profile.core,
+        flash_capacity=flash,
+        ram_capacity=ram,
+        verdict=verdict,
+        reasons=reasons,
+    )
+
+
+def core_group_key(profile: DeviceProfile) -> str:
+    """Return a key shared by boards that differ only in memory and float ABI."""
+    return profile.capability_class().model_dump_json(exclude={"memory", "float_abi"})

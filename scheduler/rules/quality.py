@@ -1,0 +1,174 @@
+"""Checks candidates' output quality against ``--limit``, and for damage by quantisation.
+
+A ``--max-loss`` job is checked by what `scheduler.phases.compression` measures instead.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, replace
+
+from tinymlaas.contract.codes import Code
+from tinymlaas.contract.models.evaluation import Evaluation, Interval, Metric, MetricName
+from tinymlaas.contract.module.anomaly import AnomalyThreshold
+from tinymlaas.contract.requests.race import Limits
+from tinymlaas.contract.results.quantisation import QuantisationReport
+from tinymlaas.contract.results.report import CandidateReport
+from tinymlaas.evaluate.limits import (
+    Findings,
+    check_by_default,
+    check_default_limits,
+    check_user_limits,
+    describe_unproven_damage,
+)
+from tinymlaas.evaluate.text import headline
+
+_AGAINST_ORIGINAL = (MetricName.ERROR, MetricName.DISAGREEMENT, MetricName.COSINE)
+
+
+@dataclass(frozen=True, slots=True)
+class QualityChecks:
+    """The quality limits for the candidates built from the original or the quantised model.
+
+    `compared` is the evaluation of the job's quantised model against the original, if there is one.
+    """
+
+    limits: Limits
+    quantised: bool
+    compared: Evaluation | None
+
+    @staticmethod
+    def from_limits(
+        limits: Limits, quantisation: QuantisationReport | None, *, quantised: bool
+    ) -> QualityChecks | None:
+        """Return the quality checks for the original or quantised model, or None if none apply."""
+        compared = quantisation.evaluation if quantisation else None
+        if limits.loss is not None or not (limits.metrics or (quantised and compared)):
+            return None
+        return QualityChecks(limits, quantised, compared)
+
+    def apply_to_report(self, report: CandidateReport, own: Evaluation | None) -> CandidateReport:
+        """Add broken quality limits and warnings to `report`. `own` is its module's evaluation."""
+        if own is not None and report.own_arithmetic is not None:
+            # These are against its compiler's model, and would hide what quantising has changed.
+            own = own.with_metrics([m for m in own.all_metrics if m.name not in _AGAINST_ORIGINAL])
+        found = self._check_evaluation(own, report.anomaly_threshold)
+        facts = {"shortfalls": found.broken or None, "doubts": found.doubts or None}
+        return report.model_copy(update=facts)
+
+    def compare_with_float_module(
+        self, report: CandidateReport, own: Evaluation, original: Evaluation
+    ) -> CandidateReport:
+        """Recheck a quantised module's quality against the float module's on the same samples."""
+        compared = _compare(original, own)
+        again = replace(self, compared=compared).apply_to_report(report, own)
+        if again.shortfalls or self.limits.accept_loss:
+            return report if report.shortfalls or not again.shortfalls else again
+        if suspicion := describe_unproven_damage(compared):
+            doubts = tuple(dict.fromkeys((*(report.doubts or ()), suspicion)))
+            return report.model_copy(update={"doubts": doubts})
+        return report
+
+    def _check_evaluation(
+        self, own: Evaluation | None, threshold: AnomalyThreshold | None
+    ) -> Findings:
+        named, compared = self.limits.metrics or (), self.compared
+        other = compared
+        if not self.quantised:
+            # The model as given is the original, from which a verified module does not differ.
+            named = tuple(each for each in named if each.name not in _AGAINST_ORIGINAL)
+            compared, other = None, compared and _original_metrics(compared)
+        untested = False
+        if threshold is not None:
+            other = other and other.with_metrics(
+                [m for m in other.all_metrics if not _is_of_alarms(m, other)]
+            )
+            if untested := own is None:
+                own = _evaluation_of_threshold(threshold, other)
+        found = check_by_default(
+            compared, _merge(own, other), named, accept_loss=self.limits.accept_loss
+        )
+        if untested and any(each.name is MetricName.FALSE_ALARMS for each in named):
+            return replace(found, doubts=(*found.doubts, Code.THRESHOLD_NOT_TESTED()))
+        return found
+
+
+def _is_of_alarms(metric: Metric, evaluation: Evaluation) -> bool:
+    """Return whether a metric depends on an anomaly threshold."""
+    alarming = (each.output for each in evaluation.metrics if each.threshold is not None)
+    return metric.name in (MetricName.FALSE_ALARMS, MetricName.RECALL) and metric.output in alarming
+
+
+def _evaluation_of_threshold(threshold: AnomalyThreshold, other: Evaluation | None) -> Evaluation:
+    """Return the false alarms of a module on the samples that have set its threshold."""
+    outputs = other.outputs if other else ()
+    alarms = Metric(
+        name=MetricName.FALSE_ALARMS,
+        output=outputs[threshold.output].output if outputs else "",
+        samples=threshold.samples,
+        module=threshold.false_alarms,
+        threshold=threshold.value,
+    )
+    return Evaluation(samples=threshold.samples, labelled=False, outputs=outputs, metrics=(alarms,))
+
+
+def check_own_arithmetic(report: CandidateReport, limits: Limits) -> CandidateReport:
+    """Add to a report what its chip's own arithmetic has damaged, and the limits that it breaks."""
+    loss = report.own_arithmetic.loss if report.own_arithmetic else None
+    if loss is None or loss.evaluation is None or limits.loss is not None:
+        return report  # --max-loss replaces the default limits, and checks the others itself
+    named = [each for each in limits.metrics or () if each.name in _AGAINST_ORIGINAL]
+    found = check_user_limits(loss.evaluation, named)
+    broken, doubts = found.broken, found.doubts
+    if not limits.accept_loss:
+        damage = check_default_limits(loss.evaluation)
+        doubts += damage.doubts
+        if damage.broken:
+            why = f"the chip's arithmetic has damaged the model: {headline(damage.broken)}"
+            broken += (f"{why}; --accept-loss allows that",)
+    shortfalls = tuple(dict.fromkeys((*(report.shortfalls or ()), *broken)))
+    doubts = tuple(dict.fromkeys((*(report.doubts or ()), *doubts)))
+    return report.model_copy(update={"shortfalls": shortfalls or None, "doubts": doubts or None})
+
+
+def _merge(own: Evaluation | None, other: Evaluation | None) -> Evaluation | None:
+    """Merge two evaluations: the module's `own` metrics, plus those that only `other` has."""
+    if own is None or other is None:
+        return own or other
+    # Without a threshold in its header, a module alone always has 1% of false alarms.
+    alarming = {each.output for each in other.all_metrics if each.threshold is not None}
+    of_other = {(each.name, each.output) for each in other.all_metrics if each.output in alarming}
+    kept = [each for each in own.all_metrics if (each.name, each.output) not in of_other]
+    measured = {(each.name, each.output) for each in kept}
+    more = (each for each in other.all_metrics if (each.name, each.output) not in measured)
+    return own.with_metrics((*kept, *more))
+
+
+def _compare(original: Evaluation, own: Evaluation) -> Evaluation:
+    """Compare the original model's and a module's evaluations, which were made separately.
+
+    Their predictions cannot be paired by sample, so a loss counts only as far as the confidence
+    intervals are apart.
+    """
+    before = {(each.name, each.output, each.part): each.module for each in original.all_metrics}
+    metrics = []
+    for metric in own.all_metrics:
+        if (old := before.get((metric.name, metric.output, metric.part))) is not None:
+            good, bad = (
+                (old, metric.module) if metric.name.higher_is_better else (metric.module, old)
+            )
+            loss = Interval(
+                value=good.value - bad.value, low=good.low - bad.high, high=good.high - bad.low
+            )
+            metrics.append(metric.model_copy(update={"original": old, "loss": loss}))
+    return own.with_metrics(metrics)
+
+
+def _original_metrics(compared: Evaluation) -> Evaluation:
+    """Return the original model's metrics from a comparison; without labels they count as 100%."""
+    right = Interval(value=1.0, low=1.0, high=1.0)
+
+    def turned(metric: Metric) -> Metric:
+        return metric.model_copy(update={"module": metric.original or right, "original": None})
+
+    kept = (each for each in compared.all_metrics if each.name not in _AGAINST_ORIGINAL)
+    return compared.with_metrics([*map(turned, kept)])

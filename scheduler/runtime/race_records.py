@@ -1,0 +1,36 @@
+"""Reads and writes the records of past races; `rules.race_history` makes and uses them."""
+
+from __future__ import annotations
+
+from pydantic import ValidationError
+
+from tinymlaas.contract.results.history import RaceRecord
+from tinymlaas.contract.wire import parse_stored
+from tinymlaas.scheduler.rules.race_history import merge_race_records
+from tinymlaas.storage import keys
+from tinymlaas.storage.port import ObjectDamaged, ObjectNotFound, ObjectStore
+
+
+def read_race_records(core: str, store: ObjectStore) -> list[RaceRecord]:
+    """Return the stored candidate comparisons for one kind of CPU core, at most 256."""
+    found = (_read_race_record(info.key, store) for info in store.list(keys.races_prefix(core)))
+    return [record for record in found if record is not None]
+
+
+def store_race_record(core: str, record: RaceRecord, store: ObjectStore) -> None:
+    """Store a candidate comparison in its model's slot, merged with the record already there."""
+    key = keys.race_record_key(core, record.model_digest)
+    old = _read_race_record(key, store)
+    if old is not None:
+        record = merge_race_records(old, record)
+    if old == record:
+        return
+    store.delete(key)
+    store.put_if_absent(key, record.model_dump_json().encode())
+
+
+def _read_race_record(key: keys.Key, store: ObjectStore) -> RaceRecord | None:
+    try:
+        return parse_stored(store.get(key), RaceRecord)
+    except (ObjectNotFound, ObjectDamaged, ValidationError):
+        return None
