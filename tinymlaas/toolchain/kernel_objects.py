@@ -98,7 +98,7 @@ def load_or_compile(wanted: Compilation, cache: Path | None, place: str = "") ->
 
     Raises:
         CompilerCrashed: the source does not compile.
-        ToolchainError: the toolchain is missing, or the object cannot be kept in `cache`.
+        ToolchainError: the toolchain is missing.
     """
     key = wanted.cache_key
     if found := object_cache.load(object_cache.PREBUILT, key) or object_cache.load(cache, key):

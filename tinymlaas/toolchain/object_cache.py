@@ -2,11 +2,15 @@
 
 Only the process outside the sandbox reads and writes the cache. A manipulated job can return a
 wrong object, but only for exactly the same input, since the key includes all of it.
+
+Each object has a checksum in a file beside it, since earlier versions read the same objects.
 """
 
 from __future__ import annotations
 
+import contextlib
 import hashlib
+import logging
 import sys
 from collections.abc import Mapping, Sequence
 from pathlib import Path
@@ -16,6 +20,7 @@ from tinymlaas.system import files, tool_paths
 
 PREBUILT = Path(sys.prefix, "share", "tinymlaas", "objects")
 """Objects that are part of the installation, as in an image. Jobs never add to them."""
+_log = logging.getLogger(__name__)
 
 
 def make_key(words: Sequence[str], contents: Mapping[str, bytes]) -> str:
@@ -28,36 +33,56 @@ def make_key(words: Sequence[str], contents: Mapping[str, bytes]) -> str:
 
 
 def load(cache: Path | None, key: str) -> bytes | None:
-    """Return the compiled object file cached under `key`, or None if there is none."""
+    """Return the compiled object file cached under `key`; None if it is missing or damaged."""
     if cache is None:
         return None
+    path, checksum_path = _paths(cache, key)
     try:
-        return files.read(_path(cache, key), follow_links=False)
+        made = files.read(path, follow_links=False)
+        if cache == PREBUILT and not checksum_path.exists():  # installed by an earlier version
+            return made
+        checksum = files.read(checksum_path, follow_links=False)
     except OSError:
         return None
+    if checksum != _checksum(key, made):
+        _log.info("the cached object %s is damaged, and is compiled again", path)
+        return None
+    return made
 
 
 def store_object(cache: Path | None, key: str, made: bytes) -> None:
-    """Store a compiled object file in the `cache` folder under `key`.
+    """Store a compiled object file in the `cache` folder under `key`, if that can be written."""
+    if cache is not None:
+        with contextlib.suppress(OSError):  # the build has its object, and the next one is slower
+            _write(cache, key, made)
+
+
+def install_prebuilt(key: str, made: bytes) -> None:
+    """Add a compiled object file to the installation's prebuilt ones, readable by all users.
 
     Raises:
         ToolchainError: it cannot be written.
     """
-    if cache is None:
-        return
     try:
-        cache.mkdir(parents=True, exist_ok=True)
-        files.replace(_path(cache, key), made, cache)
+        _write(PREBUILT, key, made)
+        for path in _paths(PREBUILT, key):
+            path.chmod(0o644)
     except OSError as error:
         reason = error.strerror or error
-        raise ToolchainError(f"cannot keep objects in {cache}: {reason}") from None
+        raise ToolchainError(f"cannot keep objects in {PREBUILT}: {reason}") from None
 
 
-def install_prebuilt(key: str, made: bytes) -> None:
-    """Add a compiled object file to the installation's prebuilt ones, readable by all users."""
-    store_object(PREBUILT, key, made)
-    _path(PREBUILT, key).chmod(0o644)
+def _write(cache: Path, key: str, made: bytes) -> None:
+    path, checksum_path = _paths(cache, key)
+    cache.mkdir(parents=True, exist_ok=True)
+    files.replace(checksum_path, _checksum(key, made), cache)
+    files.replace(path, made, cache)
 
 
-def _path(cache: Path, key: str) -> Path:
-    return cache / f"{key}.o"
+def _checksum(key: str, made: bytes) -> bytes:
+    """Return a checksum that also covers the key, so that an object under another name fails."""
+    return hashlib.sha256(key.encode() + made).hexdigest().encode()
+
+
+def _paths(cache: Path, key: str) -> tuple[Path, Path]:
+    return cache / f"{key}.o", cache / f"{key}.sum"

@@ -35,7 +35,7 @@ def folder_digest(folder: Path, ignored: Sequence[str] = ()) -> str:
     note = cache / "compilers" / hashlib.sha256(os.fsencode(folder)).hexdigest()
     with contextlib.suppress(OSError, ValueError):
         known, digest = note.read_text().split()
-        if known == stamp:
+        if known == stamp and len(digest) == len(stamp):  # else the note was cut short
             return digest
     digest = _hash_file_contents(folder, found)
     with contextlib.suppress(OSError):  # only a cache

@@ -194,10 +194,10 @@ def test_firmware_is_compiled_once(tmp_path):
     cache = tmp_path / "cache"
     library = DENSE.build(M4F)
     first = link(library, NAME, M4F, cache=cache)
-    kept = {path: path.stat().st_mtime_ns for path in cache.iterdir()}
+    kept = {path: path.stat().st_mtime_ns for path in cache.glob("*.o")}
     assert len(kept) == 2
     assert link(library, NAME, M4F, cache=cache) == first
-    assert {path: path.stat().st_mtime_ns for path in cache.iterdir()} == kept
+    assert {path: path.stat().st_mtime_ns for path in cache.glob("*.o")} == kept
 
 
 def test_linking_leaves_no_files_behind(tmp_path, cache, own_tmp):

@@ -294,7 +294,7 @@ def _with_kernel(cache, kernel=KERNEL, header="#define KERNEL 3\n", statement=""
 
 
 def _kept(cache):
-    return {path.name: path.stat().st_mtime_ns for path in cache.iterdir()}
+    return {path.name: path.stat().st_mtime_ns for path in cache.glob("*.o")}
 
 
 def test_kernel_object_cache_key_covers_all_visible_inputs(tmp_path):

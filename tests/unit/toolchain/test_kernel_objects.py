@@ -51,3 +51,25 @@ def test_prebuilt_objects_are_those_that_a_job_would_compile(tmp_path, monkeypat
     (root / "tensorflow/lite/micro/common.h").write_text("#error another flatbuffers\n")
     assert prebuild.main(["--board", "rpi-pico"]) == 1
     assert "another flatbuffers" in capsys.readouterr().err
+
+
+def test_a_damaged_or_unwritable_cache_changes_no_object(tmp_path):
+    files = {f"k/{name}.c": f"int {name} = 1;".encode() for name in "abc"}
+    library = KernelLibrary(files, (), ())
+    expected = library.get_objects([*files], M4, tmp_path)
+    cached = {path: path.read_bytes() for path in tmp_path.glob("*.o")}
+    truncated, changed, swapped = cached
+    for suffix in (".o", ".sum"):
+        swapped.with_suffix(suffix).write_bytes(changed.with_suffix(suffix).read_bytes())
+    truncated.write_bytes(cached[truncated][:100])
+    changed.write_bytes(cached[changed][:-1] + b"?")
+    assert library.get_objects([*files], M4, tmp_path) == expected
+    assert {path: path.read_bytes() for path in cached} == cached
+    assert library.get_objects(["k/a.c"], M4, changed / "no-folder") == expected[:1]
+
+
+def test_prebuilt_objects_of_earlier_versions_need_no_checksum(tmp_path, monkeypatch):
+    (tmp_path / "key.o").write_bytes(b"object")
+    assert object_cache.load(tmp_path, "key") is None
+    monkeypatch.setattr(object_cache, "PREBUILT", tmp_path)
+    assert object_cache.load(tmp_path, "key") == b"object"

@@ -77,7 +77,7 @@ def add_own_objects(recipe: ImageRecipe, cache: Path | None) -> ImageRecipe:
     """Return `recipe` with the objects of our functions that it may need, from `cache` if possible.
 
     Raises:
-        ToolchainError: a tool is missing or failed, or an object cannot be kept in `cache`.
+        ToolchainError: a tool is missing or failed.
     """
     if recipe.runtime or cache is None:
         return recipe

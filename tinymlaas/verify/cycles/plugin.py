@@ -28,7 +28,7 @@ def get_trace_plugin(emulator: str, cache: Path | None, source: Path = _SOURCE) 
     """Return the plugin for the QEMU with this version line; None if the host has no C compiler.
 
     Raises:
-        ToolchainError: the compiler failed, or the plugin cannot be kept in `cache`.
+        ToolchainError: the compiler failed.
     """
     major = re.search(r"version (\d+)", emulator)
     api = 2 if major and int(major[1]) >= _SECOND_API else 1
@@ -39,7 +39,7 @@ def get_unicorn_hooks(cache: Path | None) -> bytes:
     """Return the library with the hooks for Unicorn.
 
     Raises:
-        ToolchainError: the compiler is missing or failed, or the library cannot be kept in `cache`.
+        ToolchainError: the compiler is missing or failed.
     """
     # zig comes with Unicorn, whereas the `cc` of a Mac may only offer to install Xcode.
     program = zig.find_program()

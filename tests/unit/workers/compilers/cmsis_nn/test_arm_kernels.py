@@ -317,7 +317,7 @@ def test_cmsis_nn_objects_are_built_once_per_core(
         compiled = compile_with(tree, folder, monkeypatch, core)
         library = build_library(job_files.read(folder / "out"), compiled, "net", core, cache=cache)
         libraries.append(library.library)
-        kept.append({path: path.stat().st_mtime_ns for path in cache.iterdir()})
+        kept.append({path: path.stat().st_mtime_ns for path in cache.glob("*.o")})
     assert len(kept[0]) == len(compiled.sources) - 1  # all but the model's own
     assert kept[0] == kept[1]
     assert libraries[0] == libraries[1]
