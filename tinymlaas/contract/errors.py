@@ -125,11 +125,24 @@ class Failure(TinymlaasError):
 
 
 class CompilerCrashed(Failure):
-    """A compiler ended without an answer (signal, timeout, or output that breaks the interface)."""
+    """A compiler ended without an answer (crash, timeout, or output that breaks the interface)."""
 
 
 class ToolchainError(Failure):
     """A cross toolchain or simulator is missing or failed."""
+
+
+class MachineFault(ToolchainError):
+    """The machine failed, not the job: a full disk, lost files, or a signal from outside.
+
+    Nothing that follows from it may be stored. On a farm, another worker gets the task.
+    """
+
+    @classmethod
+    def from_os_error(cls, error: OSError) -> MachineFault:
+        """Return the fault for a failed system call, with the file's name if there is one."""
+        where = f"{error.filename}: " if error.filename else ""
+        return cls(f"{where}{error.strerror or error}")
 
 
 class NotInstalled(Failure):

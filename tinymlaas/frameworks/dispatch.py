@@ -11,7 +11,7 @@ from contextlib import nullcontext
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
-from tinymlaas.contract.errors import CompilerCrashed, InvalidModel, UsageError
+from tinymlaas.contract.errors import CompilerCrashed, InvalidModel, MachineFault, UsageError
 from tinymlaas.frameworks import keras_objects
 from tinymlaas.frameworks.classical import files
 from tinymlaas.frameworks.conversion import Conversion, UserSamples
@@ -81,7 +81,7 @@ def convert_file(data: bytes, name: str, samples: Callable[[], UserSamples]) -> 
     try:
         with nullcontext() if is_linux() else use_sandbox(False):
             return _convert_in_subprocess(converter, data, name, samples())
-    except CompilerCrashed as error:
+    except (CompilerCrashed, MachineFault) as error:
         if not converter.parsed_natively:
             raise
         raise InvalidModel(

@@ -26,7 +26,7 @@ from typing import (
     overload,
 )
 
-from tinymlaas.contract.errors import CompilerCrashed, Failure, one_line
+from tinymlaas.contract.errors import CompilerCrashed, Failure, MachineFault, one_line
 from tinymlaas.sandbox import error_transfer, inside, seccomp
 from tinymlaas.sandbox.frames import (
     ANSWER,
@@ -47,6 +47,7 @@ from tinymlaas.sandbox.seccomp import Profile
 from tinymlaas.sandbox.step_limits import DEFAULTS, VARIABLE, Limits, WorkKind
 from tinymlaas.sandbox.zygotes import NoNesting, Settings, Zygotes, ZygoteSpec, start_standalone
 from tinymlaas.system import fork_server, guardian
+from tinymlaas.system.exit_status import is_killed_from_outside
 from tinymlaas.system.sandbox_choice import get_choice
 
 _Args = TypeVarTuple("_Args")
@@ -173,7 +174,8 @@ def call(  # type: ignore[misc]  # mypy does not match `*_Args` with `*args: Any
 
     Raises:
         TinymlaasError: raised by the function itself (see `error_transfer`).
-        CompilerCrashed: any other exception, a signal, a limit, or an invalid answer.
+        CompilerCrashed: any other exception, a crash, a limit, or an invalid answer.
+        MachineFault: the job or its sandbox was killed from outside.
         Failure: there is no sandbox.
     """
     if not isinstance(function, str):
@@ -195,7 +197,7 @@ def call(  # type: ignore[misc]  # mypy does not match `*_Args` with `*args: Any
         with _plain.borrow((*base.preload, *modules), base.readable, reuse=reuse) as process:
             process.send(order)
             if (answer := read_answer(process.receive)) is None:
-                raise Failure(f"{what} was stopped: its process was killed")
+                raise MachineFault(f"{what} was stopped: its process was killed")
         return _decode_answer(answer, returns, what)
 
     def converse(connection: socket.socket) -> bytearray | None:
@@ -213,7 +215,7 @@ def call(  # type: ignore[misc]  # mypy does not match `*_Args` with `*args: Any
             answer = converse(connection)
             why = reason() if answer is None else None
     if answer is None:
-        raise why or Failure(f"{what} was stopped: its sandbox was killed")
+        raise why or MachineFault(f"{what} was stopped: its sandbox was killed")
     return _decode_answer(answer, returns, what)
 
 
@@ -343,9 +345,10 @@ class _JobReader:
                 raise self._report_stop("memory", f" {self._limit_exceeded_message('memory')}")
             known = "cpu" if -status == signal.SIGXCPU else "signal"
             last_line = f": {_last_line(last)}" if -status == signal.SIGABRT and last else ""
-            raise self._report_stop(
+            error = self._report_stop(
                 known, f" {_describe_kill_signal(-status, self.limits)}{last_line}"
             )
+            raise MachineFault(str(error)) if is_killed_from_outside(status) else error
         if isinstance(status, int) and status >= _FIRST_WINDOWS_FAULT:
             raise self._report_stop("signal", f" was killed by Windows' exception 0x{status:08X}")
         raise self._report_stop("crash", f" crashed: {_last_line(last) or 'it printed nothing'}")

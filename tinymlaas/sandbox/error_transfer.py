@@ -22,6 +22,7 @@ _COMMON = (
     *(errors.UsageError, errors.InvalidModel, errors.UnsupportedModel, errors.TooBigToAddress),
     *(errors.VerificationError, errors.Failure, errors.CompilerCrashed, errors.ToolchainError),
     errors.ToolNotInstalled,
+    errors.MachineFault,
 )
 
 

@@ -84,7 +84,7 @@ def _set_resource_limits(limits: Limits) -> None:
         (resource.RLIMIT_DATA, limits.memory),
         (resource.RLIMIT_FSIZE, limits.files),
         (resource.RLIMIT_NPROC, limits.threads + 3),  # threads; the supervisors have two
-        (resource.RLIMIT_CPU, limits.cpu),
+        (resource.RLIMIT_CPU, limits.cpu + 1),
         (resource.RLIMIT_NOFILE, limits.descriptors),
         (resource.RLIMIT_CORE, 0),
         (resource.RLIMIT_MEMLOCK, 64 << 10),
@@ -93,7 +93,10 @@ def _set_resource_limits(limits: Limits) -> None:
     ):
         _, hard = resource.getrlimit(kind)
         least = most if hard == resource.RLIM_INFINITY else min(most, hard)
-        resource.setrlimit(kind, (least, least))
+        # At the hard limit of processor time Linux sends SIGKILL, which would look like the
+        # machine's fault. At the soft limit it sends SIGXCPU.
+        soft = least - 1 if kind == resource.RLIMIT_CPU else least
+        resource.setrlimit(kind, (soft, least))
 
 
 def _close_other_descriptors(ends: Descriptors) -> socket.socket:

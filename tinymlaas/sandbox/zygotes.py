@@ -17,12 +17,13 @@ from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass, field, replace
 from pathlib import Path
 
-from tinymlaas.contract.errors import Failure, NotInstalled
+from tinymlaas.contract.errors import Failure, MachineFault, NotInstalled
 from tinymlaas.sandbox import bubblewrap, error_transfer
 from tinymlaas.sandbox.frames import NO_NESTING
 from tinymlaas.sandbox.namespace_rights import diagnose_obstacle, no_sandbox_error
 from tinymlaas.sandbox.step_limits import DEFAULTS, Limits, WorkKind
 from tinymlaas.system import guardian, tool_paths
+from tinymlaas.system.exit_status import is_killed_from_outside
 from tinymlaas.system.socket_address import socket_address
 
 _BACKLOG = 64
@@ -226,8 +227,12 @@ class _Zygote:
         """Whether the sandbox fork server exited because it could not create nested namespaces."""
         return NO_NESTING in self._read_log()
 
-    def unavailable_error(self) -> NotInstalled:
+    def unavailable_error(self) -> Failure:
         """Return an error that says why the sandbox's fork server is unavailable."""
+        status = (self._process.poll() if self._process else None) or 0
+        # Like a shell, bubblewrap exits with 128 plus the signal that has ended its child.
+        if is_killed_from_outside(status) or is_killed_from_outside(128 - status):
+            return MachineFault("the sandbox was killed")
         return _error_from_output(self._read_log())
 
     def kill(self) -> None:

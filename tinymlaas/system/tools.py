@@ -12,6 +12,7 @@ from pathlib import Path
 
 from tinymlaas.contract.errors import ToolchainError, ToolNotInstalled
 from tinymlaas.system import guardian, tool_paths, zig
+from tinymlaas.system.exit_status import raise_if_machine_fault
 from tinymlaas.system.host import system_environment
 
 _POLL = 0.02  # seconds between two calls of `until`
@@ -72,6 +73,7 @@ def run(
 
     Raises:
         TimedOut: it ran longer than `timeout` seconds and was killed.
+        MachineFault: it was killed from outside, or a part of it is missing.
     """
     with contextlib.ExitStack() as files:
         sink = subprocess.PIPE if output is None else files.enter_context(output.open("wb"))
@@ -108,6 +110,7 @@ def _wait_for_child(
                 raise TimedOut(f"{name} did not finish within {timeout:g} s") from None
             continue
         stdout, stderr = ((text or b"").decode(errors="replace") for text in (out, err))
+        raise_if_machine_fault(name, child.returncode, stderr)
         return CompletedTool(child.returncode, stdout, stderr)
 
 

@@ -9,7 +9,7 @@ from pathlib import Path
 
 from tinymlaas.contract.compiler_names import NATIVE
 from tinymlaas.contract.device import CapabilityClass, Core
-from tinymlaas.contract.errors import ToolchainError, ToolNotInstalled
+from tinymlaas.contract.errors import MachineFault, ToolchainError, ToolNotInstalled
 from tinymlaas.system import extras, tool_paths, tool_versions, tools, zig
 from tinymlaas.system.host import require_linux
 from tinymlaas.targets.core_record import CoreFamily, CrossTools
@@ -301,7 +301,7 @@ def _version(toolchain: Toolchain, gcc: str) -> str:
         _check_libc_installed(toolchain, gcc, here)
     done = tools.run([gcc, "--version"], here, _PROBE_TIMEOUT)
     if done.returncode != 0 or not done.stdout:
-        raise ToolchainError(f"{Path(gcc).name} --version failed: {done.stderr}")
+        raise MachineFault(f"{Path(gcc).name} --version failed: {done.stderr}")
     return done.stdout.splitlines()[0].strip()
 
 

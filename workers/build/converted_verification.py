@@ -9,7 +9,7 @@ from __future__ import annotations
 from dataclasses import replace
 
 from tinymlaas import sandbox
-from tinymlaas.contract.errors import CompilerCrashed, Failure, Rejection
+from tinymlaas.contract.errors import CompilerCrashed, Failure, MachineFault, Rejection
 from tinymlaas.contract.module.compiler import ArenaTensor, Tap
 from tinymlaas.contract.tensors import DType, TensorSpec
 from tinymlaas.module.golden_vectors import Vectors, split_samples
@@ -56,7 +56,7 @@ def verify_via_tflite(
     """
     try:
         return verify_each_layer(probe, reference, outputs, golden)
-    except CompilerCrashed:  # a verdict must not depend on a crash or a time limit
+    except (CompilerCrashed, MachineFault):  # a verdict must not depend on a crash or a time limit
         raise
     except (Failure, Rejection):
         return None

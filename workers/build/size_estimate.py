@@ -8,7 +8,7 @@ from functools import cache
 
 from tinymlaas.contract.codes import Code
 from tinymlaas.contract.device import CapabilityClass, MemoryKind
-from tinymlaas.contract.errors import DoesNotFit, Failure, Rejection, UnsupportedModel
+from tinymlaas.contract.errors import DoesNotFit, Failure, MachineFault, Rejection, UnsupportedModel
 from tinymlaas.contract.job.jobs import VariantEstimate
 from tinymlaas.contract.module.compiler import CompileTask, Estimate
 from tinymlaas.contract.module.variants import variants_to_estimate
@@ -64,6 +64,8 @@ def _estimate_or_rejection(task: CompileTask, model: bytes, compiler: Compiler) 
         return compiler.estimate(task, model)
     except Rejection as error:
         return error
+    except MachineFault:
+        raise
     except Failure:
         return None
 

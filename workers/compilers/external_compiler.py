@@ -19,6 +19,7 @@ from tinymlaas.contract.text import decode
 from tinymlaas.models.tflite.shape_signatures import strip
 from tinymlaas.sandbox import WorkKind
 from tinymlaas.sandbox.job_files import Files
+from tinymlaas.system.exit_status import raise_if_machine_fault
 from tinymlaas.workers.compilers import plugin_progress
 from tinymlaas.workers.compilers.external_job import JobEnd, run_program
 from tinymlaas.workers.compilers.folder_digest import folder_digest
@@ -184,6 +185,7 @@ class CommandCompiler:
 
     def _check_exit_status(self, ended: JobEnd, verb: str) -> None:
         if ended.status != 0:
+            raise_if_machine_fault(f"{self.name}: {verb}", ended.status)
             raise CompilerCrashed(
                 f"{self.name}: {verb} ended with status {ended.status}: {ended.complaint}"
             )

@@ -13,6 +13,7 @@ from pathlib import Path
 
 from tinymlaas.contract.errors import UnsupportedModel
 from tinymlaas.contract.module.compiler import Resource
+from tinymlaas.system.exit_status import pass_on_outside_signal
 from tinymlaas.workers.compilers.fpga import yosys_path
 from tinymlaas.workers.compilers.fpga.board import Board
 
@@ -67,6 +68,7 @@ def run_tool(command: Sequence[str], folder: Path, **variables: str) -> str:
         check=False,
     )
     output = ended.stdout.decode(errors="replace")
+    pass_on_outside_signal(ended.returncode)
     if ended.returncode:
         print(*output.splitlines()[-_SHOWN_LINES:], sep="\n", file=sys.stderr)
         raise ToolFailed(tool, output)

@@ -15,6 +15,7 @@ from iree.compiler.tools.binaries import find_tool
 from tinymlaas.contract.errors import UnsupportedModel
 from tinymlaas.contract.models.model import ModelFormat
 from tinymlaas.contract.module.compiler import ArenaPlan, ArenaTensor, Compiled, CompileTask
+from tinymlaas.system.exit_status import pass_on_outside_signal
 from tinymlaas.workers.compilers.iree import importers
 from tinymlaas.workers.compilers.iree.host_program import ALIGNMENT, HostProgram, packed_weights
 from tinymlaas.workers.compilers.iree.llvm_targets import llvm_target
@@ -98,6 +99,7 @@ def _compile_to_phase(work: Path, source: str, phase: str, flags: Sequence[str])
     variables = os.environ | {"LD_LIBRARY_PATH": str(tool.parent)}
     ran = subprocess.run(command, cwd=work, env=variables, capture_output=True, check=False)
     log = ran.stderr.decode(errors="replace")
+    pass_on_outside_signal(ran.returncode)
     if ran.returncode:
         sys.stderr.write(log)
         errors = [line.partition("error: ")[2] for line in log.splitlines() if "error: " in line]

@@ -5,7 +5,6 @@ from __future__ import annotations
 import ctypes
 import re
 import shutil
-import signal
 import subprocess
 import sys
 import tempfile
@@ -14,6 +13,7 @@ from pathlib import Path
 
 from tinymlaas.contract.errors import UnsupportedModel
 from tinymlaas.contract.module.compiler import ArenaPlan, Compiled, CompileTask, Resource
+from tinymlaas.system.exit_status import pass_on_outside_signal
 from tinymlaas.workers.compilers.plugin_program import Arena
 from tinymlaas.workers.compilers.sdk_example import render_example
 
@@ -154,8 +154,7 @@ def _run_xcore_opt(model: Path, optimised: Path, prefix: str, threads: str) -> N
             command, cwd=scratch, env={}, capture_output=True, errors="replace", check=False
         )
         print(ran.stdout, ran.stderr, file=sys.stderr)
-        if ran.returncode == -signal.SIGKILL:  # a limit was hit, which says nothing of the model
-            sys.exit("xcore-opt was killed")
+        pass_on_outside_signal(ran.returncode)
         if ran.returncode:
             lines = _ERROR.findall(ran.stderr) or ran.stderr.strip().splitlines()[:1]
             why = lines[0] if lines else f"it ended with status {ran.returncode}"
