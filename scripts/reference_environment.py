@@ -145,6 +145,13 @@ VARIABLES = (
         "the header `X-Forwarded-Prefix`, else none",
     ),
     Variable(
+        "TINYMLAAS_HTTP_EARLY_ANSWER",
+        "scheduler",
+        "`1` [begins the answer](http.md#through-a-proxy) to a long `?wait=` after 45 seconds, for "
+        "a proxy whose time limit you cannot raise",
+        "`0`",
+    ),
+    Variable(
         "TINYMLAAS_JOB_MEMORY",
         "workers",
         "upper limit for the memory of every step in the sandbox, as in `4GiB`; it covers all "

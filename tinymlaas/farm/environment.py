@@ -16,7 +16,7 @@ from tinymlaas.contract.compiler_names import NATIVE
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.job.pool_messages import PREPARE_POOL
 from tinymlaas.contract.patterns import BOARD, POOL
-from tinymlaas.contract.quantities import parse, parse_seconds, parse_size
+from tinymlaas.contract.quantities import on_off, parse, parse_seconds, parse_size
 from tinymlaas.observability.log_lines import CONSOLE, FORMATS, LOG_FORMAT_VARIABLE
 from tinymlaas.observability.logs import LogSettings
 from tinymlaas.observability.trace_settings import traces_wanted
@@ -38,6 +38,7 @@ MEMORY_VARIABLE = "TINYMLAAS_JOB_MEMORY"
 DRAIN_VARIABLE = "TINYMLAAS_DRAIN_SECONDS"
 HTTP_HOST_VARIABLE = "TINYMLAAS_HTTP_HOST"
 HTTP_PORT_VARIABLE = "TINYMLAAS_HTTP_PORT"
+EARLY_ANSWER_VARIABLE = "TINYMLAAS_HTTP_EARLY_ANSWER"
 LOG_LEVEL_VARIABLE = "TINYMLAAS_LOG_LEVEL"
 
 _LEVELS = ("DEBUG", "INFO", "WARNING", "ERROR")
@@ -56,6 +57,7 @@ class Environment:
     `status` is who may see the status page (None: it is off), `api` who may use the HTTP API.
     `boards` names the board of each pool that has real ones. `removed` are former tenants.
     `http_prefix` is the path at which a proxy serves the pages and the API.
+    `answers_early` begins the answer to a long ``?wait=`` before a proxy would give up.
     """
 
     farm: FarmSettings
@@ -74,6 +76,7 @@ class Environment:
     boards: Mapping[str, str] = field(default_factory=dict)
     removed: frozenset[str] = frozenset()
     http_prefix: str = ""
+    answers_early: bool = False
 
 
 def from_environment(environment: Mapping[str, str] = os.environ) -> Environment:
@@ -120,6 +123,7 @@ def from_environment(environment: Mapping[str, str] = os.environ) -> Environment
         read(lambda: board_pools(environment)) or {},
         one(REMOVED_VARIABLE, _parse_tenants) or frozenset(),
         one(PREFIX_VARIABLE, lambda _, text: parse_prefix(text)) or "",
+        one(EARLY_ANSWER_VARIABLE, lambda name, text: parse(on_off, text, name)) or False,
     )
     if wrong or farm is None or own is None:
         raise UsageError(*dict.fromkeys(wrong))

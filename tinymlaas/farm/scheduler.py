@@ -203,7 +203,11 @@ class _Scheduler:
         self._line: BrokerLink | None = None
         access = environment.status
         api = Api(
-            environment.api, self._metrics.count_page_view, environment.own.keyring, policy.removed
+            environment.api,
+            self._metrics.count_page_view,
+            environment.own.keyring,
+            policy.removed,
+            answers_early=environment.answers_early,
         )
         site = StatusSite(Guard(access), own_name, lambda: self._records) if access else None
         pages = Pages(

@@ -183,10 +183,11 @@ def test_waiting_and_watching_outlast_the_time_limit_of_nginx(ingress: Ingress) 
         sent = pool.submit(ingress.request, "POST", "/v1/jobs?wait=200", files=files, data=order)
         until(lambda: ingress.request("GET", "/v1/jobs/long").ok)
         watched = pool.map(watch, ("buffers", "cuts", "both"))
-        waited = pool.submit(ingress.request, "GET", "/v1/jobs/long?wait=200")
+        waited = pool.submit(ingress.request, "GET", "/v1/jobs/long?wait=200&early=true")
         time.sleep(70)
         ingress.request("DELETE", "/v1/jobs/long").raise_for_status()
-        for answer, code in ((waited.result(), 200), (sent.result(), 202)):
-            assert (answer.status_code, answer.json()["status"]) == (code, "cancelled")
+        for answer, first in ((waited.result(), " "), (sent.result(), "{")):
+            assert (answer.status_code, answer.json()["status"]) == (200, "cancelled")
+            assert answer.text[0] == first
         for states in watched:
             assert (states[-1], "compiling" in states) == ("cancelled", True)

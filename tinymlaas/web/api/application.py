@@ -69,16 +69,20 @@ class Api:
         answered: Callable[[int], None],
         keyring: Path | None = None,
         removed: Collection[str] = (),
+        *,
+        answers_early: bool = False,
     ) -> None:
         """Answer 503 until `open` is called; `answered` gets the status of each answer.
 
         `keyring` is the file that names the farm's keys. No token of a `removed` tenant is
         accepted, whether the environment, the access file or an OIDC provider vouches for it.
+        With `answers_early`, the answer to a long wait begins before the wait is over.
 
         Raises:
             UsageError: the access file cannot be read, or has mistakes.
         """
         self._keyring, self._removed = keyring, removed
+        self._answers_early = answers_early
         self._tokens = tokens
         tokens.load()
         self._providers, self._strangers = OidcVerifier(), RequestLimiter(_OIDC_THREADS)
@@ -173,6 +177,7 @@ class Api:
             functools.partial(self._authenticate, headers),
             scope[STOPPING],
             is_proxied(scope),
+            self._answers_early,
         )
         routed = {
             **scope,

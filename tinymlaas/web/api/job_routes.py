@@ -109,6 +109,17 @@ class _Waiting(Model):
     wait: Annotated[
         float, Field(ge=0, le=600, description="Seconds to wait for the job to finish."), SECONDS
     ] = 0
+    early: Annotated[
+        bool,
+        Field(
+            description="Begin the answer to a longer wait after 45 seconds, for a proxy that "
+            "gives up on silence. Then only the body tells how the wait has ended."
+        ),
+    ] = False
+
+    def silent_seconds(self, *, early_by_default: bool) -> float:
+        """Return for how long the request may wait before its answer begins."""
+        return min(self.wait, MAX_SILENT_SECONDS) if self.early or early_by_default else self.wait
 
 
 class _Listing(Model):
@@ -148,7 +159,7 @@ def submit_job(call: Call, order: NewJob, query: Annotated[_Waiting, Query()]) -
     """Send a job.
 
     The answer is 202 once the job cannot be lost any more, or 200 if it ends within `wait`.
-    Through a proxy it is 202 after 45 seconds, and its body follows when the wait is over.
+    With `early` it is 202 after 45 seconds, and its body follows when the wait is over.
     The same order sent again with the same `job_id` is the same job; another order is 409.
     After 429 there is no job, and the id is free.
     """
@@ -175,8 +186,8 @@ def submit_job(call: Call, order: NewJob, query: Annotated[_Waiting, Query()]) -
 
     if query.wait:
         deadline = time.monotonic() + query.wait
-        # An early answer cannot become 200, so it is given only where silence would end in 504.
-        seconds = min(query.wait, MAX_SILENT_SECONDS) if call.is_proxied else query.wait
+        # An early answer cannot become 200, so the operator's setting spares direct requests.
+        seconds = query.silent_seconds(early_by_default=call.answers_early and call.is_proxied)
         try:
             if ended := call.run_blocking(lambda: job.result(seconds)):
                 return answered(ended, HTTPStatus.OK)
@@ -243,7 +254,8 @@ def get_usage(call: Call) -> Response:
 def get_job(call: Call, id: Id, query: Annotated[_Waiting, Query()]) -> Response:
     """Show a job's current status, or its result if it has ended."""
     if query.wait:
-        deadline, seconds = time.monotonic() + query.wait, min(query.wait, MAX_SILENT_SECONDS)
+        deadline = time.monotonic() + query.wait
+        seconds = query.silent_seconds(early_by_default=call.answers_early)
         try:
             if ended := call.run_blocking(lambda: call.client.result(id, seconds)):
                 return as_json(respell_status(ended, call.headers))

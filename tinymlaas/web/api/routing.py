@@ -101,6 +101,7 @@ class RequestContext:
     grant_now: Callable[[], Coroutine[Any, Any, Grant]]
     stopping: Future[None]
     is_proxied: bool = False
+    answers_early: bool = False  # the operator's choice for long waits; see `waiting`
     recalled: Future[None] = field(default_factory=Future)
 
     def run_blocking(self, call: Callable[[], T]) -> T | None:

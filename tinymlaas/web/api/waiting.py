@@ -1,7 +1,8 @@
 """Waits for a job's end for longer than a proxy waits for an answer.
 
 nginx and most load balancers give up after 60 seconds of silence. So the answer to a long
-``?wait=`` begins before that, and has white space before its JSON, which parsers skip.
+``?wait=`` can begin before that, with white space before its JSON, which parsers skip. Its HTTP
+status is then only a guess, so the client or the operator has to ask for this.
 """
 
 from __future__ import annotations

@@ -2,10 +2,12 @@ apiVersion: networking.k8s.io/v1
 kind: Ingress
 metadata:
   name: status-page
-  # For /v1: large models, and events that arrive at once. Set the same for another controller.
+  # For /v1: large models, events that arrive at once, and the longest ?wait=.
+  # Set the same for another controller.
   annotations:
     nginx.ingress.kubernetes.io/proxy-body-size: 200m
     nginx.ingress.kubernetes.io/proxy-buffering: "off"
+    nginx.ingress.kubernetes.io/proxy-read-timeout: "660"
 spec:
   ingressClassName: nginx
   tls:

@@ -46,9 +46,15 @@ def served(
     given: str = f"acme={ACME},\n lab={LAB}\n",
     access: object = "",
     removed: tuple[str, ...] = (),
+    answers_early: bool = False,
 ) -> str:
     variables = {tokens.TOKENS_VARIABLE: given, tokens.ACCESS_VARIABLE: str(access)}
-    api = Api(tokens.from_environment(variables), lambda status: None, removed=removed)
+    api = Api(
+        tokens.from_environment(variables),
+        lambda status: None,
+        removed=removed,
+        answers_early=answers_early,
+    )
     if client is not None:
         api.open(lambda tenant: client, Mock(), Mock())
     well = Health(True, "well")

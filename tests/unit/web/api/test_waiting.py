@@ -1,4 +1,4 @@
-"""A long ``?wait=`` is never silent for long, and ends as a short one does."""
+"""A long ``?wait=`` has its true HTTP status, unless an early answer is asked for."""
 
 from __future__ import annotations
 
@@ -25,20 +25,23 @@ def _short_limits(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(waiting, "_AGAIN_SECONDS", 0)
 
 
-def api(results: object) -> tuple[Http, Mock]:
+def api(results: object, answers_early: bool = True) -> tuple[Http, Mock]:
     result = Mock(side_effect=results)
     client = Mock(tenant="acme", status=lambda _: COMPILING, result=result)
     client.submit.return_value = Mock(id="a", result=result)
-    return Http(served(client), ACME), result
+    return Http(served(client, answers_early=answers_early), ACME), result
 
 
 @pytest.mark.parametrize(
     ("method", "path", "code"), [("GET", "/v1/jobs/a", 200), ("POST", "/v1/jobs", 202)]
 )
-def test_white_space_comes_until_the_job_ends(method: str, path: str, code: int) -> None:
-    http, result = api([RUNS, RUNS, NoScheduler("away"), DONE])
+@pytest.mark.parametrize("asked", ["", "&early=true"], ids=["operator", "client"])
+def test_white_space_comes_until_the_job_ends(
+    method: str, path: str, code: int, asked: str
+) -> None:
+    http, result = api([RUNS, RUNS, NoScheduler("away"), DONE], answers_early=not asked)
     files = MODEL if method == "POST" else None
-    answer = http(method, f"{path}?wait=600", code, headers=PROXY, files=files)
+    answer = http(method, f"{path}?wait=600{asked}", code, headers=PROXY, files=files)
     assert answer.content.startswith(b"   {")
     assert answer.json()["status"] == "done"
     assert answer.headers.get("Location") == (files and "/v1/jobs/a")
@@ -67,3 +70,15 @@ def test_a_late_refusal_reaches_only_the_sender_of_the_job() -> None:
     sent = http.session.post(f"{http.url}/v1/jobs?wait=600", headers=PROXY, files=MODEL)
     body = json.loads(sent.content)
     assert (body["status"], body["reasons"]) == ("rejected", ["the id is taken"])
+
+
+@pytest.mark.parametrize(
+    ("method", "path", "end", "code"),
+    [("POST", "/v1/jobs", DONE, 200), ("GET", "/v1/jobs/a", NoScheduler("away"), 503)],
+)
+def test_by_default_the_status_tells_how_the_wait_ended(
+    method: str, path: str, end: JobStatus | Exception, code: int
+) -> None:
+    http, result = api([end], answers_early=False)
+    http(method, f"{path}?wait=600", code, headers=PROXY, files=MODEL if method == "POST" else None)
+    assert result.call_args.args[-1] == 600
