@@ -45,7 +45,7 @@ def format_as_c(folder: Path) -> str:
         f"enum {{ RECORDINGS = {len(logs)}, READINGS = {_REPLAYED} }};\n"
         f"static const char *const names[] = {_in_braces(names)};\n"
         f"static const uint8_t exercises[] = {_in_braces([*map(names.index, exercises)])};\n"
-        "static const int16_t recordings[][READINGS][AXES] IN_FLASH =\n"
+        "static const int16_t recordings[][READINGS][MOTION_AXES] IN_FLASH =\n"
         f"{{{values}}};\n"
     )
 

@@ -109,7 +109,7 @@ static void infer(void)
 
         do {
             value = (float)drand48() * most;
-        } while (tinymlaas_quantise(&inference, 0, i++, &value, 1));
+        } while (tinymlaas_quantise_readings(&inference, i++, &value, 1));
         (void)tinymlaas_run(&inference);
         tinymlaas_end(&inference);
     }

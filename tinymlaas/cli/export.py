@@ -60,7 +60,7 @@ def export(
     output.notices(checked.remarks)
     for system in wanted:
         system.check_core_supported(checked.archive.manifest.target.core)
-    output.notices(writing.find_speed_notes(checked.archive, wanted))
+    output.notices(writing.find_export_notes(checked.archive, wanted))
     folder = directory or module.parent
     made = tuple(writing.export(checked.archive, each, folder, release, array) for each in wanted)
     for each in made:

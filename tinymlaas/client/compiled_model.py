@@ -247,7 +247,7 @@ class CompiledModel:
         beside = content.folder if has_moved else self.path.parent
         folder = beside if directory is None else Path(directory)
         release = Metadata(version.removeprefix("v"), license)
-        warn(exporting.find_speed_notes(content.archive, [found]), stacklevel=3)
+        warn(exporting.find_export_notes(content.archive, [found]), stacklevel=3)
         with use_sandbox(content.sandbox):
             source = None if array is None else Path(array)
             made = exporting.export(content.archive, found, folder, release, source)

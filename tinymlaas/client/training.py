@@ -25,6 +25,7 @@ from tinymlaas.contract.progress import Progress
 from tinymlaas.contract.requests.options import OPTIONS, TRAINING, Options, flag, unalias
 from tinymlaas.contract.results.report import ResultStatus
 from tinymlaas.contract.wire import format_error
+from tinymlaas.models.column_names import check_same_order
 from tinymlaas.module.archive import read_archive
 from tinymlaas.module.archive_layout import TRAINED_MODEL_PATH
 from tinymlaas.module.record import read_record
@@ -201,6 +202,8 @@ def prepare_training(
     if parts.is_detector and least is not None:
         raise UsageError("these recordings give a detector, which has no --min-accuracy to meet")
     first = read_record(kept.archive).training if kept else None
+    if first is not None:
+        check_same_order(data.axes, first.columns, "the data set", "the module")
     tell((*data.notes, *parts.notes, *(check_units(data, first) if first else ())))
     path = Path(source).absolute() if isinstance(source, str | PathLike) else Path("recordings")
     file = replace(UserFile.of(pack_data_set(data), path.name), training=training)

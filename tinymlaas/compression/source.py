@@ -25,6 +25,7 @@ from tinymlaas.models.arrays import Array
 from tinymlaas.models.export_mark import find_mark
 from tinymlaas.models.float_origin import MARK, was_quantised_from_float
 from tinymlaas.models.quantising import to_real_values
+from tinymlaas.models.readings import read_trained_readings
 from tinymlaas.models.reference import OnnxReference, Reference, TfliteReference
 from tinymlaas.models.summary import InspectedModel, inspect
 from tinymlaas.models.tflite.signatures import read_signature_names
@@ -241,7 +242,16 @@ class _DequantisedModel:
         )
         classes, names = class_names.read_embedded(data), user_names.read_embedded(data)
         names = names or read_signature_names(data, summary)
-        self.boundary = ModelInterface(inputs, outputs, (), classes, find_mark(data), None, names)
+        self.boundary = ModelInterface(
+            inputs,
+            outputs,
+            (),
+            classes,
+            find_mark(data),
+            None,
+            names,
+            readings=read_trained_readings(data),
+        )
 
     def run(self, inputs: Sequence[Array]) -> list[Array]:
         return self._float.run(inputs)

@@ -79,6 +79,14 @@ class Code(Enum):
         "outside ESP-IDF and Arduino this module cannot use the ESP32-S3's vector unit, and is "
         "slower than stated: for {system}, compile the model with --option vector-unit=off"
     )
+    AXES_HAVE_OWN_STEPS = (
+        "the input's axes have different steps, so its scale is 1 and stands for counts: convert "
+        "real values with {name}_quantise_reading(real, axis), not with {name}_quantise_input0"
+    )
+    DIVIDE_BY_STEPS = (
+        "the input's axes have different steps, so its scale is 1 and stands for counts: divide "
+        "real values by {steps}; in C, a newly compiled module has {name}_quantise_reading for that"
+    )
     LEARNT_NOTHING = (
         "the model has learnt nothing that the held-out recordings can show, so do not use it: "
         "check the labels and how they were read ('tinymlaas inspect'), or record more"

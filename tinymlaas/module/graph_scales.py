@@ -7,6 +7,7 @@ cause users' integer samples to be read as real numbers.
 
 from __future__ import annotations
 
+from tinymlaas.contract.front_ends.features import differing_steps
 from tinymlaas.contract.module.compiler import ArenaTensor
 from tinymlaas.contract.tensors import TensorSpec
 from tinymlaas.module.archive import Archive
@@ -27,3 +28,16 @@ def io_tensors_with_scales(archive: Archive) -> list[ArenaTensor]:
             spec = tensor.spec.model_copy(update={"quantization": scales.get(tensor.spec.name)})
             tensors[at] = tensor.model_copy(update={"spec": spec})
     return tensors
+
+
+def list_axis_steps(archive: Archive) -> tuple[float, ...]:
+    """Return the steps that an image needs beside its scales.
+
+    An int16 input has the scale 1 if its axes' steps differ. So that a device can tell a real step
+    of 1 from an older image that lacks them, that step is listed too.
+    """
+    inputs = io_tensors_with_scales(archive)[: len(archive.manifest.inputs)]
+    scale = inputs[0].spec.quantization if inputs and inputs[0].spec.dtype == "int16" else None
+    if scale is None or scale.scale != 1:
+        return ()
+    return differing_steps(archive.manifest.front_end) or (1.0,)

@@ -50,6 +50,7 @@ _MAGIC, _CODE, _WEIGHTS = b"TMLI", 1, 2
 _HEADER = struct.Struct("<4sHH9I2H2I16s4B32s32s32sI")
 _STARTS = tuple(struct.pack("<4sHH", _MAGIC, each, HEADER_BYTES) for each in (_CODE, _WEIGHTS))
 _TENSOR = struct.Struct("<IIIfi")
+_STEPS_MARK = b"STEP"
 _SELFTEST = struct.Struct("<If")
 _Outputs = list[tuple[float, ...]]
 _FPUS, _MVES = tuple(Fpu), tuple(Mve)
@@ -103,10 +104,10 @@ def unsupported_reason(target: CapabilityClass, compiler: str) -> str | None:
     return None
 
 
-def encode_tensor_table(tensors: Sequence[ArenaTensor]) -> bytes:
+def encode_tensor_table(tensors: Sequence[ArenaTensor], steps: Sequence[float] = ()) -> bytes:
     """Encode a device image's tensor table: each tensor's arena offset, size, type and scale.
 
-    `tensors` lists the inputs first.
+    `tensors` lists the inputs first. The `steps` of the first one's axes follow the table.
     """
     rows = []
     for tensor in tensors:
@@ -120,6 +121,8 @@ def encode_tensor_table(tensors: Sequence[ArenaTensor]) -> bytes:
                 0 if scale is None else scale.zero_point,
             )
         )
+    if steps:
+        rows.append(_STEPS_MARK + struct.pack(f"<I{len(steps)}f", len(steps), *steps))
     return b"".join(rows)
 
 
@@ -209,9 +212,19 @@ def scales(image: Image) -> str:
     places = (start + index * _TENSOR.size for index in range(image.inputs + image.outputs))
     try:
         found = [_TENSOR.unpack_from(image.content, at)[3:] for at in places]
+        end = start + len(found) * _TENSOR.size
+        steps = _decode_steps(image.content[end : image.selftest - HEADER_BYTES])
     except struct.error:
         raise VerificationError("the image's table of tensors cannot be read") from None
-    return format_scales(found, image.inputs)
+    return format_scales(found, image.inputs, steps)
+
+
+def _decode_steps(data: bytes) -> tuple[float, ...]:
+    """Return the axes' steps, if the `data` between an image's tensors and self-test has any."""
+    if not data.startswith(_STEPS_MARK):
+        return ()
+    (count,) = struct.unpack_from("<4xI", data)
+    return struct.unpack_from(f"<8x{count}f", data)
 
 
 def decode_tensors(image: Image) -> list[ArenaTensor]:

@@ -109,7 +109,8 @@ def describe_weights(archive: Archive, constants: bytes) -> Image:
         stateless=not (manifest.stateful or manifest.is_streaming),
     )
     weights = Weights(code.code_id, constants, record.classes, thresholds)
-    return with_weights(header, weights, graph_scales.io_tensors_with_scales(archive))
+    tensors = graph_scales.io_tensors_with_scales(archive)
+    return with_weights(header, weights, tensors, graph_scales.list_axis_steps(archive))
 
 
 def _list_thresholds(

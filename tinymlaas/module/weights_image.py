@@ -46,17 +46,19 @@ class Weights:
     thresholds: tuple[float, ...] = ()
 
 
-def with_weights(made: Image, weights: Weights, tensors: Sequence[ArenaTensor]) -> Image:
+def with_weights(
+    made: Image, weights: Weights, tensors: Sequence[ArenaTensor], steps: Sequence[float] = ()
+) -> Image:
     """Return `made` as an image of `weights`, up to the self-test, which is appended to it.
 
-    `tensors` lists the inputs first.
+    `tensors` and `steps` are as for `encode_tensor_table`.
     """
     constants = _pad(weights.constants)
     names = _pad(b"".join(_encode_name(each) for each in weights.class_names))
     thresholds = struct.pack(f"<{len(weights.thresholds)}f", *weights.thresholds)
     names_at = CONSTANTS_OFFSET + len(constants)
     thresholds_at = names_at + len(names)
-    tensors_at, table = thresholds_at + len(thresholds), encode_tensor_table(tensors)
+    tensors_at, table = thresholds_at + len(thresholds), encode_tensor_table(tensors, steps)
     start = _START.pack(
         bytes.fromhex(weights.code_id),
         names_at if names else 0,

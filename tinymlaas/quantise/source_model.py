@@ -9,6 +9,7 @@ from typing import Protocol
 import numpy as np
 
 from tinymlaas.contract.errors import UnsupportedModel, UsageError
+from tinymlaas.contract.front_ends.sensor import Readings
 from tinymlaas.contract.models.classes import check_names_match_scores
 from tinymlaas.contract.models.heads import Head, find_head
 from tinymlaas.contract.models.model import ModelSummary
@@ -18,6 +19,7 @@ from tinymlaas.graph import Graph
 from tinymlaas.models import class_names, input_columns, user_names
 from tinymlaas.models.arrays import Array
 from tinymlaas.models.export_mark import find_mark
+from tinymlaas.models.readings import encode_readings, read_trained_readings
 from tinymlaas.models.static_shapes import Shapes
 from tinymlaas.models.summary import inspect
 
@@ -28,7 +30,8 @@ class ModelInterface:
 
     Tensors are in the model's own order and layout. `export_mark` says what the model's export was
     compared with; see `models.export_mark`. For `user_names`, see `models.user_names`, and for
-    `columns` `models.input_columns`. With a `decision`, a threshold decides its label.
+    `columns` `models.input_columns`. With a `decision`, a threshold decides its label. A model
+    of `train` has the `readings` that it was trained on.
     """
 
     inputs: tuple[TensorSpec, ...]
@@ -40,12 +43,14 @@ class ModelInterface:
     user_names: Mapping[str, str] = field(default_factory=dict)
     columns: tuple[InputColumn, ...] = ()
     decision: class_names.Decision | None = None
+    readings: Readings | None = None
 
     @property
     def marks(self) -> str:
         """The text that gives a file made from this model its names and its export mark."""
         names = class_names.encode_names(self.classes) + user_names.encode_names(self.user_names)
         names += self.decision.encode() if self.decision else ""
+        names += encode_readings(self.readings)
         return names + input_columns.encode_columns(self.columns) + self.export_mark
 
     def with_classes(self, given: Sequence[str]) -> ModelInterface:
@@ -103,6 +108,7 @@ def read_float_model(data: bytes, name: str, shapes: Shapes) -> tuple[bytes, Mod
         names,
         input_columns.read_embedded(data),
         class_names.read_decision(data),
+        read_trained_readings(data),
     )
 
 

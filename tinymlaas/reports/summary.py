@@ -17,6 +17,7 @@ from tinymlaas.contract.compiler_names import (
     STEPS,
 )
 from tinymlaas.contract.device import DeviceProfile
+from tinymlaas.contract.front_ends.features import differing_steps
 from tinymlaas.contract.models.evaluation import Evaluation
 from tinymlaas.contract.module.compressed_modules import loss_text
 from tinymlaas.contract.module.compression import Loss, Measure
@@ -84,6 +85,8 @@ def brief(
         yield from (("note", remark) for remark in chosen.reasons)
     if manifest is not None and (batch := _find_batch_size(manifest)) > 1:
         yield "note", Code.BATCH_ABOVE_ONE(batch=batch)
+    if manifest is not None and differing_steps(manifest.front_end):
+        yield "note", Code.AXES_HAVE_OWN_STEPS(name=manifest.name)
 
 
 def describe_inputs(manifest: ModuleManifest) -> str:

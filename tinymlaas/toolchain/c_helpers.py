@@ -6,12 +6,13 @@ All are inline, so the library is the same, and firmware pays only for what it c
 from __future__ import annotations
 
 import re
+import struct
 import unicodedata
 from collections import Counter
 from collections.abc import Mapping, Sequence
 
 from tinymlaas.contract.module.input_columns import UNKNOWN_CATEGORY, InputColumn
-from tinymlaas.contract.tensors import TensorSpec
+from tinymlaas.contract.tensors import DType, TensorSpec
 from tinymlaas.models.class_names import Decision
 from tinymlaas.models.column_names import split_name
 from tinymlaas.module.weights_image import Threshold
@@ -136,13 +137,18 @@ _QUANTISE = """
  * saturates, and NaN counts as 0. */
 static inline {macro}_TYPE {name}_quantise_input{number}(float real) {{
   const float steps = real / {macro}_SCALE;
-  if (!(steps > {low} && steps < {high})) {{
-    return ({macro}_TYPE)(steps <= {low} ? {least} : steps >= {high} ? {most} : {zero});
+{rounding}}}
+"""
+
+_ROUNDING = """\
+  const int32_t zero = {zero_point};
+  const float low = (float)({least} - zero), high = (float)({most} - zero);
+  if (!(steps > low && steps < high)) {{
+    return ({c_type})(steps <= low ? {least} : steps >= high ? {most} : zero);
   }}
   const int32_t whole = (int32_t)steps;
   const float rest = steps - (float)whole;
-  return ({macro}_TYPE)(whole + (rest >= 0.5f) - (rest <= -0.5f) + {macro}_ZERO_POINT);
-}}
+  return ({c_type})(whole + (rest >= 0.5f) - (rest <= -0.5f) + zero);
 """
 
 _DEQUANTISE = """
@@ -153,14 +159,9 @@ static inline float {name}_dequantise_output{number}({macro}_TYPE element) {{
 """
 
 
-def conversion_code(
-    name: str, inputs: Sequence[TensorSpec], outputs: Sequence[TensorSpec], *, fixed: bool = True
-) -> str:
-    """Return the part of the header that converts the elements of quantised inputs and outputs.
-
-    Unless the zero points are `fixed`, nothing is computed from them ahead.
-    """
-    text = "".join(_quantise_code(name, at, spec, fixed=fixed) for at, spec in enumerate(inputs))
+def conversion_code(name: str, inputs: Sequence[TensorSpec], outputs: Sequence[TensorSpec]) -> str:
+    """Return the part of the header that converts the elements of quantised inputs and outputs."""
+    text = "".join(_quantise_code(name, at, spec) for at, spec in enumerate(inputs))
     for number, spec in enumerate(outputs):
         if spec.quantization is not None:
             macro = f"{name.upper()}_OUTPUT{number}"
@@ -187,7 +188,7 @@ def class_code(
     if not classes:
         return ""
     upper, in_use = name.upper(), in_use or WeightsInUse(name)
-    literals = [_c_string_literal(each) for each in classes]
+    literals = [c_string_literal(each) for each in classes]
     numbers = [in_use.choose("class", text, str(at)) for at, text in enumerate(literals)]
     words = [_to_macro_suffix(each) for each in classes]
     uses = Counter(words)
@@ -229,7 +230,7 @@ def class_code(
 def column_code(name: str, inputs: Sequence[TensorSpec]) -> str:
     """Return the header's macros for the columns of a model that was fitted on a table."""
     columns = split_name(inputs[0]) if len(inputs) == 1 else ()
-    macros = _number_macros(f"{name.upper()}_COLUMN", dict(enumerate(columns)))
+    macros = number_macros(f"{name.upper()}_COLUMN", dict(enumerate(columns)))
     return f"\n/* The place of each column in input 0. */\n{macros}" if macros else ""
 
 
@@ -275,11 +276,11 @@ def user_name_code(
     named = {
         at: user_names[each.name] for at, each in enumerate(tensors) if each.name in user_names
     }
-    macros = _number_macros(f"{name}_{side}_INDEX".upper(), named)
+    macros = number_macros(f"{name}_{side}_INDEX".upper(), named)
     return f"\n/* The i for {name}_{side}(i), by your own names. */\n{macros}" if macros else ""
 
 
-def _number_macros(prefix: str, names: Mapping[int, str]) -> str:
+def number_macros(prefix: str, names: Mapping[int, str]) -> str:
     """Return a macro for the number of each name, or a comment if it gives no unique macro."""
     words = {number: _to_macro_suffix(each) for number, each in names.items()}
     uses = Counter(words.values())
@@ -291,20 +292,28 @@ def _number_macros(prefix: str, names: Mapping[int, str]) -> str:
     )
 
 
-def _quantise_code(name: str, number: int, spec: TensorSpec, *, fixed: bool) -> str:
+def _quantise_code(name: str, number: int, spec: TensorSpec) -> str:
     if spec.quantization is None or spec.dtype.itemsize > 2:  # a float cannot hold wider limits
         return ""
-    values, zero = 1 << 8 * spec.dtype.itemsize, spec.quantization.zero_point
-    least = 0 if spec.dtype.startswith("u") else -values // 2
-    most = least + values - 1
     macro = f"{name.upper()}_INPUT{number}"
-    ends, point = {"low": least, "high": most}, f"{macro}_ZERO_POINT"
-    limits = {
-        side: f"{end - zero}.0f" if fixed else f"(float)({end} - {point})"
-        for side, end in ends.items()
-    }
-    limits |= {"least": str(least), "most": str(most), "zero": str(zero) if fixed else point}
-    return _QUANTISE.format(name=name, number=number, macro=macro, **limits)
+    rounding = rounding_code(f"{macro}_TYPE", spec.dtype, f"{macro}_ZERO_POINT")
+    return _QUANTISE.format(name=name, number=number, macro=macro, rounding=rounding)
+
+
+def rounding_code(c_type: str, dtype: DType, zero_point: str) -> str:
+    """Return C statements that return the float ``steps`` as the nearest element of `dtype`."""
+    values = 1 << 8 * dtype.itemsize
+    least = 0 if dtype.startswith("u") else -values // 2
+    most = least + values - 1
+    return _ROUNDING.format(c_type=c_type, zero_point=zero_point, least=least, most=most)
+
+
+def c_float_literal(value: float) -> str:
+    """Return the shortest C constant of type float that equals `value` as a float."""
+    texts = (f"{value:.{digits}g}" for digits in range(1, 10))  # nine digits identify any float
+    nearest = struct.pack("f", value)
+    text = next((text for text in texts if struct.pack("f", float(text)) == nearest), f"{value!r}")
+    return f"{text}f" if "." in text or "e" in text else f"{text}.0f"
 
 
 def _to_macro_suffix(text: str) -> str:
@@ -314,7 +323,7 @@ def _to_macro_suffix(text: str) -> str:
     return "_".join(words) if all(map(str.isascii, words)) else ""
 
 
-def _c_string_literal(text: str) -> str:
+def c_string_literal(text: str) -> str:
     """Return `text` as a C string in ASCII. Question marks could begin a trigraph."""
     escaped = (
         f"\\{chr(byte)}" if byte in b'"\\?' else chr(byte) if 31 < byte < 127 else f"\\{byte:03o}"

@@ -8,25 +8,27 @@ a reset.
 from __future__ import annotations
 
 import re
-import struct
 from collections.abc import Mapping, Sequence
 
 from tinymlaas.contract.errors import CompilerCrashed
+from tinymlaas.contract.front_ends.sensor import Readings
 from tinymlaas.contract.front_ends.stream import Detector
 from tinymlaas.contract.module.anomaly import AnomalyThreshold
 from tinymlaas.contract.module.compiler import ArenaTensor, Compiled
 from tinymlaas.contract.module.input_columns import InputColumn
-from tinymlaas.contract.tensors import DType
+from tinymlaas.contract.tensors import DType, Quantization
 from tinymlaas.models.class_names import Decision
 from tinymlaas.toolchain.c_anomaly import header_code
 from tinymlaas.toolchain.c_camera import camera_header_code
 from tinymlaas.toolchain.c_helpers import (
+    c_float_literal,
     category_code,
     class_code,
     column_code,
     conversion_code,
     user_name_code,
 )
+from tinymlaas.toolchain.c_readings import counts_message_code, readings_code
 from tinymlaas.toolchain.c_steps import steps_header, steps_source
 from tinymlaas.toolchain.c_weights import WeightsInUse
 from tinymlaas.toolchain.stream_interface import stream_header_code
@@ -214,6 +216,8 @@ def generate_header(
     labels: Sequence[int] = (),
     columns: Sequence[InputColumn] = (),
     code_id: str | None = None,
+    readings: Readings | None = None,
+    graph_scale: Quantization | None = None,
 ) -> str:
     """Generate a module's public C header, ``include/<name>.h``.
 
@@ -221,7 +225,7 @@ def generate_header(
     the user's names for inputs and outputs, by those of the tensors. `labels` are the numbers by
     which an output tells the `classes`, if these are not their places. `columns` are those of a
     table that do not hold plain numbers. A `decision` tells the best class. An updatable module has
-    a `code_id`.
+    a `code_id`. For `readings` and `graph_scale`, see `readings_code`.
     """
     upper, in_use = name.upper(), WeightsInUse(name, code_id)
     inputs, outputs = ([t.spec for t in side] for side in (compiled.inputs, compiled.outputs))
@@ -230,12 +234,14 @@ def generate_header(
     )
     helpers += header_code(name, compiled, threshold, in_use)
     if helpers:
-        helpers = conversion_code(name, inputs, outputs, fixed=not in_use.can_change) + helpers
+        helpers = conversion_code(name, inputs, outputs) + helpers
+        helpers += counts_message_code(name, compiled)
     exceptions = _STATIC_DATA if compiled.static_data else ""
     if compiled.driver_symbols:
         exceptions += _DRIVER
     return _HEADER.format(
         helpers=steps_header(name, compiled)
+        + readings_code(name, compiled, readings, graph_scale, in_use)
         + in_use.guard(helpers)
         + camera_header_code(name, compiled)
         + stream_header_code(name, compiled, rate, detector, classes, in_use),
@@ -343,14 +349,6 @@ def _check_symbols_and_tensors(name: str, compiled: Compiled) -> None:
         raise CompilerCrashed("the arena's alignment is not a power of two")
 
 
-def _c_float_literal(value: float) -> str:
-    """Return the shortest C constant of type float that equals `value` as a float."""
-    texts = (f"{value:.{digits}g}" for digits in range(1, 10))  # nine digits identify any float
-    nearest = struct.pack("f", value)
-    text = next((text for text in texts if struct.pack("f", float(text)) == nearest), f"{value!r}")
-    return f"{text}f" if "." in text or "e" in text else f"{text}.0f"
-
-
 def _overlap_warning(upper: str, compiled: Compiled) -> str:
     """Return a warning that names the outputs which share bytes with an input, if there are any."""
     shared = [
@@ -392,7 +390,7 @@ def _tensor_macros(macro: str, tensor: ArenaTensor, place: int, in_use: WeightsI
         *(f"#define {macro}_DIM{axis} {size}u" for axis, size in enumerate(spec.shape)),
     ]
     if spec.quantization is not None:
-        scale = in_use.choose("scale", place, _c_float_literal(spec.quantization.scale))
+        scale = in_use.choose("scale", place, c_float_literal(spec.quantization.scale))
         zero_point = in_use.choose("zero_point", place, str(spec.quantization.zero_point))
         lines += [f"#define {macro}_SCALE {scale}", f"#define {macro}_ZERO_POINT ({zero_point})"]
     return "\n".join(lines) + "\n"

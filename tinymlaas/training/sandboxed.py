@@ -11,10 +11,12 @@ from tinymlaas import sandbox
 from tinymlaas.contract.codes import Code
 from tinymlaas.contract.digest import sha256
 from tinymlaas.contract.errors import DoesNotFit, UsageError, one_line
+from tinymlaas.contract.front_ends.sensor import MAX_COLUMNS, MAX_HEADING_CHARS, Readings
 from tinymlaas.contract.job.training import TrainedModel, TrainingGoal
 from tinymlaas.contract.models.model import ModelFormat
 from tinymlaas.contract.progress import Progress
 from tinymlaas.models import class_names
+from tinymlaas.models.readings import encode_readings
 from tinymlaas.samples.readers.python_objects import encode_npz
 from tinymlaas.samples.readers.whole_data_set import DataSet
 from tinymlaas.training.packing import unpack_data_set
@@ -106,7 +108,7 @@ def train_in_process(packed: bytes, goal: TrainingGoal) -> TrainedFiles:
         result = train_model(make_request(data, goal), show)
     except DoesNotFit as error:  # which would count as a crash outside the sandbox
         raise UsageError(*error.reasons) from None
-    model, tested = _with_class_names(result), result.test.x
+    model, tested = _with_names(result, data), result.test.x
     samples = encode_npz(tested[:: -(-len(tested) // _VERIFIED_WINDOWS)])
     about: dict[str, object]
     about = {"rate": data.rate, "resolution": data.resolution, "classes": result.classes}
@@ -132,9 +134,15 @@ def _find_held_out(data: DataSet, result: Result) -> str:
     return "files" if are_files else "groups"
 
 
-def _with_class_names(result: Result) -> bytes:
-    """Return the model's file with its classes' names, so that `compile` needs no ``--labels``."""
-    names = class_names.encode_names(result.classes)
+def _with_names(result: Result, data: DataSet) -> bytes:
+    """Return the model's file with what a header says of its classes and its readings."""
+    readings = Readings(
+        axes=result.design.axes,
+        count=result.design.window,
+        names=tuple(each[:MAX_HEADING_CHARS] for each in data.axes[:MAX_COLUMNS]),
+        rate=data.rate,
+    )
+    names = class_names.encode_names(result.classes) + encode_readings(readings)
     if result.format is ModelFormat.ONNX:
         import onnx
 

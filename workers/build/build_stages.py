@@ -17,6 +17,7 @@ from tinymlaas.contract.errors import (
     UnsupportedModel,
     one_line,
 )
+from tinymlaas.contract.front_ends.sensor import Readings
 from tinymlaas.contract.job.jobs import CandidateJob, VariantEstimate
 from tinymlaas.contract.models.classes import find_classification_output
 from tinymlaas.contract.module.anomaly import AnomalyThreshold
@@ -37,6 +38,7 @@ from tinymlaas.contract.tensors import Quantization
 from tinymlaas.models import class_names, input_columns, missing_values, user_names
 from tinymlaas.models.arrays import Array
 from tinymlaas.models.float_origin import was_quantised_from_float
+from tinymlaas.models.readings import find_readings
 from tinymlaas.module.archive_layout import (
     MODEL_PATH,
     library_path,
@@ -135,6 +137,7 @@ class Stages:
         self._from_float = self._converted = False
         self._classes: tuple[str, ...] = ()
         self._columns: tuple[InputColumn, ...] = ()
+        self._readings: Readings | None = None
         self._names: dict[str, str] = {}  # the user's, of inputs and outputs
         self._scales: dict[str, Quantization] = {}  # those that the summary lacks
         self._model: dict[str, bytes] = {}  # the members, if the module holds its model
@@ -162,6 +165,7 @@ class Stages:
             self._model = {MODEL_PATH: files.source or data}
         self._names = user_names.read_embedded(data) or self._job.signature_names
         self._columns = input_columns.read_embedded(data)
+        self._readings = find_readings(task.summary, data, self._job.sensor)
         own = class_names.read_embedded(data)
         self._classes = class_names.UserClassNames.from_names(self._job.classes, own)
         if most := self._description.can.calibration_samples:
@@ -186,7 +190,8 @@ class Stages:
         threshold = self._job.anomaly.known if self._job.anomaly else None
         if normal is not None:
             threshold = self._compute_anomaly_threshold(files, normal, compiled, library, proof)
-        rate = self._job.sensor.rate if self._job.sensor else None
+        sensor = self._readings or self._job.sensor
+        rate = sensor.rate if sensor else None
         extras = (threshold, rate, self._job.detector)
         logit, names = self._job.logit, self._names
         labels = (
@@ -194,7 +199,7 @@ class Stages:
         )
         # The library depends on none of these.
         special = logit or decision or names or labels or self._columns or self._updatable
-        if special or any(each is not None for each in extras):
+        if special or self._readings or any(each is not None for each in extras):
             header = c_interface.generate_header(
                 task.name,
                 compiled,
@@ -207,6 +212,8 @@ class Stages:
                 labels=labels,
                 columns=self._columns,
                 code_id=self._updatable.code.code_id if self._updatable else None,
+                readings=self._readings,
+                graph_scale=self._readings and self._scales.get(task.summary.inputs[0].name),
             )
             library = replace(library, header=header.encode())
         return self._pack_module(output, library, proof, threshold)
@@ -294,6 +301,7 @@ class Stages:
             export=proof.coverage.export if proof.coverage else None,
             compressed_from=job.compressed_from,
             columns=self._columns,
+            readings=self._readings,
             updatable=self._updatable.code if self._updatable else None,
         )
 

@@ -22,9 +22,10 @@ from tinymlaas.contract.module.module_record import ModuleRecord
 from tinymlaas.contract.module.timing import WORK_PATH
 from tinymlaas.contract.tensors import TensorSpec
 from tinymlaas.models import class_names, input_columns
-from tinymlaas.models.column_names import split_name
+from tinymlaas.models.column_names import split_name, to_key
 from tinymlaas.models.float_origin import was_quantised_from_float
 from tinymlaas.models.onnx.quantised import has_quantised_activations
+from tinymlaas.models.readings import find_readings
 from tinymlaas.module.archive import Archive
 from tinymlaas.module.golden_files import PROVEN_FILE
 from tinymlaas.module.golden_vectors import encode_golden
@@ -135,6 +136,7 @@ def _describe_model(stored: Archive, job: CandidateJob, model: bytes) -> ModuleR
             "scales": read_graph_scales(job.task.summary, model),
             "detector": job.detector,
             "columns": input_columns.read_embedded(model),
+            "readings": find_readings(job.task.summary, model, job.sensor),
             "updatable": describe_code(require_updatable(stored).code_id, job, model),
         }
     )
@@ -158,6 +160,12 @@ def _check_header_still_holds(stored: Archive, new: ModuleRecord, summary: Model
         ),
         "decision": (_describe_decision(new), _describe_decision(first)),
     }
+    if new.readings and first.readings:
+        axes = tuple([*map(to_key, each.names)] for each in (new.readings, first.readings))
+        if sorted(axes[0]) == sorted(axes[1]):  # other headings may well mean the same axes
+            facts["axes"] = axes
+        if new.readings.rate and first.readings.rate:
+            facts["rate"] = (f"{new.readings.rate:.3g} Hz", f"{first.readings.rate:.3g} Hz")
     for what, (ours, theirs) in facts.items():
         if ours != theirs:
             raise UnsupportedModel(

@@ -2,10 +2,10 @@
 #include <string.h>
 #include "motion.h"
 
-enum { AXES = 6, STRIDE = 8 };
+enum { STRIDE = 8 };
 
 static _Alignas(MOTION_ARENA_ALIGN) uint8_t arena[MOTION_ARENA_BYTES];
-/* An inference may overwrite the module's input. It takes counts, as integers or as floats. */
+/* An inference may overwrite the module's input. */
 static MOTION_INPUT0_TYPE window[MOTION_INPUT0_ELEMENTS];
 static unsigned filled;
 
@@ -15,24 +15,19 @@ static void classify_begin(void) {
   filled = 0;
 }
 
-/* Takes one reading, as in the logs. Returns the class if it completes a window, else -1. */
-static int classify(const int16_t reading[AXES]) {
-  for (int axis = 0; axis < AXES; axis++) {
-    window[filled++] = reading[axis];
+/* Takes one reading, in the logs' units. Returns the class if it completes a window, else -1. */
+static int classify(const float reading[MOTION_AXES]) {
+  for (unsigned axis = 0; axis < MOTION_AXES; axis++) {
+    window[filled++] = motion_quantise_reading(reading[axis], axis);
   }
   if (filled < MOTION_INPUT0_ELEMENTS) {
     return -1;
   }
   memcpy(motion_input(0), window, sizeof window);
-  filled -= STRIDE * AXES;
-  memmove(window, window + STRIDE * AXES, filled * sizeof *window);
+  filled -= STRIDE * MOTION_AXES;
+  memmove(window, window + STRIDE * MOTION_AXES, filled * sizeof *window);
   if (motion_invoke() != 0) {
     return -1;
   }
-  const float *scores = motion_output(0);
-  int best = 0;
-  for (int i = 1; i < (int)MOTION_OUTPUT0_ELEMENTS; i++) {
-    best = scores[i] > scores[best] ? i : best;
-  }
-  return best;
+  return (int)motion_best_class(motion_output(MOTION_SCORES_OUTPUT));
 }

@@ -19,8 +19,12 @@ static void replay(void (*print_line)(const char *text)) {
     const int truth = exercises[recording];
     classify_begin();
     for (int i = 0; i < READINGS; i++) {
-      int16_t reading[AXES];
-      read_flash(reading, recordings[recording][i], sizeof reading);
+      int16_t logged[MOTION_AXES];
+      float reading[MOTION_AXES];
+      read_flash(logged, recordings[recording][i], sizeof logged);
+      for (unsigned axis = 0; axis < MOTION_AXES; axis++) {
+        reading[axis] = logged[axis];
+      }
       const int found = classify(reading);
       if (found >= 0) {
         right += found == truth;

@@ -25,7 +25,7 @@ static void infer(void)
         return; /* there is no model yet */
     }
     /* This sample takes a model of any size. Your firmware knows the size, and passes all values in one call. */
-    while (tinymlaas_quantise(&inference, 0, count, &reading, 1)) {
+    while (tinymlaas_quantise_readings(&inference, count, &reading, 1)) {
         count++;
     }
     if (tinymlaas_run(&inference) == 0 && tinymlaas_dequantise(&inference, 0, 0, &score, 1)) {

@@ -235,11 +235,12 @@ static bool convert(struct tinymlaas_inference *inference, int kind, const uint3
 
     if (done) {
         memcpy(reals, words + 1, 4 * count);
-        done = kind == 'q' ? tinymlaas_quantise(inference, 0, words[0], reals, count)
-                           : tinymlaas_dequantise(inference, 0, words[0], reals, words[1]);
+        done = kind == 'q'   ? tinymlaas_quantise(inference, 0, words[0], reals, count)
+               : kind == 'Q' ? tinymlaas_quantise_readings(inference, words[0], reals, count)
+                             : tinymlaas_dequantise(inference, 0, words[0], reals, words[1]);
         if (done) {
-            say('q', kind == 'q' ? tinymlaas_input(inference, 0) : reals,
-                kind == 'q' ? tinymlaas_tensors(inference->image)->bytes : 4 * words[1]);
+            say('q', kind != 'u' ? tinymlaas_input(inference, 0) : reals,
+                kind != 'u' ? tinymlaas_tensors(inference->image)->bytes : 4 * words[1]);
         }
         tinymlaas_end(inference);
     }
@@ -359,7 +360,7 @@ int main(int count, char **arguments)
         } else if (kind == 'O') {
             memcpy(arena + argument, content + 4, bytes - 4);
             answer = infer(&inference, content, 0);
-        } else if (kind == 'q' || kind == 'u') {
+        } else if (kind == 'q' || kind == 'Q' || kind == 'u') {
             answer = convert(&inference, kind, (const uint32_t *)(const void *)content, bytes / 4 - 1);
         } else if (kind == 'j') {
             worn = argument;

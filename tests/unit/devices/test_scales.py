@@ -13,6 +13,7 @@ from tests.unit.devices import images
 from tests.unit.devices.bench import SIGNER, Device
 from tinymlaas.contract.fleets.devices import DeviceFacts
 from tinymlaas.contract.fleets.rollout_order import RolloutImage, RolloutOrder
+from tinymlaas.contract.module.scales import describe_scale_change
 from tinymlaas.module import image
 from tinymlaas.module.image import HEADER_BYTES, Image
 
@@ -21,7 +22,9 @@ OTHER_INPUT, OTHER_ZERO = ((0.025, 3), USUAL[1]), ((0.1, 4), USUAL[1])
 OTHER_OUTPUT = (USUAL[0], (0.5, 0))
 
 
-def scaled(net: Image, version: int, scales: tuple = USUAL, dtype: str = "uint8") -> bytes:
+def scaled(
+    net: Image, version: int, scales: tuple = USUAL, dtype: str = "uint8", steps: tuple = ()
+) -> bytes:
     """Return the signed image with these scales and zero points of its input and output."""
     content = bytearray(net.content)
     for number, (scale, zero) in enumerate(scales):
@@ -33,11 +36,17 @@ def scaled(net: Image, version: int, scales: tuple = USUAL, dtype: str = "uint8"
         del content[net.selftest - HEADER_BYTES + 8 :]
         spec = images.TensorSpec(name="x", shape=(4 // np.dtype(dtype).itemsize,), dtype=dtype)
         content += images.generate_self_test_inputs(images.SEED, [spec])[0].tobytes()
-    return images.signed(net, SIGNER, version, content=bytes(content))
+    end = net.selftest - HEADER_BYTES
+    table = image.encode_tensor_table([], steps)
+    content[end:end] = table
+    selftest = net.selftest + len(table)
+    return images.signed(net, SIGNER, version, content=bytes(content), selftest=selftest)
 
 
-def quantise(device: Device, *values: float, first: int = 0) -> bytes | None:
-    done = device.tell(b"q", struct.pack(f"<I{len(values)}f", first, *values))
+def quantise(
+    device: Device, *values: float, first: int = 0, readings: bool = False
+) -> bytes | None:
+    done = device.tell(b"Q" if readings else b"q", struct.pack(f"<I{len(values)}f", first, *values))
     return device.calls.pop()[1] if done else None
 
 
@@ -58,6 +67,33 @@ def test_agent_converts_numbers_like_numpy(
         wanted = np.clip(np.trunc(steps + np.copysign(0.5, steps)) + zero, limits.min, limits.max)
         assert np.frombuffer(quantise(device, value, first=1), dtype)[1] == wanted, value
         assert dequantise(device, 1, first=1) == [(wanted - zero) * scale]
+
+
+def test_agent_converts_readings_by_the_step_of_each_axis(device: Device, net: Image) -> None:
+    device.adopt(scaled(net, 1, ((1, 0),) * 2, "int16", steps=(0.001, 0.25)))
+    assert quantise(device, 1.5, -100, readings=True) == struct.pack("<2h", 1500, -400)
+    assert quantise(device, 2, first=1, readings=True)[2:] == struct.pack("<h", 8)
+    assert quantise(device, 2, 2, first=1, readings=True) is None
+    assert quantise(device, 15, -100) == struct.pack("<2h", 15, -100)
+
+
+@pytest.mark.parametrize(("scale", "wanted"), [(0.5, struct.pack("<2h", 6, 8)), (1, None)])
+def test_without_steps_the_agent_converts_readings_only_by_a_real_scale(
+    device: Device, net: Image, scale: float, wanted: bytes | None
+) -> None:
+    device.adopt(scaled(net, 1, ((scale, 0),) * 2, "int16"))
+    assert quantise(device, 3, 4, readings=True) == wanted
+
+
+def test_rollout_names_other_steps_of_the_axes(net: Image) -> None:
+    def scales(scale: float, *steps: float) -> str:
+        return image.scales(image.decode(scaled(net, 1, ((scale, 0), (1, 0)), "int16", steps)))
+
+    new = scales(1, 0.001, 0.25)
+    for running in (scales(1, 0.002, 0.25), scales(0.25), scales(1, 1)):
+        assert "have the steps 0.001,0.25, but" in describe_scale_change(running, new, followed=3)
+    for running in (new, scales(1), ""):
+        assert describe_scale_change(running, new, followed=0) == ""
 
 
 def test_agent_passes_floats_unchanged(device: Device, net: Image) -> None:

@@ -41,6 +41,7 @@ BUILT = {
     "export": {"checked": True, "framework": "Keras 3", "inputs": 9},
     "compressed_from": "c" * 64,
     "columns": [{"place": 1, "name": "grade", "categories": ["H", "L"], "takes_unknown": True}],
+    "readings": {"axes": 2, "count": 8, "names": ["x", "y"], "rate": 50.0},
     "updatable": {"code_id": "d" * 64, "operators": "e" * 64, "shapes": {"x": [1, 4]}},
 }
 TRAINING = {"candidates": [], "training_windows": 80, "training_groups": 8, "learnt": True}
@@ -109,7 +110,7 @@ def test_a_module_of_an_earlier_version_has_the_same_record(tmp_path: Path) -> N
     Path(f"{path}.board.toml").write_text(profile_text.as_toml(BOARD))
     beside = {"headings": FACTS.headings, "task": FACTS.task, "board": BOARD}
     assert read_record(old, path) == ModuleRecord.model_validate(
-        BUILT | beside | {"tensor_names": {}, "columns": [], "updatable": None}
+        BUILT | beside | {"tensor_names": {}, "columns": [], "updatable": None, "readings": None}
     )
     other = read_record(read_archive(modules.archive()), path)
     assert other == ModuleRecord(), "the files are about another archive and target"

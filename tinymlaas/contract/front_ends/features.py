@@ -143,6 +143,11 @@ class FrontEnd(Model):
 AnyFrontEnd = FrontEnd | ImageFrontEnd
 
 
+def differing_steps(made: AnyFrontEnd | None) -> tuple[float, ...]:
+    """Return each axis's step if these differ, so that the input's one scale cannot tell them."""
+    return made.features.definition.by_axis if isinstance(made, FrontEnd) else ()
+
+
 def front_end(features: Features, feeds: TensorSpec, *, continuous: bool, fpu: bool) -> FrontEnd:
     """Return the feature extraction that fills a network's input tensor.
 

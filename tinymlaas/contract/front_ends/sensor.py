@@ -1,4 +1,4 @@
-"""Defines what the user says about a sensor's recordings: their columns and their rate."""
+"""Defines what the user says about a sensor's recordings, and how a module takes its readings."""
 
 from __future__ import annotations
 
@@ -10,8 +10,10 @@ from tinymlaas.contract.base import Model, omittable
 from tinymlaas.contract.front_ends.stream import Rate
 
 MAX_COLUMNS = 1024
+MAX_HEADING_CHARS = 200
 
-Column = Annotated[str, Field(min_length=1, max_length=200)]
+Column = Annotated[str, Field(min_length=1, max_length=MAX_HEADING_CHARS)]
+_Heading = Annotated[str, Field(max_length=MAX_HEADING_CHARS)]
 Columns = Annotated[tuple[Column, ...], Field(min_length=1, max_length=MAX_COLUMNS)]
 
 
@@ -37,3 +39,21 @@ class Sensor(Model):
             group=options.group_column,
         )
         return None if found == Sensor() else found
+
+
+class Readings(Model):
+    """How a module's first input holds a sensor's readings.
+
+    Attributes:
+        axes: The values of one reading.
+        count: The readings that one inference takes.
+        planes: The input is laid out as [planes, count, axes / planes].
+        names: The axes' headings in their order, if they are known.
+        rate: The readings a second, if that is known.
+    """
+
+    axes: Annotated[int, Field(ge=1)]
+    count: Annotated[int, Field(ge=1)]
+    planes: Annotated[int, Field(ge=1)] = omittable(1)
+    names: Annotated[tuple[_Heading, ...], Field(max_length=MAX_COLUMNS)] = omittable(())
+    rate: Rate | None = omittable(None)

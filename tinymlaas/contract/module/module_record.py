@@ -11,7 +11,7 @@ from pydantic import JsonValue
 from tinymlaas.contract.base import Model, omittable
 from tinymlaas.contract.device import DeviceProfile
 from tinymlaas.contract.digest import Sha256
-from tinymlaas.contract.front_ends.sensor import Sensor
+from tinymlaas.contract.front_ends.sensor import Readings, Sensor
 from tinymlaas.contract.front_ends.stream import HeaderDetector
 from tinymlaas.contract.models.evaluation import Meaning, TaskName
 from tinymlaas.contract.module.anomaly import AnomalyThreshold
@@ -118,6 +118,7 @@ class BuildFacts(Model):
     those of inputs and outputs that only an ONNX model's operators state. `export` says how the
     model was compared with its framework. The archive holds a model that was `compressed_from`
     another. `columns` are those of the input that hold categories of text, or are not used.
+    `readings` say how the first input holds those of a sensor.
     """
 
     classes: tuple[str, ...] = omittable(())
@@ -135,6 +136,7 @@ class BuildFacts(Model):
     compressed_from: Sha256 | None = omittable(None)
     columns: tuple[InputColumn, ...] = omittable(())
     updatable: UpdatableCode | None = omittable(None)
+    readings: Readings | None = omittable(None)
 
 
 class ModuleRecord(JobFacts, BuildFacts):

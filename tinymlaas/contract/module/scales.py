@@ -11,15 +11,19 @@ from collections.abc import Sequence
 _LAST_BIT = 30  # this bit of the agent's mask covers tensor 30 and all later ones
 
 
-def format_scales(tensors: Sequence[tuple[float, int]], inputs: int) -> str:
+def format_scales(
+    tensors: Sequence[tuple[float, int]], inputs: int, steps: Sequence[float] = ()
+) -> str:
     """Format each tensor's (scale, zero point), as in ``0.1@-128->0.25@0``.
 
     The first `inputs` tensors stand before the arrow. The text is empty if no tensor has a scale.
+    The `steps` of the first input's axes follow a second arrow, where earlier versions do not read.
     """
     if not any(scale for scale, _ in tensors):
         return ""
     named = [f"{_shortest_float32_text(scale)}@{zero}" for scale, zero in tensors]
-    return f"{','.join(named[:inputs])}->{','.join(named[inputs:])}"
+    text = f"{','.join(named[:inputs])}->{','.join(named[inputs:])}"
+    return f"{text}->{','.join(map(_shortest_float32_text, steps))}" if steps else text
 
 
 def describe_scale_change(running: str, new: str, followed: int) -> str:
@@ -29,6 +33,12 @@ def describe_scale_change(running: str, new: str, followed: int) -> str:
     inputs first, which is set if the firmware reads that tensor's scale from the module. The result
     is empty if there is no such change, or if either text is empty.
     """
+    if have_other_steps(running, new):
+        return (
+            f"the module's axes have the steps {_find_steps(new)[:80]}, but it runs one with "
+            f"{_find_steps(running)[:80]}: keep these with train --for, or give --change-scales "
+            "and --change-answers if its firmware calls tinymlaas_quantise_readings"
+        )
     for number, (before, after) in enumerate(zip(_parse(running), _parse(new), strict=False)):
         if before != after and not followed >> min(number, _LAST_BIT) & 1:
             side, index, scale, zero = after
@@ -39,6 +49,21 @@ def describe_scale_change(running: str, new: str, followed: int) -> str:
                 "--change-scales if the firmware does not depend on them"
             )
     return ""
+
+
+def have_other_steps(running: str, new: str) -> bool:
+    """Return whether two `format_scales` differ in a step, and one has a step for each axis."""
+    before = _find_steps(running)
+    after = _find_steps(new)
+    return bool(before and after) and before != after and "," in before + after
+
+
+def _find_steps(text: str) -> str:
+    """Return the first input's steps, or its one scale; empty if an older image leaves it open."""
+    if listed := text.split("->")[2:]:
+        return listed[0]
+    scale = text.partition("@")[0]
+    return "" if scale in ("0", "1") else scale
 
 
 def _parse(text: str) -> list[tuple[str, int, str, str]]:

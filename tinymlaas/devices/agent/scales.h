@@ -76,6 +76,36 @@ static inline bool tinymlaas_quantise(struct tinymlaas_inference *inference, uin
     return true;
 }
 
+/* Like tinymlaas_quantise for input 0, but also right if a sensor's axes have different steps, as an accelerometer's
+ * and a gyroscope's do: tinymlaas_quantise then takes counts. `first` and `count` are elements, not whole readings.
+ * It also returns false for an image that is too old to hold the steps: make that image again. */
+static inline bool tinymlaas_quantise_readings(struct tinymlaas_inference *inference, uint32_t first,
+                                               const float *values, uint32_t count)
+{
+    const struct tinymlaas_image *image = inference->image;
+    const struct tinymlaas_tensor *input = tinymlaas_tensors(image);
+    const uint8_t *table = (const uint8_t *)(input + image->inputs + image->outputs); /* "STEP", a count, floats */
+    uint32_t axes = 0;
+
+    if (input->type != TINYMLAAS_INT16 || input->scale < 1.0f || input->scale > 1.0f) {
+        return tinymlaas_quantise(inference, 0, first, values, count);
+    }
+    if (table < (const uint8_t *)image + image->selftest && memcmp(table, "STEP", 4) == 0) {
+        memcpy(&axes, table + 4, sizeof axes);
+    }
+    if (axes == 0 || tinymlaas_scaled_size(inference, 0, first, count) == 0) {
+        return false;
+    }
+    for (uint32_t i = 0; i < count; i++) {
+        float step, counts;
+
+        memcpy(&step, table + 8 + (first + i) % axes * sizeof step, sizeof step);
+        counts = values[i] / step;
+        (void)tinymlaas_quantise(inference, 0, first + i, &counts, 1);
+    }
+    return true;
+}
+
 /* Reads `count` elements of output `index` as real numbers, from its element `first` on. Returns false, and reads
  * nothing, unless the output has these elements and is float32, int8, uint8, int16 or int32. */
 static inline bool tinymlaas_dequantise(struct tinymlaas_inference *inference, uint32_t index, uint32_t first,

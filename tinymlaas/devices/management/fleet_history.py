@@ -15,6 +15,7 @@ from tinymlaas.contract.fleets.rollout_status import (
     RolloutStatus,
     Step,
 )
+from tinymlaas.contract.module.scales import describe_scale_change
 from tinymlaas.module import image
 from tinymlaas.module.image import Image
 from tinymlaas.storage.port import ObjectDamaged
@@ -73,6 +74,8 @@ def _is_same_model(one: Image, other: Image) -> bool:
 
     The digest alone does not say so: other features in front of a network leave it as it is.
     """
-    if one.model_digest != other.model_digest or image.scales(one) != image.scales(other):
+    if one.model_digest != other.model_digest:
+        return False
+    if describe_scale_change(image.scales(one), image.scales(other), followed=0):
         return False
     return one.content == other.content or image.selftests_agree(one, other)

@@ -19,6 +19,7 @@ from tinymlaas.contract.fleets.field import ExpectedChange
 from tinymlaas.contract.fleets.rollout_order import RolloutOrder, RolloutPlan
 from tinymlaas.contract.fleets.rollout_status import DeviceProgress, RolloutStatus
 from tinymlaas.contract.models.evaluation import Meaning
+from tinymlaas.contract.module.scales import have_other_steps
 from tinymlaas.contract.requests.options import Samples as GivenSamples
 from tinymlaas.devices.management.fleet_history import find_earlier_rollout
 from tinymlaas.devices.management.fleet_room import (
@@ -235,6 +236,8 @@ def _compare_images(
     new = candidate.image
     if candidate.ends is not None and not new.stateless:
         raise _NotCompared("it keeps state, so only devices compare it")
+    if have_other_steps(image.scales(running), image.scales(new)):
+        raise _NotCompared("its axes have other steps")
     specs = [each.spec for each in image.decode_tensors(new)]
     ends = candidate.ends or ModelTensors.of(specs[: new.inputs], specs[new.inputs :])
     if plan.classes not in ((), tuple(ends.classes)):

@@ -13,6 +13,7 @@ from jinja2 import Environment, FileSystemLoader, StrictUndefined
 from tinymlaas.contract.accelerators import ETHOS_U, FPGA, GPU
 from tinymlaas.contract.compiler_names import ALIGNED_ONLY_FLAG, FAST_SECTION
 from tinymlaas.contract.errors import UsageError
+from tinymlaas.contract.front_ends.features import differing_steps
 from tinymlaas.contract.module.manifest import Level, ModuleManifest
 from tinymlaas.contract.module.stand_in import ESP_NN_MACRO
 from tinymlaas.module.archive import Archive
@@ -29,6 +30,7 @@ from tinymlaas.module.exports.sources import (
 from tinymlaas.module.exports.systems import MICROPYTHON, SYSTEMS, TFLM, BuildSystem
 from tinymlaas.module.exports.tflm_layout import interface_facts
 from tinymlaas.module.notice import NOTICE_PATH, notice
+from tinymlaas.module.record import read_record
 from tinymlaas.module.sbom import SBOM_PATH
 from tinymlaas.module.source_list import symbols_header
 from tinymlaas.targets.cores import record_of
@@ -110,6 +112,8 @@ def make_files(
         "NAME": manifest.name.upper(),
         "license": release.license,
         "manifest": manifest,
+        "readings": read_record(archive).readings,
+        "steps": differing_steps(manifest.front_end),
         "target": manifest.target,
         "core": core,
         "digest": archive.digest,

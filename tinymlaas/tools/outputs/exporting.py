@@ -4,13 +4,14 @@ from __future__ import annotations
 
 import io
 import zipfile
-from collections.abc import Iterable, Mapping
+from collections.abc import Mapping, Sequence
 from pathlib import Path
 
 from tinymlaas.contract.base import Model, omittable
 from tinymlaas.contract.codes import Code
 from tinymlaas.contract.digest import sha256
 from tinymlaas.contract.errors import UsageError
+from tinymlaas.contract.front_ends.features import differing_steps
 from tinymlaas.contract.job.order import MAX_FILE_BYTES
 from tinymlaas.module.archive import Archive
 from tinymlaas.module.exports import teensy
@@ -18,6 +19,7 @@ from tinymlaas.module.exports.package import Metadata, make_files, path_placehol
 from tinymlaas.module.exports.requirements import MemoryCheck
 from tinymlaas.module.exports.sources import has_vector_kernels
 from tinymlaas.module.exports.systems import MICROPYTHON, TFLM, BuildSystem
+from tinymlaas.module.record import read_record
 from tinymlaas.system.host import command_line
 from tinymlaas.system.inputs import read_input
 from tinymlaas.tools.outputs.delivery import check_directory, write_file
@@ -83,10 +85,20 @@ def export(
     )
 
 
-def find_speed_notes(archive: Archive, systems: Iterable[BuildSystem]) -> list[str]:
-    """Return a note for each of the `systems` under which the module is slower than stated."""
+def find_export_notes(archive: Archive, systems: Sequence[BuildSystem]) -> list[str]:
+    """Return notes on `systems` that slow the module down, and on axes with their own steps."""
     others = [system.name for system in systems if not system.saves_vector_unit]
-    return [Code.VECTOR_UNIT_UNUSED(system=name) for name in others if has_vector_kernels(archive)]
+    notes: list[str] = [
+        Code.VECTOR_UNIT_UNUSED(system=name) for name in others if has_vector_kernels(archive)
+    ]
+    name = archive.manifest.name
+    if steps := differing_steps(archive.manifest.front_end):
+        if read_record(archive).readings and MICROPYTHON not in systems:
+            notes.append(Code.AXES_HAVE_OWN_STEPS(name=name))
+        else:
+            listed = ", ".join(f"{each:.9g}" for each in steps)
+            notes.append(Code.DIVIDE_BY_STEPS(name=name, steps=listed))
+    return notes
 
 
 def export_as_file(archive: Archive, system: BuildSystem, release: Metadata) -> tuple[str, bytes]:

@@ -46,7 +46,7 @@ void loop() {
     uint32_t i = 0;
     do {
       value = random(256) / 255.0f;
-    } while (tinymlaas_quantise(&inference, 0, i++, &value, 1));
+    } while (tinymlaas_quantise_readings(&inference, i++, &value, 1));
     if (tinymlaas_run(&inference) == 0 && tinymlaas_dequantise(&inference, 0, 0, &value, 1)) {
       Serial.printf("weights %u: %.3f\n", (unsigned)inference.image->version, value);
     }

@@ -26,7 +26,7 @@ static void classify(void)
     }
     do {
         value = (float)(esp_random() % 256) / 255.0f;
-    } while (tinymlaas_quantise(&inference, 0, i++, &value, 1));
+    } while (tinymlaas_quantise_readings(&inference, i++, &value, 1));
     if (tinymlaas_run(&inference) == 0) {
         for (i = 0; tinymlaas_dequantise(&inference, 0, i, &value, 1); i++) {
             if (i == 0 || value > top) {

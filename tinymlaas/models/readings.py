@@ -1,0 +1,97 @@
+"""Finds out how a module's first input holds a sensor's readings.
+
+A trained model's file has a mark with its recordings' axes and rate, as it has one with its
+classes. So they also reach a module that is compiled from that file for another board.
+"""
+
+from __future__ import annotations
+
+import json
+import re
+from math import prod
+
+from tinymlaas.contract.errors import InvalidModel
+from tinymlaas.contract.front_ends.features import FrontEnd
+from tinymlaas.contract.front_ends.sensor import Readings, Sensor
+from tinymlaas.contract.front_ends.stream import window_of
+from tinymlaas.contract.models.model import ModelSummary
+from tinymlaas.contract.tensors import DType
+from tinymlaas.models.class_names import JSON_STRING
+
+_MARK = "readings by tinymlaas: "
+_MARKED = re.compile(rb"%b(%b)" % (_MARK.encode(), JSON_STRING))
+_INPUT_TYPES = (DType.FLOAT32, DType.INT8, DType.UINT8, DType.INT16)
+
+
+def encode_readings(readings: Readings | None) -> str:
+    """Return the text that embeds `readings` in a model file; empty for None."""
+    return _MARK + json.dumps(readings.model_dump_json()) if readings else ""
+
+
+def read_trained_readings(model: bytes) -> Readings | None:
+    """Return the readings that are embedded in a model file, if there are any.
+
+    Raises:
+        InvalidModel: the mark is damaged.
+    """
+    if (found := _MARKED.search(model)) is None:
+        return None
+    try:
+        return Readings.model_validate_json(json.loads(found[1]), extra="ignore")
+    except ValueError:
+        raise InvalidModel("the model's list of axes is damaged: train it again") from None
+
+
+def find_readings(summary: ModelSummary, model: bytes, sensor: Sensor | None) -> Readings | None:
+    """Return the readings that the module of `model` takes; None if nothing says that it takes any.
+
+    Raises:
+        InvalidModel: the model's mark is damaged.
+    """
+    if not summary.inputs or summary.inputs[0].dtype not in _INPUT_TYPES:
+        return None
+    sensor = sensor or Sensor()
+    columns = sensor.columns or ()
+    trained = read_trained_readings(model)
+    found = _find_layout(summary, trained, len(columns))
+    if found is None:
+        return None
+    if trained is not None and trained.axes == found.axes:
+        # For recordings without a rate, the features have only an assumed one.
+        rate = trained.rate and (found.rate or trained.rate)
+        found = found.model_copy(update={"names": trained.names, "rate": rate})
+    are_headings = len(columns) == found.axes and not any(map(str.isdecimal, columns))
+    names = found.names or (columns if are_headings else ())
+    return found.model_copy(update={"names": names, "rate": sensor.rate or found.rate})
+
+
+def _find_layout(summary: ModelSummary, trained: Readings | None, columns: int) -> Readings | None:
+    """Return the counts and the order of the first input's readings, and the rate of features."""
+    spec = summary.inputs[0]
+    if isinstance(summary.front_end, FrontEnd):
+        features = summary.front_end.features.definition
+        count = summary.front_end.samples
+        return Readings(axes=features.axes, count=count, rate=features.sample_rate)
+    if summary.front_end is not None or not spec.size:
+        return None
+    if (window := window_of(summary.stream, None)) is not None:
+        if 0 not in window.inputs:
+            return None
+        planes = prod(spec.shape[: window.axis])
+        return Readings(axes=spec.size // window.hop, count=window.hop, planes=planes)
+    if trained is not None and trained.count * trained.axes == spec.size:
+        return Readings(axes=trained.axes, count=trained.count)
+    return _find_layout_of_columns(summary, columns)
+
+
+def _find_layout_of_columns(summary: ModelSummary, columns: int) -> Readings | None:
+    """Return the layout of an input that holds rows of a log with so many `columns`."""
+    spec = summary.inputs[0]
+    is_table_row = columns == spec.size and summary.stream is None
+    if not columns or spec.size % columns or is_table_row or len(summary.inputs) > 1:
+        return None
+    sizes = [size for size in spec.shape if size > 1]
+    count = spec.size // columns
+    if len(sizes) < 2 or sizes[-1] == columns:
+        return Readings(axes=columns, count=count)
+    return Readings(axes=columns, count=count, planes=columns) if sizes[0] == columns else None
