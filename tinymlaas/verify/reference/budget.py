@@ -50,9 +50,10 @@ def count_ops(summary: ModelSummary) -> int:
 def golden_input_count(summary: ModelSummary) -> int:
     """Return how many golden test inputs a module ships; enough to fill a window or a state."""
     window = window_of(summary.stream, summary.front_end) if summary.streams else None
+    feeds_back = summary.stream is not None and bool(summary.stream.state)
     hops = max(
         GOLDEN_SAMPLES + (window.hops if window else 0),
-        GOLDEN_SAMPLES + EPISODE_CALLS * has_variables(summary),
+        GOLDEN_SAMPLES + EPISODE_CALLS * (has_variables(summary) or feeds_back),
         _GOLDEN_HOPS * summary.streams,
     )
     return max(min(hops, _GOLDEN_BYTES // max(_io_bytes(summary), 1)), GOLDEN_SAMPLES)

@@ -32,7 +32,7 @@ from tinymlaas.verify.reference.random_inputs import InputGenerator, Sample
 from tinymlaas.verify.reference.rounding_tolerance import measure_rounding_error
 from tinymlaas.verify.reference.runners import ModelFiles, RuntimeFactory
 from tinymlaas.verify.reference.search import NEVER, InputSearch
-from tinymlaas.verify.reference.sequences import SequenceSearch
+from tinymlaas.verify.reference.sequences import SequenceSearch, find_telling_start
 from tinymlaas.verify.reference.streams import split_into_hops
 from tinymlaas.verify.reference.tflite_hints import tflite_hints
 from tinymlaas.verify.sample_errors import Errors, sample_errors
@@ -137,7 +137,10 @@ def _signal_test_vectors(files: ModelFiles, front_end: FrontEnd, effort: Effort)
         front_end, drawing.random, budget.GOLDEN_SAMPLES + budget.extra_count(files.summary)
     )
     samples = [[each, *drawing.to_sample(drawing.generate_typical_input())[1:]] for each in signal]
-    return _ReferenceRunner(files, drawing, samples[0], effort, sequence=True).run_checked(samples)
+    examiner = _ReferenceRunner(files, drawing, samples[0], effort, sequence=True)
+    found = examiner.run_checked(samples)
+    start = find_telling_start(files.summary, found.answers.outputs)
+    return examiner.run_checked(samples[start:] + samples[:start]) if start else found
 
 
 def _stream_test_vectors(files: ModelFiles, stream: Stream, effort: Effort) -> GoldenVectors:
@@ -146,13 +149,22 @@ def _stream_test_vectors(files: ModelFiles, stream: Stream, effort: Effort) -> G
     drawing = InputGenerator(whole.summary, _find_input_hints(whole))
     windows, _ = drawing.generate_golden_inputs(1)
     if effort is not Effort.PLAIN and not stream.state:  # extremes would stay in a state
-        quick = _ReferenceRunner(whole, drawing, windows[0], effort, sequence=True).open_fastest()
-        windows[:0] = InputSearch(whole.summary, drawing, quick.run).choose_stream_windows()
+        examiner = _ReferenceRunner(whole, drawing, windows[0], effort, sequence=True)
+        watch = examiner.choose_watch(windows[0]).only_logits()
+        search = InputSearch(whole.summary, drawing, examiner.open_fastest(watch.places).run, watch)
+        windows[:0] = search.choose_stream_windows()
     more = (drawing.to_sample(drawing.generate_typical_input()) for _ in count())
     hops = split_into_hops(chain(windows, more), stream)
     samples = list(islice(hops, budget.GOLDEN_SAMPLES + budget.extra_count(files.summary)))
     own = InputGenerator(files.summary, _find_input_hints(files))
-    return _ReferenceRunner(files, own, samples[0], effort, sequence=True).run_checked(samples)
+    examiner = _ReferenceRunner(files, own, samples[0], effort, sequence=True)
+    watch = examiner.choose_watch(samples[0]).only_logits() if stream.state else Watch()
+    if watch.logits is not None:  # a detector's state averages independent inputs away
+        episodes = SequenceSearch(files.summary, own, examiner.open_fastest(watch.places).run)
+        first = budget.GOLDEN_SAMPLES
+        episode = episodes.choose(min(budget.EPISODE_CALLS, len(samples) - first))
+        samples[first : first + len(episode)] = episode
+    return examiner.run_checked(samples)
 
 
 def vectors_for_samples(files: ModelFiles, samples: list[Sample], effort: Effort) -> GoldenVectors:

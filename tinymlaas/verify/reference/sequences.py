@@ -6,7 +6,7 @@ sequence consists of *episodes*, whose inputs stay or change slowly for a while,
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 
 import numpy as np
@@ -14,6 +14,7 @@ import numpy as np
 from tinymlaas.contract.errors import UnsupportedModel
 from tinymlaas.contract.models.model import ModelSummary
 from tinymlaas.models.arrays import Array
+from tinymlaas.module.self_test_choice import SENSITIVE, measure_sensitivity
 from tinymlaas.verify.reference import budget
 from tinymlaas.verify.reference.decisions import classify, guess_scores_output, is_saturated
 from tinymlaas.verify.reference.random_inputs import InputGenerator, Sample
@@ -33,6 +34,21 @@ class _Episode:
     margins: Array
     classes: frozenset[int]
     saturated: bool
+
+
+def find_telling_start(summary: ModelSummary, outputs: Sequence[Array]) -> int:
+    """Return the call at which a test signal should begin, given its `outputs` as (calls, …).
+
+    Self-tests have only the first calls. If all their answers are saturated, they should instead
+    end with the answer that is farthest from the first one.
+    """
+    count = budget.golden_input_count(summary)
+    values = [np.unique(each[:count]).tolist() for each in outputs]
+    if measure_sensitivity(summary.outputs, values) >= SENSITIVE:
+        return 0
+    scores = np.nan_to_num(outputs[guess_scores_output(summary)].astype(np.float64))
+    distances = np.abs(scores - scores[0]).reshape(len(scores), -1).sum(axis=1)
+    return max(int(distances.argmax()) + 1 - count, 0)
 
 
 class SequenceSearch:

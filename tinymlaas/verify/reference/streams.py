@@ -48,7 +48,8 @@ class StreamReference:
         for given, computed in stream.state:
             ends = (stream.outputs[computed], stream.inputs[given])
             self._inputs[given] = _requantise_state(outputs[computed], *ends)
-        return [outputs[at] for at in stream.shown]
+        kept_tensors = outputs[len(stream.outputs) :]
+        return [outputs[at] for at in stream.shown] + kept_tensors
 
 
 def split_into_hops(samples: Iterable[Sequence[Array]], stream: Stream) -> Iterator[list[Array]]:
