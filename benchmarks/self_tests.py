@@ -4,7 +4,8 @@
 
 Each model is compiled for a Cortex-M4, and its CMake export is built for the host. One array of
 weights at a time is then set to zero. That counts if it changes an output for real samples, by a
-step or by 1e-4 of a float's range. The image's input is run in the same build.
+step or by 1e-4 of a float's range. The image's test is run in the same build: its seed, which is
+all that older agents run, and for a model with state its test sequence, by the agent's own C.
 """
 
 from __future__ import annotations
@@ -17,11 +18,12 @@ import subprocess
 import tempfile
 from collections import Counter
 from collections.abc import Iterator, Sequence
+from functools import partial
 from pathlib import Path
 from typing import Any
 
 import numpy as np
-from onnx import TensorProto, helper, numpy_helper
+from onnx import NodeProto, TensorProto, helper, numpy_helper
 
 import tinymlaas
 from benchmarks.fault_models import BUILT_IN, Array, Subject, load_folder
@@ -33,15 +35,25 @@ from tinymlaas.settings import from_environment
 from tinymlaas.workers.build.device_image import make_image
 from tinymlaas.workers.build.image_self_test import generate_self_test_inputs
 
+_Shapes = dict[str, tuple[int, ...]]
+
 BOARD, BANDS = "nucleo-l4r5zi", 16
+_AGENT = Path(tinymlaas.__file__).parent / "devices" / "agent"
 _FLOAT_CHANGE = 1e-4
 _REAL_BYTES = 200_000
 _WEIGHTS = re.compile(r"static const ([^=\n]*? (\w+_weights\w*)\[\d+\])")
 _GLUE = """#include "net_self_test.h"
+#include "module.c"
 static _Alignas(NET_ARENA_ALIGN) uint8_t arena[NET_ARENA_BYTES];
 int self_test(void) { return net_self_test(arena); }
+static int32_t setup(uint8_t *at, const uint8_t *unused) { return net_setup(at); }
+static int32_t run(uint8_t *at, const uint8_t *unused) { return net_run(at); }
+int fails_sequence(const void *image) {
+  const struct tinymlaas_code code = {0, setup, run};
+  return !passes_sequence(&code, image, arena);
+}
 void start(void) { net_init(arena); }
-void call(const void *input, void *output) {
+void infer(const void *input, void *output) {
   memcpy(net_input(0), input, NET_INPUT0_BYTES);
   net_invoke();
   memcpy(output, net_output(0), NET_OUTPUT0_BYTES);
@@ -67,18 +79,60 @@ def make_alarm(seed: int, frames: int) -> Subject:
         helper.make_node(kind, [f"t{n}", *more], [f"t{n + 1}"])
         for n, (kind, *more) in enumerate(steps)
     ]
-    x = helper.make_tensor_value_info("t0", TensorProto.FLOAT, (1, BANDS, frames))
-    y = helper.make_tensor_value_info(f"t{len(steps)}", TensorProto.FLOAT, (1, 1))
+    model = _make_model(nodes, {"t0": (1, BANDS, frames)}, {f"t{len(steps)}": (1, 1)}, constants)
+    return Subject(model, windows.astype("f4"))
+
+
+def make_slow_alarm(seed: int) -> Subject:
+    """Return a detector with a fed-back state, which fires after some 20 calls with a spectrum."""
+    random = np.random.default_rng(seed)
+    spectrum = random.permutation(np.linspace(-1, 1, BANDS))
+    calls = random.normal(0, 0.15, (16, 40, BANDS))
+    calls[3::4] += spectrum
+    constants = {
+        "filters": (spectrum[:, None] + random.normal(0, 0.2, (BANDS, 12))) / (spectrum**2).sum(),
+        "mixing": random.dirichlet(np.ones(12), 8).T * 0.06,
+        "memory": random.dirichlet(np.ones(8), 8).T * 0.94,
+        "summing": random.dirichlet(np.ones(8))[:, None] * 30,
+        "threshold": np.array([-21.0]),
+    }
+    nodes = [
+        helper.make_node("MatMul", ["x", "filters"], ["filtered"]),
+        helper.make_node("Relu", ["filtered"], ["heard"]),
+        helper.make_node("MatMul", ["heard", "mixing"], ["new"]),
+        helper.make_node("MatMul", ["state_in", "memory"], ["old"]),
+        helper.make_node("Add", ["new", "old"], ["state_out"]),
+        helper.make_node("Gemm", ["state_out", "summing", "threshold"], ["logit"]),
+        helper.make_node("Sigmoid", ["logit"], ["y"]),
+    ]
+    inputs = {"x": (1, BANDS), "state_in": (1, 8)}
+    model = _make_model(nodes, inputs, {"y": (1, 1), "state_out": (1, 8)}, constants)
+    return Subject(model, calls.reshape(-1, BANDS).astype("f4"))
+
+
+def _make_model(
+    nodes: list[NodeProto], inputs: _Shapes, outputs: _Shapes, constants: dict[str, Array]
+) -> bytes:
+    def declare(shapes: _Shapes) -> list[Any]:
+        return [helper.make_tensor_value_info(n, TensorProto.FLOAT, s) for n, s in shapes.items()]
+
     stored = [numpy_helper.from_array(v.astype("f4"), name) for name, v in constants.items()]
-    graph = helper.make_graph(nodes, "alarm", [x], [y], stored)
+    graph = helper.make_graph(nodes, "alarm", declare(inputs), declare(outputs), stored)
     model = helper.make_model(graph, opset_imports=[helper.make_opsetid("", 17)], ir_version=8)
-    return Subject(model.SerializeToString(), windows.astype("f4"))
+    return model.SerializeToString()
 
 
+_INT8 = {"quantised_only": True}
+_STREAM = {"stream": 1, "time_axis": 2}
+_STATE = {"state": "auto"}
 ALARMS = {
-    "alarm_fp32": (1, {}),
-    "alarm_int8": (1, {"quantised_only": True}),
-    "alarm_stream": (12, {"quantised_only": True, "stream": 1, "time_axis": 2}),
+    "alarm_fp32": (partial(make_alarm, frames=1), {}),
+    "alarm_int8": (partial(make_alarm, frames=1), _INT8),
+    "alarm_stream": (partial(make_alarm, frames=12), _INT8 | _STREAM),
+    "long_fp32": (partial(make_alarm, frames=50), _STREAM),
+    "long_int8": (partial(make_alarm, frames=50), _INT8 | _STREAM),
+    "slow_fp32": (make_slow_alarm, _STATE),
+    "slow_int8": (make_slow_alarm, _INT8 | _STATE),
 }
 
 
@@ -107,7 +161,7 @@ class HostBuild:
                 (folder / Path(path).name).write_text(_WEIGHTS.sub(r"\1", content.decode()))
         (folder / "glue.c").write_text(_GLUE)
         command = ["gcc", "-w", "-O1", "-shared", "-fPIC", *folder.glob("*.c"), "-lm", "-o", "m.so"]
-        subprocess.run(command, cwd=folder, check=True, capture_output=True)
+        subprocess.run([*command, f"-I{_AGENT}"], cwd=folder, check=True, capture_output=True)
         symbols = subprocess.check_output(
             ["nm", "-S", "--defined-only", folder / "m.so"], text=True
         )
@@ -121,7 +175,7 @@ class HostBuild:
         self.library.start()
         for sample in samples:
             output = np.zeros(self._output.size, self._output.dtype.value)
-            self.library.call(sample.tobytes(), output.ctypes)
+            self.library.infer(sample.tobytes(), output.ctypes)
             yield output.astype(float)
 
     def erase_each_layer(self) -> Iterator[str]:
@@ -136,7 +190,7 @@ class HostBuild:
 
 def _to_inputs(real: Array, archive: Archive) -> Array:
     spec = archive.manifest.inputs[0].spec
-    if archive.manifest.stream:
+    if archive.manifest.stream and archive.manifest.stream.window:
         real = real.transpose(0, 2, 1)
     if (steps := spec.quantization) is not None:
         limits = np.iinfo(spec.dtype.value)
@@ -146,14 +200,15 @@ def _to_inputs(real: Array, archive: Archive) -> Array:
 
 
 def measure(archive: Archive, real: Array) -> Counter[str]:
-    """Count the harmful erasures as "layers", and those that "export" and "image" notice."""
+    """Count harmful erasures as "layers", and those that "export", "image" and "seed" notice."""
     made = make_image(archive, from_environment().toolchain_cache).image
     seed, tolerance = struct.unpack_from("<If", made.content, made.selftest - image.HEADER_BYTES)
     seeded = generate_self_test_inputs(seed, [archive.manifest.inputs[0].spec])
     inputs, found = _to_inputs(real, archive), Counter[str]()
     with tempfile.TemporaryDirectory() as folder:
         build = HostBuild(archive, Path(folder))
-    assert build.library.self_test() == 0
+    file = image.encode(made)
+    assert build.library.self_test() == build.library.fails_sequence(file) == 0
     right, (expected,) = np.array([*build.run(inputs)]), build.run(seeded)
     limit = _FLOAT_CHANGE * np.ptp(right) if tolerance else 0
     for _ in build.erase_each_layer():
@@ -161,14 +216,15 @@ def measure(archive: Archive, real: Array) -> Counter[str]:
         if not all(np.abs(got - wanted).max() <= limit for got, wanted in pairs):
             (got,) = build.run(seeded)
             passes = np.abs(got - expected).max() <= tolerance * np.ptp([0, *expected])
-            found.update(layers=1, export=build.library.self_test(), image=int(not passes))
+            found.update(layers=1, export=build.library.self_test(), seed=int(not passes))
+            found["image"] += not passes or build.library.fails_sequence(file)
     return found
 
 
 def measure_alarm(name: str, seed: int, folder: Path) -> Counter[str]:
     """Return `measure` of one of the `ALARMS`."""
-    frames, options = ALARMS[name]
-    subject = make_alarm(seed, frames)
+    make, options = ALARMS[name]
+    subject = make(seed)
     return measure(compile_subject(f"{name}_{seed}", subject, folder, **options), subject.samples)
 
 
@@ -182,8 +238,8 @@ def main() -> None:
     given, total = parser.parse_args(), Counter[str]()
     subjects = {name: make for name, make in BUILT_IN.items() if name.endswith(("int8", "fp32"))}
     subjects |= load_folder(given.models) if given.models else {}
-    line = "{0:<14}{1[layers]:>7}{1[export]:>7}{1[image]:>7}".format
-    print(f"{'model':<14} layers export  image")
+    line = "{0:<14}{1[layers]:>7}{1[export]:>7}{1[image]:>7}{1[seed]:>7}".format
+    print(f"{'model':<14} layers export  image   seed")
     with tempfile.TemporaryDirectory() as temporary:
         (folder := (given.keep or Path(temporary)).resolve()).mkdir(exist_ok=True)
         for name in given.names or [*ALARMS, *subjects]:

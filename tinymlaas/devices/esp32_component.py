@@ -18,7 +18,8 @@ from tinymlaas.module.archive import Archive
 from tinymlaas.module.archive_layout import write_to_new_folder
 from tinymlaas.module.exports.package import Metadata, make_files
 from tinymlaas.module.exports.systems import BuildSystem
-from tinymlaas.module.updatable import linked_weights
+from tinymlaas.module.image_sequence import count_sequence_bytes
+from tinymlaas.module.updatable import linked_weights, require_updatable
 from tinymlaas.targets.cores import non_custom_cores, record_of
 
 PORT = Path(__file__).parent / "esp32"
@@ -113,6 +114,8 @@ def make_component(archive: Archive) -> Component:
     # The rest of an image is its header and its self-test, which holds one set of outputs.
     outputs = sum(tensor.spec.nbytes for tensor in archive.manifest.outputs)
     image_bytes = footprint.weight_bytes + len(linked.content) + outputs + 1024
+    if require_updatable(archive).has_test_sequence:
+        image_bytes += count_sequence_bytes(archive.manifest)
     table = plan_partitions(image_bytes, footprint.flash_bytes)
     facts = {
         "table": table,

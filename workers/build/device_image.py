@@ -36,6 +36,7 @@ from tinymlaas.toolchain.static_library import build_library
 from tinymlaas.verify.replay.archive_run import may_keep_state, verify_golden
 from tinymlaas.verify.run import ModuleInterface, RunResult, run_module
 from tinymlaas.workers.build.image_self_test import (
+    add_test_sequence,
     first_seed,
     generate_self_test_inputs,
     make_self_test,
@@ -118,6 +119,8 @@ def make_image(archive: Archive, cache: Path, address: int | None = None) -> Uns
     }
     meaning = image_meaning.infer_meaning_code(manifest, golden)
     whole = replace(bare, content=bare.content + selftest, meaning=meaning)
+    if address is None:  # the agent does not run on an AVR
+        whole = add_test_sequence(whole, manifest, samples, ran.outputs[1:])
     return UnsignedImage(whole, ran, layer_entries(archive, functions))
 
 

@@ -18,9 +18,10 @@ from tinymlaas.verify.replay.archive_run import run_archive, verify_golden
 from tinymlaas.verify.replay.other_weights import with_constants
 from tinymlaas.verify.run import RunResult
 from tinymlaas.workers.build.image_self_test import (
+    add_test_sequence,
     generate_first_calls,
+    make_seeded_calls_test,
     make_self_test,
-    make_sequence_test,
 )
 
 Outputs = Sequence[Sequence[Array]]
@@ -38,7 +39,7 @@ def make_own_weights_image(archive: Archive, cache: Path) -> tuple[Image, RunRes
     bound, golden = with_constants(archive, read_constants(archive)), decode_golden(archive.members)
     ran, tested = run_with_self_test(bound, split_samples(golden.inputs, golden.samples), cache)
     verify_golden(archive, golden, ran)
-    return pack_weights(bound, cache, tested), ran
+    return pack_weights(bound, cache, ran, tested), ran
 
 
 def require_verified(archive: Archive) -> None:
@@ -64,10 +65,10 @@ def run_with_self_test(
     return replace(ran, outputs=ran.outputs[:count]), ran.outputs[count:]
 
 
-def pack_weights(bound: Archive, cache: Path, tested: Outputs) -> Image:
+def pack_weights(bound: Archive, cache: Path, ran: RunResult, tested: Outputs) -> Image:
     """Return the image of the verified weights that a module is `bound` to by `with_constants`.
 
-    `tested` are the further answers of `run_with_self_test`.
+    `ran` and `tested` come from `run_with_self_test`, on samples that begin with the golden ones.
     """
     manifest, rounds = bound.manifest, require_updatable(bound).has_floats
     made = describe_weights(bound, read_constants(bound))
@@ -76,11 +77,16 @@ def pack_weights(bound: Archive, cache: Path, tested: Outputs) -> Image:
         return run_archive(bound, samples, cache).outputs
 
     if manifest.stateful:
-        calls, test = make_sequence_test(manifest, tested, rounds_otherwise=rounds)
+        calls, test = make_seeded_calls_test(manifest, tested, rounds_otherwise=rounds)
     else:
         calls, test = 1, make_self_test(manifest, tested[0], run, rounds_otherwise=rounds)
-    meaning = image_meaning.infer_meaning_code(manifest, decode_golden(bound.members))
-    return replace(made, content=made.content + test, selftest_calls=calls, meaning=meaning)
+    golden = decode_golden(bound.members)
+    meaning = image_meaning.infer_meaning_code(manifest, golden)
+    made = replace(made, content=made.content + test, selftest_calls=calls, meaning=meaning)
+    if not require_updatable(bound).has_test_sequence:
+        return made
+    inputs = split_samples(golden.inputs, golden.samples)
+    return add_test_sequence(made, manifest, inputs, ran.outputs, rounds_otherwise=rounds)
 
 
 def run_weights_image(

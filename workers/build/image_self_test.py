@@ -1,8 +1,9 @@
-"""Chooses the seed from which a device generates the input of an image's self-test."""
+"""Chooses the inputs of an image's self-test: a seed, and with state a stored sequence."""
 
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
+from itertools import takewhile
 from typing import Any
 
 import numpy as np
@@ -11,7 +12,9 @@ from numpy.typing import NDArray
 from tinymlaas.contract.module.manifest import ModuleManifest
 from tinymlaas.contract.tensors import DType, TensorSpec
 from tinymlaas.models.arrays import Array
-from tinymlaas.module.image import encode_selftest_table
+from tinymlaas.module.golden_vectors import stack
+from tinymlaas.module.image import Image, encode_selftest_table
+from tinymlaas.module.image_sequence import count_sequence_calls, with_sequence
 from tinymlaas.module.self_test_choice import SENSITIVE, measure_sensitivity
 from tinymlaas.targets.cores import record_of
 from tinymlaas.verify.run import RunFailed
@@ -73,7 +76,7 @@ def generate_first_calls(manifest: ModuleManifest) -> list[list[Array]]:
     return [[next(arrays) for _ in inputs] for _ in range(count)]
 
 
-def make_sequence_test(
+def make_seeded_calls_test(
     manifest: ModuleManifest, answers: Sequence[Outputs], *, rounds_otherwise: bool
 ) -> tuple[int, bytes]:
     """Return the number of inferences and the self-test for the weights of a module with state.
@@ -85,8 +88,51 @@ def make_sequence_test(
     return last + 1, _encode(first_seed(manifest), answers[last], rounds_otherwise=rounds_otherwise)
 
 
+def add_test_sequence(
+    image: Image,
+    manifest: ModuleManifest,
+    inputs: Sequence[Sequence[Array]],
+    answers: Sequence[Outputs],
+    *,
+    rounds_otherwise: bool = False,
+) -> Image:
+    """Return `image` with as many golden `inputs` as fit, and the module's verified `answers`.
+
+    The image of a module without state stays as it is.
+    """
+    count = min(count_sequence_calls(manifest), len(inputs))
+    answers = list(takewhile(_is_finite, answers[:count]))
+    if not answers:
+        return image
+    bounds = [_find_bound(each, manifest, rounds_otherwise) for each in stack(answers)]
+    calls = [
+        b"".join(map(_to_bytes, (*given, *expected)))
+        for given, expected in zip(inputs, answers, strict=False)
+    ]
+    return with_sequence(image, bounds, calls)
+
+
+def _find_bound(values: Array, manifest: ModuleManifest, rounds_otherwise: bool) -> float:
+    """Return the largest error that passes in an output that has these `values` in a sequence."""
+    if values.dtype != np.float32:
+        return _OWN_BUILD_STEPS_TOLERANCE * 256.0**values.itemsize if rounds_otherwise else 0.0
+    share = _FLOAT_TOLERANCE
+    if rounds_otherwise:
+        verified = manifest.verification.numerics.tolerance if manifest.verification else 0.0
+        share = max(_OWN_BUILD_TOLERANCE, verified)
+    return share * (float(values.max(initial=0)) - float(values.min(initial=0)))
+
+
+def _is_finite(outputs: Outputs) -> bool:
+    return all(np.isfinite(each).all() for each in outputs)
+
+
+def _to_bytes(array: Array) -> bytes:
+    return array.astype(array.dtype.newbyteorder("<")).tobytes()
+
+
 def _rate(specs: Sequence[TensorSpec], outputs: Outputs) -> float:
-    if not all(np.isfinite(each).all() for each in outputs):
+    if not _is_finite(outputs):
         return -1.0
     return measure_sensitivity(specs, [np.unique(each).tolist() for each in outputs])
 
@@ -104,8 +150,7 @@ def _encode(seed: int, outputs: Outputs, *, rounds_otherwise: bool) -> bytes:
     if rounds_otherwise:
         stepped = any(array.dtype.kind in "iu" and array.itemsize <= 2 for array in outputs)
         tolerance = _OWN_BUILD_STEPS_TOLERANCE if stepped else _OWN_BUILD_TOLERANCE
-    expected = [array.astype(array.dtype.newbyteorder("<")).tobytes() for array in outputs]
-    return encode_selftest_table(seed, tolerance, expected)
+    return encode_selftest_table(seed, tolerance, [_to_bytes(each) for each in outputs])
 
 
 def generate_self_test_inputs(seed: int, inputs: Sequence[TensorSpec]) -> list[Array]:

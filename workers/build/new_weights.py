@@ -119,7 +119,7 @@ def make_new_weights(
         record = record.model_copy(update={"anomaly_threshold": threshold})
         module = replace(module, members={**module.members, **encode_record(record)})
         notes = (*notes, *filter(None, [threshold.doubt]))
-    made = pack_weights(module, cache, tested)
+    made = pack_weights(module, cache, ran, tested)
     bench.progress.end(WHO, "verified")
     return NewWeights(made, module, ran, notes)
 
@@ -128,6 +128,7 @@ def _describe_model(stored: Archive, job: CandidateJob, model: bytes) -> ModuleR
     """Return the stored module's record with what a new `model` changes."""
     first, own = read_record(stored), class_names.read_embedded(model)
     classes = class_names.UserClassNames.from_names(job.classes, own) or class_names_of(first)
+    code = require_updatable(stored)
     return first.model_copy(
         update={
             "classes": tuple(each.encode(errors="replace").decode() for each in classes),
@@ -137,7 +138,9 @@ def _describe_model(stored: Archive, job: CandidateJob, model: bytes) -> ModuleR
             "detector": job.detector,
             "columns": input_columns.read_embedded(model),
             "readings": find_readings(job.task.summary, model, job.sensor),
-            "updatable": describe_code(require_updatable(stored).code_id, job, model),
+            "updatable": describe_code(
+                code.code_id, job, model, has_test_sequence=code.has_test_sequence
+            ),
         }
     )
 

@@ -42,10 +42,13 @@ def split_off_weights(
     members = {member: output.files[path] for member, path in paths.items()}
     extras = tuple(path for path in compiled.extras if path not in paths.values())
     rest = Output(compiled.model_copy(update={"extras": extras}), output.files)
-    return rest, UpdatableParts(describe_code(code_id, job, model), members)
+    code = describe_code(code_id, job, model, has_test_sequence=compiled.stateful)
+    return rest, UpdatableParts(code, members)
 
 
-def describe_code(code_id: str, job: CandidateJob, model: bytes) -> UpdatableCode:
+def describe_code(
+    code_id: str, job: CandidateJob, model: bytes, *, has_test_sequence: bool
+) -> UpdatableCode:
     """Return what a record says of the code with `code_id`, for the `model` of a `job`."""
     summary, decision = job.task.summary, class_names.read_decision(model)
     return UpdatableCode(
@@ -57,6 +60,7 @@ def describe_code(code_id: str, job: CandidateJob, model: bytes) -> UpdatableCod
         decided_class=decision.place if decision else None,
         decision_threshold=decision.threshold if decision else None,
         has_floats=_has_floats(summary),
+        has_test_sequence=has_test_sequence,
     )
 
 

@@ -26,6 +26,7 @@ from tests.unit.devices.weights import NET, OTHER, Code
 from tests.unit.devices.weights_device import Device, compile_library
 from tinymlaas.contract.fleets.devices import LINKED_VERSION
 from tinymlaas.module.image import Image
+from tinymlaas.module.image_sequence import with_sequence
 from tinymlaas.signing.keys import LocalSigner
 
 LINKED = NET.linked_factor
@@ -312,6 +313,23 @@ def test_self_test_has_its_inferences_and_its_tolerance(
     device: Device, how: dict[str, float], calls: int, passes: bool
 ) -> None:
     device.update(images.signed(replace(NET.image(9, **how), selftest_calls=calls), SIGNER, 2))
+    assert device.standing() == ((2, 0, 0) if passes else (LINKED_VERSION, SELF_TEST, 2))
+
+
+@pytest.mark.parametrize(
+    ("answers", "bound", "passes"),
+    [
+        ([18, 19, 20], 0, True),
+        ([18, 20, 20], 0, False),
+        ([18, 19, 22], 2, True),
+        ([18, 19, 17], 2, False),
+    ],
+)
+def test_each_answer_of_a_test_sequence_is_compared(
+    device: Device, answers: list[int], bound: int, passes: bool
+) -> None:
+    calls = [bytes([2, 0, 0, 1, answer]) for answer in answers]
+    device.update(images.signed(with_sequence(NET.image(9, step=1), [bound], calls), SIGNER, 2))
     assert device.standing() == ((2, 0, 0) if passes else (LINKED_VERSION, SELF_TEST, 2))
 
 

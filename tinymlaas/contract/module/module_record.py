@@ -66,6 +66,9 @@ class UpdatableCode(Model):
     model's operators and their places. A model with a decision of its own chooses the class at
     `decided_class`, from `decision_threshold` on if it has one. `has_floats` says that the code
     computes in floating point, which C compilers round differently.
+
+    With `has_test_sequence`, images of its weights hold a test sequence. An older module's do not,
+    because its devices' slots may have no room for one.
     """
 
     code_id: Sha256
@@ -76,6 +79,7 @@ class UpdatableCode(Model):
     decided_class: int | None = omittable(None)
     decision_threshold: float | None = omittable(None)
     has_floats: bool = omittable(False)
+    has_test_sequence: bool = omittable(False)
 
 
 class TimeLimit(Model):

@@ -87,6 +87,77 @@ static bool near(const uint8_t *found, const uint8_t *expected, uint32_t bytes, 
     return worst <= tolerance * (most - least);
 }
 
+/* Returns an integer element, or the bits of a float; the low half of an int64. */
+static int32_t element(uint32_t type, const uint8_t *at)
+{
+    int32_t word;
+
+    switch (type) {
+    case TINYMLAAS_INT8:
+        return (int8_t)*at;
+    case TINYMLAAS_UINT8:
+    case TINYMLAAS_BOOL:
+        return *at;
+    case TINYMLAAS_INT16:
+    case TINYMLAAS_FLOAT16:
+        return (int16_t)(at[0] | at[1] << 8);
+    default:
+        memcpy(&word, at, sizeof word);
+        return word;
+    }
+}
+
+/* Whether each element of an output is at most `bound` from the expected one. */
+static bool is_within(const struct tinymlaas_tensor *tensor, const uint8_t *found, const uint8_t *expected, float bound)
+{
+    uint32_t type = tensor->type;
+
+    if (type > TINYMLAAS_INT16) {
+        return memcmp(found, expected, tensor->bytes) == 0;
+    }
+    for (uint32_t at = 0; at < tensor->bytes; at += SIZES[type]) {
+        union {
+            int32_t integer;
+            float real;
+        } a = {element(type, found + at)}, b = {element(type, expected + at)};
+        float off = type == TINYMLAAS_FLOAT32 ? a.real - b.real : (float)(a.integer - b.integer);
+        if (!(off <= bound && -off <= bound)) {
+            return false;
+        }
+    }
+    return true;
+}
+
+/* Runs the test sequence that a model with state has just before its self-test, if there is one.
+ * `code` is null for an image that holds its own code. */
+static bool passes_sequence(const struct tinymlaas_code *code, const struct tinymlaas_image *image, uint8_t *arena)
+{
+    const struct tinymlaas_tensor *inputs = tinymlaas_tensors(image), *outputs = inputs + image->inputs;
+    const uint8_t *end = (const uint8_t *)image + image->selftest - 8, *bounds;
+    const uint8_t *constants = tinymlaas_constants(image);
+    uint32_t bytes;
+    bool passed;
+
+    if (memcmp(end + sizeof bytes, "TSEQ", 4) != 0) {
+        return true;
+    }
+    memcpy(&bytes, end, sizeof bytes);
+    bounds = end - bytes;
+    passed = (code != 0 ? code->setup(arena, constants) : tinymlaas_module_setup(image, arena)) == 0;
+    for (const uint8_t *at = bounds + image->outputs * sizeof(float); passed && at < end;) {
+        for (uint32_t i = 0; i < image->inputs; at += inputs[i++].bytes) {
+            memcpy(arena + inputs[i].offset, at, inputs[i].bytes);
+        }
+        passed = (code != 0 ? code->run(arena, constants) : tinymlaas_module_run(image, arena)) == 0;
+        for (uint32_t i = 0; passed && i < image->outputs; at += outputs[i++].bytes) {
+            float bound;
+            memcpy(&bound, bounds + i * sizeof bound, sizeof bound);
+            passed = is_within(&outputs[i], arena + outputs[i].offset, at, bound);
+        }
+    }
+    return passed;
+}
+
 bool tinymlaas_module_selftest(const struct tinymlaas_image *image, uint8_t *arena)
 {
     const struct tinymlaas_tensor *tensor = tinymlaas_tensors(image), *outputs = tensor + image->inputs;
@@ -114,7 +185,7 @@ bool tinymlaas_module_selftest(const struct tinymlaas_image *image, uint8_t *are
         }
         expected += tensor->bytes;
     }
-    return true;
+    return passes_sequence(0, image, arena);
 }
 
 uint32_t tinymlaas_digest(uint32_t digest, const void *data, uint32_t bytes)
@@ -166,46 +237,15 @@ uint32_t tinymlaas_module_interface(const struct tinymlaas_image *image, char *t
     return made.used;
 }
 
-/* Returns an integer element, or the bits of a float; the low half of an int64. */
-static int32_t element(uint32_t type, const uint8_t *at)
-{
-    int32_t word;
-
-    switch (type) {
-    case TINYMLAAS_INT8:
-        return (int8_t)*at;
-    case TINYMLAAS_UINT8:
-    case TINYMLAAS_BOOL:
-        return *at;
-    case TINYMLAAS_INT16:
-    case TINYMLAAS_FLOAT16:
-        return (int16_t)(at[0] | at[1] << 8);
-    default:
-        memcpy(&word, at, sizeof word);
-        return word;
-    }
-}
-
 #ifdef TINYMLAAS_WEIGHTS_ONLY
 /* Whether an output is within `tolerance` of the expected one. That of a quantised output is a share of its type's
  * range: firmware compiles its code itself, and another compiler may round the floats before it in another way. */
 static bool agrees(const struct tinymlaas_tensor *tensor, const uint8_t *found, const uint8_t *expected, float tolerance)
 {
-    uint32_t type = tensor->type;
-    float steps;
-
-    if (type < TINYMLAAS_INT8 || type > TINYMLAAS_INT16) {
-        return memcmp(found, expected, tensor->bytes) == 0 ||
-               (type == TINYMLAAS_FLOAT32 && near(found, expected, tensor->bytes, tolerance));
+    if (tensor->type == TINYMLAAS_FLOAT32) {
+        return memcmp(found, expected, tensor->bytes) == 0 || near(found, expected, tensor->bytes, tolerance);
     }
-    steps = tolerance * (float)(1 << 8 * SIZES[type]);
-    for (uint32_t at = 0; at < tensor->bytes; at += SIZES[type]) {
-        int32_t off = element(type, found + at) - element(type, expected + at);
-        if ((float)(off < 0 ? -off : off) > steps) {
-            return false;
-        }
-    }
-    return true;
+    return is_within(tensor, found, expected, tolerance * (tensor->type == TINYMLAAS_INT16 ? 65536.0f : 256.0f));
 }
 
 bool tinymlaas_weights_selftest(const struct tinymlaas_code *code, const struct tinymlaas_image *image, uint8_t *arena)
@@ -229,7 +269,7 @@ bool tinymlaas_weights_selftest(const struct tinymlaas_code *code, const struct 
     for (tensor = outputs; passed && tensor < outputs + image->outputs; expected += tensor++->bytes) {
         passed = agrees(tensor, arena + tensor->offset, expected, tolerance);
     }
-    return passed;
+    return passed && passes_sequence(code, image, arena);
 }
 #endif
 

@@ -18,13 +18,14 @@ def own_store(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("TINYMLAAS_KEYS", str(tmp_path / "keys"))
 
 
-@pytest.mark.wide("alarm_int8")
+@pytest.mark.wide("alarm_int8", "long_int8")
 @pytest.mark.parametrize("name", self_tests.ALARMS)
 def test_self_tests_notice_each_erased_layer_of_an_alarm(name: str, tmp_path: Path) -> None:
     found = self_tests.measure_alarm(name, 0, tmp_path)
-    assert (found["layers"], found["export"]) == (3, 3)
-    if name != "alarm_stream":  # an image's self-test is one hop
-        assert found["image"] == 3
+    layers = 4 if name.startswith("slow") else 3
+    assert found["layers"] == found["export"] == found["image"] == layers
+    if name in ("alarm_fp32", "alarm_int8"):  # without state, the seed is enough
+        assert found["seed"] == layers
 
 
 @pytest.mark.slow

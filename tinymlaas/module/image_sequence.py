@@ -1,0 +1,52 @@
+"""Encodes the test sequence of an image: stored inputs for a model with state, and its answers.
+
+Random inputs seldom move the answer of such a model, so the self-test from a seed shows little.
+The sequence lies just before that self-test, where older agents do not look.
+"""
+
+from __future__ import annotations
+
+import struct
+from collections.abc import Sequence
+from dataclasses import replace
+
+from tinymlaas.contract.module.manifest import ModuleManifest
+from tinymlaas.module.image import HEADER_BYTES, Image
+
+_MARKER = b"TSEQ"
+_MIN_BYTES = 4 << 10
+_MAX_BYTES = 16 << 10
+_MAX_INSTRUCTIONS = 100_000_000  # a device runs all calls without a pause
+
+
+def count_sequence_bytes(manifest: ModuleManifest) -> int:
+    """Return the most bytes that the calls of a module's test sequence may take."""
+    if not manifest.stateful:
+        return 0
+    return min(max(manifest.footprint.flash_bytes // 4, _MIN_BYTES), _MAX_BYTES)
+
+
+def count_sequence_calls(manifest: ModuleManifest) -> int:
+    """Return the most calls that a module's test sequence may have."""
+    call_bytes = sum(each.spec.nbytes for each in (*manifest.inputs, *manifest.outputs))
+    measured = manifest.verification.instructions if manifest.verification else None
+    instructions = measured or manifest.footprint.flash_bytes
+    return min(
+        count_sequence_bytes(manifest) // max(call_bytes, 1),
+        _MAX_INSTRUCTIONS // max(instructions, 1),
+    )
+
+
+def with_sequence(image: Image, bounds: Sequence[float], calls: Sequence[bytes]) -> Image:
+    """Return `image` with a test sequence.
+
+    Args:
+        image: an image that has no sequence yet.
+        bounds: for each output, the largest error that passes; in steps if it is quantised.
+        calls: for each call, its inputs and then its expected outputs.
+    """
+    sequence = struct.pack(f"<{len(bounds)}f", *bounds) + b"".join(calls)
+    sequence += struct.pack("<I", len(sequence)) + _MARKER
+    at = image.selftest - HEADER_BYTES
+    content = image.content[:at] + sequence + image.content[at:]
+    return replace(image, content=content, selftest=image.selftest + len(sequence))
