@@ -38,6 +38,7 @@ from tinymlaas.contract.job.pool_messages import (
     TimeTask,
     WorkerStanding,
 )
+from tinymlaas.contract.job.task_adapter import infer_label
 from tinymlaas.contract.module.board_times import BoardTime, MeasureTask
 from tinymlaas.contract.results.history import RaceRecord
 from tinymlaas.contract.wire import MalformedMessage
@@ -51,7 +52,6 @@ from tinymlaas.scheduler.dispatch.telemetry import (
     Meter,
     NullJobObserver,
     NullMeter,
-    infer_kind,
 )
 from tinymlaas.scheduler.dispatch.worker_deaths import last_log_lines
 from tinymlaas.scheduler.effects import (
@@ -477,7 +477,7 @@ class Core:
         end = self.faults.retry_if_signer_untrusted(check_outcome_matches_task(end))
         wanted = self.actions.get(end.action)
         action = self.actions.on_task_end(end, self._clock.seconds())
-        self._meter.task_ended(end, wanted.need.kind if wanted else infer_kind(end))
+        self._meter.task_ended(end, wanted.need.label if wanted else infer_label(end))
         if action is None:
             again = end.status in (TaskStatus.RETRY, TaskStatus.SUSPECT, TaskStatus.STALE)
             self._events["retried" if again else "unwanted"] += 1

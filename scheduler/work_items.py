@@ -1,26 +1,26 @@
-"""Describes the tasks that go to pools, each with the digest that names its result.
+"""Makes the tasks that an order needs, and addresses a task to a pool.
 
-A task inspects or quantises an order's model, or runs a module on the user's samples. The tasks
-that build modules are listed by `candidates`.
+The tasks that build modules are listed by `rules.candidates`.
 """
 
 from __future__ import annotations
 
 from dataclasses import dataclass, field
+from typing import Any
 
+from tinymlaas.contract.base import Model
 from tinymlaas.contract.digest import digest_of
 from tinymlaas.contract.job.jobs import CandidateJob
 from tinymlaas.contract.job.order import CompileOrder, Payload
 from tinymlaas.contract.job.pool_messages import (
-    PREPARE_POOL,
     BuildTask,
     Comparing,
     InspectTask,
     JudgeTask,
     ModelFile,
     QuantiseTask,
-    Work,
 )
+from tinymlaas.contract.job.task_kinds import CompareTask, TaskKind, kind_of
 from tinymlaas.contract.module.abilities import NONE, Abilities
 from tinymlaas.contract.results.report import CandidateReport
 
@@ -35,26 +35,34 @@ class WorkItem:
 
     action: str
     pool: str
-    work: Work
+    work: Model
     service: str
     abilities: Abilities = field(default_factory=lambda: NONE, compare=False)
 
+    @classmethod
+    def of(cls, work: Model, pool: str, service: str, abilities: Abilities = NONE) -> WorkItem:
+        """Return the item for the task `work`, named by the key that its kind declares."""
+        return cls(kind_of(work).key(work, service), pool, work, service, abilities)
+
     @property
-    def kind(self) -> str:
-        """The kind of work. Tasks of one kind and pool take a similar time."""
-        work = self.work
-        if isinstance(work, InspectTask) and work.training is not None:
-            return "train"
-        if not isinstance(work, QuantiseTask) or work.compressing is None:
-            return work.kind
-        if (goal := work.compressing.goal) is None:
-            return "evaluate"
-        return "train" if goal.fastest or work.compressing.student else "compress"
+    def kind(self) -> TaskKind[Any, Any]:
+        """The declaration of this kind of work."""
+        return kind_of(self.work)
+
+    @property
+    def label(self) -> str:
+        """The task's label in metrics. Tasks of one label and pool take a similar time."""
+        return self.kind.label(self.work) or self.kind.name
 
     @property
     def is_long(self) -> bool:
-        """Whether the work usually takes minutes, and so goes into its pool's long lane."""
-        return self.kind in ("compress", "train")
+        """Whether the task goes into its pool's long lane."""
+        return self.kind.lane == "long"
+
+    @property
+    def runs_compiler(self) -> bool:
+        """Whether the task compiles a candidate."""
+        return self.kind.compiler(self.work) is not None
 
 
 def inspection_hash(order: CompileOrder, service: str) -> str:
@@ -65,11 +73,11 @@ def inspection_hash(order: CompileOrder, service: str) -> str:
     return digest_of({"shapes": shapes, "service": service} | signature | stream)
 
 
-def quantisation_item(order: CompileOrder, service: str) -> WorkItem:
-    """Return the work of quantising the order's model. The order must have calibration samples."""
+def make_quantise_task(order: CompileOrder) -> QuantiseTask:
+    """Return the task that quantises the order's model, which must have calibration samples."""
     calibration = order.calibration
     assert calibration is not None  # noqa: S101 - for the type checker: the caller has asked
-    task = QuantiseTask(
+    return QuantiseTask(
         model=generic_file(order.model),
         samples=generic_file(calibration.samples, "calibration"),
         activations=calibration.activations,
@@ -83,18 +91,6 @@ def quantisation_item(order: CompileOrder, service: str) -> WorkItem:
         sensor=order.sensor,
         updatable=bool(order.build_options().get("updatable")),
     )
-    facts = {
-        "quantise": order.model.digest,
-        "samples": calibration.samples.digest,
-        "activations": calibration.activations,
-        "inspection": inspection_hash(order, service),
-    }
-    facts |= {"features": order.features.model_dump_json()} if order.features else {}
-    facts |= {"classes": digest_of(list(order.classes))} if order.classes else {}
-    facts |= {"sensor": task.sensor.model_dump_json()} if task.sensor else {}
-    facts |= {"data": task.data.digest} if task.data else {}
-    facts |= {"updatable": "yes"} if task.updatable else {}
-    return WorkItem(digest_of(facts | order.criteria.facts()), PREPARE_POOL, task, service)
 
 
 def _data_for_quantiser(order: CompileOrder) -> ModelFile | None:
@@ -109,31 +105,23 @@ def _data_for_quantiser(order: CompileOrder) -> ModelFile | None:
     return generic_file(order.data, "data")
 
 
-def inspection_work_item(order: CompileOrder, quantised: str | None, service: str) -> WorkItem:
-    """Return the work of inspecting the order's model, or its quantised form."""
+def make_inspect_task(order: CompileOrder, quantised: str | None = None) -> InspectTask:
+    """Return the task that inspects the order's model, or the one with the digest `quantised`."""
     own = ModelFile(digest=quantised, filename="quantised.tflite") if quantised else None
-    model = own or generic_file(order.model)
-    facts = {"inspect": model.digest, "facts": inspection_hash(order, service)}
-    signature = None if quantised else order.signature  # the quantised form has only one signature
-    task = InspectTask(
-        model=model, shapes=order.shapes, signature=signature, stream=order.streaming
-    )
-    return WorkItem(digest_of(facts), PREPARE_POOL, task, service)
-
-
-def framework_check_item(order: CompileOrder, service: str) -> WorkItem | None:
-    """Return the work of comparing a Keras model with its conversion; None without samples."""
-    files = _sample_files(order)
-    if not files:
-        return None
-    task = InspectTask(
-        model=generic_file(order.model),
+    return InspectTask(
+        model=own or generic_file(order.model),
         shapes=order.shapes,
-        compare_on=tuple(files),
-        sensor=order.sensor,
+        signature=None if quantised else order.signature,  # the quantised form has only one
+        stream=order.streaming,
     )
-    facts = {"compare": task.model_dump_json(), "service": service}
-    return WorkItem(digest_of(facts), PREPARE_POOL, task, service)
+
+
+def make_compare_task(order: CompileOrder) -> CompareTask | None:
+    """Return the task that compares a Keras model with its conversion; None without samples."""
+    if not (files := tuple(_sample_files(order))):
+        return None
+    model = generic_file(order.model)
+    return CompareTask(model=model, shapes=order.shapes, samples=files, sensor=order.sensor)
 
 
 def _sample_files(order: CompileOrder) -> list[ModelFile]:
@@ -151,9 +139,9 @@ def generic_file(payload: Payload, what: str = "model") -> ModelFile:
     return ModelFile(digest=payload.digest, filename=what + ending)
 
 
-def evaluation_work_item(
-    order: CompileOrder, job: CandidateJob, report: CandidateReport, service: str, pool: str = ""
-) -> WorkItem | None:
+def make_judge_task(
+    order: CompileOrder, job: CandidateJob, report: CandidateReport
+) -> JudgeTask | None:
     """Return the task that evaluates a verified module on the user's samples, or None.
 
     Its accuracy is measured on labelled ones, and it is compared with the reference on all. A
@@ -162,24 +150,19 @@ def evaluation_work_item(
     module, files = report.module_digest, _sample_files(order)
     if module is None or not report.checked or not files:
         return None
-    facts: dict[str, object] = {"judge": module, "samples": files[0].digest, "service": service}
-    facts |= {"sequence": True} if order.sequence else {}
     comparing = None
     if report.coverage is not None:
         distinct = tuple({each.digest: each for each in files}.values())
         comparing = Comparing(job=job, files=distinct, only=order.data is None)
-        facts |= {"compared": [each.digest for each in distinct], "only": comparing.only}
     elif order.data is None:
         return None
-    criteria = order.criteria
-    task = JudgeTask(
+    return JudgeTask(
         module=module,
         samples=files[0],
         sequence=order.sequence,
         comparing=comparing,
-        criteria=criteria.stated(),
+        criteria=order.criteria.stated(),
     )
-    return WorkItem(digest_of(facts | criteria.facts()), pool or report.compiler, task, service)
 
 
 def candidate_of(need: WorkItem) -> CandidateJob:

@@ -13,8 +13,6 @@ from functools import partial
 from tinymlaas.contract.digest import sha256
 from tinymlaas.contract.job.load import PoolLoad
 from tinymlaas.contract.job.pool_messages import (
-    BuildTask,
-    FinishTask,
     PoolTask,
     RollCall,
     RollCalled,
@@ -26,6 +24,7 @@ from tinymlaas.contract.job.pool_messages import (
     TaskStatus,
     WorkerStanding,
 )
+from tinymlaas.contract.job.task_adapter import encode_task, is_dropped_by_older_workers
 from tinymlaas.scheduler.dispatch.lanes import LONG_TURN_SECONDS, Lane
 from tinymlaas.scheduler.dispatch.pools import Action, LiveWorker, Pool
 from tinymlaas.scheduler.dispatch.suspect_tasks import SuspectTasks
@@ -52,9 +51,9 @@ def task_message(action: Action, policy: Policy, sent: TraceContexts | None) -> 
         service=need.service,
         seconds=policy.build_seconds,
         suspect=action.is_crash_suspect,
-        work=need.work,
+        work=encode_task(need.work),
         links=sent.others if sent else (),
-        signs_winners_only=policy.signs_winners_only and isinstance(need.work, BuildTask),
+        signs_winners_only=policy.signs_winners_only and need.runs_compiler,
     )
     event = TaskSent(
         id=action.task_id,
@@ -299,7 +298,7 @@ class Actions:
         """End the action's wait for a worker, if it was waiting."""
         if action.idle_since is not None:
             waited, action.idle_since = max(0.0, began - action.idle_since), None
-            self._meter.record_task_wait(action.need.pool, action.need.kind, waited)
+            self._meter.record_task_wait(action.need.pool, action.need.label, waited)
 
     def on_task_end(self, end: TaskEnd, now: float) -> Action | None:
         """Process the end of a task.
@@ -465,8 +464,8 @@ class Actions:
             TaskEnd, task_id=action.task_id, action=digest, pool=pool.name, worker="unknown"
         )
         capable = pool.workers.other_capable_workers(action.need, "")
-        if isinstance(action.need.work, FinishTask) and len(capable) < pool.workers.count():
-            return end(status=TaskStatus.STALE)  # older workers drop it without an answer
+        if is_dropped_by_older_workers(action.need.kind) and len(capable) < pool.workers.count():
+            return end(status=TaskStatus.STALE)
         action.unseen += 1
         if action.unseen > _UNSEEN_SENDINGS:
             reason = (

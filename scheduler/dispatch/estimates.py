@@ -71,7 +71,7 @@ def _when_workers_are_free(pool: Pool, lane: Lane, actions: Actions, now: float)
 
 
 def _seconds_left(action: Action, pool: Pool, now: float) -> float:
-    usual = _known(pool.averages.get(action.need.kind))
+    usual = _known(pool.averages.get(action.need.label))
     spent = now - action.sent if action.sent is not None and action.begun else 0.0
     if spent > _OVERDUE * usual + _OVERDUE_SLACK_SECONDS:
         raise _Unknown

@@ -5,16 +5,16 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import dataclass, field
 
+from tinymlaas.contract.base import Model
 from tinymlaas.contract.compiler_names import RACES
 from tinymlaas.contract.job.pool_messages import (
     PREPARE_POOL,
-    BuildTask,
     PoolDescription,
     TaskStanding,
     WorkerStanding,
     missing_kernels,
 )
-from tinymlaas.contract.module.board_times import BoardOffer, MeasureTask
+from tinymlaas.contract.module.board_times import BoardOffer
 from tinymlaas.contract.module.compiler import CompilerDescription
 from tinymlaas.scheduler.dispatch.lanes import Lane, moving_average
 from tinymlaas.scheduler.dispatch.sibling_builds import SiblingBuilds
@@ -49,10 +49,10 @@ class LiveWorker:
 
     def can_do(self, need: WorkItem) -> bool:
         """Return whether the worker has the versions, or the board, that `need` was planned for."""
-        work = need.work
-        if isinstance(work, MeasureTask):
-            return self.board is not None and self.board.is_usable_by(work.board, work.tenant)
-        if isinstance(work, BuildTask) and (work.version, work.build) != self.compiler:
+        kind = need.kind
+        if (board_and_tenant := kind.board(need.work)) is not None:
+            return self.board is not None and self.board.is_usable_by(*board_and_tenant)
+        if kind.compiler(need.work) not in (None, self.compiler):
             return False
         return self.service == need.service
 
@@ -244,6 +244,10 @@ class KnownPools:
             self._descriptions.setdefault(description.pool, description)
             self._described = None
 
+    def work_item(self, task: Model, pool: str = PREPARE_POOL) -> WorkItem:
+        """Return the item that sends `task` to `pool`, for the version that its workers have."""
+        return WorkItem.of(task, pool, self.service_version(pool))
+
     def service_version(self, pool: str) -> str:
         """Return the version of our software that the workers of `pool` run."""
         description = self._descriptions.get(pool)
@@ -336,4 +340,4 @@ class Pool:
         lane = self.lane_of(need)
         lane.average = moving_average(lane.average, seconds)
         self.average = moving_average(self.average, seconds)
-        self.averages[need.kind] = moving_average(self.averages.get(need.kind), seconds)
+        self.averages[need.label] = moving_average(self.averages.get(need.label), seconds)

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Hashable, Iterator, Set
 
 from tinymlaas.contract.device import CapabilityClass
-from tinymlaas.contract.job.pool_messages import BuildTask, FinishTask
+from tinymlaas.contract.job.jobs import CandidateJob
 from tinymlaas.scheduler.work_items import WorkItem
 
 
@@ -25,10 +25,11 @@ class SiblingBuilds:
 
     def hold(self, need: WorkItem) -> bool:
         """Return whether `need` has to wait; if not, the caller must send it now."""
-        work = need.work
-        if not isinstance(work, BuildTask | FinishTask) or not work.job.task.target.memory:
+        job = need.kind.candidate(need.work)
+        if job is None or not job.task.target.memory:
             return False
-        family, target = _family_of(work), work.job.task.target
+        family = need.kind, _family_of(job)
+        target = job.task.target
         first, its_target = self._first.get(family, ("", target))
         if first not in self._out:
             self.forget(first)
@@ -50,7 +51,7 @@ class SiblingBuilds:
             del self._first[family]
 
 
-def _family_of(work: BuildTask | FinishTask) -> Hashable:
-    job, task = work.job, work.job.task
+def _family_of(job: CandidateJob) -> Hashable:
+    task = job.task
     variant = (task.kernels, frozenset(task.options.items()))
-    return work.kind, job.source_digest, task.name, variant, task.target.without_memory()
+    return job.source_digest, task.name, variant, task.target.without_memory()

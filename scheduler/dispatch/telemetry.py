@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import NamedTuple, Protocol
 
 from tinymlaas.contract.job.client_messages import JobEnded, JobState
-from tinymlaas.contract.job.pool_messages import PREPARE_POOL, TaskEnd
+from tinymlaas.contract.job.pool_messages import TaskEnd
 from tinymlaas.contract.module.board_times import TimingOutcome
 from tinymlaas.contract.results.report import CandidateReport
 from tinymlaas.scheduler.dispatch.pools import Action
@@ -74,21 +74,6 @@ class Meter(Protocol):
 
 class NullMeter(Meter):
     """A metrics sink for the scheduler that discards all events."""
-
-
-def infer_kind(end: TaskEnd) -> str:
-    """Infer from a task's result what kind of work it did, for a task that no job waits for."""
-    if end.pool == PREPARE_POOL:
-        if end.training is not None:
-            return "train"
-        if end.compression is not None:
-            return "compress" if end.compression.forms else "evaluate"
-        return "quantise" if end.quantisation is not None else "inspect"
-    if end.board_times is not None:
-        return "measure"
-    if end.times is not None:
-        return "time"
-    return "judge" if end.accuracy is not None else "build"
 
 
 class TraceContexts(NamedTuple):

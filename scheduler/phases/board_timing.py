@@ -10,8 +10,8 @@ from collections.abc import Callable, Mapping, Sequence
 
 from tinymlaas.contract.codes import Code
 from tinymlaas.contract.device import DeviceProfile
-from tinymlaas.contract.digest import digest_of
 from tinymlaas.contract.job.pool_messages import TaskEnd
+from tinymlaas.contract.job.task_kinds import MEASURE
 from tinymlaas.contract.module.board_times import (
     MAX_REASON_CHARS,
     MAX_TIMED_MODULES,
@@ -77,7 +77,7 @@ class BoardTiming:
         shared.actions.detach(job, sorted(plan.wants))  # the builds of a race that has ended early
         plan.wants.clear()
         task = MeasureTask(tenant=job.tenant, board=board.name, modules=tuple(modules))
-        action = digest_of({"pool": pool, "task": task.model_dump(mode="json")})
+        action = MEASURE.key(task, pool)  # times depend on the pool's boards, not on its version
         wait.pool, wait.need = pool, WorkItem(action, pool, task, PROTOCOL)
         offers = self._pools.boards_for_tenant(pool, job.tenant)
         conditions = tuple(dict.fromkeys(filter(None, (each.conditions for each in offers))))

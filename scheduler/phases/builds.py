@@ -37,7 +37,11 @@ from tinymlaas.scheduler.race.measured_times import apply_measured_times, timing
 from tinymlaas.scheduler.race.waiting_variants import release_stored_variants, release_variants
 from tinymlaas.scheduler.rules.quality import check_own_arithmetic
 from tinymlaas.scheduler.rules.race_history import core_kind_digest, make_record, rank_by_history
-from tinymlaas.scheduler.work_items import WorkItem, candidate_of, evaluation_work_item
+from tinymlaas.scheduler.work_items import (
+    WorkItem,
+    candidate_of,
+    make_judge_task,
+)
 
 
 class Builds:
@@ -100,9 +104,8 @@ class Builds:
         """
         need = None
         if place.need is not None and plan.order.has_samples and plan.loss_limit is None:
-            pool = place.need.pool
-            service = self._shared.pools.service_version(pool)
-            need = evaluation_work_item(plan.order, candidate_of(place.need), report, service, pool)
+            task = make_judge_task(plan.order, candidate_of(place.need), report)
+            need = self._shared.pools.work_item(task, place.need.pool) if task else None
         if need is None:
             place.record(report)
             return []

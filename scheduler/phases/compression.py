@@ -15,13 +15,11 @@ from dataclasses import replace
 from tinymlaas.contract.codes import Message
 from tinymlaas.contract.compiler_names import PACKED, RACES
 from tinymlaas.contract.device import CapabilityClass, DeviceProfile, MemoryKind, Timing
-from tinymlaas.contract.digest import digest_of
 from tinymlaas.contract.errors import ReasonCode, Rejection
 from tinymlaas.contract.job.client_messages import JobState
 from tinymlaas.contract.job.jobs import compressed_action_digest
 from tinymlaas.contract.job.order import CompileOrder
 from tinymlaas.contract.job.pool_messages import (
-    PREPARE_POOL,
     CompressedForm,
     Compressing,
     CompressionOutcome,
@@ -31,6 +29,7 @@ from tinymlaas.contract.job.pool_messages import (
     TaskEnd,
     TaskStatus,
 )
+from tinymlaas.contract.job.task_kinds import CompressTask, RunOriginalTask
 from tinymlaas.contract.module.compiler import CompilerDescription
 from tinymlaas.contract.module.compressed_modules import Compression, VariantFigures
 from tinymlaas.contract.module.compression import Form, Goal, Student
@@ -56,9 +55,9 @@ from tinymlaas.scheduler.rules.real_time import hops_per_second
 from tinymlaas.scheduler.work_items import (
     WorkItem,
     candidate_of,
-    evaluation_work_item,
     generic_file,
-    quantisation_item,
+    make_judge_task,
+    make_quantise_task,
 )
 
 _WEIGHT_SLACK = 1.25  # as for the board's own flash
@@ -70,15 +69,12 @@ _NOMINAL_INSTRUCTIONS = 1_000_000  # stand for the plain module's time where onl
 _CALIBRATED = "int8 was calibrated with the samples that measure its loss: give others as --data"
 
 
-def compression_work_item(
-    order: CompileOrder, service: str, asked: Compressing | None = None
-) -> WorkItem:
+def make_compress_task(order: CompileOrder, asked: Compressing | None = None) -> CompressTask:
     """Return the task that compresses the model, or without `asked` only runs the original."""
-    plain, data = quantisation_item(order, service), order.data and generic_file(order.data, "data")
-    asked = (asked or Compressing()).model_copy(update={"data": data})
-    action = digest_of({"of": plain.action, COMPRESS: asked.model_dump(mode="json")})
-    task = plain.work.model_copy(update={"compressing": asked, "stream": order.streaming})
-    return WorkItem(action, PREPARE_POOL, task, service)
+    data = order.data and generic_file(order.data, "data")
+    inputs = dict(make_quantise_task(order))
+    inputs["compressing"] = (asked or Compressing()).model_copy(update={"data": data})
+    return RunOriginalTask(**inputs) if asked is None else CompressTask(**inputs)
 
 
 def failure_reasons(end: TaskEnd) -> tuple[str, ...]:
@@ -179,7 +175,7 @@ class CompressionSteps:
             student = order.student and generic_file(order.student, "student")
             target, timing = _target_class(plan), _timing_for_estimates(plan)
             asked = Compressing(target=target, goal=goal, student=student, timing=timing)
-            return [compression_work_item(order, pools.service_version(PREPARE_POOL), asked)]
+            return [pools.work_item(make_compress_task(order, asked))]
         if state.outclassed:  # no student has met the limits
             state.forms, state.outclassed = state.outclassed, []
             return []
@@ -198,20 +194,19 @@ class CompressionSteps:
         """
         order, checking, built, report = plan.order, _progress(plan).checking, row.build, row.report
         assert checking and built and report and order.calibration  # noqa: S101, PT018 - for the type checker
-        service = self._shared.pools.service_version(built.pool)
-        need = evaluation_work_item(order, candidate_of(built), report, service, built.pool)
-        if need is None or not isinstance(need.work, JudgeTask) or need.work.comparing is None:
+        task = make_judge_task(order, candidate_of(built), report)
+        if task is None or task.comparing is None:
             why = (*report.reasons, "it cannot be run here, so its loss cannot be measured")
             row.report = report.model_copy(
                 update={"status": CandidateStatus.REJECTED, "reasons": why}
             )
             return []
         measuring = Measuring(checking=checking.checking, most=order.race.limits.loss or 0.0)
-        comparing = need.work.comparing.model_copy(update={"only": True})
-        task = need.work.model_copy(update={"comparing": comparing, "measuring": measuring})
-        action = digest_of({"of": need.action, "loss": measuring.model_dump(mode="json")})
-        plan.judging = {action: [row]}
-        return [WorkItem(action, need.pool, task, service)]
+        comparing = task.comparing.model_copy(update={"only": True})
+        task = task.model_copy(update={"comparing": comparing, "measuring": measuring})
+        need = self._shared.pools.work_item(task, built.pool)
+        plan.judging = {need.action: [row]}
+        return [need]
 
     def _add_variant_candidates(self, plan: Plan, form: CompressedForm) -> list[WorkItem]:
         """Add the candidates for one compressed model to the job's table; return their builds."""

@@ -10,7 +10,6 @@ from __future__ import annotations
 from collections.abc import Collection, Mapping
 
 from tinymlaas.contract.compiler_names import WEIGHTS_BLOCK
-from tinymlaas.contract.digest import digest_of
 from tinymlaas.contract.job.client_messages import JobState
 from tinymlaas.contract.job.jobs import Outcome
 from tinymlaas.contract.job.pool_messages import FinishTask, TaskEnd, TaskStatus
@@ -30,7 +29,11 @@ from tinymlaas.scheduler.jobs.job import CandidateRow, FarmJob, Finishing, Phase
 from tinymlaas.scheduler.jobs.requests import retries_failure
 from tinymlaas.scheduler.phases.job_end import module_key
 from tinymlaas.scheduler.phases.state import SharedState
-from tinymlaas.scheduler.work_items import WorkItem, candidate_of, quantisation_item
+from tinymlaas.scheduler.work_items import (
+    WorkItem,
+    candidate_of,
+    make_quantise_task,
+)
 
 
 class LastStep:
@@ -128,8 +131,7 @@ def signing_work_items(plan: Plan, modules: Collection[str]) -> list[WorkItem]:
 
 def _make_work_item(build: WorkItem, module: str, facts: JobFacts) -> WorkItem:
     task = FinishTask(job=candidate_of(build), module=module, facts=facts)
-    known = {"build": build.action, "facts": facts.model_dump(mode="json")}
-    return WorkItem(digest_of({"finish": module, **known}), build.pool, task, build.service)
+    return WorkItem.of(task, build.pool, build.service)
 
 
 def _collect_facts(plan: Plan, row: CandidateRow, winner: CandidateReport) -> JobFacts:
@@ -183,7 +185,7 @@ def _list_steps(plan: Plan, row: CandidateRow) -> tuple[OriginStep, ...]:
         task = plan.loss_limit.made_by[made].model_dump(mode="json")
     elif row.quantisation is not None:
         kind = QUANTISED
-        task = quantisation_item(plan.order, row.build.service).work.model_dump(mode="json")
+        task = make_quantise_task(plan.order).model_dump(mode="json")
     else:
         return ()
     return (OriginStep(kind=kind, result=made, parameters=task),)

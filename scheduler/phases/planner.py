@@ -18,12 +18,12 @@ from tinymlaas.contract.job.client_messages import JobState
 from tinymlaas.contract.job.jobs import Inspection
 from tinymlaas.contract.job.order import CompileOrder
 from tinymlaas.contract.job.pool_messages import (
-    PREPARE_POOL,
     InspectTask,
     QuantiseTask,
     TaskEnd,
     TaskStatus,
 )
+from tinymlaas.contract.job.task_kinds import CompareTask, TrainTask
 from tinymlaas.contract.job.training import Training
 from tinymlaas.contract.module.compiler import CompilerDescription
 from tinymlaas.contract.results.quantisation import FloatFormat
@@ -42,8 +42,8 @@ from tinymlaas.scheduler.jobs.job import (
 )
 from tinymlaas.scheduler.jobs.requests import has_same_order, retries_failure
 from tinymlaas.scheduler.phases.compression import (
-    compression_work_item,
     failure_reasons,
+    make_compress_task,
     reject_oversized,
 )
 from tinymlaas.scheduler.phases.state import SharedState
@@ -51,7 +51,6 @@ from tinymlaas.scheduler.phases.stored_builds import read_stored_builds
 from tinymlaas.scheduler.phases.training import (
     make_training_goal,
     to_compile_order,
-    training_work_item,
 )
 from tinymlaas.scheduler.ports import OrderFacts
 from tinymlaas.scheduler.race.fallback_candidates import (
@@ -70,9 +69,10 @@ from tinymlaas.scheduler.rules.quality import QualityChecks
 from tinymlaas.scheduler.rules.real_time import hops_per_second, rate_notes
 from tinymlaas.scheduler.work_items import (
     WorkItem,
-    framework_check_item,
-    inspection_work_item,
-    quantisation_item,
+    generic_file,
+    make_compare_task,
+    make_inspect_task,
+    make_quantise_task,
 )
 from tinymlaas.system.recent_values import RecentValues
 
@@ -101,26 +101,27 @@ class ModelPreparer:
         """Prepare a job's model. `inspection` is that of the model as given, if the store has
         it.
         """
-        plan, service = plan_of(job), self._shared.pools.service_version(PREPARE_POOL)
+        plan = plan_of(job)
+        pools = self._shared.pools
         if plan.order.training is not None:
-            self._train(job, plan.order.training, service)
+            self._train(job, plan.order.training)
             return
         needs = []
         if plan.order.float_races and inspection is None:
-            needs.append(inspection_work_item(plan.order, None, service))
+            needs.append(pools.work_item(make_inspect_task(plan.order)))
         if plan.order.float_races:
             plan.given = inspection
         if plan.order.calibration is not None:
-            needs.append(quantisation_item(plan.order, service))
+            needs.append(pools.work_item(make_quantise_task(plan.order)))
         if plan.order.race.limits.loss is not None:
             plan.loss_limit = LossProgress()
-            needs.append(compression_work_item(plan.order, service))
+            needs.append(pools.work_item(make_compress_task(plan.order)))
         if needs:
             self._shared.wait_for_tasks(job, Phase.PREPARING_MODEL, needs)
         else:
             self._compare_with_framework(job)
 
-    def _train(self, job: FarmJob, asked: Training, service: str) -> None:
+    def _train(self, job: FarmJob, asked: Training) -> None:
         order = plan_of(job).order
         try:
             board = order.device or self._boards(order.board or "")
@@ -128,7 +129,8 @@ class ModelPreparer:
         except Rejection as error:
             self._shared.ending.end_with_state(job, JobState.REJECTED, error.reasons)
             return
-        need = training_work_item(order, goal, service)
+        task = TrainTask(recordings=generic_file(order.model, "recordings"), goal=goal)
+        need = self._shared.pools.work_item(task)
         self._shared.wait_for_tasks(job, Phase.PREPARING_MODEL, [need])
 
     def _on_training_ended(self, job: FarmJob, end: TaskEnd) -> None:
@@ -146,7 +148,7 @@ class ModelPreparer:
     def on_task_end(self, job: FarmJob, action: Action, end: TaskEnd) -> None:
         """Process the end of a task that trains, inspects or quantises the job's model."""
         plan, work = plan_of(job), action.need.work
-        if isinstance(work, InspectTask) and work.training is not None:
+        if isinstance(work, TrainTask):
             self._on_training_ended(job, end)
             return
         if isinstance(work, QuantiseTask) and work.compressing and plan.loss_limit:
@@ -155,7 +157,7 @@ class ModelPreparer:
                 self._fail_job(job, end.model_copy(update={"reasons": failure_reasons(end)}))
         elif isinstance(work, QuantiseTask):
             self._on_quantisation_ended(job, end)
-        elif isinstance(work, InspectTask) and work.compare_on:
+        elif isinstance(work, CompareTask):
             plan.compared_samples = end.compared_samples or 0
             if end.compared_samples is None and end.inspection is None:
                 self._fail_job(job, end)
@@ -177,8 +179,8 @@ class ModelPreparer:
             plan.quantisation is not None and plan.quantisation.source is FloatFormat.KERAS
         )
         if converted and plan.compared_samples is None:
-            service = self._shared.pools.service_version(PREPARE_POOL)
-            need = framework_check_item(plan.order, service)
+            task = make_compare_task(plan.order)
+            need = self._shared.pools.work_item(task) if task else None
         if need is None:
             self._ready(job)
         else:
@@ -189,9 +191,8 @@ class ModelPreparer:
         if end.quantisation is not None:
             about = {"model": plan.order.model.filename, "cached": end.cached}
             plan.quantisation = end.quantisation.report.model_copy(update=about)
-            service = self._shared.pools.service_version(PREPARE_POOL)
             digest = end.quantisation.model_digest
-            need = inspection_work_item(plan.order, digest, service)
+            need = self._shared.pools.work_item(make_inspect_task(plan.order, digest))
             self._shared.wait_for_tasks(job, Phase.PREPARING_MODEL, [need])
         elif end.refused and not (end.unsupported or plan.loss_limit or plan.order.anomaly_score):
             # The samples are unusable. If they serve to compress the model or to find a threshold,

@@ -3,15 +3,12 @@
 from __future__ import annotations
 
 from tinymlaas.contract.device import DeviceProfile, MemoryKind
-from tinymlaas.contract.digest import digest_of
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.job.order import CompileOrder, Payload, upload_key
-from tinymlaas.contract.job.pool_messages import PREPARE_POOL, InspectTask
 from tinymlaas.contract.job.training import TrainedModel, Training, TrainingGoal
 from tinymlaas.contract.models.evaluation import EVERY_OUTPUT
 from tinymlaas.contract.prepared import Prepared
 from tinymlaas.contract.requests.race import Limits
-from tinymlaas.scheduler.work_items import WorkItem, generic_file
 
 
 def make_training_goal(asked: Training, limits: Limits, board: DeviceProfile) -> TrainingGoal:
@@ -37,13 +34,6 @@ def make_training_goal(asked: Training, limits: Limits, board: DeviceProfile) ->
         ram_bytes=find_least(limits.ram_bytes, target.capacity(MemoryKind.RAM)),
         cycles=find_least(in_time, limits.instructions),  # an instruction takes a cycle or more
     )
-
-
-def training_work_item(order: CompileOrder, goal: TrainingGoal, service: str) -> WorkItem:
-    """Return the work of training a model on the order's recordings."""
-    task = InspectTask(model=generic_file(order.model, "recordings"), training=goal)
-    facts = {"train": task.model_dump_json(), "service": service}
-    return WorkItem(digest_of(facts), PREPARE_POOL, task, service)
 
 
 def to_compile_order(order: CompileOrder, trained: TrainedModel) -> CompileOrder:

@@ -9,7 +9,6 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Mapping, Sequence
 
 from tinymlaas.contract.codes import Code
-from tinymlaas.contract.digest import digest_of
 from tinymlaas.contract.job.jobs import Outcome
 from tinymlaas.contract.job.pool_messages import TaskEnd, TimeTask
 from tinymlaas.contract.module.manifest import Level
@@ -45,9 +44,7 @@ def timing_work_item(plan: Plan, pools: KnownPools) -> WorkItem | None:
     able = {each.name for each in pools.all_compilers() if each.added_cores} & {*modules.values()}
     if not able:
         return None
-    pool, task = min(able), TimeTask(modules=tuple(modules))
-    service = pools.service_version(pool)
-    return WorkItem(digest_of({"time": list(modules), "service": service}), pool, task, service)
+    return pools.work_item(TimeTask(modules=tuple(modules)), min(able))
 
 
 def apply_measured_times(plan: Plan, end: TaskEnd) -> None:

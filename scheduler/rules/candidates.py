@@ -665,7 +665,7 @@ def _install_hint(name: str) -> str:
 
 def _build_work_item(job: CandidateJob, compiler: CompilerDescription, service: str) -> WorkItem:
     task = BuildTask(job=job, version=compiler.version, build=compiler.build)
-    return WorkItem(job.action_digest, job.compiler, task, service, compiler.can)
+    return WorkItem.of(task, job.compiler, service, compiler.can)
 
 
 def unknown_pool_report(pool: str) -> CandidateReport:

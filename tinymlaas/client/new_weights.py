@@ -19,7 +19,6 @@ from tinymlaas.contract.front_ends.feature_keys import Features
 from tinymlaas.contract.front_ends.sensor import Sensor
 from tinymlaas.contract.job.jobs import CandidateJob, Inspection, ModuleSettings
 from tinymlaas.contract.job.order import CompileOrder
-from tinymlaas.contract.job.pool_messages import InspectTask, QuantiseTask
 from tinymlaas.contract.models.classes import check_classes
 from tinymlaas.contract.module.module_record import ModuleRecord
 from tinymlaas.contract.progress import Progress, Silent
@@ -37,9 +36,9 @@ from tinymlaas.module.source_digest import service_digest
 from tinymlaas.module.updatable import require_updatable
 from tinymlaas.scheduler.rules.candidates import Candidate, make_job
 from tinymlaas.scheduler.work_items import (
-    framework_check_item,
-    inspection_work_item,
-    quantisation_item,
+    make_compare_task,
+    make_inspect_task,
+    make_quantise_task,
 )
 from tinymlaas.settings import from_environment
 from tinymlaas.settings.sandbox import configure_sandbox, require_job_runner
@@ -53,7 +52,7 @@ from tinymlaas.workers.build.build_tools import BuildTools
 from tinymlaas.workers.build.new_weights import NewWeights, make_new_weights
 from tinymlaas.workers.build.reference_outputs import fetch_model_files
 from tinymlaas.workers.compilers.registry import Registry, get_pool_compiler
-from tinymlaas.workers.tasks import execution
+from tinymlaas.workers.tasks import handlers
 
 if TYPE_CHECKING:
     from tinymlaas.tools.modules import CheckedModule
@@ -219,9 +218,8 @@ def _prepare(
     service = service_digest()
 
     def inspect(quantised: str | None = None) -> Inspection:
-        work = inspection_work_item(order, quantised, service).work
-        assert isinstance(work, InspectTask)  # noqa: S101 - for the type checker
-        return execution.inspect_model(work, service, bench)
+        work = make_inspect_task(order, quantised)
+        return handlers.inspect_model(work, service, bench)
 
     quantised = None
     if record.from_float and order.calibration is not None and not is_quantised:
@@ -232,9 +230,8 @@ def _prepare(
             "the module's model was quantised, and this one is float: give samples as --calibration"
         )
     of_keras = found.converted or (quantised and quantised.report.source is FloatFormat.KERAS)
-    if of_keras and (check := framework_check_item(order, service)):
-        assert isinstance(check.work, InspectTask)  # noqa: S101 - for the type checker
-        execution.compare_with_framework(check.work, service, bench)
+    if of_keras and (check := make_compare_task(order)):
+        handlers.compare_with_framework(check, service, bench)
     return _Prepared(found, _judge_quantised(quantised, order) if quantised else ())
 
 
@@ -244,10 +241,9 @@ def _quantise(
     """Quantise each layer to the type that it has in the module; None if that is done already."""
     from tinymlaas.workers.build.quantised_model import SECONDS
 
-    work = quantisation_item(order, service_digest()).work
-    assert isinstance(work, QuantiseTask)  # noqa: S101 - for the type checker
+    work = make_quantise_task(order)
     try:
-        return execution.quantise_model(work, SECONDS, bench, record.precisions)
+        return handlers.quantise_model(work, SECONDS, bench, record.precisions)
     except Rejection:
         if inspect().summary.quantised:
             return None

@@ -17,14 +17,10 @@ from opentelemetry.util.types import AttributeValue
 from tinymlaas.contract.job.client_messages import JobEnded, JobState
 from tinymlaas.contract.job.pool_messages import (
     MAX_LINKS,
-    BuildTask,
-    FinishTask,
-    JudgeTask,
     TaskEnd,
     TaskStatus,
-    TimeTask,
 )
-from tinymlaas.contract.module.board_times import MeasureTask
+from tinymlaas.contract.job.task_adapter import encode_task, logged_name
 from tinymlaas.contract.results.report import CandidateReport, CandidateStatus, candidate_name
 from tinymlaas.farm import spans
 from tinymlaas.farm.spans import message_attrs
@@ -138,7 +134,8 @@ class JobLoggerAndTracer:
         self, job: FarmJob, need: WorkItem, end: TaskEnd, traceparent: str | None
     ) -> None:
         """Log a task's result, and end the job's span for that task."""
-        outcome, work = task_outcome_label(end), need.work.kind
+        outcome = task_outcome_label(end)
+        work = logged_name(encode_task(need.work))
         names = {"action": end.action, "task_id": end.task_id, "pool": end.pool}
         facts = {"work": work, "outcome": outcome, "cached": end.cached, "worker": end.worker}
         reasons = {"reasons": end.reasons} if end.reasons else {}
@@ -211,17 +208,13 @@ class JobLoggerAndTracer:
         known = self._jobs.get(job.key)
         if known is None:
             return INVALID_SPAN
-        facts: dict[str, AttributeValue] = {spans.WORK: need.work.kind}
-        name = "prepare"
-        if isinstance(need.work, BuildTask):
-            name, build = "candidate", candidate_of(need)
+        facts: dict[str, AttributeValue] = {spans.WORK: logged_name(encode_task(need.work))}
+        name = need.kind.span
+        if need.runs_compiler:
+            build = candidate_of(need)
             task = build.task
             called = candidate_name(build.compiler, task.kernels, task.options)
             facts |= {spans.COMPILER: build.compiler, spans.CANDIDATE: called}
-        elif isinstance(need.work, JudgeTask | TimeTask | MeasureTask):
-            name = "judge"
-        elif isinstance(need.work, FinishTask):
-            name = "finish"
         facts |= {spans.ACTION: need.action, spans.POOL: need.pool}
         return self._tracing.begin(name, parent=known.request, facts=facts | _span_attributes(job))
 

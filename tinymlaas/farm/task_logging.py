@@ -14,7 +14,8 @@ from collections.abc import Iterator
 from opentelemetry.trace import INVALID_SPAN, Span, SpanKind
 from opentelemetry.util.types import AttributeValue
 
-from tinymlaas.contract.job.pool_messages import BuildTask, TaskEnd, TaskSent, TaskStatus
+from tinymlaas.contract.job.pool_messages import TaskEnd, TaskSent, TaskStatus
+from tinymlaas.contract.job.task_adapter import decode_task, logged_name
 from tinymlaas.contract.results.report import candidate_name
 from tinymlaas.farm import spans
 from tinymlaas.farm.spans import message_attrs
@@ -72,7 +73,7 @@ class TaskTracer:
         names = {"task_id": message.data.task_id, "action": message.data.action}
         one = _TracedTask(self._tracing, self._task, here, self._exchange)
         with bind({**names, **(here.ids if here else {}), **_trace_fields(message, self._task)}):
-            _log.info("task begun", work=message.data.work.kind, attempt=deliveries)
+            _log.info("task begun", work=logged_name(message.data.work), attempt=deliveries)
             try:
                 yield one
             except Exception as error:
@@ -169,11 +170,11 @@ def _attributes(message: TaskSent, deliveries: int) -> dict[str, AttributeValue]
         spans.TASK: task.task_id,
         spans.ACTION: task.action,
         spans.POOL: task.pool,
-        spans.WORK: task.work.kind,
+        spans.WORK: logged_name(task.work),
         spans.ATTEMPT: deliveries,
     }
-    if isinstance(task.work, BuildTask):
-        built = task.work.job
+    kind, work = decode_task(task.work)
+    if kind.compiler(work) and (built := kind.candidate(work)):
         called = candidate_name(built.compiler, built.task.kernels, built.task.options)
         facts |= {spans.COMPILER: built.compiler, spans.CANDIDATE: called}
     return facts

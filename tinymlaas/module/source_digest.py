@@ -28,6 +28,7 @@ BUILDING = tuple(
         *("targets.simulator_choice", "targets.xtensa_instructions"),
         "targets.pie_instructions",
         "workers.tasks.execution",
+        "workers.tasks.handlers",
     )
 )
 """The code that can affect a module or its verification. A test checks it against the imports."""

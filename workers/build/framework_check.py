@@ -10,7 +10,8 @@ from collections.abc import Callable
 from tinymlaas import sandbox
 from tinymlaas.contract.base import Model
 from tinymlaas.contract.digest import digest_of
-from tinymlaas.contract.job.pool_messages import InspectTask, ModelFile
+from tinymlaas.contract.job.pool_messages import ModelFile
+from tinymlaas.contract.job.task_kinds import CompareTask
 from tinymlaas.contract.results.quantisation import FloatFormat
 from tinymlaas.frameworks import libraries
 from tinymlaas.frameworks.conversion import UserSamples
@@ -29,9 +30,9 @@ class _StoredComparison(Model):
 
 
 def compare_with_cache(
-    work: InspectTask, load: Callable[[ModelFile], UserFile], service: str, bench: BuildTools
+    work: CompareTask, load: Callable[[ModelFile], UserFile], service: str, bench: BuildTools
 ) -> int:
-    """Return on how many of the samples in `work.compare_on` the model and its conversion agree.
+    """Return on how many of the task's samples the model and its conversion agree.
 
     Raises:
         Rejection: the two differ, or TensorFlow is not installed.
@@ -42,7 +43,7 @@ def compare_with_cache(
     key = keys.quantisation_outcome(digest_of(facts))
     if (stored := read_finished(bench.store, key, _StoredComparison)) is not None:
         return stored.compared_samples
-    samples = UserSamples.from_files(map(load, work.compare_on or ()), work.sensor, work.shapes)
+    samples = UserSamples.from_files(map(load, work.samples), work.sensor, work.shapes)
     if not samples.files:
         return 0
     bench.progress.stage("model", "comparing on your samples")

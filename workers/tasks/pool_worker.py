@@ -27,8 +27,6 @@ from tinymlaas.contract.errors import RetryableFailure, StoreError, TinymlaasErr
 from tinymlaas.contract.job.jobs import Outcome
 from tinymlaas.contract.job.pool_messages import (
     SHORT_HEARTBEAT_SECONDS,
-    BuildTask,
-    FinishTask,
     PoolTask,
     RollCalled,
     TaskEnd,
@@ -42,6 +40,7 @@ from tinymlaas.contract.job.pool_messages import (
     WorkerSeen,
     WorkerStanding,
 )
+from tinymlaas.contract.job.task_adapter import decode_task
 from tinymlaas.contract.module.compiler import CompilerDescription
 from tinymlaas.contract.wire import MAX_TRUSTED_BYTES, parse, parse_stored
 from tinymlaas.storage import keys
@@ -302,9 +301,10 @@ class BaseWorker(ABC):
 
     def _load_stored_outcome(self, task: PoolTask) -> Outcome | None:
         """Return the stored outcome of a build if its module is there, and signed if need be."""
-        if not isinstance(task.work, BuildTask | FinishTask):
+        kind, work = decode_task(task.work)
+        if (candidate := kind.candidate(work)) is None:
             return None
-        pool = task.work.job.compiler
+        pool = candidate.compiler
         try:
             data = self._store.get(keys.action_outcome(pool, task.action))
             found = parse_stored(data, Outcome)
@@ -326,10 +326,10 @@ class BaseWorker(ABC):
         """Return why this worker's tinymlaas or compiler version does not fit `task`, or None."""
         if task.service != self._who.service:
             return f"worker {self._who.worker} runs another version of tinymlaas"
-        if not isinstance(task.work, BuildTask):
+        kind, work = decode_task(task.work)
+        if (wanted := kind.compiler(work)) is None:
             return None
         ours = self._who.description
-        wanted = (task.work.version, task.work.build)
         if ours is None or self.outdated or (ours.version, ours.build) != wanted:
             return f"worker {self._who.worker} has another version of {task.pool}"
         return None

@@ -7,32 +7,15 @@ from typing import Any
 from tinymlaas.contract.errors import StoreError, TinymlaasError
 from tinymlaas.contract.job.faults import Cause, StoreFault
 from tinymlaas.contract.job.pool_messages import (
-    BuildTask,
-    FinishTask,
-    InspectTask,
-    JudgeTask,
     PoolTask,
-    QuantiseTask,
     TaskEnd,
     TaskStatus,
-    TimeTask,
 )
-from tinymlaas.contract.module.board_times import MeasureTask
+from tinymlaas.contract.job.task_adapter import decode_task, has_result_of_other_kind
 from tinymlaas.storage import keys
 from tinymlaas.storage.observed import failure_kind
 from tinymlaas.storage.outage import AWAY
 from tinymlaas.storage.port import ObjectDamaged, ObjectNotFound, ObjectStore
-
-# The field of `TaskEnd` that holds the result of each kind of task.
-_RESULTS = {
-    BuildTask: "outcome",
-    FinishTask: "outcome",
-    InspectTask: "inspection",
-    QuantiseTask: "quantisation",
-    JudgeTask: "accuracy",
-    TimeTask: "times",
-    MeasureTask: "board_times",
-}
 
 
 def make_end(task: PoolTask, worker: str, **facts: Any) -> TaskEnd:
@@ -86,17 +69,12 @@ def _why_invalid(end: TaskEnd, task: PoolTask, worker: str, store: ObjectStore) 
     claimed = (end.task_id, end.action, end.pool, end.worker)
     if claimed != (task.task_id, task.action, task.pool, worker):
         return "the result of another task"
-    given = {name for name in _RESULTS.values() if getattr(end, name) is not None}
-    stray = end.check is not None and not isinstance(task.work, JudgeTask)
-    stray |= end.loss is not None and not isinstance(task.work, JudgeTask)
-    stray |= end.compression is not None and not isinstance(task.work, QuantiseTask)
-    stray |= end.compared_samples is not None and not isinstance(task.work, InspectTask)
-    stray |= end.training is not None and not isinstance(task.work, InspectTask)
-    if stray or given - {_RESULTS[type(task.work)]}:
+    kind, work = decode_task(task.work)
+    if has_result_of_other_kind(kind, end):
         return "a result of the wrong kind"
-    if end.outcome is None or not isinstance(task.work, BuildTask | FinishTask):
+    if end.outcome is None or (candidate := kind.candidate(work)) is None:
         return None
-    if not end.outcome.is_valid_for(task.work.job.compiler, task.action):
+    if not end.outcome.is_valid_for(candidate.compiler, task.action):
         return "the outcome of another action, compiler or module"
     archive = end.outcome.archive_digest
     try:

@@ -12,10 +12,11 @@ from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.job.client_messages import JobEnd, JobEnded, JobState
 from tinymlaas.contract.job.order import CompileOrder
 from tinymlaas.contract.job.pool_messages import PoolTask, TaskSent
+from tinymlaas.contract.job.task_kinds import QUANTISE
 from tinymlaas.contract.models.evaluation import Criteria, Meaning, MetricLimit, MetricName
 from tinymlaas.contract.requests.options import Options, flag
 from tinymlaas.samples.user_files.excerpts import UserFile
-from tinymlaas.scheduler.work_items import quantisation_item
+from tinymlaas.scheduler.work_items import WorkItem, make_quantise_task
 
 SAMPLES = UserFile.of(b"samples", "samples.npz")
 ALL = {"meanings": "logits", "limits": "recall:fault=90%", "accept_loss": True}
@@ -71,7 +72,7 @@ def test_evaluation_limit_requires_samples() -> None:
 
 def messages(given: CompileOrder) -> tuple[JobEnded, TaskSent]:
     end = JobEnd(tenant="acme", job_id="a" * 32, state=JobState.REJECTED, order=given)
-    need = quantisation_item(given, "1")
+    need = WorkItem.of(make_quantise_task(given), "prepare", "1")
     task = PoolTask(
         task_id="a" * 32, action=need.action, pool=need.pool, service="1", seconds=1, work=need.work
     )
@@ -92,5 +93,5 @@ def test_evaluation_options_are_visible_only_to_newer_readers() -> None:
 
 def test_each_evaluation_option_changes_the_action_digest() -> None:
     orders = [order(), *(order(**{name: value}) for name, value in ALL.items())]
-    assert len({quantisation_item(each, "1").action for each in orders}) == len(orders)
+    assert len({QUANTISE.key(make_quantise_task(each), "1") for each in orders}) == len(orders)
     assert len({each.mark() for each in orders}) == len(orders)

@@ -6,8 +6,11 @@ import pytest
 
 from tests.unit.scheduler.world import request
 from tinymlaas.contract.job.order import Calibration, CompileOrder, Payload
-from tinymlaas.contract.job.pool_messages import InspectTask, QuantiseTask
-from tinymlaas.scheduler.work_items import inspection_work_item, quantisation_item
+from tinymlaas.scheduler.work_items import (
+    WorkItem,
+    make_inspect_task,
+    make_quantise_task,
+)
 
 
 @pytest.mark.parametrize(
@@ -22,12 +25,8 @@ def test_a_shared_task_names_no_tenants_file(filename: str, told: str) -> None:
             "calibration": Calibration(samples=samples),
         }
     )
-    inspect, quantise = (
-        inspection_work_item(order, None, "s").work,
-        quantisation_item(order, "s").work,
-    )
-    assert isinstance(inspect, InspectTask)
-    assert isinstance(quantise, QuantiseTask)
+    inspect = make_inspect_task(order)
+    quantise = make_quantise_task(order)
     assert (inspect.model.filename, quantise.model.filename) == (told, told)
     assert quantise.samples.filename == "calibration"
 
@@ -45,12 +44,10 @@ def test_signature_changes_the_action_except_for_the_quantised_model() -> None:
     )
     assert "signature" not in plain.model_dump_json()  # older schedulers refuse unknown fields
     assert CompileOrder.model_validate_json(chosen.model_dump_json()).signature == "infer"
-    for made in (
-        lambda order: inspection_work_item(order, None, "s"),
-        lambda order: quantisation_item(order, "s"),
-    ):
-        before, after = made(plain), made(chosen)
+    for make_task in (make_inspect_task, make_quantise_task):
+        before = WorkItem.of(make_task(plain), "prepare", "s")
+        after = WorkItem.of(make_task(chosen), "prepare", "s")
         assert before.action != after.action
         assert "signature" not in before.work.model_dump_json()
         assert after.work.signature == "infer"
-    assert inspection_work_item(chosen, "0" * 64, "s").work.signature is None
+    assert make_inspect_task(chosen, "0" * 64).signature is None

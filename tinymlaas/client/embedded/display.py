@@ -6,7 +6,7 @@ import itertools
 from collections.abc import Callable
 
 from tinymlaas.contract.job.client_messages import JobEnded
-from tinymlaas.contract.job.pool_messages import BuildTask, TaskEnd
+from tinymlaas.contract.job.pool_messages import TaskEnd
 from tinymlaas.contract.progress import Progress, Silent
 from tinymlaas.contract.results.report import (
     CandidateReport,
@@ -66,7 +66,7 @@ class BuildProgressReporter(NullJobObserver):
     def on_task_requested(self, job: FarmJob, need: WorkItem) -> None:
         """Record a new task's order and display name; see `JobObserver.on_task_requested`."""
         self._places[need.action] = next(self._count)
-        if isinstance(need.work, BuildTask):
+        if need.runs_compiler:
             self._register_candidate(job, need)  # a spare was not planned
         else:
             judged = (plan_of(job).judging or {}).get(need.action, [])
@@ -78,7 +78,7 @@ class BuildProgressReporter(NullJobObserver):
         self, job: FarmJob, need: WorkItem, end: TaskEnd, traceparent: str | None
     ) -> None:
         """Report the result of a finished build task; see `JobObserver.on_task_end`."""
-        if end.outcome is not None and isinstance(need.work, BuildTask):
+        if end.outcome is not None and need.runs_compiler:
             self._on_built(job, need, end.outcome.report.model_copy(update={"cached": end.cached}))
 
     def on_job_ending(self, job: FarmJob, event: JobEnded) -> None:

@@ -26,7 +26,6 @@ from tinymlaas.contract.job.delivery import Reply
 from tinymlaas.contract.job.order import CompileOrder
 from tinymlaas.contract.job.pool_messages import (
     PREPARE_POOL,
-    InspectTask,
     JudgeTask,
     PoolTask,
     TaskEnd,
@@ -36,8 +35,8 @@ from tinymlaas.contract.job.pool_messages import (
     WorkerSeen,
     WorkerStanding,
 )
+from tinymlaas.contract.job.task_adapter import decode_task
 from tinymlaas.contract.models.evaluation import Criteria
-from tinymlaas.contract.module.board_times import MeasureTask
 from tinymlaas.contract.progress import Progress, Silent
 from tinymlaas.module.source_digest import identify_tools, service_digest
 from tinymlaas.samples.user_files.excerpts import UserFile
@@ -294,7 +293,7 @@ class InProcessFarm:
 
     def _run_task(self, task: PoolTask) -> TaskEnd:
         """Run a worker task in the calling thread, and return its result."""
-        if isinstance(task.work, InspectTask):  # a processor is idle now, and none will be later
+        if task.pool == PREPARE_POOL:  # a processor is idle now, and none will be later
             self.signer.warm_up()
         from tinymlaas.workers.tasks.execution import execute_task
 
@@ -303,7 +302,8 @@ class InProcessFarm:
         bench = replace(self._workbench, progress=self._display.task_progress(task.action, stage))
         try:
             logs = self._settings.toolchain_cache.with_name("logs")
-            if isinstance(task.work, MeasureTask) and self._board is not None:
+            kind, work = decode_task(task.work)
+            if kind.board(work) and self._board is not None:
                 return self._measure_on_board(task, self._board, bench.progress)
             return run_task(task, lambda: execute_task(task, task.pool, bench), logs, self._remark)
         except Exception as error:

@@ -216,8 +216,23 @@ class FinishTask(Model):
     facts: JobFacts
 
 
+class NamedTask(Model):
+    """A task of the kind `name`, which has no message type of its own. Its `inputs` are JSON."""
+
+    kind: Literal["named"] = "named"
+    name: Annotated[str, Field(max_length=100)]
+    inputs: str
+
+
 Work = Annotated[
-    InspectTask | QuantiseTask | BuildTask | JudgeTask | TimeTask | MeasureTask | FinishTask,
+    InspectTask
+    | QuantiseTask
+    | BuildTask
+    | JudgeTask
+    | TimeTask
+    | MeasureTask
+    | FinishTask
+    | NamedTask,
     Field(discriminator="kind"),
 ]
 
@@ -304,8 +319,8 @@ class TaskEnd(CodedModel):
     if that is why the task is to be retried, or the `fault` that the operator has to mend first.
     `signer` is the fingerprint of the key by which the worker has signed the outcome's module.
     `evaluation` is that of a module on the user's samples, without the original.
-    `board_times` are the result of a `MeasureTask`, and `compared_samples` that of an
-    `InspectTask` with `compare_on`, and `training` that of one with `training`.
+    `result` is the result of a `NamedTask`, as JSON. `task_adapter` lists the fields that hold the
+    results of the other kinds.
     """
 
     task_id: TaskId
@@ -334,6 +349,7 @@ class TaskEnd(CodedModel):
     board_times: BoardTimes | None = omittable(None)
     compared_samples: Annotated[int, Field(ge=0, le=1 << 32)] | None = omittable(None)
     training: TrainingOutcome | None = omittable(None)
+    result: str | None = omittable(None)
 
     @property
     def build_outcome(self) -> Outcome | None:
@@ -359,6 +375,7 @@ class TaskEnded(ExtendedEvent):
         "board_times": True,
         "compared_samples": True,
         "training": True,
+        "result": True,
         "quantisation": {"report": NEWER_IN_QUANTISATION},
         "compression": True,
         "loss": True,

@@ -1,0 +1,76 @@
+"""Tests the table of kinds of work, and the adapter between it and the released messages."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from tests.unit.scheduler.facts import BOARD
+from tinymlaas.contract.base import Model
+from tinymlaas.contract.job import task_kinds as kinds
+from tinymlaas.contract.job.pool_messages import (
+    Compressing,
+    ModelFile,
+    NamedTask,
+    PoolTask,
+    TaskStatus,
+)
+from tinymlaas.contract.job.task_adapter import decode_task, encode_task
+from tinymlaas.contract.job.training import Training, TrainingGoal
+from tinymlaas.contract.module.compression import Goal
+from tinymlaas.contract.progress import Silent
+from tinymlaas.scheduler.work_items import WorkItem
+from tinymlaas.storage.memory import MemoryStore
+from tinymlaas.workers.build.build_tools import BuildTools
+from tinymlaas.workers.tasks.execution import execute_task
+from tinymlaas.workers.tasks.handlers import HANDLERS
+
+FILE = ModelFile(digest="a" * 64)
+QUANTISED: dict[str, Any] = {"model": FILE, "samples": FILE, "activations": "int8"}
+TRAIN = kinds.TrainTask(recordings=FILE, goal=TrainingGoal(asked=Training(), target=BOARD))
+COMPARE = kinds.CompareTask(model=FILE, shapes={}, samples=(FILE,), sensor=None)
+ORIGINAL = kinds.RunOriginalTask(**QUANTISED, compressing=Compressing())
+COMPRESS = kinds.CompressTask(**QUANTISED, compressing=Compressing(goal=Goal()))
+DISTIL = kinds.CompressTask(**QUANTISED, compressing=Compressing(goal=Goal(), student=FILE))
+
+
+@pytest.fixture
+def tools(tmp_path: Path) -> BuildTools:
+    unused: Any = None
+    return BuildTools(unused, MemoryStore(), unused, tmp_path, Silent())
+
+
+def test_every_kind_has_a_handler() -> None:
+    assert set(HANDLERS) == set(kinds.KINDS.values())
+
+
+@pytest.mark.parametrize(
+    ("task", "released_kind", "released_field", "label", "is_long"),
+    [
+        (TRAIN, "inspect", "training", "train", True),
+        (COMPARE, "inspect", "compare_on", "inspect", False),
+        (ORIGINAL, "quantise", "compressing", "evaluate", False),
+        (COMPRESS, "quantise", "compressing", "compress", True),
+        (DISTIL, "quantise", "compressing", "train", True),
+    ],
+)
+def test_kinds_that_share_a_message_keep_their_released_form_and_label(
+    task: Model, released_kind: str, released_field: str, label: str, is_long: bool
+) -> None:
+    sent = encode_task(task)
+    assert sent.kind == released_kind
+    assert released_field in sent.model_dump()
+    assert decode_task(sent) == (kinds.kind_of(task), task)
+    item = WorkItem.of(task, "prepare", "1")
+    assert (item.label, item.is_long) == (label, is_long)
+
+
+@pytest.mark.parametrize("name", ["of-the-future", "build"])
+def test_a_task_of_an_unknown_kind_fails_with_advice(name: str, tools: BuildTools) -> None:
+    work = NamedTask(name=name, inputs="{}")
+    task = PoolTask(task_id="a" * 32, action="b" * 64, pool="p", service="1", seconds=1, work=work)
+    end = execute_task(task, "worker", tools)
+    assert end.status is TaskStatus.FAILED
+    assert end.reasons == (f"the workers of pool p cannot do '{name}': upgrade them",)

@@ -1,0 +1,256 @@
+"""Does the work of each kind that `contract.job.task_kinds` declares.
+
+A handler imports its libraries when it is called, since each pool has only some of them.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import replace
+from typing import Any
+
+from tinymlaas.contract.errors import Failure
+from tinymlaas.contract.job import task_kinds as kinds
+from tinymlaas.contract.job.jobs import Inspection, Outcome
+from tinymlaas.contract.job.pool_messages import (
+    BuildTask,
+    CompressionOutcome,
+    FinishTask,
+    InspectTask,
+    JudgeTask,
+    ModelFile,
+    PoolTask,
+    QuantiseTask,
+    TimeTask,
+)
+from tinymlaas.contract.job.task_adapter import decode_task, encode_result
+from tinymlaas.contract.job.task_kinds import (
+    CompareTask,
+    CompressTask,
+    Inputs,
+    Result,
+    SampleResults,
+    TaskKind,
+    TrainTask,
+)
+from tinymlaas.contract.job.training import TrainingOutcome
+from tinymlaas.contract.models.evaluation import Criteria
+from tinymlaas.contract.module.board_times import BoardTimes
+from tinymlaas.contract.module.timing import Times
+from tinymlaas.contract.results.quantisation import QuantisationOutcome
+from tinymlaas.contract.tensors import DType
+from tinymlaas.samples.user_files.excerpts import UserFile
+from tinymlaas.storage import keys
+from tinymlaas.workers.build.build_tools import BuildTools
+from tinymlaas.workers.build.candidate import build
+from tinymlaas.workers.build.model_inspection import ModelSource, inspect_cached
+from tinymlaas.workers.build.signing import load_module
+
+Handler = Callable[[Inputs, PoolTask, BuildTools], Result]
+HANDLERS: dict[TaskKind[Any, Any], Handler[Any, Any]] = {}
+
+
+def handles(
+    kind: TaskKind[Inputs, Result],
+) -> Callable[[Handler[Inputs, Result]], Handler[Inputs, Result]]:
+    """Mark a function as the handler of `kind`."""
+
+    def register(handler: Handler[Inputs, Result]) -> Handler[Inputs, Result]:
+        HANDLERS[kind] = handler
+        return handler
+
+    return register
+
+
+def run_handler(task: PoolTask, bench: BuildTools) -> dict[str, object]:
+    """Do the work of `task`, and return the fields of the `TaskEnd` that reports its result."""
+    kind, work = decode_task(task.work)
+    if kind not in HANDLERS:
+        raise Failure(f"the workers of pool {task.pool} cannot do {kind.name!r}: upgrade them")
+    return encode_result(kind, HANDLERS[kind](work, task, bench))
+
+
+@handles(kinds.BUILD)
+def _build(work: BuildTask, task: PoolTask, bench: BuildTools) -> Outcome:
+    # Without a last step, others deliver the module as soon as its outcome is stored.
+    bench = replace(bench, sign_first=not task.signs_winners_only)
+    outcome = build(work.job, bench, (work.version, work.build))
+    if bench.sign_first and outcome.archive_digest is not None and outcome.report.cached:
+        load_module(outcome, work.job, bench)  # the stored one may be signed by another key only
+    return outcome
+
+
+@handles(kinds.FINISH)
+def _finish(work: FinishTask, task: PoolTask, bench: BuildTools) -> Outcome:
+    from tinymlaas.workers.build.finishing import finish
+
+    return finish(work, task.action, bench)
+
+
+@handles(kinds.INSPECT)
+def _inspect(work: InspectTask, task: PoolTask, bench: BuildTools) -> Inspection:
+    return inspect_model(work, task.service, bench)
+
+
+def inspect_model(work: InspectTask, service: str, bench: BuildTools) -> Inspection:
+    """Inspect the model of a task; see `inspect_cached`."""
+    given = bench.given.get(work.model.digest)
+    name = given.name if given is not None and given.name else work.model.filename
+    model = ModelSource(work.model.digest, name, lambda: _file_bytes(_load_file(work.model, bench)))
+    return inspect_cached(
+        model,
+        work.shapes,
+        service,
+        bench.store,
+        bench.progress,
+        signature=work.signature,
+        stream=work.stream,
+    )
+
+
+@handles(kinds.COMPARE)
+def _compare(work: CompareTask, task: PoolTask, bench: BuildTools) -> int:
+    return compare_with_framework(work, task.service, bench)
+
+
+def compare_with_framework(work: CompareTask, service: str, bench: BuildTools) -> int:
+    """Compare a Keras model with its conversion; see `compare_with_cache`."""
+    from tinymlaas.workers.build.framework_check import compare_with_cache
+
+    return compare_with_cache(work, lambda file: _load_file(file, bench), service, bench)
+
+
+@handles(kinds.TRAIN)
+def _train(work: TrainTask, task: PoolTask, bench: BuildTools) -> TrainingOutcome:
+    from tinymlaas.workers.build.trained_model import train_with_cache
+
+    def load() -> bytes:
+        return _file_bytes(_load_file(work.recordings, bench))
+
+    recordings = work.recordings.digest
+    trained = train_with_cache(recordings, load, work.goal, task.service, task.seconds, bench)
+    return TrainingOutcome(trained=trained)
+
+
+@handles(kinds.QUANTISE)
+def _quantise(work: QuantiseTask, task: PoolTask, bench: BuildTools) -> QuantisationOutcome:
+    return quantise_model(work, task.seconds, bench)
+
+
+def quantise_model(
+    work: QuantiseTask,
+    seconds: float,
+    bench: BuildTools,
+    precisions: tuple[DType, ...] | None = None,
+) -> QuantisationOutcome:
+    """Quantise the model of a task; see `quantise_with_cache`, and `Request` for `precisions`."""
+    from tinymlaas.workers.build.quantised_model import Request, quantise_with_cache
+
+    model, samples = _load_file(work.model, bench), _load_file(work.samples, bench)
+    data = _load_file(work.data, bench) if work.data else None
+    request = Request(
+        _file_bytes(model),
+        model.name or work.model.filename,
+        samples,
+        samples.name,
+        work.activations,
+        work.shapes,
+        work.signature,
+        work.features,
+        work.stream,
+        classes=work.classes or (),
+        criteria=work.criteria or Criteria(),
+        data=data,
+        data_name=data.name if data else "",
+        sensor=work.sensor,
+        precisions=precisions,
+        updatable=work.updatable,
+    )
+    return quantise_with_cache(request, bench.store, seconds, bench.progress)
+
+
+@handles(kinds.RUN_ORIGINAL)
+@handles(kinds.COMPRESS)
+def _compress(work: CompressTask, task: PoolTask, bench: BuildTools) -> CompressionOutcome:
+    from tinymlaas.workers.build.compressed_model import compress_with_cache
+
+    asked = work.compressing
+    data = _load_file(asked.data, bench) if asked.data else None
+    student = _load_file(asked.student, bench) if asked.student else None
+    files = _load_file(work.model, bench), _load_file(work.samples, bench), data, student
+    return compress_with_cache(work, asked, files, task.service, task.seconds, bench)
+
+
+@handles(kinds.JUDGE)
+def _evaluate_module(work: JudgeTask, task: PoolTask, bench: BuildTools) -> SampleResults:
+    service = task.service
+    comparing = work.comparing
+    found: dict[str, Any] = {}
+    files = [_load_file(each, bench) for each in comparing.files] if comparing else []
+    if comparing and bench.compilers.get(comparing.job.compiler).describe().can.judged_by_loss:
+        from tinymlaas.workers.build.task_loss import load_or_measure_task_loss
+
+        found["check"] = check = load_or_measure_task_loss(
+            work, comparing.job, files, service, bench
+        )
+        if check.loss is not None and not comparing.only:
+            found |= {"accuracy": check.loss.accuracy, "evaluation": check.loss.evaluation}
+    else:
+        if comparing is None or not comparing.only:
+            found |= _measure_accuracy(work, service, bench)
+        if comparing is not None:
+            from tinymlaas.workers.build.sample_check import check_samples
+
+            found["check"] = check_samples(work.module, comparing.job, files, service, bench)
+    if comparing is not None and work.measuring is not None:
+        from tinymlaas.workers.build.module_loss import load_or_measure_loss
+
+        criteria = work.criteria or Criteria()
+        found["loss"] = load_or_measure_loss(
+            work.module, comparing.job, files, work.measuring, service, bench, criteria
+        )
+    return SampleResults(**found)
+
+
+def _measure_accuracy(work: JudgeTask, service: str, bench: BuildTools) -> dict[str, object]:
+    from tinymlaas.verify.replay.accuracy import measure_module_accuracy
+
+    criteria = work.criteria or Criteria()
+    bench.progress.stage(work.module[:12], "running labelled samples")
+    found = measure_module_accuracy(
+        work.module,
+        _load_file(work.samples, bench),
+        bench.store,
+        bench.toolchain_cache,
+        service,
+        bench.pool,
+        work.sequence,
+        bench.compilers.get,
+        criteria.meanings,
+        criteria.limits,
+    )
+    return {"accuracy": found.accuracy, "evaluation": found.evaluation}
+
+
+@handles(kinds.TIME)
+def _time_modules(work: TimeTask, _: PoolTask, bench: BuildTools) -> Times:
+    from tinymlaas.verify.replay.stopwatch import load_or_measure
+
+    return load_or_measure(work.modules, bench.store, bench.toolchain_cache, bench.pool)
+
+
+@handles(kinds.MEASURE)
+def _measure_without_board(*_: object) -> BoardTimes:
+    """Fail: a worker that owns a board gives its tasks to `OwnedBoard.run_timing_task`."""
+    raise Failure("the task needs a physical board, but its worker owns no board")
+
+
+def _load_file(file: ModelFile, bench: BuildTools) -> UserFile:
+    """Return a user's input file: from this machine if it is here, else from the object store."""
+    given = bench.given.get(file.digest)
+    return given or UserFile.of(bench.store.get(keys.blob(file.digest)), file.filename)
+
+
+def _file_bytes(file: UserFile) -> bytes:
+    assert file.data is not None  # noqa: S101 - for the type checker: models are in memory
+    return file.data
