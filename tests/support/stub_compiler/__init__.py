@@ -20,15 +20,17 @@ all). Options:
   GiB); ``print`` (20 lines on stderr in its time); ``refuse`` (unsupported); ``wrong`` (computes
   other numbers). All but ``work`` happen after `milliseconds`, but ``fork`` before.
 
-After `mend` it works whatever it is told. Each compile leaves a line in the journal when it begins
-and one when its files are written.
+After `mend` it works whatever it is told. Within `holding` a compile begins but does not end.
+Each compile leaves a line in the journal when it begins and one when its files are written.
 """
 
 from __future__ import annotations
 
 import compileall
+import contextlib
 import json
 import shutil
+from collections.abc import Iterator
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, NamedTuple
@@ -73,6 +75,16 @@ class Stub:
     def mend(self) -> None:
         """Have it work whatever it is told: the fix of its faults."""
         (self.folder / "mended").touch()
+
+    @contextlib.contextmanager
+    def holding(self, name: str) -> Iterator[None]:
+        """Keep each compile of the module `name` running until the block ends."""
+        marker = self.folder / f"hold-{name}"
+        marker.touch()
+        try:
+            yield
+        finally:
+            marker.unlink()
 
     def order(
         self,

@@ -156,6 +156,8 @@ def main(verb, task_path, out=""):
     if os.path.exists("mended"):
         does = "work"
     journal("begin", task, data)
+    while os.path.exists(f"hold-{task['name']}"):
+        time.sleep(0.05)
     misbehave(does, int(task["options"]["milliseconds"]) / 1000)
     if does == "refuse":
         reasons = {"reasons": ["the stub was told to refuse"]}

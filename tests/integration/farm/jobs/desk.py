@@ -46,6 +46,7 @@ class Desk:
         self.ends: dict[str, JobEnd] = {}
         self.changes: dict[str, list[tuple[float, JobStanding]]] = defaultdict(list)
         self.event_ids: dict[str, set[str]] = defaultdict(set)
+        self.final_events: dict[str, list[bytes]] = defaultdict(list)
         self.replies: list[JobEnded] = []
         self._told = threading.Condition()
         parameters = pika.URLParameters(farm.amqp_url)
@@ -69,6 +70,7 @@ class Desk:
         with self._told:
             if JobEnded.TYPE.encode() in delivery.body:
                 event = parse(delivery.body, JobEnded, 1 << 22)
+                self.final_events[event.data.job_id].append(delivery.body)
                 self.ends[event.data.job_id] = event.data
                 self.event_ids[event.data.job_id].add(event.id)
             else:
