@@ -77,7 +77,8 @@ def make_image(archive: Archive, cache: Path, address: int | None = None) -> Uns
         raise Rejection(f"no image can be made: {reason}")
     _check_address(target, address, image.HEADER_BYTES)
     linked = link_image(archive, address, cache)
-    tensors = image.encode_tensor_table(graph_scales.io_tensors_with_scales(archive))
+    steps = graph_scales.list_axis_steps(archive)
+    tensors = image.encode_tensor_table(graph_scales.io_tensors_with_scales(archive), steps)
     setup, run = (image.HEADER_BYTES + entry for entry in linked.entries)
     bare = Image(
         name=name,
