@@ -29,12 +29,13 @@ def _share(hits: Array, rows: Array, dependence: Dependence) -> Interval | None:
 def balanced_accuracy(right: Array, labels: Array, dependence: Dependence) -> Interval:
     """Return the mean of the recalls; rare classes and errors that go together widen it."""
     weights = balance_weights(labels)
-    value = float(weights @ right) / len(right)
     count = len(right) ** 2 / float(weights @ weights)  # Kish's effective size
     # A class from one group cannot show how groups differ, so how classes differ stands in.
     groups = np.zeros(len(labels), int) if dependence.groups is None else dependence.groups
     pairs = np.unique(np.stack([labels, groups]), axis=1)
     recalls = np.bincount(labels, right) / np.maximum(np.bincount(labels), 1)
+    # Not a weighted sum: its rounding residue would count as an error that all windows share.
+    value = float(recalls[np.unique(labels)].mean())
     expected = np.where(np.bincount(pairs[0]) > 1, recalls, value)[labels]
     count /= dependence.design_effect(weights * (right - expected))
     count = max(count, 1.0)
