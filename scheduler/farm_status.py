@@ -62,6 +62,7 @@ def _pool_queue_statuses(core: Core) -> Iterator[PoolQueue]:
             seconds=core.actions.pool(name).average,
             oldest_seconds=max(0.0, seconds - oldest[name]) if name in oldest else None,
             missing_kernels=missing.get(name, {}),
+            paused=core.faults.count_paused_workers(name),
         )
 
 

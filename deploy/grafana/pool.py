@@ -13,7 +13,10 @@ _WORK = Row(
             "pool.workers",
             "Workers",
             "Live workers, by their heartbeats. An alert fires if there are none but tasks wait.",
-            (Query(f"pool_state:tinymlaas_pool_workers:active{_OF}", "{{state}}"),),
+            (
+                Query(f"pool_state:tinymlaas_pool_workers:active{_OF}", "{{state}}"),
+                Query(f"sum by (cause) (tinymlaas_worker_paused{_OF})", "paused: {{cause}}"),
+            ),
             show=Show.STACK,
         ),
         Panel(

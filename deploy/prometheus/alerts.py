@@ -240,6 +240,16 @@ WORK = (
         _POOL,
     ),
     Alert(
+        "TinymlaasWorkerPaused",
+        "max by (pool, instance, cause) (tinymlaas_worker_paused) == 1",
+        "2m",
+        WARNING,
+        "A worker of pool {{ $labels.pool }} takes no tasks: {{ $labels.cause }}",
+        "The machine of {{ $labels.instance }} has a fault. Other workers get its tasks.",
+        "pool.workers",
+        _POOL,
+    ),
+    Alert(
         "TinymlaasTasksRetried",
         "sum by (pool) (increase(tinymlaas_retries_total[30m])) > 20",
         "5m",

@@ -66,6 +66,7 @@ def _store(errors: str, count: str) -> dict[str, str]:
 
 
 MINUTES = {"minutes": 1, "hours": 30}  # per step; rules that look back for days use long steps
+_PAUSED = 'tinymlaas_worker_paused{pool="tvm",instance="a",cause="worker-disk"}'
 _BOARD_JOBS = 'tinymlaas_board_jobs_total{pool="lab", outcome="%s"}'
 _BOARD_POOL = 'tinymlaas_board_pool{pool="tvm", board="rpi-pico"}'
 _FLEET = {"instance": "d:9100"}
@@ -190,6 +191,13 @@ CASES: tuple[Case, ...] = (
         35,
         pace="hours",
     ),
+    Case(
+        "TinymlaasWorkerPaused",
+        {_PAUSED: "1x5"},
+        4,
+        [_TVM | {"instance": "a", "cause": "worker-disk"}],
+    ),
+    Case("TinymlaasWorkerPaused", {_PAUSED: "0 1 1 0x9"}, 3),
     Case("TinymlaasBoardsAway", {_BOARD_JOBS % "no-board": "0x5 1x10"}, 10, [{"pool": "lab"}]),
     Case("TinymlaasBoardsAway", {_BOARD_JOBS % "cannot-run": "0+1x15"}, 10),
     Case("TinymlaasPoolWithoutWorkers", _pool("1x20", "0x20") | {_BOARD_POOL: "1x20"}, 20),

@@ -10,7 +10,9 @@ from collections import Counter, OrderedDict
 from collections.abc import Callable, Iterable
 from functools import partial
 
+from tinymlaas.contract.codes import code_of
 from tinymlaas.contract.digest import sha256
+from tinymlaas.contract.errors import NotInstalled
 from tinymlaas.contract.job.load import PoolLoad
 from tinymlaas.contract.job.pool_messages import (
     PoolTask,
@@ -86,6 +88,8 @@ _UNWANTED_SECONDS = 30.0  # an unwanted task may go on if jobs are still to be p
 _FIRST_RETRY_SECONDS = 0.5
 _MAX_RETRY_SECONDS = 30.0
 _MAX_OUTAGE_SECONDS = 10.0  # between two tries while a service is away
+_MAX_FAILED_WORKERS = 3  # if so many fail at a task, their machines are hardly the cause
+_MAX_REPEATS = 100  # tries that reach a worker which has failed at the task before
 _MISDELIVERIES = 20  # and one for each worker; about as many seconds
 
 
@@ -332,6 +336,8 @@ class Actions:
             self._resend_to_another_worker(action, end.worker, now)
         elif status is TaskStatus.RETRY and end.waits_for and self._policy.patient:
             self._retry_after_outage(action, end.waits_for, now)
+        elif self._may_succeed_elsewhere(action, end):
+            self._retry_for_another_worker(action, end.worker, now)
         elif again or status is TaskStatus.KILLED:
             self._schedule_retry(action, status, now)
         else:
@@ -348,9 +354,9 @@ class Actions:
         patient = action.misdelivered < _MISDELIVERIES + workers.count()
         return patient and bool(self._other_capable_workers(action, worker))
 
-    def _other_capable_workers(self, action: Action, worker: str) -> list[LiveWorker]:
-        """Return the workers besides `worker` that can do `action`, and may soon be free."""
-        others = self.pool(action.need.pool).workers.other_capable_workers(action.need, worker)
+    def _other_capable_workers(self, action: Action, *excluded: str) -> list[LiveWorker]:
+        """Return the workers besides `excluded` that can do `action`, and may soon be free."""
+        others = self.pool(action.need.pool).workers.other_capable_workers(action.need, *excluded)
         return [each for each in others if not self.is_long(each.action)]
 
     def _resend_to_another_worker(self, action: Action, worker: str, now: float) -> None:
@@ -375,6 +381,33 @@ class Actions:
         else:
             action.retry_at = now + _FIRST_RETRY_SECONDS
             self._retries[action.need.action] = action
+
+    def _may_succeed_elsewhere(self, action: Action, end: TaskEnd) -> bool:
+        """Return whether a task may have failed by its machine, and another has yet to try it."""
+        lacks_tool = end.status is TaskStatus.FAILED and NotInstalled.code in map(
+            code_of, end.reasons
+        )
+        if not (lacks_tool or end.status is TaskStatus.RETRY) or not self._policy.retries:
+            return False
+        failed = {*action.failed_on, end.worker}
+        if len(failed) >= _MAX_FAILED_WORKERS or len(action.failed_on) >= _MAX_REPEATS:
+            return False
+        return bool(self._other_capable_workers(action, *failed))
+
+    def _retry_for_another_worker(self, action: Action, worker: str, now: float) -> None:
+        """Send a task again, and count only one try for each worker.
+
+        A task cannot be addressed to a worker. RabbitMQ gives it to an idle one, which is most
+        often the one that has just failed.
+        """
+        repeats = action.failed_on.count(worker)
+        if repeats:
+            action.tries -= 1
+        action.failed_on += (worker,)
+        action.sent = None
+        action.killed = False
+        action.retry_at = now + _backoff_seconds(repeats, _MAX_OUTAGE_SECONDS)
+        self._retries[action.need.action] = action
 
     def _schedule_retry(self, action: Action, status: TaskStatus, now: float) -> None:
         action.sent, action.killed = None, False

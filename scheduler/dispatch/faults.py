@@ -7,11 +7,12 @@ forgotten when the same thing is seen to work.
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Container, Hashable
 from typing import Protocol
 
 from tinymlaas.contract.codes import Code
-from tinymlaas.contract.job.faults import Fault
+from tinymlaas.contract.job.faults import PAUSE_CAUSES, Fault
 from tinymlaas.contract.job.pool_messages import TaskEnd, TaskStatus, WorkerStanding
 
 # Kubernetes waits up to five minutes before it starts a failed container again.
@@ -48,14 +49,18 @@ class Faults:
         self._actions: dict[str, tuple[str, Fault]] = {}  # with their pool
         self._starts: dict[str, tuple[Fault, float]] = {}  # by pool, with the time of the report
         self._signers: dict[tuple[str, str], float] = {}  # when a pool's key was last reported
+        self._paused: dict[tuple[str, str], tuple[Fault, float]] = {}  # by pool and worker
 
     def __bool__(self) -> bool:
         """Whether there is a fault that may be blocking a job."""
-        return bool(self.requests or self._actions or self._starts)
+        return bool(self.requests or self._actions or self._starts or self._paused)
 
     def on_heartbeat(self, standing: WorkerStanding, now: float) -> None:
         """Process a worker's heartbeat."""
-        if standing.fault is not None:
+        self._paused.pop((standing.pool, standing.worker), None)
+        if standing.fault is not None and standing.fault.cause in PAUSE_CAUSES:
+            self._paused[standing.pool, standing.worker] = standing.fault, now
+        elif standing.fault is not None:
             self._starts[standing.pool] = standing.fault, now
         elif standing.signer is not None and not standing.leaving:
             self._signers[standing.pool, standing.signer] = now
@@ -101,6 +106,9 @@ class Faults:
         self._starts = {
             pool: each for pool, each in self._starts.items() if now - each[1] <= _START_SECONDS
         }
+        self._paused = {
+            key: each for key, each in self._paused.items() if now - each[1] <= self._worker_seconds
+        }
         self._signers = {
             key: seen for key, seen in self._signers.items() if now - seen <= self._worker_seconds
         }
@@ -113,9 +121,21 @@ class Faults:
         return None if found is None else found[1].waiting_status_text(found[0])
 
     def worker_start_fault_text(self, pool: str) -> str | None:
-        """Return the "waiting for ..." text for a pool whose latest worker could not start."""
+        """Return the "waiting for ..." text for a pool whose workers are paused or cannot start."""
         found = self._starts.get(pool)
-        return None if found is None else found[0].waiting_status_text(pool)
+        fault = (
+            found[0]
+            if found
+            else min(self._pause_faults(pool), key=lambda each: each.summary, default=None)
+        )
+        return None if fault is None else fault.waiting_status_text(pool)
+
+    def count_paused_workers(self, pool: str) -> dict[str, int]:
+        """Return how many workers of `pool` take no tasks, for each reason."""
+        return dict(Counter(sorted(fault.summary for fault in self._pause_faults(pool))))
+
+    def _pause_faults(self, pool: str) -> list[Fault]:
+        return [fault for (name, _), (fault, _) in self._paused.items() if name == pool]
 
     def current_faults(self) -> set[tuple[str | None, Fault]]:
         """Return all faults, each with its pool, or with None if it is the scheduler's."""

@@ -169,9 +169,9 @@ class LiveWorkers:
         """Return the workers that have a task."""
         return [worker for worker in self._workers.values() if worker.action is not None]
 
-    def other_capable_workers(self, need: WorkItem, worker: str) -> list[LiveWorker]:
-        """Return the pool's workers, other than `worker`, that are able to run the task `need`."""
-        return [w for name, w in self._workers.items() if name != worker and w.can_do(need)]
+    def other_capable_workers(self, need: WorkItem, *excluded: str) -> list[LiveWorker]:
+        """Return the pool's workers, other than `excluded`, that can run the task `need`."""
+        return [w for name, w in self._workers.items() if name not in excluded and w.can_do(need)]
 
     def mark_task_finished(self, worker: str, action: str) -> None:
         """Record that `worker` has finished a task, before its next heartbeat says so."""
@@ -278,6 +278,7 @@ class Action:
     of another version since its jobs last made progress. `waits_for` is the service for whose lack
     the action waits to be retried, and `outages` counts the tries that ended so.
     `held_once` says that it has waited for the same build for another board.
+    `failed_on` has the worker of each try that was repeated to reach another worker.
     """
 
     need: WorkItem
@@ -300,6 +301,7 @@ class Action:
     waits_for: str | None = None
     outages: int = 0
     held_once: bool = False
+    failed_on: tuple[str, ...] = ()
 
     @property
     def is_crash_suspect(self) -> bool:

@@ -98,7 +98,8 @@ def pool(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Pool]:
 )
 def test_worker_continues_after_each_hostile_task(pool: Pool, does: str) -> None:
     end = pool.do(does)
-    assert end.status is TaskStatus.FAILED
+    # A job that kills itself looks like one that was killed from outside.
+    assert end.status is (TaskStatus.RETRY if "was killed" in HARMFUL[does] else TaskStatus.FAILED)
     reason = "; ".join(end.reasons)
     assert any(words in reason for words in HARMFUL[does].split("|")), reason
     assert "ESCAPED" not in reason

@@ -16,7 +16,7 @@ from pathlib import Path
 
 from tinymlaas import sandbox
 from tinymlaas.contract.codes import Code
-from tinymlaas.contract.errors import NotInstalled, TinymlaasError, UsageError
+from tinymlaas.contract.errors import MachineFault, NotInstalled, TinymlaasError, UsageError
 from tinymlaas.contract.job.faults import Cause, Fault, StoreFault
 from tinymlaas.contract.job.pool_messages import (
     PREPARE_POOL,
@@ -43,15 +43,19 @@ from tinymlaas.storage.s3_credentials import TemporaryCredentials
 from tinymlaas.system import fork_server
 from tinymlaas.system.secret_variables import with_secrets
 from tinymlaas.system.startup import module_names
+from tinymlaas.web.status.application import Health
 from tinymlaas.workers.compilers import registry
+from tinymlaas.workers.compilers.built_in_compiler import BuiltInCompiler
 from tinymlaas.workers.compilers.built_in_table import BUILT_IN
 from tinymlaas.workers.compilers.external_compiler import CommandCompiler
 from tinymlaas.workers.compilers.interface import Compiler
+from tinymlaas.workers.tasks.health import MachineHealth
 from tinymlaas.workers.tasks.observations import STAGES, EventKind, TaskEvent
 from tinymlaas.workers.tasks.pool_worker import Outbox, PoolWorker, WorkerIdentity
 from tinymlaas.workers.tasks.task_process import ToolsFactory
 
 _SIGNER_SECONDS = 10.0
+_HEALTH_SECONDS = 2.0
 _log = get_logger(__name__)
 
 
@@ -126,7 +130,9 @@ class _CompilingWorker(WorkerProcess):
     """A worker with a compiler and a signer, or one that prepares models."""
 
     def __init__(self, environment: Environment, pool: str, stop: Stop) -> None:
+        self._health = MachineHealth(self._check_compiler)
         super().__init__(environment, pool, stop)
+        self._metrics.export_pause(lambda: self._health.fault)
         self._metrics.init_labels(
             STAGES, sandbox.WorkKind, sandbox.REASONS, signs=pool != PREPARE_POOL
         )
@@ -140,6 +146,7 @@ class _CompilingWorker(WorkerProcess):
         self._socket = self._signer.ensure_running() if self._signer else environment.own.signer
         self._connect(bucket_rights(pool))
         self._checks.add("signer", self._check_signer, _SIGNER_SECONDS)
+        self._checks.add("machine", self._health.check, _HEALTH_SECONDS)
 
     def _make_pool_worker(self, services: Services, outbox: Outbox) -> PoolWorker:
         pool, socket = self._pool_name, self._socket
@@ -154,6 +161,7 @@ class _CompilingWorker(WorkerProcess):
             self._record_report,
             self._trail.trace_task,
             partial(check_store_writable, services.store, bucket_rights(pool)),
+            self._health,
         )
         plugin = [BUILT_IN[pool].module] if pool in BUILT_IN else []
         fork_server.preload(*plugin, *module_names(_import_task_modules))
@@ -167,13 +175,31 @@ class _CompilingWorker(WorkerProcess):
         if heartbeat and isinstance(self._compiler, CommandCompiler) and self._compiler.is_edited():
             self._worker.outdated = True
 
+    def _reason_to_pause(self) -> str | None:
+        fault = self._health.fault
+        return None if fault is None else fault.summary
+
+    def _check_readiness(self) -> Health:
+        if (reason := self._reason_to_pause()) is not None:
+            return Health(False, f"paused: {reason}")
+        return super()._check_readiness()
+
+    def _check_compiler(self) -> None:
+        """Raise a `TinymlaasError` if the compiler's folder or its vendor's tree is lost."""
+        if isinstance(self._compiler, BuiltInCompiler):
+            self._compiler.trees()
+        elif isinstance(self._compiler, CommandCompiler) and self._compiler.is_edited():
+            raise MachineFault("its folder has changed")
+
     def _close(self) -> None:
         if self._signer is not None:
             self._signer.close()
 
     def _restart_signer_if_dead(self) -> None:
-        """Restart the signer if it was killed; tasks wait for it for some seconds."""
-        if self._signer is None or self._signer.pid is not None:
+        """Restart the signer if it was killed or has lost its socket; tasks wait for it."""
+        if self._signer is None or self._signer.is_listening:
+            return
+        if self._health.fault is not None:  # on a full disk it would fail every second
             return
         _log.warning("the signer has ended; starting it again")
         try:

@@ -17,6 +17,7 @@ from tinymlaas.sandbox.calls import (
     settings,
     settings_for_child,
     start_fork_server,
+    stop_fork_servers,
 )
 from tinymlaas.sandbox.step_limits import Limits, WorkKind
 from tinymlaas.sandbox.zygotes import Settings
@@ -34,6 +35,7 @@ __all__ = [
     "sandbox_kind",
     "on_stop",
     "start_fork_server",
+    "stop_fork_servers",
     "settings",
     "settings_for_child",
 ]

@@ -133,13 +133,18 @@ def preload_modules(modules: Sequence[str]) -> None:
         send_modules(connection, modules)
 
 
-def check() -> None:
-    """Run an empty job, to check that the sandbox works.
+def stop_fork_servers() -> None:
+    """Kill this process's fork servers (zygotes) with their jobs; later jobs get new ones."""
+    _zygotes.stop_all()
+
+
+def check(seconds: float | None = None) -> None:
+    """Run an empty job for at most `seconds`, to check that the sandbox works.
 
     Raises:
         Failure: there is no sandbox here; says why.
     """
-    call(inside.empty_job, step=WorkKind.LINK, what="a test of the sandbox")
+    call(inside.empty_job, step=WorkKind.LINK, what="a test of the sandbox", seconds=seconds)
 
 
 class JobOptions(TypedDict):

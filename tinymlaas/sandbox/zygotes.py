@@ -22,7 +22,7 @@ from tinymlaas.sandbox import bubblewrap, error_transfer
 from tinymlaas.sandbox.frames import NO_NESTING
 from tinymlaas.sandbox.namespace_rights import diagnose_obstacle, no_sandbox_error
 from tinymlaas.sandbox.step_limits import DEFAULTS, Limits, WorkKind
-from tinymlaas.system import guardian, tool_paths
+from tinymlaas.system import files, guardian, tool_paths
 from tinymlaas.system.exit_status import is_killed_from_outside
 from tinymlaas.system.socket_address import socket_address
 
@@ -136,7 +136,9 @@ class Zygotes:
     def _get_or_start_zygote(self, base: ZygoteSpec) -> _Zygote:
         zygote = self._started.get(base)
         if zygote is not None and zygote.is_running:
-            return zygote
+            if zygote.path.exists():
+                return zygote
+            zygote.kill()  # nobody can reach it without its socket
         for each in self._started.values():
             if not each.is_running and each.failed_to_nest:  # no other would fare better
                 return each
@@ -150,7 +152,15 @@ class Zygotes:
         """Return the folder of our sockets, which is removed when this process ends."""
         if self._folder is None:
             self._folder = self._keep.enter_context(guardian.scratch_folder("zygotes"))
+        else:
+            files.restore_private_folder(self._folder)
         return self._folder
+
+    def stop_all(self) -> None:
+        """Kill all zygotes with their jobs. Each is started again when it is needed."""
+        with self._lock:
+            for zygote in self._started.values():
+                zygote.kill()
 
     def close(self) -> None:
         """End all zygotes and remove their folder. Call it before Python's own shutdown: that would
@@ -181,7 +191,7 @@ class _Zygote:
                 listener.bind(address)
         except OSError as error:
             listener.close()
-            raise Failure(
+            raise MachineFault(
                 f"no sandbox can be started below {path.parent}: {error}; "
                 "set TMPDIR to another folder, with a short path"
             ) from None

@@ -20,7 +20,7 @@ from tinymlaas.signing.keys import PublicKey, Signer
 from tinymlaas.signing.provenance import LOCAL_BUILDER
 from tinymlaas.signing.ready import StartReport
 from tinymlaas.signing.remote_signer import RemoteSigner
-from tinymlaas.system import guardian
+from tinymlaas.system import files, guardian
 from tinymlaas.system.host import is_linux, require_linux
 
 _READY_SECONDS = 30.0
@@ -61,6 +61,12 @@ class SignerProcess:
         running = self._process is not None and self._process.poll() is None
         return self._process.pid if running and self._process is not None else None
 
+    @property
+    def is_listening(self) -> bool:
+        """Whether the process runs, and nobody has deleted its socket."""
+        folder = self._folder
+        return self.pid is not None and folder is not None and os.path.exists(folder / "socket")
+
     def ensure_running(self) -> Path:
         """Start the signing process unless it is running, and return its socket once it listens.
 
@@ -72,7 +78,7 @@ class SignerProcess:
             if self._folder is None:
                 self._folder = self._hold.enter_context(guardian.scratch_folder("signer"))
             socket = self._folder / "socket"
-            if self.pid is None:
+            if not self.is_listening:
                 self._kill_process()
                 self._start(socket)
             return socket
@@ -89,6 +95,7 @@ class SignerProcess:
         command += ["--socket", str(socket), "--keys", str(self._keys.absolute())]
         command += ["--pool", self._pool] if self._pool else []
         try:
+            files.restore_private_folder(socket.parent)
             self._process = subprocess.Popen(
                 command,
                 env={name: os.environ[name] for name in _PASSED if name in os.environ},

@@ -8,6 +8,7 @@ power cut too.
 from __future__ import annotations
 
 import contextlib
+import errno
 import os
 import secrets
 import sys
@@ -57,6 +58,17 @@ def make_private_folder(folder: Path) -> None:
     with contextlib.suppress(FileExistsError):
         os.mkdir(folder, PRIVATE_FOLDER)
         sync_folder(folder.parent)
+
+
+def restore_private_folder(folder: Path) -> None:
+    """Create a temporary folder of ours again, if a cleaner of temporary files has removed it.
+
+    Raises:
+        OSError: it cannot be made, or another user has taken its name meanwhile.
+    """
+    make_private_folder(folder)
+    if sys.platform != "win32" and folder.lstat().st_uid != os.geteuid():
+        raise PermissionError(errno.EACCES, "another user owns this folder now", str(folder))
 
 
 @contextlib.contextmanager

@@ -7,6 +7,8 @@ from __future__ import annotations
 
 import contextlib
 import functools
+import os
+import signal
 import sys
 import tempfile
 import threading
@@ -16,8 +18,8 @@ from contextvars import ContextVar
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from tinymlaas.contract.errors import CompilerCrashed
-from tinymlaas.system import guardian
+from tinymlaas.contract.errors import MachineFault
+from tinymlaas.system import files, guardian
 
 if TYPE_CHECKING:  # Windows has no fork server, and imports this module all the same
     from multiprocessing.context import ForkServerProcess
@@ -79,7 +81,7 @@ def launch(process: ForkServerProcess) -> None:
     """Start `process`; its target must be importable by name.
 
     Raises:
-        CompilerCrashed: it cannot be started.
+        MachineFault: it cannot be started.
     """
     with _explain_start_errors():
         process.start()
@@ -91,23 +93,57 @@ def _explain_start_errors() -> Iterator[None]:
     _register_socket_cleanup()
     try:
         with _hide_main_module():
+            _stop_if_socket_lost()
             yield
-    except OSError as error:  # the path of the fork server's socket has at most 107 bytes
-        raise CompilerCrashed(
+    except OSError as error:
+        # The path of the fork server's socket has at most 107 bytes.
+        advice = "; set TMPDIR to a short path" if "too long" in str(error) else ""
+        raise MachineFault(
             f"no child process can be started with temporary files in {tempfile.gettempdir()}: "
-            f"{error.strerror or error}; set TMPDIR to a short path"
+            f"{error.strerror or error}{advice}"
         ) from None
     except EOFError:  # the fork server or its child died; the next call starts a new one
-        raise CompilerCrashed(
+        raise MachineFault(
             "no child process can be started: is there too little memory, or too many processes?"
         ) from None
+
+
+def _stop_if_socket_lost() -> None:
+    """Kill a fork server whose socket was deleted: `multiprocessing` replaces only a dead one."""
+    from multiprocessing import forkserver, util
+
+    server = vars(forkserver._forkserver)  # no public function tells its address
+    address = server["_forkserver_address"]
+    if address is not None and os.path.exists(address):
+        return
+    files.restore_private_folder(Path(util.get_temp_dir()))
+    if (pid := server["_forkserver_pid"]) is not None:
+        os.kill(pid, signal.SIGKILL)
+        os.waitid(os.P_PID, pid, os.WEXITED | os.WNOWAIT)  # `multiprocessing` reaps it
+
+
+def check(seconds: float) -> None:
+    """Run an empty process, to check that the fork server works.
+
+    Raises:
+        MachineFault: it cannot be started, or does not end normally within `seconds`.
+    """
+    import multiprocessing
+
+    process = multiprocessing.get_context("forkserver").Process()
+    launch(process)
+    process.join(seconds)
+    if process.exitcode != 0:
+        process.kill()
+        raise MachineFault("an empty process does not end normally")
+    process.close()
 
 
 def warm_up() -> None:
     """Start the fork server now, so that the first task need not wait for its imports.
 
     Raises:
-        CompilerCrashed: it cannot be started.
+        MachineFault: it cannot be started.
     """
     from multiprocessing import forkserver
 

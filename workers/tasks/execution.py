@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from tinymlaas.contract.errors import Rejection, TinymlaasError, UnsupportedModel
+from tinymlaas.contract.errors import MachineFault, Rejection, TinymlaasError, UnsupportedModel
 from tinymlaas.contract.job.faults import StoreFault
 from tinymlaas.contract.job.pool_messages import (
     PoolTask,
@@ -43,7 +43,7 @@ def execute_task(task: PoolTask, worker: str, bench: BuildTools) -> TaskEnd:
         failed = {"status": TaskStatus.FAILED, "reasons": error.reasons}
         facts = retry_fields(error, task.pool) if error.retryable else {**failed}
     except OSError as error:  # for example a full disk
-        facts = {"status": TaskStatus.FAILED, "reasons": (error.strerror or str(error),)}
+        facts = {"status": TaskStatus.FAILED, "reasons": MachineFault.from_os_error(error).reasons}
     if facts.get("status") is TaskStatus.FAILED and refusals:
         facts |= retry_fields(refusals[-1], task.pool)
     elif facts.get("status") is TaskStatus.FAILED and store_faults & _STORE_AWAY:

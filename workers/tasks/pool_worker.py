@@ -21,9 +21,10 @@ from typing import Any, Protocol
 
 from pydantic import ValidationError
 
+from tinymlaas.contract.codes import code_of
 from tinymlaas.contract.digest import sha256
 from tinymlaas.contract.envelope import Event
-from tinymlaas.contract.errors import RetryableFailure, StoreError, TinymlaasError
+from tinymlaas.contract.errors import MachineFault, RetryableFailure, StoreError, TinymlaasError
 from tinymlaas.contract.job.jobs import Outcome
 from tinymlaas.contract.job.pool_messages import (
     SHORT_HEARTBEAT_SECONDS,
@@ -50,6 +51,7 @@ from tinymlaas.storage.port import ObjectNotFound, ObjectStore
 from tinymlaas.system import fork_server
 from tinymlaas.system.recent_values import RecentValues
 from tinymlaas.system.startup import module_names
+from tinymlaas.workers.tasks.health import MachineHealth
 from tinymlaas.workers.tasks.observations import EventKind, TaskEvent
 from tinymlaas.workers.tasks.task_end import make_end, retry_fields, validate_task_end
 from tinymlaas.workers.tasks.task_process import Monitor, ToolsFactory, run_task
@@ -434,18 +436,48 @@ class PoolWorker(BaseWorker):
         note: Callable[[TaskEvent], None] = lambda note: None,
         trace: Tracer = no_op_trace,
         try_write: Callable[[keys.Key, int], None] = lambda *_: None,
+        health: MachineHealth | None = None,
     ) -> None:
         """Set up a worker that runs tasks in subprocesses; `BaseWorker` explains most arguments.
 
         A task's process opens its own store with `opener`. If that is a function, it is called
         before each task to get the `ToolsFactory`. `try_write` raises StoreError unless the store
-        would take so many bytes under a key.
+        would take so many bytes under a key. `health` checks the machine before each task, and
+        after one that fails.
         """
         super().__init__(identity, store, outbox, limits, signer, note, trace)
         fork_server.preload(*module_names(_preload_modules))
         self._opener = opener
         self._try_write = try_write
+        self._health = health or MachineHealth()
         self._unwritten: tuple[keys.Key, int] | None = None
+
+    def _status(self, task: PoolTask | None) -> WorkerStanding:
+        """Return the heartbeat. A paused worker is `leaving`, so no scheduler counts on it."""
+        standing = super()._status(task)
+        fault = self._health.fault
+        if fault is None or task is not None:
+            return standing
+        return standing.model_copy(update={"leaving": True, "fault": fault})
+
+    def _run_with_progress(self, task: PoolTask, deliveries: int, trace: TaskTrace) -> TaskEnd:
+        """Run a task. If this machine is at fault, ask for a retry instead of failing it."""
+        self._health.check()
+        if (fault := self._health.fault) is not None:
+            # With `waits_for` the scheduler does not count this try.
+            return self._make_end(task, TaskStatus.RETRY, fault.summary, waits_for="another worker")
+        end = super()._run_with_progress(task, deliveries, trace)
+        if end.status not in (TaskStatus.FAILED, TaskStatus.RETRY) or end.waits_for:
+            return end
+        # The signal that stops this worker may have reached the task's tools too.
+        is_stopping = self._leaving
+        fault = None if is_stopping else self._health.check(thorough=True)
+        if fault is not None:
+            end = end.model_copy(update={"reasons": (*end.reasons, fault.summary)})
+        if fault or is_stopping or MachineFault.code in map(code_of, end.reasons):
+            # This try counts, since the model may be the cause, as by using up the memory.
+            return end.model_copy(update={"status": TaskStatus.RETRY, "outcome": None})
+        return end
 
     def _run(self, task: PoolTask, watch: Monitor) -> tuple[TaskEnd, bytes]:
         """Run a task, unless the store would still fail the write that ended the last one.

@@ -23,9 +23,11 @@ from pathlib import Path
 from typing import Any
 
 from tinymlaas import sandbox
+from tinymlaas.contract.errors import MachineFault
 from tinymlaas.contract.job.pool_messages import MAX_TAIL, PoolTask, TaskEnd, TaskStatus
 from tinymlaas.contract.progress import Silent
 from tinymlaas.system import fork_server, guardian, tool_versions
+from tinymlaas.system.exit_status import is_killed_from_outside
 from tinymlaas.system.fork_server import last_log_line, launch
 from tinymlaas.toolchain import kernel_objects
 from tinymlaas.workers.build.build_tools import BuildTools
@@ -36,6 +38,7 @@ from tinymlaas.workers.tasks.task_end import make_end
 POLL_SECONDS = 0.1
 REPEAT_SECONDS = 5.0  # progress may be lost, and a scheduler that takes over has heard none
 _LOG_BYTES = 1024 * 1024
+_FORK_SERVER_DIED = 255  # the exit code that `multiprocessing` gives if nobody reports the real one
 _context = multiprocessing.get_context("forkserver")
 
 
@@ -130,6 +133,7 @@ def run_task(
     Its sandbox jobs are forked from this process's zygotes, which have their imports loaded.
     """
     with guardian.scratch_folder("task") as folder:
+        (folder / "log").touch()
         receiver, sender = _context.Pipe(duplex=False)
         encoded = task.model_dump_json().encode()
         arguments = (opener, encoded, worker, sandbox.settings_for_child(), str(folder), sender)
@@ -144,6 +148,9 @@ def run_task(
             finally:
                 receiver.close()
                 _kill_process_group(process)
+        if end.status is TaskStatus.FAILED and not (folder / "log").exists():
+            lost = MachineFault("the task's temporary files are missing")
+            end = end.model_copy(update={"reasons": (*end.reasons, *lost.reasons)})
         return end, _read_log_tail(folder / "log", _LOG_BYTES)
 
 
@@ -245,7 +252,10 @@ class _ProgressTracker:
 
 def _describe_crash(exitcode: int | None, log: Path) -> str:
     if exitcode is not None and exitcode < 0:
-        return f"the task was killed by {signal.Signals(-exitcode).name}"
+        reason = f"the task was killed by {signal.Signals(-exitcode).name}"
+        return MachineFault(reason).reasons[0] if is_killed_from_outside(exitcode) else reason
+    if exitcode == _FORK_SERVER_DIED:
+        return MachineFault("the task was killed together with its fork server").reasons[0]
     return f"the task crashed: {last_log_line(log)}"
 
 

@@ -142,6 +142,16 @@ groups:
       description: They asked to be measured, found no working board, and ended with modelled times.
       runbook_url: https://docs.example.com/tinymlaas/observability.html#tinymlaasboardsaway
       dashboard_url: https://grafana.example.com/d/tinymlaas-pool?viewPanel=17&var-pool={{ $labels.pool }}
+  - alert: TinymlaasWorkerPaused
+    expr: max by (pool, instance, cause) (tinymlaas_worker_paused) == 1
+    for: 2m
+    labels:
+      severity: warning
+    annotations:
+      summary: 'A worker of pool {{ $labels.pool }} takes no tasks: {{ $labels.cause }}'
+      description: The machine of {{ $labels.instance }} has a fault. Other workers get its tasks.
+      runbook_url: https://docs.example.com/tinymlaas/observability.html#tinymlaasworkerpaused
+      dashboard_url: https://grafana.example.com/d/tinymlaas-pool?viewPanel=1&var-pool={{ $labels.pool }}
   - alert: TinymlaasTasksRetried
     expr: sum by (pool) (increase(tinymlaas_retries_total[30m])) > 20
     for: 5m

@@ -513,6 +513,34 @@ tests:
   - eval_time: 25m
     alertname: TinymlaasCompilerFails
     exp_alerts: []
+- name: TinymlaasWorkerPaused fires
+  interval: 1m
+  input_series:
+  - series: tinymlaas_worker_paused{pool="tvm",instance="a",cause="worker-disk"}
+    values: 1x5
+  alert_rule_test:
+  - eval_time: 4m
+    alertname: TinymlaasWorkerPaused
+    exp_alerts:
+    - exp_labels:
+        severity: warning
+        pool: tvm
+        instance: a
+        cause: worker-disk
+      exp_annotations:
+        summary: 'A worker of pool tvm takes no tasks: worker-disk'
+        description: The machine of a has a fault. Other workers get its tasks.
+        runbook_url: https://docs.example.com/tinymlaas/observability.html#tinymlaasworkerpaused
+        dashboard_url: https://grafana.example.com/d/tinymlaas-pool?viewPanel=1&var-pool=tvm
+- name: TinymlaasWorkerPaused is silent
+  interval: 1m
+  input_series:
+  - series: tinymlaas_worker_paused{pool="tvm",instance="a",cause="worker-disk"}
+    values: 0 1 1 0x9
+  alert_rule_test:
+  - eval_time: 3m
+    alertname: TinymlaasWorkerPaused
+    exp_alerts: []
 - name: TinymlaasBoardsAway fires
   interval: 1m
   input_series:

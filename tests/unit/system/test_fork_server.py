@@ -8,7 +8,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from tinymlaas.contract.errors import CompilerCrashed
+from tinymlaas.contract.errors import MachineFault
 from tinymlaas.system import fork_server
 
 
@@ -16,7 +16,7 @@ def test_fork_server_failure_raises_a_clear_error() -> None:
     def start() -> None:
         raise EOFError("unexpected EOF")  # what multiprocessing makes of it
 
-    with pytest.raises(CompilerCrashed, match="too little memory"):
+    with pytest.raises(MachineFault, match="too little memory"):
         fork_server.launch(SimpleNamespace(start=start))
 
 

@@ -29,11 +29,18 @@ class Cause(StrEnum):
     STORE_FULL = "store-full"
     STORE_REFUSED = "store-refused"
     WORKER_START = "worker-start"
+    WORKER_DISK = "worker-disk"
+    WORKER_TOOL = "worker-tool"
+    WORKER_SANDBOX = "worker-sandbox"
     OTHER = "other"
 
     @classmethod
     def _missing_(cls, value: object) -> Cause | None:
         return cls.OTHER if isinstance(value, str) else None
+
+
+PAUSE_CAUSES = (Cause.WORKER_DISK, Cause.WORKER_TOOL, Cause.WORKER_SANDBOX)
+"""The faults of one machine, for which its worker takes no tasks while the others go on."""
 
 
 class Fault(Model):

@@ -424,7 +424,7 @@ class WorkerStanding(Model):
     for it. `signer` is the fingerprint of its signing key. A worker that cannot start sends a
     single heartbeat, with `leaving` and the `fault`. A worker that owns a `board` reports `leaving`
     for as long as the board does not work. With `description_digest`, it offers to leave its
-    `description` out; see `RollCall`.
+    `description` out; see `RollCall`. A paused worker reports `leaving` and its machine's `fault`.
     """
 
     pool: PoolName

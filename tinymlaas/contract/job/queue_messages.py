@@ -58,7 +58,8 @@ class PoolQueue(Model):
     `sent` counts tasks that run or are on their way to a worker, and `waiting` the jobs that wait
     for the pool. `seconds` is the average time of a task, and `oldest_seconds` the age of the
     oldest waiting job. `missing_kernels` maps the kernel libraries that the pool cannot build with
-    to the reason, such as a source tree that it lacks.
+    to the reason, such as a source tree that it lacks. `paused` counts, for each reason, the
+    workers that take no tasks because of a fault of their machine; they are not among `workers`.
     """
 
     pool: PoolName
@@ -69,6 +70,7 @@ class PoolQueue(Model):
     seconds: float | None = None
     oldest_seconds: float | None = None
     missing_kernels: dict[str, str] = omittable({})
+    paused: dict[str, Count] = omittable({})
 
 
 class QueueOverview(Model):
@@ -150,7 +152,7 @@ class QueueStatusReply(ExtendedEvent):
 
     model_config = ConfigDict(title="QueueTold")  # generated clients are named after the title
     TYPE: ClassVar[str] = "tinymlaas.queue.state.v1"
-    NEWER: ClassVar[Fields] = {"pools": {EACH: {"missing_kernels": True}}}
+    NEWER: ClassVar[Fields] = {"pools": {EACH: {"missing_kernels": True, "paused": True}}}
     type: Literal["tinymlaas.queue.state.v1"] = "tinymlaas.queue.state.v1"
     data: FarmView
 

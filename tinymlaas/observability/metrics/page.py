@@ -20,7 +20,7 @@ from prometheus_client.exposition import choose_encoder
 from prometheus_client.registry import Collector
 
 from tinymlaas import __version__
-from tinymlaas.contract.job.faults import Cause, Fault
+from tinymlaas.contract.job.faults import PAUSE_CAUSES, Cause, Fault
 from tinymlaas.observability.metrics import table
 from tinymlaas.observability.metrics.table import Metric
 
@@ -116,7 +116,9 @@ class FarmMetrics(ProcessMetrics):
         self._blocked = self.gauge(table.BROKER_BLOCKED)
         self._store_away = self.gauge(table.STORE_AWAY)
         self._fault = self.gauge(table.FAULT)
-        self._fault_labels = {(pool or "scheduler", cause.value) for cause in Cause}
+        self._fault_labels = {
+            (pool or "scheduler", cause.value) for cause in Cause if cause not in PAUSE_CAUSES
+        }
         self.export_faults(())
 
     def export_faults(self, present: Iterable[tuple[str | None, Fault]]) -> None:

@@ -300,6 +300,13 @@ WORKER_MEMORY_BYTES = _gauge(
     "tinymlaas_worker_memory_bytes", "Memory of the worker with all its children.", WORKER, "pool"
 )
 WORKER_BUSY = _gauge("tinymlaas_worker_busy", "1 while the worker runs a task.", WORKER, "pool")
+WORKER_PAUSED = _gauge(
+    "tinymlaas_worker_paused",
+    "1 while the worker takes no tasks, because its machine has a fault.",
+    WORKER,
+    "pool",
+    "cause",
+)
 WORKER_BUSY_SECONDS = _counter(
     "tinymlaas_worker_busy_seconds", "Time the worker spent on tasks.", WORKER, "pool"
 )

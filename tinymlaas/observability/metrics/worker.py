@@ -7,11 +7,13 @@ import os
 import threading
 import time
 from collections.abc import Callable, Iterable, Iterator
+from functools import partial
 
 from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily
 from prometheus_client.core import Metric as Family
 from prometheus_client.registry import Collector
 
+from tinymlaas.contract.job.faults import PAUSE_CAUSES, Cause, Fault
 from tinymlaas.contract.job.pool_messages import TaskEnd, TaskStatus
 from tinymlaas.contract.module.board_times import BoardOffer
 from tinymlaas.observability import process_tree
@@ -35,6 +37,7 @@ class WorkerMetrics(FarmMetrics):
         self._tree = _ProcessTreeCollector(pool)
         self.registry.register(self._tree)
         self._now = self.gauge(table.WORKER_BUSY).labels(pool)
+        self._paused = self.gauge(table.WORKER_PAUSED)
         self._tasks = self.counter(table.WORKER_TASKS)
         self._stages = self.histogram(table.TASK_STAGE_SECONDS)
         self._bytes = self.histogram(table.MODULE_BYTES).labels(pool)
@@ -58,6 +61,16 @@ class WorkerMetrics(FarmMetrics):
                 self._stops.labels(self._pool, step, reason)
         for outcome in ("made", "failed") if signs else ():
             self._signatures.labels(self._pool, outcome)
+
+    def export_pause(self, read_fault: Callable[[], Fault | None]) -> None:
+        """Export the cause for which the worker is paused, which is read at each scrape."""
+
+        def is_paused_for(cause: Cause) -> bool:
+            fault = read_fault()
+            return fault is not None and fault.cause is cause
+
+        for cause in PAUSE_CAUSES:
+            self._paused.labels(self._pool, cause.value).set_function(partial(is_paused_for, cause))
 
     @contextlib.contextmanager
     def track_busy_time(self) -> Iterator[None]:

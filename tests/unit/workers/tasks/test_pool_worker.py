@@ -117,7 +117,7 @@ def test_compiler_refusal_is_stored_as_an_outcome(bench: Bench) -> None:
 @pytest.mark.parametrize(
     ("behaviour", "status", "reason"),
     [
-        ("crashes", TaskStatus.FAILED, "the task was killed by SIGKILL"),
+        ("crashes", TaskStatus.RETRY, "the task was killed by SIGKILL"),
         ("exits", TaskStatus.FAILED, "the task crashed: something is wrong"),
         ("later", TaskStatus.FAILED, "come again"),
     ],
@@ -128,16 +128,20 @@ def test_every_task_failure_is_reported_with_its_reason(
     end = bench.do(behaviour)
     assert (end.status, end.reasons) == (status, (reason,))
     assert bench.store.head(keys.action_outcome(behaviour, end.action)) is None
+    assert not bench.outbox.mentioned[-1].data.leaving, "a task cannot pause its worker"
 
 
 def test_worker_that_cannot_run_a_task_asks_for_a_retry(
     bench: Bench, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(tempfile, "tempdir", str(tmp_path / "gone"))
+    (tmp_path / "file").touch()
+    monkeypatch.setattr(tempfile, "tempdir", str(tmp_path / "file"))
     end = bench.do("refuses")
     assert bench.outbox.ends == [end]
     assert end.status is TaskStatus.RETRY
-    assert end.reasons == ("worker cc-0 cannot run it: No such file or directory",)
+    assert end.reasons == ("a worker cannot write temporary files: Not a directory",)
+    heartbeat = bench.outbox.mentioned[-1].data
+    assert (heartbeat.leaving, heartbeat.fault.cause) == (True, "worker-disk")
     monkeypatch.undo()
     assert bench.do("refuses", task_id="2" * 32).status is TaskStatus.DONE
 

@@ -1,0 +1,124 @@
+"""Checks that a worker's machine can run tasks, and repairs what it can.
+
+No check uses anything of a task, so a model cannot make one fail, and cannot pause a pool.
+"""
+
+from __future__ import annotations
+
+import logging
+import os
+import shutil
+import tempfile
+import threading
+from collections.abc import Callable
+from pathlib import Path
+
+from tinymlaas import sandbox
+from tinymlaas.contract.errors import MachineFault, NotInstalled, TinymlaasError
+from tinymlaas.contract.job.faults import MAX_SUMMARY_CHARS, Cause, Fault
+from tinymlaas.system import files, fork_server, tool_paths, tools
+
+MIN_FREE_BYTES = 4 << 20  # for a task's log; the files of sandbox jobs are in memory
+_TIMEOUT_SECONDS = 60.0
+_TOOLS = (*tool_paths.COMPILERS, "qemu-system-arm", "qemu-system-riscv32", "qemu-system-xtensa")
+_log = logging.getLogger(__name__)
+
+
+class MachineHealth:
+    """The health of a worker's machine. Any thread may use it.
+
+    `fault` is what the latest check has found and could not repair.
+    """
+
+    def __init__(self, check_compiler: Callable[[], object] = lambda: None) -> None:
+        """Note which tools are installed, since only the loss of one is a fault.
+
+        `check_compiler` raises a `TinymlaasError` if the files of the pool's compiler are lost.
+        """
+        self.fault: Fault | None = None
+        self._check_compiler = check_compiler
+        self._lock = threading.Lock()
+        self._tool_stamps: dict[str, tuple[int, int]] = {}
+        for name in _TOOLS:
+            if found := tool_paths.find_tool(name):
+                # Jobs run the first, but use it only while our own PATH has the second.
+                for path in (found, shutil.which(name) or found):
+                    self._tool_stamps[path] = _read_stamp(path)
+
+    def check(self, *, thorough: bool = False) -> Fault | None:
+        """Check the machine, and return the fault that it had, even if that is now repaired.
+
+        The usual check only looks at files. A `thorough` one also starts processes as a task
+        does; a machine that had a fault must pass that.
+        """
+        with self._lock:
+            thorough = thorough or self.fault is not None
+            found = remaining = self._find_fault(thorough=thorough)
+            if found is not None and found.cause is not Cause.WORKER_DISK:
+                # A zygote may hang, or have mounted a folder that has since been replaced.
+                sandbox.stop_fork_servers()
+                remaining = self._find_fault(thorough=thorough)
+                if remaining is None:
+                    _log.warning("the sandbox was restarted, because %s", found.summary)
+            self.fault = remaining
+            return found
+
+    def _find_fault(self, *, thorough: bool) -> Fault | None:
+        checks: list[tuple[Cause, str, Callable[[], object]]] = [
+            (Cause.WORKER_DISK, "cannot write temporary files", _check_temporary_folder),
+            (Cause.WORKER_TOOL, "has lost a tool", self._check_tools),
+        ]
+        if thorough:
+            checks += [
+                (Cause.WORKER_TOOL, "has lost its compiler", self._check_compiler),
+                (Cause.WORKER_SANDBOX, "cannot start processes", _check_processes),
+            ]
+        for cause, problem, check in checks:
+            try:
+                check()
+            except (OSError, TinymlaasError) as error:
+                summary = f"a worker {problem}: {_describe(error)}"
+                return Fault(cause=cause, summary=summary[:MAX_SUMMARY_CHARS])
+        return None
+
+    def _check_tools(self) -> None:
+        """Raise unless each tool is unchanged, or was replaced by one that runs."""
+        for path, known in self._tool_stamps.items():
+            name = Path(path).name
+            try:
+                if (stamp := _read_stamp(path)) == known:
+                    continue
+                status = tools.run([path, "--version"], Path(os.sep), _TIMEOUT_SECONDS).returncode
+            except OSError as error:
+                raise MachineFault(f"{name}: {_describe(error)}") from None
+            if status != 0:
+                raise MachineFault(f"{name} --version ends with status {status}")
+            self._tool_stamps[path] = stamp
+
+
+def _read_stamp(path: str) -> tuple[int, int]:
+    """Return numbers that change with a file's content or permissions."""
+    facts = os.stat(path)
+    return facts.st_ino, facts.st_ctime_ns
+
+
+def _check_temporary_folder() -> None:
+    folder = Path(tempfile.gettempdir())
+    files.make_private_folder(folder)
+    with tempfile.TemporaryFile(buffering=0) as file:  # finds a quota, or a read-only disk
+        file.write(b"?")
+    usage = shutil.disk_usage(folder)
+    if usage.total and usage.free < MIN_FREE_BYTES:  # a tmpfs without a limit reports no size
+        raise MachineFault(f"less than {MIN_FREE_BYTES >> 20} MiB are free")
+
+
+def _check_processes() -> None:
+    fork_server.check(_TIMEOUT_SECONDS)
+    sandbox.check(_TIMEOUT_SECONDS)
+
+
+def _describe(error: OSError | TinymlaasError) -> str:
+    if isinstance(error, OSError):
+        return error.strerror or str(error)
+    # The further reasons of `NotInstalled` are advice for a laptop.
+    return error.lack if isinstance(error, NotInstalled) else str(error)
