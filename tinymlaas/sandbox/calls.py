@@ -27,6 +27,7 @@ from typing import (
 )
 
 from tinymlaas.contract.errors import CompilerCrashed, Failure, MachineFault, one_line
+from tinymlaas.contract.exit_status import is_killed_from_outside
 from tinymlaas.sandbox import error_transfer, inside, seccomp
 from tinymlaas.sandbox.frames import (
     ANSWER,
@@ -47,7 +48,6 @@ from tinymlaas.sandbox.seccomp import Profile
 from tinymlaas.sandbox.step_limits import DEFAULTS, VARIABLE, Limits, WorkKind
 from tinymlaas.sandbox.zygotes import NoNesting, Settings, Zygotes, ZygoteSpec, start_standalone
 from tinymlaas.system import fork_server, guardian
-from tinymlaas.system.exit_status import is_killed_from_outside
 from tinymlaas.system.sandbox_choice import get_choice
 
 _Args = TypeVarTuple("_Args")

@@ -18,12 +18,12 @@ from dataclasses import dataclass, field, replace
 from pathlib import Path
 
 from tinymlaas.contract.errors import Failure, MachineFault, NotInstalled
+from tinymlaas.contract.exit_status import is_killed_from_outside
 from tinymlaas.sandbox import bubblewrap, error_transfer
 from tinymlaas.sandbox.frames import NO_NESTING
 from tinymlaas.sandbox.namespace_rights import diagnose_obstacle, no_sandbox_error
 from tinymlaas.sandbox.step_limits import DEFAULTS, Limits, WorkKind
 from tinymlaas.system import files, guardian, tool_paths
-from tinymlaas.system.exit_status import is_killed_from_outside
 from tinymlaas.system.socket_address import socket_address
 
 _BACKLOG = 64

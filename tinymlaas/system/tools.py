@@ -11,8 +11,8 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from tinymlaas.contract.errors import ToolchainError, ToolNotInstalled
+from tinymlaas.contract.exit_status import raise_if_machine_fault
 from tinymlaas.system import guardian, tool_paths, zig
-from tinymlaas.system.exit_status import raise_if_machine_fault
 from tinymlaas.system.host import system_environment
 
 _POLL = 0.02  # seconds between two calls of `until`

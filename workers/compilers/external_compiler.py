@@ -12,6 +12,7 @@ from tinymlaas import sandbox
 from tinymlaas.contract.base import Model
 from tinymlaas.contract.digest import sha256
 from tinymlaas.contract.errors import CompilerCrashed, UsageError
+from tinymlaas.contract.exit_status import raise_if_machine_fault
 from tinymlaas.contract.models.model import ModelFormat
 from tinymlaas.contract.module.chips import Ran, RunTask
 from tinymlaas.contract.module.compiler import CompilerDescription, CompileTask, Estimate, Support
@@ -19,7 +20,6 @@ from tinymlaas.contract.text import decode
 from tinymlaas.models.tflite.shape_signatures import strip
 from tinymlaas.sandbox import WorkKind
 from tinymlaas.sandbox.job_files import Files
-from tinymlaas.system.exit_status import raise_if_machine_fault
 from tinymlaas.workers.compilers import plugin_progress
 from tinymlaas.workers.compilers.external_job import JobEnd, run_program
 from tinymlaas.workers.compilers.folder_digest import folder_digest

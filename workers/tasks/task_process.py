@@ -24,10 +24,10 @@ from typing import Any
 
 from tinymlaas import sandbox
 from tinymlaas.contract.errors import MachineFault
+from tinymlaas.contract.exit_status import is_killed_from_outside
 from tinymlaas.contract.job.pool_messages import MAX_TAIL, PoolTask, TaskEnd, TaskStatus
 from tinymlaas.contract.progress import Silent
 from tinymlaas.system import fork_server, guardian, tool_versions
-from tinymlaas.system.exit_status import is_killed_from_outside
 from tinymlaas.system.fork_server import last_log_line, launch
 from tinymlaas.toolchain import kernel_objects
 from tinymlaas.workers.build.build_tools import BuildTools

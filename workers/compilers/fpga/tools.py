@@ -12,8 +12,8 @@ from importlib.metadata import entry_points
 from pathlib import Path
 
 from tinymlaas.contract.errors import UnsupportedModel
+from tinymlaas.contract.exit_status import pass_on_outside_signal
 from tinymlaas.contract.module.compiler import Resource
-from tinymlaas.system.exit_status import pass_on_outside_signal
 from tinymlaas.workers.compilers.fpga import yosys_path
 from tinymlaas.workers.compilers.fpga.board import Board
 

@@ -13,9 +13,9 @@ from iree.compiler import ir
 from iree.compiler.tools.binaries import find_tool
 
 from tinymlaas.contract.errors import UnsupportedModel
+from tinymlaas.contract.exit_status import pass_on_outside_signal
 from tinymlaas.contract.models.model import ModelFormat
 from tinymlaas.contract.module.compiler import ArenaPlan, ArenaTensor, Compiled, CompileTask
-from tinymlaas.system.exit_status import pass_on_outside_signal
 from tinymlaas.workers.compilers.iree import importers
 from tinymlaas.workers.compilers.iree.host_program import ALIGNMENT, HostProgram, packed_weights
 from tinymlaas.workers.compilers.iree.llvm_targets import llvm_target

@@ -12,8 +12,8 @@ from importlib.metadata import version
 from pathlib import Path
 
 from tinymlaas.contract.errors import UnsupportedModel
+from tinymlaas.contract.exit_status import pass_on_outside_signal
 from tinymlaas.contract.module.compiler import ArenaPlan, Compiled, CompileTask, Resource
-from tinymlaas.system.exit_status import pass_on_outside_signal
 from tinymlaas.workers.compilers.plugin_program import Arena
 from tinymlaas.workers.compilers.sdk_example import render_example
 
