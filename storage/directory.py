@@ -72,6 +72,13 @@ class DirectoryStore:
                 return False
             return self._write_in_folder(target, lambda: files.create(target, data, self._scratch))
 
+    def overwrite(self, key: Key, data: bytes) -> None:
+        """Store `data` in the directory, whether or not `key` exists."""
+        port.check_content_digest(key, data)
+        target = self.path(key)
+        with self._translate_os_errors("write", key.path):
+            self._write_in_folder(target, lambda: files.replace(target, data, self._scratch))
+
     def get(self, key: Key) -> bytes:
         """Read an object from the directory, checking its digest if the key has one."""
         with self._translate_os_errors("read", key.path):

@@ -34,6 +34,12 @@ class MemoryStore:
             self._store_object(key, data)
             return True
 
+    def overwrite(self, key: Key, data: bytes) -> None:
+        """Store `data` in memory, whether or not `key` exists."""
+        port.check_content_digest(key, data)
+        with self._lock:
+            self._store_object(key, data)
+
     def get(self, key: Key) -> bytes:
         """Read an object from memory, checking its digest if the key has one."""
         with self._lock:

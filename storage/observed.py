@@ -44,6 +44,12 @@ class ObservedStore:
         with _RequestTimer(self, "put", (key, len(data))):
             self.inner.put(key, data)
 
+    def overwrite(self, key: Key, data: bytes) -> None:
+        """Store `data` in the wrapped store, whether or not `key` exists."""
+        self.begin()
+        with _RequestTimer(self, "put", (key, len(data))):
+            self.inner.overwrite(key, data)
+
     def put_if_absent(self, key: Key, data: bytes) -> bool:
         """Store `data` in the wrapped store unless `key` exists; return whether it was written."""
         self.begin()

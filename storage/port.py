@@ -13,12 +13,20 @@ from tinymlaas.contract.job.faults import StoreFault
 from tinymlaas.storage.keys import Key
 
 
-class ObjectNotFound(StoreError):
+class ObjectUnusable(StoreError):
+    """The store answers, but an object is missing or damaged. The message names its key."""
+
+
+class ObjectNotFound(ObjectUnusable):
     """The store has no object under this key."""
 
 
-class ObjectDamaged(StoreError):
-    """An object's bytes do not match the digest in its key."""
+class ObjectDamaged(ObjectUnusable):
+    """An object's bytes do not match the digest in its key, or its signature."""
+
+
+class ObjectNotAuthentic(ObjectDamaged):
+    """A stored result has no signature by a key that is trusted for it."""
 
 
 class StoreUnavailable(StoreError):
@@ -61,6 +69,14 @@ class ObjectStore(Protocol):
 
     def put_if_absent(self, key: Key, data: bytes) -> bool:
         """Store `data` unless `key` exists; True for exactly one of any concurrent callers.
+
+        Raises:
+            StoreError: `key` is content-addressed and `data` has another digest.
+        """
+        ...
+
+    def overwrite(self, key: Key, data: bytes) -> None:
+        """Store `data` whether or not `key` exists. This mends an object without deleting it.
 
         Raises:
             StoreError: `key` is content-addressed and `data` has another digest.

@@ -118,6 +118,14 @@ class S3Store:
         Repeating it resets the object's age for `gc`.
         """
         port.check_content_addressed(key, data)
+        self._write(key, data)
+
+    def overwrite(self, key: Key, data: bytes) -> None:
+        """Store `data` in the S3 bucket, whether or not `key` exists."""
+        port.check_content_digest(key, data)
+        self._write(key, data)
+
+    def _write(self, key: Key, data: bytes) -> None:
         with translate_errors("write", key.path):
             if len(data) > self._part_bytes:
                 self._put_in_parts(key, bytes(data))

@@ -57,7 +57,7 @@ def test_put_twice_changes_nothing(store: ObjectStore) -> None:
 
 def test_content_addressed_key_rejects_mismatching_bytes(store: ObjectStore) -> None:
     key = keys.blob_of(b"data")
-    for write in (store.put, store.put_if_absent):
+    for write in (store.put, store.put_if_absent, store.overwrite):
         with pytest.raises(StoreError, match="SHA-256"):
             write(key, b"other")
     assert store.head(key) is None
@@ -73,6 +73,12 @@ def test_the_first_of_two_writers_wins(store: ObjectStore) -> None:
     assert store.put_if_absent(OUTCOME, b"first") is True
     assert store.put_if_absent(OUTCOME, b"second") is False
     assert store.get(OUTCOME) == b"first"
+
+
+def test_overwrite_creates_and_replaces(store: ObjectStore) -> None:
+    for data in (b"first", b"second"):
+        store.overwrite(OUTCOME, data)
+        assert store.get(OUTCOME) == data
 
 
 def test_exactly_one_concurrent_writer_wins(store: ObjectStore) -> None:
