@@ -4,6 +4,13 @@
 set -euo pipefail
 config=$1 base=$2 summary=$3
 
+# Stored results count only with the key that has signed them, so it is cached with them. These keys
+# protect nothing else: a check delivers no module.
+if [ -n "${TINYMLAAS_STORE:-}" ] && [ -z "${TINYMLAAS_KEYS:-}" ]; then
+  export TINYMLAAS_KEYS=$TINYMLAAS_STORE/.keys
+  [ ! -d "$TINYMLAAS_KEYS" ] || chmod -R go= "$TINYMLAAS_KEYS"
+fi
+
 git() { command git -C "$(dirname "$config")" "$@"; }
 
 if [[ $base =~ ^0*$ ]]; then

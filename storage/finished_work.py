@@ -1,53 +1,133 @@
-"""Reads and writes records of finished work in the store, and removes damaged ones."""
+"""Looks up the result of a piece of work in the store, or computes and stores it.
+
+A result that cannot be used is reported and deleted, so that the work is done again.
+"""
 
 from __future__ import annotations
 
 import json
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Sequence
 from typing import TypeVar
 
 from pydantic import ValidationError
 
 from tinymlaas.contract.base import Model
+from tinymlaas.contract.job.jobs import Inspection, Outcome
+from tinymlaas.contract.job.pool_messages import CompressionOutcome
+from tinymlaas.contract.job.training import TrainedModel
+from tinymlaas.contract.results.quantisation import QuantisationOutcome
 from tinymlaas.contract.wire import is_damaged, parse_stored
+from tinymlaas.storage import keys
+from tinymlaas.storage.damage import report_unusable
 from tinymlaas.storage.keys import Key
-from tinymlaas.storage.port import ObjectDamaged, ObjectNotFound, ObjectStore
+from tinymlaas.storage.port import ObjectDamaged, ObjectNotFound, ObjectStore, ObjectUnusable
 
 M = TypeVar("M", bound=Model)
-_ORIGINAL, _SAMPLES = "original_digest", "sample_digests"
+_ORIGINAL = "original_digest"
+_SAMPLES = "sample_digests"
 
 
-def read_finished(
-    store: ObjectStore, key: Key, kind: type[M], about: Callable[[M], Iterable[Key]] = lambda _: ()
-) -> M | None:
-    """Return the record of type `kind` under `key`, or None if there is no usable one.
+def load_or_compute(
+    store: ObjectStore,
+    key: Key,
+    kind: type[M],
+    compute: Callable[[], M],
+    *,
+    inputs: Sequence[str] = (),
+    reuse: Callable[[M], M | None] = lambda found: found,
+    keep: Callable[[M], bool] = lambda _: True,
+) -> M:
+    """Return the result that is stored under `key`, or else compute and store it.
 
-    `about` lists the objects that a record refers to. If the record is damaged, or one of those
-    objects is missing or damaged, the record is deleted, so that the work is done again. A record
-    that another version wrote in a format we cannot read is ignored, but kept.
+    Args:
+        store: where results are kept. An `AuthenticatedStore` also signs and verifies them.
+        key: the result's key, which is derived from all that the result depends on.
+        kind: the result's type.
+        compute: does the work, and stores the objects that its result names. If it raises an error,
+            no result is stored.
+        inputs: the digests of the model and the samples that a derived model is made from.
+        reuse: takes a stored result, and returns what the caller gets, or None to replace it.
+        keep: says whether a new result may be stored. One that reports a failure may not.
+
+    Raises:
+        StoreError: the store does not answer.
+    """
+    stored = read_finished(store, key, kind)
+    if stored is not None:
+        if (reused := reuse(stored)) is not None:
+            return reused
+        store.delete(key)
+    result = compute()
+    if not keep(result):
+        return result
+    if inputs:
+        write_derived_record(store, key, result, inputs[0], inputs[1:])
+    else:
+        store.put_if_absent(key, result.model_dump_json().encode())
+    return result
+
+
+def read_intact(store: ObjectStore, key: Key) -> bytes | None:
+    """Return the result under `key` as bytes, or None if it is missing, damaged or not authentic.
 
     Raises:
         StoreError: the store does not answer.
     """
     try:
-        data = store.get(key)
+        return store.get(key)
     except ObjectNotFound:
         return None
-    except ObjectDamaged:
-        store.delete(key)
+    except ObjectDamaged as error:
+        discard(store, key, error)
+        return None
+
+
+def read_finished(store: ObjectStore, key: Key, kind: type[M]) -> M | None:
+    """Return the result under `key`, or None unless it and all objects that it names are intact.
+
+    A result that another version wrote in a format we cannot read is ignored, but kept.
+
+    Raises:
+        StoreError: the store does not answer.
+    """
+    data = read_intact(store, key)
+    if data is None:
         return None
     try:
         found = parse_stored(data, kind)
-        for each in about(found):
+        for each in _list_needed_objects(found):
             store.get(each)
     except ValidationError:
         if is_damaged(data):
-            store.delete(key)
+            discard(store, key, ObjectDamaged(f"{key.path} is damaged: it is not a JSON object"))
         return None
-    except (ObjectNotFound, ObjectDamaged):
-        store.delete(key)
+    except ObjectUnusable as error:
+        discard(store, key, error)
         return None
     return found
+
+
+def discard(store: ObjectStore, key: Key, cause: ObjectUnusable) -> None:
+    """Report why the result under `key` cannot be used, and delete it."""
+    report_unusable(cause)
+    store.delete(key)
+
+
+def _list_needed_objects(result: Model) -> set[Key]:
+    """Return the content-addressed objects without which `result` is of no use."""
+    match result:
+        case Outcome(archive_digest=str(digest)):
+            return {keys.module_archive(digest)}
+        case Inspection():
+            return {keys.blob(result.static_digest), keys.blob(result.source_digest)}
+        case QuantisationOutcome():
+            return {keys.blob(result.model_digest)}
+        case TrainedModel():
+            return {keys.blob(result.model), keys.blob(result.samples)}
+        case CompressionOutcome():
+            models = (_list_needed_objects(form.inspection) for form in result.forms)
+            return {keys.blob(result.checking)}.union(*models)
+    return set()
 
 
 def write_derived_record(

@@ -36,8 +36,8 @@
 
 Outside the layout, ``.probe`` in the root and in a folder is where processes test their access.
 
-A worker writes results that are not content-addressed under its own pool's name. They cannot be
-checked, so no other pool may write them. Without a farm, all candidates share one pool.
+A worker writes results that are not content-addressed under its own pool's name. It signs them,
+and no other pool may write them. Without a farm, all candidates share one pool.
 
 A tenant can read only the three prefixes that contain its name. Everything else is shared and
 hidden from tenants: a tenant gets the results of its own jobs, not any object whose key it knows.
@@ -56,7 +56,7 @@ from typing import NamedTuple
 
 from tinymlaas.contract.digest import digest_of, sha256
 from tinymlaas.contract.errors import StoreError
-from tinymlaas.contract.patterns import JOB_ID, POOL, TENANT
+from tinymlaas.contract.patterns import JOB_ID, POOL, PREPARE_POOL, TENANT
 
 FLEETS, JOBS, WEBHOOKS = "fleets/", "jobs/", "webhooks/"
 POOLS, TENANTS = "pools/", "tenants/"
@@ -214,6 +214,14 @@ def action_outcome(pool: str, action_digest: str) -> Key:
 def quantisation_outcome(request_digest: str) -> Key:
     """Key of the outcome of one quantisation."""
     return Key(f"quantisations/{checked_digest(request_digest)}/outcome.json")
+
+
+def pool_of_result(key: Key) -> str | None:
+    """Return the pool whose workers store a result under `key`; None for any other object."""
+    folder, name, _ = key.path.split("/", 2)
+    if folder in ("models", "quantisations"):
+        return PREPARE_POOL
+    return name if folder in ("actions", "references", "accuracies") else None
 
 
 def timings_key(pool: str, modules: Iterable[str]) -> Key:

@@ -42,8 +42,8 @@ from tinymlaas.scheduler.work_items import (
 )
 from tinymlaas.settings import from_environment
 from tinymlaas.settings.sandbox import configure_sandbox, require_job_runner
+from tinymlaas.signing.result_keys import open_local_results
 from tinymlaas.signing.signer_process import UserSigner
-from tinymlaas.storage.directory import DirectoryStore
 from tinymlaas.tools.inputs.model_files import ModelFile
 from tinymlaas.tools.module_tools import images
 from tinymlaas.tools.outputs.delivery import check_directory
@@ -207,7 +207,7 @@ def _warn_of_kept_normalisation(module: Archive) -> tuple[str, ...]:
 def _open_workbench(progress: Progress) -> BuildTools:
     configure_sandbox()
     settings = from_environment()
-    compilers, store = Registry(get_pool_compiler(NATIVE), {}), DirectoryStore(settings.store)
+    compilers, store = Registry(get_pool_compiler(NATIVE), {}), open_local_results(settings)
     return BuildTools(compilers, store, UserSigner(settings), settings.toolchain_cache, progress)
 
 

@@ -14,4 +14,5 @@ LABEL_NAME = "[a-z][a-z0-9_.-]{0,62}"
 GROUP = r"[1-9][0-9]{0,8}|(100(\.0+)?|[1-9][0-9]?(\.[0-9]+)?|0\.0*[1-9][0-9]*)%"
 LABEL = "[a-z0-9][a-z0-9_./-]{0,62}"  # the name of a job's label
 MAX_LABEL_CHARS, MAX_LABELS = 200, 16
+PREPARE_POOL = "prepare"  # inspects and quantises models; the other pools are named as compilers
 LOCAL_TENANT = "local"  # of all jobs and devices on the user's own machine

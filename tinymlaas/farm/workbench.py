@@ -11,11 +11,13 @@ from pathlib import Path
 import boto3  # noqa: F401 - loaded here, before the forks
 
 from tinymlaas.contract.errors import Failure
+from tinymlaas.contract.patterns import PREPARE_POOL
 from tinymlaas.contract.progress import Silent
 from tinymlaas.settings import Settings
 from tinymlaas.signing.keys import PublicKey
 from tinymlaas.signing.provenance import LOCAL_BUILDER, pool_builder
 from tinymlaas.signing.remote_signer import RemoteSigner
+from tinymlaas.signing.result_keys import WorkerResultSigner
 from tinymlaas.storage.keys import LOCAL_POOL
 from tinymlaas.storage.s3 import reopen_s3
 from tinymlaas.storage.s3_credentials import TemporaryCredentials
@@ -60,10 +62,12 @@ def open_workbench(place: WorkbenchConfig) -> BuildTools:
     """
     name = place.compiler
     found = {} if name is None else registry.get_pool_compiler(name, place.own.compilers)
+    signer = None if place.signer is None else RemoteSigner(place.signer)
+    store = reopen_s3(place.bucket, endpoint=place.endpoint, lent=place.credentials)
     return BuildTools(
         registry.Registry(found, {}),
-        reopen_s3(place.bucket, endpoint=place.endpoint, lent=place.credentials),
-        NoSigner() if place.signer is None else RemoteSigner(place.signer),
+        WorkerResultSigner(name or PREPARE_POOL, signer, place.own).authenticate(store),
+        signer or NoSigner(),
         place.own.toolchain_cache,
         Silent(),
         builder=LOCAL_BUILDER if name is None else pool_builder(name),

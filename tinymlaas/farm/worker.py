@@ -9,7 +9,7 @@ from __future__ import annotations
 import argparse
 import os
 from collections.abc import Sequence
-from contextlib import ExitStack
+from contextlib import ExitStack, suppress
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
@@ -38,6 +38,7 @@ from tinymlaas.observability.logs import WORKER_SERVICE, configure, get_logger
 from tinymlaas.settings import writable_cache
 from tinymlaas.settings.sandbox import UNSAFE_FLAG, UNSAFE_VARIABLE, ignore_user_choice
 from tinymlaas.signing.remote_signer import RemoteSigner
+from tinymlaas.signing.result_keys import WorkerResultSigner
 from tinymlaas.signing.signer_process import SignerProcess
 from tinymlaas.storage.s3_credentials import TemporaryCredentials
 from tinymlaas.system import fork_server
@@ -127,7 +128,7 @@ def _create_worker_process(
 
 
 class _CompilingWorker(WorkerProcess):
-    """A worker with a compiler and a signer, or one that prepares models."""
+    """A worker with a compiler, or one that prepares models."""
 
     def __init__(self, environment: Environment, pool: str, stop: Stop) -> None:
         self._health = MachineHealth(self._check_compiler)
@@ -142,8 +143,8 @@ class _CompilingWorker(WorkerProcess):
         self._limitations = describe_missing_kernels(missing_kernels(self._described))
         for limitation in self._limitations:
             _log.warning(f"pool {pool} {limitation}")
-        self._signer = _create_own_signer(pool, environment)
-        self._socket = self._signer.ensure_running() if self._signer else environment.own.signer
+        self._signer, self._socket = _open_signer(pool, environment)
+        self._has_checked_key = False
         self._connect(bucket_rights(pool))
         self._checks.add("signer", self._check_signer, _SIGNER_SECONDS)
         self._checks.add("machine", self._health.check, _HEALTH_SECONDS)
@@ -152,21 +153,38 @@ class _CompilingWorker(WorkerProcess):
         pool, socket = self._pool_name, self._socket
         worker = PoolWorker(
             WorkerIdentity(pool, self._name, self._version, self._described),
-            lambda: _opener(pool, self._environment, socket, services.store.lend()),
+            partial(self._make_tools_factory, services),
             self._store,
             outbox,
             LIMITS,
             # Asked each time, since a restarted signer may have another key.
-            (lambda: RemoteSigner(socket).public_key.fingerprint) if socket else None,
+            (lambda: RemoteSigner(socket).public_key) if socket and self._compiler else None,
             self._record_report,
             self._trail.trace_task,
             partial(check_store_writable, services.store, bucket_rights(pool)),
             self._health,
+            authenticate=lambda store: self._make_result_signer().authenticate(store),
         )
         plugin = [BUILT_IN[pool].module] if pool in BUILT_IN else []
         fork_server.preload(*plugin, *module_names(_import_task_modules))
         fork_server.warm_up()
         return worker
+
+    def _make_result_signer(self) -> WorkerResultSigner:
+        signer = RemoteSigner(self._socket) if self._socket else None
+        return WorkerResultSigner(self._pool_name, signer, self._environment.own)
+
+    def _make_tools_factory(self, services: Services) -> ToolsFactory:
+        # Not at the start, as a farm that is coming up writes its keyring after that.
+        if not self._has_checked_key:
+            with suppress(TinymlaasError):  # the task meets the same fault, and reports it
+                if step := self._make_result_signer().find_missing_step():
+                    _log.warning(
+                        f"this worker cannot share authenticated results with the rest of pool "
+                        f"{self._pool_name}, so work may be repeated: {step}"
+                    )
+                self._has_checked_key = True
+        return _opener(self._pool_name, self._environment, self._socket, services.store.lend())
 
     def _do_maintenance(self, *, heartbeat: bool) -> None:
         assert self._worker is not None  # noqa: S101 - made by __init__
@@ -228,6 +246,8 @@ class _CompilingWorker(WorkerProcess):
                 self._metrics.count_signature(note.name == "made")
             case EventKind.STOP:
                 self._metrics.count_sandbox_stop(note.name, note.detail)
+            case EventKind.UNUSABLE_OBJECT:
+                self._report_unusable(note.name, note.detail)
 
 
 def _set_up_sandbox(contained: sandbox.Settings) -> None:
@@ -259,11 +279,24 @@ def _open_pool_compiler(pool: str, environment: Environment) -> Compiler | None:
     return compiler
 
 
-def _create_own_signer(pool: str, environment: Environment) -> SignerProcess | None:
-    """Return a signer for the pool; None if one runs elsewhere, or nothing is signed."""
-    if pool == PREPARE_POOL or environment.own.signer is not None:
-        return None
-    return SignerProcess(environment.own.keys, pool)
+def _open_signer(pool: str, environment: Environment) -> tuple[SignerProcess | None, Path | None]:
+    """Return the signer's process, unless it runs elsewhere, and its socket.
+
+    `prepare` goes without a signer if it cannot have one, since earlier versions needed none.
+    """
+    socket = environment.own.signer
+    try:
+        if socket is None:
+            process = SignerProcess(environment.own.keys, pool)
+            return process, process.ensure_running()
+        if pool == PREPARE_POOL:
+            _ = RemoteSigner(socket).public_key
+    except TinymlaasError as error:
+        if pool != PREPARE_POOL:
+            raise
+        _log.warning(f"pool {pool} has no key for its stored results", reasons=error.reasons)
+        return None, None
+    return None, socket
 
 
 def _import_task_modules() -> None:

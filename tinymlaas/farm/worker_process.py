@@ -42,6 +42,7 @@ from tinymlaas.module.source_digest import service_digest
 from tinymlaas.observability.logs import WORKER_SERVICE, add_process_fields, get_logger
 from tinymlaas.observability.metrics import WorkerMetrics
 from tinymlaas.storage import keys
+from tinymlaas.storage.damage import count_unusable
 from tinymlaas.storage.observed import ObservedStore
 from tinymlaas.storage.rights import Rights
 from tinymlaas.web.status.application import Health, Pages
@@ -82,6 +83,7 @@ class WorkerProcess(ABC):
         self._limitations: list[str] = []  # what the worker cannot do although it is ready
         self._version = service_digest()
         self._metrics = WorkerMetrics(self._version, pool)
+        self._report_unusable = count_unusable(self._metrics.count_unusable_object)
         self._metrics.export_loop_age(self._seconds_since_last_loop)
         url = serve(
             Pages(self._metrics.render_page, self._check_liveness, self._check_readiness),

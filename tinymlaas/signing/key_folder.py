@@ -4,6 +4,7 @@
     builder-<name>.key, builder-<name>.pub   for a pool: ``urn:tinymlaas:builder:<name>:v1``
     *.next.key                            the key of a rotation that is under way
     retired/<name>.<id>.key               rotated or revoked; kept, as devices may still trust it
+    results.key                           signs results in the user's own store, and nothing else
     root.key, root.pub                    signs the keyring (`signing.keyring`) and nothing else
 
 The file name alone decides which key a builder signs with, so a signer can be given a folder that
@@ -62,6 +63,11 @@ def signing_key(folder: Path, builder: str = LOCAL_BUILDER) -> SigningKey:
 def root_key(folder: Path) -> SigningKey:
     """Return the key that signs the keyring, making it if there is none; see `signing_key`."""
     return _load_or_create_key(folder, ROOT)
+
+
+def results_key(folder: Path) -> SigningKey:
+    """Return the key that signs the results in a user's own store; see `signing_key`."""
+    return _load_or_create_key(folder, "results", published=False)
 
 
 def public_key_of(folder: Path, builder: str = LOCAL_BUILDER) -> PublicKey | None:

@@ -22,7 +22,7 @@ from cryptography.hazmat.primitives.asymmetric.utils import (
 )
 
 from tinymlaas.contract.digest import sha256
-from tinymlaas.contract.errors import Failure, StoreError, VerificationError
+from tinymlaas.contract.errors import Failure, RetryableFailure, StoreError, VerificationError
 
 ORDER = 0xFFFFFFFF00000000FFFFFFFFFFFFFFFFBCE6FAADA7179E84F3B9CAC2FC632551  # of P-256 (SEC 2)
 
@@ -57,6 +57,14 @@ class PublicKey:
         except InvalidSignature:
             return False
         return True
+
+
+class SignerUnavailable(RetryableFailure):
+    """The signer does not answer, or has just changed its key."""
+
+
+class SignatureRefused(Failure):
+    """The signer works, but may not sign this data."""
 
 
 class Signer(Protocol):

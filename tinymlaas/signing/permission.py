@@ -1,5 +1,6 @@
 """Decides what a signer may sign: statements of its own builder about its own compiler's modules.
 
+A pool's key also signs that pool's stored results, and the key of `prepare` signs only those.
 Images for devices and evidence files are never signed by a pool's key.
 """
 
@@ -8,9 +9,12 @@ from __future__ import annotations
 from dataclasses import dataclass
 
 from tinymlaas.contract.errors import Rejection, VerificationError
+from tinymlaas.contract.patterns import PREPARE_POOL
 from tinymlaas.signing import dsse
 from tinymlaas.signing.image_signature import is_image_header
 from tinymlaas.signing.provenance import PAYLOAD_TYPE, Statement, decode_statement, encode_statement
+from tinymlaas.signing.result_statement import parse_result_statement
+from tinymlaas.storage.keys import pool_of_result
 
 EVIDENCE_TYPE = "application/vnd.tinymlaas.evidence+json"
 _EVIDENCE_HEAD = dsse.pae(EVIDENCE_TYPE, b"").removesuffix(b"0 ")
@@ -36,7 +40,7 @@ class SigningPolicy:
     only_images: bool = False
 
     def check(self, data: bytes) -> Statement | None:
-        """Return the statement in `data` if it may be signed; None for an image or evidence.
+        """Return the provenance in `data` if it may be signed; None for anything else that may.
 
         Raises:
             SigningRefused: the data may not be signed; the message gives the reason.
@@ -45,6 +49,12 @@ class SigningPolicy:
             raise SigningRefused("this signer signs only images for devices")
         if self.compiler is None and (is_image_header(data) or data.startswith(_EVIDENCE_HEAD)):
             return None
+        if (key := parse_result_statement(data)) is not None:
+            if self.compiler is None or pool_of_result(key) != self.compiler:
+                raise SigningRefused(f"{key.path} is not a result of this signer's pool")
+            return None
+        if self.compiler == PREPARE_POOL:
+            raise SigningRefused(f"the key of {PREPARE_POOL} signs only stored results")
         payload = _extract_payload(data)
         try:
             statement = decode_statement(payload)

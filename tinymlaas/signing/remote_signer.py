@@ -18,9 +18,9 @@ import struct
 import time
 from pathlib import Path
 
-from tinymlaas.contract.errors import Failure, RetryableFailure, VerificationError
+from tinymlaas.contract.errors import Failure, VerificationError
 from tinymlaas.signing.dsse import MAX_ENVELOPE_BYTES
-from tinymlaas.signing.keys import PublicKey, load_public_key
+from tinymlaas.signing.keys import PublicKey, SignatureRefused, SignerUnavailable, load_public_key
 from tinymlaas.system.socket_address import socket_address
 
 ASK_KEY, ASK_SIGNATURE = b"K", b"S"
@@ -50,7 +50,7 @@ class RemoteSigner:
         """See `Signer.public_key`.
 
         Raises:
-            RetryableFailure: the signer does not answer.
+            SignerUnavailable: the signer does not answer.
             Failure: its answer is not a key.
         """
         if self._key is None:
@@ -64,14 +64,14 @@ class RemoteSigner:
         """See `Signer.sign`: a signature that `public_key` verifies.
 
         Raises:
-            RetryableFailure: the signer does not answer, or its key has changed.
-            Failure: it refuses, and says why.
+            SignerUnavailable: the signer does not answer, or its key has changed.
+            SignatureRefused: it refuses, and says why.
         """
         key = self.public_key
         signature = self._send_request(ASK_SIGNATURE + data)
         if not key.verifies(signature, data):
             self._key = None
-            raise RetryableFailure("the signer's key has changed; try again")
+            raise SignerUnavailable("the signer's key has changed; try again")
         return signature
 
     def _send_request(self, request: bytes) -> bytes:
@@ -85,14 +85,14 @@ class RemoteSigner:
             except (OSError, BrokenFrame) as error:
                 if time.monotonic() >= deadline:
                     reason = getattr(error, "strerror", None) or str(error) or "no answer"
-                    raise RetryableFailure(
+                    raise SignerUnavailable(
                         f"the signer at {self._path} does not answer: {reason}"
                     ) from error
             time.sleep(_PAUSE_SECONDS)
         kind, content = answer[:1], answer[1:]
         if kind == DONE:
             return content
-        raise Failure(f"the signer refuses: {content.decode(errors='replace')}")
+        raise SignatureRefused(f"the signer refuses: {content.decode(errors='replace')}")
 
     def _exchange_frames(self, request: bytes) -> bytes:
         with socket.socket(socket.AF_UNIX, socket.SOCK_STREAM) as line:

@@ -23,6 +23,7 @@ from tinymlaas.signing.remote_signer import (
     read_frame,
     write_frame,
 )
+from tinymlaas.signing.result_statement import parse_result_statement
 from tinymlaas.system import files
 from tinymlaas.system.socket_address import socket_address
 
@@ -113,7 +114,9 @@ class SigningServer:
         if kind != ASK_SIGNATURE:
             raise Failure("the request is neither for the key nor for a signature")
         statement = self._permission.check(data)
-        if statement is None:
+        if (result := parse_result_statement(data)) is not None:
+            _log.debug("signing the result %s", result.path)
+        elif statement is None:
             _log.info("signing an image or evidence")
         else:
             _log.info("signing module %s", statement.archive_digest[:12])

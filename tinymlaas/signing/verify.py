@@ -17,6 +17,7 @@ from tinymlaas.contract.compiler_names import pools_of
 from tinymlaas.contract.digest import sha256
 from tinymlaas.contract.errors import VerificationError
 from tinymlaas.contract.module.manifest import ModuleManifest
+from tinymlaas.contract.patterns import PREPARE_POOL
 from tinymlaas.module import archive_changes
 from tinymlaas.module.archive import Archive, read_archive
 from tinymlaas.signing import dsse
@@ -148,7 +149,7 @@ def _too_few_signatures_message(count: int, threshold: int, remarks: Sequence[st
 
 def _check_builder(statement: Statement, allowed: frozenset[str]) -> None:
     builder = statement.predicate.run_details.builder.id
-    if builder not in allowed:
+    if builder not in allowed or builder_name(builder) == PREPARE_POOL:
         raise VerificationError(
             f"the module was built by {builder[:100]!a}, for which its signer is not trusted"
         )

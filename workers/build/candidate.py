@@ -7,15 +7,17 @@ from typing import TYPE_CHECKING
 from tinymlaas import sandbox
 from tinymlaas.contract.codes import Message
 from tinymlaas.contract.digest import sha256
-from tinymlaas.contract.errors import DoesNotFit, Failure, Rejection
+from tinymlaas.contract.errors import DoesNotFit, Failure, MachineFault, Rejection
 from tinymlaas.contract.job.jobs import CandidateJob, Outcome
 from tinymlaas.contract.module.chips import Chip
 from tinymlaas.contract.module.compiler import Estimate
 from tinymlaas.contract.results.report import CandidateReport, CandidateStatus
 from tinymlaas.module.figures import footprint_fields, report_module
 from tinymlaas.samples.user_files.excerpts import UserFile
+from tinymlaas.signing.keys import SignerUnavailable
 from tinymlaas.storage import keys
-from tinymlaas.storage.finished_work import read_finished
+from tinymlaas.storage.finished_work import load_or_compute
+from tinymlaas.storage.port import ObjectUnusable
 from tinymlaas.workers.build.build_tools import BuildTools
 from tinymlaas.workers.build.signing import load_module
 
@@ -35,52 +37,43 @@ def build(job: CandidateJob, bench: BuildTools, expected: tuple[str, str] | None
 
     Raises:
         CompilerVersionChanged: the compiler's version and build are not the `expected`.
-        Failure: the module has to be signed first, and that failed.
+        ObjectUnusable: the model or the samples are missing from the store, or damaged.
+        Failure: the signer or the store failed.
     """
-    key = keys.action_outcome(job.compiler, job.action_digest)
-    stored = load_cached_outcome(key, bench)
-    if stored is not None:
-        report = stored.report.model_copy(update={"cached": True})
-        return stored.model_copy(update={"report": report})
+
+    def compute() -> Outcome:
+        outcome = _try_build(job, bench, expected)
+        if bench.sign_first and outcome.archive_digest is not None:
+            load_module(outcome, job, bench)
+        return outcome
+
+    return load_or_compute(
+        bench.store,
+        keys.action_outcome(job.compiler, job.action_digest),
+        Outcome,
+        compute,
+        reuse=reuse_outcome,
+        keep=lambda outcome: outcome.report.status is not CandidateStatus.FAILED,
+    )
+
+
+def reuse_outcome(stored: Outcome) -> Outcome | None:
+    """Mark a stored outcome as cached. Return None if it was made without the sandbox in use."""
+    if stored.report.sandbox == sandbox.NONE and not sandbox.settings().unsafe:
+        return None
+    return stored.model_copy(update={"report": stored.report.model_copy(update={"cached": True})})
+
+
+def _try_build(job: CandidateJob, bench: BuildTools, expected: tuple[str, str] | None) -> Outcome:
+    """Build `job`, and turn the errors that concern only this candidate into its outcome."""
     try:
-        outcome = _run_build(job, bench, expected)
-    except CompilerVersionChanged:
+        return _run_build(job, bench, expected)
+    except (CompilerVersionChanged, ObjectUnusable, SignerUnavailable):
         raise
-    except Rejection as error:
-        outcome = Outcome(report=_error_report(error, job))
-    except Failure as error:
+    except (Rejection, Failure) as error:
         return Outcome(report=_error_report(error, job))
     except OSError as error:  # for example a full disk
-        where = f"{error.filename}: " if error.filename else ""
-        reason = f"{where}{error.strerror or error}"
-        return Outcome(report=_basic_report(job, CandidateStatus.FAILED, (reason,)))
-    if bench.sign_first and outcome.archive_digest is not None:
-        load_module(outcome, job, bench)
-    bench.store.put_if_absent(key, outcome.model_dump_json().encode())
-    return outcome
-
-
-def load_cached_outcome(key: keys.Key, bench: BuildTools) -> Outcome | None:
-    """Return a build's cached outcome, if it and its module archive are intact in the store.
-
-    If there is a sandbox, an outcome made without one is deleted, with its signature.
-    """
-    store = bench.store
-    outcome = read_finished(store, key, Outcome, _archive_keys)
-    if outcome is None:
-        return None
-    if outcome.report.sandbox != sandbox.NONE or sandbox.settings().unsafe:
-        return outcome
-    store.delete(key)
-    if outcome.archive_digest is not None:
-        signer = bench.signer.public_key.fingerprint
-        store.delete(keys.module_envelope(outcome.archive_digest, signer))
-    return None
-
-
-def _archive_keys(outcome: Outcome) -> list[keys.Key]:
-    digest = outcome.archive_digest
-    return [] if digest is None else [keys.module_archive(digest)]
+        return Outcome(report=_error_report(MachineFault.from_os_error(error), job))
 
 
 def _run_build(job: CandidateJob, bench: BuildTools, expected: tuple[str, str] | None) -> Outcome:

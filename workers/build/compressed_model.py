@@ -47,7 +47,7 @@ def compress_with_cache(
     store = bench.store
     facts = {"work": work.model_dump(mode="json"), "service": service}
     key = keys.quantisation_outcome(digest_of(facts | {"libraries": libraries.runtime_versions()}))
-    found = read_finished(store, key, CompressionOutcome, _referenced_blob_keys)
+    found = read_finished(store, key, CompressionOutcome)
     if found is not None:
         return found
     model, calibration, data, student = files
@@ -119,9 +119,3 @@ def _matching_stream_request(original: Inspection | None) -> StreamRequest | Non
     pairs = {stream.inputs[given].name: stream.outputs[new].name for given, new in stream.state}
     axis = stream.window.axis if stream.window else None
     return stream.asked.model_copy(update={"axis": axis, "state": pairs or stream.asked.state})
-
-
-def _referenced_blob_keys(found: CompressionOutcome) -> list[keys.Key]:
-    inspections = (each.inspection for each in found.forms)
-    models = (digest for i in inspections for digest in (i.source_digest, i.static_digest))
-    return [keys.blob(digest) for digest in {found.checking, *models}]

@@ -11,35 +11,57 @@ from tinymlaas.contract.errors import Failure
 from tinymlaas.contract.job.jobs import Outcome
 from tinymlaas.contract.job.pool_messages import FinishTask
 from tinymlaas.contract.module.module_record import JobFacts
-from tinymlaas.contract.results.report import CandidateReport
+from tinymlaas.contract.results.report import CandidateReport, CandidateStatus
 from tinymlaas.models.column_names import split_name
 from tinymlaas.module.archive import Archive, read_archive
 from tinymlaas.module.record import add_job_facts, read_record
 from tinymlaas.samples.readers.table_headings import HEAD_BYTES, may_be_table, read_headings
+from tinymlaas.signing.stored_module import find_envelope
 from tinymlaas.storage import keys
+from tinymlaas.storage.finished_work import load_or_compute
+from tinymlaas.storage.port import ObjectNotAuthentic
 from tinymlaas.workers.build.build_tools import BuildTools
-from tinymlaas.workers.build.candidate import load_cached_outcome, load_samples
-from tinymlaas.workers.build.signing import find_signature_envelope, load_module
-from tinymlaas.workers.build.stored_image import store_device_image
+from tinymlaas.workers.build.candidate import build, load_samples, reuse_outcome
+from tinymlaas.workers.build.signing import load_module
+from tinymlaas.workers.build.stored_image import StoredImage, store_device_image
 
 
 def finish(work: FinishTask, action: str, bench: BuildTools) -> Outcome:
     """Store the module with the job's facts, or find it stored; return the outcome of `action`.
 
+    If making the image fails, the module is delivered without one, and the next job tries again.
+
     Raises:
-        Failure: this pool has not built the module, or it is no longer in the store.
+        ObjectUnusable: an input is missing or damaged, or this pool builds another module.
+        Failure: the module had to be built again, and that failed.
     """
-    job, store, signer = work.job, bench.store, bench.signer.public_key
-    key = keys.action_outcome(job.compiler, action)
-    stored = load_cached_outcome(key, bench)
-    if stored and find_signature_envelope(signer, stored.archive_digest or "", store):
-        return stored.model_copy(
-            update={"report": stored.report.model_copy(update={"cached": True})}
-        )
-    # Only this pool writes its outcomes, so it signs nothing that another has built.
-    built = load_cached_outcome(keys.action_outcome(job.compiler, job.action_digest), bench)
-    if built is None or built.archive_digest != work.module:
-        raise Failure("its build is no longer in the store: submit the job again")
+    image = StoredImage()
+
+    def compute() -> Outcome:
+        nonlocal image
+        outcome, image = _pack_and_sign(work, action, bench)
+        return outcome
+
+    def reuse(stored: Outcome) -> Outcome | None:
+        envelope = find_envelope(bench.store, stored.archive_digest or "", bench.signer.public_key)
+        return None if envelope is None else reuse_outcome(stored)
+
+    key = keys.action_outcome(work.job.compiler, action)
+    return load_or_compute(
+        bench.store, key, Outcome, compute, reuse=reuse, keep=lambda _: not image.failed
+    )
+
+
+def _pack_and_sign(work: FinishTask, action: str, bench: BuildTools) -> tuple[Outcome, StoredImage]:
+    job = work.job
+    store = bench.store
+    # Only an authentic outcome shows that this pool has built the module. Any other is built again.
+    built = build(job, bench)
+    if built.report.status is CandidateStatus.FAILED:
+        raise Failure(*built.report.reasons)
+    if built.archive_digest != work.module:
+        path = keys.module_archive(work.module).path
+        raise ObjectNotAuthentic(f"{path} is not the module that its pool builds")
     module = store.get(keys.module_archive(work.module))
     if work.facts != JobFacts():
         archive = read_archive(module)
@@ -60,8 +82,7 @@ def finish(work: FinishTask, action: str, bench: BuildTools) -> Outcome:
     )
     outcome = Outcome(report=report, archive_digest=digest)
     load_module(outcome, job, bench, image)
-    store.put_if_absent(key, outcome.model_dump_json().encode())
-    return outcome
+    return outcome, image
 
 
 def _with_headings(facts: JobFacts, archive: Archive, bench: BuildTools) -> JobFacts:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, replace
+from functools import partial
 
 from tinymlaas import sandbox
 from tinymlaas.contract.codes import with_default_code
@@ -30,7 +31,7 @@ from tinymlaas.models.tflite.schema import IDENTIFIER
 from tinymlaas.module.graph_scales import is_unscaled_integer
 from tinymlaas.sandbox.calls import JobOptions
 from tinymlaas.storage import keys
-from tinymlaas.storage.finished_work import read_finished
+from tinymlaas.storage.finished_work import load_or_compute
 from tinymlaas.storage.port import ObjectStore
 from tinymlaas.system import guardian
 from tinymlaas.system.startup import module_names
@@ -72,9 +73,18 @@ def inspect_cached(
     facts |= {"service": service} | ({"signature": signature} if signature is not None else {})
     facts |= {"stream": stream.model_dump(mode="json")} if stream is not None else {}
     key = keys.model_summary(model.digest, digest_of(facts)[:40])
-    stored = _load_cached_inspection(key, store)
-    if stored is not None:
-        return stored
+    compute = partial(_inspect, model, shapes, store, progress, signature, stream)
+    return load_or_compute(store, key, Inspection, compute)
+
+
+def _inspect(
+    model: ModelSource,
+    shapes: Mapping[str, tuple[int, ...]],
+    store: ObjectStore,
+    progress: Progress,
+    signature: str | None,
+    stream: StreamRequest | None,
+) -> Inspection:
     data = model.read()
     function, job = _pick_reader(data)
     progress.stage("model", "inspecting")
@@ -98,7 +108,7 @@ def inspect_cached(
     if found.model != data:
         store.put(keys.blob_of(data), data)  # the reference runs it
     score = find_binary_score(found.summary, len(class_names.read_embedded(found.model)))
-    inspection = Inspection(
+    return Inspection(
         source_digest=model.digest,
         static_digest=sha256(found.model),
         summary=found.summary,
@@ -109,8 +119,6 @@ def inspect_cached(
         converted=is_tensorflow_model(data) or None,
         signature_names=dict(found.signature_names),
     )
-    store.put_if_absent(key, inspection.model_dump_json().encode())
-    return inspection
 
 
 def inspect_with_integer_io(data: bytes, name: str, shapes: Shapes) -> InspectedModel:
@@ -192,7 +200,3 @@ def _validate_inspection(found: InspectedModel) -> None:
         len(note) > _MAX_NOTE_CHARS or not note.isprintable() for note in notes
     ):
         raise CompilerCrashed("inspecting the model returned unreadable notes")
-
-
-def _load_cached_inspection(key: keys.Key, store: ObjectStore) -> Inspection | None:
-    return read_finished(store, key, Inspection, lambda found: [keys.blob(found.static_digest)])

@@ -31,7 +31,7 @@ from tinymlaas.samples.readers.network_inputs import history_in_calls
 from tinymlaas.samples.user_files.excerpts import UserFile
 from tinymlaas.storage import keys
 from tinymlaas.storage.accuracies import Accuracy, accuracy_key
-from tinymlaas.storage.finished_work import read_finished
+from tinymlaas.storage.finished_work import load_or_compute
 from tinymlaas.targets.cores import record_of
 from tinymlaas.verify.reference import budget
 from tinymlaas.verify.replay.archive_run import get_io_tensors, run_archive
@@ -155,8 +155,8 @@ def load_or_measure_loss(
     """
     facts = {"loss": module, "checking": asked.checking, "service": service} | criteria.facts()
     key = keys.accuracy(bench.pool, digest_of(facts | {"files": [each.digest for each in files]}))
-    found = read_finished(bench.store, key, MeasuredLoss)
-    if found is None:
+
+    def measure() -> MeasuredLoss:
         archive = read_archive(bench.store.get(keys.module_archive(module)))
         names = [spec.name for spec in get_io_tensors(archive).outputs]
         checking = decode_outputs(bench.store.get(keys.blob(asked.checking)), names, criteria)
@@ -166,8 +166,9 @@ def load_or_measure_loss(
         file = files[0 if checking.of_data else -1]
         if seen := list_seen_samples(job, files[-1], bench):
             checking = _without_seen_samples(checking, archive, file, seen)
-        found = _measure_loss(module, archive, job, file, checking, service, bench, criteria)
-        bench.store.put_if_absent(key, found.model_dump_json().encode())
+        return _measure_loss(module, archive, job, file, checking, service, bench, criteria)
+
+    found = load_or_compute(bench.store, key, MeasuredLoss, measure)
     doubts = judging.check_limits(found.loss, criteria).doubts
     remarks = (*found.remarks, *judging.sample_size_warnings(found.loss, asked.most), *doubts)
     return found.model_copy(update={"remarks": remarks})

@@ -51,7 +51,7 @@ from tinymlaas.quantise.scales import share_scales_always
 from tinymlaas.quantise.source_model import FloatModel, reject_non_finite_outputs
 from tinymlaas.samples.user_files.excerpts import Excerpt, ExcerptReader, UserFile
 from tinymlaas.storage import keys
-from tinymlaas.storage.finished_work import read_finished, write_derived_record
+from tinymlaas.storage.finished_work import load_or_compute
 from tinymlaas.storage.port import ObjectStore
 from tinymlaas.system import guardian
 from tinymlaas.system.startup import module_names
@@ -325,13 +325,27 @@ def quantise_with_cache(
             what="reading the model",
             imports=module_names(import_model_readers),
         )
-        used = libraries.require_libraries(source)
-        key = keys.quantisation_outcome(request.cache_key(file.digest, used))
-        stored = _load_cached_outcome(key, store)
-        if stored is not None:
-            progress.end(WHO, "taken from the store")
-            report = stored.report.model_copy(update={"cached": True})
-            return stored.model_copy(update={"report": report})
+
+    def reuse(stored: QuantisationOutcome) -> QuantisationOutcome:
+        progress.end(WHO, "taken from the store")
+        report = stored.report.model_copy(update={"cached": True})
+        return stored.model_copy(update={"report": report})
+
+    used = libraries.require_libraries(source)
+    return load_or_compute(
+        store,
+        keys.quantisation_outcome(request.cache_key(file.digest, used)),
+        QuantisationOutcome,
+        lambda: _quantise_in_sandbox(request, source, store, seconds, progress),
+        inputs=(sha256(request.model), file.digest),
+        reuse=reuse,
+    )
+
+
+def _quantise_in_sandbox(
+    request: Request, source: FloatFormat, store: ObjectStore, seconds: float, progress: Progress
+) -> QuantisationOutcome:
+    with guardian.scratch_folder("quantise") as scratch:
         given = ModelInput(
             request.model,
             request.model_name,
@@ -342,7 +356,7 @@ def quantise_with_cache(
             stream=request.stream,
             sensor=request.sensor,
         )
-        excerpt = inspect_samples(given, file, scratch / "log")
+        excerpt = inspect_samples(given, request.calibration_file, scratch / "log")
         data = request.data.whole() if isinstance(request.data, UserFile) else request.data
         progress.stage(WHO, f"quantising to {request.activations}")
         done = sandbox.call(
@@ -356,12 +370,4 @@ def quantise_with_cache(
         )
     progress.end(WHO, "done")
     store.put(keys.blob_of(done.model), done.model)
-    outcome = QuantisationOutcome(model_digest=sha256(done.model), report=done.report)
-    write_derived_record(store, key, outcome, sha256(request.model), [file.digest])
-    return outcome
-
-
-def _load_cached_outcome(key: keys.Key, store: ObjectStore) -> QuantisationOutcome | None:
-    return read_finished(
-        store, key, QuantisationOutcome, lambda found: [keys.blob(found.model_digest)]
-    )
+    return QuantisationOutcome(model_digest=sha256(done.model), report=done.report)

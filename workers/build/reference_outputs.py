@@ -29,6 +29,7 @@ from tinymlaas.samples.user_files.zip_files import ZipLimits
 from tinymlaas.sandbox import WorkKind
 from tinymlaas.sandbox.calls import JobOptions
 from tinymlaas.storage import keys
+from tinymlaas.storage.finished_work import discard
 from tinymlaas.storage.port import ObjectDamaged, ObjectNotFound, ObjectStore
 from tinymlaas.system.startup import module_names
 from tinymlaas.verify.reference import budget, inner_tensors, jobs
@@ -104,14 +105,12 @@ class Reference:
 def fetch_model_files(job: CandidateJob, store: ObjectStore) -> ModelFiles:
     """Fetch a job's model from the store: the static-shape version, and the user's original.
 
-    The original is left empty if the store has lost it.
+    Raises:
+        ObjectUnusable: one of them is missing or damaged.
     """
     static, source = store.get(keys.blob(job.static_digest)), None
     if job.source_digest != job.static_digest:
-        try:
-            source = store.get(keys.blob(job.source_digest))
-        except ObjectNotFound:
-            source = b""  # no reference runs it, so the result says that it is not as given
+        source = store.get(keys.blob(job.source_digest))
     return ModelFiles(job.task.summary, static, source, job.signature)
 
 
@@ -312,8 +311,10 @@ def load_or_compute(
         return _load_cached_reference(key, job.task.summary, store)
     except ObjectNotFound:
         pass
-    except (ObjectDamaged, ValueError):
-        store.delete(key)  # it is unusable and computed again
+    except ObjectDamaged as error:
+        discard(store, key, error)
+    except ValueError as error:
+        discard(store, key, ObjectDamaged(f"{key.path} is damaged: {error}"))
     found = compute()
     store.put_if_absent(key, _encode_reference(found))
     return found

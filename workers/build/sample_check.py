@@ -24,7 +24,8 @@ from tinymlaas.module.record import read_record
 from tinymlaas.samples.readers.sandboxed import read_samples
 from tinymlaas.samples.user_files.excerpts import UserFile
 from tinymlaas.storage import keys
-from tinymlaas.storage.accuracies import sample_check_key, stored_check
+from tinymlaas.storage.accuracies import sample_check_key
+from tinymlaas.storage.finished_work import load_or_compute
 from tinymlaas.verify.cycles.sample_work import measure_sample_work
 from tinymlaas.verify.harness_streams import Sample
 from tinymlaas.verify.reference.budget import MAX_USER_SAMPLES
@@ -63,13 +64,13 @@ def check_samples(
         Failure: the module crashed or computes wrong numbers, or a tool failed.
         StoreError: the module or its model is missing from the store.
     """
-    asked = (module, [file.digest for file in files], service, bench.pool)
-    known = stored_check(bench.store, *asked)
-    if known is None:
+
+    def compare() -> SampleCheck:
         archive = read_archive(bench.store.get(keys.module_archive(module)))
-        known = compare_on_samples(archive, job, files, bench)
-        bench.store.put_if_absent(sample_check_key(*asked), known.model_dump_json().encode())
-    return known
+        return compare_on_samples(archive, job, files, bench)
+
+    key = sample_check_key(module, [file.digest for file in files], service, bench.pool)
+    return load_or_compute(bench.store, key, SampleCheck, compare)
 
 
 def compare_on_samples(

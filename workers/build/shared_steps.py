@@ -7,7 +7,6 @@ their model's digest, by which erasure finds them. Nothing refers to them, so an
 from __future__ import annotations
 
 import contextlib
-import hashlib
 from collections.abc import Iterator
 
 from tinymlaas.contract.device import CapabilityClass
@@ -17,10 +16,10 @@ from tinymlaas.module.materials import build_package_versions
 from tinymlaas.module.source_digest import service_digest
 from tinymlaas.sandbox.shared_calls import use_cache
 from tinymlaas.storage import keys
-from tinymlaas.storage.port import ObjectNotFound, ObjectStore
+from tinymlaas.storage.finished_work import read_intact
+from tinymlaas.storage.port import ObjectStore
 
 _MAX_RESULT_BYTES = 64 << 20  # a larger one is computed for each board
-_CHECKSUM_BYTES = 32
 
 
 @contextlib.contextmanager
@@ -52,7 +51,7 @@ def share_steps(
 
 
 class _StoredResults:
-    """A `ResultCache` in the store. Each object begins with a checksum of its key and the rest."""
+    """A `ResultCache` in the store, which authenticates each result for its key."""
 
     def __init__(self, store: ObjectStore, pool: str, model_digest: str) -> None:
         self._store, self._pool, self._model = store, pool, model_digest
@@ -64,17 +63,7 @@ class _StoredResults:
 
     def get(self, digest: str) -> bytes | None:
         key = self._key(digest)
-        if key in self._new:
-            return self._new[key]
-        try:
-            data = self._store.get(key)
-        except ObjectNotFound:
-            return None
-        result = data[_CHECKSUM_BYTES:]
-        if data[:_CHECKSUM_BYTES] == _checksum(key, result):
-            return result
-        self._store.delete(key)
-        return None
+        return self._new[key] if key in self._new else read_intact(self._store, key)
 
     def put(self, digest: str, result: bytes) -> None:
         if len(result) <= _MAX_RESULT_BYTES:
@@ -82,10 +71,4 @@ class _StoredResults:
 
     def commit(self) -> None:
         for key, result in self._new.items():
-            self._store.put_if_absent(key, _checksum(key, result) + result)
-
-
-def _checksum(key: keys.Key, result: bytes) -> bytes:
-    digest = hashlib.sha256(key.path.encode())
-    digest.update(result)
-    return digest.digest()
+            self._store.put_if_absent(key, result)

@@ -2,18 +2,17 @@
 
 from __future__ import annotations
 
-from tinymlaas.contract.errors import Failure, VerificationError
+from tinymlaas import sandbox
+from tinymlaas.contract.errors import Failure
 from tinymlaas.contract.job.jobs import CandidateJob, Outcome
-from tinymlaas.signing import dsse
-from tinymlaas.signing.keys import PublicKey
 from tinymlaas.signing.provenance import (
-    PAYLOAD_TYPE,
     Builder,
     ExternalParameters,
+    Statement,
     sign_module,
 )
+from tinymlaas.signing.stored_module import find_envelope
 from tinymlaas.storage import keys
-from tinymlaas.storage.port import ObjectNotFound, ObjectStore
 from tinymlaas.workers.build.build_tools import BuildTools
 from tinymlaas.workers.build.stored_image import StoredImage, store_device_image
 
@@ -33,30 +32,22 @@ def load_module(
     if digest is None:
         raise Failure(f"{job.compiler} produced no module")
     archive = bench.store.get(keys.module_archive(digest))
-    envelope = find_signature_envelope(bench.signer.public_key, digest, bench.store)
-    if envelope is None:
-        key = keys.module_envelope(digest, bench.signer.public_key.fingerprint)
-        image = image or store_device_image(archive, job, bench)
-        bench.store.put_if_absent(key, _sign(archive, outcome.report.sandbox, image, job, bench))
-        envelope = bench.store.get(key)
+    signer = bench.signer.public_key
+    stored = find_envelope(bench.store, digest, signer)
+    if stored is not None and not _says_less(stored.statement, outcome, image):
+        return archive, stored.data
+    image = image or store_device_image(archive, job, bench)
+    envelope = _sign(archive, outcome.report.sandbox, image, job, bench)
+    bench.store.overwrite(keys.module_envelope(digest, signer.fingerprint), envelope)
     return archive, envelope
 
 
-def find_signature_envelope(signer: PublicKey, archive: str, store: ObjectStore) -> bytes | None:
-    """Return the stored envelope by `signer` of the module with the digest `archive`.
-
-    None if there is none; a damaged one is deleted, so that the module is signed again.
-    """
-    key = keys.module_envelope(archive, signer.fingerprint)
-    try:
-        envelope = store.get(key)
-        dsse.verify_envelope(envelope.removesuffix(b"\n"), PAYLOAD_TYPE, (signer,))
-    except ObjectNotFound:
-        return None
-    except VerificationError:
-        store.delete(key)
-        return None
-    return envelope
+def _says_less(statement: Statement, outcome: Outcome, image: StoredImage | None) -> bool:
+    """Return whether a stored statement lacks the image or the sandbox that its module has now."""
+    if statement.image_digest is None and image is not None and image.digest is not None:
+        return True
+    stated = statement.predicate.build_definition.internal_parameters.sandbox
+    return stated == sandbox.NONE and outcome.report.sandbox != sandbox.NONE
 
 
 def _sign(

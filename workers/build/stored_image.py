@@ -6,10 +6,17 @@ from dataclasses import dataclass
 
 from tinymlaas.contract.codes import Code
 from tinymlaas.contract.digest import sha256
-from tinymlaas.contract.errors import Failure, Rejection, StoreError
+from tinymlaas.contract.errors import (
+    Failure,
+    MachineFault,
+    NotInstalled,
+    Rejection,
+    StoreError,
+)
 from tinymlaas.contract.job.jobs import CandidateJob
 from tinymlaas.module import image
 from tinymlaas.module.archive import read_archive
+from tinymlaas.signing.keys import SignerUnavailable
 from tinymlaas.storage import keys
 from tinymlaas.targets.core_record import CoreFamily
 from tinymlaas.targets.cores import family_of, record_of
@@ -20,11 +27,15 @@ _NEEDS_ADDRESS = "runs at a fixed address; make one with `tinymlaas image --addr
 
 @dataclass(frozen=True)
 class StoredImage:
-    """An image's digest and the encoded offsets of its layers, or `notes` on why there is none."""
+    """An image's digest and the encoded offsets of its layers, or `notes` on why there is none.
+
+    `failed` is set if the cause may pass, as a time limit that was exceeded.
+    """
 
     digest: str | None = None
     layers: str = ""
     notes: tuple[str, ...] = ()
+    failed: bool = False
 
 
 def store_device_image(module: bytes, job: CandidateJob, bench: BuildTools) -> StoredImage:
@@ -45,13 +56,17 @@ def store_device_image(module: bytes, job: CandidateJob, bench: BuildTools) -> S
             raise Rejection(f"an image for {target.core} {_NEEDS_ADDRESS}")
         with share_steps(bench.store, bench.pool, job.static_digest, target):
             unsigned = make_image(archive, bench.toolchain_cache)
-    except StoreError:
+    except (StoreError, MachineFault, SignerUnavailable):
         raise
     except (Rejection, Failure) as error:
         if target.core.hosted or record_of(target.core).source_only:  # nobody expects one
             return StoredImage()
+        if isinstance(error, NotInstalled):  # another worker may have it
+            raise
         why = str(error).removeprefix("no image can be made: ")
-        return StoredImage(notes=(Code.NO_DEVICE_IMAGE(why=why),))
+        return StoredImage(
+            notes=(Code.NO_DEVICE_IMAGE(why=why),), failed=isinstance(error, Failure)
+        )
     made = image.encode(unsigned.image)
     bench.store.put(keys.module_image(archive.digest, sha256(made)), made)
     return StoredImage(sha256(made), encode_entries(unsigned.layers))

@@ -27,7 +27,7 @@ from tinymlaas.samples.readers.groups import take_groups
 from tinymlaas.samples.readers.network_inputs import real_values
 from tinymlaas.samples.user_files.excerpts import UserFile
 from tinymlaas.storage import keys
-from tinymlaas.storage.finished_work import read_finished
+from tinymlaas.storage.finished_work import load_or_compute
 from tinymlaas.verify.reference.budget import MAX_USER_SAMPLES
 from tinymlaas.verify.replay.archive_run import get_io_tensors, run_archive
 from tinymlaas.verify.replay.evaluating import evaluate_outputs
@@ -55,11 +55,9 @@ def load_or_measure_task_loss(
     facts = {"task loss": work.module, "files": [each.digest for each in files], "service": service}
     asked = work.model_dump(mode="json", include={"sequence", "criteria"})
     key = keys.accuracy(bench.pool, digest_of(facts | asked | {"all": _uses_test_samples(work)}))
-    found = read_finished(bench.store, key, SampleCheck)
-    if found is None:
-        found = _measure_task_loss(work, job, files, bench)
-        bench.store.put_if_absent(key, found.model_dump_json().encode())
-    return found
+    return load_or_compute(
+        bench.store, key, SampleCheck, lambda: _measure_task_loss(work, job, files, bench)
+    )
 
 
 def list_seen_samples(

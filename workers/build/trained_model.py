@@ -35,9 +35,7 @@ def train_with_cache(
     versions = [libraries.runtime_versions(), *map(libraries.version, ("numpy", "scikit-learn"))]
     facts = {"train": recordings, "goal": goal.model_dump(mode="json"), "service": service}
     key = keys.quantisation_outcome(digest_of(facts | {"libraries": versions}))
-    found = read_finished(
-        bench.store, key, TrainedModel, lambda x: [keys.blob(x.model), keys.blob(x.samples)]
-    )
+    found = read_finished(bench.store, key, TrainedModel)
     if found is not None:
         bench.progress.end(sandboxed.WHO, "done, in the store")
         return found

@@ -6,13 +6,17 @@ import time
 from collections.abc import Callable
 from dataclasses import dataclass, replace
 from enum import StrEnum
+from functools import partial
 from typing import NamedTuple
 
 from tinymlaas import sandbox
 from tinymlaas.contract.errors import TinymlaasError
+from tinymlaas.signing.authenticated_store import AuthenticatedStore
 from tinymlaas.signing.keys import PublicKey, Signer
+from tinymlaas.storage.damage import on_unusable
 from tinymlaas.storage.keys import Key
 from tinymlaas.storage.observed import ObservedStore
+from tinymlaas.storage.port import ObjectStore
 from tinymlaas.workers.build.build_tools import BuildTools
 
 # All stages of a task. There are few, as each is the value of a metric's label.
@@ -44,6 +48,7 @@ class EventKind(StrEnum):
     STORE_WRITE_FAILED = "unwritten"  # a write to the store has failed
     SIGNATURE = "signature"
     STOP = "stop"
+    UNUSABLE_OBJECT = "unusable"
 
 
 class TaskEvent(NamedTuple):
@@ -52,7 +57,8 @@ class TaskEvent(NamedTuple):
     For a stage: its `name` and `seconds`. For a store request: the operation, its fault as `detail`
     (empty if there was none), and `seconds`. For a signature: ``made`` or ``failed``, and
     `seconds`. For a sandbox job that was stopped: the step, and the reason as `detail`. For a write
-    that failed: its key, and its size as `detail`.
+    that failed: its key, and its size as `detail`. For an unusable object: the reason, and the
+    message as `detail`.
     """
 
     what: EventKind
@@ -73,17 +79,20 @@ def instrument_context(bench: BuildTools, note: Notes) -> BuildTools:
     def unwritten(key: Key, size: int) -> None:
         note(TaskEvent(EventKind.STORE_WRITE_FAILED, key.path, str(size)))
 
+    def observe(store: ObjectStore) -> ObjectStore:
+        if isinstance(store, AuthenticatedStore):  # a signer's time and faults are not the store's
+            signer = store.signer and _ReportingSigner(store.signer, note_failure)
+            return replace(store, inner=observe(store.inner), signer=signer)
+        begin = partial(note, TaskEvent(EventKind.STORE_CALL, ""))
+        return ObservedStore(store, stored, begin, unwritten=unwritten)
+
+    def note_failure(event: TaskEvent) -> None:
+        if event.name == "failed":  # the signatures that are counted as made are those of modules
+            note(event)
+
     sandbox.on_stop(lambda step, reason: note(TaskEvent(EventKind.STOP, step.value, reason)))
-    return replace(
-        bench,
-        store=ObservedStore(
-            bench.store,
-            stored,
-            lambda: note(TaskEvent(EventKind.STORE_CALL, "")),
-            unwritten=unwritten,
-        ),
-        signer=_ReportingSigner(bench.signer, note),
-    )
+    on_unusable(lambda reason, message: note(TaskEvent(EventKind.UNUSABLE_OBJECT, reason, message)))
+    return replace(bench, store=observe(bench.store), signer=_ReportingSigner(bench.signer, note))
 
 
 @dataclass(frozen=True)

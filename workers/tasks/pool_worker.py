@@ -44,10 +44,12 @@ from tinymlaas.contract.job.pool_messages import (
 from tinymlaas.contract.job.task_adapter import decode_task
 from tinymlaas.contract.module.compiler import CompilerDescription
 from tinymlaas.contract.wire import MAX_TRUSTED_BYTES, parse, parse_stored
+from tinymlaas.signing.keys import PublicKey
+from tinymlaas.signing.stored_module import find_envelope
 from tinymlaas.storage import keys
 from tinymlaas.storage.observed import failure_kind
 from tinymlaas.storage.outage import StoreOutageDetector
-from tinymlaas.storage.port import ObjectNotFound, ObjectStore
+from tinymlaas.storage.port import ObjectStore, ObjectUnusable
 from tinymlaas.system import fork_server
 from tinymlaas.system.recent_values import RecentValues
 from tinymlaas.system.startup import module_names
@@ -123,15 +125,16 @@ class BaseWorker(ABC):
         store: ObjectStore,
         outbox: Outbox,
         limits: HeartbeatTiming = HeartbeatTiming(),
-        signer: Callable[[], str] | None = None,
+        signer: Callable[[], PublicKey] | None = None,
         note: Callable[[TaskEvent], None] = lambda note: None,
         trace: Tracer = no_op_trace,
+        authenticate: Callable[[ObjectStore], ObjectStore] = lambda store: store,
     ) -> None:
         """Set up a farm worker that looks in `store` for builds that are already finished.
 
-        `signer` returns the fingerprint of this worker's signing key. A module signed by another
-        key only is treated as unfinished: its task just signs it again. `note` gets the
-        observations of the task's process.
+        `signer` returns this worker's signing key. A module signed by another key only is treated
+        as unfinished: its task just signs it again. `note` gets the observations of the task's
+        process. `authenticate` wraps a store so that it returns only authentic results.
         """
         self._who = identity
         self._watch = StoreOutageDetector()
@@ -139,6 +142,7 @@ class BaseWorker(ABC):
         self._outbox = outbox
         self._limits = limits
         self._signer = signer
+        self._authenticate = authenticate
         self._key: str | None = None
         self._note = note
         self._trace = trace
@@ -202,7 +206,7 @@ class BaseWorker(ABC):
         Raises:
             Failure: it does not answer with a key.
         """
-        self._key = None if self._signer is None else self._signer()
+        self._key = None if self._signer is None else self._signer().fingerprint
 
     def _encode_task_ended(self, end: TaskEnd, traceparent: str | None) -> bytes:
         return TaskEnded(
@@ -307,22 +311,20 @@ class BaseWorker(ABC):
         if (candidate := kind.candidate(work)) is None:
             return None
         pool = candidate.compiler
+        # Asked first, because a build could not be stored while the signer is away.
+        signer = None if self._signer is None else self._signer()
         try:
-            data = self._store.get(keys.action_outcome(pool, task.action))
+            data = self._authenticate(self._store).get(keys.action_outcome(pool, task.action))
             found = parse_stored(data, Outcome)
-        except (ObjectNotFound, ValidationError):
+            if (archive := found.archive_digest) is not None:
+                self._store.get(keys.module_archive(archive))
+        except (ObjectUnusable, ValidationError):  # the task's process reports and replaces it
             return None
         if not found.is_valid_for(pool, task.action):
             return None
-        archive = found.archive_digest
-        return found if archive is None or self._is_ready(archive, task) else None
-
-    def _is_ready(self, archive: str, task: PoolTask) -> bool:
-        if self._store.head(keys.module_archive(archive)) is None:
-            return False
-        if self._signer is None or task.signs_winners_only:
-            return True
-        return self._store.head(keys.module_envelope(archive, self._signer())) is not None
+        if archive is None or signer is None or task.signs_winners_only:
+            return found
+        return found if find_envelope(self._store, archive, signer) else None
 
     def _version_mismatch(self, task: PoolTask) -> str | None:
         """Return why this worker's tinymlaas or compiler version does not fit `task`, or None."""
@@ -432,11 +434,12 @@ class PoolWorker(BaseWorker):
         store: ObjectStore,
         outbox: Outbox,
         limits: HeartbeatTiming = HeartbeatTiming(),
-        signer: Callable[[], str] | None = None,
+        signer: Callable[[], PublicKey] | None = None,
         note: Callable[[TaskEvent], None] = lambda note: None,
         trace: Tracer = no_op_trace,
         try_write: Callable[[keys.Key, int], None] = lambda *_: None,
         health: MachineHealth | None = None,
+        authenticate: Callable[[ObjectStore], ObjectStore] = lambda store: store,
     ) -> None:
         """Set up a worker that runs tasks in subprocesses; `BaseWorker` explains most arguments.
 
@@ -445,7 +448,7 @@ class PoolWorker(BaseWorker):
         would take so many bytes under a key. `health` checks the machine before each task, and
         after one that fails.
         """
-        super().__init__(identity, store, outbox, limits, signer, note, trace)
+        super().__init__(identity, store, outbox, limits, signer, note, trace, authenticate)
         fork_server.preload(*module_names(_preload_modules))
         self._opener = opener
         self._try_write = try_write

@@ -10,8 +10,9 @@ from tinymlaas.contract.digest import sha256
 from tinymlaas.contract.module.module_record import ModuleRecord
 from tinymlaas.module.archive_layout import pack
 from tinymlaas.module.record import encode_record
+from tinymlaas.signing import dsse
 from tinymlaas.signing.keys import LocalSigner, Signer
-from tinymlaas.signing.provenance import Builder, pool_builder, sign_module
+from tinymlaas.signing.provenance import PAYLOAD_TYPE, Builder, pool_builder, sign_module
 from tinymlaas.storage import keys
 from tinymlaas.storage.keys import Key
 from tinymlaas.storage.port import AgedStore, ObjectStore
@@ -60,6 +61,14 @@ def store_module(
     if record is not None:
         store.put_if_absent(record, b'{"module": "%s"}' % digest.encode())
     return Stored(digest, sha256(model), record, frozenset(files))
+
+
+def sign_any_archive(archive: bytes, signer: Signer = SIGNER, image: bytes | None = None) -> bytes:
+    """Return an envelope for `archive`, which need not be a real module, and for its `image`."""
+    real = pack(modules.manifest(), modules.MEMBERS)
+    envelope = sign_module(real, modules.asked(), signer, Builder(), image=image and sha256(image))
+    payload = dsse.parse(envelope).payload.replace(sha256(real).encode(), sha256(archive).encode())
+    return dsse.sign(PAYLOAD_TYPE, payload, signer)
 
 
 def sweep_years_later(store: AgedStore) -> SweepResult:

@@ -7,7 +7,8 @@ import json
 import pytest
 
 from tinymlaas.contract.job.client_messages import JobEnd, JobEnded, JobState
-from tinymlaas.storage import keys
+from tinymlaas.contract.job.pool_messages import CompressionOutcome
+from tinymlaas.storage import damage, keys
 from tinymlaas.storage.finished_work import read_finished
 from tinymlaas.storage.memory import MemoryStore
 
@@ -40,9 +41,16 @@ def test_record_is_removed_only_if_no_version_can_read_it(data: bytes, stays: bo
     assert (store.head(KEY) is not None) == stays
 
 
-def test_record_whose_object_is_missing_is_removed() -> None:
+def test_record_whose_object_is_missing_is_reported_and_removed(
+    monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
+) -> None:
+    monkeypatch.setattr(damage, "_listener", [None])
+    caplog.set_level("WARNING", "tinymlaas")
+    reasons: list[str] = []
+    damage.count_unusable(reasons.append)
     store = MemoryStore()
-    store.put_if_absent(KEY, END.to_json())
-    about = keys.blob_of(b"module")
-    assert read_finished(store, KEY, JobEnded, lambda _: [about]) is None
+    store.put_if_absent(KEY, CompressionOutcome(checking="1" * 64).model_dump_json().encode())
+    assert read_finished(store, KEY, CompressionOutcome) is None
     assert store.head(KEY) is None
+    assert reasons == ["missing"]
+    assert keys.blob("1" * 64).path in caplog.text

@@ -48,6 +48,7 @@ from tinymlaas.scheduler.runtime.in_memory import JoinedSources, MemorySource, S
 from tinymlaas.scheduler.runtime.service import Ports, QueueRole, Service
 from tinymlaas.settings import Settings
 from tinymlaas.settings.sandbox import configure_sandbox
+from tinymlaas.signing.result_keys import open_local_results
 from tinymlaas.signing.signer_process import UserSigner
 from tinymlaas.storage.accuracies import read_stored_accuracy, stored_check
 from tinymlaas.storage.directory import DirectoryStore
@@ -120,6 +121,7 @@ class InProcessFarm:
         """
         configure_sandbox()
         self.store = DirectoryStore(settings.store)
+        self._results = open_local_results(settings)
         self.registry = discover(settings.compilers)
         self.signer = UserSigner(settings)
         self.files: dict[str, UserFile] = {}  # the user's files, by digest
@@ -140,7 +142,7 @@ class InProcessFarm:
         self._known: set[str] = set()
         self._closed = False
         self._guard = threading.Lock()
-        self.records = LocalStore(self.store, self.signer, remark)
+        self.records = LocalStore(self._results, self.signer, remark)
         clock = SystemClock()
         pools = (*self.registry.compilers, PREPARE_POOL)
         self._board = board
@@ -212,7 +214,7 @@ class InProcessFarm:
 
         assert order.data is not None  # noqa: S101 - for the type checker: the caller has asked
         model, data = self.files[order.model.digest], self.files[order.data.digest]
-        return check_labelled_samples(order, model, data, self.store, self._display.progress)
+        return check_labelled_samples(order, model, data, self._results, self._display.progress)
 
     def close(self, *, wait: bool = True) -> None:
         """Stop the scheduler and the workers; with `wait`, block until they have ended."""
@@ -267,7 +269,9 @@ class InProcessFarm:
     @functools.cached_property
     def _workbench(self) -> BuildTools:
         cache = self._settings.toolchain_cache
-        return BuildTools(self.registry, self.store, self.signer, cache, Silent(), given=self.files)
+        return BuildTools(
+            self.registry, self._results, self.signer, cache, Silent(), given=self.files
+        )
 
     def _stored_result(self, task: PoolTask) -> TaskEnd | None:
         """Return the result of a task that evaluates a module, if all of it is already stored."""
@@ -277,9 +281,9 @@ class InProcessFarm:
         try:
             if work.comparing is not None:
                 files = [each.digest for each in work.comparing.files]
-                facts["check"] = stored_check(self.store, work.module, files, task.service, pool)
+                facts["check"] = stored_check(self._results, work.module, files, task.service, pool)
             if work.comparing is None or not work.comparing.only:
-                asked = (work.module, work.samples.digest, self.store, task.service, pool)
+                asked = (work.module, work.samples.digest, self._results, task.service, pool)
                 said = work.criteria or Criteria()
                 found = read_stored_accuracy(
                     *asked, sequence=work.sequence, meanings=said.meanings, limits=said.limits

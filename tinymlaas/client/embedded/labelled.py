@@ -19,7 +19,7 @@ from tinymlaas.samples.readers import ModelTensors, require_labels
 from tinymlaas.samples.readers.sandboxed import read_samples
 from tinymlaas.samples.user_files.excerpts import UserFile
 from tinymlaas.storage import keys
-from tinymlaas.storage.finished_work import read_finished
+from tinymlaas.storage.finished_work import load_or_compute
 from tinymlaas.storage.port import ObjectStore
 from tinymlaas.workers.build.model_inspection import ModelSource, inspect_cached
 
@@ -61,11 +61,11 @@ def check_labelled_samples(
     key = keys.accuracy(
         keys.LOCAL_POOL, digest_of([facts, order.needs_labels, data.name, service_digest()])
     )
-    known = read_finished(store, key, _CachedSampleCheck)
-    if known is None:
-        known = _CachedSampleCheck(remarks=_collect_notes(order, model, data, store, progress))
-        store.put_if_absent(key, known.model_dump_json().encode())
-    return known.remarks
+
+    def check() -> _CachedSampleCheck:
+        return _CachedSampleCheck(remarks=_collect_notes(order, model, data, store, progress))
+
+    return load_or_compute(store, key, _CachedSampleCheck, check).remarks
 
 
 def _collect_notes(

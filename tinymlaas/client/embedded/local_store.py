@@ -19,10 +19,10 @@ from tinymlaas.scheduler.race.measured_times import with_stored_times
 from tinymlaas.scheduler.runtime.race_records import read_race_records, store_race_record
 from tinymlaas.scheduler.work_items import inspection_hash
 from tinymlaas.signing.keys import Signer
+from tinymlaas.signing.stored_module import find_envelope
 from tinymlaas.storage import keys
-from tinymlaas.storage.directory import DirectoryStore
 from tinymlaas.storage.finished_work import read_finished
-from tinymlaas.workers.build.signing import find_signature_envelope
+from tinymlaas.storage.port import ObjectStore
 
 
 class LocalStore:
@@ -35,9 +35,7 @@ class LocalStore:
     its job ends with the reason.
     """
 
-    def __init__(
-        self, store: DirectoryStore, signer: Signer, remark: Callable[[str], None]
-    ) -> None:
+    def __init__(self, store: ObjectStore, signer: Signer, remark: Callable[[str], None]) -> None:
         """Read finished work from `store`; `remark` receives notes for the user."""
         self._store = store
         self._signer = signer
@@ -54,7 +52,7 @@ class LocalStore:
             facts = inspection_hash(order, service)
             key = keys.model_summary(order.model.digest, facts[:40])
             with contextlib.suppress(StoreError):
-                inspection = read_finished(self._store, key, Inspection, _static_model_keys)
+                inspection = read_finished(self._store, key, Inspection)
         return OrderFacts(record=self.read_job_record(tenant, job_id), inspection=inspection)
 
     def read_outcomes(self, actions: Mapping[str, str]) -> Mapping[str, Outcome]:
@@ -82,14 +80,14 @@ class LocalStore:
         """
         found = None
         with contextlib.suppress(StoreError):
-            found = read_finished(self._store, keys.action_outcome(pool, action), Outcome, _keys_of)
+            found = read_finished(self._store, keys.action_outcome(pool, action), Outcome)
         if found is None or not found.is_valid_for(pool, action):
             return None
         if found.report.sandbox == sandbox.NONE and not sandbox.settings().unsafe:
             return None
         if found.archive_digest is not None:
             signer = self._signer.public_key
-            if find_signature_envelope(signer, found.archive_digest, self._store) is None:
+            if find_envelope(self._store, found.archive_digest, signer) is None:
                 return None
         return found
 
@@ -125,11 +123,3 @@ class LocalStore:
     def delete_job_record(self, tenant: str, job_id: str) -> None:
         """Delete a job's record from memory; see `SchedulerStore.delete_job_record`."""
         self._records.pop((tenant, job_id), None)
-
-
-def _static_model_keys(found: Inspection) -> list[keys.Key]:
-    return [keys.blob(found.static_digest)]
-
-
-def _keys_of(found: Outcome) -> list[keys.Key]:
-    return [] if found.archive_digest is None else [keys.module_archive(found.archive_digest)]

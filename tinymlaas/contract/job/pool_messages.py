@@ -8,6 +8,7 @@ from typing import Annotated, ClassVar, Literal
 
 from pydantic import Field
 
+from tinymlaas.contract import patterns
 from tinymlaas.contract.additions import Fields
 from tinymlaas.contract.base import Model, omittable
 from tinymlaas.contract.coded_model import CodedModel, Sentences
@@ -42,7 +43,7 @@ TaskId = Annotated[str, Field(pattern=r"^[0-9a-f]{32}$")]
 
 Awaited = Annotated[str, Field(max_length=2000)]
 
-PREPARE_POOL = "prepare"  # inspects and quantises models; the other pools are named as compilers
+PREPARE_POOL = patterns.PREPARE_POOL
 
 MAX_LINKS = 32  # to the traces of the jobs that share one task
 MAX_TAIL = 2000  # characters of a running task's log that are reported

@@ -26,6 +26,7 @@ from tinymlaas.observability.metrics.table import Metric
 
 OPERATIONS = ("put", "put_if_absent", "get", "head", "list", "delete")
 STORE_FAULTS = ("unavailable", "credentials", "refused", "damaged")
+UNUSABLE_REASONS = ("missing", "damaged", "unauthenticated")
 PUBLISH_OUTCOMES = ("taken", "returned", "refused")
 
 
@@ -55,6 +56,9 @@ class ProcessMetrics:
         self._publishes = self.counter(table.BROKER_PUBLISHES)
         self._store = self.histogram(table.STORE_SECONDS)
         self._store_errors = self.counter(table.STORE_ERRORS)
+        self._unusable = self.counter(table.STORE_UNUSABLE_OBJECTS)
+        for reason in UNUSABLE_REASONS:
+            self._unusable.labels(reason)
         for to in publishes:
             for outcome in PUBLISH_OUTCOMES:
                 self._publishes.labels(to, outcome)
@@ -85,6 +89,10 @@ class ProcessMetrics:
         self._store.labels(operation).observe(seconds)
         if fault is not None:
             self._store_errors.labels(operation, fault).inc()
+
+    def count_unusable_object(self, reason: str) -> None:
+        """Count a stored object that has to be made again, for one of `UNUSABLE_REASONS`."""
+        self._unusable.labels(reason).inc()
 
     def counter(self, metric: Metric) -> Counter:
         """Return a counter for `metric`."""

@@ -133,6 +133,12 @@ STORE_ERRORS = _counter(
     "operation",
     "error",
 )
+STORE_UNUSABLE_OBJECTS = _counter(
+    "tinymlaas_store_unusable_objects",
+    "Stored objects that were found missing, damaged or unauthenticated, and are made again.",
+    ALL,
+    "reason",
+)
 
 SCHEDULER_ACTIVE = _gauge(
     "tinymlaas_scheduler_active", "1 if this scheduler is active, 0 in standby.", SCHEDULER

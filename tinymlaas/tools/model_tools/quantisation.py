@@ -18,8 +18,8 @@ from tinymlaas.evaluate.limits import Findings, check_by_default
 from tinymlaas.models.model_limits import DEFAULT_LIMITS
 from tinymlaas.settings import from_environment
 from tinymlaas.settings.sandbox import configure_sandbox
+from tinymlaas.signing.result_keys import open_local_results
 from tinymlaas.storage import keys
-from tinymlaas.storage.directory import DirectoryStore
 from tinymlaas.system import guardian
 from tinymlaas.tools.inputs.model_files import read_model
 from tinymlaas.tools.outputs.delivery import check_directory
@@ -60,7 +60,7 @@ def quantise_file(
     from tinymlaas.workers.build.quantised_model import Request, quantise_with_cache
 
     configure_sandbox()
-    store = DirectoryStore(from_environment().store)
+    store = open_local_results(from_environment())
     request = Request(
         read_model(model, DEFAULT_LIMITS.file_bytes),
         model.name,

@@ -19,8 +19,8 @@ from tinymlaas.module.source_digest import service_digest
 from tinymlaas.scheduler.rules.fitting import CandidateEstimate
 from tinymlaas.settings import from_environment
 from tinymlaas.settings.sandbox import configure_sandbox
+from tinymlaas.signing.result_keys import open_local_results
 from tinymlaas.storage import keys
-from tinymlaas.storage.directory import DirectoryStore
 from tinymlaas.tools.inputs.model_files import read_model
 from tinymlaas.workers.build.model_inspection import ModelSource, inspect_cached
 from tinymlaas.workers.compilers.registry import (
@@ -90,7 +90,7 @@ class LocalMachine:
         """
         configure_sandbox()
         settings = from_environment()
-        self._store = DirectoryStore(settings.store)
+        self._store = open_local_results(settings)
         self._registry = discover(settings.compilers)
         self._progress = progress or Silent()
         self._service = service_digest()

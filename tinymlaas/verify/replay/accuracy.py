@@ -7,13 +7,13 @@ from functools import partial
 from pathlib import Path
 
 from tinymlaas.contract.models.evaluation import Meaning, MetricLimit
-from tinymlaas.module.archive import read_archive
+from tinymlaas.module.archive import Archive, read_archive
 from tinymlaas.module.record import read_record
 from tinymlaas.samples.readers.labels import confusion_counts
 from tinymlaas.samples.user_files.excerpts import UserFile
 from tinymlaas.storage import keys
 from tinymlaas.storage.accuracies import Accuracy, accuracy_key
-from tinymlaas.storage.finished_work import read_finished
+from tinymlaas.storage.finished_work import load_or_compute
 from tinymlaas.storage.port import ObjectStore
 from tinymlaas.verify.replay.archive_run import Runners, get_io_tensors, run_archive
 from tinymlaas.verify.replay.evaluating import evaluate_outputs, get_accuracy_metric, is_logit
@@ -48,13 +48,27 @@ def measure_module_accuracy(
     key = accuracy_key(
         module, data.digest, service, pool, sequence=sequence, meanings=meanings, limits=limits
     )
-    if (known := read_finished(store, key, Accuracy)) is not None:
-        return known
-    archive = read_archive(store.get(keys.module_archive(module)))
+
+    def measure() -> Accuracy:
+        archive = read_archive(store.get(keys.module_archive(module)))
+        return _measure(archive, data, cache, sequence, runners, meanings, limits)
+
+    return load_or_compute(store, key, Accuracy, measure)
+
+
+def _measure(
+    archive: Archive,
+    data: UserFile,
+    cache: Path,
+    sequence: bool,
+    runners: Runners | None,
+    meanings: Mapping[str, Meaning] | None,
+    limits: Sequence[MetricLimit],
+) -> Accuracy:
     manifest, ends = archive.manifest, get_io_tensors(archive)
     read = partial(load_samples, manifest, data)
     loaded = read(ends)
-    found = Accuracy(module=module, data=data.digest, samples=0, accuracy=None)
+    found = Accuracy(module=archive.digest, data=data.digest, samples=0, accuracy=None)
     threshold = read_record(archive).anomaly_threshold
     if loaded.answers is not None or threshold is not None:
         linked = sequence or manifest.is_streaming
@@ -75,5 +89,4 @@ def measure_module_accuracy(
             )
             facts |= {"accuracy": right.module.value, "confusion": pairs}
         found = found.model_copy(update=facts)
-    store.put_if_absent(key, found.model_dump_json().encode())
     return found

@@ -11,7 +11,7 @@ from tinymlaas.contract.module.timing import Times
 from tinymlaas.module.archive import Archive, read_archive
 from tinymlaas.sandbox import WorkKind
 from tinymlaas.storage import keys
-from tinymlaas.storage.finished_work import read_finished
+from tinymlaas.storage.finished_work import load_or_compute
 from tinymlaas.storage.port import ObjectStore
 from tinymlaas.verify.replay.archive_run import make_golden_run_job
 from tinymlaas.verify.run_job import RunFailed
@@ -27,13 +27,12 @@ def load_or_measure(modules: Sequence[str], store: ObjectStore, cache: Path, poo
         StoreError: a module is missing from the store.
         Failure: a module crashed, or a tool is missing or failed.
     """
-    key = keys.timings_key(pool, modules)
-    times = read_finished(store, key, Times)
-    if times is None:
+
+    def measure() -> Times:
         archives = [read_archive(store.get(keys.module_archive(each))) for each in modules]
-        times = Times(milliseconds=dict(zip(modules, time_modules(archives, cache), strict=True)))
-        store.put_if_absent(key, times.model_dump_json().encode())
-    return times
+        return Times(milliseconds=dict(zip(modules, time_modules(archives, cache), strict=True)))
+
+    return load_or_compute(store, keys.timings_key(pool, modules), Times, measure)
 
 
 def time_modules(archives: Sequence[Archive], cache: Path) -> list[float]:

@@ -49,7 +49,8 @@ class Bench:
 
     def build_for(self, target: CapabilityClass) -> tuple[Outcome, CandidateJob]:
         found = inspect(MODEL, "small.onnx")
-        self.store.put(keys.blob_of(found.model), found.model)
+        for blob in (MODEL, found.model):
+            self.store.put(keys.blob_of(blob), blob)
         job = make_job(
             Candidate(self.compiler.describe(), "generated"),
             Inspection(

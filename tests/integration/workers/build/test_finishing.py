@@ -8,6 +8,7 @@ import pytest
 
 from tests.integration.workers.build.networks import build_with, five_layers
 from tinymlaas import sandbox
+from tinymlaas.contract.errors import CompilerCrashed
 from tinymlaas.contract.job.jobs import Outcome
 from tinymlaas.contract.job.pool_messages import BuildTask, FinishTask, PoolTask
 from tinymlaas.contract.module.module_record import JobFacts
@@ -18,6 +19,7 @@ from tinymlaas.signing.keys import LocalSigner
 from tinymlaas.signing.provenance import LOCAL_BUILDER
 from tinymlaas.signing.verify import trusted_key, verify_module
 from tinymlaas.storage import keys
+from tinymlaas.workers.build import device_image
 from tinymlaas.workers.build.build_tools import BuildTools
 from tinymlaas.workers.compilers.built_in_compiler import BuiltInCompiler
 from tinymlaas.workers.compilers.registry import Registry
@@ -97,6 +99,21 @@ def test_a_winner_without_an_image_is_signed_and_says_why(cache: Path) -> None:
     assert note.startswith("the module has no image for updates over the air: an image for avr")
     assert "`tinymlaas image --address`" in note  # `compile` has no such option
     assert pool.read_signed_image(finished.archive_digest) is None
+
+
+def test_an_image_that_failed_once_is_made_for_the_next_job(
+    cache: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def time_out(*_: object) -> None:
+        raise CompilerCrashed("linking the image took too long")
+
+    pool = NativePool(cache)
+    with monkeypatch.context() as patch:
+        patch.setattr(device_image, "make_image", time_out)
+        assert "took too long" in pool.finish(JobFacts()).report.reasons[0]
+    assert pool.read_signed_image(pool.module) is None
+    assert pool.finish(JobFacts()).report.reasons == ()
+    assert pool.read_signed_image(pool.module).name == "net"
 
 
 def test_a_second_board_gets_the_image_without_linking_or_running_it(

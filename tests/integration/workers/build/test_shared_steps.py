@@ -23,6 +23,7 @@ from tinymlaas.contract.progress import Silent
 from tinymlaas.contract.results.report import CandidateStatus
 from tinymlaas.models.summary import inspect
 from tinymlaas.scheduler.rules.candidates import Candidate, make_job
+from tinymlaas.signing.authenticated_store import AuthenticatedStore
 from tinymlaas.signing.keys import LocalSigner
 from tinymlaas.storage import keys
 from tinymlaas.storage.memory import MemoryStore
@@ -41,6 +42,7 @@ from tinymlaas.workers.compilers.registry import Registry
 DIGITS = Path(__file__).parents[4] / "examples" / "digits" / "digits_int8.tflite"
 FIRST, SECOND = (catalog.get(b).capability_class() for b in ("nucleo-l4r5zi", "nucleo-f401re"))
 GENERATE, LIBRARY, LINK, RUN = "compile_built_in", "make_library", "link_for_board", "link_and_run"
+SIGNER = LocalSigner.generate()
 ALL_STEPS = {GENERATE, LIBRARY, LINK, RUN}
 
 
@@ -69,10 +71,9 @@ class Builder:
         described = compiler.describe()
         candidate = Candidate(described, described.kernels[0], options)
         job = make_job(candidate, self._inspection, name=name, target=target, shapes={}, service="")
-        registry, signer = Registry({self.compiler: compiler}, {}), LocalSigner.generate()
-        return build(
-            job, BuildTools(registry, self.store, signer, self.cache, Silent(), pool=self.pool)
-        )
+        registry = Registry({self.compiler: compiler}, {})
+        store = AuthenticatedStore(self.store, SIGNER)
+        return build(job, BuildTools(registry, store, SIGNER, self.cache, Silent(), pool=self.pool))
 
     def with_objects(self, wanted: Callable[[keys.Key], bool]) -> Builder:
         """Return a builder with a store of its own, which has those objects of ours."""
@@ -174,7 +175,7 @@ def test_code_that_depends_on_the_ram_is_generated_for_each_board(rams: tuple[in
 def test_damaged_and_misplaced_results_are_replaced(filled: Builder, calls: Counter[str]) -> None:
     good = {key: filled.store.get(key) for key in filled.step_keys()}
     one, two, three = good
-    flipped = good[one][:-1] + bytes([good[one][-1] ^ 1])
+    flipped = bytes([good[one][0] ^ 1]) + good[one][1:]
     for key, data in {one: flipped, two: b"", three: good[two]}.items():
         filled.store.delete(key)
         filled.store.put_if_absent(key, data)

@@ -12,6 +12,7 @@ import pytest
 
 from tests.unit.scheduler.facts import compiler, inspection, summary
 from tests.unit.scheduler.test_choice import report
+from tests.unit.storage.stored_modules import sign_any_archive
 from tinymlaas import Client
 from tinymlaas.client.embedded import engine
 from tinymlaas.contract.digest import digest_of, sha256
@@ -24,12 +25,10 @@ from tinymlaas.samples.user_files.excerpts import UserFile
 from tinymlaas.scheduler.rules.candidates import BuildSettings, make_candidate_jobs
 from tinymlaas.scheduler.work_items import inspection_hash
 from tinymlaas.settings import Settings
-from tinymlaas.signing import dsse
 from tinymlaas.signing.keys import LocalSigner
-from tinymlaas.signing.provenance import PAYLOAD_TYPE
+from tinymlaas.signing.result_keys import open_local_results
 from tinymlaas.storage import keys
 from tinymlaas.storage.accuracies import read_stored_accuracy
-from tinymlaas.storage.directory import DirectoryStore
 from tinymlaas.storage.keys import LOCAL_POOL
 from tinymlaas.storage.memory import MemoryStore
 from tinymlaas.storage.port import ObjectStore
@@ -60,7 +59,7 @@ class Race:
 
     def __init__(self, monkeypatch: pytest.MonkeyPatch, tmp_path: Path, quick: int) -> None:
         self.settings = Settings(tmp_path / "store", tmp_path, tmp_path, ())
-        self.store = DirectoryStore(self.settings.store)
+        self.store = open_local_results(self.settings)
         self.quick = quick
         self.judged: list[str] = []
         self.over, self.guard = threading.Event(), threading.Lock()
@@ -78,7 +77,9 @@ class Race:
         """Have the store know the model, and of each candidate but how often it is right."""
         static = b"static"
         facts = inspection(summary(Relu=DType.FLOAT32))
-        facts = facts.model_copy(update={"static_digest": sha256(static)})
+        facts = facts.model_copy(
+            update={"static_digest": sha256(static), "source_digest": sha256(static)}
+        )
         order = CompileOrder(tenant="t", model=Payload.of(MODEL, "t"), board=BOARD)
         self.store.put(keys.blob_of(static), static)
         inspector = inspection_hash(order, "s")[:40]
@@ -94,7 +95,7 @@ class Race:
             outcome = Outcome(report=stored, archive_digest=sha256(module))
             self.store.put(keys.module_archive(sha256(module)), module)
             place = keys.module_envelope(sha256(module), signer.public_key.fingerprint)
-            self._put(place, dsse.sign(PAYLOAD_TYPE, b"{}", signer).decode())
+            self._put(place, sign_any_archive(module, signer).decode())
             self._put(
                 keys.action_outcome(job.compiler, job.action_digest), outcome.model_dump_json()
             )

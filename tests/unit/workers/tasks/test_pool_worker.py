@@ -16,6 +16,7 @@ import pytest
 from tests.support.waiting import alive, until
 from tests.unit.models.builders import tiny_onnx
 from tests.unit.scheduler.facts import BOARD, compiler, inspection, summary
+from tests.unit.storage.stored_modules import SIGNER, sign_any_archive
 from tests.unit.workers.tasks.benches import open_bench
 from tinymlaas.contract.digest import sha256
 from tinymlaas.contract.errors import StoreError
@@ -325,7 +326,7 @@ def test_a_stored_outcome_without_its_module_does_not_count(bench: Bench) -> Non
 def test_stored_module_signed_by_another_key_is_not_a_cache_hit(tmp_path: Path) -> None:
     """After a rotation it has to be signed again, else nobody could verify it any more."""
     bench, task, archive = Bench(tmp_path), build_task("refuses"), b"archive"
-    digest, ours = sha256(archive), "1" * 64
+    digest, ours = sha256(archive), SIGNER.public_key
     report = CandidateReport(
         compiler="refuses",
         kernels="k",
@@ -342,7 +343,9 @@ def test_stored_module_signed_by_another_key_is_not_a_cache_hit(tmp_path: Path) 
     opener = ToolsFactory(open_bench, str(tmp_path))
     worker = PoolWorker(identity, opener, bench.store, Outbox(), signer=lambda: ours)
     assert worker._load_stored_outcome(task) is None
-    bench.store.put_if_absent(keys.module_envelope(digest, ours), b"by ours")
+    bench.store.put_if_absent(
+        keys.module_envelope(digest, ours.fingerprint), sign_any_archive(archive)
+    )
     assert worker.handle(message(task)).cached
 
 
