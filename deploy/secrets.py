@@ -212,7 +212,7 @@ def write(wanted: SecretsSpec, folder: Path) -> Path:
         state = _State(folder / _STATE)
         wanted = replace(wanted, tenants=state.tenants(wanted))
         keys = folder / _KEYS
-        for pool in _signing(wanted.pools):
+        for pool in wanted.pools:
             key_folder.signing_key(keys, pool_builder(pool))
         keyring = add_folder_keys(keys).read_text(encoding="utf-8")
         made = [*_objects(wanted, state, keys), _config("keyring", {"keyring.json": keyring})]
@@ -333,7 +333,7 @@ def _objects(wanted: SecretsSpec, state: _State, keys: Path | None) -> list[dict
     made.append(
         _secret(API_TOKENS, {"tokens": ",".join(tokens), "removed": ",".join(state.removed())})
     )
-    for pool in _signing(wanted.pools):
+    for pool in wanted.pools:
         private = keys and key_folder.private_path(keys, pool_builder(pool))
         pem = private.read_text(encoding="ascii") if private else ""
         made.append(_secret(f"signing-key-{pool}", {f"builder-{pool}.key": pem}))
@@ -390,10 +390,6 @@ def _identities(
         for name, role in named.items()
     ]
     return json.dumps({"identities": identities})
-
-
-def _signing(pools: Iterable[str]) -> list[str]:
-    return [pool for pool in pools if pool != PREPARE_POOL]
 
 
 def _secret(name: str, data: dict[str, str]) -> dict[str, Any]:

@@ -200,7 +200,7 @@ def _signer(
     asked = environment_of(overlay, container).plain.get(SIGNER_VARIABLE)
     found = [each for each in pod.containers() if module(each[1]) == "signer"]
     beside = [each for _, each in found]
-    if option(container, "--pool") == "prepare":
+    if option(container, "--pool") == "prepare" and not found:
         return
     for where, each in found:
         if where.startswith("init") and each.get("restartPolicy") != "Always":

@@ -119,8 +119,13 @@ _SERVICES = Row(
         Panel(
             "slo.store_faults",
             "Failures of the store",
-            "By cause: the store was unavailable, it refused, or an object is damaged.",
-            (rate("tinymlaas_store_errors_total", "", "error"),),
+            "By cause: the store was unavailable, it refused, or an object had to be made again.",
+            (
+                rate("tinymlaas_store_errors_total", "", "error"),
+                rate(
+                    "tinymlaas_store_unusable_objects_total", "", "reason", "made again: {{reason}}"
+                ),
+            ),
             unit="ops",
             width=12,
         ),

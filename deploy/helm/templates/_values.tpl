@@ -140,9 +140,7 @@ patches:
         template:
           spec:
             containers: [{name: worker, image: {{ toJson . }}}]
-            {{- if ne $pool "prepare" }}
             initContainers: [{name: key, image: {{ toJson . }}}, {name: signer, image: {{ toJson . }}}]
-            {{- end }}
 {{- end }}
 {{- end }}
 {{- range $tenant, $own := $v.devices }}

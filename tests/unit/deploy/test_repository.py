@@ -174,7 +174,7 @@ def test_secrets_are_made_once_and_are_what_the_manifests_ask_for(tmp_path):
     keys = {n: set(v.get("stringData") or v["data"]) for n, v in made.items()}
     for (_, name), wanted_keys in secrets.keys_made().items():
         assert keys[name] == wanted_keys
-    assert "signing-key-prepare" not in made
+    assert made["signing-key-prepare"] == again["signing-key-prepare"]
     for thing in (*made.values(), *again.values()):
         assert schemas.mistakes(thing) == ()
     assert (tmp_path / "s" / "secrets.yaml").stat().st_mode & 0o077 == 0

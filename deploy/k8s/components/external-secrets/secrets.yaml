@@ -222,3 +222,16 @@ spec:
   dataFrom:
   - extract:
       key: tinymlaas/signing-key-cmsis-nn
+---
+apiVersion: external-secrets.io/v1
+kind: ExternalSecret
+metadata:
+  name: signing-key-prepare
+spec:
+  refreshInterval: 1h
+  secretStoreRef:
+    kind: SecretStore
+    name: tinymlaas
+  dataFrom:
+  - extract:
+      key: tinymlaas/signing-key-prepare

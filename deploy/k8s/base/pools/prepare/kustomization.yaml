@@ -7,6 +7,8 @@ labels:
     includeSelectors: true
 resources:
   - ../worker
+components:
+  - ../signed
 patches:
   - target: {kind: Deployment, name: worker}
     path: pool.yaml

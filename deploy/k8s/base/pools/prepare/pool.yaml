@@ -7,6 +7,15 @@ spec:
   replicas: 2
   template:
     spec:
+      initContainers:
+        # This key signs only stored results. A farm that was set up without it still serves: the
+        # signer then makes a key that only this pod trusts, and the worker warns.
+        - name: key
+          image: tinymlaas/worker-prepare
+          command: [find, /etc/tinymlaas/key, -maxdepth, "1", -name, builder-prepare.key, -exec, install, -m, "0600", -t, /run/key, "{}", +]
+        - name: signer
+          image: tinymlaas/worker-prepare
+          args: [--pool, prepare, --keys, /run/key, --socket, /run/tinymlaas/signer/socket]
       containers:
         - name: worker
           image: tinymlaas/worker-prepare
@@ -22,3 +31,6 @@ spec:
           resources:
             requests: {cpu: "1", memory: 2Gi, ephemeral-storage: 1Gi}
             limits: {cpu: "2", memory: 9Gi, ephemeral-storage: 4Gi}
+      volumes:
+        - name: secret-key
+          secret: {secretName: signing-key-prepare, optional: true}

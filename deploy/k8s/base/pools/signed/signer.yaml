@@ -43,9 +43,13 @@ spec:
         - name: worker
           env:
             - {name: TINYMLAAS_SIGNER, value: /run/tinymlaas/signer/socket}
+            - {name: TINYMLAAS_KEYRING, value: /etc/tinymlaas/keyring/keyring.json}
           volumeMounts:
+            - {name: keyring, mountPath: /etc/tinymlaas/keyring, readOnly: true}
             - {name: signer, mountPath: /run/tinymlaas}
       volumes:
+        - name: keyring
+          configMap: {name: keyring}
         - name: secret-key
           secret: {defaultMode: 0440}
         - name: key
