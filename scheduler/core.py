@@ -1,17 +1,10 @@
 """The scheduler's state machine: messages and answers come in, effects go out. It does no I/O.
 
-A job passes through these steps:
+It admits requests as jobs, and `phases.lifecycle` takes each job from there to its end.
 
-- The files of its request are stored (`StoreFiles`).
-- It waits for its turn.
-- The store is asked what is known of its order (`ReadOrderFacts`).
-- A worker inspects or quantises the model, if necessary.
-- Finished candidates are read from the store (`ReadOutcomes`).
-- Pools build the others.
-- Its end is stored and published (`SaveFinalRecord`).
-
-Only then is its request acknowledged. So if this scheduler stops, the next one receives all
-unfinished requests, finds what is finished in the store, and does the rest.
+A request is acknowledged only when its job's end is stored and published. So if this scheduler
+stops, the next one receives all unfinished requests, finds what is finished in the store, and does
+the rest.
 """
 
 from __future__ import annotations
@@ -28,18 +21,14 @@ from tinymlaas.contract.job.jobs import Outcome
 from tinymlaas.contract.job.load import PoolLoad
 from tinymlaas.contract.job.pool_messages import (
     PREPARE_POOL,
-    BuildTask,
-    FinishTask,
-    JudgeTask,
     PoolDescription,
     TaskEnd,
     TaskStanding,
     TaskStatus,
-    TimeTask,
     WorkerStanding,
 )
 from tinymlaas.contract.job.task_adapter import infer_label
-from tinymlaas.contract.module.board_times import BoardTime, MeasureTask
+from tinymlaas.contract.module.board_times import BoardTime
 from tinymlaas.contract.results.history import RaceRecord
 from tinymlaas.contract.wire import MalformedMessage
 from tinymlaas.scheduler.dispatch.actions import Actions
@@ -71,14 +60,15 @@ from tinymlaas.scheduler.jobs.admission import Admission, NotAdmitted, Policy, Q
 from tinymlaas.scheduler.jobs.cancellations import PendingCancellations
 from tinymlaas.scheduler.jobs.deadlines import Deadlines
 from tinymlaas.scheduler.jobs.fair_queue import PlanningQueue
-from tinymlaas.scheduler.jobs.job import CurrentJobs, FarmJob, Phase, plan_of
+from tinymlaas.scheduler.jobs.job import CurrentJobs, FarmJob, plan_of
+from tinymlaas.scheduler.jobs.plan import Phase
 from tinymlaas.scheduler.jobs.requests import (
     has_same_order,
     make_refusal,
     read_request,
     retries_failure,
 )
-from tinymlaas.scheduler.phases.builds import Builds
+from tinymlaas.scheduler.phases.base import SharedState
 from tinymlaas.scheduler.phases.job_end import (
     FinishedJobs,
     JobFinisher,
@@ -92,9 +82,8 @@ from tinymlaas.scheduler.phases.job_status import (
     UnfinishedJobs,
     missed_deadline_message,
 )
+from tinymlaas.scheduler.phases.lifecycle import Lifecycle
 from tinymlaas.scheduler.phases.outages import Outages
-from tinymlaas.scheduler.phases.planner import Planner
-from tinymlaas.scheduler.phases.state import SharedState
 from tinymlaas.scheduler.ports import Clock, OrderFacts, Unreachable
 from tinymlaas.scheduler.rules.candidates import Boards
 
@@ -104,9 +93,8 @@ _TOO_LATE = (
     "its deadline passed before the scheduler received it: send it again with a later deadline"
 )
 _ID_REUSED = "job id {} was used by a different request: choose another id"
-_BEFORE_BUILDS = frozenset(
-    {Phase.STORING_FILES, Phase.WAITING_FOR_POOL}
-)  # steps that neither `PlanningQueue` nor `Actions` counts
+# The phases that neither `PlanningQueue` nor `Actions` counts.
+_BEFORE_BUILDS = (Phase.STORING_FILES, Phase.WAITING_FOR_POOL)
 
 
 class Core:
@@ -183,12 +171,12 @@ class Core:
             self._trail,
             self._current,
             self._policy,
+            self._boards,
+            self._board_pools,
+            self._events,
         )
-        self._builds = Builds(shared, self._board_pools, self._policy.board_seconds)
-        self._outages = Outages(shared, self._builds, self.faults)
-        self._planner = Planner(
-            shared, self._boards, self._policy.pool_seconds, self._refuse_reused_id
-        )
+        self._lifecycle = Lifecycle(shared)
+        self._outages = Outages(shared, self.faults)
 
     def __len__(self) -> int:
         return len(self._jobs)
@@ -197,7 +185,7 @@ class Core:
         """Return and clear the I/O requests (effects) that the scheduler must now perform, in
         order.
         """
-        self._planner.plan_waiting_jobs()
+        self._lifecycle.plan_waiting_jobs()
         self.actions.send_queued_tasks(self._clock.seconds())
         effects, self._effects[:] = [*self._effects], []
         return effects
@@ -209,7 +197,6 @@ class Core:
         known here. So all jobs are dropped, as in a new process. Clients get no message:
         unfinished requests are delivered again, and workers report their tasks.
         """
-        self._events["hit"] += self._builds.hits
         self.finished_jobs.forget_unfinished()
         self._trail.on_all_jobs_dropped()
         self._reset_state()
@@ -359,40 +346,40 @@ class Core:
         if files:
             self._emit(StoreFiles(job.key, files))
         else:
-            self._queue_for_planning(job)
+            self._lifecycle.enqueue(job)
 
     def on_files_stored(self, key: JobKey) -> None:
         """Queue a job for planning, as its files are stored now."""
         with self._current.mark_in_progress(key):
-            job = self._job_in_phase(key, Phase.STORING_FILES)
-            if job is not None:
-                self._queue_for_planning(job)
-
-    def _queue_for_planning(self, job: FarmJob) -> None:
-        job.step = Phase.QUEUED
-        self._turns.enqueue(job)
+            job = self._jobs.get(key)
+            if job is not None and job.phase is Phase.STORING_FILES:
+                self._lifecycle.enqueue(job)
 
     # Answers of the store
 
     def on_order_facts_read(self, key: JobKey, facts: OrderFacts) -> None:
         """Continue planning a job with the cached facts about its model that the store returned."""
         with self._current.mark_in_progress(key):
-            job = self._job_in_phase(key, Phase.CHECKING)
-            if job is not None:
-                self._planner.on_order_facts_read(job, facts)
+            if (job := self._end_store_read(key, Phase.CHECKING_ORDER)) is None:
+                return
+            record = facts.record
+            if record is None or (has_same_order(job, record) and retries_failure(job, record)):
+                self._lifecycle.on_order_facts_read(job, facts)
+            else:
+                self._end_with_stored_record(job, record)
 
     def on_job_record_read(self, key: JobKey, record: JobEnded) -> None:
-        """Process the record of a job that has already ended, and whose request was delivered
-        again.
-        """
+        """Process the record of a job that had ended before its request was delivered again."""
         with self._current.mark_in_progress(key):
-            job = self._job_in_phase(key, Phase.READING_CACHED_BUILDS)
-            if job is None:
-                pass
-            elif has_same_order(job, record):
-                self._ending.save_and_publish_end(job, record)
-            else:
-                self._refuse_reused_id(job, _ID_REUSED.format(job.job_id))
+            job = self._end_store_read(key, Phase.BUILDING, Phase.FINISHING)
+            if job is not None:
+                self._end_with_stored_record(job, record)
+
+    def _end_with_stored_record(self, job: FarmJob, record: JobEnded) -> None:
+        if has_same_order(job, record):
+            self._ending.save_and_publish_end(job, record)
+        else:
+            self._refuse_reused_id(job, _ID_REUSED.format(job.job_id))
 
     def on_stored_outcomes_read(
         self, key: JobKey, outcomes: Mapping[str, Outcome], races: Sequence[RaceRecord] = ()
@@ -401,16 +388,16 @@ class Core:
         similar jobs.
         """
         with self._current.mark_in_progress(key):
-            job = self._job_in_phase(key, Phase.READING_CACHED_BUILDS)
+            job = self._end_store_read(key, Phase.BUILDING, Phase.FINISHING)
             if job is not None:
-                self._builds.on_stored_outcomes_read(job, outcomes, races)
+                self._lifecycle.on_stored_outcomes_read(job, outcomes, races)
 
     def on_times_read(self, key: JobKey, action: str, stored: Mapping[str, BoardTime]) -> None:
         """Process the stored measurements of the modules that `action` would time on a board."""
         with self._current.mark_in_progress(key):
-            job = self._job_in_phase(key, Phase.BUILDING)
+            job = self._end_store_read(key, Phase.TIMING_ON_BOARD)
             if job is not None:
-                self._builds.timing.on_stored_times_read(job, action, stored)
+                self._lifecycle.on_times_read(job, action, stored)
 
     def on_job_record_saved(self, key: JobKey, record: JobEnded) -> bool:
         """Note that a job's final `record` is stored, and return whether to publish it."""
@@ -468,7 +455,7 @@ class Core:
             progress.pop(standing.action, None)
             progress[standing.action] = standing
             self._status.publish_change(self._jobs[key])
-            self._builds.on_build_started(self._jobs[key])
+            self._lifecycle.on_task_begun(self._jobs[key])
 
     def on_task_ended(self, end: TaskEnd, traceparent: str | None = None) -> None:
         """Process the end of a task for all jobs that wait for it. `traceparent` is the worker's
@@ -487,27 +474,14 @@ class Core:
         for key in self._current.iterate_marking_current(list(action.waiters)):
             job = self._jobs[key]
             plan = plan_of(job)
-            plan.wants.discard(end.action)
             job.build_seconds += share
             if (note := self.faults.keyring_note(end)) is not None and note not in plan.notes:
                 plan.notes += (note,)
             self._trail.on_task_end(job, action.need, end, traceparent)
             if end.status is TaskStatus.QUARANTINED:
-                plan.last_words = last_log_lines(action.died.values()) or plan.last_words
-            if isinstance(action.need.work, MeasureTask):  # no end of it calls for a new plan
-                self._builds.on_task_end(job, action, end)
-            elif end.status is TaskStatus.STALE:
-                self._planner.replan(job, self._policy.replans)
-            elif isinstance(action.need.work, FinishTask) and plan.finishing is None:
-                self._builds.timing.on_module_signed(job)
-            elif isinstance(action.need.work, FinishTask):
-                self._builds.last_step.on_task_end(job, end)
-            elif isinstance(action.need.work, BuildTask | JudgeTask | TimeTask) or (
-                plan.loss_limit and plan.loss_limit.raced
-            ):
-                self._builds.on_task_end(job, action, end)
-            else:
-                self._planner.preparing.on_task_end(job, action, end)
+                last_words = last_log_lines(action.died.values())
+                plan.failures.last_words = last_words or plan.failures.last_words
+            self._lifecycle.on_task_end(job, action.need, end)
 
     # Clients and the clock
 
@@ -523,7 +497,7 @@ class Core:
             self._emit(Ack(token))
             return
         job.tokens = (*job.tokens, token)
-        if job.step is not Phase.ENDING:
+        if job.phase is not Phase.ENDING:
             with self._current.mark_in_progress(key):
                 self._ending.end_with_state(job, JobState.CANCELLED, (Code.CANCELLED(),))
 
@@ -534,7 +508,7 @@ class Core:
         self._outages.tick(self.away)
         for deadline, key in self._deadlines.pop_expired(now):
             job = self._jobs.get(key)
-            if job is not None and job.deadline == deadline and job.step is not Phase.ENDING:
+            if job is not None and job.deadline == deadline and job.phase is not Phase.ENDING:
                 reason = missed_deadline_message(job, self.actions, self.known)
                 with self._current.mark_in_progress(key):
                     self._ending.end_with_state(job, JobState.FAILED, (reason,))
@@ -542,9 +516,7 @@ class Core:
             self.on_task_ended(end)
         self._count_waiting_time(now)
         self._turns.workers = sum(pool.workers.count() for pool in self.actions.pools.values())
-        self._builds.tick()
-        self._planner.park_jobs_without_workers()
-        self._planner.plan_waiting_jobs()
+        self._lifecycle.tick()
         self.actions.kill_unwanted(now, self._all_planned)
 
     def _count_waiting_time(self, now: float) -> None:
@@ -552,7 +524,7 @@ class Core:
         for job in self._turns.planned_jobs():
             wanted = self.actions.wanted_by(job)
             idle = bool(wanted) and not any(map(self.actions.is_running, wanted))
-            if idle or job.step is Phase.WAITING_FOR_POOL:
+            if idle or job.phase is Phase.WAITING_FOR_POOL:
                 job.waited_seconds += now - max(self._last_tick, job.since)
         self._last_tick = now
 
@@ -561,7 +533,7 @@ class Core:
         coming = self._clock.seconds() < self._active_since + _REDELIVERY_SECONDS
         if coming or self._turns.has_pending_store_reads() or self.actions.has_work(PREPARE_POOL):
             return False
-        return not any(job.step in _BEFORE_BUILDS for job in self._jobs.values())
+        return not any(job.phase in _BEFORE_BUILDS for job in self._jobs.values())
 
     def answer_status_query(self, name: JobName, reply: Reply | None) -> None:
         """Answer a status query, if it says where to.
@@ -603,7 +575,7 @@ class Core:
     def fail_job(self, key: JobKey, reason: str) -> None:
         """End a job as failed because an internal error of the scheduler stops it."""
         job = self._jobs.get(key)
-        if job is not None and job.step is not Phase.ENDING:
+        if job is not None and job.phase is not Phase.ENDING:
             with self._current.mark_in_progress(key):
                 self._ending.end_with_state(job, JobState.FAILED, (reason,))
 
@@ -640,7 +612,7 @@ class Core:
     @property
     def event_counts(self) -> Counter[str]:
         """Counts of events: requests, candidates found in the store, and task ends by status."""
-        return self._events + Counter(hit=self._builds.hits)
+        return self._events.copy()
 
     def current_pool_loads(self) -> dict[str, PoolLoad]:
         """Return the load of each pool."""
@@ -648,14 +620,15 @@ class Core:
             self.actions.pool(name)
         return self.actions.current_pool_loads(self._clock.seconds())
 
-    def _job_in_phase(self, key: JobKey, step: Phase) -> FarmJob | None:
-        """Return the job if it is still at `step`.
+    def _end_store_read(self, key: JobKey, *phases: Phase) -> FarmJob | None:
+        """Record that the store has answered, and return the job if it waited in one of `phases`.
 
         It may have ended while the store was answering.
         """
         job = self._jobs.get(key)
-        if job is None or job.step is not step:
+        if job is None or job.phase not in phases or not plan_of(job).reads_store:
             return None
+        plan_of(job).reads_store = False
         self._turns.on_store_read_finished(key)
         return job
 

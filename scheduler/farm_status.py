@@ -20,7 +20,7 @@ from tinymlaas.contract.job.queue_messages import (
 from tinymlaas.contract.wire import parse
 from tinymlaas.scheduler.core import Core
 from tinymlaas.scheduler.dispatch.actions import SOURCE
-from tinymlaas.scheduler.jobs.job import FarmJob, Phase
+from tinymlaas.scheduler.jobs.job import FarmJob
 from tinymlaas.scheduler.phases.job_status import progress_of, short_wait_reason
 
 
@@ -94,7 +94,7 @@ def _matching_jobs(jobs: Iterator[FarmJob], wanted: JobFilter | None) -> Iterato
 
 
 def _job_sort_key(job: FarmJob) -> tuple[bool, bool, float]:
-    return not (job.plan and job.plan.progress), job.step is not Phase.BUILDING, job.received
+    return not (job.plan and job.plan.progress), job.state is not JobState.COMPILING, job.received
 
 
 def _job_summary_line(core: Core, job: FarmJob) -> JobLine:

@@ -15,12 +15,19 @@ from tinymlaas.contract.job.order import CompileOrder, Payload
 from tinymlaas.contract.job.pool_messages import (
     BuildTask,
     Comparing,
+    Compressing,
     InspectTask,
     JudgeTask,
     ModelFile,
     QuantiseTask,
 )
-from tinymlaas.contract.job.task_kinds import CompareTask, TaskKind, kind_of
+from tinymlaas.contract.job.task_kinds import (
+    CompareTask,
+    CompressTask,
+    RunOriginalTask,
+    TaskKind,
+    kind_of,
+)
 from tinymlaas.contract.module.abilities import NONE, Abilities
 from tinymlaas.contract.results.report import CandidateReport
 
@@ -91,6 +98,14 @@ def make_quantise_task(order: CompileOrder) -> QuantiseTask:
         sensor=order.sensor,
         updatable=bool(order.build_options().get("updatable")),
     )
+
+
+def make_compress_task(order: CompileOrder, asked: Compressing | None = None) -> CompressTask:
+    """Return the task that compresses the model, or without `asked` only runs the original."""
+    data = order.data and generic_file(order.data, "data")
+    inputs = dict(make_quantise_task(order))
+    inputs["compressing"] = (asked or Compressing()).model_copy(update={"data": data})
+    return RunOriginalTask(**inputs) if asked is None else CompressTask(**inputs)
 
 
 def _data_for_quantiser(order: CompileOrder) -> ModelFile | None:

@@ -6,10 +6,13 @@ If the winner cannot be measured, the modelled cycles decide and a note says why
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, field
+from functools import partial
 
 from tinymlaas.contract.codes import Code
 from tinymlaas.contract.device import DeviceProfile
+from tinymlaas.contract.job.client_messages import JobState
 from tinymlaas.contract.job.pool_messages import TaskEnd
 from tinymlaas.contract.job.task_kinds import MEASURE
 from tinymlaas.contract.module.board_times import (
@@ -23,11 +26,10 @@ from tinymlaas.contract.module.board_times import (
 )
 from tinymlaas.contract.requests.race import Race
 from tinymlaas.contract.results.report import CandidateStatus, Objective, name_of
-from tinymlaas.scheduler.dispatch.board_pools import BoardPools
-from tinymlaas.scheduler.effects import JobKey, ReadBoardTimes
-from tinymlaas.scheduler.jobs.job import BoardTimingProgress, FarmJob, Phase, Plan, plan_of
+from tinymlaas.scheduler.effects import ReadBoardTimes
+from tinymlaas.scheduler.jobs.plan import Plan
+from tinymlaas.scheduler.phases.base import JobPhase
 from tinymlaas.scheduler.phases.finishing import signing_work_items
-from tinymlaas.scheduler.phases.state import SharedState
 from tinymlaas.scheduler.rules.race_rules import rank
 from tinymlaas.scheduler.work_items import WorkItem
 from tinymlaas.targets.cores import record_of
@@ -37,150 +39,178 @@ from tinymlaas.targets.speed import with_measured_cycles
 _MIN_GAIN_FROM_RAM = 1.25
 
 
-class BoardTiming:
-    """Schedules the timing on boards, and limits how long a job waits for one."""
+@dataclass(eq=False)
+class _Attempt:
+    """One attempt to time the best modules."""
 
-    def __init__(
-        self,
-        shared: SharedState,
-        pools: BoardPools,
-        seconds: float,
-        resume: Callable[[FarmJob], None],
-    ) -> None:
-        """Let a job wait up to `seconds` in total for a working board.
+    task: MeasureTask
+    need: WorkItem
+    stored: Mapping[str, BoardTime] = field(default_factory=dict)  # for some of its modules
+    counted_until: float | None = None  # for the waiting time; None until the task is requested
 
-        `resume` is called with the job when its timing has ended, with or without measurements.
-        """
-        self._shared = shared
-        self._pools = pools
-        self._seconds = seconds
-        self._resume = resume
-        self._waiting: dict[JobKey, float] = {}  # when each job's waiting time was last updated
 
-    def start_if_needed(self, job: FarmJob) -> bool:
-        """Start timing the best candidates on a real board if needed.
+@dataclass(eq=False)
+class TimeOnBoard(JobPhase):
+    """Has the best modules timed on a real board, and limits how long the job waits for one."""
 
-        Return True if `job` must wait.
-        """
-        plan, shared = plan_of(job), self._shared
-        board = _board_of_plan(plan)
-        if not plan.order.measure or board is None:
-            return False
-        wait = plan.board_wait = plan.board_wait or BoardTimingProgress()
-        modules = [] if wait.outcome else _shortlist_modules(plan)
-        if not modules:
-            return False
-        pool = self._pools.choose_pool(board.name, job.tenant, self._pool_has_workers)
-        if pool is None:
-            _give_up(plan, TimingOutcome.NO_POOL, self._pools.why_no_pool(board.name, job.tenant))
-            return False
-        shared.actions.detach(job, sorted(plan.wants))  # the builds of a race that has ended early
-        plan.wants.clear()
-        task = MeasureTask(tenant=job.tenant, board=board.name, modules=tuple(modules))
-        action = MEASURE.key(task, pool)  # times depend on the pool's boards, not on its version
-        wait.pool, wait.need = pool, WorkItem(action, pool, task, PROTOCOL)
-        offers = self._pools.boards_for_tenant(pool, job.tenant)
-        conditions = tuple(dict.fromkeys(filter(None, (each.conditions for each in offers))))
-        if not conditions:
-            self._send_timing_task(job, wait.need)
-        else:
-            shared.move_to_phase(job, Phase.BUILDING)
-            shared.effects.append(ReadBoardTimes(job.key, action, pool, task.modules, conditions))
-        return True
+    state = JobState.COMPILING
 
-    def _pool_has_workers(self, pool: str) -> bool:
-        return self._shared.actions.pool(pool).workers.count() > 0
+    attempt: _Attempt | None = None  # None if nothing was left to time
+    pool: str = ""
+    seconds_without_board: float = 0.0  # in all attempts
+    given_up: TimingOutcome | None = None
 
-    def on_stored_times_read(
-        self, job: FarmJob, action: str, stored: Mapping[str, BoardTime]
-    ) -> None:
-        """Use stored board timings if they cover all modules, or else send the task that measures
-        them.
-        """
-        plan = plan_of(job)
-        wait = plan.board_wait or BoardTimingProgress()
-        if (need := wait.need) is None or need.action != action or plan.wants:
-            return  # the answer to a question from before the job was planned again
-        assert isinstance(need.work, MeasureTask)  # noqa: S101 - for the type checker
-        if stored.keys() >= set(need.work.modules):
-            _apply_timings(plan, need.work, BoardTimes(timed=dict(stored), stored=tuple(stored)))
-            self._finish(job)
-        else:
-            wait.stored = stored
-            self._send_timing_task(job, need)
-
-    def _send_timing_task(self, job: FarmJob, need: WorkItem) -> None:
-        """Have the modules signed if their builds have not done so, and then timed."""
-        assert isinstance(need.work, MeasureTask)  # noqa: S101 - for the type checker
-        unsigned = need.work.modules if self._shared.policy.signs_winners_only else ()
-        if not (signing := signing_work_items(plan_of(job), unsigned)):
-            self.on_module_signed(job)
+    def start(self) -> None:
+        """Start an attempt if the winner has no measured time, or else record the outcome."""
+        self.attempt = None
+        if (board := _board_of_plan(self.plan)) is None:
             return
-        self._shared.wait_for_tasks(job, Phase.BUILDING, signing)
-        if plan_of(job).core:  # it has waited its turn for builds, and must not wait again
-            for each in signing:
-                self._shared.actions.send_next(job, each.action)
+        if not self.given_up and (modules := _shortlist_modules(self.plan)):
+            self._start_attempt(
+                MeasureTask(tenant=self.job.tenant, board=board.name, modules=tuple(modules))
+            )
+        if self.attempt is None:
+            self._record_outcome(board)
 
-    def on_module_signed(self, job: FarmJob) -> None:
-        """Send the timing task after the last signature. The board skips a module that has none."""
-        plan = plan_of(job)
-        if not plan.wants and plan.board_wait is not None and plan.board_wait.need is not None:
-            self._waiting[job.key] = self._shared.clock.seconds()
-            self._shared.wait_for_tasks(job, Phase.BUILDING, [plan.board_wait.need])
+    def _start_attempt(self, task: MeasureTask) -> None:
+        pools = self.shared.board_pools
+        if (pool := pools.choose_pool(task.board, task.tenant, self._has_workers)) is None:
+            self._give_up(TimingOutcome.NO_POOL, pools.why_no_pool(task.board, task.tenant))
+            return
+        action = MEASURE.key(task, pool)  # times depend on the pool's boards, not on its version
+        self.pool = pool
+        self.attempt = _Attempt(task, WorkItem(action, pool, task, PROTOCOL))
+        offers = pools.boards_for_tenant(pool, task.tenant)
+        if conditions := tuple(dict.fromkeys(filter(None, (each.conditions for each in offers)))):
+            self.update_public_state()
+            self.read_store(ReadBoardTimes(self.job.key, action, pool, task.modules, conditions))
+        else:
+            self._sign_and_time(self.attempt)
 
-    def on_task_end(self, job: FarmJob, task: MeasureTask, end: TaskEnd) -> None:
-        """Apply the result of a job's task that timed modules on a real board, and resume
-        the job.
-        """
+    def _has_workers(self, pool: str) -> bool:
+        return self.shared.actions.pool(pool).workers.count() > 0
+
+    def on_stored_times_read(self, action: str, stored: Mapping[str, BoardTime]) -> None:
+        """Use the stored times if they cover all modules, or else have the modules timed."""
+        if self.attempt is None or self.attempt.need.action != action:
+            self.plan.reads_store = True  # this answers a question of an earlier plan
+        elif stored.keys() >= set(self.attempt.task.modules):
+            self._apply_timings(
+                self.attempt.task, BoardTimes(timed=dict(stored), stored=tuple(stored))
+            )
+        else:
+            self.attempt.stored = stored
+            self._sign_and_time(self.attempt)
+
+    def _sign_and_time(self, attempt: _Attempt) -> None:
+        """Have the modules signed if their builds have not done so, and then timed."""
+
+        def time_if_signed(*_: object) -> None:
+            if not self.plan.wants:  # the board skips a module whose signing has failed
+                attempt.counted_until = self.shared.clock.seconds()
+                self.wait_for(attempt.need, partial(self._on_timed, attempt))
+
+        unsigned = attempt.task.modules if self.shared.policy.signs_winners_only else ()
+        signing = signing_work_items(self.plan, unsigned)
+        self.wait_for_all([(need, time_if_signed) for need in signing])
+        if self.plan.core:  # it has waited its turn for builds, and must not wait again
+            for need in signing:
+                self.shared.actions.send_next(self.job, need.action)
+        time_if_signed()
+
+    def _on_timed(self, attempt: _Attempt, _: WorkItem, end: TaskEnd) -> None:
         if end.board_times is None:
             why = "; ".join(end.reasons) or "its worker returned no measurements"
-            _skip_board_timing(plan_of(job), task, TimingOutcome.FAILED, why)
+            self._continue_without_board(attempt, TimingOutcome.FAILED, why)
         else:
-            _apply_timings(plan_of(job), task, end.board_times)
-        self._finish(job)
+            self._apply_timings(attempt.task, end.board_times)
 
     def tick(self) -> None:
-        """Give up on the board for jobs that have waited too long without a working one.
-
-        Time spent in the queue of a board that works does not count.
-        """
-        shared, now = self._shared, self._shared.clock.seconds()
-        for key in shared.current.iterate_marking_current([*self._waiting]):
-            job = shared.jobs.get(key)
-            wait = job.plan.board_wait if job and job.plan else None
-            if job is None or wait is None or wait.need is None:
-                del self._waiting[key]
-                continue
-            since, self._waiting[key] = self._waiting[key], now
-            pool, awaited = wait.need.pool, shared.actions.blocker(wait.need.action)
-            if self._pool_has_workers(pool) and awaited is None:
-                continue
-            wait.seconds += now - since
-            if wait.seconds >= self._seconds:
-                why = f"it waits for {awaited}" if awaited else self._pools.why_unusable(pool, now)
-                lacking = f"pool {pool} had no working board for {self._seconds:g} s"
-                task = wait.need.work
-                assert isinstance(task, MeasureTask)  # noqa: S101 - for the type checker
-                _skip_board_timing(plan_of(job), task, TimingOutcome.NO_BOARD, f"{lacking}: {why}")
-                shared.actions.detach(job, [wait.need.action])
-                plan_of(job).wants.clear()
-                self._finish(job)
-
-    def _finish(self, job: FarmJob) -> None:
-        self._waiting.pop(job.key, None)
-        if (wait := plan_of(job).board_wait) is not None:
-            wait.need, wait.stored = None, {}
-        self._resume(job)
-
-    def record_outcome(self, plan: Plan) -> None:
-        """Record the outcome in the metrics, and add notes on the limits of the measurement."""
-        wait = plan.board_wait
-        if wait is None or (chosen := rank(plan.reports(), *_ranking_rules(plan)).chosen) is None:
+        """Give up if no board has worked for too long. Time in a board's queue does not count."""
+        if self.attempt is None or (since := self.attempt.counted_until) is None:
             return
-        found, board = plan.reports()[chosen].on_board, _board_of_plan(plan)
-        missed = wait.outcome or TimingOutcome.CANNOT_RUN
-        self._shared.meter.board_timing(wait.pool, TimingOutcome.MEASURED if found else missed)
-        if found is None or board is None:
+        now = self.attempt.counted_until = self.shared.clock.seconds()
+        awaited = self.shared.actions.blocker(self.attempt.need.action)
+        if self._has_workers(self.pool) and awaited is None:
+            return
+        self.seconds_without_board += now - since
+        if self.seconds_without_board >= (limit := self.shared.policy.board_seconds):
+            pools = self.shared.board_pools
+            why = f"it waits for {awaited}" if awaited else pools.why_unusable(self.pool, now)
+            why = f"pool {self.pool} had no working board for {limit:g} s: {why}"
+            self._continue_without_board(self.attempt, TimingOutcome.NO_BOARD, why)
+            self.abandon_tasks()
+
+    def _continue_without_board(self, attempt: _Attempt, outcome: TimingOutcome, why: str) -> None:
+        """Use the stored times if they include the winner's, or else give up."""
+        if attempt.task.modules[0] not in attempt.stored:
+            self._give_up(outcome, why)
+            return
+        skipped = dict.fromkeys(attempt.task.modules, why[:MAX_REASON_CHARS])
+        stored = dict(attempt.stored)
+        times = BoardTimes(timed=stored, skipped=skipped, stored=tuple(stored))
+        self._apply_timings(attempt.task, times)
+
+    def _give_up(self, outcome: TimingOutcome, why: str) -> None:
+        if self.given_up is None:
+            self.given_up = outcome
+            self.plan.notes += (Code.NOT_TIMED_ON_BOARD(why=why),)
+
+    def _apply_timings(self, task: MeasureTask, found: BoardTimes) -> None:
+        """Update the candidates' reports with the board's results, and add notes for the user.
+
+        If the leading candidate cannot run on the board, its rivals' cycles are ignored: they could
+        be compared only with a modelled figure. A module counts as broken only if another one has
+        worked, as otherwise the fault may be the board's.
+        """
+        plan = self.plan
+        if not found.timed:
+            found = BoardTimes(skipped=found.skipped | found.broken)
+        winner = task.modules[0]
+        comparable = winner in found.timed or winner in found.broken
+        stored = []
+        for row in plan.table:
+            report = row.report
+            if report is None or (module := report.module_digest) not in task.modules:
+                continue
+            why = found.skipped.get(module, "the worker did not answer for it")
+            if module in found.broken:
+                reasons = (f"on the {task.board}, {found.broken[module]}",)
+                failed = {"status": CandidateStatus.FAILED, "reasons": reasons}
+                row.report = report.model_copy(update=failed)
+            elif module in found.timed:
+                time = found.timed[module]
+                if _is_doubtful_gain(time, found.timed.get(winner), plan):
+                    ignored = Code.GAIN_IN_RAM_IGNORED(
+                        candidate=name_of(report), cycles=time.cycles
+                    )
+                    plan.notes += (ignored,)
+                elif comparable:
+                    row.report = with_measured_cycles(report, _board_of_plan(plan), time)
+                    if module in found.stored:
+                        stored.append(name_of(report))
+            elif module == winner:
+                self._give_up(
+                    TimingOutcome.CANNOT_RUN, f"{name_of(report)} cannot run there: {why}"
+                )
+            elif comparable:
+                plan.notes += (Code.CANDIDATE_NOT_TIMED(candidate=name_of(report), why=why),)
+        if stored:
+            plan.notes += (
+                f"the cycles of {', '.join(stored)} are stored ones, from an earlier job; if the "
+                "board's wait states or caches have changed, ask its owner to delete the stored "
+                "times",
+            )
+
+    def _record_outcome(self, board: DeviceProfile) -> None:
+        """Record the outcome in the metrics, and add notes on the limits of the measurement."""
+        plan = self.plan
+        if (chosen := rank(plan.reports(), *_ranking_rules(plan)).chosen) is None:
+            return
+        found = plan.reports()[chosen].on_board
+        missed = self.given_up or TimingOutcome.CANNOT_RUN
+        self.shared.meter.board_timing(self.pool, TimingOutcome.MEASURED if found else missed)
+        if found is None:
             return
         if _was_fetched_slowly(found, board):
             plan.notes += (Code.SLOW_FETCH_FROM_RAM(core=board.core.value),)
@@ -235,61 +265,3 @@ def _too_slow_by_estimate(plan: Plan) -> Sequence[int]:
     unhurried = [each.model_copy(update={"real_time": None}) for each in reports]
     limits = race.limits.model_copy(update={"seconds": None})
     return rank(unhurried, Objective.LATENCY, Race(limits=limits)).contenders
-
-
-def _apply_timings(plan: Plan, task: MeasureTask, found: BoardTimes) -> None:
-    """Update the candidates' reports with the board's results, and add notes for the user.
-
-    If the leading candidate cannot run on the board, its rivals' cycles are ignored: they could be
-    compared only with a modelled figure. A module counts as broken only if another one has worked,
-    as otherwise the fault may be the board's.
-    """
-    if not found.timed:
-        found = BoardTimes(skipped=found.skipped | found.broken)
-    winner = task.modules[0]
-    comparable = winner in found.timed or winner in found.broken
-    stored = []
-    for row in plan.table:
-        report = row.report
-        if report is None or (module := report.module_digest) not in task.modules:
-            continue
-        why = found.skipped.get(module, "the worker did not answer for it")
-        if module in found.broken:
-            reasons = (f"on the {task.board}, {found.broken[module]}",)
-            failed = {"status": CandidateStatus.FAILED, "reasons": reasons}
-            row.report = report.model_copy(update=failed)
-        elif module in found.timed:
-            time = found.timed[module]
-            if _is_doubtful_gain(time, found.timed.get(winner), plan):
-                ignored = Code.GAIN_IN_RAM_IGNORED(candidate=name_of(report), cycles=time.cycles)
-                plan.notes += (ignored,)
-            elif comparable:
-                row.report = with_measured_cycles(report, _board_of_plan(plan), time)
-                if module in found.stored:
-                    stored.append(name_of(report))
-        elif module == winner:
-            _give_up(plan, TimingOutcome.CANNOT_RUN, f"{name_of(report)} cannot run there: {why}")
-        elif comparable:
-            plan.notes += (Code.CANDIDATE_NOT_TIMED(candidate=name_of(report), why=why),)
-    if stored:
-        plan.notes += (
-            f"the cycles of {', '.join(stored)} are stored ones, from an earlier job; if the "
-            "board's wait states or caches have changed, ask its owner to delete the stored times",
-        )
-
-
-def _skip_board_timing(plan: Plan, task: MeasureTask, outcome: TimingOutcome, why: str) -> None:
-    """Continue a job without a real board, using stored timings if they include the winner's."""
-    stored = dict(plan.board_wait.stored) if plan.board_wait else {}
-    if task.modules[0] not in stored:
-        _give_up(plan, outcome, why)
-        return
-    skipped = dict.fromkeys(task.modules, why[:MAX_REASON_CHARS])
-    _apply_timings(plan, task, BoardTimes(timed=stored, skipped=skipped, stored=tuple(stored)))
-
-
-def _give_up(plan: Plan, outcome: TimingOutcome, why: str) -> None:
-    wait = plan.board_wait = plan.board_wait or BoardTimingProgress()
-    if wait.outcome is None:
-        wait.outcome = outcome
-        plan.notes += (Code.NOT_TIMED_ON_BOARD(why=why),)

@@ -9,25 +9,20 @@ from __future__ import annotations
 
 import sys
 from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, field
+from functools import partial
 
 from tinymlaas.contract.compiler_names import RACES
 from tinymlaas.contract.job.client_messages import JobState
 from tinymlaas.contract.job.jobs import Outcome
-from tinymlaas.contract.job.pool_messages import JudgeTask, TaskEnd, TaskStatus, TimeTask
-from tinymlaas.contract.module.board_times import MeasureTask
+from tinymlaas.contract.job.pool_messages import JudgeTask, TaskEnd, TaskStatus
+from tinymlaas.contract.module.timing import NATIVE_MACHINES
 from tinymlaas.contract.results.history import RaceRecord
 from tinymlaas.contract.results.report import CandidateReport, CandidateStatus
-from tinymlaas.scheduler.dispatch.board_pools import BoardPools
-from tinymlaas.scheduler.dispatch.pools import Action
-from tinymlaas.scheduler.effects import JobKey, StoreRaceRecord
-from tinymlaas.scheduler.jobs.deadlines import Deadlines
-from tinymlaas.scheduler.jobs.job import CandidateRow, FarmJob, Phase, Plan, plan_of
-from tinymlaas.scheduler.phases.board_timing import BoardTiming
-from tinymlaas.scheduler.phases.compression import CompressionSteps
-from tinymlaas.scheduler.phases.finishing import LastStep
-from tinymlaas.scheduler.phases.job_end import candidate_report_of
-from tinymlaas.scheduler.phases.state import SharedState
-from tinymlaas.scheduler.phases.stored_builds import needs_all_outcomes, read_stored_builds
+from tinymlaas.scheduler.effects import ReadOutcomes
+from tinymlaas.scheduler.jobs.plan import CandidateRow, Plan
+from tinymlaas.scheduler.jobs.requests import retries_failure
+from tinymlaas.scheduler.phases.base import AwaitedTask, JobPhase
 from tinymlaas.scheduler.race.early_choice import can_end_race_early, fallbacks_last_sort_key
 from tinymlaas.scheduler.race.fallback_candidates import (
     activate_fallbacks,
@@ -36,7 +31,7 @@ from tinymlaas.scheduler.race.fallback_candidates import (
 from tinymlaas.scheduler.race.measured_times import apply_measured_times, timing_work_item
 from tinymlaas.scheduler.race.waiting_variants import release_stored_variants, release_variants
 from tinymlaas.scheduler.rules.quality import check_own_arithmetic
-from tinymlaas.scheduler.rules.race_history import core_kind_digest, make_record, rank_by_history
+from tinymlaas.scheduler.rules.race_history import core_kind_digest, rank_by_history
 from tinymlaas.scheduler.work_items import (
     WorkItem,
     candidate_of,
@@ -44,219 +39,219 @@ from tinymlaas.scheduler.work_items import (
 )
 
 
-class Builds:
-    """Builds a job's candidates, reusing stored results, and ends the job when they are done."""
+class BudgetedPhase(JobPhase):
+    """A phase that builds candidates, and whose tasks start the clock of ``--budget``."""
 
-    def __init__(self, shared: SharedState, boards: BoardPools, board_seconds: float) -> None:
-        """Start with no jobs. A job that needs a real board waits up to `board_seconds` for one."""
-        self.timing = BoardTiming(shared, boards, board_seconds, self._conclude_job)
-        self._shared = shared
-        self._times = Deadlines(shared.jobs)
-        self._unbegun: dict[JobKey, None] = {}  # jobs with a budget, of which no build has begun
-        self._compressions = CompressionSteps(shared)
-        self.last_step = LastStep(shared)
-        self.hits = 0
+    state = JobState.COMPILING
 
-    def on_stored_outcomes_read(
-        self, job: FarmJob, outcomes: Mapping[str, Outcome], races: Sequence[RaceRecord] = ()
-    ) -> None:
-        """Apply the build results found in the store, and send the remaining builds to workers.
-
-        `races` are the records of earlier jobs, which decide what is built first.
-        """
-        plan, judges = plan_of(job), list[WorkItem]()
-        if plan.finishing is not None:
-            self.last_step.on_stored_outcomes_read(job, outcomes)
-            return
-        if needs_all_outcomes(plan, outcomes):
-            read_stored_builds(self._shared, job, held_back=True)
-            return
-        release_stored_variants(plan, outcomes)
-        if not plan.announced:
-            plan.announced = True
-            self._shared.trail.on_job_planned(job)
-        places = [*plan.places.values()]
-        for place in places:
-            if place.need is not None and place.need.action in outcomes:
-                outcome = outcomes[place.need.action]
-                cached = outcome.report.model_copy(update={"cached": True})
-                place.variants = outcome.variants
-                self._shared.trail.on_stored_result_found(job, place.need, cached)
-                judges += self._record_report(plan, place, cached)
-                places += [*activate_fallbacks(plan, place), *self._release_held_variants(job)]
-                self.hits += 1
-                self._shared.meter.count_cache_hit()
-        needs = plan.pending_builds()
-        if not judges and any(need.action not in plan.looked_up for need in needs):
-            read_stored_builds(self._shared, job)  # with `judges` it needs workers in any case
-        elif not needs and not judges:
-            self._finish_job(job)
-        elif self._may_end_early(job):
-            self._end_job_early(job)
-        else:
-            self._request(job, _order_builds(needs, plan, races), judges)
-
-    def _record_report(
-        self, plan: Plan, place: CandidateRow, report: CandidateReport
-    ) -> list[WorkItem]:
-        """Record a candidate's build report, or return the task that must first evaluate it on
-        samples.
-        """
-        need = None
-        if place.need is not None and plan.order.has_samples and plan.loss_limit is None:
-            task = make_judge_task(plan.order, candidate_of(place.need), report)
-            need = self._shared.pools.work_item(task, place.need.pool) if task else None
-        if need is None:
-            place.record(report)
-            return []
-        place.built = report
-        plan.judging = plan.judging or {}
-        plan.judging.setdefault(need.action, []).append(place)
-        return [need]
-
-    def _release_held_variants(self, job: FarmJob) -> list[CandidateRow]:
-        """Release the held-back variants that can now be built; none if the job may end early."""
-        plan = plan_of(job)
-        return release_variants(plan) if plan.has_held_back and not self._may_end_early(job) else []
-
-    def _may_end_early(self, job: FarmJob) -> bool:
-        """Return whether the job may end before its remaining candidates are built."""
-        if job.until is not None and self._shared.clock.seconds() >= job.until:
-            return True
-        plan = plan_of(job)
-        return any(can_end_race_early(report, plan) for report in plan.reports())
-
-    def _request(self, job: FarmJob, needs: Sequence[WorkItem], judges: Sequence[WorkItem]) -> None:
-        plan = plan_of(job)
-        if needs:  # many jobs share this string
-            plan.core = sys.intern(core_kind_digest(candidate_of(needs[0]).task.target))
-        self._shared.wait_for_tasks(job, Phase.BUILDING, [*judges, *needs])
-        for need in needs:  # the description is large, so jobs share it
-            if (wanted := self._shared.actions.get(need.action)) is not None:
-                plan.places[need.action].need = wanted.need
-        if plan.order.budget is not None and job.until is None:
-            self._unbegun[job.key] = None
-            self._detect_started_build(job)
-
-    def on_build_started(self, job: FarmJob) -> None:
-        """Record that a worker has begun one of the job's builds. The job's time budget
-        starts now.
-        """
-        if job.step is Phase.BUILDING and job.key in self._unbegun:
-            del self._unbegun[job.key]
-            job.until = self._shared.clock.seconds() + (plan_of(job).order.budget or 0.0)
-            self._times.add(job.until, job.key)
-
-    def extend_time_budget(self, job: FarmJob, seconds: float) -> None:
-        """Extend the job's time budget by `seconds`, during which the job was blocked."""
-        if job.until is not None:
-            job.until += seconds
-            self._times.add(job.until, job.key)
-
-    def _detect_started_build(self, job: FarmJob) -> None:
-        found = map(self._shared.actions.get, plan_of(job).wants)
-        if any(action is not None and action.begun for action in found):
-            self.on_build_started(job)
+    def on_task_begun(self) -> None:
+        """Start the budget, unless it runs already."""
+        if (budget := self.plan.order.budget) is not None and self.job.until is None:
+            self.job.until = self.shared.clock.seconds() + budget
 
     def tick(self) -> None:
-        """End jobs whose time budget is spent, and find builds whose beginning was not reported."""
-        jobs, current = self._shared.jobs, self._shared.current
-        self.timing.tick()
-        for key in current.iterate_marking_current([*self._unbegun]):
-            job = jobs.get(key)
-            if job is None or job.step is not Phase.BUILDING:
-                del self._unbegun[key]
-            else:
-                self._detect_started_build(job)
-        for until, key in self._times.pop_expired(self._shared.clock.seconds()):
-            job = jobs.get(key)
-            if job is not None and job.until == until and job.step is Phase.BUILDING:
-                with current.mark_in_progress(key):
-                    self._end_job_early(job)
+        """End early if the budget is spent."""
+        self.detect_begun_task()
+        if self.plan.wants and self.is_budget_spent:
+            self.end_early()
 
-    def on_task_end(self, job: FarmJob, action: Action, end: TaskEnd) -> None:
-        """Process the end of a task that `job` waits for: a build, or a run on samples."""
-        plan = plan_of(job)
-        if isinstance(action.need.work, MeasureTask):
-            self.timing.on_task_end(job, action.need.work, end)
+    def detect_begun_task(self) -> None:
+        """Notice a task that began before this job joined it, or whose report was lost."""
+        if self.plan.order.budget is None:
             return
-        if isinstance(action.need.work, TimeTask):
-            apply_measured_times(plan, end)
-            self._conclude_job(job)
-            return
-        self.on_build_started(job)
+        if any(action.begun for action in self.shared.actions.wanted_by(self.job)):
+            self.on_task_begun()
+
+    def record_task_end(self, end: TaskEnd) -> None:
+        """Keep the reasons and the log of a failed task, and start the budget at the latest."""
+        self.on_task_begun()
         if end.status is TaskStatus.QUARANTINED:
-            plan.quarantined += end.reasons
+            self.plan.failures.quarantined += end.reasons
         if end.log is not None and end.status is not TaskStatus.DONE:
-            plan.log = end.log
-        if plan.loss_limit is not None and plan.loss_limit.raced:
-            if self._compressions.on_task_end(job, action, end):
-                self._conclude_job(job)
-            return
-        if isinstance(action.need.work, JudgeTask):
-            if end.refused:  # the samples are unusable, which is the user's mistake
-                self._shared.ending.end_with_state(job, JobState.REJECTED, end.reasons)
-                return
-            _apply_sample_results(plan, action.need.work, end)
-            needs = []
-        else:
-            place = plan.places[end.action]
-            place.variants = end.outcome.variants if end.outcome else ()
-            needs = self._record_report(plan, place, candidate_report_of(action, end))
-            needs += [spare.need for spare in activate_fallbacks(plan, place) if spare.need]
-        needs += [row.need for row in self._release_held_variants(job) if row.need]
-        if needs:
-            self._shared.wait_for_tasks(job, Phase.BUILDING, needs)
-        if not plan.wants:
-            self._finish_job(job)
-        elif self._may_end_early(job):
-            self._end_job_early(job)
+            self.plan.failures.log = end.log
 
-    def _finish_job(self, job: FarmJob) -> None:
-        """End a job whose candidates are all built, after timing them if that can be done."""
-        plan = plan_of(job)
-        if plan.has_held_back:  # the job may end early, so its held-back variants were not released
-            self._end_job_early(job)
-            return
-        if not self._may_end_early(job) and activate_reserve_compilers(plan):
-            self._request(job, plan.pending_builds(), ())
-            return
-        need = timing_work_item(plan, self._shared.pools)
-        if need is None or self._may_end_early(job):
-            self._conclude_job(job)
-        else:
-            self._shared.wait_for_tasks(job, Phase.BUILDING, [need])
-
-    def _end_job_early(self, job: FarmJob) -> None:
-        """End a job with the candidates that are finished. Builds that no other job needs are
-        stopped.
-        """
-        plan = plan_of(job)
-        done = plan.reports()
-        for place in plan.table:
-            if (need := place.need) is None:
+    def end_early(self) -> None:
+        """Mark the unfinished candidates as skipped, and stop waiting for them."""
+        done = self.plan.reports()
+        for row in self.plan.table:
+            if (need := row.need) is None:
                 continue
-            action = self._shared.actions.get(need.action)
-            begun = place.built is not None or (action is not None and bool(action.begun))
-            place.record(plan.early_end_rules.skipped_report(candidate_of(need), begun, done))
-        self._conclude_job(job)
+            action = self.shared.actions.get(need.action)
+            begun = row.built is not None or (action is not None and bool(action.begun))
+            row.record(self.plan.early_end_rules.skipped_report(candidate_of(need), begun, done))
+        self.abandon_tasks()
 
-    def _conclude_job(self, job: FarmJob) -> None:
-        plan = plan_of(job)
-        if plan.finishing or (plan.board_wait is not None and plan.board_wait.need is not None):
-            return  # the budget has run out, but it limits only the builds
-        if plan.loss_limit is not None and self._compressions.start_next_step(job):
-            if plan.order.budget is not None and job.until is None:  # nothing had to be built
-                self._unbegun[job.key] = None
+
+@dataclass(eq=False)
+class BuildCandidates(BudgetedPhase):
+    """Builds the candidates that the store lacks, and has each run on the user's samples."""
+
+    looked_up: set[str] = field(default_factory=set)  # the builds that the store was asked for
+    announced: bool = False  # whether the job's observer has heard of the candidates
+
+    def start(self) -> None:
+        """Ask the store first."""
+        # With --first, stored variants race although they are held back.
+        self._read_stored_builds(held_back=self.plan.order.first)
+
+    def _read_stored_builds(self, *, held_back: bool = False) -> None:
+        """Ask the store for the builds that are needed now, and with `held_back` for all others.
+
+        Most of those are never built, so every job would ask for them in vain. The scheduler's
+        cache does not remember that something is missing, as a worker may store it at any time.
+        """
+        plan = self.plan
+        pending = plan.pending_builds()
+        actions = {need.action: need.pool for need in (_all_builds(plan) if held_back else pending)}
+        self.looked_up |= actions.keys()
+        ordered = pending and plan.early_end_rules.may_end_early
+        core = core_kind_digest(candidate_of(pending[0]).task.target) if ordered else None
+        outdated = partial(retries_failure, self.job)
+        self.shared.turns.on_store_read_started(self.job.key)
+        self.read_store(ReadOutcomes(self.job.key, actions, core, plan.order.has_samples, outdated))
+
+    def _has_looked_up(self, builds: Sequence[WorkItem]) -> bool:
+        return all(need.action in self.looked_up for need in builds)
+
+    def on_stored_outcomes_read(
+        self, outcomes: Mapping[str, Outcome], races: Sequence[RaceRecord]
+    ) -> None:
+        """Apply the stored builds, and request the others in the order that `races` suggest."""
+        plan = self.plan
+        timed = any(each.report.machine in NATIVE_MACHINES for each in outcomes.values())
+        if timed and not self._has_looked_up(_all_builds(plan)):
+            self._read_stored_builds(held_back=True)  # times are stored for a whole set of modules
             return
-        if self.timing.start_if_needed(job):
-            return
-        self.timing.record_outcome(plan)
-        plain = (place for place in plan.table if place.compression is None)
-        raced = [(p.summary, p.report) for p in plain if p.summary and p.report]
-        if plan.core and (record := make_record(raced)) is not None:  # otherwise nothing was built
-            self._shared.effects.append(StoreRaceRecord(plan.core, record))
-        self.last_step.start(job)
+        release_stored_variants(plan, outcomes)
+        if not self.announced:
+            self.announced = True
+            self.shared.trail.on_job_planned(self.job)
+        judges = self._apply_stored_outcomes(outcomes)
+        needs = plan.pending_builds()
+        if not judges and not self._has_looked_up(needs):
+            self._read_stored_builds()  # with `judges` it needs workers in any case
+        elif not needs and not judges:
+            self._on_all_built()
+        elif _may_end_early(self):
+            self.end_early()
+        else:
+            self._request_builds(_order_builds(needs, plan, races), judges)
+
+    def _apply_stored_outcomes(self, outcomes: Mapping[str, Outcome]) -> list[AwaitedTask]:
+        """Record the stored builds, and return the tasks that run them on samples."""
+        judges = []
+        rows = [*self.plan.rows_by_build.values()]
+        for row in rows:
+            if row.need is not None and (outcome := outcomes.get(row.need.action)) is not None:
+                cached = outcome.report.model_copy(update={"cached": True})
+                row.variants = outcome.variants
+                self.shared.trail.on_stored_result_found(self.job, row.need, cached)
+                judges += self._record_report(row, cached)
+                rows += [*activate_fallbacks(self.plan, row), *self._release_held_variants()]
+                self.shared.event_counts["hit"] += 1
+                self.shared.meter.count_cache_hit()
+        return judges
+
+    def _record_report(self, row: CandidateRow, report: CandidateReport) -> list[AwaitedTask]:
+        """Record a build's report, or return the task that must first run it on samples."""
+        plan = self.plan
+        judged = plan.order.has_samples and not plan.has_loss_limit
+        if (
+            judged
+            and row.need
+            and (task := make_judge_task(plan.order, candidate_of(row.need), report))
+        ):
+            need = self.shared.pools.work_item(task, row.need.pool)
+            row.built = report
+            plan.rows_by_judge.setdefault(need.action, []).append(row)
+            return [(need, partial(self._on_judged, task))]
+        row.record(report)
+        return []
+
+    def _release_held_variants(self) -> list[CandidateRow]:
+        """Release the held-back variants that can now be built; none if the job may end early."""
+        plan = self.plan
+        return release_variants(plan) if plan.has_held_back and not _may_end_early(self) else []
+
+    def _request_builds(self, needs: Sequence[WorkItem], judges: Sequence[AwaitedTask]) -> None:
+        if needs:  # many jobs share this string
+            self.plan.core = sys.intern(core_kind_digest(candidate_of(needs[0]).task.target))
+        self.wait_for_all([*judges, *((need, self._on_built) for need in needs)])
+        for need in needs:  # the description is large, so jobs share it
+            if (wanted := self.shared.actions.get(need.action)) is not None:
+                self.plan.rows_by_build[need.action].need = wanted.need
+        self.detect_begun_task()
+
+    def _on_built(self, need: WorkItem, end: TaskEnd) -> None:
+        self.record_task_end(end)
+        row = self.plan.rows_by_build[end.action]
+        row.variants = end.outcome.variants if end.outcome else ()
+        judges = self._record_report(row, candidate_report_of(need, end))
+        self._continue_race(judges, activate_fallbacks(self.plan, row))
+
+    def _on_judged(self, task: JudgeTask, _: WorkItem, end: TaskEnd) -> None:
+        self.record_task_end(end)
+        if end.refused:  # the samples are unusable, which is the user's mistake
+            self.end_job(JobState.REJECTED, end.reasons)
+        else:
+            _apply_sample_results(self.plan, task, end)
+            self._continue_race([], [])
+
+    def _continue_race(self, judges: list[AwaitedTask], fallbacks: list[CandidateRow]) -> None:
+        rows = fallbacks + self._release_held_variants()
+        self.wait_for_all([*judges, *((row.need, self._on_built) for row in rows if row.need)])
+        if not self.plan.wants:
+            self._on_all_built()
+        elif _may_end_early(self):
+            self.end_early()
+
+    def _on_all_built(self) -> None:
+        if self.plan.has_held_back:  # they were not released, because the job may end early
+            self.end_early()
+        elif not _may_end_early(self) and activate_reserve_compilers(self.plan):
+            self._request_builds(self.plan.pending_builds(), ())
+
+
+class TimeOnWorker(JobPhase):
+    """Has the candidates that run on a worker's own processor timed together."""
+
+    state = JobState.COMPILING
+
+    def start(self) -> None:
+        """Request the timing, unless the job is to end early."""
+        need = timing_work_item(self.plan, self.shared.pools)
+        if need is not None and not _may_end_early(self):
+            self.wait_for(need, lambda _, end: apply_measured_times(self.plan, end))
+
+    def tick(self) -> None:
+        """Do without the times if the budget is spent."""
+        if self.is_budget_spent:
+            self.abandon_tasks()
+
+
+def _may_end_early(phase: JobPhase) -> bool:
+    plan = phase.plan
+    return phase.is_budget_spent or any(can_end_race_early(each, plan) for each in plan.reports())
+
+
+def _all_builds(plan: Plan) -> list[WorkItem]:
+    rows = (row for each in plan.table for row in (each, each.spare, each.limited))
+    return [row.need for row in rows if row and row.need]
+
+
+def candidate_report_of(build: WorkItem, end: TaskEnd) -> CandidateReport:
+    """Return the candidate's report. If the task has no outcome, the report says that it failed."""
+    if end.outcome is not None:
+        return end.outcome.report.model_copy(update={"cached": end.cached})
+    job = candidate_of(build)
+    return CandidateReport(
+        compiler=job.compiler,
+        kernels=job.task.kernels,
+        options=job.task.options,
+        status=CandidateStatus.FAILED,
+        reasons=end.reasons or ("the worker returned no outcome",),
+        action_digest=job.action_digest,
+    )
 
 
 def _apply_sample_results(plan: Plan, work: JudgeTask, end: TaskEnd) -> None:
@@ -271,14 +266,14 @@ def _apply_sample_results(plan: Plan, work: JudgeTask, end: TaskEnd) -> None:
         "status": CandidateStatus.FAILED,
         "reasons": end.reasons or ("the worker returned no accuracy",),
     }
-    for place in (plan.judging or {}).pop(end.action, []):
+    for place in plan.rows_by_judge.pop(end.action, []):
         if (report := place.built) is not None:
             place.evaluation = end.evaluation
             report = report if end.check is None else report.with_samples(end.check)
             place.record(
                 report.model_copy(update=failed if lacking else {"accuracy": end.accuracy})
             )
-    if plan.quantisation is not None and not plan.quantisation.evaluated_on_data:
+    if plan.model.quantisation is not None and not plan.model.quantisation.evaluated_on_data:
         _compare_with_float(plan)
     for row in plan.table:
         row.report = row.report and check_own_arithmetic(row.report, plan.order.race.limits)

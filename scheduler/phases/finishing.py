@@ -7,7 +7,8 @@ the step is left out if the job knows no more than the build.
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping
+from collections.abc import Collection, Mapping, Sequence
+from functools import partial
 
 from tinymlaas.contract.compiler_names import WEIGHTS_BLOCK
 from tinymlaas.contract.job.client_messages import JobState
@@ -23,12 +24,14 @@ from tinymlaas.contract.module.module_record import (
     TimeLimit,
 )
 from tinymlaas.contract.prepared import Prepared
+from tinymlaas.contract.results.history import RaceRecord
 from tinymlaas.contract.results.report import CandidateReport, CompileResult, find_task
-from tinymlaas.scheduler.effects import ReadOutcomes
-from tinymlaas.scheduler.jobs.job import CandidateRow, FarmJob, Finishing, Phase, Plan, plan_of
+from tinymlaas.scheduler.effects import ReadOutcomes, StoreRaceRecord
+from tinymlaas.scheduler.jobs.plan import CandidateRow, Plan
 from tinymlaas.scheduler.jobs.requests import retries_failure
+from tinymlaas.scheduler.phases.base import JobPhase
 from tinymlaas.scheduler.phases.job_end import module_key
-from tinymlaas.scheduler.phases.state import SharedState
+from tinymlaas.scheduler.rules.race_history import make_record
 from tinymlaas.scheduler.work_items import (
     WorkItem,
     candidate_of,
@@ -36,71 +39,65 @@ from tinymlaas.scheduler.work_items import (
 )
 
 
-class LastStep:
-    """Ends jobs whose race is decided, once their module has its whole record."""
+class FinishWinner(JobPhase):
+    """Chooses the winner, and ends the job once its module has its whole record."""
 
-    def __init__(self, shared: SharedState) -> None:
-        """Share the scheduler's state."""
-        self._shared = shared
+    state = JobState.COMPILING
 
-    def start(self, job: FarmJob) -> None:
-        """Choose the winner of `job`, and have it finished or else end the job now."""
-        shared, plan = self._shared, plan_of(job)
-        state, result = shared.ending.choose_result(job)
-        need = finishing_work_item(plan, result, always=shared.policy.signs_winners_only)
-        if need is None:
-            shared.ending.end_with_state(job, state, result.reasons, result)
+    result: CompileResult
+    need: WorkItem  # the task that finishes the winner
+
+    def start(self) -> None:
+        """Choose the winner, and have it finished or else end the job now."""
+        self._record_race()
+        state, self.result = self.shared.ending.choose_result(self.job)
+        always = self.shared.policy.signs_winners_only
+        if (need := finishing_work_item(self.plan, self.result, always=always)) is None:
+            self.end_job(state, self.result.reasons, self.result)
             return
-        shared.actions.detach(job, sorted(plan.wants))  # the builds of a race that has ended early
-        plan.wants.clear()
-        plan.finishing = Finishing(result, need)
-        if job.step is Phase.READING_CACHED_BUILDS:  # so far the job has needed no worker
-            shared.effects.append(
-                ReadOutcomes(
-                    job.key,
-                    {need.action: need.pool},
-                    outdated=lambda record: retries_failure(job, record),
-                )
-            )
+        self.need = need
+        if self.job.state is JobState.PLANNING:  # all else was in the store, so this may be too
+            outdated = partial(retries_failure, self.job)
+            self.read_store(ReadOutcomes(self.job.key, {need.action: need.pool}, outdated=outdated))
         else:  # it has waited its turn, and must not wait again behind its tenant's other builds
-            shared.wait_for_tasks(job, Phase.BUILDING, [need])
-            shared.actions.send_next(job, need.action)
+            self.wait_for(need, self._on_finished)
+            self.shared.actions.send_next(self.job, need.action)
 
-    def on_stored_outcomes_read(self, job: FarmJob, outcomes: Mapping[str, Outcome]) -> None:
-        """End `job` if the store has its finished module, or else ask the pool for it."""
-        need = _finishing_of(job).need
-        if (found := outcomes.get(need.action)) is not None and found.archive_digest is not None:
-            self._end_with_module(job, found.archive_digest, found.report.reasons)
+    def _record_race(self) -> None:
+        plain = (row for row in self.plan.table if row.compression is None)
+        raced = [(row.summary, row.report) for row in plain if row.summary and row.report]
+        if self.plan.core and (record := make_record(raced)) is not None:
+            self.shared.effects.append(StoreRaceRecord(self.plan.core, record))
+
+    def on_stored_outcomes_read(
+        self, outcomes: Mapping[str, Outcome], races: Sequence[RaceRecord]
+    ) -> None:
+        """End the job if the store has its finished module, or else ask the pool for it."""
+        found = outcomes.get(self.need.action)
+        if found is not None and found.archive_digest is not None:
+            self._end_with_module(found.archive_digest, found.report.reasons)
         else:
-            self._shared.wait_for_tasks(job, Phase.BUILDING, [need])
+            self.wait_for(self.need, self._on_finished)
 
-    def on_task_end(self, job: FarmJob, end: TaskEnd) -> None:
-        """End `job` with its finished module. One without the job's facts is never delivered."""
+    def _on_finished(self, _: WorkItem, end: TaskEnd) -> None:
+        """End the job with its finished module. One without the job's facts is never delivered."""
         if end.outcome is not None and end.outcome.archive_digest is not None:
-            self._end_with_module(job, end.outcome.archive_digest, end.outcome.report.reasons)
+            self._end_with_module(end.outcome.archive_digest, end.outcome.report.reasons)
             return
-        plan_of(job).log = end.log or plan_of(job).log
+        self.plan.failures.log = end.log or self.plan.failures.log
         state = JobState.QUARANTINED if end.status is TaskStatus.QUARANTINED else JobState.FAILED
         why = end.reasons or ("its worker returned no module",)
-        self._shared.ending.end_with_state(job, state, ("the winner could not be packed", *why))
+        self.end_job(state, ("the winner could not be packed", *why))
 
-    def _end_with_module(self, job: FarmJob, digest: str, notes: tuple[str, ...]) -> None:
-        pending = _finishing_of(job)
-        plan_of(job).notes += notes
-        named = {"module_digest": digest, "finish_digest": pending.need.action}
+    def _end_with_module(self, digest: str, notes: tuple[str, ...]) -> None:
+        self.plan.notes += notes
+        named = {"module_digest": digest, "finish_digest": self.need.action}
         candidates = tuple(
-            report.model_copy(update=named) if at == pending.result.chosen else report
-            for at, report in enumerate(pending.result.candidates)
+            report.model_copy(update=named) if at == self.result.chosen else report
+            for at, report in enumerate(self.result.candidates)
         )
-        changes = {"module": module_key(job.tenant, digest), "candidates": candidates}
-        result = pending.result.model_copy(update=changes)
-        self._shared.ending.end_with_state(job, JobState.DONE, result.reasons, result)
-
-
-def _finishing_of(job: FarmJob) -> Finishing:
-    found = plan_of(job).finishing
-    assert found is not None  # noqa: S101 - for the type checker: the caller has asked
-    return found
+        changes = {"module": module_key(self.job.tenant, digest), "candidates": candidates}
+        self.end_job(JobState.DONE, self.result.reasons, self.result.model_copy(update=changes))
 
 
 def finishing_work_item(plan: Plan, result: CompileResult, *, always: bool) -> WorkItem | None:
@@ -156,7 +153,7 @@ def _collect_facts(plan: Plan, row: CandidateRow, winner: CandidateReport) -> Jo
         board=order.device,
         precisions=tuple(each.dtype for each in mixed or ()),
         origin=None if origin == Origin(model=order.model.digest) else origin,
-        training=plan.trained.report if plan.trained else None,
+        training=plan.model.trained.report if plan.model.trained else None,
         time_limit=_find_time_limit(plan, row, winner) if is_updatable else None,
     )
 
@@ -180,9 +177,9 @@ def _list_steps(plan: Plan, row: CandidateRow) -> tuple[OriginStep, ...]:
     """Return the steps from the order's model to the one that `row` was built from."""
     assert row.build is not None  # noqa: S101 - for the type checker: the caller has asked
     made = candidate_of(row.build).source_digest
-    if row.compression is not None and plan.loss_limit is not None:
+    if row.compression is not None and row.compressed_by is not None:
         kind = DISTILLED if row.compression.student else COMPRESSED
-        task = plan.loss_limit.made_by[made].model_dump(mode="json")
+        task = row.compressed_by.model_dump(mode="json")
     elif row.quantisation is not None:
         kind = QUANTISED
         task = make_quantise_task(plan.order).model_dump(mode="json")

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import json
 from collections import Counter
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterator
 from datetime import datetime
 from functools import partial
 from itertools import islice
@@ -17,7 +17,7 @@ from tinymlaas.contract.digest import digest_of, sha256
 from tinymlaas.contract.errors import Failure, FarmBusy, Rejection
 from tinymlaas.contract.job.client_messages import JobEnd, JobEnded, JobState
 from tinymlaas.contract.job.job_filter import JobFilter
-from tinymlaas.contract.job.pool_messages import BuildTask, TaskEnd, TaskStatus
+from tinymlaas.contract.job.pool_messages import TaskEnd, TaskStatus
 from tinymlaas.contract.job.queue_messages import MAX_LISTED, EndLine, summarise
 from tinymlaas.contract.results.report import (
     CandidateReport,
@@ -27,12 +27,12 @@ from tinymlaas.contract.results.report import (
 )
 from tinymlaas.evaluate.mistakes import warn_of_chance
 from tinymlaas.scheduler.dispatch.actions import SOURCE, Actions
-from tinymlaas.scheduler.dispatch.pools import Action
 from tinymlaas.scheduler.dispatch.telemetry import JobObserver, Meter
 from tinymlaas.scheduler.effects import Ack, Effect, JobKey, SaveFinalRecord
 from tinymlaas.scheduler.jobs.admission import Admission
 from tinymlaas.scheduler.jobs.fair_queue import PlanningQueue
-from tinymlaas.scheduler.jobs.job import FarmJob, Phase, Plan, read_order
+from tinymlaas.scheduler.jobs.job import FarmJob, read_order
+from tinymlaas.scheduler.jobs.plan import Phase, Plan
 from tinymlaas.scheduler.jobs.requests import retries_failure
 from tinymlaas.scheduler.ports import Clock
 from tinymlaas.scheduler.race.missed_candidates import missed_candidate_notes
@@ -58,9 +58,9 @@ def final_state_and_result(plan: Plan) -> tuple[JobState, CompileResult]:
     """
     reports = plan.reports()
     result = make_compile_result(reports, plan.order.objective, plan.order.race)
-    result = result.model_copy(update={"quantisation": plan.quantisation})
-    result = result.with_compared_samples(plan.compared_samples or 0)
-    if plan.loss_limit is not None:
+    result = result.model_copy(update={"quantisation": plan.model.quantisation})
+    result = result.with_compared_samples(plan.model.compared_samples)
+    if plan.has_loss_limit:
         result = with_loss_or_nearest_miss(plan, result)
     elif result.chosen is None:
         plan.notes += suggest_max_loss(plan, result)
@@ -69,7 +69,7 @@ def final_state_and_result(plan: Plan) -> tuple[JobState, CompileResult]:
         path = module_key(plan.order.tenant, module) if module else None
         candidates = _with_evaluation(plan, result.candidates, result.chosen)
         return JobState.DONE, result.model_copy(update={"module": path, "candidates": candidates})
-    return JobState.QUARANTINED if plan.quarantined else _STATES[result.status], result
+    return JobState.QUARANTINED if plan.failures.quarantined else _STATES[result.status], result
 
 
 def module_key(tenant: str, digest: str) -> str:
@@ -100,11 +100,11 @@ def end_event(
 
     It refers to the log of the job's build, or to `last_words`.
     """
-    log = job.plan.log if job.plan else None
-    order = job.plan.order if job.plan and not job.plan.trained else read_order(job.order)
+    log = job.plan.failures.log if job.plan else None
+    order = job.plan.order if job.plan and not job.plan.model.trained else read_order(job.order)
     device = order.device.name if order.device else None
     notes = job.plan.notes if job.plan else ()
-    if job.plan and job.plan.compared_samples:  # the conversion had only generated inputs
+    if job.plan and job.plan.model.compared_samples:  # the conversion had only generated inputs
         notes = tuple(each for each in notes if not Code.WEAK_CHECK.matches(each))
     chosen = result.candidates[result.chosen] if result and result.chosen is not None else None
     notes += chosen.coverage.notes if chosen and chosen.coverage else ()
@@ -173,23 +173,6 @@ def check_outcome_matches_task(end: TaskEnd) -> TaskEnd:
     )
 
 
-def candidate_report_of(action: Action, end: TaskEnd) -> CandidateReport:
-    """Return the candidate's report. If the task has no outcome, the report says that it failed."""
-    if end.outcome is not None:
-        return end.outcome.report.model_copy(update={"cached": end.cached})
-    work = action.need.work
-    assert isinstance(work, BuildTask)  # noqa: S101 - for the type checker: the caller has asked
-    reasons: Iterable[str] = end.reasons or ("the worker returned no outcome",)
-    return CandidateReport(
-        compiler=work.job.compiler,
-        kernels=work.job.task.kernels,
-        options=work.job.task.options,
-        status=CandidateStatus.FAILED,
-        reasons=tuple(reasons),
-        action_digest=work.job.action_digest,
-    )
-
-
 class JobFinisher:
     """Ends jobs. New `effects` are appended to the list."""
 
@@ -235,9 +218,9 @@ class JobFinisher:
         """Return a job's final state and result, cached for jobs with the same order
         and reports.
         """
-        if plan.loss_limit is not None:  # it depends on more
+        if plan.has_loss_limit:  # it depends on more
             return final_state_and_result(plan)
-        facts, known = (plan.reports(), plan.quantisation), self._results.get(mark)
+        facts, known = (plan.reports(), plan.model.quantisation), self._results.get(mark)
         if known is not None and known[0] == facts:
             return JobState.DONE, known[1]
         state, result = final_state_and_result(plan)
@@ -253,13 +236,13 @@ class JobFinisher:
         result: CompileResult | None = None,
     ) -> None:
         """End a job with `state`, unless the store already has its record."""
-        log = job.plan.last_words if job.plan and state is JobState.QUARANTINED else None
+        log = job.plan.failures.last_words if job.plan and state is JobState.QUARANTINED else None
         now, took = self._clock.utc(), max(0.0, self._clock.seconds() - job.received)
         self.save_and_publish_end(job, end_event(job, state, reasons, result, now, log, took), log)
 
     def save_and_publish_end(self, job: FarmJob, event: JobEnded, log: bytes | None = None) -> None:
         """Have `event` stored and published as the end of `job`."""
-        stage = job.before_end = job.state
+        stage = job.state
         if stage is not JobState.QUEUED:
             self.record_stage_duration(job, stage)
         elif not job.replans:
@@ -268,7 +251,8 @@ class JobFinisher:
         self._turns.withdraw(job)
         self.drop_plan(job)
         self._turns.on_record_write_started(job.key)
-        job.step, job.end = Phase.ENDING, event
+        job.phase = Phase.ENDING
+        job.end = event
         self._trail.on_job_ending(job, event)
         for each in event.data.result.candidates if event.data.result else ():
             if each.status is CandidateStatus.FAILED:
@@ -303,7 +287,7 @@ class JobFinisher:
         """
         self._turns.on_record_write_finished(key)
         job = self._jobs.get(key)
-        if job is None or job.step is not Phase.ENDING:
+        if job is None or job.phase is not Phase.ENDING:
             return
         del self._jobs[key]
         if job.order:

@@ -23,14 +23,8 @@ from tinymlaas.scheduler.dispatch.estimates import estimate_seconds
 from tinymlaas.scheduler.dispatch.pools import Action, KnownPools, Pool
 from tinymlaas.scheduler.effects import Effect, JobKey, PublishStatus
 from tinymlaas.scheduler.jobs.fair_queue import FairQueue, PlanningQueue
-from tinymlaas.scheduler.jobs.job import (
-    CandidateRow,
-    FarmJob,
-    Phase,
-    Plan,
-    public_state,
-    read_order,
-)
+from tinymlaas.scheduler.jobs.job import FarmJob, read_order
+from tinymlaas.scheduler.jobs.plan import CandidateRow, Phase, Plan
 from tinymlaas.scheduler.ports import Clock
 from tinymlaas.scheduler.work_items import candidate_of
 
@@ -47,14 +41,14 @@ def current_job_status(
     estimate: float | None = None
     if job.held_up is not None:
         waits.append(job.held_up)
-    elif job.step is Phase.STORING_FILES:
+    elif job.phase is Phase.STORING_FILES:
         waits.append("the store, which is saving its files")
-    elif job.step is Phase.ENDING:
+    elif job.phase is Phase.ENDING:
         waits.append("the store, which is saving its result")
-    elif job.step is Phase.QUEUED:
+    elif job.phase is Phase.QUEUED:
         position = next((i for i, key in enumerate(queue.keys_of(job.tenant)) if key == job.key), 0)
         waits.append(f"its turn; {_describe_jobs_ahead(position)}")
-    elif plan is not None and job.step is Phase.WAITING_FOR_POOL:
+    elif plan is not None and job.phase is Phase.WAITING_FOR_POOL:
         waits += _describe_missing_pools(plan, known)
     elif plan is not None and plan.wants:
         wanted = actions.wanted_by(job)
@@ -96,9 +90,9 @@ def missed_deadline_message(job: FarmJob, actions: Actions, known: KnownPools) -
     wanted = actions.wanted_by(job)
     if job.held_up is not None:
         waits = [job.held_up]
-    elif job.step is Phase.QUEUED:
+    elif job.phase is Phase.QUEUED:
         waits = ["its turn"]
-    elif plan is not None and job.step is Phase.WAITING_FOR_POOL:
+    elif plan is not None and job.phase is Phase.WAITING_FOR_POOL:
         waits = _describe_missing_pools(plan, known)
     elif not any(action.sent is not None and action.begun for action in wanted):
         for name in sorted({action.need.pool for action in wanted}):
@@ -111,7 +105,7 @@ def missed_deadline_message(job: FarmJob, actions: Actions, known: KnownPools) -
 def job_details(job: FarmJob, actions: Actions, now: float) -> JobDetails:
     """Return the details for one job's status: order, age, candidates and the log's last lines."""
     plan = job.plan
-    order = plan.order if plan and not plan.trained else read_order(job.order)
+    order = plan.order if plan and not plan.model.trained else read_order(job.order)
     progress = _latest_progress(plan) if plan else None
     return JobDetails(
         order=order,
@@ -122,7 +116,7 @@ def job_details(job: FarmJob, actions: Actions, now: float) -> JobDetails:
 
 
 def _candidate_statuses(plan: Plan, actions: Actions) -> Iterator[CandidateStanding]:
-    judging = {id(row): action for action, rows in (plan.judging or {}).items() for row in rows}
+    judging = {id(row): action for action, rows in plan.rows_by_judge.items() for row in rows}
     for place in plan.table:
         report = place.report
         if report is not None:
@@ -150,11 +144,11 @@ def short_wait_reason(job: FarmJob, actions: Actions) -> str:
     plan = job.plan
     if job.held_up is not None:
         return job.held_up
-    if job.step in {Phase.STORING_FILES, Phase.ENDING, Phase.CHECKING, Phase.READING_CACHED_BUILDS}:
+    if job.phase in _AT_THE_STORE or (plan is not None and plan.reads_store):
         return "the store"
-    if job.step is Phase.QUEUED or plan is None:
+    if job.phase is Phase.QUEUED or plan is None:
         return "its turn"
-    if job.step is Phase.WAITING_FOR_POOL:
+    if job.phase is Phase.WAITING_FOR_POOL:
         return "a pool's first worker"
     names = {a.need.pool for digest in plan.wants if (a := actions.get(digest))}
     return f"pool {', '.join(sorted(names))}" if names else ""
@@ -166,9 +160,11 @@ def progress_of(job: FarmJob) -> dict[str, Any]:
     if plan is None:
         return {}
     found: dict[str, Any] = {}
-    if job.step is Phase.BUILDING:
-        found["candidates_done"] = sum(each.report is not None for each in plan.places.values())
-        found["candidates_total"] = len(plan.places)
+    if job.state is JobState.COMPILING:
+        found["candidates_done"] = sum(
+            each.report is not None for each in plan.rows_by_build.values()
+        )
+        found["candidates_total"] = len(plan.rows_by_build)
     # Clients show it in place of `waits_for`.
     progress = None if job.held_up else _latest_progress(plan)
     if progress is not None:
@@ -181,8 +177,8 @@ def _candidate_name(plan: Plan, action: str) -> str | None:
     """Return the name of the candidate that `action` builds or measures, as the result will show
     it.
     """
-    judged = (plan.judging or {}).get(action, [])
-    place = judged[0] if judged else plan.places.get(action)
+    judged = plan.rows_by_judge.get(action, [])
+    place = judged[0] if judged else plan.rows_by_build.get(action)
     return None if place is None or place.need is None else _candidate_name_for_row(place)
 
 
@@ -212,7 +208,7 @@ def _describe_pool_wait(job: FarmJob, own: list[Action], pool: Pool, actions: Ac
     workers = pool.workers.count()
     if any(each.suspected is not None for each in own):
         return f"pool {pool.name}, which is checking whether this job kills its workers"
-    if not workers and job.plan and job.plan.board_wait and job.plan.board_wait.need:
+    if not workers and job.phase is Phase.TIMING_ON_BOARD:
         return f"pool {pool.name}, which has no working board now"
     if not workers:
         return f"pool {pool.name}, which has no workers now"
@@ -309,19 +305,18 @@ class UnfinishedJobs:
         There may be 50,000 jobs, so only a few fields of each are read. Jobs are in order of
         arrival, so the first of a kind is the oldest.
         """
-        alike: dict[tuple[str, Phase, JobState | None], list[float]] = {}
+        alike: dict[tuple[str, JobState], list[float]] = {}
         for job in self._jobs.values():
-            kind = job.tenant, job.step, job.before_end
+            kind = job.tenant, job.state
             if kind in alike:
                 alike[kind][0] += 1
             else:
                 alike[kind] = [1, job.received]
-        now, found = self._clock.seconds(), dict[tuple[str, JobState], TenantLoad]()
-        for (tenant, step, before), (number, received) in alike.items():
-            state = public_state(step, before)
-            others, oldest = found.get((tenant, state), (0, 0.0))
-            found[tenant, state] = TenantLoad(others + int(number), max(oldest, now - received))
-        return found
+        now = self._clock.seconds()
+        return {
+            kind: TenantLoad(int(number), max(0.0, now - received))
+            for kind, (number, received) in alike.items()
+        }
 
     def cached_counts(self) -> dict[tuple[str, JobState], TenantLoad]:
         """Return the job counts by tenant and state, recomputed at most about once a second."""
@@ -349,7 +344,7 @@ class UnfinishedJobs:
             return
         yield from map(self._jobs.__getitem__, self._turns.queue.keys_of(of))
         for job in self._jobs.values():
-            if job.tenant == of and job.step in _AT_THE_STORE and not job.saved:
+            if job.tenant == of and job.phase in _AT_THE_STORE and not job.saved:
                 yield job
 
     def clock_seconds(self) -> float:

@@ -8,21 +8,18 @@ from __future__ import annotations
 from itertools import chain
 
 from tinymlaas.scheduler.dispatch.faults import Faults
-from tinymlaas.scheduler.jobs.job import FarmJob, Phase
-from tinymlaas.scheduler.phases.builds import Builds
-from tinymlaas.scheduler.phases.state import SharedState
+from tinymlaas.scheduler.jobs.job import FarmJob
+from tinymlaas.scheduler.jobs.plan import Phase
+from tinymlaas.scheduler.phases.base import SharedState
 from tinymlaas.scheduler.ports import Unreachable
-
-_WITH_WORKERS = frozenset({Phase.PREPARING_MODEL, Phase.WAITING_FOR_POOL, Phase.BUILDING})
 
 
 class Outages:
     """Records in each job's `held_up` field which outage or fault is blocking it, if any."""
 
-    def __init__(self, shared: SharedState, builds: Builds, faults: Faults) -> None:
+    def __init__(self, shared: SharedState, faults: Faults) -> None:
         """Start with no outage."""
         self._shared = shared
-        self._builds = builds
         self._faults = faults
         self._any = False
         self._at = shared.clock.seconds()
@@ -36,17 +33,17 @@ class Outages:
         before, self._any = self._any, own or bool(self._faults) or shared.actions.any_blocked()
         for job in shared.jobs.values() if before or self._any else ():
             service = self._find_blocking_cause(job, away)
-            if service is not None:
-                self._builds.extend_time_budget(job, seconds)
+            if service is not None and job.until is not None:
+                job.until += seconds
             # As for any pool without workers, the budget goes on.
             service = service or self._find_worker_start_fault(job)
             if service != job.held_up:
                 job.held_up = service
-                if job.step is not Phase.QUEUED and not job.saved:  # those may be 50,000
+                if job.phase is not Phase.QUEUED and not job.saved:  # those may be 50,000
                     shared.status.publish_change(job)
 
     def _find_blocking_cause(self, job: FarmJob, away: Unreachable) -> str | None:
-        if job.step not in _WITH_WORKERS or job.plan is None:
+        if job.plan is None or job.plan.reads_store:
             return self._find_store_fault(job) or away.store or away.broker
         wants = sorted(job.plan.wants)
         words = chain(map(self._faults.wait_text, wants), map(self._shared.actions.blocker, wants))
@@ -58,7 +55,7 @@ class Outages:
         """
         requests = self._faults.requests
         fault = requests.get(job.key)
-        if job.step is Phase.QUEUED and requests and self._shared.turns.is_full():
+        if job.phase is Phase.QUEUED and requests and self._shared.turns.is_full():
             fault = requests[next(iter(requests))]
         return None if fault is None else fault.waiting_status_text()
 
@@ -67,7 +64,7 @@ class Outages:
         actions, plan = self._shared.actions, job.plan
         if plan is None:
             return None
-        if job.step is Phase.WAITING_FOR_POOL:
+        if job.phase is Phase.WAITING_FOR_POOL:
             pools = self._shared.pools.missing_pools_for(plan.order.compiler)
         else:
             idle = filter(actions.has_no_workers, sorted(plan.wants))

@@ -6,7 +6,7 @@ from collections.abc import Mapping
 
 from tinymlaas.contract.compiler_names import PACKED, RACES
 from tinymlaas.contract.results.report import CandidateReport, Objective
-from tinymlaas.scheduler.jobs.job import Plan
+from tinymlaas.scheduler.jobs.plan import Plan
 from tinymlaas.scheduler.work_items import WorkItem, candidate_of
 
 _SLOW = {"specialise": "off", **PACKED}.items()

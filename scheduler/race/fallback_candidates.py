@@ -13,7 +13,7 @@ from __future__ import annotations
 from tinymlaas.contract.compiler_names import RAM_LIMIT
 from tinymlaas.contract.errors import ReasonCode
 from tinymlaas.contract.results.report import CandidateReport, CandidateStatus
-from tinymlaas.scheduler.jobs.job import CandidateRow, Plan
+from tinymlaas.scheduler.jobs.plan import CandidateRow, Plan
 from tinymlaas.scheduler.work_items import candidate_of
 
 
@@ -96,10 +96,10 @@ def _activate_ram_limited(plan: Plan, place: CandidateRow) -> list[CandidateRow]
     if not _has_size(report) or (report.ram_bytes or 0) <= limit:
         return []
     flash = plan.order.race.limits.flash_bytes
-    if plan.loss_limit and flash is not None and (report.flash_bytes or 0) > flash:
+    if plan.has_loss_limit and flash is not None and (report.flash_bytes or 0) > flash:
         return []  # less RAM takes no less flash, and a smaller model follows
     plan.table.insert(plan.table.index(place) + 1, row)
-    plan.places[row.need.action] = row
+    plan.rows_by_build[row.need.action] = row
     return [row]
 
 
@@ -112,7 +112,7 @@ def _replace_with_fallback(plan: Plan, place: CandidateRow) -> list[CandidateRow
     if spare.need is None:  # it says that these kernels are not installed
         plan.table.insert(at + 1, spare)
         return []
-    plan.table[at] = plan.places[spare.need.action] = spare
+    plan.table[at] = plan.rows_by_build[spare.need.action] = spare
     return [spare]
 
 
@@ -121,9 +121,11 @@ def activate_reserve_compilers(plan: Plan) -> bool:
 
     Return whether they were added.
     """
-    if not plan.reserve or plan.pending_builds() or any(map(_has_size, plan.reports())):
+    if not plan.left_out.reserve or plan.pending_builds() or any(map(_has_size, plan.reports())):
         return False
-    plan.table += plan.reserve
-    plan.places |= {row.need.action: row for row in plan.reserve if row.need is not None}
-    plan.reserve = []
+    plan.table += plan.left_out.reserve
+    plan.rows_by_build |= {
+        row.need.action: row for row in plan.left_out.reserve if row.need is not None
+    }
+    plan.left_out.reserve = []
     return True

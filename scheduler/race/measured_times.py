@@ -15,7 +15,7 @@ from tinymlaas.contract.module.manifest import Level
 from tinymlaas.contract.module.timing import NATIVE_MACHINES, Times
 from tinymlaas.contract.results.report import CandidateReport, CandidateStatus
 from tinymlaas.scheduler.dispatch.pools import KnownPools
-from tinymlaas.scheduler.jobs.job import Plan
+from tinymlaas.scheduler.jobs.plan import Plan
 from tinymlaas.scheduler.work_items import WorkItem
 from tinymlaas.targets.speed import with_time
 

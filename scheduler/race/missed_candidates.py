@@ -16,7 +16,7 @@ from tinymlaas.contract.results.report import (
     CompileResult,
     name_of,
 )
-from tinymlaas.scheduler.jobs.job import Plan
+from tinymlaas.scheduler.jobs.plan import Plan
 from tinymlaas.targets.unused_npus import find_unused_npu
 
 _REASON = 300  # characters; the candidate's report has all of it

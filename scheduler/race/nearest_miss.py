@@ -19,7 +19,7 @@ from tinymlaas.contract.results.report import (
     CompileResult,
     name_of,
 )
-from tinymlaas.scheduler.jobs.job import COMPRESS, CandidateRow, Plan
+from tinymlaas.scheduler.jobs.plan import COMPRESS, CandidateRow, Plan
 from tinymlaas.scheduler.rules.race_rules import broken_limits
 
 _SIZES = {

@@ -7,7 +7,7 @@ from tinymlaas.contract.compiler_names import ALL, AUTO, RACES
 from tinymlaas.contract.module.compiler import CompilerDescription
 from tinymlaas.contract.results.report import candidate_name
 from tinymlaas.scheduler.dispatch.pools import KnownPools
-from tinymlaas.scheduler.jobs.job import CandidateRow, Plan
+from tinymlaas.scheduler.jobs.plan import CandidateRow, Plan
 from tinymlaas.scheduler.rules.former_names import means_native
 from tinymlaas.scheduler.work_items import WorkItem, candidate_of
 
@@ -33,15 +33,15 @@ def drop_skipped_compilers(plan: Plan, pools: KnownPools) -> None:
         lack = _not_installed_reason(row, compilers)
         absence = lack or _cannot_win_reason(row, compilers, plan)
         if absence is not None and row.need is not None:
-            plan.reserve.append(row)
+            plan.left_out.reserve.append(row)
         if absence is None:
             plan.table.append(row)
         else:
-            (plan.not_installed if lack else plan.absent).setdefault(*absence)
-    if not plan.table and not plan.reserve:  # only they can say why there is no module
-        plan.table, plan.absent, plan.not_installed = table, {}, {}
+            (plan.left_out.not_installed if lack else plan.left_out.cannot_win).setdefault(*absence)
+    if not plan.table and not plan.left_out.reserve:  # only they can say why there is no module
+        plan.table, plan.left_out.cannot_win, plan.left_out.not_installed = table, {}, {}
     if pools.not_installed:
-        plan.not_installed[", ".join(pools.not_installed)] = _NOT_INSTALLED
+        plan.left_out.not_installed[", ".join(pools.not_installed)] = _NOT_INSTALLED
 
 
 def _hold_back_source_only(plan: Plan, compilers: dict[str, CompilerDescription]) -> None:
@@ -51,10 +51,10 @@ def _hold_back_source_only(plan: Plan, compilers: dict[str, CompilerDescription]
         if row.need is None or not _emits_only_source(row.need):
             plan.table.append(row)
             continue
-        plan.reserve.append(row)
+        plan.left_out.reserve.append(row)
         if plan.order.compiler in RACES:
             about = compilers[candidate_of(row.need).compiler]
-            absent = plan.not_installed if about.unavailable else plan.absent
+            absent = plan.left_out.not_installed if about.unavailable else plan.left_out.cannot_win
             absent[about.name] = next(iter(about.unavailable.values()), _ONLY_SOURCE)
 
 
@@ -98,13 +98,23 @@ def skipped_compilers_note(plan: Plan, *, has_module: bool) -> tuple[str, ...]:
 
     Those that are not installed are named only if there is no module, as they may be the remedy.
     """
-    left_out = plan.absent if has_module else plan.absent | plan.not_installed
+    left_out = (
+        plan.left_out.cannot_win
+        if has_module
+        else plan.left_out.cannot_win | plan.left_out.not_installed
+    )
     raced = {report.compiler for report in plan.reports() if report.action_digest}
     absent = [f"{name} ({why})" for name, why in sorted(left_out.items()) if name not in raced]
-    absent += (f"{name} ({why})" for name, why in sorted(plan.needless.items()))
+    absent += (f"{name} ({why})" for name, why in sorted(plan.left_out.needless.items()))
     if not absent:
         return ()
-    held = (row.need for row in plan.reserve if row.need and not _emits_only_source(row.need))
+    held = (
+        row.need for row in plan.left_out.reserve if row.need and not _emits_only_source(row.need)
+    )
     waiting = {candidate_of(need).compiler for need in held} - raced
-    more = f"; --compiler {ALL} tries all that are installed" if waiting or plan.needless else ""
+    more = (
+        f"; --compiler {ALL} tries all that are installed"
+        if waiting or plan.left_out.needless
+        else ""
+    )
     return (Code.DID_NOT_RACE(compilers=", ".join(absent), advice=more),)

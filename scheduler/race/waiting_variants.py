@@ -19,7 +19,7 @@ from tinymlaas.contract.module.compiler import CompilerDescription
 from tinymlaas.contract.module.variants import variants_to_estimate
 from tinymlaas.contract.requests.race import NEAR
 from tinymlaas.contract.results.report import CandidateReport, CandidateStatus, Objective, name_of
-from tinymlaas.scheduler.jobs.job import CandidateRow, Plan
+from tinymlaas.scheduler.jobs.plan import CandidateRow, Plan
 from tinymlaas.scheduler.race.early_choice import is_fallback
 from tinymlaas.scheduler.rules.race_rules import broken_limits
 from tinymlaas.scheduler.rules.smaller_modules import crowded_memories
@@ -66,13 +66,13 @@ def release_stored_variants(plan: Plan, stored: Container[str]) -> None:
     for row in plan.table if plan.order.first else ():
         if row.after is not None and row.need is not None and row.need.action in stored:
             row.after = None
-            plan.places[row.need.action] = row
+            plan.rows_by_build[row.need.action] = row
 
 
 def release_variants(plan: Plan) -> list[CandidateRow]:
     """Return the held-back variants that are worth building now that the first is built.
 
-    A variant that cannot win is removed from the table, and `plan.needless` records the reason.
+    A variant that cannot win is removed from the table, and `plan.left_out` records the reason.
     """
     wanted = []
     for row in [*plan.table]:
@@ -84,11 +84,13 @@ def release_variants(plan: Plan) -> list[CandidateRow]:
         estimate = _estimate_for(options, first.variants)
         why = _skip_reason(plan, first.report, estimate, first.wait_cycles)
         if why is None:
-            plan.places[row.need.action] = row
+            plan.rows_by_build[row.need.action] = row
             wanted.append(row)
         else:
             plan.table.remove(row)
-            plan.needless[name_of(first.report.model_copy(update={"options": options}))] = why
+            plan.left_out.needless[
+                name_of(first.report.model_copy(update={"options": options}))
+            ] = why
     return wanted
 
 

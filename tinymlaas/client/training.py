@@ -32,8 +32,8 @@ from tinymlaas.module.record import read_record
 from tinymlaas.reports.progress.automatic import open_progress
 from tinymlaas.reports.reproduction import find_typed_values
 from tinymlaas.samples.user_files.excerpts import UserFile
-from tinymlaas.scheduler.phases.training import make_training_goal
 from tinymlaas.scheduler.race.nearest_miss import needs_smaller_model
+from tinymlaas.scheduler.rules.training import make_training_goal
 from tinymlaas.settings.sandbox import is_disabled
 from tinymlaas.system import sandbox_choice
 from tinymlaas.targets import catalog

@@ -11,10 +11,10 @@ from tinymlaas.contract.job.client_messages import JobName
 from tinymlaas.contract.job.delivery import AckToken, Reply
 from tinymlaas.contract.job.pool_messages import TaskStatus
 from tinymlaas.scheduler.dispatch.actions import Actions
-from tinymlaas.scheduler.phases import planner
-from tinymlaas.scheduler.phases.builds import Builds
+from tinymlaas.scheduler.phases import listing
+from tinymlaas.scheduler.phases.builds import BuildCandidates
 from tinymlaas.scheduler.phases.job_end import JobFinisher
-from tinymlaas.scheduler.phases.planner import Planner
+from tinymlaas.scheduler.phases.lifecycle import Lifecycle
 
 
 def broken(*_: object, **__: object) -> None:
@@ -28,10 +28,10 @@ def cancelled(world: World) -> None:
 @pytest.mark.parametrize(
     ("owner", "name", "what"),
     [
-        (Planner, "_start_planning", World.settle),
-        (Planner, "on_order_facts_read", World.settle),
-        (Builds, "on_stored_outcomes_read", World.settle),
-        (planner, "make_build_work_items", World.settle),
+        (Lifecycle, "_start_planning", World.settle),
+        (Lifecycle, "on_order_facts_read", World.settle),
+        (BuildCandidates, "on_stored_outcomes_read", World.settle),
+        (listing, "make_build_work_items", World.settle),
         (Actions, "_send", World.settle),
         (JobFinisher, "choose_result", World.run),
         (JobFinisher, "end_with_state", cancelled),

@@ -19,7 +19,7 @@ from tinymlaas.contract.results.report import (
     ResultStatus,
     error_against_original,
 )
-from tinymlaas.scheduler.jobs.job import CandidateRow, Plan
+from tinymlaas.scheduler.jobs.plan import CandidateRow, Plan
 from tinymlaas.scheduler.phases.job_end import final_state_and_result
 from tinymlaas.scheduler.rules.race_rules import (
     make_compile_result,

@@ -33,9 +33,8 @@ from tinymlaas.contract.job.pool_messages import (
 from tinymlaas.scheduler.core import Core
 from tinymlaas.scheduler.jobs.admission import Policy
 from tinymlaas.scheduler.jobs.fair_queue import PlanningQueue
-from tinymlaas.scheduler.phases.builds import Builds
 from tinymlaas.scheduler.phases.job_end import JobFinisher
-from tinymlaas.scheduler.phases.planner import Planner
+from tinymlaas.scheduler.phases.lifecycle import Lifecycle
 from tinymlaas.scheduler.ports import Confirmed
 from tinymlaas.scheduler.runtime.in_memory import MemorySource, SystemClock
 from tinymlaas.scheduler.runtime.inbox import MessageMemoryBudget
@@ -151,9 +150,9 @@ def test_request_that_crashes_the_core_is_dead_lettered(
     service = Service(core, farm.ports())
 
     owner, name = {
-        "looked": (Planner, "on_order_facts_read"),
+        "looked": (Lifecycle, "on_order_facts_read"),
         "go_on": (PlanningQueue, "on_store_read_started"),
-        "found": (Builds, "on_stored_outcomes_read"),
+        "found": (Lifecycle, "on_stored_outcomes_read"),
         "finished": (JobFinisher, "forget_finished_job"),
     }[where]
     real = getattr(owner, name)
@@ -256,7 +255,7 @@ def test_fault_during_a_store_outage_loses_no_request(
         answers.wait(60)
         raise StoreUnavailable("too late")
 
-    monkeypatch.setattr(Planner, "on_order_facts_read", looked)
+    monkeypatch.setattr(Lifecycle, "on_order_facts_read", looked)
     monkeypatch.setattr(FarmStore, "save_final", silent)
     monkeypatch.setattr("tinymlaas.scheduler.runtime.service._RECORD_SECONDS", 0.1)
     monkeypatch.setattr("tinymlaas.scheduler.runtime.service._LETTER_SECONDS", 0.0)
@@ -273,7 +272,7 @@ def test_fault_during_a_store_outage_loses_no_request(
 
 
 @pytest.mark.parametrize("answer", [None, BrokerUnavailable("full")])
-@pytest.mark.parametrize("where", [(Planner, "on_order_facts_read"), (PlanningQueue, "enqueue")])
+@pytest.mark.parametrize("where", [(Lifecycle, "on_order_facts_read"), (PlanningQueue, "enqueue")])
 def test_the_end_after_a_fault_is_published_though_the_broker_fails(
     monkeypatch: pytest.MonkeyPatch, where: tuple[type, str], answer: Exception | None
 ) -> None:

@@ -16,7 +16,7 @@ from tinymlaas.contract.module.timing import Work
 from tinymlaas.contract.requests.race import Limits, Race
 from tinymlaas.contract.results.report import CandidateStatus, Objective
 from tinymlaas.contract.tensors import DType
-from tinymlaas.scheduler.jobs import job as job_module
+from tinymlaas.scheduler.jobs import plan
 
 SLOW = {"specialise": "off"}
 ACME = compiler(
@@ -51,8 +51,8 @@ def farm(monkeypatch: pytest.MonkeyPatch, estimate: dict | None, **first: object
         return outcome.model_copy(update={"report": report, "variants": variants})
 
     monkeypatch.setattr(simulated, "built", built)
-    monkeypatch.setattr(job_module, "with_estimated_time", lambda report, board: report)
-    monkeypatch.setattr(job_module, "wait_cycles", lambda work, board: WAITS)
+    monkeypatch.setattr(plan, "with_estimated_time", lambda report, board: report)
+    monkeypatch.setattr(plan, "wait_cycles", lambda work, board: WAITS)
     return World(pools={"acme": 2}, described=lambda name: ACME)
 
 

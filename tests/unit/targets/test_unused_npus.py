@@ -6,7 +6,7 @@ import pytest
 
 from tinymlaas.contract.results.report import CandidateReport, CompileResult
 from tinymlaas.reports.render.catalog import unused_npu_lines
-from tinymlaas.scheduler.jobs.job import CandidateRow, Plan
+from tinymlaas.scheduler.jobs.plan import CandidateRow, Plan
 from tinymlaas.scheduler.race.missed_candidates import missed_candidate_notes
 from tinymlaas.targets import catalog
 from tinymlaas.targets.unused_npus import find_unused_npu

@@ -45,7 +45,7 @@ class BuildProgressReporter(NullJobObserver):
 
     def _register_candidate(self, job: FarmJob, need: WorkItem) -> str:
         """Record the display name of an unfinished candidate build, and return it."""
-        task, place = candidate_of(need).task, plan_of(job).places[need.action]
+        task, place = candidate_of(need).task, plan_of(job).rows_by_build[need.action]
         name = self._names[need.action] = candidate_name(
             need.pool,
             task.kernels,
@@ -69,7 +69,7 @@ class BuildProgressReporter(NullJobObserver):
         if need.runs_compiler:
             self._register_candidate(job, need)  # a spare was not planned
         else:
-            judged = (plan_of(job).judging or {}).get(need.action, [])
+            judged = plan_of(job).rows_by_judge.get(need.action, [])
             for place in judged:
                 if (build := place.need or place.build) is not None:
                     self._names[need.action] = self._names[build.action]

@@ -4,28 +4,38 @@ from __future__ import annotations
 
 from pathlib import Path
 from typing import Any
+from unittest.mock import patch
 
 import pytest
 
 from tests.unit.scheduler.facts import BOARD
+from tests.unit.scheduler.world import World, request
 from tinymlaas.contract.base import Model
 from tinymlaas.contract.job import task_kinds as kinds
+from tinymlaas.contract.job.client_messages import JobState
 from tinymlaas.contract.job.pool_messages import (
     Compressing,
     ModelFile,
     NamedTask,
     PoolTask,
+    TaskEnd,
+    TaskEnded,
     TaskStatus,
 )
-from tinymlaas.contract.job.task_adapter import decode_task, encode_task
+from tinymlaas.contract.job.task_adapter import decode_result, decode_task, encode_task
 from tinymlaas.contract.job.training import Training, TrainingGoal
 from tinymlaas.contract.module.compression import Goal
 from tinymlaas.contract.progress import Silent
+from tinymlaas.contract.wire import parse
+from tinymlaas.scheduler.jobs.plan import Phase
+from tinymlaas.scheduler.phases.base import JobPhase
+from tinymlaas.scheduler.phases.lifecycle import SEQUENCE, Step
 from tinymlaas.scheduler.work_items import WorkItem
 from tinymlaas.storage.memory import MemoryStore
 from tinymlaas.workers.build.build_tools import BuildTools
 from tinymlaas.workers.tasks.execution import execute_task
-from tinymlaas.workers.tasks.handlers import HANDLERS
+from tinymlaas.workers.tasks.handlers import HANDLERS, handles
+from tinymlaas.workers.tasks.task_end import validate_task_end
 
 FILE = ModelFile(digest="a" * 64)
 QUANTISED: dict[str, Any] = {"model": FILE, "samples": FILE, "activations": "int8"}
@@ -74,3 +84,43 @@ def test_a_task_of_an_unknown_kind_fails_with_advice(name: str, tools: BuildTool
     end = execute_task(task, "worker", tools)
     assert end.status is TaskStatus.FAILED
     assert end.reasons == (f"the workers of pool p cannot do '{name}': upgrade them",)
+
+
+class CountWordsTask(Model):
+    text: str
+
+
+@patch.dict(kinds.KINDS)
+@patch.dict(HANDLERS)
+@patch.dict(SEQUENCE)
+def test_a_new_kind_needs_only_its_declaration_and_its_handler(tools: BuildTools) -> None:
+    count_words = kinds.declare(kinds.TaskKind("count-words", CountWordsTask, int, lane="long"))
+
+    @handles(count_words)
+    def _count(work: CountWordsTask, *_: object) -> int:
+        return len(work.text.split())
+
+    counts = {}
+
+    class UseNewKind(JobPhase):
+        def start(self) -> None:
+            self.wait_for(self.shared.pools.work_item(CountWordsTask(text="a b c")), self.on_end)
+
+        def on_end(self, _: WorkItem, end: TaskEnd) -> None:
+            counts[self.job.tenant] = decode_result(count_words, end)
+
+    SEQUENCE[Phase.COMPARING] = Step(UseNewKind)
+    world = World()
+    world.submit(request("a", "1"))
+    world.submit(request("b", "1"))
+    world.settle()
+    ((_, worker, task),) = world.started  # the two jobs share it
+    assert world.core.actions.is_long(task.action)
+
+    end = validate_task_end(execute_task(task, worker, tools), task, worker, tools.store)
+    received = parse(TaskEnded(id="1", source="test", data=end).to_json(), TaskEnded).data
+    (busy,) = (each for each in world.workers if each.task)
+    world.end(busy, received.status, result=received.result)
+    world.run()
+    assert counts == {"a": 3, "b": 3}
+    assert [each.data.state for each in world.events] == [JobState.DONE, JobState.DONE]

@@ -1,4 +1,4 @@
-"""Has a model trained on a job's recordings; the job then goes on as if it had been given that."""
+"""Derives a training's goal from an order, and a new order from the trained model."""
 
 from __future__ import annotations
 

@@ -1,0 +1,208 @@
+"""Names the phases of a job, and holds what they hand on to each other."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import dataclass, field
+from enum import Enum, auto
+from typing import Any
+
+from tinymlaas.contract.base import Model
+from tinymlaas.contract.device import DeviceProfile
+from tinymlaas.contract.job.jobs import Inspection, VariantEstimate
+from tinymlaas.contract.job.order import CompileOrder
+from tinymlaas.contract.job.pool_messages import (
+    CompressionOutcome,
+    TaskEnd,
+    TaskStanding,
+)
+from tinymlaas.contract.job.training import TrainedModel
+from tinymlaas.contract.models.evaluation import Evaluation
+from tinymlaas.contract.models.model import ModelSummary
+from tinymlaas.contract.module.compressed_modules import Compression
+from tinymlaas.contract.module.coverage import SampleCheck
+from tinymlaas.contract.module.timing import Work
+from tinymlaas.contract.results.quantisation import FloatFormat, QuantisationReport
+from tinymlaas.contract.results.report import CandidateReport, CandidateStatus
+from tinymlaas.scheduler.rules.quality import QualityChecks
+from tinymlaas.scheduler.rules.race_rules import EarlyEndRules, tag_quantised
+from tinymlaas.scheduler.work_items import WorkItem
+from tinymlaas.targets.speed import wait_cycles, with_cpu_load, with_estimated_time
+
+COMPRESS = "compress"  # in place of a compiler, if compression fails
+_USABLE = (CandidateStatus.VERIFIED, CandidateStatus.BUILT)
+
+OnTaskEnd = Callable[[WorkItem, TaskEnd], None]
+
+
+class Phase(Enum):
+    """What a job is doing. `phases.lifecycle` says which phase follows which."""
+
+    STORING_FILES = auto()
+    QUEUED = auto()
+    CHECKING_ORDER = auto()
+    TRAINING = auto()
+    PREPARING_MODEL = auto()
+    COMPARING = auto()
+    WAITING_FOR_POOL = auto()
+    LISTING_CANDIDATES = auto()
+    BUILDING = auto()
+    TIMING_ON_WORKER = auto()
+    COMPRESSING = auto()
+    TIMING_ON_BOARD = auto()
+    FINISHING = auto()
+    ENDING = auto()
+
+
+@dataclass(slots=True, eq=False)
+class CandidateRow:
+    """One row of a job's table of candidates: the task that builds it, then its report.
+
+    A row without a `summary` is no candidate, but says why some are missing.
+    """
+
+    summary: ModelSummary | None = None  # of the form of the model that it is built from
+    quantisation: QuantisationReport | None = None  # how that form was made
+    need: WorkItem | None = None  # its build, until it has a `report`
+    built: CandidateReport | None = None  # its report while it is being run on samples
+    report: CandidateReport | None = None
+    board: DeviceProfile | None = None
+    spare: CandidateRow | None = None  # takes its place if it refuses the model
+    limited: CandidateRow | None = None  # is built too if this one needs too much RAM
+    hops_per_second: float | None = None
+    compression: Compression | None = None  # names a compressed form
+    compressed_by: Model | None = None  # the task that made that form
+    build: WorkItem | None = None  # what `need` was
+    remarks: tuple[str, ...] = ()  # on its loss
+    quality: QualityChecks | None = None
+    evaluation: Evaluation | None = None  # of its module on the user's samples
+    after: CandidateRow | None = None  # it is held back until that row has a report
+    variants: tuple[VariantEstimate, ...] = ()  # its build's estimates; see `waiting_variants`
+    _traced: dict[str, object] | None = None  # what a report loses when it gets its time
+
+    @property
+    def wait_cycles(self) -> int | None:
+        """The cycles of this row's report that are waits for memory; None if it was not traced."""
+        work = (self._traced or {}).get("work")
+        return wait_cycles(work, self.board) if self.board and isinstance(work, Work) else None
+
+    def add_samples(self, report: CandidateReport, check: SampleCheck) -> CandidateReport:
+        """Return this row's `report` with a later `check`, and the time of that check's samples."""
+        report = report.with_samples(check)
+        if self.board is None or not check.samples or not (self._traced or {}).get("work"):
+            return report
+        return with_estimated_time(report.model_copy(update=self._traced), self.board)
+
+    def record(self, report: CandidateReport) -> None:
+        """Record a candidate's report, adding its time on the board and its
+        quantisation results.
+        """
+        self.build = self.need or self.build
+        self.need = self.built = None
+        if self.compression is not None:
+            named = self.compression.model_copy(update={"layers": (), "variants": ()})
+            report = report.model_copy(update={"quantised": True, "compression": named})
+        if self.board is not None:
+            self._traced = {"work": report.work, "long_steps": report.long_steps}
+            report = with_estimated_time(report, self.board)
+        if self.hops_per_second is not None:
+            report = with_cpu_load(report, self.hops_per_second)
+        if self.quality is not None and report.status in _USABLE:
+            report = self.quality.apply_to_report(report, self.evaluation)
+        self.report = tag_quantised(report, self.quantisation)
+
+
+@dataclass(slots=True)
+class PreparedModel:
+    """What the phases before the builds have found out about a job's model."""
+
+    trained: TrainedModel | None = None
+    given: Inspection | None = None  # dropped once the candidates are listed, like the next
+    quantised: Inspection | None = None
+    quantisation: QuantisationReport | None = None
+    not_quantised: CandidateReport | None = None  # stands for the quantised candidates
+    original_outputs: CompressionOutcome | None = None  # for --max-loss
+    compared_samples: int = 0  # on which Keras agreed with the converted model
+
+    @property
+    def is_converted(self) -> bool:
+        """Whether a worker has converted the model from Keras or TensorFlow."""
+        of_keras = self.quantisation is not None and self.quantisation.source is FloatFormat.KERAS
+        return of_keras or bool(self.given and self.given.converted)
+
+
+@dataclass(slots=True)
+class LeftOut:
+    """The compilers and variants that a job does not build: each name with its reason."""
+
+    cannot_win: dict[str, str] = field(default_factory=dict)
+    not_installed: dict[str, str] = field(default_factory=dict)
+    needless: dict[str, str] = field(default_factory=dict)
+    reserve: list[CandidateRow] = field(default_factory=list)  # built if no other takes the model
+
+
+@dataclass(slots=True)
+class Failures:
+    """What a job's result says about its tasks that failed."""
+
+    quarantined: list[str] = field(default_factory=list)  # the reasons
+    log: str | None = None  # the digest of the last such task's log
+    last_words: bytes | None = None  # the end of the logs of workers that died
+
+
+@dataclass(slots=True, eq=False)
+class Plan:
+    """The state that a job's phases share. What only one phase needs is in that phase's object.
+
+    Attributes:
+        order: the job's order; after training, the order for the trained model.
+        notes: remarks for the user.
+        table: the candidates, in the order of the result.
+        rows_by_build: the candidates that are not held back, by the action that builds each.
+        rows_by_judge: the candidates that are being run on samples, by the action that runs them.
+        core: the kind of core, for the race history; empty until a worker is asked for a build.
+        wants: the actions that the job waits for, each with the function that takes its end.
+        progress: the last report of each action that has begun, the most recent one last.
+        reads_store: whether the job waits for an answer of the store.
+        phases: the object of each phase that the job has entered; only `Lifecycle` uses them.
+    """
+
+    order: CompileOrder
+    notes: tuple[str, ...] = ()
+    model: PreparedModel = field(default_factory=PreparedModel)
+    failures: Failures = field(default_factory=Failures)
+
+    table: list[CandidateRow] = field(default_factory=list)
+    rows_by_build: dict[str, CandidateRow] = field(default_factory=dict)
+    rows_by_judge: dict[str, list[CandidateRow]] = field(default_factory=dict)
+    left_out: LeftOut = field(default_factory=LeftOut)
+    core: str = ""
+
+    wants: dict[str, OnTaskEnd] = field(default_factory=dict)
+    progress: dict[str, TaskStanding] = field(default_factory=dict)
+    reads_store: bool = False
+    phases: dict[Phase, Any] = field(default_factory=dict)
+
+    @property
+    def has_loss_limit(self) -> bool:
+        """Whether the job has ``--max-loss``."""
+        return self.order.race.limits.loss is not None
+
+    @property
+    def early_end_rules(self) -> EarlyEndRules:
+        """The rules by which the job may end before all its candidates are built."""
+        return EarlyEndRules(self.order.first, self.order.budget, self.order.race.limits)
+
+    @property
+    def has_held_back(self) -> bool:
+        """Whether any variant is still held back until its compiler's first variant is built."""
+        return any(row.after is not None and row.need is not None for row in self.table)
+
+    def reports(self) -> list[CandidateReport]:
+        """Return the reports of finished candidates, in order."""
+        return [each.report for each in self.table if each.report is not None]
+
+    def pending_builds(self) -> list[WorkItem]:
+        """Return the builds that the job still needs, except those held back for another build."""
+        unbuilt = (row for row in self.table if row.built is None and row.after is None)
+        return [row.need for row in unbuilt if row.need is not None]

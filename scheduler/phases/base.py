@@ -1,0 +1,160 @@
+"""Defines what all phases have in common: the scheduler's state, and the ways to wait."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, field
+from typing import ClassVar, NamedTuple
+
+from tinymlaas.contract.device import DeviceProfile
+from tinymlaas.contract.job.client_messages import JobState
+from tinymlaas.contract.job.jobs import Inspection, Outcome
+from tinymlaas.contract.module.compiler import CompilerDescription
+from tinymlaas.contract.results.history import RaceRecord
+from tinymlaas.contract.results.report import CandidateReport, CompileResult
+from tinymlaas.scheduler.dispatch.actions import Actions
+from tinymlaas.scheduler.dispatch.board_pools import BoardPools
+from tinymlaas.scheduler.dispatch.pools import KnownPools
+from tinymlaas.scheduler.dispatch.telemetry import JobObserver, Meter
+from tinymlaas.scheduler.effects import Effect, JobKey
+from tinymlaas.scheduler.jobs.admission import Policy
+from tinymlaas.scheduler.jobs.fair_queue import PlanningQueue
+from tinymlaas.scheduler.jobs.job import CurrentJobs, FarmJob, plan_of
+from tinymlaas.scheduler.jobs.plan import OnTaskEnd, Phase, Plan
+from tinymlaas.scheduler.phases.job_end import JobFinisher
+from tinymlaas.scheduler.phases.job_status import StatusMessages
+from tinymlaas.scheduler.ports import Clock
+from tinymlaas.scheduler.rules.candidates import Boards
+from tinymlaas.scheduler.work_items import WorkItem
+from tinymlaas.system.recent_values import RecentValues
+
+_LISTED_BYTES = 8 << 20
+_LISTED_SECONDS = 60.0
+
+AwaitedTask = tuple[WorkItem, OnTaskEnd]
+
+
+class ListedCandidates(NamedTuple):
+    """The builds and rejections for one form of a model, with what they were listed for."""
+
+    inspection: Inspection
+    board: DeviceProfile
+    compilers: tuple[CompilerDescription, ...]
+    candidates: list[WorkItem | CandidateReport]
+
+
+@dataclass(frozen=True)
+class SharedState:
+    """The scheduler's state. New `effects` are appended to the list."""
+
+    jobs: dict[JobKey, FarmJob]
+    effects: list[Effect]
+    clock: Clock
+    turns: PlanningQueue
+    actions: Actions
+    pools: KnownPools
+    status: StatusMessages
+    ending: JobFinisher
+    meter: Meter
+    trail: JobObserver
+    current: CurrentJobs
+    policy: Policy
+    boards: Boards
+    board_pools: BoardPools
+    event_counts: Counter[str]
+    # By the digests of order and model, since many jobs in a row may have the same order.
+    listed: RecentValues[tuple[bytes, str], ListedCandidates] = field(
+        default_factory=lambda: RecentValues(_LISTED_BYTES, _LISTED_SECONDS)
+    )
+
+
+@dataclass(eq=False)
+class JobPhase:
+    """One phase of one job. A subclass adds the data that only this phase needs.
+
+    A phase lasts while the job waits for something. It may end the job, but never chooses the next
+    phase: `lifecycle` does.
+    """
+
+    job: FarmJob
+    shared: SharedState
+
+    state: ClassVar[JobState] = JobState.PLANNING  # which clients see once it needs a worker
+
+    def start(self) -> None:
+        """Begin the phase."""
+        raise NotImplementedError
+
+    def tick(self) -> None:
+        """Check the phase's time limits. Called about every second."""
+
+    def on_task_begun(self) -> None:
+        """React to a worker's report that it runs one of the job's tasks."""
+
+    def on_stored_outcomes_read(
+        self, outcomes: Mapping[str, Outcome], races: Sequence[RaceRecord]
+    ) -> None:
+        """Take the store's answer to `ReadOutcomes`."""
+
+    def is_waiting(self) -> bool:
+        """Return whether the phase is not over yet."""
+        return bool(self.plan.wants) or self.plan.reads_store
+
+    @property
+    def plan(self) -> Plan:
+        """The job's plan, until the job ends."""
+        return plan_of(self.job)
+
+    @property
+    def board(self) -> DeviceProfile:
+        """The order's board. An unknown name raises a `Rejection`."""
+        return self.plan.order.device or self.shared.boards(self.plan.order.board or "")
+
+    @property
+    def is_budget_spent(self) -> bool:
+        """Whether the time that ``--budget`` gives the job's builds is over."""
+        return self.job.until is not None and self.shared.clock.seconds() >= self.job.until
+
+    def read_store(self, request: Effect) -> None:
+        """Wait for the store's answer to `request`."""
+        self.plan.reads_store = True
+        self.shared.effects.append(request)
+
+    def wait_for(self, need: WorkItem, on_end: OnTaskEnd) -> None:
+        """Have a worker do `need`, and then call `on_end`."""
+        self.wait_for_all([(need, on_end)])
+
+    def wait_for_all(self, tasks: Sequence[AwaitedTask]) -> None:
+        """Have workers do `tasks`, if there are any, and call each one's function at its end."""
+        if not tasks:
+            return
+        self.update_public_state()
+        self.plan.wants.update((need.action, on_end) for need, on_end in tasks)
+        needs = [need for need, _ in tasks]
+        self.shared.actions.add_waiting_job(self.job, needs, self.shared.clock.seconds())
+        self.park_if_no_workers()
+        self.shared.status.publish_change(self.job)
+
+    def abandon_tasks(self) -> None:
+        """Stop waiting for tasks. Those that no other job needs are stopped."""
+        self.shared.actions.detach(self.job, sorted(self.plan.wants))
+        self.plan.wants.clear()
+
+    def update_public_state(self) -> None:
+        """Let clients see this phase's `state`."""
+        if self.job.state is not self.state:
+            self.shared.ending.record_stage_duration(self.job, self.job.state)
+            self.job.state = self.state
+
+    def park_if_no_workers(self) -> None:
+        """Free the job's planning slot while it waits only for pools that have no workers."""
+        wants = self.plan.wants
+        away = bool(wants) and all(map(self.shared.actions.has_no_workers, wants))
+        self.shared.turns.set_parked(self.job, away or self.job.phase is Phase.WAITING_FOR_POOL)
+
+    def end_job(
+        self, state: JobState, reasons: tuple[str, ...], result: CompileResult | None = None
+    ) -> None:
+        """End the job, which drops its plan."""
+        self.shared.ending.end_with_state(self.job, state, reasons, result)

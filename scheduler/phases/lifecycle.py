@@ -1,0 +1,182 @@
+"""Moves each job through its phases. This is the only place that says which follows which.
+
+A job's files are stored, and it is queued. When its turn comes, it gets a plan and passes through
+`SEQUENCE`. There are three other transitions:
+
+- After new times from a board it goes back, since the winner may have changed (`next_phase`).
+- If a task meets a worker of another version, it is queued again (`Lifecycle.replan`).
+- Any phase, a cancellation or a deadline may end it (`job_end`).
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping, Sequence
+from itertools import pairwise
+from typing import NamedTuple
+
+from tinymlaas.contract.job.client_messages import JobState
+from tinymlaas.contract.job.jobs import Outcome
+from tinymlaas.contract.job.pool_messages import TaskEnd, TaskStatus
+from tinymlaas.contract.module.board_times import BoardTime
+from tinymlaas.contract.results.history import RaceRecord
+from tinymlaas.scheduler.effects import JobKey
+from tinymlaas.scheduler.jobs.job import FarmJob, plan_of, read_order
+from tinymlaas.scheduler.jobs.plan import Phase, Plan
+from tinymlaas.scheduler.phases.base import JobPhase, SharedState
+from tinymlaas.scheduler.phases.board_timing import TimeOnBoard
+from tinymlaas.scheduler.phases.builds import BuildCandidates, TimeOnWorker
+from tinymlaas.scheduler.phases.compression import Compress
+from tinymlaas.scheduler.phases.finishing import FinishWinner
+from tinymlaas.scheduler.phases.listing import ListCandidates, WaitForPools
+from tinymlaas.scheduler.phases.preparation import (
+    CheckOrder,
+    CompareWithFramework,
+    PrepareModel,
+    TrainModel,
+)
+from tinymlaas.scheduler.ports import OrderFacts
+from tinymlaas.scheduler.work_items import WorkItem
+
+
+class Step(NamedTuple):
+    """The class that runs a phase, and whether a job needs that phase."""
+
+    runner: type[JobPhase]
+    is_needed: Callable[[Plan], bool] = lambda _: True
+
+
+SEQUENCE = {
+    Phase.CHECKING_ORDER: Step(CheckOrder),
+    Phase.TRAINING: Step(TrainModel, lambda plan: plan.order.training is not None),
+    Phase.PREPARING_MODEL: Step(PrepareModel),
+    Phase.COMPARING: Step(CompareWithFramework, lambda plan: plan.model.is_converted),
+    Phase.WAITING_FOR_POOL: Step(WaitForPools),
+    Phase.LISTING_CANDIDATES: Step(ListCandidates),
+    Phase.BUILDING: Step(BuildCandidates),
+    Phase.TIMING_ON_WORKER: Step(TimeOnWorker),
+    Phase.COMPRESSING: Step(Compress, lambda plan: plan.has_loss_limit),
+    Phase.TIMING_ON_BOARD: Step(TimeOnBoard, lambda plan: bool(plan.order.measure)),
+    Phase.FINISHING: Step(FinishWinner),
+}
+_FOLLOWING = dict(pairwise(SEQUENCE))
+
+
+def next_phase(ended: Phase, plan: Plan) -> Phase:
+    """Return the phase that follows the one that has `ended`."""
+    if ended is Phase.TIMING_ON_BOARD and plan.phases[ended].attempt is not None:
+        phase = Phase.COMPRESSING  # a new winner needs its loss measured, and its own time
+    else:
+        phase = _FOLLOWING[ended]
+    while not SEQUENCE[phase].is_needed(plan):
+        phase = _FOLLOWING[phase]
+    return phase
+
+
+class Lifecycle:
+    """Passes each event to the present phase of its job, and then moves the job on."""
+
+    def __init__(self, shared: SharedState) -> None:
+        """Start with no job."""
+        self._shared = shared
+        self._waiting_for_pool: dict[JobKey, None] = {}
+
+    def enqueue(self, job: FarmJob) -> None:
+        """Let a job wait for its turn."""
+        job.phase = Phase.QUEUED
+        job.state = JobState.QUEUED
+        self._shared.turns.enqueue(job)
+
+    def plan_waiting_jobs(self) -> None:
+        """Continue the jobs whose pools are known now, and plan as many as the limits allow."""
+        shared = self._shared
+        for waiting in shared.current.iterate_marking_current([*self._waiting_for_pool]):
+            del self._waiting_for_pool[waiting]
+            if (job := shared.jobs.get(waiting)) is not None:
+                self._advance(job)
+        while (key := shared.turns.pop_next_job()) is not None:
+            with shared.current.mark_in_progress(key):
+                self._start_planning(shared.jobs[key])
+
+    def _start_planning(self, job: FarmJob) -> None:
+        shared = self._shared
+        job.state = JobState.PLANNING
+        job.since = shared.clock.seconds()
+        if not job.replans:
+            job.waited_seconds = job.since - job.received
+            shared.meter.record_queue_time(job.tenant, job.waited_seconds)
+        job.plan = Plan(read_order(job.order))
+        shared.turns.mark_planned(job)
+        if (own := shared.trail.on_planning_started(job)) is not None:
+            job.traceparent = own
+            job.tracestate = None
+        self._enter(job, Phase.CHECKING_ORDER)
+
+    def _enter(self, job: FarmJob, phase: Phase) -> None:
+        """Start `phase`. If the job was in it before, it keeps its data."""
+        job.phase = phase
+        plan_of(job).phases.setdefault(phase, SEQUENCE[phase].runner(job, self._shared)).start()
+
+    def _advance(self, job: FarmJob) -> None:
+        """Enter one phase after the other, until the job waits for something or has ended."""
+        while job.plan is not None and not _present_phase(job).is_waiting():
+            self._enter(job, next_phase(job.phase, job.plan))
+        if job.phase is Phase.WAITING_FOR_POOL:
+            self._waiting_for_pool[job.key] = None
+
+    def replan(self, job: FarmJob) -> None:
+        """Drop the job's plan and queue it again, or fail it if that has happened too often."""
+        job.replans += 1
+        if job.replans > self._shared.policy.replans:
+            reason = "workers of several versions are running: try again when the farm is updated"
+            self._shared.ending.end_with_state(job, JobState.FAILED, (reason,))
+        else:
+            self._shared.ending.drop_plan(job)
+            self.enqueue(job)
+
+    def on_order_facts_read(self, job: FarmJob, facts: OrderFacts) -> None:
+        """Pass on the answer to `ReadOrderFacts`."""
+        phase: CheckOrder = plan_of(job).phases[Phase.CHECKING_ORDER]
+        phase.on_order_facts_read(facts)
+        self._advance(job)
+
+    def on_stored_outcomes_read(
+        self, job: FarmJob, outcomes: Mapping[str, Outcome], races: Sequence[RaceRecord]
+    ) -> None:
+        """Pass on the answer to `ReadOutcomes`."""
+        _present_phase(job).on_stored_outcomes_read(outcomes, races)
+        self._advance(job)
+
+    def on_times_read(self, job: FarmJob, action: str, stored: Mapping[str, BoardTime]) -> None:
+        """Pass on the answer to `ReadBoardTimes`."""
+        phase: TimeOnBoard = plan_of(job).phases[Phase.TIMING_ON_BOARD]
+        phase.on_stored_times_read(action, stored)
+        self._advance(job)
+
+    def on_task_begun(self, job: FarmJob) -> None:
+        """Pass on that a worker runs one of the job's tasks."""
+        _present_phase(job).on_task_begun()
+
+    def on_task_end(self, job: FarmJob, need: WorkItem, end: TaskEnd) -> None:
+        """Pass a task's end to the function that waits for it."""
+        on_end = plan_of(job).wants.pop(need.action)
+        # A new plan does not help if it is the worker's board that does not fit.
+        if end.status is TaskStatus.STALE and need.kind.board(need.work) is None:
+            self.replan(job)
+        else:
+            on_end(need, end)
+            self._advance(job)
+
+    def tick(self) -> None:
+        """Check the time limits of all planned jobs, and whether their pools have workers."""
+        for job in self._shared.turns.planned_jobs():
+            with self._shared.current.mark_in_progress(job.key):
+                _present_phase(job).tick()
+                self._advance(job)
+                if job.plan is not None:
+                    _present_phase(job).park_if_no_workers()
+        self.plan_waiting_jobs()
+
+
+def _present_phase(job: FarmJob) -> JobPhase:
+    phase: JobPhase = plan_of(job).phases[job.phase]
+    return phase

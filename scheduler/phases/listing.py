@@ -1,0 +1,161 @@
+"""The phases that turn a prepared model into a table of candidates."""
+
+from __future__ import annotations
+
+from functools import partial
+
+from tinymlaas.contract.compiler_names import RACES
+from tinymlaas.contract.device import DeviceProfile
+from tinymlaas.contract.errors import Rejection
+from tinymlaas.contract.job.client_messages import JobState
+from tinymlaas.contract.job.jobs import Inspection
+from tinymlaas.contract.results.quantisation import QuantisationReport
+from tinymlaas.contract.results.report import CandidateReport
+from tinymlaas.scheduler.jobs.plan import CandidateRow
+from tinymlaas.scheduler.phases.base import JobPhase, ListedCandidates
+from tinymlaas.scheduler.race.compression_goals import reject_oversized
+from tinymlaas.scheduler.race.fallback_candidates import (
+    activate_reserve_compilers,
+    hold_back_fallbacks,
+)
+from tinymlaas.scheduler.race.skipped_compilers import drop_skipped_compilers
+from tinymlaas.scheduler.race.waiting_variants import hold_back_variants
+from tinymlaas.scheduler.rules.candidates import make_build_work_items, unknown_pool_report
+from tinymlaas.scheduler.rules.former_names import (
+    former_name_note,
+    is_integer_only_choice,
+    means_native,
+)
+from tinymlaas.scheduler.rules.quality import QualityChecks
+from tinymlaas.scheduler.rules.real_time import hops_per_second, rate_notes
+from tinymlaas.scheduler.work_items import (
+    WorkItem,
+)
+
+_ENTRY_BYTES = 2000  # of a candidate or a kind of operator in memory, about
+
+
+class WaitForPools(JobPhase):
+    """Waits until each pool that the job needs has had a worker, and so described its compiler.
+
+    A pool that the order names is waited for without limit. For an order for any compiler there
+    is a limit, as a pool may be gone for good.
+    """
+
+    def start(self) -> None:
+        """Tell clients if the job has to wait."""
+        if self.is_waiting():
+            self.park_if_no_workers()
+            self.shared.status.publish_change(self.job)
+
+    def is_waiting(self) -> bool:
+        """Return whether a pool is missing that is worth the wait."""
+        shared = self.shared
+        if not shared.pools.missing_pools_for(self.plan.order.compiler):
+            return False
+        if self.plan.order.compiler not in RACES:
+            return True
+        waited = shared.pools.seconds_waited_for_pools(shared.clock.seconds())
+        return waited < shared.policy.pool_seconds
+
+
+class ListCandidates(JobPhase):
+    """Fills the job's table, and holds back the candidates that may turn out to be needless."""
+
+    def start(self) -> None:
+        """Fill the table, and end the job if there is nothing to build."""
+        plan = self.plan
+        pools = self.shared.pools
+        missing = pools.missing_pools_for(plan.order.compiler)
+        try:
+            plan.table = hold_back_fallbacks(self._make_table(missing))
+        except Rejection as error:
+            self.end_job(JobState.FAILED if missing else JobState.REJECTED, error.reasons)
+            return
+        drop_skipped_compilers(plan, pools)
+        activate_reserve_compilers(plan)
+        if plan.has_loss_limit:
+            reject_oversized(plan)
+        hold_back_variants(plan, pools.all_compilers())
+        plan.rows_by_build = {
+            row.need.action: row for row in plan.table if row.need and not row.after
+        }
+        if not plan.rows_by_build and not plan.has_loss_limit:
+            self.shared.ending.end_with_best_candidate(self.job)
+
+    def _make_table(self, missing_pools: list[str]) -> list[CandidateRow]:
+        """Return the candidates and rejections for the original and the quantised model."""
+        plan = self.plan
+        order = plan.order
+        described = self.shared.pools.all_compilers()
+        if missing_pools and not described:
+            raise Rejection(*(unknown_pool_report(name).reasons[0] for name in missing_pools))
+        board = self.board
+        forms = self._take_model_forms(board)
+        plan.notes = tuple(dict.fromkeys(note for found, _ in forms for note in found.notes))
+        for result in (plan.model.trained, plan.model.original_outputs):
+            plan.notes += result.notes if result else ()
+        if means_native(order.compiler, described):
+            plan.notes += (former_name_note(order.compiler, described),)
+            if is_integer_only_choice(order.compiler):
+                forms = forms[-1:]
+        for inspection, _ in forms[:1]:
+            plan.notes += rate_notes(order, inspection.summary)
+        table = []
+        for inspection, quantisation in forms:
+            pace = hops_per_second(order, inspection.summary)
+            quality = QualityChecks.from_limits(
+                order.race.limits, plan.model.quantisation, quantised=quantisation is not None
+            )
+            make_row = partial(CandidateRow, inspection.summary, quantisation)
+            for each in self._list_candidates(inspection, board):
+                if isinstance(each, WorkItem):
+                    table.append(make_row(each, board=board, hops_per_second=pace, quality=quality))
+                else:
+                    table.append(make_row())
+                    table[-1].record(each)
+        if plan.model.not_quantised is not None:
+            table.append(CandidateRow(report=plan.model.not_quantised))
+        return table + [CandidateRow(report=unknown_pool_report(name)) for name in missing_pools]
+
+    def _take_model_forms(
+        self, board: DeviceProfile
+    ) -> list[tuple[Inspection, QuantisationReport | None]]:
+        """Return the original and the quantised model, and drop their inspections from the plan.
+
+        Raises:
+            UsageError: the order's features do not go with the model.
+        """
+        model = self.plan.model
+        both = ((model.given, None), (model.quantised, model.quantisation))
+        forms = [(found, report) for found, report in both if found is not None]
+        model.given = model.quantised = None
+        if (features := self.plan.order.features) is None:
+            return forms
+        target = board.capability_class()
+        return [(found.with_features(features, target), report) for found, report in forms]
+
+    def _list_candidates(
+        self, inspection: Inspection, board: DeviceProfile
+    ) -> list[WorkItem | CandidateReport]:
+        """Return the builds and rejections for one form of the model.
+
+        Jobs with the same order share them, unless anything they depend on has changed.
+        """
+        pools = self.shared.pools
+        compilers = pools.all_compilers()
+        key = self.job.mark, inspection.source_digest
+        old = self.shared.listed.get(key)
+        if (
+            old
+            and old.inspection is inspection
+            and old.board is board
+            and old.compilers is compilers
+        ):
+            return old.candidates
+        order = self.plan.order
+        found = make_build_work_items(order, inspection, compilers, board, pools.service_version)
+        uses = inspection.summary.operators
+        size = _ENTRY_BYTES * (len(found) + len(uses)) + 50 * sum(len(u.indices) for u in uses)
+        self.shared.listed.put(key, ListedCandidates(inspection, board, compilers, found), size)
+        return found

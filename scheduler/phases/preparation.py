@@ -1,0 +1,163 @@
+"""The phases that make a job's model ready to compile."""
+
+from __future__ import annotations
+
+from tinymlaas.contract.codes import Code
+from tinymlaas.contract.errors import Rejection
+from tinymlaas.contract.job.client_messages import JobState
+from tinymlaas.contract.job.pool_messages import (
+    TaskEnd,
+    TaskStatus,
+)
+from tinymlaas.contract.job.task_adapter import decode_result
+from tinymlaas.contract.job.task_kinds import TRAIN, TrainTask
+from tinymlaas.contract.results.report import CandidateReport, CandidateStatus
+from tinymlaas.scheduler.effects import ReadOrderFacts
+from tinymlaas.scheduler.jobs.plan import PreparedModel
+from tinymlaas.scheduler.phases.base import AwaitedTask, JobPhase
+from tinymlaas.scheduler.phases.compression import failure_reasons
+from tinymlaas.scheduler.ports import OrderFacts
+from tinymlaas.scheduler.rules.training import make_training_goal, to_compile_order
+from tinymlaas.scheduler.work_items import (
+    WorkItem,
+    generic_file,
+    make_compare_task,
+    make_compress_task,
+    make_inspect_task,
+    make_quantise_task,
+)
+
+
+class CheckOrder(JobPhase):
+    """Asks the store whether it has the order's files, and an inspection of its model."""
+
+    def start(self) -> None:
+        """Ask the store."""
+        self.shared.turns.on_store_read_started(self.job.key)
+        self.read_store(ReadOrderFacts(self.job.key, self.plan.order))
+
+    def on_order_facts_read(self, facts: OrderFacts) -> None:
+        """Take the store's answer."""
+        self.plan.model.given = facts.inspection
+        if facts.missing:
+            reason = f"not in the store: {', '.join(facts.missing)}; upload it first"
+            self.end_job(JobState.REJECTED, (reason,))
+
+
+class TrainModel(JobPhase):
+    """Has a model trained on the job's recordings. The job goes on as if it had been given that."""
+
+    def start(self) -> None:
+        """Request the training, or reject an order that gives it no goal."""
+        order = self.plan.order
+        assert order.training is not None  # noqa: S101 - for the type checker: see `lifecycle`
+        try:
+            goal = make_training_goal(order.training, order.race.limits, self.board)
+        except Rejection as error:
+            self.end_job(JobState.REJECTED, error.reasons)
+            return
+        task = TrainTask(recordings=generic_file(order.model, "recordings"), goal=goal)
+        self.wait_for(self.shared.pools.work_item(task), self._on_trained)
+
+    def _on_trained(self, _: WorkItem, end: TaskEnd) -> None:
+        outcome = decode_result(TRAIN, end)
+        if outcome is not None and outcome.trained is not None:
+            self.plan.model = PreparedModel(trained=outcome.trained)
+            self.plan.order = to_compile_order(self.plan.order, outcome.trained)
+        elif outcome is None and end.refused:  # it has taken the recordings for a model
+            reasons = (Code.CANNOT_TRAIN(part="workers are"),)
+            _fail_job(self, end.model_copy(update={"refused": False, "reasons": reasons}))
+        else:
+            _fail_job(self, end)
+
+
+class PrepareModel(JobPhase):
+    """Has the model inspected and quantised side by side, and then its quantised form inspected.
+
+    If the model cannot be quantised, it is compiled as given, and one report says why.
+    """
+
+    def start(self) -> None:
+        """Request the tasks that need only the model as given."""
+        order = self.plan.order
+        work_item = self.shared.pools.work_item
+        tasks: list[AwaitedTask] = []
+        if not order.float_races:
+            self.plan.model.given = None
+        elif self.plan.model.given is None:
+            tasks.append((work_item(make_inspect_task(order)), self._on_inspected))
+        if order.calibration is not None:
+            tasks.append((work_item(make_quantise_task(order)), self._on_quantised))
+        if self.plan.has_loss_limit:
+            tasks.append((work_item(make_compress_task(order)), self._on_original_run))
+        self.wait_for_all(tasks)
+
+    def _on_inspected(self, _: WorkItem, end: TaskEnd) -> None:
+        self.plan.model.given = end.inspection
+        if end.inspection is None:
+            _fail_job(self, end)
+
+    def _on_original_run(self, _: WorkItem, end: TaskEnd) -> None:
+        self.plan.model.original_outputs = end.compression
+        if end.compression is None:
+            _fail_job(self, end.model_copy(update={"reasons": failure_reasons(end)}))
+
+    def _on_quantised(self, _: WorkItem, end: TaskEnd) -> None:
+        plan = self.plan
+        # Then the model may be quantised already, and a later step refuses unusable samples.
+        samples_have_other_use = plan.has_loss_limit or plan.order.anomaly_score
+        if end.quantisation is not None:
+            about = {"model": plan.order.model.filename, "cached": end.cached}
+            plan.model.quantisation = end.quantisation.report.model_copy(update=about)
+            task = make_inspect_task(plan.order, end.quantisation.model_digest)
+            self.wait_for(self.shared.pools.work_item(task), self._on_quantised_inspected)
+        elif end.refused and not (end.unsupported or samples_have_other_use):
+            _fail_job(self, end)  # the samples are unusable
+        else:
+            self._continue_unquantised(end)
+
+    def _on_quantised_inspected(self, _: WorkItem, end: TaskEnd) -> None:
+        self.plan.model.quantised = end.inspection
+        if end.inspection is None:
+            self._continue_unquantised(end)
+
+    def _continue_unquantised(self, end: TaskEnd) -> None:
+        """Go on with only the original model, and record why quantisation failed."""
+        plan = self.plan
+        if not plan.order.float_races:
+            _fail_job(self, end)
+            return
+        plan.failures.log = end.log
+        if end.status is TaskStatus.QUARANTINED:
+            plan.failures.quarantined += end.reasons
+        plan.model.quantisation = None
+        plan.model.not_quantised = CandidateReport(
+            compiler="quantise",
+            kernels="",
+            status=CandidateStatus.REJECTED if end.refused else CandidateStatus.FAILED,
+            reasons=end.reasons or ("the worker returned no outcome",),
+            quantised=True,
+        )
+
+
+class CompareWithFramework(JobPhase):
+    """Has a model of Keras or TensorFlow compared with its conversion, if there are samples."""
+
+    def start(self) -> None:
+        """Request the comparison."""
+        if (task := make_compare_task(self.plan.order)) is not None:
+            self.wait_for(self.shared.pools.work_item(task), self._on_compared)
+
+    def _on_compared(self, _: WorkItem, end: TaskEnd) -> None:
+        self.plan.model.compared_samples = end.compared_samples or 0
+        if end.compared_samples is None and end.inspection is None:  # older workers only inspect
+            _fail_job(self, end)
+
+
+def _fail_job(phase: JobPhase, end: TaskEnd) -> None:
+    phase.plan.failures.log = end.log
+    if end.status is TaskStatus.QUARANTINED:
+        state = JobState.QUARANTINED
+    else:
+        state = JobState.REJECTED if end.refused else JobState.FAILED
+    phase.end_job(state, end.reasons or ("the model could not be prepared",))
