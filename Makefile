@@ -4,7 +4,7 @@
 PYTHON_IN_VENV := .venv/bin/python
 
 .DEFAULT_GOAL := help
-.PHONY: help setup laptop demo motion words quick test test-all coverage soak fuzz lint tested-versions format schemas dashboards docs-node-tests docs-reference docs docs-site screenshots deploy-check wheel clean
+.PHONY: help setup laptop demo motion words quick test test-all durations coverage soak fuzz lint tested-versions format schemas dashboards docs-node-tests docs-reference docs docs-site screenshots deploy-check wheel clean
 
 help:  ## show this list
 	@sed -n 's/^\([a-z-]*\):.*## \(.*\)/  make \1\t\2/p' $(MAKEFILE_LIST) | expand -t 24
@@ -28,11 +28,14 @@ words: laptop  ## from synthesised speech to firmware that hears words on a simu
 quick:  ## linters and unit tests, with the laptop's tools only and no servers
 	@scripts/setup.sh quick && scripts/test.sh --unit
 
-test: setup  ## linters, type checker, layers, generated files, all tests but the slow ones
-	@scripts/test.sh
+test: setup  ## linters, type checker, layers, generated files, all tests but the slow ones; AREA=scheduler for a part
+	@scripts/test.sh $(if $(AREA),--area=$(AREA))
 
-test-all:  ## the same with the slow tests, for which it installs PyTorch too; SHARD= for a part
+test-all:  ## the same with the slow tests, for which it installs PyTorch too; AREA= or SHARD= for a part
 	@scripts/setup.sh torch && scripts/vendor-tools.sh && scripts/cluster-tools.sh && scripts/test-all.sh $(SHARD)
+
+durations:  ## record how long the last runs took for each test file, which orders later runs
+	@$(PYTHON_IN_VENV) -m tests.support.parallel $(FROM)
 
 coverage: setup  ## the quick tests with line coverage; lists the least covered files
 	@scripts/coverage.sh

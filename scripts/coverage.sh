@@ -40,7 +40,7 @@ END
 chmod +x "$out/bin/bwrap"
 
 # The tests of the sandbox's isolation would rightly object to that folder.
-[ $# -gt 0 ] || set -- -n 5 -m "not slow" --ignore tests/security
+[ $# -gt 0 ] || set -- --processes=5 -m "not slow" --ignore tests/security
 status=0
 PATH=$out/bin:$PATH .venv/bin/pytest "$@" || status=$?
 rm "$startup"

@@ -1,53 +1,58 @@
 #!/usr/bin/env bash
 # Run the named shards of the whole test suite, or all of them. A failed shard does not stop the others.
-#   scripts/test-all.sh [SHARD...]        scripts/test-all.sh --list
+#   scripts/test-all.sh [lint | tests | K/N | rabbitmq4]...
+# K/N is the Kth of N equally long parts of `tests`.
+# With AREA=WORD only the test files with this word in their path run.
 # With EVERY_COMBINATION=1 the test matrices are not thinned out.
+# After an interruption or a failure, the same command on the same code skips the files that passed.
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 unset PYTHONDONTWRITEBYTECODE # as in test.sh
+trap 'exit 130' INT           # pytest handles Ctrl-C, so bash would go on with the next shard
 
-readonly SHARDS=(quick deploy farm vendors compiler commands rabbitmq4)
-# The slow tests of each shard. The shard `commands` has all others, so that none can be forgotten.
-declare -rA FOLDERS=(
-  [deploy]=tests/integration/deploy
-  [farm]=$(echo tests/integration/{broker,client,devices,farm,observability,web,webhooks} tests/security)
-  [vendors]=$(echo tests/{integration,unit}/workers)
-  [compiler]=$(echo tests/{integration,unit}/{compiler,graph})
-)
+journals=()
 
-slow_tests() {
-  .venv/bin/pytest -n 4 --durations=25 -m slow ${EVERY_COMBINATION:+--every-combination} "$@"
+run_tests() {
+  local name=out/test-all/${shard/\//-of-}${AREA:+-${AREA//\//-}}
+  journals+=("$name.jsonl")
+  scripts/pytest-parallel.sh --resume="$name.jsonl" --junitxml="$name.xml" \
+    ${AREA:+"--area=$AREA"} ${EVERY_COMBINATION:+--every-combination} "$@"
 }
 
-# shellcheck disable=SC2086,SC2046,SC2048 # the lists of folders are meant to be split into words
-run() {
-  case $1 in
-    quick) scripts/test.sh ;;
-    commands) slow_tests $(printf -- '--ignore=%s ' ${FOLDERS[*]}) ;;
-    slow) slow_tests ;;
+run_shard() {
+  case $shard in
+    lint) scripts/test.sh --lint ;;
+    tests) run_tests ;;
     rabbitmq4) # Debian ships RabbitMQ 3, and a farm must work with version 4 too.
       local server
       server=$(scripts/rabbitmq4.sh out/rabbitmq4) &&
-        TINYMLAAS_RABBITMQ_SERVER=$server .venv/bin/pytest -n 3 \
-          tests/integration/{broker,client/amqp,farm/jobs,farm/rights}
+        TINYMLAAS_RABBITMQ_SERVER=$server run_tests \
+          tests/integration/{broker,client/amqp,farm/jobs,farm/rights,scheduler/test_farm_promises.py}
       ;;
-    *) slow_tests ${FOLDERS[$1]} ;;
+    *) run_tests --shard="$shard" ;;
   esac
 }
 
-[ "${1:-}" != --list ] || { printf '%s\n' "${SHARDS[@]}" && exit; }
-# On one machine the slow shards run together, so that tests that wait overlap those that compute.
-[ $# -gt 0 ] || set -- quick slow rabbitmq4
+[ $# -gt 0 ] || [ -z "${AREA:-}" ] || set -- tests
+[ $# -gt 0 ] || set -- lint tests rabbitmq4
 for shard; do
-  [[ " ${SHARDS[*]} slow " == *" $shard "* ]] ||
-    { echo "test-all.sh: there is no shard $shard; choose from ${SHARDS[*]}, or slow" >&2 && exit 2; }
+  [[ $shard =~ ^(lint|tests|rabbitmq4|[0-9]+/[0-9]+)$ ]] || {
+    echo "test-all.sh: there is no shard $shard; choose lint, tests, a part such as 2/6, or rabbitmq4;" \
+      "to select files by their path, use AREA" >&2
+    exit 2
+  }
 done
 
 status=0
+summary=()
 for shard; do
   echo "== shard $shard"
-  began=$SECONDS outcome=passed
-  run "$shard" || outcome=FAILED status=1
-  echo "== shard $shard $outcome after $((SECONDS - began)) s"
+  began=$SECONDS
+  outcome=passed
+  run_shard || outcome=FAILED status=1
+  summary+=("== shard $shard $outcome after $((SECONDS - began)) s")
 done
+echo "== commit $(git describe --always --dirty 2>/dev/null || echo unknown)"
+printf '%s\n' "${summary[@]}"
+[ $status != 0 ] || rm -f "${journals[@]}"
 exit $status

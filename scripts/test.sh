@@ -2,6 +2,7 @@
 # Everything a change must pass, cheapest first.
 # The slow tests are in test-all.sh.
 #   --lint   without pytest      --unit   only the unit tests      --all   the same as test-all.sh
+#   --area=WORD   only the test files with this word in their path, and no linter
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 
@@ -13,14 +14,14 @@ unset PYTHONDONTWRITEBYTECODE
 rm -f .venv/lib/python*/site-packages/a0_tinymlaas_coverage.pth
 
 part=all
-# Three more processes than there are processors: many tests wait for a broker, a drain or a lease.
-tests=(-n 5)
+tests=(-m "not slow" --junitxml=out/tests.xml)
 for argument in "$@"; do
   case $argument in
     --all) exec scripts/test-all.sh ;;
     --lint) part=lint ;;
-    --unit) part=unit tests=(-n 3 --skip-missing-tools tests/unit) ;;
-    *) echo "test.sh: unknown argument $argument (--all, --lint, --unit)" >&2 && exit 2 ;;
+    --unit) part=unit tests+=(--skip-missing-tools tests/unit) ;;
+    --area=*) part=area tests+=("$argument") ;;
+    *) echo "test.sh: unknown argument $argument (--all, --lint, --unit, --area=WORD)" >&2 && exit 2 ;;
   esac
 done
 
@@ -28,6 +29,8 @@ step() {
   printf '== %s\n' "$*"
   "$@"
 }
+
+[ "$part" != area ] || exec scripts/pytest-parallel.sh "${tests[@]}"
 
 step .venv/bin/ruff check .
 step .venv/bin/ruff format --check .
@@ -48,8 +51,6 @@ if [ "$part" = lint ]; then
   wait "$checker"
   exit
 fi
-# Compiles the tests once, which else each process of pytest would do at the same time.
-.venv/bin/pytest --collect-only -qq "${tests[@]}" >/dev/null 2>&1 || true
 [ -n "$(jobs -rp)" ] || wait "$checker"
-step .venv/bin/pytest "${tests[@]}" --durations=25 --junitxml=out/tests.xml -m "not slow"
+step scripts/pytest-parallel.sh "${tests[@]}"
 wait "$checker" || { echo "test.sh: mypy has found errors; see above" >&2 && exit 1; }

@@ -4,18 +4,17 @@ import gc
 import itertools
 import logging
 import signal
-import sys
 from collections.abc import Iterator
 from typing import Any
 
 import pytest
 from hypothesis import HealthCheck, settings
 
-from tests.support.distribution import UNIT, Groups, turn_of
 from tinymlaas.system import startup
 
 pytest_plugins = [
-    f"tests.support.{name}" for name in ("forking", "optional", "pairwise", "time_limits")
+    f"tests.support.{name}"
+    for name in ("forking", "optional", "pairwise", "time_limits", "parallel")
 ]
 
 # Under nohup, or in the background of a script, our children would ignore them.
@@ -27,17 +26,10 @@ settings.register_profile("shared", suppress_health_check=[HealthCheck.too_slow]
 settings.load_profile("shared")
 
 
-# The group marks of xdist 3.8 (--dist loadgroup) have no effect with pytest 9.2.
-def pytest_xdist_make_scheduler(config: Any, log: Any) -> Groups:
-    config.option.loadscopereorder = False  # it would begin with groups of many tests, long or not
-    return Groups(config, log)
-
-
 @pytest.hookimpl(tryfirst=True)  # before -m selects
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
     for _, same in itertools.groupby(items, lambda item: item.nodeid.partition("[")[0]):
         _narrow([item for item in same if not item.get_closest_marker("slow")])
-    items.sort(key=lambda item: turn_of(item.nodeid))
 
 
 def _narrow(cases: list[Any]) -> None:
@@ -47,14 +39,6 @@ def _narrow(cases: list[Any]) -> None:
         kept = named or cases[:: wide.kwargs.get("every", 1)]
         for case in set(cases) - set(kept):
             case.add_marker("slow")
-
-
-@pytest.hookimpl(trylast=True)
-def pytest_runtest_teardown(item: pytest.Item, nextitem: pytest.Item | None) -> None:
-    """Stop RabbitMQ and the S3 server before the unit tests: idle ones still take their share."""
-    running = sys.modules.get("tests.support.running")
-    if running and nextitem and UNIT in nextitem.nodeid and UNIT not in item.nodeid:
-        running.close()
 
 
 # By tinymlaas.cli.errors and tinymlaas.observability.logs.
@@ -84,10 +68,11 @@ class AtOnce:
 
 
 def pytest_configure(config: Any) -> None:
-    if not hasattr(config, "workerinput"):
+    if not config.option.processes:  # a parallel run prints its failures itself
         config.pluginmanager.register(AtOnce(config))
     startup.reduce_garbage_collection()
 
 
 def pytest_collection_finish() -> None:
+    gc.collect()  # a parallel run comes here for each file, and frozen garbage is never freed
     gc.freeze()  # thousands of tests, and all that they import, stay to the end

@@ -19,7 +19,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        shard: [quick, deploy, farm, vendors, compiler, commands, rabbitmq4]
+        shard: [lint, 1/6, 2/6, 3/6, 4/6, 5/6, 6/6, rabbitmq4]
     runs-on: ubuntu-24.04
     timeout-minutes: 360
     env:
@@ -42,3 +42,11 @@ jobs:
         run: |
           sudo git config --system safe.directory "$PWD"
           sudo --preserve-env=CI,EVERY_COMBINATION env "PATH=$PATH" make test-all SHARD="$SHARD"
+      - name: Keep the durations, for `make durations FROM=...`
+        if: ${{ !cancelled() && contains(matrix.shard, '/') }}
+        uses: actions/upload-artifact@043fb46d1a93c77aae656e7c1c64a875d1fc6a0a # v7.0.1
+        with:
+          name: durations-${{ strategy.job-index }}
+          path: |
+            out/durations.json
+            out/test-all/*.xml

@@ -2,19 +2,19 @@
 
 from __future__ import annotations
 
-import os
 from pathlib import Path
 
 import pytest
 
 from tests.integration.cli.runner import Cli
+from tests.support.parallel import is_worker
 
 
 @pytest.fixture(scope="session")
-def common(tmp_path_factory: pytest.TempPathFactory) -> Path:
+def common(tmp_path_factory: pytest.TempPathFactory, pytestconfig: pytest.Config) -> Path:
     """A folder for all processes of a test run: what one has built the others may take."""
     base = tmp_path_factory.getbasetemp()
-    folder = (base.parent if "PYTEST_XDIST_WORKER" in os.environ else base) / "common"
+    folder = (base.parent if is_worker(pytestconfig) else base) / "common"
     folder.mkdir(exist_ok=True)
     return folder
 

@@ -21,7 +21,7 @@ import pytest
 def covering(cases: Sequence[tuple[Hashable, ...]], given: set[int], each: int = 0) -> set[int]:
     """Return the indices of the cases to keep, which include those in `given`.
 
-    The choice is greedy and has no randomness, since every process of pytest-xdist repeats it.
+    The choice is greedy and has no randomness, so that every run has the same cases.
     """
     size = 1 if each else 2
     covers = [list(itertools.combinations(enumerate(case), size)) for case in cases]

@@ -126,6 +126,7 @@ def test_a_matrix_of_two_parameters_keeps_each_value_as_often_as_asked() -> None
 
 
 def test_github_runs_every_shard() -> None:
-    listed = subprocess.check_output([ROOT / "scripts/test-all.sh", "--list"], text=True).split()
     workflow = yaml.safe_load((ROOT / ".github/workflows/test-all.yml").read_text())
-    assert workflow["jobs"]["shard"]["strategy"]["matrix"]["shard"] == listed
+    first, *parts, last = workflow["jobs"]["shard"]["strategy"]["matrix"]["shard"]
+    assert f"set -- {first} tests {last}\n" in (ROOT / "scripts/test-all.sh").read_text()
+    assert parts == [f"{number + 1}/{len(parts)}" for number in range(len(parts))] != []
