@@ -9,7 +9,6 @@ from dataclasses import dataclass, field
 from typing import Any
 
 from tinymlaas.contract.base import Model
-from tinymlaas.contract.digest import digest_of
 from tinymlaas.contract.job.jobs import CandidateJob
 from tinymlaas.contract.job.order import CompileOrder, Payload
 from tinymlaas.contract.job.pool_messages import (
@@ -26,6 +25,7 @@ from tinymlaas.contract.job.task_kinds import (
     CompressTask,
     RunOriginalTask,
     TaskKind,
+    hash_inspection_options,
     kind_of,
 )
 from tinymlaas.contract.module.abilities import NONE, Abilities
@@ -74,10 +74,7 @@ class WorkItem:
 
 def inspection_hash(order: CompileOrder, service: str) -> str:
     """Return the digest of everything besides the model that an inspection depends on."""
-    shapes = {name: list(shape) for name, shape in order.shapes.items()}
-    signature = {"signature": order.signature} if order.signature is not None else {}
-    stream = {"stream": asked.model_dump(mode="json")} if (asked := order.streaming) else {}
-    return digest_of({"shapes": shapes, "service": service} | signature | stream)
+    return hash_inspection_options(order.shapes, order.signature, order.streaming, service)
 
 
 def make_quantise_task(order: CompileOrder) -> QuantiseTask:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from tinymlaas.compression import sandboxed
 from tinymlaas.compression.request import Request
 from tinymlaas.contract.device import CapabilityClass, Core
-from tinymlaas.contract.digest import digest_of, sha256
+from tinymlaas.contract.digest import sha256
 from tinymlaas.contract.front_ends.stream import StreamRequest
 from tinymlaas.contract.job.jobs import Inspection
 from tinymlaas.contract.job.pool_messages import (
@@ -17,18 +17,16 @@ from tinymlaas.contract.job.pool_messages import (
 from tinymlaas.contract.models.evaluation import Criteria
 from tinymlaas.contract.module.compression import Goal
 from tinymlaas.contract.progress import Silent
-from tinymlaas.frameworks import libraries
 from tinymlaas.models.state_pairs import may_declare_state
 from tinymlaas.samples.user_files.excerpts import UserFile
 from tinymlaas.storage import keys
-from tinymlaas.storage.finished_work import read_finished, write_derived_record
 from tinymlaas.system import guardian
 from tinymlaas.workers.build.build_tools import BuildTools
 from tinymlaas.workers.build.model_inspection import ModelSource, inspect_cached
 from tinymlaas.workers.build.module_loss import encode_original_outputs
 
 
-def compress_with_cache(
+def compress_model(
     work: QuantiseTask,
     asked: Compressing,
     files: tuple[UserFile, UserFile, UserFile | None, UserFile | None],
@@ -36,7 +34,7 @@ def compress_with_cache(
     seconds: float,
     bench: BuildTools,
 ) -> CompressionOutcome:
-    """Return the cached result of a model compression task, or run it and cache the result.
+    """Compress a model in the sandbox, or only run it, and store the files that this makes.
 
     `files` are the model, the calibration samples, the samples to judge by, and the student.
 
@@ -45,11 +43,6 @@ def compress_with_cache(
         CompilerCrashed: a library crashed or took longer than `seconds`.
     """
     store = bench.store
-    facts = {"work": work.model_dump(mode="json"), "service": service}
-    key = keys.quantisation_outcome(digest_of(facts | {"libraries": libraries.runtime_versions()}))
-    found = read_finished(store, key, CompressionOutcome)
-    if found is not None:
-        return found
     model, calibration, data, student = files
     module = None
     if work.stream is not None or work.features is not None or may_declare_state(model.data or b""):
@@ -96,16 +89,13 @@ def compress_with_cache(
         forms.append(CompressedForm(form=each.form, inspection=inspection))
     checking = encode_original_outputs(result.checking)
     store.put(keys.blob_of(checking), checking)
-    found = CompressionOutcome(
+    return CompressionOutcome(
         checking=sha256(checking),
         forms=tuple(forms),
         notes=result.notes,
         played=module is not None,
         plain=result.plain and result.plain.model_copy(update={"layers": ()}),
     )
-    used = [each.digest for each in (calibration, data, student) if each]
-    write_derived_record(store, key, found, model.digest, used)
-    return found
 
 
 def _matching_stream_request(original: Inspection | None) -> StreamRequest | None:

@@ -8,10 +8,11 @@ from functools import partial
 
 from tinymlaas import sandbox
 from tinymlaas.contract.codes import with_default_code
-from tinymlaas.contract.digest import digest_of, sha256
+from tinymlaas.contract.digest import sha256
 from tinymlaas.contract.errors import CompilerCrashed, UnsupportedModel
 from tinymlaas.contract.front_ends.stream import StreamRequest
 from tinymlaas.contract.job.jobs import Inspection
+from tinymlaas.contract.job.task_kinds import hash_inspection_options
 from tinymlaas.contract.models.heads import find_binary_score
 from tinymlaas.contract.models.model import ModelFormat, ModelSummary
 from tinymlaas.contract.progress import Progress
@@ -69,10 +70,8 @@ def inspect_cached(
         CompilerCrashed: the sandbox returned something that no inspection can find.
         StoreError: the store fails, or the model is missing from it.
     """
-    facts: dict[str, object] = {"shapes": {k: list(v) for k, v in shapes.items()}}
-    facts |= {"service": service} | ({"signature": signature} if signature is not None else {})
-    facts |= {"stream": stream.model_dump(mode="json")} if stream is not None else {}
-    key = keys.model_summary(model.digest, digest_of(facts)[:40])
+    options = hash_inspection_options(shapes, signature, stream, service)
+    key = keys.model_summary(model.digest, options[:40])
     compute = partial(_inspect, model, shapes, store, progress, signature, stream)
     return load_or_compute(store, key, Inspection, compute)
 

@@ -12,12 +12,13 @@ from pathlib import Path
 from tinymlaas import sandbox
 from tinymlaas.compression.plain import improve_for_int8
 from tinymlaas.contract.codes import with_default_code
-from tinymlaas.contract.digest import digest_of, sha256
+from tinymlaas.contract.digest import sha256
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.front_ends.features import GivenFeatures
 from tinymlaas.contract.front_ends.sensor import Sensor
 from tinymlaas.contract.front_ends.stream import StreamRequest
 from tinymlaas.contract.job.jobs import Inspection
+from tinymlaas.contract.job.pool_messages import ModelFile, QuantiseTask
 from tinymlaas.contract.models.evaluation import Criteria, Meaning, TaskName
 from tinymlaas.contract.models.model import ModelSummary
 from tinymlaas.contract.progress import Progress, Silent
@@ -56,6 +57,7 @@ from tinymlaas.storage.port import ObjectStore
 from tinymlaas.system import guardian
 from tinymlaas.system.startup import module_names
 from tinymlaas.workers.build.model_inspection import preload_tensorflow
+from tinymlaas.workers.build.task_keys import make_result_key
 
 SECONDS = 1800.0
 WHO = "quantise"
@@ -115,34 +117,26 @@ class Request:
         assert isinstance(self.calibration, bytes)  # noqa: S101 - a file stays outside
         return Excerpt.whole(self.calibration)
 
-    def cache_key(self, calibration: str, libraries_used: str) -> str:
-        """Return this quantisation's cache key: a digest of all that can change its result."""
-        facts = {
-            "model": sha256(self.model),
-            "calibration": calibration,
-            "activations": self.activations,
-            "shapes": {name: list(shape) for name, shape in (self.shapes or {}).items()},
-            "libraries": libraries_used,
-            "references": libraries.runtime_versions(),
-            "service": service_sources_digest(),
-        }
-        if self.signature is not None:
-            facts["signature"] = self.signature
-        if self.features is not None:
-            facts["features"] = self.features.model_dump_json()
-        if self.stream is not None:
-            facts["stream"] = self.stream.model_dump_json()
-        if self.sensor is not None:
-            facts["sensor"] = self.sensor.model_dump_json()
-        if self.precisions is not None:
-            facts["precisions"] = list(self.precisions)
-        if self.updatable:
-            facts["updatable"] = "yes"
-        if self.classes:
-            facts["classes"] = digest_of(list(self.classes))
-        if isinstance(self.data, UserFile):
-            facts["data"] = [self.data.digest, self.data_name]
-        return digest_of(facts | self.criteria.facts())
+    def to_task(self) -> QuantiseTask:
+        """Return the task for this request, so that `quantize` and jobs share stored results."""
+        data = None
+        if isinstance(self.data, UserFile):  # its name appears in the report
+            data = ModelFile(digest=self.data.digest, filename=ascii(self.data_name))
+        # Not validated: the quantiser explains wrong shapes better than pydantic does.
+        return QuantiseTask.model_construct(
+            model=ModelFile(digest=sha256(self.model)),
+            samples=ModelFile(digest=self.calibration_file.digest),
+            activations=Activations(self.activations),
+            shapes={name: tuple(shape) for name, shape in sorted((self.shapes or {}).items())},
+            signature=self.signature,
+            features=self.features,
+            stream=self.stream,
+            classes=self.classes,
+            criteria=self.criteria.stated(),
+            data=data,
+            sensor=self.sensor,
+            updatable=self.updatable,
+        )
 
 
 def quantise(request: Request, scratch: Path) -> Quantised:
@@ -315,7 +309,6 @@ def quantise_with_cache(
         request = replace(request, stream=request.stream or StreamRequest(), data=None)
     with guardian.scratch_folder("quantise") as scratch:
         progress.stage(WHO, "reading the model")
-        file = request.calibration_file
         source = sandbox.call(
             precheck.detect_format,
             request.model,
@@ -331,13 +324,14 @@ def quantise_with_cache(
         report = stored.report.model_copy(update={"cached": True})
         return stored.model_copy(update={"report": report})
 
+    task = request.to_task()
     used = libraries.require_libraries(source)
     return load_or_compute(
         store,
-        keys.quantisation_outcome(request.cache_key(file.digest, used)),
+        make_result_key(task, service_sources_digest(), used, request.precisions),
         QuantisationOutcome,
         lambda: _quantise_in_sandbox(request, source, store, seconds, progress),
-        inputs=(sha256(request.model), file.digest),
+        inputs=(task.model.digest, task.samples.digest),
         reuse=reuse,
     )
 

@@ -1,6 +1,7 @@
 """Does the work of each kind that `contract.job.task_kinds` declares.
 
 A handler imports its libraries when it is called, since each pool has only some of them.
+It looks its result up, and stores it, through `load_or_compute`.
 """
 
 from __future__ import annotations
@@ -33,18 +34,21 @@ from tinymlaas.contract.job.task_kinds import (
     TaskKind,
     TrainTask,
 )
-from tinymlaas.contract.job.training import TrainingOutcome
+from tinymlaas.contract.job.training import TrainedModel, TrainingOutcome
 from tinymlaas.contract.models.evaluation import Criteria
 from tinymlaas.contract.module.board_times import BoardTimes
 from tinymlaas.contract.module.timing import Times
-from tinymlaas.contract.results.quantisation import QuantisationOutcome
+from tinymlaas.contract.results.quantisation import FloatFormat, QuantisationOutcome
 from tinymlaas.contract.tensors import DType
+from tinymlaas.frameworks import libraries
 from tinymlaas.samples.user_files.excerpts import UserFile
 from tinymlaas.storage import keys
+from tinymlaas.storage.finished_work import load_or_compute
 from tinymlaas.workers.build.build_tools import BuildTools
 from tinymlaas.workers.build.candidate import build
 from tinymlaas.workers.build.model_inspection import ModelSource, inspect_cached
 from tinymlaas.workers.build.signing import load_module
+from tinymlaas.workers.build.task_keys import make_result_key
 
 Handler = Callable[[Inputs, PoolTask, BuildTools], Result]
 HANDLERS: dict[TaskKind[Any, Any], Handler[Any, Any]] = {}
@@ -114,21 +118,33 @@ def _compare(work: CompareTask, task: PoolTask, bench: BuildTools) -> int:
 
 
 def compare_with_framework(work: CompareTask, service: str, bench: BuildTools) -> int:
-    """Compare a Keras model with its conversion; see `compare_with_cache`."""
-    from tinymlaas.workers.build.framework_check import compare_with_cache
+    """Compare a Keras model with its conversion, unless that is stored; count the samples."""
+    from tinymlaas.workers.build.framework_check import Comparison, compare_with_conversion
 
-    return compare_with_cache(work, lambda file: _load_file(file, bench), service, bench)
+    def compare() -> Comparison:
+        return compare_with_conversion(work, lambda file: _load_file(file, bench), bench)
+
+    key = make_result_key(work, service, libraries.require_libraries(FloatFormat.KERAS))
+    found = load_or_compute(bench.store, key, Comparison, compare, inputs=[work.model.digest])
+    return found.compared_samples
 
 
 @handles(kinds.TRAIN)
 def _train(work: TrainTask, task: PoolTask, bench: BuildTools) -> TrainingOutcome:
-    from tinymlaas.workers.build.trained_model import train_with_cache
+    from tinymlaas.training.sandboxed import WHO
+    from tinymlaas.workers.build.trained_model import list_library_versions, train_model
 
-    def load() -> bytes:
-        return _file_bytes(_load_file(work.recordings, bench))
+    def train() -> TrainedModel:
+        recordings = _file_bytes(_load_file(work.recordings, bench))
+        return train_model(recordings, work.goal, task.seconds, bench)
 
-    recordings = work.recordings.digest
-    trained = train_with_cache(recordings, load, work.goal, task.service, task.seconds, bench)
+    def reuse(stored: TrainedModel) -> TrainedModel:
+        bench.progress.end(WHO, "done, in the store")
+        return stored
+
+    key = make_result_key(work, task.service, list_library_versions())
+    inputs = [work.recordings.digest]
+    trained = load_or_compute(bench.store, key, TrainedModel, train, inputs=inputs, reuse=reuse)
     return TrainingOutcome(trained=trained)
 
 
@@ -172,13 +188,19 @@ def quantise_model(
 @handles(kinds.RUN_ORIGINAL)
 @handles(kinds.COMPRESS)
 def _compress(work: CompressTask, task: PoolTask, bench: BuildTools) -> CompressionOutcome:
-    from tinymlaas.workers.build.compressed_model import compress_with_cache
+    from tinymlaas.workers.build.compressed_model import compress_model
 
     asked = work.compressing
-    data = _load_file(asked.data, bench) if asked.data else None
-    student = _load_file(asked.student, bench) if asked.student else None
-    files = _load_file(work.model, bench), _load_file(work.samples, bench), data, student
-    return compress_with_cache(work, asked, files, task.service, task.seconds, bench)
+
+    def compress() -> CompressionOutcome:
+        data = _load_file(asked.data, bench) if asked.data else None
+        student = _load_file(asked.student, bench) if asked.student else None
+        files = _load_file(work.model, bench), _load_file(work.samples, bench), data, student
+        return compress_model(work, asked, files, task.service, task.seconds, bench)
+
+    key = make_result_key(work, task.service)
+    inputs = [each.digest for each in (work.model, work.samples, asked.data, asked.student) if each]
+    return load_or_compute(bench.store, key, CompressionOutcome, compress, inputs=inputs)
 
 
 @handles(kinds.JUDGE)

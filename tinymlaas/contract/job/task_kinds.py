@@ -7,13 +7,14 @@ A kind's handler is the function marked with ``@handles(KIND)`` in `workers.task
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any, Generic, Literal, TypeVar
 
 from tinymlaas.contract.base import Model
 from tinymlaas.contract.digest import digest_of
 from tinymlaas.contract.front_ends.sensor import Sensor
+from tinymlaas.contract.front_ends.stream import StreamRequest
 from tinymlaas.contract.job.jobs import CandidateJob, Inspection, Outcome
 from tinymlaas.contract.job.order import Shape, TensorName
 from tinymlaas.contract.job.pool_messages import (
@@ -131,6 +132,21 @@ class SampleResults(Model):
     evaluation: Evaluation | None = None
     check: SampleCheck | None = None
     loss: MeasuredLoss | None = None
+
+
+def hash_inspection_options(
+    shapes: Mapping[str, Sequence[int]],
+    signature: str | None,
+    stream: StreamRequest | None,
+    service: str,
+) -> str:
+    """Return the digest under which every release stores an inspection beside its model."""
+    facts: dict[str, object] = {"shapes": dict(shapes), "service": service}
+    if signature is not None:
+        facts["signature"] = signature
+    if stream is not None:
+        facts["stream"] = stream.model_dump(mode="json")
+    return digest_of(facts)
 
 
 def _compression_label(task: CompressTask) -> str:
