@@ -3,10 +3,9 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from contextlib import ExitStack, contextmanager
+from contextlib import contextmanager
 from functools import partial
 from typing import Any
-from unittest.mock import patch
 
 from tinymlaas.frameworks.classical import folding, gaussians, tree_estimators
 from tinymlaas.frameworks.classical.tree_model import OPSETS, Link, TreeInputs
@@ -19,31 +18,38 @@ _OPTIONS = {name: [True, False] for name in ("zipmap", "raw_scores", "nocl")}
 
 @contextmanager
 def use_own_converters(parts: list[Any]) -> Iterator[None]:
-    """Have skl2onnx use our converters for the estimators `parts`, and restore it afterwards."""
-    from skl2onnx import _parse
+    """Have skl2onnx use our converters for the estimators `parts`.
+
+    Afterwards, all that was registered within this context is undone, for the user's own
+    conversions. skl2onnx has no public way to do that.
+    """
+    from skl2onnx._parse import sklearn_parsers_map
     from skl2onnx._supported_operators import sklearn_operator_name_map
-    from skl2onnx.common._registration import register_converter, register_shape_calculator
     from skl2onnx.operator_converters import isolation_forest
 
-    register_converter(_ALIAS, _convert_trees, overwrite=True, options=_OPTIONS)
-    register_shape_calculator(_ALIAS, _declare_shapes, overwrite=True)
-    register_converter(_GAUSSIAN, _convert_gaussians, overwrite=True)
-    register_shape_calculator(_GAUSSIAN, lambda operator: None, overwrite=True)
-    normal = {
-        type(each) for each in parts if gaussians.is_mixture(each) or gaussians.is_envelope(each)
-    }
-    kinds = {type(each) for each in parts if tree_estimators.is_tree_estimator(each)}
-    add_tree = partial(_add_isolation_tree, isolation_forest.add_tree_to_attribute_pairs)
-    with ExitStack() as patches:
-        for each in (
-            patch.dict(sklearn_operator_name_map, dict.fromkeys(kinds, _ALIAS)),
-            patch.dict(_parse.sklearn_parsers_map, dict.fromkeys(kinds, _declare_outputs)),
-            patch.dict(sklearn_operator_name_map, dict.fromkeys(normal, _GAUSSIAN)),
-            patch.dict(_parse.sklearn_parsers_map, dict.fromkeys(normal, _declare_gaussians)),
-            patch.object(isolation_forest, "add_tree_to_attribute_pairs", add_tree),
-        ):
-            patches.enter_context(each)
+    tables = [(table, dict(table)) for table in (sklearn_operator_name_map, sklearn_parsers_map)]
+    add_tree = isolation_forest.add_tree_to_attribute_pairs
+    try:
+        isolation_forest.add_tree_to_attribute_pairs = partial(_add_isolation_tree, add_tree)
+        for part in parts:
+            _register_converter(part)
         yield
+    finally:
+        isolation_forest.add_tree_to_attribute_pairs = add_tree
+        for table, before in tables:
+            table.update(before)
+            for added in table.keys() - before.keys():
+                del table[added]
+
+
+def _register_converter(part: Any) -> None:
+    from skl2onnx import update_registered_converter
+
+    register = partial(update_registered_converter, type(part))
+    if gaussians.is_mixture(part) or gaussians.is_envelope(part):
+        register(_GAUSSIAN, lambda operator: None, _convert_gaussians, parser=_declare_gaussians)
+    elif tree_estimators.is_tree_estimator(part):
+        register(_ALIAS, _declare_shapes, _convert_trees, parser=_declare_outputs, options=_OPTIONS)
 
 
 def _add_isolation_tree(

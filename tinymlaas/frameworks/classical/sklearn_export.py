@@ -16,7 +16,7 @@ from tinymlaas.frameworks.classical.column_flow import list_branches
 from tinymlaas.frameworks.classical.feature_maps import to_pca
 from tinymlaas.frameworks.classical.formulas import is_users_transformer
 from tinymlaas.frameworks.classical.sklearn_converters import use_own_converters
-from tinymlaas.frameworks.classical.transformers import use_own_transformers
+from tinymlaas.frameworks.classical.transformers import register_own_transformers
 from tinymlaas.frameworks.classical.tree_model import OPSETS
 from tinymlaas.frameworks.classical.wrappers import is_kind, select_columns, unwrap
 from tinymlaas.models.classical_libraries import is_model, require_libraries
@@ -71,7 +71,8 @@ def export_estimator(model: Any, features: int, *, raw_scores: bool = False) -> 
         svm._probA = svm._probB = np.empty(0)
     elif raw_scores and hasattr(model, "predict_proba"):
         options[id(last_step(model))] = {"raw_scores": True}
-    with _TABLES, use_own_converters(parts), use_own_transformers(parts):
+    with _TABLES, use_own_converters(parts):
+        register_own_transformers(parts)
         _reject_unknown_steps(model)
         proto = convert_sklearn(
             model,

@@ -2,11 +2,10 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
-from contextlib import contextmanager, suppress
+from collections.abc import Callable
+from contextlib import suppress
 from functools import partial
 from typing import Any
-from unittest.mock import patch
 
 import numpy as np
 
@@ -62,25 +61,22 @@ _FUNCTIONS: tuple[tuple[Callable[[Array], Array], _Write], ...] = (
 )
 
 
-@contextmanager
-def use_own_transformers(parts: list[Any]) -> Iterator[None]:
-    """Have skl2onnx use our converters for the encoders, imputers and functions among `parts`."""
-    from skl2onnx._parse import sklearn_parsers_map
-    from skl2onnx._supported_operators import sklearn_operator_name_map
-    from skl2onnx.common._registration import register_converter, register_shape_calculator
+def register_own_transformers(parts: list[Any]) -> None:
+    """Have skl2onnx use our converters for the encoders, imputers and functions among `parts`.
 
-    register_converter(_ALIAS, _convert, overwrite=True)
-    register_shape_calculator(_ALIAS, _declare_shape, overwrite=True)
+    Call it within `use_own_converters`, which undoes this.
+    """
+    from skl2onnx import update_registered_converter, update_registered_parser
+    from skl2onnx._supported_operators import sklearn_operator_name_map
+
     names = (*ENCODERS, "SimpleImputer", "FunctionTransformer", *_FEATURE_MAPS)
     kinds = {type(each) for each in parts if is_kind(each, *names)}
     own = {type(each) for each in parts if is_users_transformer(each)}
     kinds |= own - sklearn_operator_name_map.keys()  # the user may have registered a converter
-    splitters = {type(each) for each in parts if hasattr(each, "transformers_")}
-    with (
-        patch.dict(sklearn_operator_name_map, dict.fromkeys(kinds, _ALIAS)),
-        patch.dict(sklearn_parsers_map, dict.fromkeys(splitters, _parse_column_transformer)),
-    ):
-        yield
+    for kind in kinds:
+        update_registered_converter(kind, _ALIAS, _declare_shape, _convert)
+    for splitter in {type(each) for each in parts if hasattr(each, "transformers_")}:
+        update_registered_parser(splitter, _parse_column_transformer)
 
 
 def add_inverse(nodes: Builder, transformer: Any, x: str) -> str:
@@ -202,12 +198,14 @@ def _list_indicated_columns(imputer: Any) -> list[int]:
     return list(imputer.indicator_.features_) if imputer.add_indicator else []
 
 
-def _parse_column_transformer(scope: Any, step: Any, inputs: Any, **more: Any) -> Any:
+def _parse_column_transformer(
+    scope: Any, model: Any, inputs: Any, custom_parsers: Any = None
+) -> Any:
     """Give skl2onnx the width of the input, which it knows only for a pipeline's first step."""
     from skl2onnx._parse import _parse_sklearn_column_transformer
 
-    inputs[0].type.shape = [1, step.n_features_in_]
-    return _parse_sklearn_column_transformer(scope, step, inputs, **more)
+    inputs[0].type.shape = [1, model.n_features_in_]
+    return _parse_sklearn_column_transformer(scope, model, inputs, custom_parsers)
 
 
 def _declare_shape(operator: Any) -> None:
