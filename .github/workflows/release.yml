@@ -14,7 +14,16 @@ defaults:
     shell: bash
 
 jobs:
+  test:
+    uses: ./.github/workflows/test.yml
+    permissions: {contents: read}
+
+  test-all:
+    uses: ./.github/workflows/test-all.yml
+    permissions: {contents: read}
+
   release:
+    needs: [test, test-all]
     runs-on: ubuntu-24.04
     timeout-minutes: 240
     permissions:
@@ -64,6 +73,11 @@ jobs:
           pip install --constraint constraints.txt hatchling ".[farm,deploy]"
           python -m deploy.check
           python -m hatchling build -t wheel -d out
+
+      - name: Install the wheel, and compile with it
+        run: |
+          sudo sysctl --ignore kernel.apparmor_restrict_unprivileged_userns=0
+          scripts/try-wheel.sh out/tinymlaas-*.whl
 
       - name: Unpack the source trees
         run: |

@@ -6,6 +6,7 @@ on:
     - cron: "17 2 * * 6"
     - cron: "17 2 1 * *" # once a month the test matrices are not thinned out
   workflow_dispatch:
+  workflow_call: # by a release
 
 permissions:
   contents: read
