@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import functools
 import os
+import re
 import shutil
 import subprocess
 import sys
@@ -22,6 +24,7 @@ VARIANTS = _HERE / "variants"
 # Images built locally have no digest, and one overlay must not use anything outside the cluster.
 _UNPINNED, _CLOSED = {"dev"}, {"air-gapped"}
 _SECONDS = 300
+_MIN_KUBECTL = (1, 36)  # as in pyproject.toml
 
 
 def overlays(k8s: Path = K8S) -> list[Path]:
@@ -63,7 +66,7 @@ def completed(found: list[Object]) -> list[Object]:
 
 def objects(folder: Path) -> list[Object]:
     """Return the objects that kustomize renders from `folder`; see `render_all`."""
-    command = [_kubectl(), "kustomize", str(folder)]
+    command = [find_kubectl(os.environ.get("PATH", "")), "kustomize", str(folder)]
     seldom = {"GOGC": "400", **os.environ}  # by default, a fifth of its time is GC
     try:
         ran = subprocess.run(
@@ -79,9 +82,32 @@ def objects(folder: Path) -> list[Object]:
     return [each for each in yaml.load_all(ran.stdout, Loader=loader) if each]
 
 
-def _kubectl() -> str:
-    beside = str(Path(sys.executable).parent)
-    found = shutil.which("kubectl", path=os.pathsep.join((beside, os.environ.get("PATH", ""))))
+@functools.cache
+def find_kubectl(path: str) -> str:
+    """Return the first recent kubectl in the folders of `path`, or else the wheel's.
+
+    The wheel's comes last because a third party packages it.
+
+    Raises:
+        UsageError: there is no kubectl.
+    """
+    beside = Path(sys.executable).parent
+    for folder in path.split(os.pathsep):
+        found = shutil.which("kubectl", path=folder) if Path(folder) != beside else None
+        if found and _read_version(found) >= _MIN_KUBECTL:
+            return found
+    found = shutil.which("kubectl", path=os.pathsep.join((str(beside), path)))
     if found is None:
         raise UsageError(f"there is no kubectl: {extras.install_command('deploy')}")
     return found
+
+
+def _read_version(kubectl: str) -> tuple[int, ...]:
+    """Return the major and minor version of `kubectl`, or nothing if it does not run."""
+    command = [kubectl, "version", "--client"]
+    try:
+        ran = subprocess.run(command, capture_output=True, check=True, timeout=_SECONDS)
+    except (OSError, subprocess.SubprocessError):
+        return ()
+    found = re.search(rb"Client Version: v(\d+)\.(\d+)", ran.stdout)
+    return tuple(map(int, found.groups())) if found else ()
