@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# Install what the slow tests of images, chart, manifests, Windows, debug probes, MicroPython, a second S3 server, an ingress and the examples in Go and JavaScript run; programs go to .cache/cluster-tools/bin.
-# The programs of the Kubernetes node go to .cache/node-tools, Renode to .cache/renode, MinIO to .cache/minio, nginx to .cache/nginx, and MicroPython to .cache/micropython.
+# Install what the slow tests of images, chart, manifests, Windows, debug probes, MicroPython, other S3 servers, an ingress and the examples in Go and JavaScript run; programs go to .cache/cluster-tools/bin.
+# The programs of the Kubernetes node go to .cache/node-tools, Renode to .cache/renode, MinIO to .cache/minio, SeaweedFS to .cache/seaweedfs, nginx to .cache/nginx, and MicroPython to .cache/micropython.
 # Tests whose program is missing are skipped, or fail with CI=true.
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
@@ -25,6 +25,8 @@ fi
   micromamba create --quiet --yes --prefix "$PWD/.cache/renode" --channel conda-forge renode-cli=1.16
 [ -x .cache/minio/bin/minio ] ||
   micromamba create --quiet --yes --prefix "$PWD/.cache/minio" --channel conda-forge minio-server
+[ -x .cache/seaweedfs/bin/weed ] ||
+  micromamba create --quiet --yes --prefix "$PWD/.cache/seaweedfs" --channel conda-forge 'seaweedfs>=4.18'
 [ -x .cache/nginx/bin/nginx ] ||
   micromamba create --quiet --yes --prefix "$PWD/.cache/nginx" --channel conda-forge nginx
 [ -x .cache/micropython/bin/micropython ] ||

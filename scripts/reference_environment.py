@@ -223,6 +223,12 @@ VARIABLES = (
         "Debian's",
     ),
     Variable(
+        "TINYMLAAS_WEED",
+        "`farm up`",
+        "[your own SeaweedFS program](../security.md#whose-programs-we-run), 4.18 or newer",
+        "the one that pip has installed",
+    ),
+    Variable(
         "TINYMLAAS_REMOVED_TENANTS",
         "scheduler",
         "[removed tenants](../tenants.md), separated by commas or spaces; their "

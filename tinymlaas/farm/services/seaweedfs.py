@@ -1,23 +1,20 @@
-"""Runs a private S3 server (SeaweedFS from PyPI): one process, all its files in one folder."""
+"""Runs a private S3 server (SeaweedFS): one process, all its files in one folder."""
 
 from __future__ import annotations
 
 import contextlib
 import json
 import os
-import shutil
-import sys
 from collections.abc import Mapping
 from pathlib import Path
 
-from tinymlaas.contract.errors import Failure
+from tinymlaas.farm.services import weed_program
 from tinymlaas.farm.services.ports import COMPANION
 from tinymlaas.farm.services.private import PrivateServer
 from tinymlaas.farm.services.process import NotReady, ServerProcess
 from tinymlaas.farm.services.state import State
 from tinymlaas.storage.rights import Rights, operator_rights, seaweedfs_actions
 from tinymlaas.storage.seaweedfs_compaction import MASTER_VARIABLE
-from tinymlaas.system import extras
 
 ENDPOINT_VARIABLE = "TINYMLAAS_S3_ENDPOINT"
 BUCKET_VARIABLE = "TINYMLAAS_S3_BUCKET"
@@ -25,6 +22,12 @@ REGION = "us-east-1"
 _READY = ".ready"  # an object outside our layout, which the readiness probe reads
 _READY_SECONDS = 60.0
 _SOCKETS = ("master", "volume", "filer", "admin", "s3")
+# SeaweedFS 4.18 lacks these.
+_NEWER_FLAGS = (
+    "-volume.max=1000",  # when they run out, writes fail with a 500
+    "-s3.port.lance=0",
+    "-s3.autoCreateBucket=false",
+)
 
 
 class SeaweedFS(PrivateServer):
@@ -92,7 +95,10 @@ class SeaweedFS(PrivateServer):
         return self.environment | own
 
     def _launch(self, state: State) -> None:
-        (self._folder / "data").mkdir(exist_ok=True)
+        data = self._folder / "data"
+        data.mkdir(exist_ok=True)
+        program = weed_program.find_program()
+        weed_program.claim_folder(program, self._folder, has_data=any(data.iterdir()))
         identities = self._folder / "s3.json"
         identities.touch(0o600)
         users = {name: (self._secret_of(name), rights) for name, rights in self._roles.items()}
@@ -153,8 +159,10 @@ class SeaweedFS(PrivateServer):
 
 def _server_command(ports: tuple[int, ...]) -> list[str]:
     master, volume, filer, admin, s3 = ports
+    program = weed_program.find_program()
+    known = weed_program.list_flags(program)
     return [
-        _find_weed_program(),
+        program,
         "-logtostderr=true",
         "mini",
         "-dir=data",
@@ -167,7 +175,6 @@ def _server_command(ports: tuple[int, ...]) -> list[str]:
         "-master.resumeState=false",
         "-master.volumeSizeLimitMB=64",
         f"-volume.port={volume}",
-        "-volume.max=1000",  # when they run out, writes fail with a 500
         f"-filer.port={filer}",
         "-filer.localSocket=filer.sock",  # relative, as a socket's path must be short
         "-webdav=false",
@@ -177,21 +184,9 @@ def _server_command(ports: tuple[int, ...]) -> list[str]:
         "-s3.localSocket=s3.sock",
         "-s3.config=s3.json",
         "-s3.port.iceberg=0",
-        "-s3.port.lance=0",
         "-s3.allowDeleteBucketNotEmpty=false",
-        "-s3.autoCreateBucket=false",
+        *(flag for flag in _NEWER_FLAGS if flag.partition("=")[0] in known),
     ]
-
-
-def _find_weed_program() -> str:
-    """Path of `weed`: beside our Python, where pip puts it, or anywhere on the path."""
-    beside = str(Path(sys.executable).parent)
-    found = shutil.which("weed", path=os.pathsep.join((beside, os.environ.get("PATH", ""))))
-    if found is None:
-        raise Failure(
-            f"there is no weed program (SeaweedFS, the S3 server): {extras.install_command('farm')}"
-        )
-    return found
 
 
 def _environment(folder: Path) -> dict[str, str]:

@@ -165,9 +165,7 @@ def test_rabbitmq_keeps_its_messages_when_its_folder_is_moved(used, tmp_path: Pa
 def test_a_server_that_cannot_start_says_why(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(
-        "tinymlaas.farm.services.seaweedfs._find_weed_program", lambda: "/bin/false"
-    )
+    monkeypatch.setattr(seaweedfs, "_server_command", lambda _: ["/bin/false"])
     with pytest.raises(Failure, match="ended while starting"):
         SeaweedFS(tmp_path).start()
     monkeypatch.undo()
