@@ -1,6 +1,6 @@
 """What every object store must do: the shipped fake and the real adapters, one suite.
 
-S3 is two real servers; see `tests.support.running` and `tests.support.minio`.
+S3 is three real servers: SeaweedFS from PyPI and from conda-forge, and MinIO.
 """
 
 from __future__ import annotations
@@ -30,12 +30,14 @@ STORES: dict[str, Callable[[Path, Request], ObjectStore]] = {
     "directory": lambda path, _request: DirectoryStore(path),
     "s3": lambda _path, request: request.getfixturevalue("s3_store"),
     "minio": lambda _path, request: request.getfixturevalue("minio_store"),
+    "conda-weed": lambda _path, request: request.getfixturevalue("conda_store"),
 }
+SLOW_STORES = [pytest.param(name, marks=pytest.mark.slow) for name in ("minio", "conda-weed")]
 OUTCOME = keys.action_outcome("cc", "0" * 64)
 BLOB = keys.blob_of(b"data")
 
 
-@pytest.fixture(params=["directory", "memory", "s3", pytest.param("minio", marks=pytest.mark.slow)])
+@pytest.fixture(params=["directory", "memory", "s3", *SLOW_STORES])
 def store(request: Request, tmp_path: Path) -> ObjectStore:
     return STORES[request.param](tmp_path / "store", request)
 
