@@ -14,11 +14,13 @@ from tinymlaas.contract.compiler_names import WEIGHTS_BLOCK
 from tinymlaas.contract.job.client_messages import JobState
 from tinymlaas.contract.job.jobs import Outcome
 from tinymlaas.contract.job.pool_messages import FinishTask, TaskEnd, TaskStatus
+from tinymlaas.contract.module.manifest import Level
 from tinymlaas.contract.module.module_record import (
     COMPRESSED,
     DISTILLED,
     QUANTISED,
     JobFacts,
+    ModuleLimits,
     Origin,
     OriginStep,
     TimeLimit,
@@ -155,22 +157,37 @@ def _collect_facts(plan: Plan, row: CandidateRow, winner: CandidateReport) -> Jo
         origin=None if origin == Origin(model=order.model.digest) else origin,
         training=plan.model.trained.report if plan.model.trained else None,
         time_limit=_find_time_limit(plan, row, winner) if is_updatable else None,
+        limits=_collect_limits(plan, row, winner) if is_updatable or plan.model.trained else None,
     )
+
+
+def _collect_limits(plan: Plan, row: CandidateRow, winner: CandidateReport) -> ModuleLimits:
+    """Return the job's limits. A loss that was accepted for this model is not for later ones."""
+    order = plan.order
+    limits = dict(order.race.limits) | {"accept_loss": False}
+    if plan.model.trained and order.prepared:
+        limits["accuracy"] = order.prepared.min_accuracy
+    # A measured time would give the module other bytes in each job.
+    took = None if winner.cycle_level is Level.MEASURED else winner.worst_milliseconds
+    pace = _find_pace(row, winner)
+    return ModuleLimits(**limits, sequence=order.sequence, milliseconds=took, pace=pace)
 
 
 def _find_time_limit(plan: Plan, row: CandidateRow, winner: CandidateReport) -> TimeLimit | None:
     """Return the tighter of the job's limit on time and the time between a stream's hops."""
-    seconds, pace = plan.order.race.limits.seconds, winner.real_time
-    limits = (
-        (winner.worst_milliseconds, seconds and 1e3 * seconds),
-        (winner.milliseconds, pace and 1e3 / pace.hops_per_second),
-    )
-    found = (
-        TimeLimit(milliseconds=took, most_milliseconds=most, board=row.board)
-        for took, most in limits
-        if took and isinstance(most, float)
-    )
-    return min(found, key=lambda each: each.most_milliseconds / each.milliseconds, default=None)
+    pace = _find_pace(row, winner)
+    seconds = plan.order.race.limits.seconds
+    if not (seconds and (took := winner.worst_milliseconds)):
+        return pace
+    stated = TimeLimit(milliseconds=took, most_milliseconds=1e3 * seconds, board=row.board)
+    return stated.tighter(pace)
+
+
+def _find_pace(row: CandidateRow, winner: CandidateReport) -> TimeLimit | None:
+    if not (winner.real_time and winner.milliseconds):
+        return None
+    most = 1e3 / winner.real_time.hops_per_second
+    return TimeLimit(milliseconds=winner.milliseconds, most_milliseconds=most, board=row.board)
 
 
 def _list_steps(plan: Plan, row: CandidateRow) -> tuple[OriginStep, ...]:

@@ -22,7 +22,7 @@ from tinymlaas.evaluate.limits import (
 )
 from tinymlaas.evaluate.text import headline
 
-_AGAINST_ORIGINAL = (MetricName.ERROR, MetricName.DISAGREEMENT, MetricName.COSINE)
+AGAINST_ORIGINAL = (MetricName.ERROR, MetricName.DISAGREEMENT, MetricName.COSINE)
 
 
 @dataclass(frozen=True, slots=True)
@@ -50,8 +50,8 @@ class QualityChecks:
         """Add broken quality limits and warnings to `report`. `own` is its module's evaluation."""
         if own is not None and report.own_arithmetic is not None:
             # These are against its compiler's model, and would hide what quantising has changed.
-            own = own.with_metrics([m for m in own.all_metrics if m.name not in _AGAINST_ORIGINAL])
-        found = self._check_evaluation(own, report.anomaly_threshold)
+            own = own.with_metrics([m for m in own.all_metrics if m.name not in AGAINST_ORIGINAL])
+        found = self.check_evaluation(own, report.anomaly_threshold)
         facts = {"shortfalls": found.broken or None, "doubts": found.doubts or None}
         return report.model_copy(update=facts)
 
@@ -68,14 +68,15 @@ class QualityChecks:
             return report.model_copy(update={"doubts": doubts})
         return report
 
-    def _check_evaluation(
+    def check_evaluation(
         self, own: Evaluation | None, threshold: AnomalyThreshold | None
     ) -> Findings:
+        """Check a module by its `own` evaluation, and by the `threshold` in its header."""
         named, compared = self.limits.metrics or (), self.compared
         other = compared
         if not self.quantised:
             # The model as given is the original, from which a verified module does not differ.
-            named = tuple(each for each in named if each.name not in _AGAINST_ORIGINAL)
+            named = tuple(each for each in named if each.name not in AGAINST_ORIGINAL)
             compared, other = None, compared and _original_metrics(compared)
         untested = False
         if threshold is not None:
@@ -116,7 +117,7 @@ def check_own_arithmetic(report: CandidateReport, limits: Limits) -> CandidateRe
     loss = report.own_arithmetic.loss if report.own_arithmetic else None
     if loss is None or loss.evaluation is None or limits.loss is not None:
         return report  # --max-loss replaces the default limits, and checks the others itself
-    named = [each for each in limits.metrics or () if each.name in _AGAINST_ORIGINAL]
+    named = [each for each in limits.metrics or () if each.name in AGAINST_ORIGINAL]
     found = check_user_limits(loss.evaluation, named)
     broken, doubts = found.broken, found.doubts
     if not limits.accept_loss:
@@ -170,5 +171,5 @@ def _original_metrics(compared: Evaluation) -> Evaluation:
     def turned(metric: Metric) -> Metric:
         return metric.model_copy(update={"module": metric.original or right, "original": None})
 
-    kept = (each for each in compared.all_metrics if each.name not in _AGAINST_ORIGINAL)
+    kept = (each for each in compared.all_metrics if each.name not in AGAINST_ORIGINAL)
     return compared.with_metrics([*map(turned, kept)])

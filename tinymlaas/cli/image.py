@@ -12,10 +12,10 @@ from tinymlaas.cli.fleet_options import SignWithOption
 from tinymlaas.cli.options import job_options, with_class_names
 from tinymlaas.cli.output import Output
 from tinymlaas.contract.errors import UsageError
-from tinymlaas.contract.requests.options import READING, Options, flag
+from tinymlaas.contract.requests.options import READING, WEIGHTS_LIMITS, Options, flag
 
 
-@job_options("calibration", "data", "classes", "features", "detector", "accept_loss", *READING)
+@job_options("calibration", "data", "classes", "features", "detector", *WEIGHTS_LIMITS, *READING)
 def image(
     module: Annotated[
         Path,
@@ -54,6 +54,7 @@ def image(
 
     The module is verified first, and the image is run in the simulator.
     The image for an updatable module holds only weights: its own, or those of a new model.
+    New weights must meet the module's limits, unless you give others.
     """
     from tinymlaas.tools import modules
     from tinymlaas.tools.module_tools import images

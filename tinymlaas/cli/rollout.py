@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 import re
+from dataclasses import replace
 from itertools import pairwise
 from pathlib import Path
-from typing import TYPE_CHECKING, Annotated
+from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
 
@@ -24,7 +25,7 @@ from tinymlaas.contract.errors import Rejection, UsageError
 from tinymlaas.contract.fleets.field import Signal
 from tinymlaas.contract.patterns import GROUP
 from tinymlaas.contract.quantities import parse, parse_positive_seconds, parse_seconds
-from tinymlaas.contract.requests.options import Options, flag
+from tinymlaas.contract.requests.options import WEIGHTS_LIMITS, Options, flag
 from tinymlaas.system.inputs import read_input
 
 if TYPE_CHECKING:
@@ -46,7 +47,7 @@ def rollout() -> None:
 
 
 @app.command("start")
-@job_options("compiler", "objective", "calibration", "classes")
+@job_options("compiler", "objective", "calibration", "classes", *WEIGHTS_LIMITS)
 def start(
     files: Annotated[
         list[Path] | None,
@@ -170,7 +171,8 @@ def start(
     if on_failure.lower() not in tuple(OnFailure):
         raise UsageError(f"--on-failure takes back or pause, not {on_failure[:40]!a}")
     output = Output(as_json)
-    options = with_class_names(options.checked(flag), output)
+    options = with_class_names(replace(options, data=data).checked(flag), output)
+    limits = _find_stated_limits(options, has_modules=bool(modules))
     plan = RolloutPlan(
         to=split_pairs(to, "--to"),
         groups=_parse_group_sizes(canary, then),
@@ -191,7 +193,7 @@ def start(
     )
     files = files or []
     ready_made = all(path.suffix.lower() == ".tmi" for path in files)
-    if ready_made and options != Options(classes=options.classes):
+    if ready_made and options != Options(classes=options.classes, data=data, **limits):
         raise UsageError(
             "--compiler, --objective and --calibration need a model to compile; "
             "leave them out when rolling out images or firmware"
@@ -211,7 +213,7 @@ def start(
             )
         elif ready_made:
             images = [read_input(path, "image", _IMAGE_BYTES) for path in files]
-            order = fleet.start_images(images, plan, data=data, modules=modules or ())
+            order = fleet.start_images(images, plan, data=data, modules=modules or (), **limits)
         elif len(files) > 1 or files[0].suffix.lower() == ".zip":
             raise UsageError("give one model, or images that 'tinymlaas image MODULE.zip' made")
         else:
@@ -226,12 +228,20 @@ def start(
                 sign_with=sign_with,
                 data=data,
                 modules=modules or (),
+                **limits,
             )
     if as_json:
         output.json(order)
         return
     output.line(f"rollout     {order.rollout_id}")
     output.line(f"next        tinymlaas rollout watch {order.rollout_id}")
+
+
+def _find_stated_limits(options: Options, *, has_modules: bool) -> dict[str, Any]:
+    stated = {name: options[name] for name in WEIGHTS_LIMITS if options[name] != Options()[name]}
+    if stated and not has_modules:
+        raise UsageError(f"{flag(min(stated))} is for new weights: give --for MODULE.zip")
+    return stated
 
 
 @app.command("status")

@@ -20,7 +20,8 @@ from tinymlaas.contract.job.client_messages import JobState
 from tinymlaas.contract.job.job_status import JobStatus
 from tinymlaas.contract.requests.options import Options, Samples
 from tinymlaas.contract.results.report import CandidateStatus, Objective
-from tinymlaas.devices.management.fleet import Modules, with_class_names
+from tinymlaas.devices.management.fleet import with_class_names
+from tinymlaas.devices.management.rollout_images import Modules
 from tinymlaas.module import image
 from tinymlaas.module.archive import Archive
 from tinymlaas.module.image import Image
@@ -116,7 +117,7 @@ class ImageMaker:
         from tinymlaas.module import image_meaning
 
         stated, made = images.parse_stated_meaning(meaning), []
-        self.use_modules(modules)
+        self._use_modules(modules)
         counts = Counter(each.code_id for each in devices if each.code_id)
         if not counts.keys() & self._codes.keys():
             have = ", ".join(code[:12] for code, _ in counts.most_common(3))
@@ -136,7 +137,27 @@ class ImageMaker:
             made.append(image_meaning.with_meaning(new.image, *stated) if stated else new.image)
         return made
 
-    def use_modules(self, modules: Modules) -> None:
+    def check_weights(self, made: Iterable[Image], modules: Modules, options: Options) -> None:
+        """Hold ready images of weights to the limits of those `modules` that have their code.
+
+        Raises:
+            Rejection: one breaks a limit on the options' `data`, or a file is no updatable module.
+        """
+        self._archives = {}
+        self._codes = {}
+        if not modules:
+            return
+        from tinymlaas.client.new_weights import check_ready_weights
+
+        self._use_modules(modules)
+        for each in made:
+            if (code := self._codes.get(each.code_id or "")) is not None:
+                module, notes = check_ready_weights(each, code, options)
+                self._remarks += notes
+                if each.stateless:  # with its module, one with state would not be compared here
+                    self._archives[_identify(each)] = module
+
+    def _use_modules(self, modules: Modules) -> None:
         """Verify updatable modules, with whose code images of weights are then made and compared.
 
         Raises:

@@ -10,7 +10,14 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from tinymlaas.client.orders import Source, collect_samples_for, load_job_model, make_order
+from tinymlaas.client.orders import (
+    Source,
+    collect_samples_for,
+    limits_of,
+    load_job_model,
+    make_order,
+)
+from tinymlaas.client.weights_limits import Figures, evaluate_weights, judge_weights, merge_limits
 from tinymlaas.compiler.updatable.encoder import OtherArchitecture
 from tinymlaas.contract.codes import Code
 from tinymlaas.contract.compiler_names import NATIVE, PORTABLE
@@ -24,13 +31,19 @@ from tinymlaas.contract.module.module_record import ModuleRecord
 from tinymlaas.contract.progress import Progress, Silent
 from tinymlaas.contract.requests.activations import Activations
 from tinymlaas.contract.requests.options import Options
+from tinymlaas.contract.requests.race import Limits, Race
 from tinymlaas.contract.results.image_report import ImageReport
-from tinymlaas.contract.results.quantisation import FloatFormat, QuantisationOutcome
+from tinymlaas.contract.results.quantisation import (
+    FloatFormat,
+    QuantisationOutcome,
+    QuantisationReport,
+)
 from tinymlaas.contract.tensors import DType
 from tinymlaas.evaluate.text import name_list
 from tinymlaas.models import class_names
 from tinymlaas.models.column_names import check_same_order
 from tinymlaas.module.archive import Archive
+from tinymlaas.module.image import Image
 from tinymlaas.module.record import read_record
 from tinymlaas.module.source_digest import service_digest
 from tinymlaas.module.updatable import require_updatable
@@ -45,9 +58,11 @@ from tinymlaas.settings.sandbox import configure_sandbox, require_job_runner
 from tinymlaas.signing.result_keys import open_local_results
 from tinymlaas.signing.signer_process import UserSigner
 from tinymlaas.tools.inputs.model_files import ModelFile
+from tinymlaas.tools.inputs.sample_files import DATA, open_job_samples
 from tinymlaas.tools.module_tools import images
 from tinymlaas.tools.outputs.delivery import check_directory
 from tinymlaas.tools.outputs.side_files import find_headings
+from tinymlaas.verify.replay.other_weights import with_image
 from tinymlaas.workers.build.build_tools import BuildTools
 from tinymlaas.workers.build.new_weights import NewWeights, make_new_weights
 from tinymlaas.workers.build.reference_outputs import fetch_model_files
@@ -65,6 +80,7 @@ _NO_OPTIONS = Options()
 class _Prepared:
     inspection: Inspection
     notes: tuple[str, ...] = ()
+    quantisation: QuantisationReport | None = None
 
 
 def write_weights_image(
@@ -77,16 +93,18 @@ def write_weights_image(
     meaning: str | None = None,
     sign_with: str | None = None,
     progress: Progress | None = None,
+    is_tested: bool = False,
 ) -> ImageReport:
     """Write the signed image of the weights of `model`, for the code of `module`, to `target`.
 
-    See `make_weights` for `options` and errors, and `images.write_image` for the other arguments.
+    See `make_weights` for `options`, `is_tested` and errors, and `images.write_image` for the rest.
     """
     check_directory(target.parent)
     stated = images.parse_stated_meaning(meaning)
-    new = make_weights(model, module.archive, options, progress=progress)
+    new = make_weights(model, module.archive, options, progress=progress, is_tested=is_tested)
     notes = (*module.remarks, *new.notes)
-    return images.sign_and_write(new.image, new.ran, target, version, stated, sign_with, notes)
+    report = images.sign_and_write(new.image, new.ran, target, version, stated, sign_with, notes)
+    return report.model_copy(update={"accuracy": new.accuracy})
 
 
 def make_weights(
@@ -96,16 +114,19 @@ def make_weights(
     *,
     example: object = None,
     progress: Progress | None = None,
+    is_tested: bool = False,
 ) -> NewWeights:
     """Return the unsigned image of the weights of `model`, verified with the code of `module`.
 
     `model` is of any kind that `compile` takes. Of the `options`, these count: `calibration`,
-    `data`, `classes`, `detector`, `features` (for their normalisation), `accept_loss`, and those
-    that say how samples are read.
+    `data`, `classes`, `detector`, `features` (for their normalisation), those that say how samples
+    are read, and the `WEIGHTS_LIMITS`, which replace the module's. A model that `is_tested` has met
+    its limit on the accuracy in training.
 
     Raises:
         Rejection: the module is not updatable, samples are missing, or the model does not suit
-            the module's code; the reason names the first layer that differs.
+            the module's code; the reason names the first layer that differs. Or the weights break
+            a limit.
         Failure: the code computes wrong numbers with these weights, or a tool failed.
     """
     require_job_runner()
@@ -113,10 +134,17 @@ def make_weights(
     record = read_record(module)
     kept = () if options.features else _warn_of_kept_normalisation(module)
     is_named = bool(options.classes)
-    options, cuts = collect_samples_for(model, _as_first_job(module, record, options), example)
+    stated = options.checked()
+    limits = merge_limits(record, stated)
+    if is_tested:
+        limits = limits.model_copy(update={"accuracy": None})
+    options, cuts = collect_samples_for(model, _as_first_job(module, record, stated), example)
     check_same_order(find_headings(options), record.headings, "the table", "the module")
     loaded = load_job_model(model, options, example)
     order, files = make_order(_TENANT, loaded, options)
+    # As options, the limits would demand labels. The quantiser must know the classes they name.
+    race = Race(limits=Limits(metrics=limits.metrics, accept_loss=limits.accept_loss))
+    order = order.model_copy(update={"race": race, "sequence": limits.sequence})
     bench = replace(_open_workbench(progress or Silent()), given={x.digest: x for x in files})
     is_quantised = isinstance(loaded, ModelFile) and loaded.is_quantised
     prepared = _prepare(order, record, bench, is_quantised=is_quantised)
@@ -128,21 +156,52 @@ def make_weights(
         job = _make_job(module, record, order, prepared.inspection)
     samples = list({each.digest: each for each in reversed(files[1:])}.values())
     normal = files[1] if record.anomaly_threshold else None
-    new = make_new_weights(module, job, bench, samples, normal)
+    new = make_new_weights(module, job, bench, samples, normal, limits_of(stated).seconds)
+    figures = Figures(None, prepared.quantisation, new.error, new.ran.instructions)
+    # The quantiser and the threshold have their own figures on the calibration samples.
+    if order.data or (order.calibration and not (prepared.quantisation or normal)):
+        found = evaluate_weights(new.module, files[-1], limits, is_test_data=bool(order.data))
+        figures = replace(figures, evaluation=found)
     notes = (
         *(loaded.notes if isinstance(loaded, ModelFile) else ()),
         *cuts,
         *kept,
         *_describe_classes(read_record(new.module), record, is_named=is_named or bool(own)),
         *prepared.notes,
+        *new.notes,
+        *judge_weights(new.module, figures, limits, stated),
     )
     made = images.describe_image(new.image, new.module, record.task)
-    return replace(new, image=made, notes=tuple(dict.fromkeys((*notes, *new.notes))))
+    return replace(new, image=made, notes=tuple(dict.fromkeys(notes)), accuracy=figures.accuracy)
+
+
+def check_ready_weights(
+    made: Image, code: Archive, options: Options
+) -> tuple[Archive, tuple[str, ...]]:
+    """Judge an image for the module `code` on the options' `data`; return that module, and notes.
+
+    The limits that need no labels were checked when the image was made.
+
+    Raises:
+        Rejection: it breaks a limit, or the samples do not suit the module.
+    """
+    module = with_image(code, made)
+    record = read_record(module)
+    stated = replace(options, classes=record.classes or None).checked()
+    limits = merge_limits(record, stated)
+    evaluation = None
+    if stated.data is not None:
+        configure_sandbox()
+        samples = open_job_samples(stated.data, DATA, True, False, stated)
+        evaluation = evaluate_weights(module, samples, limits, is_test_data=True)
+    on_labels = Limits(accuracy=limits.accuracy, metrics=limits.metrics)
+    return module, judge_weights(module, Figures(evaluation), on_labels, stated)
 
 
 def _as_first_job(module: Archive, record: ModuleRecord, given: Options) -> Options:
     """Return the options of the module's own job, with those that a new model may change."""
-    manifest, code, given = module.manifest, require_updatable(module), given.checked()
+    manifest = module.manifest
+    code = require_updatable(module)
     if record.anomaly_threshold is not None and given.calibration is None:
         raise UsageError(
             "the module has an anomaly threshold, which each training needs anew: give normal "
@@ -171,7 +230,6 @@ def _as_first_job(module: Archive, record: ModuleRecord, given: Options) -> Opti
         calibration=given.calibration,
         data=given.data,
         groups=given.groups,
-        accept_loss=given.accept_loss,
         classes=given.classes or code.classes or None,
         classes_encoding=given.classes_encoding,
         detector=given.detector or (record.detector.model_dump() if record.detector else None),
@@ -232,7 +290,9 @@ def _prepare(
     of_keras = found.converted or (quantised and quantised.report.source is FloatFormat.KERAS)
     if of_keras and (check := make_compare_task(order)):
         handlers.compare_with_framework(check, service, bench)
-    return _Prepared(found, _judge_quantised(quantised, order) if quantised else ())
+    if quantised is None:
+        return _Prepared(found)
+    return _Prepared(found, _judge_quantised(quantised, order), quantised.report)
 
 
 def _quantise(

@@ -31,7 +31,7 @@ from tinymlaas.contract.prepared import MAX_HEADINGS_BYTES, Prepared
 from tinymlaas.contract.requests.activations import Activations
 from tinymlaas.contract.requests.objective import Objective
 from tinymlaas.contract.requests.options import OPTIONS, Options, Samples
-from tinymlaas.contract.requests.race import Race
+from tinymlaas.contract.requests.race import Limits, Race
 from tinymlaas.contract.wire import format_error
 from tinymlaas.frameworks.conversion import UserSamples
 from tinymlaas.frameworks.dispatch import find_object_converter
@@ -341,17 +341,26 @@ def _board_order_fields(options: Options) -> dict[str, Any]:
     return {} if is_name else {"board": found.profile.name}
 
 
-def _race_order_fields(options: Options) -> dict[str, Any]:
-    """Return an order's objective, and the weights and limits for choosing among candidates."""
+def limits_of(options: Options) -> Limits:
+    """Return the limits that checked `options` state, by themselves or in their `race`."""
     race = Race.model_validate({} if options.race is None else options.race)
     given = {o.limit: options[name] for name, o in OPTIONS.items() if o.limit}
     limits = dict(race.limits) | {name: most for name, most in given.items() if most is not None}
     limits["metrics"] = options.criteria().limits or race.limits.metrics
     limits["accept_loss"] = options.accept_loss or race.limits.accept_loss
+    try:
+        return Limits.model_validate(limits)
+    except ValidationError as error:
+        raise UsageError(format_error(error)) from None
+
+
+def _race_order_fields(options: Options) -> dict[str, Any]:
+    """Return an order's objective, and the weights and limits for choosing among candidates."""
+    race = Race.model_validate({} if options.race is None else options.race)
     objective, weights = options["objective"], race.weights
     if isinstance(objective, dict):
         objective, weights = max(objective, key=objective.__getitem__), objective
-    return {"objective": objective, "race": {"weights": weights, "limits": limits}}
+    return {"objective": objective, "race": {"weights": weights, "limits": limits_of(options)}}
 
 
 def _is_keras_model(model: UserFile) -> bool:

@@ -21,8 +21,17 @@ from tinymlaas.contract.job.order import MAX_FILE_BYTES
 from tinymlaas.contract.job.training import Training
 from tinymlaas.contract.module.training_report import TrainingReport
 from tinymlaas.contract.names import module_name
+from tinymlaas.contract.prepared import Prepared
 from tinymlaas.contract.progress import Progress
-from tinymlaas.contract.requests.options import OPTIONS, TRAINING, Options, flag, unalias
+from tinymlaas.contract.requests.options import (
+    COST_LIMITS,
+    OPTIONS,
+    TRAINING,
+    Options,
+    flag,
+    unalias,
+)
+from tinymlaas.contract.requests.race import Limits
 from tinymlaas.contract.results.report import ResultStatus
 from tinymlaas.contract.wire import format_error
 from tinymlaas.models.column_names import check_same_order
@@ -160,7 +169,6 @@ def prepare_training(
     Raises:
         UsageError: the recordings or an argument are not acceptable.
     """
-    from tinymlaas.contract.requests.race import Limits
     from tinymlaas.tools.inputs.recordings import name_classes, read_recordings
     from tinymlaas.training.data_checks import split_recordings
     from tinymlaas.training.packing import pack_data_set
@@ -170,14 +178,14 @@ def prepare_training(
     for name, option in OPTIONS.items():
         if name not in TRAINING and options[name] is not option.default:
             raise UsageError(f"{flag(name)} does not apply to train: compile its model with it")
-    least = OPTIONS["min_accuracy"].parse(options.min_accuracy)
-    options, kept = replace(options, min_accuracy=None), None
+    kept = None
     if earlier is not None:
         from tinymlaas.tools.modules import verify
 
         kept = verify(Path(earlier), None)
         options, asked, board = _follow_module(kept, Path(earlier), options, asked, board)
-    options = options.checked(flag)
+    least = OPTIONS["min_accuracy"].parse(options.min_accuracy)
+    options = replace(options, min_accuracy=None).checked(flag)
     check_directory(directory)
     if not isinstance(board, str | PathLike | None):
         raise UsageError("`board` is a board's name; labels go with their windows, as in (x, y)")
@@ -206,7 +214,10 @@ def prepare_training(
         check_same_order(data.axes, first.columns, "the data set", "the module")
     tell((*data.notes, *parts.notes, *(check_units(data, first) if first else ())))
     path = Path(source).absolute() if isinstance(source, str | PathLike) else Path("recordings")
-    file = replace(UserFile.of(pack_data_set(data), path.name), training=training)
+    prepared = None if least is None else Prepared(min_accuracy=least)
+    file = replace(
+        UserFile.of(pack_data_set(data), path.name), training=training, prepared=prepared
+    )
     options = replace(
         options,
         name=options.name or module_name(path.stem if isinstance(source, str | PathLike) else ""),
@@ -239,7 +250,13 @@ def _follow_module(
         raise UsageError(f"{path} has a window of {report.design['window']}: leave out --window")
     own = module.asked.build_options() | {"name": module.archive.manifest.name, "rate": report.rate}
     own["columns"] = record.sensor and record.sensor.columns
-    if board is None and (profile := board_of(module.archive, path)):
+    limits = record.limits or Limits()
+    own["min_accuracy"] = limits.accuracy
+    profile = board_of(module.archive, path) if board is None or record.limits else None
+    if profile and board in (None, profile.name) and options.race is None:
+        for name in (*COST_LIMITS, "max_flash"):
+            own[name] = getattr(limits, str(OPTIONS[name].limit))
+    if board is None and profile:
         board = profile.name
         own |= {"clock": profile.clock_hz} if record.board else {}
     defaults = {name: x for name, x in own.items() if options[name] is OPTIONS[name].default}
@@ -316,7 +333,9 @@ def _with_training(done: CompileOutcome, job: TrainingJob) -> CompileOutcome:
         from tinymlaas.client.new_weights import write_weights_image
 
         named = Options(classes=report.classes, features=features_path(model) if keys else None)
-        image = write_weights_image(model, job.earlier, path.with_suffix(".tmi"), named)
+        named = replace(named, **{name: job.options[name] for name in (*COST_LIMITS, "race")})
+        target = path.with_suffix(".tmi")
+        image = write_weights_image(model, job.earlier, target, named, is_tested=True)
         changes["image"], done = image.file, replace(done, remarks=(*done.remarks, *image.remarks))
     return replace(done, result=done.result.model_copy(update=changes))
 

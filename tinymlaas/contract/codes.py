@@ -137,6 +137,15 @@ class Code(Enum):
         "the module's limit of {limit_ms:.4g} ms was not checked with these weights, as nothing "
         "here counts its instructions: measure it on a device"
     )
+    WEIGHTS_BREAK_LIMIT = (
+        "with these weights the module breaks {limit}: {why}; train again, or give another limit"
+    )
+    WEIGHTS_MEASURED = "with the new weights: {figures}"
+    LIMIT_UNCHECKED = "{limit} was not checked with these weights: {why}"
+    LIMITS_NOT_RECORDED = (
+        "this module is of an earlier version, which did not record --min-accuracy, --limit, "
+        "--max-error, --max-ram or --max-instructions: they are checked only if you give them again"
+    )
     MORE_STACK = (
         "these weights take {needed_bytes:,} B of stack, and the module's own {module_bytes:,} B: "
         "check that the firmware has the room"

@@ -8,6 +8,7 @@ from pydantic import Field
 
 from tinymlaas.contract.base import Model, omittable
 from tinymlaas.contract.digest import Sha256
+from tinymlaas.contract.requests.race import Share
 
 MAX_HEADINGS_BYTES = 6000  # as JSON; a farm takes orders of 16 KiB
 
@@ -16,8 +17,10 @@ class Prepared(Model):
     """Facts for a module's record, which the farm cannot check.
 
     `converted_from` is the SHA-256 of the file of which the client has made the model, such as a
-    pickle. `headings` are those of a DataFrame that it has packed as an array.
+    pickle. `headings` are those of a DataFrame that it has packed as an array. `min_accuracy` is
+    the limit by which the client judges a training.
     """
 
     converted_from: Sha256 | None = omittable(None)
     headings: Annotated[tuple[str, ...], Field(max_length=MAX_HEADINGS_BYTES)] = omittable(())
+    min_accuracy: Share | None = omittable(None)

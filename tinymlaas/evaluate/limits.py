@@ -52,10 +52,12 @@ class Findings:
     """The result of checking quality limits, as one line of text for each finding.
 
     `broken` are the violated limits, and `doubts` the limits that have too few samples to decide.
+    With `unmeasured`, a limit counts as broken because its metric was not measured.
     """
 
     broken: tuple[str, ...] = ()
     doubts: tuple[str, ...] = ()
+    unmeasured: bool = False
 
 
 def overall_loss(evaluation: Evaluation) -> Metric | None:
@@ -168,14 +170,11 @@ def check_user_limits(evaluation: Evaluation, limits: Sequence[MetricLimit]) -> 
     As with all limits, the measured value decides; an interval that crosses it is a doubt.
     """
     broken, doubts = list[str](), list[str]()
+    unmeasured = False
     for limit in limits:
-        same = [each for each in evaluation.all_metrics if each.name is limit.name]
-        matching = [each for each in _metrics_for_part(limit.part, same) if each.samples]
-        if (limit.name.of_events or limit.name.of_task) and limit.part is None:
-            matching = [each for each in matching if each.part is None]  # all classes together
-        if limit.name is MetricName.FALSE_ALARMS:  # at the header's threshold, if there is one
-            matching = [each for each in matching if each.loss is None] or matching
-        if not matching:
+        if not (matching := _find_limited_metrics(limit, evaluation)):
+            unmeasured = True
+            same = [each for each in evaluation.all_metrics if each.name is limit.name]
             broken.append(_not_measured_message(limit, same))
         least = limit.name.higher_is_better
         need = f"{'at least' if least else 'at most'} {format_value(limit.name, limit.bound)}"
@@ -190,7 +189,22 @@ def check_user_limits(evaluation: Evaluation, limits: Sequence[MetricLimit]) -> 
                     f"cannot tell whether {what} is {need}: it is {value} on {count_text(metric)}, "
                     f"which cannot rule out {format_value(limit.name, worst)}"
                 )
-    return Findings(tuple(broken), tuple(doubts))
+    return Findings(tuple(broken), tuple(doubts), unmeasured)
+
+
+def is_measured(limit: MetricLimit, evaluation: Evaluation) -> bool:
+    """Return whether an evaluation has a figure for this limit."""
+    return bool(_find_limited_metrics(limit, evaluation))
+
+
+def _find_limited_metrics(limit: MetricLimit, evaluation: Evaluation) -> list[Metric]:
+    same = [each for each in evaluation.all_metrics if each.name is limit.name]
+    matching = [each for each in _metrics_for_part(limit.part, same) if each.samples]
+    if (limit.name.of_events or limit.name.of_task) and limit.part is None:
+        matching = [each for each in matching if each.part is None]  # all classes together
+    if limit.name is MetricName.FALSE_ALARMS:  # at the header's threshold, if there is one
+        matching = [each for each in matching if each.loss is None] or matching
+    return matching
 
 
 def check_by_default(
@@ -218,7 +232,7 @@ def check_by_default(
         broken.append(
             f"quantising has damaged the model: {headline(found.broken)}; --accept-loss allows that"
         )
-    return Findings(tuple(broken), (*named.doubts, *found.doubts))
+    return Findings(tuple(broken), (*named.doubts, *found.doubts), named.unmeasured)
 
 
 def _metrics_for_part(part: str | None, metrics: Sequence[Metric]) -> Sequence[Metric]:

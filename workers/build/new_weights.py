@@ -33,6 +33,7 @@ from tinymlaas.module.image import Image
 from tinymlaas.module.record import class_names_of, encode_record, read_record
 from tinymlaas.module.updatable import read_layout, require_updatable
 from tinymlaas.samples.user_files.excerpts import UserFile
+from tinymlaas.toolchain.footprint import with_stack
 from tinymlaas.verify.reference import budget
 from tinymlaas.verify.reference.runners import ModelFiles
 from tinymlaas.verify.replay.archive_run import run_archive
@@ -69,12 +70,16 @@ class NewWeights:
     """An unsigned `image` of verified weights, the run that verified them, and `notes`.
 
     `module` is the stored one as it would be with these weights; it serves only to read and run.
+    `error` is its largest against the model, as a share of the output's range. `accuracy` is that
+    on the user's labelled samples.
     """
 
     image: Image
     module: Archive
     ran: RunResult
     notes: tuple[str, ...] = ()
+    error: float | None = None
+    accuracy: float | None = None
 
 
 def make_new_weights(
@@ -83,10 +88,12 @@ def make_new_weights(
     bench: BuildTools,
     samples: Sequence[UserFile] = (),
     normal: UserFile | None = None,
+    max_seconds: float | None = None,
 ) -> NewWeights:
     """Return the weights of the job's model for the `stored` module.
 
     They are also verified on the user's `samples`. The `normal` ones set an anomaly threshold.
+    `max_seconds` replaces the module's limit on the time.
 
     Raises:
         Rejection: the model does not suit the module; the reason says where, and what to do.
@@ -109,10 +116,12 @@ def make_new_weights(
     prober = compiler if has_quantised_activations(files.summary) else None
     verdict, ran, tested = _verify(module, job, files, prober, bench)
     module = _with_results(module, verdict, ran)
-    notes = (*verdict.coverage.notes, *check_cost(stored, module, ran, cache))
+    notes = (*verdict.coverage.notes, *check_cost(stored, module, ran, cache, max_seconds))
+    error = verdict.numerics.max_rel_error
     if samples:
         checked = compare_on_samples(module, job, samples, bench, shows_layers=bool(prober))
         notes = (*notes, *checked.remarks)
+        error = max(error, checked.numerics.max_rel_error if checked.numerics else 0.0)
     if normal is not None:
         bench.progress.stage(WHO, "scoring the normal samples")
         threshold = _compute_threshold(module, job, files, normal, bench)
@@ -121,7 +130,7 @@ def make_new_weights(
         notes = (*notes, *filter(None, [threshold.doubt]))
     made = pack_weights(module, cache, ran, tested)
     bench.progress.end(WHO, "verified")
-    return NewWeights(made, module, ran, notes)
+    return NewWeights(made, module, ran, notes, error)
 
 
 def _describe_model(stored: Archive, job: CandidateJob, model: bytes) -> ModuleRecord:
@@ -260,8 +269,9 @@ def _verify(
 
 def _with_results(module: Archive, verdict: Verdict, ran: RunResult) -> Archive:
     manifest: ModuleManifest = module.manifest
-    deepest = max(manifest.footprint.stack_bytes or 0, ran.stack_bytes or 0)
-    footprint = manifest.footprint.model_copy(update={"stack_bytes": deepest})
+    footprint = manifest.footprint
+    if ran.stack_bytes and ran.stack_bytes > (footprint.stack_bytes or 0):
+        footprint = with_stack(footprint, ran.stack_bytes, manifest.target)  # the board's RAM too
     inputs, outputs = ([x.spec for x in side] for side in (manifest.inputs, manifest.outputs))
     return replace(
         module,

@@ -11,6 +11,7 @@ from tinymlaas.contract.codes import Code
 from tinymlaas.contract.device import DeviceProfile
 from tinymlaas.contract.errors import Rejection
 from tinymlaas.contract.module.compiler import CompiledLayer
+from tinymlaas.contract.module.module_record import ModuleLimits, ModuleRecord, TimeLimit
 from tinymlaas.contract.module.timing import ModuleWork, Work
 from tinymlaas.module.archive import Archive
 from tinymlaas.module.golden_vectors import decode_golden, split_samples
@@ -23,13 +24,16 @@ from tinymlaas.verify.run import RunResult
 _NOTABLE = 1.1  # the ratio of times from which the user is told
 
 
-def check_cost(stored: Archive, bound: Archive, ran: RunResult, cache: Path) -> tuple[str, ...]:
+def check_cost(
+    stored: Archive, bound: Archive, ran: RunResult, cache: Path, max_seconds: float | None = None
+) -> tuple[str, ...]:
     """Return notes if the `stored` module takes more time or stack with new weights.
 
     `bound` is the module with those weights, and `ran` its run on its test vectors.
+    `max_seconds` replaces the ``--max-time`` that the module was compiled with.
 
     Raises:
-        Rejection: it no longer meets the limit on time that it was compiled with.
+        Rejection: it no longer meets its limit on time.
     """
     before, now = stored.manifest.footprint.stack_bytes, ran.stack_bytes
     deeper = (
@@ -37,11 +41,45 @@ def check_cost(stored: Archive, bound: Archive, ran: RunResult, cache: Path) -> 
         if (before and now and now > before)
         else []
     )
-    return (*_check_time(stored, bound, ran, cache), *deeper)
+    return (*_check_time(stored, bound, ran, cache, max_seconds), *deeper)
 
 
-def _check_time(stored: Archive, bound: Archive, ran: RunResult, cache: Path) -> list[str]:
-    limit, verified = read_record(stored).time_limit, stored.manifest.verification
+def _replace_time_limit(record: ModuleRecord, max_seconds: float) -> TimeLimit | None:
+    """Return the limit with another ``--max-time``; None if the record lacks the module's time."""
+    limits = record.limits or ModuleLimits()
+    former = record.time_limit
+    if not (took := limits.milliseconds or (former.milliseconds if former else None)):
+        return None
+    board = former.board if former else record.board
+    new = TimeLimit(milliseconds=took, most_milliseconds=1e3 * max_seconds, board=board)
+    return new.tighter(limits.pace)
+
+
+def _check_time(
+    stored: Archive, bound: Archive, ran: RunResult, cache: Path, max_seconds: float | None
+) -> list[str]:
+    record = read_record(stored)
+    if max_seconds is None:
+        return _compare_time(stored, bound, ran, cache, record.time_limit)
+    limit = _replace_time_limit(record, max_seconds)
+    stated = f"--max-time {1e3 * max_seconds:g}ms"
+    is_stated = limit is not None and limit.most_milliseconds == 1e3 * max_seconds
+    notes = _compare_time(stored, bound, ran, cache, limit, stated if is_stated else "")
+    if limit is None:
+        notes.append(Code.LIMIT_UNCHECKED(limit=stated, why="the module does not record its time"))
+    return notes
+
+
+def _compare_time(
+    stored: Archive,
+    bound: Archive,
+    ran: RunResult,
+    cache: Path,
+    limit: TimeLimit | None,
+    stated: str = "",
+) -> list[str]:
+    """Judge the time by `limit`; `stated` is the user's option, if the limit is from that."""
+    verified = stored.manifest.verification
     if not (verified and verified.instructions and ran.instructions):
         return [Code.TIME_LIMIT_UNCHECKED(limit_ms=limit.most_milliseconds)] if limit else []
     ratio, where = ran.instructions / verified.instructions, ""
@@ -52,6 +90,9 @@ def _check_time(stored: Archive, bound: Archive, ran: RunResult, cache: Path) ->
         ratio *= _cycles_each(new.total, board) / _cycles_each(own.total, board)
         where = _name_slowest(own, new)
     if limit and (took := ratio * limit.milliseconds) > limit.most_milliseconds:
+        if stated:
+            why = f"an inference would take {took:.4g} ms{where}"
+            raise Rejection(Code.WEIGHTS_BREAK_LIMIT(limit=stated, why=why))
         most = limit.most_milliseconds
         raise Rejection(
             Code.WEIGHTS_TOO_SLOW(took_ms=took, limit_ms=most, ratio=ratio, where=where)

@@ -304,7 +304,7 @@ def test_weights_that_the_stored_code_computes_wrongly_are_not_accepted(
                 make_weights(models.classifier(2), replace(archive, members=members), options)
 
 
-def _write_convolutions(cli: Cli) -> None:
+def write_convolutions(cli: Cli) -> None:
     """Write one network twice. Most weights of ``slow.onnx`` are -128, unlike the dual MAC's."""
     net = Net(1, 8, 18, 18)
     x = net("Relu", net.conv("x", 16, 8, 3, 3))
@@ -320,7 +320,7 @@ def _write_convolutions(cli: Cli) -> None:
 
 @pytest.mark.slow
 def test_slower_weights_are_reported_and_refused_beyond_the_time_limit(cli: Cli) -> None:
-    _write_convolutions(cli)
+    write_convolutions(cli)
     module = compile_module(cli, "usual.onnx")
     made = cli("image", "slow.onnx", "--for", module, "-o", "new.tmi", "--json")
     (slower,) = (each["fields"] for each in made.json["codes"] if each["code"] == "slower-weights")

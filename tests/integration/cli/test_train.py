@@ -122,6 +122,26 @@ def test_training_again_gives_weights_for_the_code_that_devices_have(cli: Cli) -
 
 
 @pytest.mark.slow
+def test_training_again_is_held_to_the_modules_accuracy(cli: Cli) -> None:
+    write_tones(cli.home)
+    tones = make_tones()
+    is_wrong = tones["test"] & (np.arange(360) % 4 == 0)
+    write_tones(cli.home, "worse.npz", labels=(tones["labels"] + is_wrong) % 3)
+    limits = ("--min-accuracy", "80%", "--max-ram", "32k", "--max-time", "2ms")
+    first = cli("train", "tones.npz", *QUICK, "--updatable", "--first", *limits)
+    assert first.status == 0, first.err
+    command = ("train", "worse.npz", "--for", MODULE, "--effort", "0.1", "--first")
+    refused = cli(*command)
+    assert (refused.status, "asks for 80.0%" in refused.err) == (2, True), refused.err
+    assert not list(cli.home.rglob("*.tmi"))
+    again = cli(*command, "--min-accuracy", "50%", "--json")
+    assert (cli.home / again.json["image"]).is_file()
+    assert "was not checked" not in again.out + again.err
+    kept = read_record(read_archive((cli.home / again.json["module"]).read_bytes())).limits
+    assert (kept.accuracy, kept.ram_bytes, kept.seconds) == (0.5, 32 * 1024, 0.002)
+
+
+@pytest.mark.slow
 def test_a_board_that_is_too_small_is_refused(cli: Cli) -> None:
     write_tones(cli.home)
     done = cli("train", "tones.npz", *QUICK, "--max-flash", "300")

@@ -11,10 +11,14 @@ import pytest
 
 from tests.integration.cli.runner import Cli, Ran
 from tests.integration.cli.test_new_weights import compile_module, predict
+from tests.integration.cli.test_weights_limits import X, Y, compile_with_limits
 from tests.integration.devices.fleets import Site
 from tests.support import retrained_models as models
 from tests.unit.web.api.test_requests import ACME, served
+from tinymlaas.client.http.client import HttpClient
+from tinymlaas.contract.errors import Rejection
 from tinymlaas.contract.fleets.devices import LINKED_VERSION
+from tinymlaas.contract.fleets.rollout_order import RolloutPlan
 from tinymlaas.devices.linked_code import updatable_sources
 from tinymlaas.devices.simulation import compile_simulator
 from tinymlaas.module.archive import read_archive
@@ -91,3 +95,39 @@ def test_a_farm_gives_each_device_the_weights_for_its_code(
         assert len({each.code_id for each in order.images}) == 2
         assert site.end(order.rollout_id).devices.done == 3
         site.until(lambda: site.versions() == {order.version})
+
+
+@pytest.mark.slow
+def test_no_rollout_takes_weights_that_break_the_modules_limit(
+    site: Site, cli: Cli, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    cli.environment["TINYMLAAS_STORE"] = str(site.folder / "store")
+    int8 = ("--calibration", "test.npz", "--int8")
+    module = compile_with_limits(cli, *int8, "--min-accuracy", "90%")
+    program = compile_simulator(tmp_path, code=updatable_sources(read_archive(module.read_bytes())))
+    key = load_public_key(next(cli.home.rglob("development.pub")).read_bytes())
+    np.savez(cli.home / "wide.npz", x=2 * X + 2)  # gives the image other scales
+    model = ("swapped.onnx", "--calibration", "wide.npz")
+    assert "--min-accuracy 0.9 was not checked" in cli("image", *model, "--for", module).err
+    for name, value in cli.environment.items():
+        monkeypatch.setenv(name, value)
+
+    with site.devices(program, 1, key=key):
+        start = ("rollout", "start", "--for", module, "--data", "test.npz", "--accept-worse")
+        for weights in (model, ("swapped.tmi",)):
+            refused = cli(*start, *weights)
+            assert (refused.status, "its accuracy is 50%" in refused.err) == (2, True), refused.err
+        fleet = HttpClient(served(SimpleNamespace(fleet=site.fleet)), ACME).fleet
+        with pytest.raises(Rejection, match="its accuracy is 50%"):
+            fleet.start_images(
+                [(cli.home / "swapped.tmi").read_bytes()], data=(X, Y), modules=module
+            )
+        assert not site.fleet.rollouts().rollouts
+
+        lowered = cli(*start, "swapped.tmi", "--min-accuracy", "40%", "--change-scales")
+        assert lowered.status == 0, lowered.err
+        plan = RolloutPlan(accept_worse=True, change_scales=True)
+        batches = ((X[at : at + 40], Y[at : at + 40]) for at in (0, 40, 80))
+        given = {"calibration": X, "data": batches, "modules": module, "min_accuracy": 0.4}
+        fleet.start(cli.home / "swapped.onnx", plan, **given)
+        assert "accuracy 50.00% on 120 labelled samples" in "".join(fleet.remarks)

@@ -58,6 +58,7 @@ FACTS = JobFacts.model_validate(
         "precisions": ["int8", "float32"],
         "training": TRAINING,
         "time_limit": {"milliseconds": 1.5, "most_milliseconds": 2.0},
+        "limits": {"accuracy": 0.9, "metrics": [{"name": "recall", "bound": 0.8}]},
     }
 )
 # As commit 504001e4 wrote them.

@@ -10,7 +10,7 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from functools import partial
 from http import HTTPStatus
 from pathlib import Path
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 from urllib.parse import quote, urlencode
 
 from tinymlaas.client.http.events import WatchTarget, follow
@@ -28,16 +28,16 @@ from tinymlaas.contract.fleets.devices import (
 )
 from tinymlaas.contract.fleets.rollout_order import RolloutOrder, RolloutPlan
 from tinymlaas.contract.fleets.rollout_status import Command, RolloutList, RolloutStatus
+from tinymlaas.contract.requests.options import SAMPLE_LIMITS, Options
 from tinymlaas.contract.results.report import Objective
 from tinymlaas.devices.management import firmware_file, fleet_keys
 from tinymlaas.devices.management.fleet import (
-    Modules,
-    make_images,
     next_image_version,
     select_rollout_devices,
 )
 from tinymlaas.devices.management.fleet_devices import SEED_BYTES
 from tinymlaas.devices.management.fleet_room import warn_of_uncompared_devices
+from tinymlaas.devices.management.rollout_images import Modules, make_images, with_limits
 from tinymlaas.module import image
 
 if TYPE_CHECKING:
@@ -143,15 +143,19 @@ class HttpFleet:
         sign_with: str | None = None,
         data: Samples | None = None,
         modules: Modules = (),
+        **limits: Any,
     ) -> RolloutOrder:
         """Compile a model for the plan's devices, and roll it out; see `Fleet.start`."""
         plan = plan or RolloutPlan()
-        arguments = {"compiler": compiler, "objective": objective, "calibration": calibration}
+        given = Options(compiler=compiler, objective=objective, calibration=calibration, data=data)
+        options = with_limits(given, limits, modules)
         chosen = select_rollout_devices(self.devices(plan.to).devices, plan)
         lists = fleet_keys.stored_key_lists(self._keys_if_known())
         signers = fleet_keys.signers_for(chosen, lists, sign_with, self.remarks)
-        made = make_images(self._maker, model, chosen, modules, plan, arguments, say, meaning)
-        plan = self._maker.compare_with_running(self, made, chosen, plan, data, calibration)
+        made = make_images(self._maker, model, chosen, modules, plan, options, say, meaning)
+        plan = self._maker.compare_with_running(
+            self, made, chosen, plan, options.data, options.calibration
+        )
         warn_of_uncompared_devices(self, made, chosen, plan)
         if len(signers) > 1 and (count := len(made) * len(signers)) > _MAX_ROLLOUT_IMAGES:
             raise UsageError(
@@ -169,15 +173,17 @@ class HttpFleet:
         *,
         data: Samples | None = None,
         modules: Modules = (),
+        **limits: Any,
     ) -> RolloutOrder:
         """Roll out module images that are already signed; see `Fleet.start_images`."""
         self._maker.check_keys(files, self._keys_if_known)
         plan = plan or RolloutPlan()
+        options = with_limits(Options(data=data), limits, modules, SAMPLE_LIMITS)
+        self._maker.check_weights(map(image.decode, files), modules, options)
         if data is not None:
             chosen = select_rollout_devices(self.devices(plan.to).devices, plan)
-            self._maker.use_modules(modules)
             plan = self._maker.compare_with_running(
-                self, map(image.decode, files), chosen, plan, data
+                self, map(image.decode, files), chosen, plan, options.data
             )
         # The farm names what is wrong with the request, and a warning is no reason to fail.
         with contextlib.suppress(Rejection):

@@ -267,7 +267,7 @@ class TaskSent(ExtendedEvent):
         "work": {
             **dict.fromkeys(("classes", "comparing", "compressing", "measuring"), True),
             **dict.fromkeys(("criteria", "data", "sensor", "compare_on", "training"), True),
-            "facts": {"training": True},
+            "facts": {"training": True, "limits": True},
             "job": dict.fromkeys(
                 ("compressed_from", "sensor", "logit", "calibration", "signature_names"), True
             ),

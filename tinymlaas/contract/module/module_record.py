@@ -19,6 +19,7 @@ from tinymlaas.contract.module.export_check import ExportCheck
 from tinymlaas.contract.module.input_columns import InputColumn
 from tinymlaas.contract.module.own_arithmetic import OwnArithmetic
 from tinymlaas.contract.module.training_report import TrainingReport
+from tinymlaas.contract.requests.race import Limits
 from tinymlaas.contract.tensors import DType, Quantization
 
 RECORD_PATH = "record.json"
@@ -89,6 +90,24 @@ class TimeLimit(Model):
     most_milliseconds: float
     board: DeviceProfile | None = omittable(None)
 
+    def tighter(self, other: TimeLimit | None) -> TimeLimit:
+        """Return the one of both limits that slower weights would break first."""
+        return min(self, other or self, key=lambda each: each.most_milliseconds / each.milliseconds)
+
+
+class ModuleLimits(Limits):
+    """The limits of a module's job, to which later weights are held.
+
+    Attributes:
+        sequence: Whether labelled samples continue each other.
+        milliseconds: The module's longest time, by which another limit on the time is judged.
+        pace: The limit that its rate sets, which no option lifts.
+    """
+
+    sequence: bool = omittable(False)
+    milliseconds: float | None = omittable(None)
+    pace: TimeLimit | None = omittable(None)
+
 
 class JobFacts(Model):
     """What only a job knows of its module. Jobs that differ in no more than this share builds.
@@ -99,7 +118,7 @@ class JobFacts(Model):
     model is all that the job was given. `precisions` are the types of an updatable module's layers,
     if quantising has mixed them. With `training`, the job has trained the model on the recordings
     that it was `converted_from`, and the archive holds it. New weights must meet the
-    `time_limit`.
+    `time_limit` and the `limits`, which modules of earlier versions lack.
     """
 
     headings: tuple[str, ...] = omittable(())
@@ -110,6 +129,7 @@ class JobFacts(Model):
     precisions: tuple[DType, ...] = omittable(())
     training: TrainingReport | None = omittable(None)
     time_limit: TimeLimit | None = omittable(None)
+    limits: ModuleLimits | None = omittable(None)
 
 
 class BuildFacts(Model):

@@ -91,6 +91,10 @@ TRAINING = (
     *("updatable", "capacity"),
 )
 """The options that `train` takes; the others are about a given model."""
+SAMPLE_LIMITS = ("min_accuracy", "limits")
+COST_LIMITS = ("max_ram", "max_time", "max_instructions")
+WEIGHTS_LIMITS = (*SAMPLE_LIMITS, *COST_LIMITS, "max_error", "accept_loss")
+"""The options that replace a module's limits for new weights, which cannot change its flash."""
 DETECTOR = "threshold=T,…"
 REPEATABLE = (*PAIRS, STATES, MEANINGS, LIMITS)
 _NEEDED = {"data": "labelled samples", "calibration": "samples to quantise with", "stream": "a hop"}

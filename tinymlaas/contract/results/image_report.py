@@ -12,7 +12,8 @@ class ImageReport(CodedModel):
     It was run on the simulated `machine`, where an inference took `instructions` (None where they
     cannot be counted). `remarks` are notes for the user. `unsigned_digest` is that of the file with
     zeros for signature, version and task, which the provenance of a farm's module names. An image
-    of weights has the `code_id` of the code that it belongs to.
+    of weights has the `code_id` of the code that it belongs to, and with labelled samples a
+    classifier's new weights have an `accuracy`.
     """
 
     DEFAULT_CODE = "module-note"
@@ -27,3 +28,4 @@ class ImageReport(CodedModel):
     instructions: int | None
     remarks: Sentences = ()
     code_id: str | None = omittable(None)
+    accuracy: float | None = omittable(None)

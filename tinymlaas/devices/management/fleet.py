@@ -9,7 +9,7 @@ import time
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Protocol
+from typing import TYPE_CHECKING, Any
 
 from tinymlaas.contract.client_errors import NotFinished, UnknownRollout
 from tinymlaas.contract.digest import sha256
@@ -34,25 +34,28 @@ from tinymlaas.contract.fleets.rollout_status import (
     RolloutStatus,
 )
 from tinymlaas.contract.patterns import ROLLOUT
+from tinymlaas.contract.requests.options import SAMPLE_LIMITS
 from tinymlaas.contract.results.report import Objective
 from tinymlaas.devices.management import firmware_file, fleet_history, fleet_keys, fleet_reports
 from tinymlaas.devices.management.fleet_devices import Devices
 from tinymlaas.devices.management.fleet_room import warn_of_uncompared_devices
+from tinymlaas.devices.management.rollout_images import (
+    ImageSource,
+    Modules,
+    make_images,
+    with_limits,
+)
 from tinymlaas.module import image
 from tinymlaas.module.image import Image
 from tinymlaas.module.weights_image import decode_weights
 from tinymlaas.signing import image_signature, key_list
-from tinymlaas.signing.keys import Signer
 from tinymlaas.storage.fleet_store import FleetStore, parse_number
 from tinymlaas.storage.paged_document import BadDocument
 from tinymlaas.storage.port import ObjectNotFound
 
 if TYPE_CHECKING:
-    from tinymlaas.devices.management.fleet_preflight import RolloutSource
+    pass
 from tinymlaas.contract.requests.options import ModelSource, Options, Samples
-
-Modules = Sequence[str | Path] | str | Path
-"""The files of updatable modules, or that of one."""
 
 _LOOK_SECONDS = 0.25
 _MAX_DEVICE_KINDS = 200  # of hardware, and of firmwares, in one order
@@ -60,51 +63,6 @@ _SHOWN = 3
 _VERSIONS = 1 << 32
 _SPARE_VERSIONS = 1 << 20  # kept free, however high a version a device reports
 _MAX_KEY_LISTS = 1000
-
-
-class ImageSource(Protocol):
-    """Compiles, compares and signs a rollout's images; a client provides it."""
-
-    def make(
-        self,
-        model: ModelSource,
-        devices: Iterable[DeviceFacts],
-        arguments: Mapping[str, Any],
-        say: Callable[[str], None],
-        meaning: str | None = None,
-    ) -> list[Image]:
-        """Return one unsigned image for each hardware class of `devices`."""
-
-    def make_weights(
-        self,
-        model: ModelSource,
-        devices: Iterable[DeviceFacts],
-        modules: Modules,
-        options: Options,
-        say: Callable[[str], None],
-        meaning: str | None = None,
-    ) -> list[Image]:
-        """Return one unsigned image of weights for the code of each of the `modules`."""
-
-    def use_modules(self, modules: Modules) -> None:
-        """Verify updatable modules, with whose code images of weights are then compared."""
-
-    def compare_with_running(
-        self,
-        fleet: RolloutSource,
-        made: Iterable[Image],
-        devices: Iterable[DeviceFacts],
-        plan: RolloutPlan,
-        data: Samples | None,
-        calibration: Samples | None = None,
-    ) -> RolloutPlan:
-        """Compare new images with the running module on samples; add the result to the plan."""
-
-    def sign(self, made: Iterable[Image], version: int, signers: Iterable[Signer]) -> list[bytes]:
-        """Encode the images with this version number, signed once by each signer."""
-
-    def check_keys(self, files: Iterable[bytes], fleet_keys: Callable[[], FleetKeys]) -> None:
-        """Refuse images that a revoked key has signed."""
 
 
 class Fleet(Devices):
@@ -134,6 +92,7 @@ class Fleet(Devices):
         sign_with: str | None = None,
         data: Samples | None = None,
         modules: Modules = (),
+        **limits: Any,
     ) -> RolloutOrder:
         """Compile `model` once for each class of the plan's devices, sign it, and roll it out.
 
@@ -143,7 +102,9 @@ class Fleet(Devices):
         says what its first output is; by default that is inferred. `say` gets a line per class.
         On `data`, or else on `calibration`, it is first compared with the module that devices run.
         With `modules`, the updatable ones in the devices' firmware, nothing is compiled: each gets
-        an image of the model's weights.
+        an image of the model's weights. These must meet the module's limits, which the keywords
+        `min_accuracy`, `limits`, `max_error`, `max_ram`, `max_time`, `max_instructions` and
+        `accept_loss` replace.
 
         Raises:
             UsageError: a condition is malformed, or no device that meets them can take it.
@@ -153,11 +114,14 @@ class Fleet(Devices):
         if self._maker is None:
             raise UsageError("only a client can sign images: send ones that 'tinymlaas image' made")
         plan = plan or RolloutPlan()
-        arguments = {"compiler": compiler, "objective": objective, "calibration": calibration}
+        given = Options(compiler=compiler, objective=objective, calibration=calibration, data=data)
+        options = with_limits(given, limits, modules)
         chosen = select_rollout_devices(self._devices_matching_plan(plan), plan)
         signers = fleet_keys.signers_for(chosen, self._key_lists(), sign_with, self.remarks)
-        made = make_images(self._maker, model, chosen, modules, plan, arguments, say, meaning)
-        plan = self._maker.compare_with_running(self, made, chosen, plan, data, calibration)
+        made = make_images(self._maker, model, chosen, modules, plan, options, say, meaning)
+        plan = self._maker.compare_with_running(
+            self, made, chosen, plan, options.data, options.calibration
+        )
         warn_of_uncompared_devices(self, made, chosen, plan)
         name = Path(model).name if isinstance(model, str | Path) else made[0].name
         while True:
@@ -174,28 +138,31 @@ class Fleet(Devices):
         *,
         data: Samples | None = None,
         modules: Modules = (),
+        **limits: Any,
     ) -> RolloutOrder:
         """Roll out images that are signed already, one for each class of devices.
 
         On the samples `data` they are first compared with the module that devices run. Images of
-        weights need their updatable `modules` for that.
+        weights need their updatable `modules` for that, and are held to their `min_accuracy` and
+        `limits`, which these keywords replace.
 
         Raises:
-            Rejection: the new module is clearly worse on them.
+            Rejection: the new module is clearly worse on them, or breaks a limit.
             VerificationError: a file is no image, is damaged, or its key is revoked.
             UsageError: their versions differ, or no device of the plan can take one.
         """
         plan, images = plan or RolloutPlan(), [image.decode(file) for file in files]
         if len({each.version for each in images}) != 1:
             raise UsageError("give images of one version: make each with the same --version")
+        options = with_limits(Options(data=data), limits, modules, SAMPLE_LIMITS)
         if self._maker is not None:
             self._maker.check_keys(files, self.keys)
+            self._maker.check_weights(images, modules, options)
         if data is not None:
             if self._maker is None:
                 raise UsageError("only a client can run modules on samples: leave the data out")
             chosen = select_rollout_devices(self._devices_matching_plan(plan), plan)
-            self._maker.use_modules(modules)
-            plan = self._maker.compare_with_running(self, images, chosen, plan, data)
+            plan = self._maker.compare_with_running(self, images, chosen, plan, options.data)
         matching = (each.facts for each in self._devices_matching_plan(plan))
         warn_of_uncompared_devices(self, images, matching, plan)
         while True:
@@ -531,34 +498,6 @@ class Fleet(Devices):
         waiting = order.devices or sum(map(order.is_for, self.each_device()[1]))
         known = order.model_dump(include={"rollout_id", "model", "version"})
         return RolloutStatus(**known, devices=DeviceCounts(waiting=waiting)), iter(())
-
-
-def make_images(
-    maker: ImageSource,
-    model: ModelSource,
-    devices: Sequence[DeviceFacts],
-    modules: Modules,
-    plan: RolloutPlan,
-    arguments: Mapping[str, Any],
-    say: Callable[[str], None],
-    meaning: str | None,
-) -> list[Image]:
-    """Return the images of weights for `modules`, or without any those of code for `devices`.
-
-    Raises:
-        UsageError: the devices take the other kind of image, or `arguments` are for a compiler.
-    """
-    if modules:
-        if (arguments["compiler"], arguments["objective"]) != ("auto", Objective.LATENCY):
-            raise UsageError("--for compiles nothing: leave out --compiler and --objective")
-        options = Options(calibration=arguments["calibration"], classes=plan.classes or None)
-        return maker.make_weights(model, devices, modules, options, say, meaning)
-    if all(each.code_id for each in devices):
-        raise UsageError(
-            f"the devices take only weights for the code in their firmware "
-            f"({devices[0].code_id[:12]}): give that firmware's module as --for MODULE.zip"
-        )
-    return maker.make(model, [x for x in devices if not x.code_id], arguments, say, meaning)
 
 
 def select_rollout_devices(meeting: Iterable[DeviceStatus], plan: RolloutPlan) -> list[DeviceFacts]:

@@ -51,12 +51,12 @@ def measure_module_accuracy(
 
     def measure() -> Accuracy:
         archive = read_archive(store.get(keys.module_archive(module)))
-        return _measure(archive, data, cache, sequence, runners, meanings, limits)
+        return measure_archive_accuracy(archive, data, cache, sequence, runners, meanings, limits)
 
     return load_or_compute(store, key, Accuracy, measure)
 
 
-def _measure(
+def measure_archive_accuracy(
     archive: Archive,
     data: UserFile,
     cache: Path,
@@ -65,6 +65,7 @@ def _measure(
     meanings: Mapping[str, Meaning] | None,
     limits: Sequence[MetricLimit],
 ) -> Accuracy:
+    """Do the work of `measure_module_accuracy`, for a module that need not be stored."""
     manifest, ends = archive.manifest, get_io_tensors(archive)
     read = partial(load_samples, manifest, data)
     loaded = read(ends)

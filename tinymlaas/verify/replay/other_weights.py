@@ -10,7 +10,10 @@ from dataclasses import replace
 
 from tinymlaas.module.archive import Archive
 from tinymlaas.module.archive_layout import header_path
+from tinymlaas.module.image import Image, decode_tensors
+from tinymlaas.module.record import encode_record, read_record
 from tinymlaas.module.updatable import CONSTANTS_PATH
+from tinymlaas.module.weights_image import Threshold, decode_weights
 
 _LINE_BYTES = 1024
 _ESCAPES = [f"\\{byte:o}" for byte in range(256)]
@@ -58,3 +61,29 @@ def with_constants(archive: Archive, constants: bytes) -> Archive:
     )
     changed = {header_path(manifest.name): header.encode(), CONSTANTS_PATH: constants}
     return replace(archive, members={**archive.members, **changed})
+
+
+def with_image(archive: Archive, made: Image) -> Archive:
+    """Return an updatable module with the constants, scales, classes and threshold of an image.
+
+    Raises:
+        VerificationError: the image's tables are damaged.
+    """
+    weights = decode_weights(made)
+    manifest = archive.manifest
+    tensors = []
+    for own, new in zip((*manifest.inputs, *manifest.outputs), decode_tensors(made), strict=False):
+        scale = new.spec.quantization if own.spec.quantization else None
+        spec = own.spec.model_copy(update={"quantization": scale})
+        tensors.append(own.model_copy(update={"spec": spec}))
+    sides = {"inputs": (*tensors[: made.inputs],), "outputs": (*tensors[made.inputs :],)}
+    record = read_record(archive)
+    if weights.class_names != record.classes:
+        record = record.model_copy(update={"classes": weights.class_names, "own_classes": ()})
+    if record.anomaly_threshold and weights.thresholds:
+        value = weights.thresholds[Threshold.ANOMALY]
+        threshold = record.anomaly_threshold.model_copy(update={"value": value})
+        record = record.model_copy(update={"anomaly_threshold": threshold})
+    members = {**archive.members, **encode_record(record)}
+    described = replace(archive, manifest=manifest.model_copy(update=sides), members=members)
+    return with_constants(described, weights.constants)

@@ -18,7 +18,7 @@ from tinymlaas import HttpClient
 @pytest.mark.slow
 def test_a_farm_trains_the_module_that_a_laptop_does(laptop: Cli, user: Cli, url: str) -> None:
     write_tones(user.home)
-    words = ("train", "tones.npz", *QUICK)
+    words = ("train", "tones.npz", *QUICK, "--min-accuracy", "50%")  # which the record holds
     here = laptop(*words, "-o", "here", cwd=user.home)
     there = user(*words, "-o", "there", "--farm", url, "--report", "report.html")
     assert (here.status, there.status) == (0, 0), there.err

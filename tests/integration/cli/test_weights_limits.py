@@ -1,0 +1,135 @@
+"""New weights are held to their module's limits. NumPy gives the expected figures."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from pathlib import Path
+
+import numpy as np
+import pytest
+from onnx import TensorProto, helper, numpy_helper
+
+from tests.integration.cli.runner import Cli
+from tests.integration.cli.test_new_weights import compile_module, write_convolutions
+from tinymlaas.client.new_weights import make_weights
+from tinymlaas.contract.errors import Rejection
+from tinymlaas.contract.requests.options import Options
+from tinymlaas.module.archive import Archive, read_archive
+from tinymlaas.module.record import encode_record, read_record
+
+CENTRES = np.random.default_rng(0).normal(0, 2, (4, 12))
+Y = np.arange(120) % 4
+X = np.float32(CENTRES[Y] + np.random.default_rng(1).normal(0, 0.5, (120, 12)))
+SWAPPED = CENTRES[[0, 1, 3, 2]]  # right on half of the samples
+
+
+def nearest_centre(centres: np.ndarray) -> bytes:
+    constants = {"w": centres.T, "b": -(centres**2).sum(axis=1) / 2}
+    graph = helper.make_graph(
+        [helper.make_node("Gemm", ["x", "w", "b"], ["y"])],
+        "nearest",
+        [helper.make_tensor_value_info("x", TensorProto.FLOAT, [1, 12])],
+        [helper.make_tensor_value_info("y", TensorProto.FLOAT, [1, 4])],
+        [numpy_helper.from_array(np.float32(each), name) for name, each in constants.items()],
+    )
+    opsets = [helper.make_opsetid("", 13)]
+    return helper.make_model(graph, opset_imports=opsets, ir_version=8).SerializeToString()
+
+
+def compile_with_limits(cli: Cli, *arguments: str) -> Path:
+    (cli.home / "good.onnx").write_bytes(nearest_centre(CENTRES))
+    (cli.home / "swapped.onnx").write_bytes(nearest_centre(SWAPPED))
+    np.savez(cli.home / "test.npz", x=X, y=Y)
+    return compile_module(cli, "good.onnx", "--data", "test.npz", *arguments, board="host")
+
+
+@pytest.fixture
+def here(cli: Cli, monkeypatch: pytest.MonkeyPatch) -> Cli:
+    """The command line, whose store and keys this process uses too."""
+    for name, value in cli.environment.items():
+        monkeypatch.setenv(name, value)
+    return cli
+
+
+def notes_on(centres: np.ndarray, module: Archive, **options: object) -> str:
+    return "\n".join(make_weights(nearest_centre(centres), module, Options(**options)).notes)
+
+
+def test_weights_below_the_accuracy_are_signed_only_with_another_limit(cli: Cli) -> None:
+    module = compile_with_limits(cli, "--min-accuracy", "90%")
+    command = ("image", "swapped.onnx", "--for", module, "--data", "test.npz")
+    refused = cli(*command)
+    assert refused.status == 2
+    assert "--min-accuracy 0.9: its accuracy is 50%" in refused.err
+    assert not (cli.home / "swapped.tmi").exists()
+    assert cli(*command, "--min-accuracy", "50%", "--json").json["accuracy"] == 0.5
+
+
+@pytest.mark.slow
+def test_a_limit_that_cannot_be_judged_is_named_and_refuses_nothing(here: Cli) -> None:
+    limits = ("--min-accuracy", "50%", "--limit", "recall:c=90%", "--limit", "precision:a=90%")
+    module = read_archive(compile_with_limits(here, "--labels", "a,b,c,d", *limits).read_bytes())
+    for data in (None, X):
+        notes = notes_on(SWAPPED, module, data=data)
+        assert "--min-accuracy 0.5 was not checked" in notes
+        assert "--limit recall:c=0.9 was not checked" in notes
+    assert "recall:c=0.9 was not checked" in notes_on(SWAPPED, module, data=(X[Y < 2], Y[Y < 2]))
+
+    with pytest.raises(Rejection, match=r"breaks --limit recall:c=0\.9"):
+        notes_on(SWAPPED, module, data=(X, Y), limits="recall:a=50%")
+    assert "accuracy 50.00% on 120" in notes_on(SWAPPED, module, data=(X, Y), limits="recall:c=0")
+    with pytest.raises(Rejection, match=r"recall:e=0\.5 was not checked"):
+        notes_on(CENTRES, module, data=(X, Y), limits="recall:e=50%")
+    with pytest.raises(Rejection, match=r"breaks --limit precision:a"):
+        notes_on(CENTRES * [[9], [1], [1], [1]], module, data=(X, Y))
+    with pytest.raises(Rejection, match="its accuracy is 25%"):  # it gives one answer to all
+        notes_on(CENTRES * [[1], [9], [9], [9]], module, data=(X, Y))
+
+    earlier = encode_record(read_record(module).model_copy(update={"limits": None}))
+    module = replace(module, members={**module.members, **earlier})
+    notes = notes_on(SWAPPED, module, data=(X, Y))
+    assert "did not record --min-accuracy" in notes
+    assert "accuracy 50.00%" in notes
+
+
+@pytest.mark.slow
+def test_quantised_weights_are_judged_on_labelled_calibration_samples(here: Cli) -> None:
+    flags = ("--int8", "--calibration", "test.npz", "--limit", "recall=90%", "--max-error", "0.1")
+    module = read_archive(compile_with_limits(here, *flags).read_bytes())
+    with pytest.raises(Rejection, match="breaks --limit recall"):
+        notes_on(SWAPPED, module, calibration=(X, Y))
+    assert "recall=0.9 was not checked" in notes_on(SWAPPED, module, calibration=X)
+    with pytest.raises(Rejection, match="breaks --max-error"):
+        notes_on(SWAPPED, module, calibration=X, max_error=1e-5)
+
+
+@pytest.mark.slow
+def test_a_regression_gets_its_figure_and_its_limit(here: Cli) -> None:
+    values = np.float32(X @ CENTRES.T - (CENTRES**2).sum(axis=1) / 2)
+    np.savez(here.home / "values.npz", x=X, y=values)
+    path = compile_with_limits(here, "--data", "values.npz", "--limit", "r2=90%")
+    module = read_archive(path.read_bytes())
+    assert "R² 100" in notes_on(CENTRES, module, data=(X, values))
+    with pytest.raises(Rejection, match="breaks --limit r2"):
+        notes_on(SWAPPED, module, data=(X, values))
+
+
+@pytest.mark.slow
+def test_weights_that_need_more_ram_or_time_need_other_limits(cli: Cli) -> None:
+    write_convolutions(cli)
+    plain = read_archive(compile_module(cli, "usual.onnx").read_bytes())
+    ram = plain.manifest.footprint.ram_bytes
+    instructions = plain.manifest.verification.instructions
+    time = f"{read_record(plain).limits.milliseconds * 1.1}ms"
+    limits = ("--max-ram", str(ram), "--max-instructions", str(instructions), "--max-time", time)
+    module = compile_module(cli, "usual.onnx", *limits)
+    same = cli("image", "usual.onnx", "--for", module)
+    assert same.status == 0, same.err
+
+    command = ("image", "slow.onnx", "--for", module, "--max-time")
+    assert "breaks --max-time" in cli(*command, time).err
+    refused = cli(*command, "1s")
+    assert refused.status == 2
+    assert f"breaks --max-ram {ram}" in refused.err
+    assert f"breaks --max-instructions {instructions}" in refused.err
+    assert cli(*command, "1s", "--max-ram", "64k", "--max-instructions", "99000000").status == 0

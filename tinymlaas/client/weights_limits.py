@@ -1,0 +1,206 @@
+"""Holds new weights to the limits of their module, by the rules that judge a job's candidates."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import dataclass, replace
+
+from tinymlaas.client.orders import limits_of
+from tinymlaas.contract.codes import Code
+from tinymlaas.contract.compiler_names import NATIVE
+from tinymlaas.contract.errors import Rejection, UsageError
+from tinymlaas.contract.models.evaluation import Evaluation, MetricLimit, MetricName
+from tinymlaas.contract.module.module_record import ModuleLimits, ModuleRecord
+from tinymlaas.contract.requests.options import OPTIONS, Options, to_arguments
+from tinymlaas.contract.requests.race import Limits
+from tinymlaas.contract.results.quantisation import QuantisationReport
+from tinymlaas.contract.results.report import (
+    CandidateReport,
+    CandidateStatus,
+    error_against_original,
+)
+from tinymlaas.evaluate.limits import Findings, is_measured
+from tinymlaas.evaluate.text import describe_alarms, describe_main_figures
+from tinymlaas.module.archive import Archive
+from tinymlaas.module.record import read_record
+from tinymlaas.samples.user_files.excerpts import UserFile
+from tinymlaas.scheduler.rules.quality import AGAINST_ORIGINAL, QualityChecks
+from tinymlaas.scheduler.rules.race_rules import broken_limits, tag_quantised
+from tinymlaas.settings import from_environment
+from tinymlaas.verify.replay.accuracy import measure_archive_accuracy
+from tinymlaas.verify.replay.evaluating import get_accuracy_metric
+
+_NO_SAMPLES = "no labelled samples measure it; give some as --data"
+_NO_FIGURE = "nothing here measures it"
+
+
+@dataclass(frozen=True)
+class Figures:
+    """What is known of new weights; None is not known.
+
+    Attributes:
+        evaluation: That of the module with these weights, on the user's samples.
+        quantisation: The report of quantising their model here.
+        error: The module's largest error against its model, as a share of the output's range.
+        instructions: Those of one inference.
+    """
+
+    evaluation: Evaluation | None
+    quantisation: QuantisationReport | None = None
+    error: float | None = None
+    instructions: int | None = None
+
+    @property
+    def labelled(self) -> Evaluation | None:
+        """The evaluation against the user's labels, if any samples had some."""
+        found = (self.evaluation, self.quantisation.evaluation if self.quantisation else None)
+        return next((each for each in found if each and each.labelled), None)
+
+    @property
+    def accuracy(self) -> float | None:
+        """The share of the labelled samples that are classified correctly."""
+        metric = get_accuracy_metric(self.labelled) if self.labelled else None
+        return metric.module.value if metric else None
+
+
+def merge_limits(record: ModuleRecord, options: Options) -> ModuleLimits:
+    """Return a module's limits, of which each that the checked `options` state is replaced."""
+    kept = record.limits or ModuleLimits()
+    stated = limits_of(options)
+    metrics = {each.subject: each for each in (*(kept.metrics or ()), *(stated.metrics or ()))}
+    changes = {name: value for name, value in stated if value is not None}
+    # Weights are never compressed, so a limit on that loss does not apply.
+    return kept.model_copy(update=changes | {"metrics": (*metrics.values(),) or None, "loss": None})
+
+
+def evaluate_weights(
+    module: Archive, samples: UserFile, limits: ModuleLimits, *, is_test_data: bool
+) -> Evaluation | None:
+    """Return the figures of a `module` that has new weights; None if `samples` show none.
+
+    Raises:
+        UsageError: a limit needs this test data, which does not suit the module.
+    """
+    try:
+        return measure_archive_accuracy(
+            module,
+            samples,
+            from_environment().toolchain_cache,
+            sequence=limits.sequence,
+            runners=None,
+            meanings=read_record(module).meanings,
+            limits=limits.metrics or (),
+        ).evaluation
+    except UsageError:
+        if is_test_data and (limits.accuracy or limits.metrics):
+            raise
+        return None  # comparing the module on them names the cause
+
+
+def judge_weights(
+    module: Archive, figures: Figures, limits: Limits, options: Options
+) -> tuple[str, ...]:
+    """Return notes with the figures of a module's new weights, and on limits that stay unchecked.
+
+    The time is judged where it is measured, in `weights_cost`.
+
+    Raises:
+        Rejection: they break one of the `limits`, or nothing measures one that `options` state.
+    """
+    record = read_record(module)
+    stated = limits_of(options)
+    findings = [
+        *_check_numbers(module, figures, limits, stated),
+        *(_check_metric(each, figures, record, stated) for each in limits.metrics or ()),
+    ]
+    notes = _describe_figures(figures)
+    if broken := [reason for each in findings for reason in each.broken]:
+        raise Rejection(*broken, *(notes if limits.accuracy is None else ()))
+    if record.limits is None:
+        notes.append(Code.LIMITS_NOT_RECORDED())
+    return (*notes, *(doubt for each in findings for doubt in each.doubts))
+
+
+def _check_numbers(
+    module: Archive, figures: Figures, limits: Limits, stated: Limits
+) -> list[Findings]:
+    """Check the limits that are one number each."""
+    report = CandidateReport(
+        compiler=NATIVE,
+        kernels="",
+        status=CandidateStatus.VERIFIED,
+        ram_bytes=module.manifest.footprint.ram_bytes,
+        instructions=figures.instructions,
+        max_rel_error=figures.error,
+        accuracy=figures.accuracy,
+    )
+    report = tag_quantised(report, figures.quantisation)
+    measured = {
+        "min_accuracy": report.accuracy,
+        "max_error": error_against_original(report),
+        "max_ram": report.ram_bytes,
+        "max_instructions": report.instructions,
+    }
+    findings = []
+    for option, figure in measured.items():
+        field = str(OPTIONS[option].limit)
+        if (bound := getattr(limits, field)) is None:
+            continue
+        written = " ".join(to_arguments({option: bound}))
+        if figure is None:
+            why = _NO_SAMPLES if option == "min_accuracy" else _NO_FIGURE
+            findings.append(_unchecked(written, why, is_stated=bool(getattr(stated, field))))
+        else:
+            findings.append(_broken(written, broken_limits(report, Limits(**{field: bound}))))
+    return findings
+
+
+def _check_metric(
+    limit: MetricLimit, figures: Figures, record: ModuleRecord, stated: Limits
+) -> Findings:
+    """Check one ``--limit``."""
+    written = f"--limit {limit.subject}={limit.bound:g}"
+    quantised = figures.quantisation
+    checks = QualityChecks(
+        Limits(metrics=(limit,), accept_loss=True),
+        quantised=quantised is not None,
+        compared=quantised.evaluation if quantised else None,
+    )
+    found = checks.check_evaluation(figures.evaluation, record.anomaly_threshold)
+    if found.unmeasured and _is_never_answered(limit, figures.labelled):
+        return _broken(written, ["no sample gets that class"])
+    if found.unmeasured:
+        return _unchecked(written, _NO_SAMPLES, is_stated=limit in (stated.metrics or ()))
+    needs_labels = limit.name not in (*AGAINST_ORIGINAL, MetricName.FALSE_ALARMS)
+    if needs_labels and figures.labelled is None and not found.broken:
+        # The float model's answers have stood in for labels, and they may be wrong themselves.
+        return _unchecked(written, _NO_SAMPLES, is_stated=False)
+    return replace(_broken(written, found.broken), doubts=found.doubts)
+
+
+def _is_never_answered(limit: MetricLimit, labelled: Evaluation | None) -> bool:
+    """Return whether a class has no precision although there are samples of it."""
+    if limit.name is not MetricName.PRECISION or labelled is None:
+        return False
+    return is_measured(limit.model_copy(update={"name": MetricName.RECALL}), labelled)
+
+
+def _broken(limit: str, reasons: Sequence[str]) -> Findings:
+    return Findings(tuple(Code.WEIGHTS_BREAK_LIMIT(limit=limit, why=each) for each in reasons))
+
+
+def _unchecked(limit: str, why: str, *, is_stated: bool) -> Findings:
+    """Name a limit that cannot be judged. It refuses weights only if it was stated for them."""
+    note = Code.LIMIT_UNCHECKED(limit=limit, why=why)
+    return Findings(broken=(note,)) if is_stated else Findings(doubts=(note,))
+
+
+def _describe_figures(figures: Figures) -> list[str]:
+    texts = []
+    if (labelled := figures.labelled) and figures.accuracy is not None:
+        texts.append(f"accuracy {figures.accuracy:.2%} on {labelled.samples:,} labelled samples")
+    elif labelled:
+        texts.append(describe_main_figures(labelled))
+    if alarms := describe_alarms(figures.evaluation):
+        texts.append(f"alarms for {alarms}")
+    return [Code.WEIGHTS_MEASURED(figures=each) for each in texts if each]

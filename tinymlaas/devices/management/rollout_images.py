@@ -1,0 +1,133 @@
+"""Has a client make the images of a rollout: of code, or of weights for updatable modules."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from dataclasses import replace
+from pathlib import Path
+from typing import TYPE_CHECKING, Any, Protocol
+
+from tinymlaas.contract.errors import UsageError
+from tinymlaas.contract.fleets.device_keys import FleetKeys
+from tinymlaas.contract.fleets.devices import DeviceFacts
+from tinymlaas.contract.fleets.rollout_order import (
+    RolloutPlan,
+)
+from tinymlaas.contract.requests.options import (
+    WEIGHTS_LIMITS,
+    ModelSource,
+    Options,
+    Samples,
+    flag,
+    unalias,
+)
+from tinymlaas.contract.results.report import Objective
+from tinymlaas.module.image import Image
+from tinymlaas.signing.keys import Signer
+
+if TYPE_CHECKING:
+    from tinymlaas.devices.management.fleet_preflight import RolloutSource
+
+Modules = Sequence[str | Path] | str | Path
+"""The files of updatable modules, or that of one."""
+
+
+class ImageSource(Protocol):
+    """Compiles, compares and signs a rollout's images; a client provides it."""
+
+    def make(
+        self,
+        model: ModelSource,
+        devices: Iterable[DeviceFacts],
+        arguments: Mapping[str, Any],
+        say: Callable[[str], None],
+        meaning: str | None = None,
+    ) -> list[Image]:
+        """Return one unsigned image for each hardware class of `devices`."""
+
+    def make_weights(
+        self,
+        model: ModelSource,
+        devices: Iterable[DeviceFacts],
+        modules: Modules,
+        options: Options,
+        say: Callable[[str], None],
+        meaning: str | None = None,
+    ) -> list[Image]:
+        """Return one unsigned image of weights for the code of each of the `modules`."""
+
+    def check_weights(self, made: Iterable[Image], modules: Modules, options: Options) -> None:
+        """Hold ready images to the limits of updatable modules, with whose code they then run."""
+
+    def compare_with_running(
+        self,
+        fleet: RolloutSource,
+        made: Iterable[Image],
+        devices: Iterable[DeviceFacts],
+        plan: RolloutPlan,
+        data: Samples | None,
+        calibration: Samples | None = None,
+    ) -> RolloutPlan:
+        """Compare new images with the running module on samples; add the result to the plan."""
+
+    def sign(self, made: Iterable[Image], version: int, signers: Iterable[Signer]) -> list[bytes]:
+        """Encode the images with this version number, signed once by each signer."""
+
+    def check_keys(self, files: Iterable[bytes], fleet_keys: Callable[[], FleetKeys]) -> None:
+        """Refuse images that a revoked key has signed."""
+
+
+def with_limits(
+    options: Options,
+    limits: Mapping[str, Any],
+    modules: Modules,
+    allowed: Sequence[str] = WEIGHTS_LIMITS,
+) -> Options:
+    """Return a rollout's `options` with the user's `limits` for the weights of `modules`.
+
+    Raises:
+        TypeError: a keyword is no such limit.
+        UsageError: there are no modules, or a limit is not among the `allowed` ones.
+    """
+    limits = unalias(limits)
+    for name in limits:
+        if name not in WEIGHTS_LIMITS:
+            raise TypeError(f"a rollout got an unexpected keyword argument {name!r}")
+        if not modules:
+            raise UsageError(f"{flag(name)} is for new weights: give --for MODULE.zip")
+        if name not in allowed:
+            raise UsageError(f"{flag(name)} is checked when an image is made: give it to 'image'")
+    if modules and isinstance(options.data, Iterator):  # its samples are read more than once
+        from tinymlaas.tools.inputs.sample_files import collect_job_samples
+
+        options, _ = collect_job_samples(options, ())
+    return replace(options, **limits)
+
+
+def make_images(
+    maker: ImageSource,
+    model: ModelSource,
+    devices: Sequence[DeviceFacts],
+    modules: Modules,
+    plan: RolloutPlan,
+    options: Options,
+    say: Callable[[str], None],
+    meaning: str | None,
+) -> list[Image]:
+    """Return the images of weights for `modules`, or without any those of code for `devices`.
+
+    Raises:
+        UsageError: the devices take the other kind of image, or `options` are for a compiler.
+    """
+    if modules:
+        if (options.compiler, options.objective) != ("auto", Objective.LATENCY):
+            raise UsageError("--for compiles nothing: leave out --compiler and --objective")
+        options = replace(options, classes=plan.classes or None)
+        return maker.make_weights(model, devices, modules, options, say, meaning)
+    if all(each.code_id for each in devices):
+        raise UsageError(
+            f"the devices take only weights for the code in their firmware "
+            f"({devices[0].code_id[:12]}): give that firmware's module as --for MODULE.zip"
+        )
+    arguments = {name: options[name] for name in ("compiler", "objective", "calibration")}
+    return maker.make(model, [x for x in devices if not x.code_id], arguments, say, meaning)
