@@ -16,6 +16,7 @@ from tinymlaas.storage.port import (
     ObjectNotFound,
     ObjectStore,
     StoreUnavailable,
+    read_at_most,
 )
 
 # (operation, fault or None, seconds); a fault is "unavailable", "credentials", "damaged" or
@@ -61,6 +62,12 @@ class ObservedStore:
         self.begin()
         with _RequestTimer(self, "get"):
             return self.inner.get(key)
+
+    def get_at_most(self, key: Key, max_bytes: int) -> bytes:
+        """Read an object from the wrapped store unless it is too large; see `read_at_most`."""
+        self.begin()
+        with _RequestTimer(self, "get"):
+            return read_at_most(self.inner, key, max_bytes)
 
     def head(self, key: Key) -> ObjectInfo | None:
         """Return the size of an object in the wrapped store, or None if it is missing."""

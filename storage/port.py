@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
 from datetime import datetime
 from typing import Protocol, runtime_checkable
@@ -149,6 +149,31 @@ class BatchStore(ObjectStore, Protocol):
     def delete_all(self, keys: Sequence[Key]) -> None:
         """Remove those of the objects that exist, in any order."""
         ...
+
+
+def read_at_most(store: ObjectStore, key: Key, max_bytes: int) -> bytes:
+    """Return an object that others have written, without reading one that is too large.
+
+    A store that can do so in one request has a method `get_at_most`.
+
+    Raises:
+        ObjectNotFound: there is none.
+        ObjectDamaged: it has more than `max_bytes`, or does not match the digest in the key.
+    """
+    read: Callable[[Key, int], bytes] | None = getattr(store, "get_at_most", None)
+    if read is not None:
+        return read(key, max_bytes)
+    found = store.head(key)
+    if found is None:
+        raise ObjectNotFound(f"the store has no object {key.path}")
+    check_size(key, found.size, max_bytes)
+    return store.get(key)
+
+
+def check_size(key: Key, size: int, max_bytes: int) -> None:
+    """Raise ObjectDamaged if an object's `size` exceeds `max_bytes`."""
+    if size > max_bytes:
+        raise ObjectDamaged(f"{key.path} has {size:,} bytes; the limit is {max_bytes:,}")
 
 
 def check_content_digest(key: Key, data: bytes) -> None:

@@ -15,6 +15,7 @@ import logging
 import os
 import re
 import secrets
+import sys
 import time
 from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
@@ -152,19 +153,24 @@ class S3Store:
 
     def get(self, key: Key) -> bytes:
         """Read an object from the S3 bucket, checking its digest if the key has one."""
+        return self.get_at_most(key, sys.maxsize)
+
+    def get_at_most(self, key: Key, max_bytes: int) -> bytes:
+        """Read an object as `get` does, unless it is too large; see `port.read_at_most`."""
         for left in reversed(range(_READ_TRIES)):
             try:
-                return port.verify_read_bytes(key, b"".join(self.pieces(key)[1]))
+                return port.verify_read_bytes(key, b"".join(self.pieces(key, max_bytes)[1]))
             except (StoreUnavailable, port.ObjectDamaged):  # interrupted, or damaged in transit
                 if not left:
                     raise
         raise AssertionError  # pragma: no cover
 
-    def pieces(self, key: Key) -> tuple[int, Iterator[bytes]]:
+    def pieces(self, key: Key, max_bytes: int = sys.maxsize) -> tuple[int, Iterator[bytes]]:
         """Return the object's size and its bytes in chunks; the digest is not checked.
 
         Raises:
             ObjectNotFound: there is none.
+            ObjectDamaged: it has more than `max_bytes`.
         """
         from botocore.exceptions import ClientError
 
@@ -180,7 +186,11 @@ class S3Store:
             with translate_errors("read", key.path), contextlib.closing(answer["Body"]) as body:
                 yield from body.iter_chunks(_PIECE_BYTES)
 
-        return int(answer["ContentLength"]), read()
+        size = int(answer["ContentLength"])
+        if size > max_bytes:
+            answer["Body"].close()
+        port.check_size(key, size, max_bytes)
+        return size, read()
 
     def head(self, key: Key) -> ObjectInfo | None:
         """Return the size of an object in the S3 bucket, or None if it is missing."""

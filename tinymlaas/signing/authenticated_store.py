@@ -18,7 +18,13 @@ from tinymlaas.signing.result_statement import (
     split_result,
 )
 from tinymlaas.storage.keys import Key, pool_of_result
-from tinymlaas.storage.port import ObjectDamaged, ObjectInfo, ObjectNotAuthentic, ObjectStore
+from tinymlaas.storage.port import (
+    ObjectDamaged,
+    ObjectInfo,
+    ObjectNotAuthentic,
+    ObjectStore,
+    read_at_most,
+)
 
 
 @dataclass(frozen=True)
@@ -63,6 +69,10 @@ class AuthenticatedStore:
             ObjectDamaged: the result was changed, or was signed for another key.
         """
         return self._verify(key, self.inner.get(key))
+
+    def get_at_most(self, key: Key, max_bytes: int) -> bytes:
+        """Return an object as `get` does, unless it is too large; see `read_at_most`."""
+        return self._verify(key, read_at_most(self.inner, key, max_bytes))
 
     def head(self, key: Key) -> ObjectInfo | None:
         """Return the size of an object with its signature, or None if it is missing."""
