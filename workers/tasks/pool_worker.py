@@ -55,6 +55,7 @@ from tinymlaas.system.recent_values import RecentValues
 from tinymlaas.system.startup import module_names
 from tinymlaas.workers.tasks.health import MachineHealth
 from tinymlaas.workers.tasks.observations import EventKind, TaskEvent
+from tinymlaas.workers.tasks.progress import PAUSE_SECONDS, STARTING, CoalescedProgress
 from tinymlaas.workers.tasks.task_end import make_end, retry_fields, validate_task_end
 from tinymlaas.workers.tasks.task_process import Monitor, ToolsFactory, run_task
 from tinymlaas.workers.tasks.task_trace import TaskTrace, Tracer, no_op_trace
@@ -118,6 +119,8 @@ class BaseWorker(ABC):
 
     A subclass runs the task.
     """
+
+    _progress_pause_seconds = 0.0  # a subclass that sets it must call `Monitor.beat` often
 
     def __init__(
         self,
@@ -345,11 +348,11 @@ class BaseWorker(ABC):
             pool=task.pool,
             worker=self._who.worker,
             attempt=deliveries,
-            stage="starting",
+            stage=STARTING,
         )
         steps = itertools.count(1)
 
-        def on_stage(what: str, tail: str | None) -> None:
+        def send(what: str, tail: str | None) -> None:
             line = _last_line(tail)
             changes = {"stage": what, "percent": _PERCENT.get(what), "line": line, "tail": tail}
             event = TaskProgressed(
@@ -360,13 +363,18 @@ class BaseWorker(ABC):
             )
             self._try_send(event)
 
+        # A task that may have killed a worker reports each stage, which its quarantine then names.
+        is_suspect = deliveries > 1 or task.suspect
+        progress = CoalescedProgress(send, 0.0 if is_suspect else self._progress_pause_seconds)
+
         def beat() -> None:
+            progress.send_if_due()
             if time.monotonic() - self._beat_at >= self._limits.heartbeat_seconds:
                 self.send_heartbeat()
 
-        on_stage("starting", None)
+        progress.report(STARTING, None)
         watch = Monitor(
-            on_stage, lambda: self._not_cancelled(task), beat, _TAIL_SECONDS, self._on_event
+            progress.report, lambda: self._not_cancelled(task), beat, _TAIL_SECONDS, self._on_event
         )
         try:
             end, log = self._run(task, watch)
@@ -426,6 +434,8 @@ class BaseWorker(ABC):
 
 class PoolWorker(BaseWorker):
     """A farm worker that runs each task in a separate process."""
+
+    _progress_pause_seconds = PAUSE_SECONDS
 
     def __init__(
         self,
