@@ -82,6 +82,11 @@ class SchedulerSource:
         return {"control": self._control, "requests": self._requests}
 
     @property
+    def has_lock(self) -> bool:
+        """Whether this scheduler is the active one, though it may not receive requests yet."""
+        return self._control.is_ready
+
+    @property
     def is_ready(self) -> bool:
         """Whether this scheduler is the active one and consumes all queues."""
         return self._control.is_ready and self._requests.is_ready

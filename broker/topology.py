@@ -25,6 +25,9 @@ _WAITING = 100_000  # messages in a queue; further ones are refused, and their p
 _DEAD = 100_000
 _SEEN = 10_000
 _SEEN_MILLISECONDS = 60_000
+FINISHER_SECONDS = 10  # then the active scheduler does the work itself
+_FINISHER_DELIVERIES = 3
+_UNUSED_MILLISECONDS = 600_000
 
 COMPILE_KEY, CANCEL_KEY, STATUS_KEY = "compile", "cancel", "status"
 OUTCOME_KEY, SEEN_KEY = "outcome", "seen"
@@ -246,6 +249,20 @@ def topology(pools: Iterable[str], names: Names | None = None) -> Topology:
         Binding(names.dead_exchange, names.expired_queue, names.compile_queue),
     )
     return Topology(exchanges, queues, bindings)
+
+
+def finisher_queue(names: Names) -> Queue:
+    """Return the queue of `broker.finisher_queue`.
+
+    It is not part of `topology`, since a scheduler must start even if it may not declare it.
+    RabbitMQ removes it when no scheduler uses it, as after a rollback.
+    """
+    return Queue(
+        f"{names.prefix}scheduler.finishers",
+        "copies, records and history, for the standby schedulers",
+        _quorum_queue_arguments(_FINISHER_DELIVERIES, _WAITING)
+        | {"x-message-ttl": 1000 * FINISHER_SECONDS, "x-expires": _UNUSED_MILLISECONDS},
+    )
 
 
 def worker_topology(pool: str, names: Names | None = None) -> Topology:

@@ -78,13 +78,21 @@ class EventPublisher(Protocol):
 
 @dataclass(frozen=True, slots=True)
 class OrderFacts:
-    """What the store knows of an order: missing files, the inspection of the model as given and, if
-    a worker has to prepare the model, the job's record.
+    """What the store knows of an order.
+
+    Attributes:
+        record: The job's record. It is read only if a worker has to prepare the model.
+        missing: The files that the tenant has not uploaded.
+        inspection: That of the model as given.
+        record_was_read: Whether the store was asked for the record.
+        model_is_new: Whether this job has brought the model to the farm, so no build is stored.
     """
 
     record: JobEnded | None = None
     missing: tuple[str, ...] = ()
     inspection: Inspection | None = None
+    record_was_read: bool = False
+    model_is_new: bool = False
 
 
 @dataclass(frozen=True, slots=True)

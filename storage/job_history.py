@@ -99,17 +99,22 @@ class Appender:
 
     def write(self, tenant: str, lines: Iterable[EndLine]) -> None:
         """Add `lines` to the history; repeating it changes nothing."""
+        for key, data in self.make_segments(tenant, lines).items():
+            self._store.put_if_absent(key, data)
+
+    def make_segments(self, tenant: str, lines: Iterable[EndLine]) -> dict[keys.Key, bytes]:
+        """Return the objects that add `lines` to the history, in the order to store them in."""
+        segments = {}
         for index, facts, data in _new_segments(lines):
-            key, prefix = (
-                keys.history_segment(tenant, index, facts, sha256(data)),
-                keys.history_prefix(tenant, index),
-            )
+            key = keys.history_segment(tenant, index, facts, sha256(data))
+            prefix = keys.history_prefix(tenant, index)
             copies = self._copies.get(prefix) or []
-            self._store.put_if_absent(key, b"".join([data, *copies]))
+            segments[key] = b"".join([data, *copies])
             copies = [b"#%b\n%b" % (_segment_file_name(key), data), *copies]
             while sum(map(len, copies)) > _COPIED_BYTES:
                 copies.pop()
             self._copies.put(prefix, copies, sum(map(len, copies)))
+        return segments
 
 
 def _new_segments(lines: Iterable[EndLine]) -> Iterator[tuple[str, keys.HistorySegment, bytes]]:

@@ -38,14 +38,3 @@ def read_ledger(store: PagedStore, tenant: str) -> UsageLedger:
         return parse_stored(store.get(latest.key), UsageLedger)
     except ValidationError:
         return UsageLedger(number=keys.ledger_number(latest.key))
-
-
-def write_ledger(store: PagedStore, tenant: str, ledger: UsageLedger) -> bool:
-    """Store a new version of a tenant's usage record; return False if that version exists.
-
-    Raises:
-        StoreError: the store cannot be written.
-    """
-    return store.put_if_absent(
-        keys.usage_ledger_key(tenant, ledger.number), ledger.model_dump_json().encode()
-    )

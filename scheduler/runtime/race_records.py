@@ -25,8 +25,7 @@ def store_race_record(core: str, record: RaceRecord, store: ObjectStore) -> None
         record = merge_race_records(old, record)
     if old == record:
         return
-    store.delete(key)
-    store.put_if_absent(key, record.model_dump_json().encode())
+    store.overwrite(key, record.model_dump_json().encode())
 
 
 def _read_race_record(key: keys.Key, store: ObjectStore) -> RaceRecord | None:

@@ -39,15 +39,19 @@ from tinymlaas.scheduler.ports import (
     Confirmed,
     EventPublisher,
     MessageSource,
+    OrderFacts,
     PoolSender,
     SchedulerStore,
     Unreachable,
 )
+from tinymlaas.scheduler.runtime.busy_time import BusyTime
 from tinymlaas.scheduler.runtime.inbox import MessageDispatcher, MessageMemoryBudget
+from tinymlaas.system.recent_values import RecentValues
 
 _log = logging.getLogger("tinymlaas.scheduler.service")  # operators filter logs by this name
 _TICK_SECONDS = 1.0
 _BATCH = 256
+_PLANNED_JOBS_BYTES = 4 << 20
 _REFUSAL_CHECKS_AT_ONCE = 4  # the other threads are left to the jobs that were accepted
 _LETTER_SECONDS = 1.0
 _RECORD_SECONDS = 10.0
@@ -111,6 +115,8 @@ class Service:
         )  # cancellations and workers' messages never wait for the store
         self._taken = self._reading = 0
         self._pending_refusals: deque[do.ReadBeforeRefusing] = deque()
+        self._record_was_read = RecentValues[do.JobKey, bool](_PLANNED_JOBS_BYTES)
+        self._model_is_new = RecentValues[do.JobKey, bool](_PLANNED_JOBS_BYTES)
         intake = MessageDispatcher(core, name)
         self._takers: dict[QueueRole, Callable[[Delivery], None]] = {
             QueueRole.REQUESTS: core.on_compile_request,
@@ -119,6 +125,12 @@ class Service:
         }
         self.last_turn = self._tick_at = ports.clock.seconds()
         self.failed = False
+        self._loop_load = BusyTime(1, ports.clock.seconds)
+        self._store_load = BusyTime(threads, ports.clock.seconds)
+
+    def busy_seconds(self) -> dict[str, float]:
+        """Return for how long the loop, and the average thread for the store, have been busy."""
+        return {"loop": self._loop_load.seconds(), "store": self._store_load.seconds()}
 
     def stop(self) -> None:
         """Make `run` return soon. May be called by any thread or signal handler."""
@@ -152,6 +164,12 @@ class Service:
         self._store_threads.shutdown(wait=True, cancel_futures=True)
 
     def _run_once(self) -> None:
+        with self._loop_load:
+            seconds = self._do_due_work()
+        self._drain_inbox(seconds)
+
+    def _do_due_work(self) -> float:
+        """Run timers and the core's effects; return the seconds until the next timer."""
         now = self.last_turn = self._ports.clock.seconds()
         if now >= self._tick_at:
             self._core.away = self._ports.away()
@@ -160,14 +178,16 @@ class Service:
         while self._later and self._later[0][0] <= now:
             heapq.heappop(self._later)[2]()
         self._perform_effects()
-        self._drain_inbox(min([self._tick_at, *(self._later[0][:1] if self._later else ())]) - now)
+        return min([self._tick_at, *(self._later[0][:1] if self._later else ())]) - now
 
     def _drain_inbox(self, seconds: float) -> None:
         """Wait up to `seconds` for callbacks in the main loop's inbox, then run a batch of them."""
         try:
-            self._inbox.get(timeout=max(seconds, 0.001))()
-            for _ in range(_BATCH):
-                self._inbox.get_nowait()()
+            first = self._inbox.get(timeout=max(seconds, 0.001))
+            with self._loop_load:
+                first()
+                for _ in range(_BATCH):
+                    self._inbox.get_nowait()()
         except queue.Empty:
             pass
 
@@ -279,7 +299,7 @@ class Service:
                 version = self._core.known.service_version(PREPARE_POOL)
                 self._query_cached(
                     lambda store: store.read_facts(key[0], key[1], order, version),
-                    lambda facts: self._core.on_order_facts_read(key, facts),
+                    partial(self._on_order_facts_read, key),
                     partial(self._core.fail_job, key),
                     key,
                 )
@@ -377,6 +397,11 @@ class Service:
         read = partial(self._ports.store.read_board_times, wanted.pool, wanted.modules)
         return max(map(read, wanted.conditions), key=len)
 
+    def _on_order_facts_read(self, key: do.JobKey, facts: OrderFacts) -> None:
+        self._record_was_read.put(key, facts.record_was_read)
+        self._model_is_new.put(key, facts.model_is_new)
+        self._core.on_order_facts_read(key, facts)
+
     def _read_outcomes(self, wanted: do.ReadOutcomes, store: SchedulerStore) -> Callable[[], None]:
         """Read outcomes, and return the call that passes them to the core.
 
@@ -384,11 +409,13 @@ class Service:
         its record will show that, which saves a request to the store.
         """
         key = wanted.key
-        outcomes = store.read_outcomes(wanted.actions)
+        outcomes = {} if self._model_is_new.get(key) else store.read_outcomes(wanted.actions)
         whole = len(outcomes) == len(wanted.actions)
-        record = store.read_job_record(*key) if wanted.judged or not whole else None
-        if record is not None and not wanted.outdated(record):
-            return partial(self._core.on_job_record_read, key, record)
+        if (wanted.judged or not whole) and not self._record_was_read.get(key):
+            record = store.read_job_record(*key)
+            if record is not None and not wanted.outdated(record):
+                return partial(self._core.on_job_record_read, key, record)
+            self._record_was_read.put(key, True)
         races = () if whole or wanted.core is None else store.read_race_records(wanted.core)
         return partial(self._core.on_stored_outcomes_read, key, outcomes, races)
 
@@ -550,7 +577,8 @@ class Service:
 
         def asked() -> None:
             try:
-                found = ask()
+                with self._store_load:
+                    found = ask()
             except TinymlaasError as error:
                 fault = find_causing_fault(error)
                 problem = "the store does not answer" if fault is None else fault.summary

@@ -1,48 +1,57 @@
-"""Reads and writes the object store for the scheduler, with a cache of recent answers."""
+"""Reads the object store for the scheduler, with a cache of recent answers.
+
+Files are copied, and records are written, by a finisher: see `scheduler.runtime.finisher`.
+"""
 
 from __future__ import annotations
 
 import contextlib
 import copy
-import threading
 import time
 from collections.abc import Callable, Collection, Mapping, Sequence
-from contextlib import AbstractContextManager
 from functools import partial
-from itertools import islice
 from typing import Any
 
 from pydantic import ValidationError
 
 from tinymlaas.contract.digest import sha256
 from tinymlaas.contract.errors import StoreError
-from tinymlaas.contract.job.client_messages import JobEnded
+from tinymlaas.contract.job.client_messages import JobEnd, JobEnded
 from tinymlaas.contract.job.jobs import Inspection, Outcome
-from tinymlaas.contract.job.order import MAX_FILE_BYTES, CompileOrder, Payload
+from tinymlaas.contract.job.order import CompileOrder, Payload
 from tinymlaas.contract.job.pool_messages import PoolDescription
 from tinymlaas.contract.module.board_times import BoardTime, TimingConditions
 from tinymlaas.contract.module.timing import Times
 from tinymlaas.contract.results.history import RaceRecord
-from tinymlaas.contract.results.report import CandidateReport, CompileResult
+from tinymlaas.contract.results.report import CandidateReport
 from tinymlaas.contract.wire import MAX_TRUSTED_BYTES, is_damaged, parse_stored
 from tinymlaas.module.stored_zip import MAX_ARCHIVE_BYTES
 from tinymlaas.scheduler.ports import CacheMiss, OrderFacts
 from tinymlaas.scheduler.race.measured_times import with_stored_times
-from tinymlaas.scheduler.runtime.race_records import read_race_records, store_race_record
+from tinymlaas.scheduler.runtime.finisher import Finisher
+from tinymlaas.scheduler.runtime.finisher_work import (
+    Finish,
+    InputFile,
+    Receipt,
+    ShareInputs,
+    StoreRace,
+    StoreResult,
+    StoreUploads,
+    Work,
+)
+from tinymlaas.scheduler.runtime.race_records import read_race_records
 from tinymlaas.scheduler.work_items import inspection_hash
-from tinymlaas.signing.dsse import MAX_ENVELOPE_BYTES
 from tinymlaas.storage import keys
 from tinymlaas.storage.board_times import read_board_times
-from tinymlaas.storage.port import ObjectDamaged, ObjectNotFound, ObjectStore
+from tinymlaas.storage.port import ObjectNotFound, ObjectStore, ObjectUnusable, read_at_most
 from tinymlaas.system.recent_values import RecentValues
 
-_FILES_AT_ONCE = 4  # large files read at a time: uploads up to `MAX_FILE_BYTES`, and archives
-_ENVELOPES = 64  # signatures copied for a tenant if the signers are not known
 # Retention may delete what is cached here, but only long after its last use.
 _REMEMBERED_SECONDS = 60.0
 _OUTCOME_BYTES = 16 << 20  # of JSON, which takes several times as much once it is parsed
 _INSPECTION_BYTES = _RACE_BYTES = 8 << 20  # likewise
 _NAME_BYTES = 4 << 20  # of the names of files
+_NEW_SECONDS = 3600.0  # a job may wait so long in the queue, and still save its lookups
 
 _Signers = Callable[[str], Collection[str]]
 
@@ -54,6 +63,10 @@ class _RefusingStore:
         raise CacheMiss
 
 
+def _refuse_work(work: Work) -> Receipt:
+    raise CacheMiss
+
+
 class FarmStore:
     """Implements `scheduler.ports.SchedulerStore` with an object store."""
 
@@ -61,27 +74,37 @@ class FarmStore:
         self,
         store: ObjectStore,
         now: Callable[[], float] = time.monotonic,
-        signers: _Signers | None = None,
-        recorded: Callable[[JobEnded], None] = lambda _: None,
+        signers: _Signers = lambda _: (),
+        recorded: Callable[[JobEnded, bool], None] = lambda *_: None,
         accepted: _Signers | None = None,
+        finish: Finish | None = None,
     ) -> None:
         """Use `store`, which must be thread-safe.
 
-        `signers` returns the fingerprints of a pool's present keys. A stored module counts as
-        finished only if one of them has signed it: otherwise a worker signs it again. Without
-        `signers`, or if a pool has no known key, any module counts. `recorded` is called once for
-        each record that is written. `accepted` returns the keys whose signatures are copied to a
-        tenant: those of `signers`, and those that are being rotated out. The default is `signers`.
+        Args:
+            store: The farm's object store.
+            now: The clock by which cached answers expire.
+            signers: Returns the fingerprints of a pool's present keys. A stored module counts as
+                finished only if one of them has signed it: otherwise a worker signs it again. If a
+                pool has no known key, any module counts.
+            recorded: Gets each record that `save_final` returns, and whether it is certain that
+                this call has written it.
+            accepted: Returns the keys whose signatures are copied to a tenant, by default those of
+                `signers`. A key that is being rotated out may have signed while the job ran.
+            finish: Performs copies and writes, by default in this process.
         """
         self._store = store
         self._signers = signers
         self._accepted = accepted or signers
         self._recorded = recorded
-        self._unanswered: set[keys.Key] = set()  # records that a failed call may have written
+        self._finish = finish or Finisher(store).perform
         names = partial(RecentValues[str, int], _NAME_BYTES, _REMEMBERED_SECONDS, now)
-        self._files, self._shared, self._given = names(), names(), names()
+        self._files = names()  # uploads that their tenants are known to have
+        self._shared = names()  # uploads that workers can read
+        self._given = names()  # modules that their tenants have, with `_rotations` at that time
+        # Uploads that were new to the farm, until the first job with them is planned.
+        self._new = RecentValues[str, bool](2 * _NAME_BYTES, _NEW_SECONDS, now)
         self._rotations = 1
-        self._reading: AbstractContextManager[object] = threading.Semaphore(_FILES_AT_ONCE)
         seconds = _REMEMBERED_SECONDS
         self._inspections = RecentValues[str, Inspection](_INSPECTION_BYTES, seconds, now)
         self._outcomes = RecentValues[str, Outcome](_OUTCOME_BYTES, seconds, now)
@@ -93,73 +116,73 @@ class FarmStore:
         """
         found = copy.copy(self)
         found._store = _RefusingStore()
-        found._reading = contextlib.nullcontext()
+        found._finish = _refuse_work
         return found
 
     def store_files(self, tenant: str, files: Sequence[bytes]) -> None:
         """Store the files of a request in the tenant's folder, unless that was done recently."""
-        for data in files:
-            key = keys.tenant_blob(tenant, sha256(data))
-            if self._files.get(key.path) is None:
-                self._store.put(key, data)
-                self._files.put(key.path, 1)
+        by_path = {keys.tenant_blob(tenant, sha256(data)).path: data for data in files}
+        unstored = {path: data for path, data in by_path.items() if self._files.get(path) is None}
+        if not unstored:
+            return
+        receipt = self._finish(StoreUploads(tenant=tenant, files=tuple(unstored.values())))
+        for path in unstored:
+            self._files.put(path, 1)
+        for digest in receipt.new:
+            self._shared.put(digest, 1)
+            self._new.put(keys.tenant_blob(tenant, digest).path, True)
 
     def read_facts(self, tenant: str, job_id: str, order: CompileOrder, service: str) -> OrderFacts:
-        """Return the store's facts about an order, and copy its files to where workers
-        read them.
+        """Return the store's facts about an order, and have its files copied for the workers.
+
+        A tenant learns what is known of a file only if it has uploaded exactly that content.
         """
-        lacking = [each for each in order.payloads() if not self._has_tenant_uploaded(tenant, each)]
-        if lacking:
-            missing = tuple(f"{each.filename} {each.digest[:12]}…" for each in lacking)
-            return OrderFacts(missing=missing)
+        is_new = bool(self._new.get(keys.tenant_blob(tenant, order.model.digest).path))
         inspection = None
-        if order.float_races:
+        if order.float_races and not is_new:
             inspection = self._read_inspection(order.model.digest, inspection_hash(order, service))
         # A converted model is still to be compared with its framework on the data.
         inspected = inspection is not None and not (inspection.converted and order.data)
-        for each in _files_for_workers(order, inspected=inspected):
-            self._share_with_workers(tenant, each)
-        if inspected and order.calibration is None:  # no worker has to prepare anything
+        needs_worker = not inspected or order.calibration is not None
+        files = self._list_unready_files(tenant, order, inspected=inspected)
+        if not files and not needs_worker:
             return OrderFacts(inspection=inspection)
-        return OrderFacts(record=self.read_job_record(tenant, job_id), inspection=inspection)
+        work = ShareInputs(tenant=tenant, files=files, job_id=job_id if needs_worker else None)
+        receipt = self._finish(work)
+        if receipt.missing:
+            lacking = (each for each in order.payloads() if each.digest in receipt.missing)
+            missing = tuple(f"{each.filename} {each.digest[:12]}…" for each in lacking)
+            return OrderFacts(missing=missing)
+        for file in files:
+            self._files.put(keys.tenant_blob(tenant, file.digest).path, 1)
+            if file.share:
+                self._shared.put(file.digest, 1)
+        for payload in order.payloads():
+            self._new.put(keys.tenant_blob(tenant, payload.digest).path, False)
+        record = _parse_record(receipt.record)
+        return OrderFacts(
+            record, inspection=inspection, record_was_read=needs_worker, model_is_new=is_new
+        )
+
+    def _list_unready_files(
+        self, tenant: str, order: CompileOrder, *, inspected: bool
+    ) -> tuple[InputFile, ...]:
+        """Return the files of `order` that have yet to be checked, or copied for the workers."""
+        for_workers = {each.digest for each in _files_for_workers(order, inspected=inspected)}
+        files = []
+        for digest in dict.fromkeys(each.digest for each in order.payloads()):
+            path = keys.tenant_blob(tenant, digest).path
+            share = digest in for_workers and self._shared.get(digest) is None
+            if (share or self._files.get(path) is None) and not self._new.get(path):
+                files.append(InputFile(digest=digest, share=share))
+        return tuple(files)
 
     def read_job_record(self, tenant: str, job_id: str) -> JobEnded | None:
         """Return a finished job's record, or None. A damaged one counts as missing."""
         try:
-            return self._read_job_record(tenant, job_id)
-        except (ObjectNotFound, ValidationError):
+            return _parse_record(self._store.get(keys.job_result(tenant, job_id)))
+        except ObjectNotFound:
             return None
-
-    def _read_job_record(self, tenant: str, job_id: str) -> JobEnded:
-        return parse_stored(self._store.get(keys.job_result(tenant, job_id)), JobEnded)
-
-    def _has_tenant_uploaded(self, tenant: str, payload: Payload) -> bool:
-        """Return whether `tenant` has uploaded exactly this content.
-
-        Only then may it learn what is known of that content. An object of that name proves nothing,
-        as a tenant who knows a digest could store anything under it. So the whole object is read
-        and its digest checked.
-        """
-        key = keys.tenant_blob(tenant, payload.digest)
-        if self._files.get(key.path) is None:
-            found = self._store.head(key)
-            if found is None or found.size > MAX_FILE_BYTES:
-                return False
-            try:
-                with self._reading:
-                    self._store.get(key)
-            except (ObjectNotFound, ObjectDamaged):
-                return False
-            self._files.put(key.path, 1)
-        return True
-
-    def _share_with_workers(self, tenant: str, payload: Payload) -> None:
-        """Copy a file from the tenant's folder to where workers may read it by its digest."""
-        key = keys.blob(payload.digest)
-        if self._shared.get(key.path) is None:
-            with self._reading:
-                self._store.put(key, self._store.get(keys.tenant_blob(tenant, payload.digest)))
-            self._shared.put(key.path, 1)
 
     def _read_inspection(self, model: str, facts: str) -> Inspection | None:
         key = keys.model_summary(model, facts[:40])
@@ -169,7 +192,7 @@ class FarmStore:
         try:
             data = self._read_bounded(key)
             found = parse_stored(data, Inspection)
-        except (ObjectNotFound, ValidationError):
+        except (ObjectUnusable, ValidationError):
             return None
         if self._store.head(keys.blob(found.static_digest)) is None:
             return None
@@ -196,7 +219,7 @@ class FarmStore:
     def _read_timings(self, pool: str, modules: Sequence[str]) -> Times | None:
         try:
             return parse_stored(self._read_bounded(keys.timings_key(pool, modules)), Times)
-        except (ObjectNotFound, ValidationError):
+        except (ObjectUnusable, ValidationError):
             return None
 
     def _read_outcome(self, pool: str, action: str) -> Outcome | None:
@@ -207,7 +230,7 @@ class FarmStore:
         try:
             data = self._read_bounded(key)
             found = parse_stored(data, Outcome)
-        except (ObjectNotFound, ValidationError):
+        except (ObjectUnusable, ValidationError):
             return None
         if not found.is_valid_for(pool, action):
             return None
@@ -219,11 +242,12 @@ class FarmStore:
 
     def _has_usable_module(self, pool: str, archive: str, report: CandidateReport) -> bool:
         """Return whether a module is stored, with a valid signature if it is delivered as it is."""
-        if not self._is_within_size(keys.module_archive(archive), MAX_ARCHIVE_BYTES):
+        found = self._store.head(keys.module_archive(archive))
+        if found is None or found.size > MAX_ARCHIVE_BYTES:
             return False
         if report.built_digest is not None:  # a job's last step signs it, if it wins
             return True
-        places = _signature_keys(self._signers, (pool,), archive)
+        places = [keys.module_envelope(archive, each) for each in sorted(self._signers(pool))]
         if not places or any(self._store.head(place) is not None for place in places):
             return True
         self._rotations += 1  # copies of the module lack the signature that is made now
@@ -233,16 +257,9 @@ class FarmStore:
         """Return an object that a worker has stored, unless it is larger than any worker may write.
 
         Raises:
-            ObjectNotFound: there is none, or it is too large.
+            ObjectUnusable: there is none, or it is damaged or too large.
         """
-        if not self._is_within_size(key, MAX_TRUSTED_BYTES):
-            raise ObjectNotFound(f"{key.path} is missing, or too large to read")
-        return self._store.get(key)
-
-    def _is_within_size(self, key: keys.Key, most: int) -> bool:
-        """Return whether an object exists and has at most `most` bytes."""
-        found = self._store.head(key)
-        return found is not None and found.size <= most
+        return read_at_most(self._store, key, MAX_TRUSTED_BYTES)
 
     def read_pools(self, names: Sequence[str]) -> Sequence[PoolDescription]:
         """Return the stored descriptions of the worker pools `names`, leaving out damaged ones."""
@@ -279,7 +296,7 @@ class FarmStore:
 
     def store_race_record(self, core: str, record: RaceRecord) -> None:
         """Store how a job's candidates ranked, to order the builds of later jobs."""
-        store_race_record(core, record, self._store)
+        self._finish(StoreRace(core=core, record=record))
 
     def save_final(self, record: JobEnded, log: bytes | None = None, body: bytes = b"") -> JobEnded:
         """Store a job's final record unless it has one, and return the record that is stored.
@@ -287,105 +304,58 @@ class FarmStore:
         The job's log and module are first copied to the tenant's folder. After a StoreError, call
         this again.
         """
-        tenant, job_id = record.data.tenant, record.data.job_id
-        if log is not None:
-            self._store.put(keys.blob_of(log), log)
-        if record.data.log is not None:
-            self._copy_log_to_tenant(tenant, record.data.log)
-        result = record.data.result
-        if result is not None and result.module is not None:
-            self._copy_module(tenant, keys.Key(result.module).sha256 or "", _builder_pools(result))
-        key = keys.job_result(tenant, job_id)
-        if self._write_record(key, body or record.to_json()):
-            self._recorded(record)
+        end = record.data
+        rotations = self._rotations
+        result = end.result
+        winner = result.candidates[result.chosen] if result and result.chosen is not None else None
+        path = result.module if result else None
+        to_copy = path if path and self._given.get(path) != rotations else None
+        work = StoreResult(
+            tenant=end.tenant,
+            job_id=end.job_id,
+            record=body or record.to_json(),
+            module=keys.Key(to_copy).sha256 if to_copy else None,
+            was_stored=winner is not None and winner.cached,
+            # Any worker can store a signature beside a module, so only its pool's are copied.
+            signers=tuple(sorted(self._accepted(winner.compiler))) if winner and to_copy else (),
+            log=end.log,
+            log_content=log,
+        )
+        receipt = self._finish(work)
+        if receipt.lost is not None:  # fetching the module will say that it is gone
+            receipt = self._finish(work.model_copy(update={"module": None}))
+        elif to_copy:
+            self._given.put(to_copy, rotations)
+        stored = record if receipt.written else self._use_earlier_record(end, receipt.record)
+        if stored is None:
             return record
-        try:
-            return self._read_job_record(tenant, job_id)
-        except ObjectNotFound:
-            raise StoreError(f"the record of job {job_id} exists, but cannot be read") from None
-        except ValidationError as error:
-            if not is_damaged(
-                self._store.get(key)
-            ):  # written by a newer version: it is valid and stays
-                return record
-            self._store.delete(key)
-            reason = f"the record of job {job_id} is damaged and will be replaced"
-            raise StoreError(reason) from error
+        self._recorded(stored, receipt.written)
+        return stored
 
-    def _write_record(self, key: keys.Key, data: bytes) -> bool:
-        """Write a job's record if absent; return whether this call or its failed
-        predecessor did.
+    def _use_earlier_record(self, end: JobEnd, data: bytes | None) -> JobEnded | None:
+        """Parse the record that a job had already. Return None if a newer version wrote it.
+
+        Raises:
+            StoreError: it has just been deleted, or was damaged and is deleted now.
         """
-        again = key in self._unanswered
-        self._unanswered.add(key)
-        ours = self._store.put_if_absent(key, data) or (again and self._store.get(key) == data)
-        self._unanswered.discard(key)
-        return ours
+        if data is None:
+            raise StoreError(f"the record of job {end.job_id} exists, but cannot be read")
+        record = _parse_record(data)
+        if record is None and is_damaged(data):
+            self.delete_job_record(end.tenant, end.job_id)
+            raise StoreError(f"the record of job {end.job_id} is damaged and will be replaced")
+        return record
 
     def delete_job_record(self, tenant: str, job_id: str) -> None:
         """Delete a failed job's record, so that the record of its retry can be stored."""
         self._store.delete(keys.job_result(tenant, job_id))
 
-    def _copy_module(self, tenant: str, digest: str, pools: Sequence[str]) -> None:
-        """Copy a module to its tenant's folder. The archive is copied last, so that its signatures
-        are there once it is.
 
-        A damaged module is not copied: fetching it will say that it is gone. Any worker can store
-        signatures next to a module, so if the pool's keys are known, only their signatures are
-        copied. That includes a key which is being rotated out: it may have signed the module while
-        the job was running.
-        """
-        archive = keys.module_archive(digest)
-        own = keys.tenant_copy(tenant, archive)
-        rotations = self._rotations
-        if self._given.get(own.path) == rotations:
-            return
-        with contextlib.suppress(ObjectNotFound, ObjectDamaged):
-            listed = islice(self._store.list(keys.envelopes_prefix(digest)), _ENVELOPES)
-            for envelope in _signature_keys(self._accepted, pools, digest) or [
-                each.key for each in listed
-            ]:
-                place = keys.tenant_copy(tenant, envelope)
-                if self._store.head(place) is None and self._is_within_size(
-                    envelope, MAX_ENVELOPE_BYTES
-                ):
-                    self._store.put_if_absent(place, self._store.get(envelope))
-            if self._store.head(own) is None:
-                if not self._is_within_size(archive, MAX_ARCHIVE_BYTES):
-                    return
-                self._copy_image_to_tenant(tenant, digest)
-                with self._reading:
-                    self._store.put(own, self._store.get(archive))
-            self._given.put(own.path, rotations)
-
-    def _copy_image_to_tenant(self, tenant: str, digest: str) -> None:
-        """Copy a module's loadable image to the tenant's folder, if there is one.
-
-        The client checks it against the provenance, or makes its own.
-        """
-        for found in islice(self._store.list(keys.images_prefix(digest)), 1):
-            if found.size <= MAX_ARCHIVE_BYTES:
-                with contextlib.suppress(ObjectNotFound, ObjectDamaged), self._reading:
-                    self._store.put(keys.tenant_copy(tenant, found.key), self._store.get(found.key))
-
-    def _copy_log_to_tenant(self, tenant: str, digest: str) -> None:
-        with contextlib.suppress(ObjectNotFound, ObjectDamaged):
-            self._store.put(keys.tenant_log(tenant, digest), self._read_bounded(keys.blob(digest)))
-
-
-def _signature_keys(known: _Signers | None, pools: Sequence[str], archive: str) -> list[keys.Key]:
-    """Return where the store would keep a module's signatures by the signing keys of `pools`.
-
-    `archive` is the module's digest, and `known` returns the fingerprints of a pool's signing keys.
-    The list is empty if no key is known.
-    """
-    signers = {each for pool in pools for each in known(pool)} if known is not None else ()
-    return [keys.module_envelope(archive, signer) for signer in sorted(signers)]
-
-
-def _builder_pools(result: CompileResult) -> tuple[str, ...]:
-    """Return the pool that has built the module of `result`."""
-    return () if result.chosen is None else (result.candidates[result.chosen].compiler,)
+def _parse_record(data: bytes | None) -> JobEnded | None:
+    try:
+        return None if data is None else parse_stored(data, JobEnded)
+    except ValidationError:
+        return None
 
 
 def _files_for_workers(order: CompileOrder, *, inspected: bool) -> list[Payload]:

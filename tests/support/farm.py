@@ -24,7 +24,7 @@ from tests.support.ports import reserve_port, reserved_port
 from tests.unit.project.project import ROOT
 from tinymlaas.broker.connection import connect
 from tinymlaas.broker.declaration import delete_topology
-from tinymlaas.broker.topology import Names, topology
+from tinymlaas.broker.topology import Names, finisher_queue, topology
 from tinymlaas.contract.job.pool_messages import PREPARE_POOL
 from tinymlaas.farm.environment import board_pools, with_built_in_pools
 from tinymlaas.farm.farm_process import FarmMember
@@ -227,6 +227,7 @@ def _queues(environment: Mapping[str, str], names: Names, pools: Sequence[str]) 
             farm = topology((*with_built_in_pools(pools), *board_pools(environment)), names)
             hooked = "TINYMLAAS_WEBHOOK_HOSTS" in environment
             delete_topology(connection, with_webhook_queues(farm, names) if hooked else farm)
+            connection.channel().queue_delete(finisher_queue(names).name)
 
 
 def stop(processes: Sequence[FarmProcess]) -> None:

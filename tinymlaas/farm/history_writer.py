@@ -1,7 +1,7 @@
 """Adds ended jobs to their tenants' history and usage, on a thread of the active scheduler.
 
-It writes once a second, so a job costs no request of its own. The records stay the truth: whatever
-a killed or earlier scheduler has left out is read from them when this one becomes active.
+It collects them into batches, which a finisher stores. The records stay the truth: whatever a
+killed or earlier scheduler has left out is read from them when this one becomes active.
 """
 
 from __future__ import annotations
@@ -11,7 +11,7 @@ import secrets
 import threading
 import time
 from collections import defaultdict
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
 from datetime import UTC, datetime, timedelta
 from itertools import groupby, islice
@@ -25,8 +25,10 @@ from tinymlaas.contract.job.job_filter import JobFilter
 from tinymlaas.contract.job.queue_messages import EndLine, summarise
 from tinymlaas.contract.job.usage import Amounts, MonthlyLimits, month_of
 from tinymlaas.contract.wire import parse_stored
+from tinymlaas.scheduler.runtime.finisher import Finisher
+from tinymlaas.scheduler.runtime.finisher_work import Finish, StoreHistory
 from tinymlaas.storage import job_history, keys
-from tinymlaas.storage.ledger import UsageLedger, read_ledger, write_ledger
+from tinymlaas.storage.ledger import UsageLedger, read_ledger
 from tinymlaas.storage.port import ObjectNotFound, PagedStore
 from tinymlaas.system.recent_values import RecentValues
 
@@ -36,6 +38,9 @@ _EARLY = 150  # jobs after which it writes at once: a scheduler remembers 200 fo
 _MAX_QUEUED_JOBS = 20_000  # beyond that they are read from their records later
 _SKEW = timedelta(minutes=15)  # S3 refuses a client whose clock is further from its own
 _SORTED, _READ = 20_000, 200  # records that are put in order of time, and read, at a time
+_SIZES_BYTES = 4 << 20
+_CLAIM_SECONDS = 60.0  # a finisher's answer may come after the scan has found its record
+_MAX_DOUBTFUL_AGE = timedelta(days=1)  # retention may have removed an older job from the history
 _log = logging.getLogger(__name__)
 
 
@@ -55,6 +60,7 @@ class _Batch:
     entries: list[_Entry]
     whole_until: datetime | None = None
     name: str = field(default_factory=lambda: secrets.token_hex(8))
+    segments: dict[keys.Key, bytes] | None = None
 
 
 class HistoryWriter:
@@ -68,8 +74,13 @@ class HistoryWriter:
         store: PagedStore,
         limits: Callable[[str], MonthlyLimits] = lambda _: MonthlyLimits(),
         active: Callable[[], bool] = lambda: True,
+        finish: Finish | None = None,
     ) -> None:
-        """Prepare to write job history to `store`, which happens only while `active` is true."""
+        """Prepare to write job history to `store`, which happens only while `active` is true.
+
+        `finish` performs the writes, by default in this process.
+        """
+        self._finish = finish or Finisher(store).perform
         self.limits = limits
         self._store, self._active = store, active
         self._appender = job_history.Appender(store)
@@ -78,10 +89,12 @@ class HistoryWriter:
         self._batches: list[_Batch] = []
         self._added = self._written = 0
         self._ledgers: dict[str, UsageLedger] = {}
-        self._sizes = RecentValues[str, int](1 << 20)
+        self._sizes = RecentValues[str, int](_SIZES_BYTES)
         self._due = True  # the records are to be compared with the history
         self._comparing: Iterator[_Batch] | None = None
         self._taken: set[tuple[str, str, datetime]] = set()  # by either way, during that
+        self._claim_until = 0.0
+        self._doubtful: list[_Entry] = []  # jobs that may be in the history already
         self._urgent = self._closed = False
         self._fault = ""
 
@@ -92,18 +105,31 @@ class HistoryWriter:
             self._ledgers.clear()
             self._changed.notify_all()
 
-    def add(self, record: JobEnded) -> None:
-        """Queue a finished job's record for the tenant's history and usage."""
-        entry = _entry_from_record(record, datetime.now(UTC))
+    def add(self, record: JobEnded, is_new: bool = True) -> None:
+        """Queue a finished job's record for the tenant's history and usage.
+
+        A record that was found in the store is not `is_new`, and is added only if the history lacks
+        it. That happens if the answer of the store or of a finisher was lost.
+        """
+        now = datetime.now(UTC)
+        entry = _entry_from_record(record, now)
         with self._changed:
-            if self._added - self._written >= _MAX_QUEUED_JOBS:
+            if self._added - self._written + len(self._doubtful) >= _MAX_QUEUED_JOBS:
                 self._due = True
-            elif not self._is_catching_up or self._claim_job(entry.line):
+            elif not is_new:
+                if record.time is not None and now - record.time < _MAX_DOUBTFUL_AGE:
+                    self._doubtful.append(entry)
+            elif not self._needs_claims or self._claim_job(entry.line):
                 self._waiting[entry.line.tenant].append(entry)
                 self._added += 1
             if self._added - self._written == _EARLY:
                 self._urgent = True
                 self._changed.notify_all()
+
+    def remember_sizes(self, sizes: Mapping[str, int]) -> None:
+        """Keep the sizes of tenants' files by their paths, which saves asking the store."""
+        for path, size in sizes.items():
+            self._sizes.put(path, size)
 
     def has_usage(self, tenant: str) -> bool:
         """Return whether the tenant's stored usage has been read into memory."""
@@ -189,6 +215,8 @@ class HistoryWriter:
             if not self._active():  # the active one finds these jobs, and would count them again
                 self._waiting.clear()
                 self._batches.clear()
+                self._doubtful.clear()
+                self._taken.clear()
                 self._written, self._due, self._comparing = self._added, True, None
                 return False
             if self._due:
@@ -196,10 +224,13 @@ class HistoryWriter:
             added, whole = self._added, None if self._comparing else datetime.now(UTC)
             self._batches += (_Batch(*pair, whole) for pair in self._waiting.items())
             self._waiting.clear()
+            doubtful = len(self._doubtful)
         self._write_batches()
         self._written = added
         if self._comparing is None:
-            self._taken.clear()
+            self._write_doubtful_jobs(doubtful)
+            if not self._needs_claims:
+                self._taken.clear()
             return False
         try:
             batch = next(self._comparing, None)
@@ -207,6 +238,7 @@ class HistoryWriter:
             self._due = True
             raise
         if batch is None:
+            self._claim_until = time.monotonic() + _CLAIM_SECONDS
             self._comparing = None
             return False
         self._batches.append(batch)
@@ -216,6 +248,19 @@ class HistoryWriter:
     @property
     def _is_catching_up(self) -> bool:
         return self._due or self._comparing is not None
+
+    @property
+    def _needs_claims(self) -> bool:
+        return self._is_catching_up or time.monotonic() < self._claim_until
+
+    def _write_doubtful_jobs(self, count: int) -> None:
+        """Write those of the first `count` doubtful jobs that are not in the history."""
+        for entry in self._doubtful[: min(count, _READ)]:
+            line = entry.line
+            if not self._is_in_history(line) and self._claim_job(line):
+                self._batches.append(_Batch(line.tenant, [entry]))
+            del self._doubtful[0]
+        self._write_batches()
 
     def _claim_job(self, line: EndLine) -> bool:
         """Claim a job for the history; return False if `add` or the catch-up scan already has."""
@@ -229,7 +274,9 @@ class HistoryWriter:
         while self._batches:
             batch = self._batches[0]
             counted = self._usage_by_month(batch.entries)
-            self._appender.write(batch.tenant, (each.line for each in batch.entries))
+            if batch.segments is None:
+                lines = (each.line for each in batch.entries)
+                batch.segments = self._appender.make_segments(batch.tenant, lines)
             ledger = self._ledgers.get(batch.tenant) or read_ledger(self._store, batch.tenant)
             while ledger.batch != batch.name:
                 months = {m: ledger.months.get(m, Amounts()) + more for m, more in counted.items()}
@@ -240,7 +287,12 @@ class HistoryWriter:
                     whole_until=batch.whole_until or ledger.whole_until,
                     batch=batch.name,
                 )
-                if not write_ledger(self._store, batch.tenant, ledger):
+                work = StoreHistory(
+                    segments={key.path: data for key, data in batch.segments.items()},
+                    ledger_path=keys.usage_ledger_key(batch.tenant, ledger.number).path,
+                    ledger=ledger.model_dump_json().encode(),
+                )
+                if not self._finish(work).written:
                     ledger = read_ledger(self._store, batch.tenant)
             with self._changed:
                 self._ledgers[batch.tenant] = ledger

@@ -14,6 +14,7 @@ from dataclasses import replace
 
 from tinymlaas.broker.direct_replies import DirectReplies
 from tinymlaas.broker.farm_publisher import FarmPublisher
+from tinymlaas.broker.finisher_queue import FinisherQueue
 from tinymlaas.broker.publisher import Publisher
 from tinymlaas.broker.scheduler_source import SchedulerSource
 from tinymlaas.broker.topology import Names, Topology, topology
@@ -39,14 +40,18 @@ from tinymlaas.observability.metrics import SchedulerMetrics
 from tinymlaas.scheduler.core import Core
 from tinymlaas.scheduler.jobs.admission import Policy, Quota
 from tinymlaas.scheduler.ports import Unreachable
+from tinymlaas.scheduler.runtime.finisher import Finisher
+from tinymlaas.scheduler.runtime.finisher_work import Receipt, Work
 from tinymlaas.scheduler.runtime.in_memory import SystemClock
 from tinymlaas.scheduler.runtime.service import Ports, QueueRole, Service
 from tinymlaas.scheduler.runtime.store import FarmStore
 from tinymlaas.settings import KEYRING_VARIABLE
 from tinymlaas.settings.sandbox import ignore_user_choice
 from tinymlaas.signing.farm_keyring import FarmKeyring
+from tinymlaas.signing.stored_module import check_envelope
 from tinymlaas.signing.trust import make_pool_key_lookup
 from tinymlaas.storage import rights
+from tinymlaas.storage.keys import Key
 from tinymlaas.storage.outage import StoreOutageDetector
 from tinymlaas.storage.port import ObjectStore
 from tinymlaas.system.secret_variables import with_secrets
@@ -140,6 +145,11 @@ def _process_display_name(contained: bool) -> str:
     """Return this process's name for people; in a pod the host's name is the pod's."""
     host = socket.gethostname()
     return host if contained else f"{host}/{os.getpid()}"
+
+
+def _read_envelope(key: Key, envelope: bytes) -> str | None:
+    """Return the digest of the image that a module's envelope names; see `Finisher`."""
+    return check_envelope(key, envelope, None).image_digest
 
 
 def _start_self_checks(services: Services, keyring: FarmKeyring) -> SelfChecks:
@@ -246,7 +256,9 @@ class _Scheduler:
         self._tracing = open_tracing(environment.traces, SCHEDULER_SERVICE, {})
         names = services.names
         self._trail = JobLoggerAndTracer(self._tracing, names.compile_queue, names.results)
-        self._history = HistoryWriter(services.store, policy.limits, lambda: self._source.is_ready)
+        self._history = HistoryWriter(
+            services.store, policy.limits, lambda: self._source.is_ready, self._finish
+        )
         quota = Quota(policy.limits, self._history.cached_usage, clock.utc, self._history.has_usage)
         keyring = FarmKeyring(environment.own.keyring)
         core = self._core = _CoreWithMetrics(
@@ -257,12 +269,7 @@ class _Scheduler:
         self._watch = StoreOutageDetector()
         self._metrics.set_outages(lambda: self._publisher.alarm, self._watch.describe_outage)
         store = self._watch.wrap_store(services.store, self._metrics.record_store_request)
-        records = FarmStore(
-            store,
-            signers=make_pool_key_lookup(environment.own),
-            recorded=self._history.add,
-            accepted=make_pool_key_lookup(environment.own, include_retiring=True),
-        )
+        records = self._open_store(environment, names, store)
         ports = Ports(
             self._source,
             message_kinds_by_queue(services.names),
@@ -287,6 +294,21 @@ class _Scheduler:
             amqp, services.wanted, self._publisher, self._source, checks=True
         )
 
+    def _open_store(self, environment: Environment, names: Names, store: ObjectStore) -> FarmStore:
+        """Return the scheduler's view of `store`, whose copies and writes go to the finishers."""
+        amqp = environment.farm.amqp_url
+        self._finisher = Finisher(store, _read_envelope, self._metrics.count_finisher_work)
+        self._finishers = FinisherQueue(
+            amqp, names, self._finisher.perform_encoded, lambda: not self._source.has_lock
+        )
+        return FarmStore(
+            store,
+            signers=make_pool_key_lookup(environment.own),
+            recorded=self._history.add,
+            accepted=make_pool_key_lookup(environment.own, include_retiring=True),
+            finish=self._finish,
+        )
+
     def _start_http_api(
         self, api: Api, environment: Environment, services: Services, store: ObjectStore
     ) -> Dispatcher | None:
@@ -304,7 +326,9 @@ class _Scheduler:
     def run(self) -> None:
         """Schedule until told to stop; unfinished jobs stay in the broker."""
         assert self._service is not None  # noqa: S101 - made by __init__
+        self._metrics.export_load(self._service.busy_seconds)
         self._publisher.open()
+        self._finishers.open()
         if self._webhooks is not None:
             self._webhooks.open()
         # Jobs leave few reference cycles, and each collection walks every live object.
@@ -322,6 +346,7 @@ class _Scheduler:
                 probe_at = time.monotonic() + _PROBE_SECONDS
                 self._sender.probe_for_alarm()
             self._metrics.set_active(self._source.is_ready)
+            self._metrics.set_finishers(self._finishers.finishers)
             now = self._check_readiness().message
             if now != state:
                 _log.info("state changed", state=now)
@@ -334,6 +359,7 @@ class _Scheduler:
         if self._line is not None:
             self._line.close()
         self._farm.connection.close()
+        self._finishers.close()
         self._source.close()
         self._publisher.close()
         self._direct.close()
@@ -344,6 +370,11 @@ class _Scheduler:
         if broke:
             raise RetryableFailure("the scheduler's main loop failed; see the log")
         _log.info("stopped; unfinished requests stay in the broker for the next scheduler")
+
+    def _finish(self, work: Work) -> Receipt:
+        receipt = self._finisher.delegate_or_perform(self._finishers.delegate, work)
+        self._history.remember_sizes(receipt.sizes)
+        return receipt
 
     def _on_publish_outcome(self, to: str, outcome: str) -> None:
         self._metrics.count_publish(to, outcome)

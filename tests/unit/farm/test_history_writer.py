@@ -103,6 +103,27 @@ def test_next_scheduler_writes_history_left_by_its_predecessor() -> None:
     assert counted(store).jobs == 3
 
 
+def test_record_that_a_finisher_stores_after_the_takeover_is_counted_once() -> None:
+    store = Flaky()
+    writer = settled(HistoryWriter(store))
+    FarmStore(store).save_final(record("a"))  # its answer goes to the scheduler that has died
+    records = FarmStore(store, recorded=writer.add)
+    for _ in range(2):
+        records.save_final(record("a"))
+        records.save_final(record("a"))
+        settled(writer)
+    assert (listed(store), counted(store).jobs) == (["a done"], 1)
+
+
+def test_answer_that_comes_after_the_scan_has_found_its_record_is_not_counted() -> None:
+    store = Flaky()
+    ended = FarmStore(store).save_final(record("a"))
+    writer = settled(HistoryWriter(store))
+    writer.add(ended)
+    settled(writer)
+    assert counted(store).jobs == 1
+
+
 def test_retention_removes_old_history_and_keeps_usage() -> None:
     store = Flaky()
     for each in (record("old", days=40), record("new")):

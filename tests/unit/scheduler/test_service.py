@@ -187,6 +187,7 @@ def test_internal_error_in_a_store_call_fails_the_job_without_retry(
     monkeypatch: pytest.MonkeyPatch, call: str
 ) -> None:
     farm = Farm()
+    farm.store.put(keys.blob_of(b"m"), b"m")  # no outcomes are read for a new model
     calls = []
     real = getattr(FarmStore, call)
 

@@ -16,7 +16,7 @@ from tinymlaas.contract.results.report import (
     ResultStatus,
 )
 from tinymlaas.contract.wire import MAX_TRUSTED_BYTES
-from tinymlaas.scheduler.runtime import store as store_module
+from tinymlaas.scheduler.runtime import finisher
 from tinymlaas.scheduler.runtime.store import FarmStore
 from tinymlaas.signing.dsse import MAX_ENVELOPE_BYTES
 from tinymlaas.storage import keys
@@ -120,7 +120,7 @@ def test_copied_envelopes_are_capped_when_no_key_is_known() -> None:
 
 
 def test_oversized_archive_is_not_copied_to_the_tenant(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(store_module, "MAX_ARCHIVE_BYTES", len(ARCHIVE) - 1)
+    monkeypatch.setattr(finisher, "MAX_ARCHIVE_BYTES", len(ARCHIVE) - 1)
     store = Reads()
     store.put(keys.module_archive(sha256(ARCHIVE)), ARCHIVE)
     FarmStore(store).save_final(_built())

@@ -3,8 +3,12 @@
 from __future__ import annotations
 
 import re
+import time
 from collections import Counter as Count
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
+
+from prometheus_client.core import CounterMetricFamily
+from prometheus_client.registry import Collector
 
 from tinymlaas.contract.job.client_messages import JobState
 from tinymlaas.contract.job.load import PoolLoad, TenantLoad
@@ -20,6 +24,7 @@ STAGES = ("planning", "compiling", "publishing")
 _UNFINISHED = (JobState.QUEUED, JobState.PLANNING, JobState.COMPILING)
 _COMPILED = tuple(each.value for each in CandidateStatus if each is not CandidateStatus.SKIPPED)
 _PREPARED = ("inspect", "quantise", "compress", "train")
+_FINISHER_WORK = ("uploads", "inputs", "result", "race", "history")
 _DONE = ("done", "refused", "failed")
 _WORKED = (
     TaskStatus.DONE,
@@ -39,6 +44,12 @@ class SchedulerMetrics(FarmMetrics):
         self._class = class_of
         self._seen: set[tuple[str, str]] = set()
         self._active = self.gauge(table.SCHEDULER_ACTIVE)
+        self._finishers = self.gauge(table.SCHEDULER_FINISHERS)
+        self._finisher_work = self.counter(table.FINISHER_WORK)
+        for kind in _FINISHER_WORK:
+            self._finisher_work.labels(kind)
+        self._load = _LoadCollector()
+        self.registry.register(self._load)
         self._jobs = self.gauge(table.JOBS)
         self._oldest_job = self.gauge(table.OLDEST_JOB_SECONDS)
         self._accepted = self.counter(table.JOBS_ACCEPTED)
@@ -232,3 +243,30 @@ class SchedulerMetrics(FarmMetrics):
     def set_active(self, now: bool) -> None:
         """Set whether this scheduler is the active one."""
         self._active.set(now)
+
+    def set_finishers(self, count: int) -> None:
+        """Set how many standby replicas take work from this scheduler."""
+        self._finishers.set(count)
+
+    def count_finisher_work(self, kind: str) -> None:
+        """Count a piece of finisher's work that this replica does."""
+        self._finisher_work.labels(kind).inc()
+
+    def export_load(self, busy_seconds: Callable[[], Mapping[str, float]]) -> None:
+        """Export `busy_seconds()`: for how long each part of the scheduler has been busy."""
+        self._load.busy_seconds = busy_seconds
+
+
+class _LoadCollector(Collector):
+    """Reads the busy times of the scheduler's parts when Prometheus asks."""
+
+    def __init__(self) -> None:
+        self.busy_seconds: Callable[[], Mapping[str, float]] = dict
+
+    def collect(self) -> Iterator[CounterMetricFamily]:
+        metric = table.SCHEDULER_BUSY_SECONDS
+        family = CounterMetricFamily(metric.name, metric.about, labels=metric.labels)
+        # Python runs one thread at a time, so the whole process can use about one core.
+        for part, seconds in {"processor": time.process_time(), **self.busy_seconds()}.items():
+            family.add_metric([part], seconds)
+        yield family

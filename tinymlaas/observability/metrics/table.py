@@ -143,6 +143,24 @@ STORE_UNUSABLE_OBJECTS = _counter(
 SCHEDULER_ACTIVE = _gauge(
     "tinymlaas_scheduler_active", "1 if this scheduler is active, 0 in standby.", SCHEDULER
 )
+SCHEDULER_BUSY_SECONDS = _counter(
+    "tinymlaas_scheduler_busy_seconds",
+    "Time for which a part of the scheduler was busy: processor, loop or store. Its rate is the"
+    " load, and 1 is the limit.",
+    SCHEDULER,
+    "part",
+)
+SCHEDULER_FINISHERS = _gauge(
+    "tinymlaas_scheduler_finishers",
+    "Standby replicas that copy files and write records for this scheduler.",
+    SCHEDULER,
+)
+FINISHER_WORK = _counter(
+    "tinymlaas_finisher_work",
+    "Copies and writes that this replica has begun: uploads, inputs, result, race or history.",
+    SCHEDULER,
+    "kind",
+)
 JOBS = _gauge("tinymlaas_jobs", "Unfinished jobs.", SCHEDULER, "state", "tenant_class")
 OLDEST_JOB_SECONDS = _gauge(
     "tinymlaas_oldest_job_seconds",

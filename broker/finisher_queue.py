@@ -1,0 +1,182 @@
+"""Passes work from the active scheduler to the standby replicas, and their answers back.
+
+The queue only spreads load. The job's request stays unacknowledged meanwhile, and the active
+scheduler does the work itself if no answer comes. So nothing here is confirmed or repeated, and a
+farm works without the queue.
+"""
+
+from __future__ import annotations
+
+import itertools
+import logging
+import queue
+import secrets
+import time
+from collections.abc import Callable, Sequence
+from concurrent.futures import ThreadPoolExecutor
+from functools import partial
+from typing import Any
+
+from tinymlaas.broker.link import Reconnector, SetupStep
+from tinymlaas.broker.topology import FINISHER_SECONDS, Names, finisher_queue
+from tinymlaas.contract.errors import StoreError
+
+_AT_ONCE = 32  # as many as the active scheduler has threads that wait for answers
+_POLL_SECONDS = 1.0
+_PAUSE_SECONDS = 30.0
+_MAX_WORK_BYTES = 12 << 20  # RabbitMQ 4 takes 16 MiB by default
+_NO_ANSWER = b""
+_log = logging.getLogger(__name__)
+
+
+class FinisherQueue(Reconnector):
+    """A scheduler's connection to the finishers' queue. Any thread may use it.
+
+    Attributes:
+        finishers: How many replicas take work from this scheduler; 0 on a standby.
+    """
+
+    def __init__(
+        self,
+        url: str,
+        names: Names,
+        perform: Callable[[bytes], bytes],
+        is_standby: Callable[[], bool],
+        answer_seconds: float = FINISHER_SECONDS,
+    ) -> None:
+        """Prepare to answer work with `perform` for as long as `is_standby`; `open` connects.
+
+        Raises:
+            BrokerError: the URL is malformed.
+        """
+        super().__init__(url, "finisher")
+        self.finishers = 0
+        self._queue = finisher_queue(names)
+        self._perform = perform
+        self._is_standby = is_standby
+        self._answer_seconds = answer_seconds
+        self._threads = ThreadPoolExecutor(_AT_ONCE, "finisher")
+        self._answer_queue = ""
+        self._consumer_tag: str | None = None
+        self._numbers = itertools.count()
+        self._waiting: dict[str, queue.SimpleQueue[bytes]] = {}  # by correlation id
+        self._send_from = 0.0
+        self._take_from = 0.0
+
+    def delegate(self, encode: Callable[[], bytes]) -> bytes | None:
+        """Have a standby perform the work that `encode` returns, and wait for its answer.
+
+        None means that the caller must do the work. A standby may have done it too.
+        """
+        if not self.finishers or self.alarm is not None or time.monotonic() < self._send_from:
+            return None
+        body = encode()
+        if len(body) > _MAX_WORK_BYTES:
+            return None
+        name = str(next(self._numbers))
+        answers = self._waiting[name] = queue.SimpleQueue[bytes]()
+        try:
+            if not self.call_on_io_thread(partial(self._publish, self._queue.name, name, body)):
+                return None
+            return answers.get(timeout=self._answer_seconds) or None
+        except queue.Empty:
+            _log.warning("no finisher has answered in time; this scheduler does their work for now")
+            self._send_from = time.monotonic() + _PAUSE_SECONDS
+            return None
+        finally:
+            del self._waiting[name]
+
+    def close(self) -> None:
+        """Disconnect. RabbitMQ gives unanswered work to another finisher."""
+        super().close()
+        self._threads.shutdown(wait=False, cancel_futures=True)
+
+    def _channel_setup_steps(self) -> Sequence[SetupStep]:
+        # A cluster may keep the exclusive queue of a lost node, so each connection has a new name.
+        self._answer_queue = f"{self._queue.name}.{secrets.token_hex(16)}"
+
+        def declare(channel: Any, go_on: Callable[..., None]) -> None:
+            channel.add_on_cancel_callback(lambda _: self._close_connection())
+            channel.queue_declare(self._answer_queue, exclusive=True, callback=go_on)
+
+        def consume(channel: Any, go_on: Callable[..., None]) -> None:
+            channel.basic_consume(
+                self._answer_queue, self._on_answer, auto_ack=True, callback=go_on
+            )
+
+        def limit(channel: Any, go_on: Callable[..., None]) -> None:
+            channel.basic_qos(prefetch_count=_AT_ONCE, callback=go_on)
+
+        return [self._declare_work_queue, declare, consume, limit]
+
+    def _declare_work_queue(self, channel: Any, go_on: Callable[..., None]) -> None:
+        if channel.is_open:
+            arguments = self._queue.arguments
+            channel.queue_declare(
+                self._queue.name, durable=True, arguments=arguments, callback=go_on
+            )
+
+    def _on_ready(self) -> None:
+        self._count_consumers()
+
+    def _count_consumers(self) -> None:
+        """Declare the queue again. RabbitMQ answers with the number of its consumers."""
+        self._declare_work_queue(self._channel, self._on_consumers_counted)
+
+    def _on_consumers_counted(self, frame: Any) -> None:
+        """Start or stop taking work, as this scheduler's role requires."""
+        if not self._channel.is_open:
+            return
+        is_standby = self._is_standby()
+        is_taking = self._consumer_tag is not None
+        should_take = is_standby and time.monotonic() >= self._take_from
+        if should_take and not is_taking:
+            self._consumer_tag = self._channel.basic_consume(self._queue.name, self._on_work)
+        elif is_taking and not should_take:
+            self._channel.basic_cancel(self._consumer_tag)
+            self._consumer_tag = None
+        self._set_finishers(0 if is_standby else max(0, frame.method.consumer_count - is_taking))
+        self._connection.ioloop.call_later(_POLL_SECONDS, self._count_consumers)
+
+    def _on_connection_lost(self) -> None:
+        self._consumer_tag = None
+        self._set_finishers(0)
+
+    def _set_finishers(self, count: int) -> None:
+        self.finishers = count
+        if not count:
+            for answers in list(self._waiting.values()):
+                answers.put(_NO_ANSWER)
+
+    def _publish(self, to: str, name: str, body: bytes) -> None:
+        import pika
+
+        if self._channel is not None and self._channel.is_open:
+            properties = pika.BasicProperties(reply_to=self._answer_queue, correlation_id=name)
+            self._channel.basic_publish("", to, body, properties)
+
+    def _on_answer(self, channel: Any, method: Any, properties: Any, body: bytes) -> None:
+        if (answers := self._waiting.get(properties.correlation_id)) is not None:
+            answers.put(body)
+
+    def _on_work(self, channel: Any, method: Any, properties: Any, body: bytes) -> None:
+        def send(answer: bytes) -> None:
+            if channel.is_open:
+                self._publish(properties.reply_to or "", properties.correlation_id, answer)
+                channel.basic_ack(method.delivery_tag)
+
+        self._threads.submit(lambda: self.call_on_io_thread(partial(send, self._try_work(body))))
+
+    def _try_work(self, body: bytes) -> bytes:
+        """Return the answer to one piece of work. Work that fails goes back to its sender.
+
+        If the sender meets the same error, it tells the job's clients and the operator.
+        """
+        try:
+            return self._perform(body)
+        except StoreError as error:  # perhaps only this replica cannot reach the store
+            _log.warning("this finisher pauses", extra={"reason": str(error)})
+            self._take_from = time.monotonic() + _PAUSE_SECONDS
+        except Exception:  # also work of a newer version
+            _log.exception("work is returned to the active scheduler")
+        return _NO_ANSWER

@@ -1,0 +1,223 @@
+"""Copies files, and writes records and history, so that the active scheduler need not.
+
+A finisher remembers nothing, so any scheduler replica can do any piece of work. The store checks
+the digest of each upload, archive, image and log, both when it is read and when it is written.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import functools
+import threading
+from collections.abc import Callable, Sequence
+from itertools import islice
+from typing import Annotated
+
+from pydantic import Field, TypeAdapter
+
+from tinymlaas.contract.digest import sha256
+from tinymlaas.contract.job.order import MAX_FILE_BYTES
+from tinymlaas.contract.wire import MAX_TRUSTED_BYTES, parse_stored
+from tinymlaas.module.stored_zip import MAX_ARCHIVE_BYTES
+from tinymlaas.scheduler.runtime.finisher_work import (
+    InputFile,
+    Receipt,
+    ShareInputs,
+    StoreHistory,
+    StoreRace,
+    StoreResult,
+    StoreUploads,
+    Work,
+)
+from tinymlaas.scheduler.runtime.race_records import store_race_record
+from tinymlaas.signing import dsse
+from tinymlaas.storage import keys
+from tinymlaas.storage.port import ObjectNotFound, ObjectStore, ObjectUnusable, read_at_most
+
+_FILES_AT_ONCE = 4  # large files in memory: uploads up to `MAX_FILE_BYTES`, and archives
+_MAX_ENVELOPES = 64  # copied for a tenant if the signers are not known
+
+
+class Finisher:
+    """Performs `Work` on an object store. It is thread-safe."""
+
+    def __init__(
+        self,
+        store: ObjectStore,
+        read_envelope: Callable[[keys.Key, bytes], str | None] = lambda *_: None,
+        count: Callable[[str], None] = lambda _: None,
+    ) -> None:
+        """Work on `store`.
+
+        Args:
+            store: The farm's object store.
+            read_envelope: Gets an envelope's key and bytes, and returns the digest of the image
+                that it names, if any. It raises ObjectDamaged if the envelope cannot be used.
+            count: Is called with the kind of each piece of work.
+        """
+        self._store = store
+        self._read_envelope = read_envelope
+        self._count = count
+        self._large_files = threading.Semaphore(_FILES_AT_ONCE)
+
+    def perform(self, work: Work) -> Receipt:
+        """Do `work` in this process. After a StoreError, call this again."""
+        self._count(work.kind)
+        match work:
+            case StoreUploads():
+                return self._store_uploads(work)
+            case ShareInputs():
+                return self._share_inputs(work)
+            case StoreResult():
+                return self._store_result(work)
+            case StoreHistory():
+                return self._store_history(work)
+            case StoreRace():
+                store_race_record(work.core, work.record, self._store)
+                return Receipt()
+
+    def perform_encoded(self, body: bytes) -> bytes:
+        """Do the work in another scheduler's message, and return the encoded receipt."""
+        return self.perform(_work_parser().validate_json(body)).model_dump_json().encode()
+
+    def delegate_or_perform(
+        self, delegate: Callable[[Callable[[], bytes]], bytes | None], work: Work
+    ) -> Receipt:
+        """Offer `work` to other replicas through `delegate`, and do it here if none has done it."""
+        answer = (
+            None if _is_one_request(work) else delegate(lambda: work.model_dump_json().encode())
+        )
+        return self.perform(work) if answer is None else parse_stored(answer, Receipt)
+
+    def _store_uploads(self, work: StoreUploads) -> Receipt:
+        sizes = {}
+        new = []
+        for data in work.files:
+            digest = sha256(data)
+            key = keys.tenant_blob(work.tenant, digest)
+            self._store.put(key, data)
+            sizes[key.path] = len(data)
+            if self._store.put_if_absent(keys.blob(digest), data):
+                new.append(digest)
+        return Receipt(sizes=sizes, new=tuple(new))
+
+    def _share_inputs(self, work: ShareInputs) -> Receipt:
+        sizes = {}
+        missing = []
+        for file in work.files:
+            upload = keys.tenant_blob(work.tenant, file.digest)
+            try:
+                sizes[upload.path] = self._share_input(upload, file)
+            except ObjectUnusable:
+                missing.append(file.digest)
+        if missing or work.job_id is None:
+            return Receipt(sizes=sizes, missing=tuple(missing))
+        return Receipt(sizes=sizes, record=self._read_record(work.tenant, work.job_id))
+
+    def _share_input(self, upload: keys.Key, file: InputFile) -> int:
+        """Check an upload, copy it if workers will read it, and return its size.
+
+        An object of that name proves nothing, as a tenant who knows a digest could store anything
+        under it. So the whole object is read, which checks its digest.
+        """
+        with self._large_files:
+            data = read_at_most(self._store, upload, MAX_FILE_BYTES)
+            if file.share:
+                self._store.put(keys.blob(file.digest), data)
+        return len(data)
+
+    def _store_result(self, work: StoreResult) -> Receipt:
+        if work.log_content is not None:
+            self._store.put(keys.blob_of(work.log_content), work.log_content)
+        if work.log is not None:
+            with contextlib.suppress(ObjectUnusable):
+                log = read_at_most(self._store, keys.blob(work.log), MAX_TRUSTED_BYTES)
+                self._store.put(keys.tenant_log(work.tenant, work.log), log)
+        sizes = {}
+        if work.module is not None:
+            try:
+                sizes = self._deliver_module(work, work.module)
+            except ObjectUnusable as error:
+                return Receipt(lost=str(error))
+        if self._store.put_if_absent(keys.job_result(work.tenant, work.job_id), work.record):
+            return Receipt(sizes=sizes, written=True)
+        return Receipt(sizes=sizes, record=self._read_record(work.tenant, work.job_id))
+
+    def _read_record(self, tenant: str, job_id: str) -> bytes | None:
+        try:
+            return self._store.get(keys.job_result(tenant, job_id))
+        except ObjectNotFound:
+            return None
+
+    def _deliver_module(self, work: StoreResult, digest: str) -> dict[str, int]:
+        """Make sure that the tenant has an intact module. Return the archive's size by its path.
+
+        Raises:
+            ObjectUnusable: the archive or its image is missing, damaged or too large.
+        """
+        own = keys.ModuleCopy(work.tenant, digest)
+        archive = keys.module_archive(digest)
+        envelopes = self._list_envelopes(digest, work.signers)
+        with self._large_files:
+            files = self._find_whole_module(own, envelopes) if work.was_stored else None
+            if files is None:
+                files = self._read_module(keys.ModuleCopy(None, digest), envelopes)
+                for key, data in files.items():
+                    self._store.overwrite(own.key_for(key), data)
+            return {own.key_for(archive).path: len(files[archive])}
+
+    def _find_whole_module(
+        self, copy: keys.ModuleCopy, envelopes: Sequence[keys.Key]
+    ) -> dict[keys.Key, bytes] | None:
+        """Return the files of a module, or None if any is missing or damaged."""
+        try:
+            files = self._read_module(copy, envelopes)
+        except ObjectUnusable:
+            return None
+        return files if files.keys() >= set(envelopes) else None
+
+    def _read_module(
+        self, copy: keys.ModuleCopy, envelopes: Sequence[keys.Key]
+    ) -> dict[keys.Key, bytes]:
+        """Return those `envelopes` that are intact, the image that they name, and the archive.
+
+        The archive comes last, so that a copy has its signatures and its image once it has that.
+
+        Raises:
+            ObjectUnusable: the archive or its image is missing, damaged or too large.
+        """
+        files = {}
+        image = None
+        for key in envelopes:
+            with contextlib.suppress(ObjectUnusable):
+                envelope = read_at_most(self._store, copy.key_for(key), dsse.MAX_ENVELOPE_BYTES)
+                image = self._read_envelope(key, envelope) or image
+                files[key] = envelope
+        images = [keys.module_image(copy.digest, image)] if image else []
+        for key in (*images, keys.module_archive(copy.digest)):
+            files[key] = read_at_most(self._store, copy.key_for(key), MAX_ARCHIVE_BYTES)
+        return files
+
+    def _list_envelopes(self, digest: str, signers: Sequence[str]) -> list[keys.Key]:
+        if signers:
+            return [keys.module_envelope(digest, signer) for signer in signers]
+        listed = self._store.list(keys.envelopes_prefix(digest))
+        return [each.key for each in islice(listed, _MAX_ENVELOPES)]
+
+    def _store_history(self, work: StoreHistory) -> Receipt:
+        for path, data in work.segments.items():
+            self._store.put_if_absent(keys.Key(path), data)
+        return Receipt(written=self._store.put_if_absent(keys.Key(work.ledger_path), work.ledger))
+
+
+def _is_one_request(work: Work) -> bool:
+    """Return whether `work` only writes a record, as for a job that is repeated.
+
+    To pass that on would cost the sender about as much, and would delay the job.
+    """
+    return isinstance(work, StoreResult) and work.module is None and work.log is None
+
+
+@functools.cache
+def _work_parser() -> TypeAdapter[Work]:
+    return TypeAdapter(Annotated[Work, Field(discriminator="kind")])

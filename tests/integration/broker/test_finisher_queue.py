@@ -1,0 +1,86 @@
+"""Tests the finishers' queue on a real RabbitMQ."""
+
+from __future__ import annotations
+
+import contextlib
+import threading
+from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
+
+import pytest
+
+from tests.support.waiting import until
+from tinymlaas.broker.finisher_queue import FinisherQueue
+from tinymlaas.broker.topology import Names
+from tinymlaas.contract.errors import StoreError
+
+Start = Callable[..., FinisherQueue]
+
+
+@pytest.fixture
+def start(amqp_url: str, names: Names) -> Iterator[Start]:
+    """A function that connects a replica. No answer is given up for being late."""
+    with contextlib.ExitStack() as stack:
+
+        def connect(
+            perform: Callable[[bytes], bytes], is_standby: Callable[[], bool] = lambda: True
+        ) -> FinisherQueue:
+            link = FinisherQueue(amqp_url, names, perform, is_standby, answer_seconds=3600)
+            stack.callback(link.close)
+            link.open()
+            assert link.await_ready(60)
+            return link
+
+        yield connect
+
+
+def test_standbys_share_the_work_and_one_that_becomes_active_takes_no_more(start: Start) -> None:
+    active = start(bytes.title, lambda: False)
+    assert active.delegate(lambda: b"aB") is None
+    promoted = threading.Event()
+    start(bytes.upper)
+    start(bytes.lower, lambda: not promoted.is_set())
+    until(lambda: active.finishers == 2)
+    assert {active.delegate(lambda: b"aB") for _ in range(4)} == {b"AB", b"ab"}
+    promoted.set()
+    until(lambda: active.finishers == 1)
+    assert {active.delegate(lambda: b"aB") for _ in range(4)} == {b"AB"}
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("answer", [b"WORK", None])
+def test_work_of_a_lost_finisher_goes_to_another_or_back(
+    start: Start, answer: bytes | None
+) -> None:
+    begun = threading.Event()
+    over = threading.Event()
+
+    def hang(body: bytes) -> bytes:
+        begun.set()
+        over.wait(300)
+        return b"late"
+
+    active = start(bytes.title, lambda: False)
+    lost = start(hang)
+    until(lambda: active.finishers == 1)
+    with ThreadPoolExecutor() as threads:
+        waiting = threads.submit(active.delegate, lambda: b"work")
+        assert begun.wait(60)
+        if answer is not None:
+            start(bytes.upper)
+            until(lambda: active.finishers == 2)
+        lost.close()
+        assert waiting.result(60) == answer
+    over.set()
+
+
+@pytest.mark.slow
+def test_finisher_without_the_store_returns_its_work_and_pauses(start: Start) -> None:
+    def fail(body: bytes) -> bytes:
+        raise StoreError("wrong credentials")
+
+    active = start(bytes.title, lambda: False)
+    start(fail)
+    until(lambda: active.finishers == 1)
+    assert active.delegate(lambda: b"work") is None
+    until(lambda: active.finishers == 0)

@@ -1,0 +1,121 @@
+"""Tests the work that the active scheduler passes to finishers, and counts the store's requests."""
+
+from __future__ import annotations
+
+from functools import partial
+
+import pytest
+from pydantic import ValidationError
+
+from tests.unit.scheduler.world import SERVICE, request
+from tinymlaas.contract.digest import sha256
+from tinymlaas.scheduler.runtime.busy_time import BusyTime
+from tinymlaas.scheduler.runtime.finisher import Finisher
+from tinymlaas.scheduler.runtime.finisher_work import StoreResult
+from tinymlaas.scheduler.runtime.store import FarmStore
+from tinymlaas.storage import keys
+from tinymlaas.storage.memory import MemoryStore
+from tinymlaas.storage.observed import ObservedStore
+
+ARCHIVE = keys.module_archive(sha256(b"archive"))
+IMAGE = keys.module_image(sha256(b"archive"), sha256(b"image"))
+ENVELOPE = keys.module_envelope(sha256(b"archive"), "1" * 64)
+FILES = {ARCHIVE: b"archive", IMAGE: b"image", ENVELOPE: b"envelope"}
+RESULT = StoreResult(
+    tenant="a", job_id="1", record=b"\xff{}", module=ARCHIVE.sha256, signers=("1" * 64,)
+)
+
+
+class Replicas:
+    """An active scheduler and a standby on one store, with the requests that each has made."""
+
+    def __init__(self) -> None:
+        self.store = MemoryStore()
+        for key, data in FILES.items():
+            self.store.put_if_absent(key, data)
+        self.of_active: list[str] = []
+        self.of_standby: list[str] = []
+        own = ObservedStore(self.store, lambda name, *_: self.of_active.append(name))
+        other = ObservedStore(self.store, lambda name, *_: self.of_standby.append(name))
+        standby = Finisher(other, lambda *_: IMAGE.sha256)
+        self.finish = partial(
+            Finisher(own).delegate_or_perform, lambda encode: standby.perform_encoded(encode())
+        )
+        self.active = FarmStore(own, finish=self.finish)
+
+    def read_tenants_files(self) -> dict[keys.Key, bytes]:
+        return {key: self.store.get(keys.tenant_copy("a", key)) for key in FILES}
+
+
+def test_new_model_takes_ten_requests_and_none_of_the_active_scheduler() -> None:
+    replicas = Replicas()
+    replicas.active.store_files("a", [b"m"])
+    assert replicas.active.read_facts("a", "1", request("a", "1").data, SERVICE).model_is_new
+    assert replicas.finish(RESULT).written
+    assert (replicas.of_active, len(replicas.of_standby)) == ([], 10)
+    assert replicas.store.get(keys.blob_of(b"m")) == b"m"
+    assert replicas.read_tenants_files() == FILES
+    assert replicas.store.get(keys.job_result("a", "1")) == RESULT.record
+
+
+def test_model_is_new_only_for_the_first_job_of_the_tenant_that_has_brought_it() -> None:
+    active = Replicas().active
+
+    def is_new(tenant: str) -> bool:
+        active.store_files(tenant, [b"m"])
+        return active.read_facts(tenant, "1", request(tenant, "1").data, SERVICE).model_is_new
+
+    active.store_files("a", [b"m"])
+    assert active.read_facts("b", "1", request("b", "1").data, SERVICE).missing
+    assert [is_new("b"), is_new("a"), is_new("a")] == [False, True, False]
+
+
+def test_repeated_work_keeps_the_first_record() -> None:
+    replicas = Replicas()
+    replicas.finish(RESULT)
+    receipt = replicas.finish(RESULT.model_copy(update={"record": b"another"}))
+    assert (receipt.written, receipt.record) == (False, RESULT.record)
+
+
+@pytest.mark.parametrize("key", [ARCHIVE, IMAGE])
+def test_file_with_a_wrong_digest_is_named_and_nothing_is_stored(key: keys.Key) -> None:
+    replicas = Replicas()
+    replicas.store._objects[key] = b"changed"
+    assert key.path in (replicas.finish(RESULT).lost or "")
+    assert not [*replicas.store.list("tenants/"), *replicas.store.list("jobs/")]
+
+
+@pytest.mark.parametrize("lost", [None, *FILES])
+def test_stored_module_is_copied_again_only_if_its_copy_lacks_a_file(lost: keys.Key | None) -> None:
+    replicas = Replicas()
+    replicas.finish(RESULT)
+    replicas.of_standby.clear()
+    if lost is not None:
+        replicas.store.delete(keys.tenant_copy("a", lost))
+    replicas.finish(RESULT.model_copy(update={"job_id": "2", "was_stored": True}))
+    assert replicas.read_tenants_files() == FILES
+    assert ("put" in replicas.of_standby) == (lost is not None)
+
+
+def test_record_with_nothing_to_copy_is_written_by_the_active_scheduler() -> None:
+    replicas = Replicas()
+    replicas.finish(RESULT.model_copy(update={"module": None}))
+    assert (replicas.of_active, replicas.of_standby) == (["put_if_absent"], [])
+
+
+def test_work_with_a_field_of_a_newer_version_is_refused() -> None:
+    newer = RESULT.model_dump_json().replace("{", '{"encrypt":true,', 1)
+    with pytest.raises(ValidationError, match="encrypt"):
+        Finisher(MemoryStore()).perform_encoded(newer.encode())
+
+
+def test_load_is_the_average_of_all_threads_and_includes_unfinished_work() -> None:
+    clock = [0.0]
+    busy = BusyTime(4, lambda: clock[0])
+    with busy:
+        clock[0] = 2.0
+        with busy:
+            clock[0] = 5.0
+            assert busy.seconds() == (2 + 2 * 3) / 4
+    clock[0] = 100.0
+    assert busy.seconds() == 2
