@@ -66,6 +66,28 @@ _PROCESSES = Row(
             (rate("tinymlaas_signatures_total", "", "pool, outcome"),),
             unit="ops",
         ),
+        Panel(
+            "slo.load",
+            "Load of the schedulers",
+            "Share of the time that each part is busy; at 100% more workers do not help.",
+            (rate("tinymlaas_scheduler_busy_seconds_total", "", "instance, part"),),
+            unit="percentunit",
+            warn=0.7,
+            bad=0.9,
+        ),
+        Panel(
+            "slo.finishers",
+            "Finishers",
+            "Standby replicas that take work from the active scheduler; with none it does all.",
+            (Query("sum(tinymlaas_scheduler_finishers)", "finishers"),),
+        ),
+        Panel(
+            "slo.finished",
+            "Copies and writes by replica",
+            "While there are finishers, the active scheduler writes only repeated jobs' records.",
+            (rate("tinymlaas_finisher_work_total", "", "instance"),),
+            unit="ops",
+        ),
     ),
 )
 _SERVICES = Row(

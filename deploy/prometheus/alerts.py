@@ -146,6 +146,15 @@ SCHEDULING = (
         "The main loop of {{ $labels.instance }} does not run; its /healthz returns 503.",
         "slo.loop",
     ),
+    Alert(
+        "TinymlaasSchedulerNearItsLimit",
+        "max by (instance, part) (rate(tinymlaas_scheduler_busy_seconds_total[5m])) > 0.7",
+        "15m",
+        WARNING,
+        "A scheduler is near its limit: {{ $labels.part }}",
+        "{{ $labels.instance }} is busy over 70% of the time. Soon more workers will not help.",
+        "slo.load",
+    ),
 )
 QUEUES = (
     Alert(

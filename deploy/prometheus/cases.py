@@ -96,6 +96,7 @@ _OPENED = 'tinymlaas_broker_connections_total{instance="a:9100", link="publisher
 _BLOCKED, _AWAY = (f"tinymlaas_{each}{{{_AT}}}" for each in ("broker_blocked", "store_away"))
 _FAULT = 'tinymlaas_fault{instance="%s:9100", part="tvm", cause="store-denied"}'
 _LOOP = 'tinymlaas_loop_age_seconds{instance="a:9100"}'
+_BUSY = f'tinymlaas_scheduler_busy_seconds_total{{{_AT}, part="processor"}}'
 _SLOW = 'tinymlaas_store_seconds_bucket{operation="put", le="%s"}'
 _OTHER = 'tinymlaas_scheduler_active{job="tinymlaas-scheduler", instance="b:9100"}'
 _FORMER = {
@@ -119,6 +120,15 @@ CASES: tuple[Case, ...] = (
     Case("TinymlaasNeedsOperator", {_FAULT % "a": "1x5 0x9"}, 7),
     Case("TinymlaasLoopStuck", {_LOOP: "0+60x5"}, 5, [{"instance": "a:9100"}]),
     Case("TinymlaasLoopStuck", {_LOOP: "29x5"}, 5),
+    Case(
+        "TinymlaasSchedulerNearItsLimit",
+        {_BUSY: "0+48x30"},
+        25,
+        [{"instance": "a:9100", "part": "processor"}],
+    ),
+    Case("TinymlaasSchedulerNearItsLimit", {_BUSY: "0+36x30"}, 25),
+    # A takeover reads all requests again, which takes a few minutes at most.
+    Case("TinymlaasSchedulerNearItsLimit", {_BUSY: "0x15 60+60x10"}, 25),
     Case("TinymlaasBrokerAlarm", {_BLOCKED: "0 1x20"}, 5, [{}]),
     Case("TinymlaasBrokerAlarm", {_BLOCKED: "0x4 1 0x9"}, 5),
     Case("TinymlaasPoolWithoutWorkers", _pool("1x20", "0x20") | {_BLOCKED: "1x20"}, 20),

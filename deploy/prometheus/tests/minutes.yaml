@@ -84,7 +84,7 @@ tests:
         summary: 'The farm has a fault that waiting does not cure: store-denied'
         description: It is in tvm. Jobs that meet it wait, and go on once it is mended.
         runbook_url: https://docs.example.com/tinymlaas/observability.html#tinymlaasneedsoperator
-        dashboard_url: https://grafana.example.com/d/tinymlaas-reliability?viewPanel=15
+        dashboard_url: https://grafana.example.com/d/tinymlaas-reliability?viewPanel=18
 - name: TinymlaasNeedsOperator is silent
   interval: 1m
   input_series:
@@ -129,6 +129,42 @@ tests:
   - eval_time: 5m
     alertname: TinymlaasLoopStuck
     exp_alerts: []
+- name: TinymlaasSchedulerNearItsLimit fires
+  interval: 1m
+  input_series:
+  - series: tinymlaas_scheduler_busy_seconds_total{job="tinymlaas-scheduler", instance="a:9100", part="processor"}
+    values: 0+48x30
+  alert_rule_test:
+  - eval_time: 25m
+    alertname: TinymlaasSchedulerNearItsLimit
+    exp_alerts:
+    - exp_labels:
+        severity: warning
+        instance: a:9100
+        part: processor
+      exp_annotations:
+        summary: 'A scheduler is near its limit: processor'
+        description: a:9100 is busy over 70% of the time. Soon more workers will not help.
+        runbook_url: https://docs.example.com/tinymlaas/observability.html#tinymlaasschedulernearitslimit
+        dashboard_url: https://grafana.example.com/d/tinymlaas-reliability?viewPanel=7
+- name: TinymlaasSchedulerNearItsLimit is silent
+  interval: 1m
+  input_series:
+  - series: tinymlaas_scheduler_busy_seconds_total{job="tinymlaas-scheduler", instance="a:9100", part="processor"}
+    values: 0+36x30
+  alert_rule_test:
+  - eval_time: 25m
+    alertname: TinymlaasSchedulerNearItsLimit
+    exp_alerts: []
+- name: TinymlaasSchedulerNearItsLimit is silent
+  interval: 1m
+  input_series:
+  - series: tinymlaas_scheduler_busy_seconds_total{job="tinymlaas-scheduler", instance="a:9100", part="processor"}
+    values: 0x15 60+60x10
+  alert_rule_test:
+  - eval_time: 25m
+    alertname: TinymlaasSchedulerNearItsLimit
+    exp_alerts: []
 - name: TinymlaasBrokerAlarm fires
   interval: 1m
   input_series:
@@ -144,7 +180,7 @@ tests:
         summary: RabbitMQ is short of memory or disk, and takes no messages
         description: Requests are refused, and jobs wait until the alarm ends.
         runbook_url: https://docs.example.com/tinymlaas/observability.html#tinymlaasbrokeralarm
-        dashboard_url: https://grafana.example.com/d/tinymlaas-reliability?viewPanel=14
+        dashboard_url: https://grafana.example.com/d/tinymlaas-reliability?viewPanel=17
 - name: TinymlaasBrokerAlarm is silent
   interval: 1m
   input_series:
@@ -184,7 +220,7 @@ tests:
         summary: The farm waits for the object store
         description: It, or the service that gives its credentials, does not answer; jobs wait for it.
         runbook_url: https://docs.example.com/tinymlaas/observability.html#tinymlaasstoreaway
-        dashboard_url: https://grafana.example.com/d/tinymlaas-reliability?viewPanel=14
+        dashboard_url: https://grafana.example.com/d/tinymlaas-reliability?viewPanel=17
 - name: TinymlaasStoreAway is silent
   interval: 1m
   input_series:
@@ -419,7 +455,7 @@ tests:
         summary: RabbitMQ has no queue for messages of kind task
         description: 'A queue or a binding is missing. No message is lost: they are sent again.'
         runbook_url: https://docs.example.com/tinymlaas/observability.html#tinymlaasunroutable
-        dashboard_url: https://grafana.example.com/d/tinymlaas-reliability?viewPanel=8
+        dashboard_url: https://grafana.example.com/d/tinymlaas-reliability?viewPanel=11
 - name: TinymlaasDeadLetters fires
   interval: 1m
   input_series:
@@ -435,7 +471,7 @@ tests:
         summary: There are new dead letters
         description: These messages were malformed, or could not be answered. Each contains the reason.
         runbook_url: https://docs.example.com/tinymlaas/observability.html#tinymlaasdeadletters
-        dashboard_url: https://grafana.example.com/d/tinymlaas-reliability?viewPanel=8
+        dashboard_url: https://grafana.example.com/d/tinymlaas-reliability?viewPanel=11
 - name: TinymlaasQuarantine is silent
   interval: 1m
   input_series:
@@ -654,7 +690,7 @@ tests:
         summary: RabbitMQ refuses messages of kind outcome
         description: A queue is full, or RabbitMQ has been unavailable for a long time.
         runbook_url: https://docs.example.com/tinymlaas/observability.html#tinymlaaspublishesrefused
-        dashboard_url: https://grafana.example.com/d/tinymlaas-reliability?viewPanel=8
+        dashboard_url: https://grafana.example.com/d/tinymlaas-reliability?viewPanel=11
 - name: TinymlaasPublishesRefused is silent
   interval: 1m
   input_series:
@@ -681,7 +717,7 @@ tests:
         summary: a:9100 has no connection to RabbitMQ
         description: It cannot work, and keeps trying. After its start it may be waiting for the store.
         runbook_url: https://docs.example.com/tinymlaas/observability.html#tinymlaasbrokeraway
-        dashboard_url: https://grafana.example.com/d/tinymlaas-reliability?viewPanel=7
+        dashboard_url: https://grafana.example.com/d/tinymlaas-reliability?viewPanel=10
 - name: TinymlaasBrokerAway is silent
   interval: 1m
   input_series:
@@ -710,7 +746,7 @@ tests:
         summary: a:9100 often loses its connection publisher
         description: More than five new connections within a quarter of an hour.
         runbook_url: https://docs.example.com/tinymlaas/observability.html#tinymlaasbrokerflaps
-        dashboard_url: https://grafana.example.com/d/tinymlaas-reliability?viewPanel=7
+        dashboard_url: https://grafana.example.com/d/tinymlaas-reliability?viewPanel=10
 - name: TinymlaasBrokerFlaps is silent
   interval: 1m
   input_series:
@@ -747,7 +783,7 @@ tests:
         summary: get requests to the object store fail
         description: More than 5 % of these requests failed within ten minutes.
         runbook_url: https://docs.example.com/tinymlaas/observability.html#tinymlaasstorefails
-        dashboard_url: https://grafana.example.com/d/tinymlaas-reliability?viewPanel=10
+        dashboard_url: https://grafana.example.com/d/tinymlaas-reliability?viewPanel=13
 - name: TinymlaasStoreFails is silent
   interval: 1m
   input_series:
@@ -790,7 +826,7 @@ tests:
         summary: put requests to the object store are slow
         description: 5 % of these requests take longer than 2.5 s.
         runbook_url: https://docs.example.com/tinymlaas/observability.html#tinymlaasstoreslow
-        dashboard_url: https://grafana.example.com/d/tinymlaas-reliability?viewPanel=11
+        dashboard_url: https://grafana.example.com/d/tinymlaas-reliability?viewPanel=14
 - name: TinymlaasStoreSlow is silent
   interval: 1m
   input_series:

@@ -37,7 +37,7 @@ spec:
         summary: 'The farm has a fault that waiting does not cure: {{ $labels.cause }}'
         description: It is in {{ $labels.part }}. Jobs that meet it wait, and go on once it is mended.
         runbook_url: https://docs.example.com/tinymlaas/observability.html#tinymlaasneedsoperator
-        dashboard_url: https://grafana.example.com/d/tinymlaas-reliability?viewPanel=15
+        dashboard_url: https://grafana.example.com/d/tinymlaas-reliability?viewPanel=18
     - alert: TinymlaasLoopStuck
       expr: tinymlaas_loop_age_seconds > 30
       for: 0m
@@ -48,6 +48,17 @@ spec:
         description: The main loop of {{ $labels.instance }} does not run; its /healthz returns 503.
         runbook_url: https://docs.example.com/tinymlaas/observability.html#tinymlaasloopstuck
         dashboard_url: https://grafana.example.com/d/tinymlaas-reliability?viewPanel=5
+    - alert: TinymlaasSchedulerNearItsLimit
+      expr: max by (instance, part) (rate(tinymlaas_scheduler_busy_seconds_total[5m])) > 0.7
+      for: 15m
+      labels:
+        severity: warning
+      annotations:
+        summary: 'A scheduler is near its limit: {{ $labels.part }}'
+        description: '{{ $labels.instance }} is busy over 70% of the time. Soon more workers will not
+          help.'
+        runbook_url: https://docs.example.com/tinymlaas/observability.html#tinymlaasschedulernearitslimit
+        dashboard_url: https://grafana.example.com/d/tinymlaas-reliability?viewPanel=7
     - alert: TinymlaasPoolWithoutWorkers
       expr: 'sum by (pool) (pool_state:tinymlaas_pool_tasks:active) > 0
 
@@ -217,7 +228,7 @@ spec:
         summary: RabbitMQ has no queue for messages of kind {{ $labels.to }}
         description: 'A queue or a binding is missing. No message is lost: they are sent again.'
         runbook_url: https://docs.example.com/tinymlaas/observability.html#tinymlaasunroutable
-        dashboard_url: https://grafana.example.com/d/tinymlaas-reliability?viewPanel=8
+        dashboard_url: https://grafana.example.com/d/tinymlaas-reliability?viewPanel=11
     - alert: TinymlaasPublishesRefused
       expr: sum by (to) (increase(tinymlaas_broker_publishes_total{outcome="refused"}[15m])) > 0
       for: 5m
@@ -227,7 +238,7 @@ spec:
         summary: RabbitMQ refuses messages of kind {{ $labels.to }}
         description: A queue is full, or RabbitMQ has been unavailable for a long time.
         runbook_url: https://docs.example.com/tinymlaas/observability.html#tinymlaaspublishesrefused
-        dashboard_url: https://grafana.example.com/d/tinymlaas-reliability?viewPanel=8
+        dashboard_url: https://grafana.example.com/d/tinymlaas-reliability?viewPanel=11
     - alert: TinymlaasDeadLetters
       expr: sum(increase(tinymlaas_broker_publishes_total{to="dead_letter"}[1h])) > 0
       for: 0m
@@ -237,7 +248,7 @@ spec:
         summary: There are new dead letters
         description: These messages were malformed, or could not be answered. Each contains the reason.
         runbook_url: https://docs.example.com/tinymlaas/observability.html#tinymlaasdeadletters
-        dashboard_url: https://grafana.example.com/d/tinymlaas-reliability?viewPanel=8
+        dashboard_url: https://grafana.example.com/d/tinymlaas-reliability?viewPanel=11
     - alert: TinymlaasBrokerAway
       expr: tinymlaas_broker_connected{link=~"publisher|kills"} == 0
       for: 5m
@@ -247,7 +258,7 @@ spec:
         summary: '{{ $labels.instance }} has no connection to RabbitMQ'
         description: It cannot work, and keeps trying. After its start it may be waiting for the store.
         runbook_url: https://docs.example.com/tinymlaas/observability.html#tinymlaasbrokeraway
-        dashboard_url: https://grafana.example.com/d/tinymlaas-reliability?viewPanel=7
+        dashboard_url: https://grafana.example.com/d/tinymlaas-reliability?viewPanel=10
     - alert: TinymlaasBrokerAlarm
       expr: max(tinymlaas_broker_blocked) == 1
       for: 1m
@@ -257,7 +268,7 @@ spec:
         summary: RabbitMQ is short of memory or disk, and takes no messages
         description: Requests are refused, and jobs wait until the alarm ends.
         runbook_url: https://docs.example.com/tinymlaas/observability.html#tinymlaasbrokeralarm
-        dashboard_url: https://grafana.example.com/d/tinymlaas-reliability?viewPanel=14
+        dashboard_url: https://grafana.example.com/d/tinymlaas-reliability?viewPanel=17
     - alert: TinymlaasStoreAway
       expr: max(tinymlaas_store_away) == 1
       for: 5m
@@ -267,7 +278,7 @@ spec:
         summary: The farm waits for the object store
         description: It, or the service that gives its credentials, does not answer; jobs wait for it.
         runbook_url: https://docs.example.com/tinymlaas/observability.html#tinymlaasstoreaway
-        dashboard_url: https://grafana.example.com/d/tinymlaas-reliability?viewPanel=14
+        dashboard_url: https://grafana.example.com/d/tinymlaas-reliability?viewPanel=17
     - alert: TinymlaasBrokerFlaps
       expr: increase(tinymlaas_broker_connections_total{link!="control"}[15m]) > 5
       for: 0m
@@ -277,7 +288,7 @@ spec:
         summary: '{{ $labels.instance }} often loses its connection {{ $labels.link }}'
         description: More than five new connections within a quarter of an hour.
         runbook_url: https://docs.example.com/tinymlaas/observability.html#tinymlaasbrokerflaps
-        dashboard_url: https://grafana.example.com/d/tinymlaas-reliability?viewPanel=7
+        dashboard_url: https://grafana.example.com/d/tinymlaas-reliability?viewPanel=10
     - alert: TinymlaasStoreFails
       expr: 'operation:tinymlaas_store_errors:ratio10m > 0.05
 
@@ -291,7 +302,7 @@ spec:
         summary: '{{ $labels.operation }} requests to the object store fail'
         description: More than 5 % of these requests failed within ten minutes.
         runbook_url: https://docs.example.com/tinymlaas/observability.html#tinymlaasstorefails
-        dashboard_url: https://grafana.example.com/d/tinymlaas-reliability?viewPanel=10
+        dashboard_url: https://grafana.example.com/d/tinymlaas-reliability?viewPanel=13
     - alert: TinymlaasStoreSlow
       expr: operation:tinymlaas_store_seconds:p95_5m > 2.5
       for: 15m
@@ -301,7 +312,7 @@ spec:
         summary: '{{ $labels.operation }} requests to the object store are slow'
         description: 5 % of these requests take longer than 2.5 s.
         runbook_url: https://docs.example.com/tinymlaas/observability.html#tinymlaasstoreslow
-        dashboard_url: https://grafana.example.com/d/tinymlaas-reliability?viewPanel=11
+        dashboard_url: https://grafana.example.com/d/tinymlaas-reliability?viewPanel=14
     - alert: TinymlaasRolloutFailed
       expr: increase(tinymlaas_rollouts_failed_total[15m]) > 0
       for: 0m
