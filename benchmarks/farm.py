@@ -1,9 +1,9 @@
 """Measures a farm with its own RabbitMQ and S3 server, and compares the figures with their targets.
 
-    python benchmarks/farm.py [--only NAME]... [--against COMMIT] [--json] [--seed N]
+    python benchmarks/farm.py [--only NAME]... [--against COMMIT] [--json] [--seed N] [--jobs N]
 
 Every time is shown with a reference from the same run, since it depends on the machine's speed. The
-exit status is 1 if a target is missed. A full run takes about 35 minutes on two cores.
+exit status is 1 if a target is missed. A full run takes about an hour on two cores.
 """
 
 from __future__ import annotations
@@ -24,6 +24,7 @@ from benchmarks.farm_figures import (
     capacity,
     cold,
     crowd,
+    endurance,
     history,
     idle,
     memory,
@@ -107,20 +108,33 @@ def _cold() -> list[Figure]:
 
 
 @contextlib.contextmanager
-def _real_farm(*pools: str) -> Iterator[RunningFarm]:
+def _real_farm(*pools: str, schedulers: int = 1) -> Iterator[RunningFarm]:
     """Run a farm with default settings, and without the stub compiler."""
-    with guardian.scratch_folder("farm") as folder, farm(folder / "farm", pools) as running:
+    with (
+        guardian.scratch_folder("farm") as folder,
+        farm(folder / "farm", pools, schedulers=schedulers) as running,
+    ):
         yield running
 
 
-def _on_default_farm(measure: Callable[[RunningFarm], list[Figure]]) -> list[Figure]:
-    with _real_farm(*registry.list_compiler_names(())) as running:
+def _on_default_farm(
+    measure: Callable[[RunningFarm], list[Figure]], schedulers: int = 1
+) -> list[Figure]:
+    with _real_farm(*registry.list_compiler_names(()), schedulers=schedulers) as running:
         return measure(running)
 
 
 def _scale() -> list[Figure]:
     with _real_farm(cold.COMPILER) as running:
         return scale.scale(running)
+
+
+def _endurance(jobs: int) -> list[Figure]:
+    with guardian.scratch_folder("farm") as folder:
+        policy = folder / "policy.toml"
+        policy.write_text(endurance.POLICY)
+        with farm(folder / "farm", [cold.COMPILER], TINYMLAAS_POLICY=str(policy)) as running:
+            return endurance.endurance(running, jobs)
 
 
 def _takeover() -> list[Figure]:
@@ -138,12 +152,13 @@ def _watchers() -> list[Figure]:
         return watchers.watchers(running, stub)
 
 
-def _measures(seed: int) -> dict[str, Callable[[], list[Figure]]]:
+def _measures(seed: int, jobs: int = endurance.FULL_JOBS) -> dict[str, Callable[[], list[Figure]]]:
     return {
         "overhead": _overhead,
         "stored": lambda: _on_default_farm(stored.stored),
-        "capacity": lambda: _on_default_farm(capacity.capacity),
+        "capacity": lambda: _on_default_farm(capacity.capacity, schedulers=0),
         "scale": _scale,
+        "endurance": lambda: _endurance(jobs),
         "http": _http,
         "history": _history,
         "cold": _cold,
@@ -175,12 +190,13 @@ def main() -> int:
     parser.add_argument("--against", metavar="COMMIT", help="only compare cached jobs with it")
     parser.add_argument("--json", action="store_true", help="print JSON")
     parser.add_argument("--seed", type=int, default=seed, help="of chaos")
+    parser.add_argument("--jobs", type=int, default=endurance.FULL_JOBS, help="of endurance")
     asked = parser.parse_args()
     figures = _against(asked.against) if asked.against else []
     for name in asked.only or (() if asked.against else known):
         print(f"measuring {name} …", file=sys.stderr, flush=True)
         with contextlib.redirect_stdout(sys.stderr):
-            figures += _measures(asked.seed)[name]()
+            figures += _measures(asked.seed, asked.jobs)[name]()
     if asked.json:
         facts = [dataclasses.asdict(figure) | {"met": figure.met} for figure in figures]
         print(json.dumps({"figures": facts}, indent=2))

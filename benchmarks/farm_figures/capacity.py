@@ -1,57 +1,94 @@
-"""Measures how many workers one scheduler feeds, from real jobs that must be built."""
+"""Measures how many workers the active scheduler feeds, from real jobs that must be built."""
 
 from __future__ import annotations
 
 import time
+from dataclasses import dataclass
 
-from benchmarks.farm_figures.cold import MODEL, fresh_model
 from benchmarks.farm_figures.figure import Figure
 from benchmarks.farm_figures.load import Client, connected, cpu_seconds, metric_total
-from benchmarks.farm_figures.stored import BUILD_SECONDS, digits_order
+from benchmarks.farm_figures.new_models import (
+    add_standbys,
+    build_new_models,
+    watch_schedulers_requests,
+)
 from tests.support.farm import RunningFarm
-from tinymlaas.contract.job.order import Payload
 
-_JOBS = 4
+_JOBS = 8
 _IDLE_SECONDS = 20.0
+_HISTORY_SECONDS = 6.0  # until the last job is in the history
 _WORKER_SECONDS = "tinymlaas_worker_cpu_seconds_total"
+_MIN_WORKERS = {"one scheduler": 25, "three replicas": 80}
+_MAX_REQUESTS = 15
+
+
+@dataclass(frozen=True)
+class _Cost:
+    """A job's processor seconds by the kind of process, and the S3 requests of all jobs."""
+
+    seconds: dict[str, float]
+    requests: list[str]
 
 
 def capacity(farm: RunningFarm) -> list[Figure]:
-    """Divide the workers' processor time for new models by the scheduler's, which has one core.
+    """Divide the workers' processor time for new models by the active scheduler's.
 
-    What both take while they are idle is left out.
+    What both take while they are idle is left out. The `farm` must have no scheduler yet.
     """
-    with connected(farm.amqp_url, farm.names) as client:
-        _build(client, range(1))  # the first job also pays for imports and toolchains' caches
-        start = _spent(farm)
-        time.sleep(_IDLE_SECONDS)
-        before = _spent(farm)
-        _build(client, range(1, 1 + _JOBS))
-        after = _spent(farm)
-    idle = {name: (before[name] - start[name]) / (before["at"] - start["at"]) for name in start}
-    scheduler, workers = (
-        (after[name] - before[name] - idle[name] * (after["at"] - before["at"])) / _JOBS
-        for name in ("scheduler", "workers")
-    )
-    beside = f"{workers:.1f} s of workers, {1000 * scheduler:.0f} ms of the scheduler for a job"
-    what = "busy workers for each busy scheduler"
-    return [Figure("capacity", what, workers / scheduler, "", beside=beside)]
+    with watch_schedulers_requests(farm) as paths, connected(farm.amqp_url, farm.names) as client:
+        alone = _measure(farm, client, paths)
+        add_standbys(farm, 2)
+        replicated = _measure(farm, client, paths)
+    return [*_to_figures("one scheduler", alone), *_to_figures("three replicas", replicated)]
 
 
-def _build(client: Client, numbers: range) -> None:
-    """Compile new models, under names of their own so that they share no step."""
-    for number in numbers:
-        model = Payload.of(fresh_model(number), "a", MODEL.name)
-        client.submit(digits_order(name=f"digits{number}").model_copy(update={"model": model}))
-    client.await_ended(len(client.jobs), BUILD_SECONDS)
-    if (states := {job.state for job in client.jobs.values()}) != {"done"}:
-        raise AssertionError(f"jobs ended {', '.join(sorted(states))}")
+def _to_figures(case: str, cost: _Cost) -> list[Figure]:
+    seconds = cost.seconds
+    history = sum("/history/" in path or "/usage/" in path for path in cost.requests)
+    return [
+        Figure(
+            "capacity",
+            f"workers' time over the active scheduler's, {case}",
+            seconds["workers"] / seconds["active"],
+            "",
+            least=_MIN_WORKERS[case],
+            beside=", ".join(f"{name} {1000 * each:.0f} ms" for name, each in seconds.items()),
+        ),
+        Figure(
+            "capacity",
+            f"schedulers' S3 requests for a job, {case}",
+            len(cost.requests) / _JOBS,
+            "",
+            most=_MAX_REQUESTS,
+            beside=f"{history / _JOBS:.1f} of them for history and usage",
+        ),
+    ]
+
+
+def _measure(farm: RunningFarm, client: Client, paths: list[str]) -> _Cost:
+    build_new_models(client)  # the first job also pays for imports and toolchains' caches
+    time.sleep(_HISTORY_SECONDS)
+    start = _spent(farm)
+    time.sleep(_IDLE_SECONDS)
+    before = _spent(farm)
+    paths.clear()
+    build_new_models(client, _JOBS)
+    time.sleep(_HISTORY_SECONDS)
+    after = _spent(farm)
+    idle_periods = (after["at"] - before["at"]) / (before["at"] - start["at"])
+    seconds = {
+        name: (after[name] - before[name] - idle_periods * (before[name] - start[name])) / _JOBS
+        for name in ("workers", "active", "standbys")
+    }
+    return _Cost(seconds, [path for path in paths if ".probe" not in path])
 
 
 def _spent(farm: RunningFarm) -> dict[str, float]:
     workers = (each for pool in farm.workers.values() for each in pool)
+    active, *standbys = (cpu_seconds(each.pid or 0) for each in farm.schedulers)
     return {
         "workers": sum(metric_total(each, _WORKER_SECONDS) for each in workers),
-        "scheduler": cpu_seconds(farm.schedulers[0].pid or 0),
+        "active": active,
+        "standbys": sum(standbys),
         "at": time.monotonic(),
     }

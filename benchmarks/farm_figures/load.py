@@ -143,10 +143,11 @@ def cpu_seconds(leader: int) -> float:
     return sum(int(each[11]) + int(each[12]) for each in found if int(each[3]) == leader) / _TICKS
 
 
-def metric_total(process: FarmProcess, name: str) -> float:
-    """Return the sum of a process's metric over all its labels."""
+def metric_total(process: FarmProcess, name: str, **labels: str) -> float:
+    """Return the sum of a process's metric over all its series that have `labels`."""
     families = text_string_to_metric_families(process.get("/metrics")[1])
-    return sum(each.value for it in families for each in it.samples if each.name == name)
+    samples = (each for family in families for each in family.samples if each.name == name)
+    return sum(each.value for each in samples if labels.items() <= each.labels.items())
 
 
 def rss_bytes(pid: int) -> int:

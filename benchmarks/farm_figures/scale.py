@@ -1,31 +1,32 @@
-"""Measures one scheduler's time for a job as workers and waiting jobs grow.
+"""Measures the active scheduler's time for a new model as workers and waiting jobs grow.
 
-Jobs differ in their module's name, so each is built. The stand-ins keep one pace however many they
-are, so that the scheduler's idle cost weighs about the same in each case.
+The farm has three replicas. The stand-ins keep one pace however many they are, so that the
+scheduler's idle cost weighs about the same in each case.
 """
 
 from __future__ import annotations
 
-import itertools
 import statistics
 import time
 from dataclasses import dataclass
 
-from benchmarks.farm_figures.cold import COMPILER
 from benchmarks.farm_figures.figure import Figure
 from benchmarks.farm_figures.load import Client, connected, cpu_seconds
-from benchmarks.farm_figures.stand_ins import StandIns, record, stand_ins
-from benchmarks.farm_figures.stored import BUILD_SECONDS, digits_order
-from tests.support.farm import RunningFarm, stop
-from tinymlaas.contract.job.order import CompileOrder
+from benchmarks.farm_figures.new_models import (
+    add_standbys,
+    await_queued,
+    check_all_done,
+    replace_workers,
+    submit_new_model,
+)
+from benchmarks.farm_figures.stand_ins import StandIns
+from tests.support.farm import RunningFarm
 
 _CASES = ((2, 100), (20, 100), (200, 100), (200, 10_000))  # workers, waiting jobs
 _JOBS = 200
-_STEPS_A_SECOND = 200
-_AT_ONCE = 500  # requests that RabbitMQ has not confirmed
+_JOBS_PER_SECOND = 8.0
 _MAX_RATIO = 1.5
 _PATIENCE_SECONDS = 600.0
-_numbers = itertools.count()
 
 
 @dataclass(frozen=True)
@@ -36,24 +37,15 @@ class _Cost:
 
 
 def scale(farm: RunningFarm) -> list[Figure]:
-    """Record a real worker's job, and replace that worker by more and more stand-ins."""
-    order, costs = digits_order(compiler=COMPILER), {}
-    with connected(farm.amqp_url, farm.names) as client:
-
-        def run_job() -> None:
-            sent = client.submit(order)
-            client.await_ended(1, BUILD_SECONDS)
-            if sent.state != "done":
-                raise AssertionError(f"the job to be recorded ended {sent.state}")
-
-        recording = record(farm, COMPILER, run_job)
-        stop(farm.workers[COMPILER])
-        with stand_ins(farm, recording, client.publisher) as pool:
-            for workers, waiting in _CASES:
-                pool.grow_to(workers)
-                unfinished = workers + waiting
-                _run(farm, client, pool, order, unfinished, max(workers, 20))  # until it is steady
-                costs[workers, waiting] = _run(farm, client, pool, order, unfinished, _JOBS)
+    """Record a job of real workers, and replace them by more and more stand-ins."""
+    costs = {}
+    add_standbys(farm, 2)
+    with connected(farm.amqp_url, farm.names) as client, replace_workers(farm, client) as pools:
+        for workers, waiting in _CASES:
+            pools.grow_to(workers, _JOBS_PER_SECOND)
+            unfinished = workers + waiting
+            _run(farm, client, pools, unfinished, max(workers, 20))  # until it is steady
+            costs[workers, waiting] = _run(farm, client, pools, unfinished, _JOBS)
     figures = [
         Figure(
             "scale",
@@ -72,41 +64,26 @@ def scale(farm: RunningFarm) -> list[Figure]:
     ]
 
 
-def _submit(client: Client, order: CompileOrder) -> None:
-    client.submit(order.model_copy(update={"name": f"digits{next(_numbers)}"}))
-
-
-def _run(
-    farm: RunningFarm,
-    client: Client,
-    pool: StandIns,
-    order: CompileOrder,
-    unfinished: int,
-    jobs: int,
-) -> _Cost:
+def _run(farm: RunningFarm, client: Client, pools: StandIns, unfinished: int, jobs: int) -> _Cost:
     """Keep `unfinished` jobs in the farm until `jobs` more have ended with that many there."""
-    pid, ends = farm.schedulers[0].pid or 0, client.order_of_ends
-    deadline = time.monotonic() + _PATIENCE_SECONDS
+    active = farm.schedulers[0]
+    ends = client.order_of_ends
 
-    def step() -> None:
-        while len(client.jobs) - len(ends) < unfinished and _has_room(client):
-            _submit(client, order)
-        pool.step()
-        time.sleep(1 / _STEPS_A_SECOND)
-        if time.monotonic() > deadline:
-            raise TimeoutError(f"{len(ends):,} of {len(client.jobs):,} jobs have ended")
+    def fill() -> None:
+        while len(client.jobs) - len(ends) < unfinished:
+            submit_new_model(client)
 
-    while len(client.jobs) - len(ends) < unfinished - 1:
-        step()
-    first, began, before, busy = len(ends), time.monotonic(), cpu_seconds(pid), []
+    fill()
+    await_queued(farm, len(client.jobs))
+    first = len(ends)
+    began = time.monotonic()
+    before = cpu_seconds(active.pid or 0)
+    busy = []
     while len(ends) < first + jobs:
-        step()
-        busy.append(len(pool.busy))
-    ended, spent = len(ends) - first, cpu_seconds(pid) - before
-    if (states := {client.jobs[each].state for each in ends[:]}) != {"done"}:
-        raise AssertionError(f"jobs ended {', '.join(sorted(states))}")
+        fill()
+        client.await_ended(len(ends) + 1, _PATIENCE_SECONDS)
+        busy.append(pools.count_busy())
+    ended = len(ends) - first
+    spent = cpu_seconds(active.pid or 0) - before
+    check_all_done(client)
     return _Cost(1000 * spent / ended, ended / (time.monotonic() - began), statistics.mean(busy))
-
-
-def _has_room(client: Client) -> bool:
-    return len(client.jobs) - client.confirmed < _AT_ONCE
