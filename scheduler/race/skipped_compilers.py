@@ -40,8 +40,35 @@ def drop_skipped_compilers(plan: Plan, pools: KnownPools) -> None:
             (plan.left_out.not_installed if lack else plan.left_out.cannot_win).setdefault(*absence)
     if not plan.table and not plan.left_out.reserve:  # only they can say why there is no module
         plan.table, plan.left_out.cannot_win, plan.left_out.not_installed = table, {}, {}
+    if plan.order.compiler == AUTO and plan.order.options:
+        _hold_back_lacking_options(plan, compilers)
     if pools.not_installed:
         plan.left_out.not_installed[", ".join(pools.not_installed)] = _NOT_INSTALLED
+
+
+def _hold_back_lacking_options(plan: Plan, compilers: dict[str, CompilerDescription]) -> None:
+    """Keep a compiler in reserve if another takes more of the user's options.
+
+    Its module would ignore them, and could still win. An option at its default asks for nothing.
+    An accelerator's compiler stays out of this: an option must not move a model to other hardware.
+    """
+    racing = {candidate_of(row.need).compiler for row in plan.table if row.need}
+    offered = {name: compilers[name].options for name in racing if not compilers[name].accelerators}
+    changed = {
+        option
+        for options in offered.values()
+        for option, (default, *_) in options.items()
+        if plan.order.options.get(option, default) != default
+    }
+    taken = {name: changed & options.keys() for name, options in offered.items()}
+    held = {name for name, own in taken.items() if any(own < other for other in taken.values())}
+    for name in held:
+        plan.left_out.cannot_win[name] = f"it has no option {min(changed - taken[name])}"
+    table = plan.table
+    plan.table = []
+    for row in table:
+        is_held = row.need is not None and candidate_of(row.need).compiler in held
+        (plan.left_out.reserve if is_held else plan.table).append(row)
 
 
 def _hold_back_source_only(plan: Plan, compilers: dict[str, CompilerDescription]) -> None:

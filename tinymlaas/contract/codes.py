@@ -47,6 +47,10 @@ class Code(Enum):
     CANDIDATES_FAILED = "the module was chosen without {candidates}, which failed: {why}"
     ACCELERATOR_UNUSED = "the module runs on the CPU, not on the board's {chip}; {compiler}: {why}"
     NPU_NOT_USED = "the module runs on the CPU: the profile {board} does not use the board's {npu}"
+    OPTION_NOT_USED = (
+        "--option {name}={value} has no effect on this module, because {compiler} has no such "
+        "option; --compiler chooses another"
+    )
     COMPRESSED = "the model was compressed; its loss: {loss}"
     WEAK_CHECK = "the check is weak: {why}, so a wrong module could pass; {advice}"
     SMALLER_MODULE = (

@@ -107,6 +107,46 @@ def test_skip_rule_never_leaves_a_model_without_a_module(ours):
     assert not [note for note in notes(world) if note.startswith("did not race")]
 
 
+def unused_options(world: World, job: str = "j") -> list[str]:
+    return [note.split()[1] for note in notes(world, job) if "has no effect" in note]
+
+
+@pytest.mark.parametrize("first", [False, True])
+def test_stored_module_of_a_compiler_that_lacks_an_option_does_not_win(first):
+    world = farm()
+    assert raced(world, "earlier", compiler="tvm/alone") == ["tvm/alone"]
+    assert raced(world, options={"weights": "ram"}, first=first) == ["native/portable"]
+    (line,) = notes(world)
+    assert line.startswith("did not race: tvm (it has no option weights)")
+
+
+@pytest.mark.parametrize("options", [{"fma": "off"}, {"weights": "flash"}])
+def test_shared_option_or_a_default_value_leaves_the_race_as_it_is(options):
+    assert raced(farm(), options=options) == ["native/portable", "tvm/alone"]
+
+
+def test_note_names_the_option_if_only_a_compiler_without_it_makes_a_module():
+    world = farm(deadly=lambda task: task.pool == "native")
+    assert raced(world, options={"weights": "ram", "fma": "off"})[-1] == "tvm/alone"
+    assert world.records["t", "j"].data.state == "done"
+    assert unused_options(world) == ["weights=ram"]
+
+
+def test_note_names_the_option_if_a_compiler_without_it_wins_among_all():
+    world = farm()
+    raced(world, "earlier", compiler="tvm/alone")
+    raced(world, compiler="all", options={"weights": "ram"}, first=True)
+    assert unused_options(world) == ["weights=ram"]
+
+
+def test_option_for_the_processor_leaves_an_accelerator_in_the_race():
+    device = catalog.get("corstone-300-u55-128")
+    cores = {"cores": (device.core,)}
+    world = farm({"native": cores, "tvm": cores | {"accelerators": (device.accelerator,)}})
+    raced(world, board=None, device=device, options={"weights": "ram"})
+    assert {"native", "tvm"} <= {task.pool for _, _, task in world.started}
+
+
 def test_a_job_with_a_module_names_only_installed_compilers_that_did_not_race():
     changes = {
         "tvm": {"sits_out": (SitsOut(why="too slow"),)},

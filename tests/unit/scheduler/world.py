@@ -411,6 +411,7 @@ def built(task: PoolTask) -> Outcome:
     report = CandidateReport(
         compiler=task.work.job.compiler,
         kernels=task.work.job.task.kernels,
+        options=task.work.job.task.options,
         status=CandidateStatus.VERIFIED,
         action_digest=task.action,
         module_digest="e" * 64,
