@@ -209,7 +209,12 @@ class BuiltModule:
             taps=tuple(taps.describe_debug_copies(self.module.kept, self.program)),
             layers=layers,
             stateful=any(not self.program.values[n].resident for n in self.layout.persistent),
-            notes=(*self.notes, *self._kernel_notes(), *self._fast_ram_note()),
+            notes=(
+                *self.notes,
+                *self._kernel_notes(),
+                *self._fast_ram_note(),
+                *self._weights_note(),
+            ),
             static_data=bool(self.layout.fast),
             stream=task.summary.stream,
             front_end=task.summary.front_end,
@@ -232,6 +237,13 @@ class BuiltModule:
             return (f"have your linker put the section {FAST_SECTION} into the fast RAM",)
         if self.switches.fast_ram:
             return ("no tensor or scratch memory fits the fast RAM, so it is not used",)
+        return ()
+
+    def _weights_note(self) -> tuple[str, ...]:
+        # The pointer to a camera's frame is resident too, and lies last.
+        moved = (value.resident and not value.last for value in self.program.values.values())
+        if self.switches.resident and not any(moved):
+            return ("--option weights=ram has no effect: no weights could be moved into RAM",)
         return ()
 
     def _arena_tensor(self, spec: TensorSpec, number: int) -> ArenaTensor:

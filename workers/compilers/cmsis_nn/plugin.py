@@ -26,6 +26,7 @@ from tinymlaas.workers.compilers.source_trees.search import TreeUse
 
 NAME = "cmsis-nn"
 ARM = "arm"
+_NATIVE_ONLY = {"packing": "huffman", "convolution": "winograd"}
 _NO_TREE = f"no source tree: set {ROOT_VARIABLE}"
 _TFLITE = OPERATORS | {dtype: (*OPERATORS[dtype], *LOOPS) for dtype in (DType.INT8, DType.INT16)}
 
@@ -116,10 +117,15 @@ def compile(task: CompileTask, model: bytes, out: Path) -> Compiled:
     copied = tree.copy(
         {name for _, _, code in built.module.live_steps() for name in code.external}, out
     )
+    ignored = (
+        f"--option {name}={value} has no effect with Arm's kernels: use --compiler native"
+        for name, value in _NATIVE_ONLY.items()
+        if task.options.get(name) == value
+    )
     return answer.model_copy(
         update={
             "sources": (*answer.sources, *copied),
             "include_dirs": (f"{arm_tree.FOLDER}/Include",),
-            "notes": (*notes, *macs_per_hop_note(task.summary)),
+            "notes": (*notes, *ignored, *macs_per_hop_note(task.summary)),
         }
     )

@@ -293,6 +293,17 @@ def test_a_race_has_one_candidate_with_the_jobs_objective(objective: str) -> Non
     assert candidate.options["objective"] == objective
 
 
+def test_note_names_an_option_that_only_our_own_kernels_follow(
+    tree: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv(ROOT_VARIABLE, str(tree))
+    options = {"packing": "huffman", "convolution": "direct"}
+    path = task_of(network().to_bytes(), tmp_path / "in", kernels="arm", options=options)
+    (tmp_path / "out").mkdir()
+    notes = compile_folder(plugin, path.parent, tmp_path / "out").notes
+    assert [note.split()[1] for note in notes if "has no effect" in note] == ["packing=huffman"]
+
+
 def test_same_source_tree_gives_the_same_bytes(
     tree: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

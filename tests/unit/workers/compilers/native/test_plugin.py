@@ -8,6 +8,7 @@ from pathlib import Path
 import numpy as np
 import pytest
 
+from tests.unit.compiler.memory.tall_networks import Network
 from tests.unit.compiler.operators.options import AddOptions, Pool2DOptions
 from tests.unit.compiler.operators.running import HOST
 from tests.unit.compiler.operators.schema import Model, T
@@ -252,3 +253,12 @@ def test_a_batch_reads_the_model_once_and_estimates_the_same(
     together = estimate_built_in(plugin.__name__, tasks, found.model, {})
     assert [each.estimate for each in together] == alone
     assert len(reads) == 2
+
+
+@pytest.mark.parametrize(("limit", "is_noted"), [("1", True), ("1000000", False)])
+def test_note_says_if_no_weights_fit_into_ram(limit: str, is_noted: bool, tmp_path: Path) -> None:
+    options = {"weights": "ram", "max-ram": limit}
+    path = task_of(Network(101).model.to_bytes(), tmp_path / "in", options=options)
+    (tmp_path / "out").mkdir()
+    notes = compile_folder(plugin, path.parent, tmp_path / "out").notes
+    assert any("weights=ram has no effect" in note for note in notes) == is_noted
