@@ -11,7 +11,7 @@ from typing import Annotated, Any, NoReturn
 import typer
 
 from tinymlaas import __version__
-from tinymlaas.cli.errors import explain, is_debug_enabled
+from tinymlaas.cli.errors import UsageException, explain, is_debug_enabled
 from tinymlaas.cli.lazy import LazyCommand, LazyGroup
 from tinymlaas.cli.output import Output
 from tinymlaas.contract.errors import UsageError
@@ -127,7 +127,7 @@ class _RootCommand(LazyGroup):
         return super().parse_args(ctx, [*given, *(arg for arg in args if arg not in given)])
 
     def invoke(self, ctx: Any) -> Any:
-        """Run a subcommand; if ``--board`` is missing, add a hint on how to list the boards."""
+        """Run a subcommand; say what to do about a missing board or a flag that `train` lacks."""
         try:
             return super().invoke(ctx)
         except typer.BadParameter as error:
@@ -137,6 +137,19 @@ class _RootCommand(LazyGroup):
                     "your model"
                 )
             raise
+        except UsageException as error:
+            if ctx.invoked_subcommand == "train":
+                _refuse_flag_of_compile(getattr(error, "option_name", None))
+            raise
+
+
+def _refuse_flag_of_compile(typed: str | None) -> None:
+    """Raise a UsageError if `typed` is a flag that `compile` takes and `train` does not."""
+    from tinymlaas.contract.requests.options import OPTIONS, TRAINING, flag, refuse_for_training
+
+    for name in OPTIONS:
+        if name not in TRAINING and flag(name) == typed:
+            raise refuse_for_training(name) from None
 
 
 app = typer.Typer(

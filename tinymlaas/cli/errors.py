@@ -12,11 +12,11 @@ from tinymlaas.contract.codes import Code
 from tinymlaas.contract.errors import Failure, NotInstalled, TinymlaasError, UsageError
 
 if TYPE_CHECKING:
-    from typer import TyperException as _UsageException
-
     from tinymlaas.contract.results.report import ErrorReport
+
+    UsageException = typer.TyperException
 else:  # Typer raises Click's errors, or those of its own copy; older versions export no base class.
-    _UsageException = next(c for c in typer.BadParameter.__mro__ if c.__name__ == "ClickException")
+    UsageException = next(c for c in typer.BadParameter.__mro__ if c.__name__ == "ClickException")
 
 
 @dataclass(frozen=True)
@@ -46,7 +46,7 @@ def explain(error: Exception) -> Explanation:
         return replace(_explanation("error", 1, *error.reasons), hints=(Code.RUN_DOCTOR(),))
     if isinstance(error, TinymlaasError):
         return _explanation("error", error.exit_code, *error.reasons)
-    if isinstance(error, _UsageException):
+    if isinstance(error, UsageException):
         return _explanation("error", error.exit_code, error.format_message())
     if isinstance(error, OSError) and error.strerror:
         where = f"{error.filename}: " if error.filename else ""

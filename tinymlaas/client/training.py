@@ -29,6 +29,7 @@ from tinymlaas.contract.requests.options import (
     TRAINING,
     Options,
     flag,
+    refuse_for_training,
     unalias,
 )
 from tinymlaas.contract.requests.race import Limits
@@ -177,7 +178,7 @@ def prepare_training(
 
     for name, option in OPTIONS.items():
         if name not in TRAINING and options[name] is not option.default:
-            raise UsageError(f"{flag(name)} does not apply to train: compile its model with it")
+            raise refuse_for_training(name)
     kept = None
     if earlier is not None:
         from tinymlaas.tools.modules import verify

@@ -445,6 +445,16 @@ def flag(name: str) -> str:
     return f"--{OPTIONS[name].flag or OPTIONS[name].alias or name}".replace("_", "-")
 
 
+def refuse_for_training(name: str) -> UsageError:
+    """Return the error for a job option that `train` does not take, with what to do instead."""
+    advice = "compile its model with it"
+    if name == "state":
+        advice = "its models keep no state, so compile a recurrent model of your own"
+    elif "max_loss" in (name, OPTIONS[name].needs):
+        advice = "for a smaller model, give --max-flash, --max-ram or --max-time"
+    return UsageError(f"{flag(name)} does not apply to train: {advice}")
+
+
 def to_arguments(values: Mapping[str, Any]) -> Iterator[str]:
     """Yield the command-line arguments that give options these checked `values`."""
     for name, value in values.items():
