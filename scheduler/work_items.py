@@ -133,7 +133,14 @@ def make_compare_task(order: CompileOrder) -> CompareTask | None:
     if not (files := tuple(_sample_files(order))):
         return None
     model = generic_file(order.model)
-    return CompareTask(model=model, shapes=order.shapes, samples=files, sensor=order.sensor)
+    return CompareTask(
+        model=model,
+        shapes=order.shapes,
+        samples=files,
+        sensor=order.sensor,
+        features=order.features,
+        stream=order.streaming,
+    )
 
 
 def _sample_files(order: CompileOrder) -> list[ModelFile]:

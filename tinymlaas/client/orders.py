@@ -17,6 +17,7 @@ from pydantic import ValidationError
 from tinymlaas.contract.device import DeviceProfile
 from tinymlaas.contract.errors import InvalidBoard, UnknownBoard, UsageError
 from tinymlaas.contract.front_ends.sensor import Sensor
+from tinymlaas.contract.front_ends.stream import StreamRequest
 from tinymlaas.contract.job.order import (
     MAX_FILE_BYTES,
     Calibration,
@@ -200,7 +201,14 @@ def _samples_for_conversion(options: Options) -> UserSamples:
         files.append(open_job_samples(source, what, False, False, options))
         if not first and options.features is None and options.stream is None:
             first = take_first_sample(source)
-    samples = UserSamples.from_files(files, Sensor.of(options), options["shapes"] or {})
+    features = None
+    if options.features is not None:
+        from tinymlaas.tools.features.extraction import read_features
+
+        features = read_features(options.features)
+    stream = StreamRequest.of(options["stream"], options["time_axis"], None, features)
+    shapes = options["shapes"] or {}
+    samples = UserSamples.from_files(files, Sensor.of(options), shapes, features, stream)
     return replace(samples, first=first, quantises=options.calibration is not None)
 
 

@@ -6,7 +6,9 @@ from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
 from typing import Any
 
+from tinymlaas.contract.front_ends.features import GivenFeatures
 from tinymlaas.contract.front_ends.sensor import Sensor
+from tinymlaas.contract.front_ends.stream import StreamRequest
 from tinymlaas.samples.user_files.excerpts import UserFile
 
 _MAX_COMPARED_BYTES = 64 << 20  # of a file of samples
@@ -26,6 +28,7 @@ class UserSamples:
 
     `first` has the inputs of one sample by name, as batches of one, if the samples are
     arrays in memory. `quantises` says that the job has calibration samples.
+    With `features` the files may hold a sensor's readings, and with a `stream` a recording.
     """
 
     files: tuple[SampleFile, ...] = ()
@@ -33,17 +36,21 @@ class UserSamples:
     shapes: Mapping[str, tuple[int, ...]] = field(default_factory=dict)
     first: Mapping[str, Any] = field(default_factory=dict)
     quantises: bool = False
+    features: GivenFeatures | None = None
+    stream: StreamRequest | None = None
 
     @staticmethod
     def from_files(
         files: Iterable[UserFile],
         sensor: Sensor | None,
         shapes: Mapping[str, tuple[int, ...]],
+        features: GivenFeatures | None = None,
+        stream: StreamRequest | None = None,
     ) -> UserSamples:
         """Read each of the `files` once, except those that are too large to be passed whole."""
         small = {each.digest: each for each in files if each.size <= _MAX_COMPARED_BYTES}.values()
         read = tuple(SampleFile(each.name, each.whole().pieces[0][1]) for each in small)
-        return UserSamples(read, sensor, shapes)
+        return UserSamples(read, sensor, shapes, features=features, stream=stream)
 
 
 NO_SAMPLES = UserSamples()

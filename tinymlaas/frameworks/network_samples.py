@@ -10,9 +10,10 @@ import numpy as np
 
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.tensors import TensorSpec
-from tinymlaas.frameworks.conversion import UserSamples
+from tinymlaas.frameworks.conversion import SampleFile, UserSamples
 from tinymlaas.models.arrays import Array
-from tinymlaas.samples.readers import ModelTensors, load
+from tinymlaas.samples.readers import LoadResult, ModelTensors, load
+from tinymlaas.samples.readers.feature_samples import load_as_features
 from tinymlaas.samples.readers.python_objects import take_first_sample
 from tinymlaas.samples.user_files.excerpts import Excerpt, ExcerptReader
 
@@ -33,14 +34,27 @@ def read_user_samples(
 ) -> Iterator[Calls]:
     """Yield samples of each file that holds a network's `inputs`: the first if `in_order`.
 
-    Other files are skipped: they may be recordings for a front end, and the job explains the rest.
+    Other files are skipped: the job explains what is wrong with them.
     """
     ends = ModelTensors(inputs, sensor=samples.sensor, any_labels=True)
     for file in samples.files:
         with suppress(UsageError):
-            reader = ExcerptReader(Excerpt.whole(file.data))
-            found = load(reader, file.name, ends, MAX_USER_SAMPLES, spread=not in_order)
+            found = load_model_inputs(file, samples, ends, MAX_USER_SAMPLES, spread=not in_order)
             yield found.to_samples().samples
+
+
+def load_model_inputs(
+    file: SampleFile, samples: UserSamples, ends: ModelTensors, limit: int, *, spread: bool
+) -> LoadResult:
+    """Read one file of `samples`, and turn a sensor's readings into features or windows.
+
+    Raises:
+        UsageError: the file does not suit the model.
+    """
+    reader = ExcerptReader(Excerpt.whole(file.data))
+    if samples.features or (samples.stream and samples.stream.hop):
+        return load_as_features(reader, file.name, ends, samples.features, limit, samples.stream)
+    return load(reader, file.name, ends, limit, spread=spread)
 
 
 def find_first_sample(samples: UserSamples) -> dict[str, Array]:

@@ -35,7 +35,9 @@ def compare_with_conversion(
         Rejection: the two differ.
         CompilerCrashed: a library crashed, or went beyond a limit.
     """
-    samples = UserSamples.from_files(map(load, work.samples), work.sensor, work.shapes)
+    samples = UserSamples.from_files(
+        map(load, work.samples), work.sensor, work.shapes, work.features, work.stream
+    )
     if not samples.files:
         return Comparison(compared_samples=0)
     bench.progress.stage("model", "comparing on your samples")

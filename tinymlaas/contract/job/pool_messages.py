@@ -63,6 +63,7 @@ class InspectTask(Model):
     With `compare_on`, it instead compares a Keras or TensorFlow model with its conversion on these
     files of samples, whose columns `sensor` chooses. With `training`, the file holds recordings,
     and a model is trained on them. Older workers ignore all three, and inspect.
+    `compare_features` are computed from samples that are a sensor's readings.
     """
 
     kind: Literal["inspect"] = "inspect"
@@ -73,6 +74,7 @@ class InspectTask(Model):
     compare_on: tuple[ModelFile, ...] | None = omittable(None)
     sensor: Sensor | None = omittable(None)
     training: TrainingGoal | None = omittable(None)
+    compare_features: GivenFeatures | None = omittable(None)
 
 
 class Compressing(Model):
@@ -268,6 +270,7 @@ class TaskSent(ExtendedEvent):
             **dict.fromkeys(("classes", "comparing", "compressing", "measuring"), True),
             **dict.fromkeys(("criteria", "data", "sensor", "compare_on", "training"), True),
             "facts": {"training": True, "limits": True},
+            "compare_features": True,
             "job": dict.fromkeys(
                 ("compressed_from", "sensor", "logit", "calibration", "signature_names"), True
             ),

@@ -64,7 +64,12 @@ def encode_task(task: Model) -> Work:
             return InspectTask(model=task.recordings, training=task.goal)
         case CompareTask():
             return InspectTask(
-                model=task.model, shapes=task.shapes, compare_on=task.samples, sensor=task.sensor
+                model=task.model,
+                shapes=task.shapes,
+                compare_on=task.samples,
+                sensor=task.sensor,
+                compare_features=task.features,
+                stream=task.stream,
             )
         case CompressTask():
             return QuantiseTask(**dict(task))
@@ -81,7 +86,12 @@ def decode_task(work: Work) -> tuple[TaskKind[Any, Any], Model]:
             task = TrainTask(recordings=work.model, goal=goal)
         case InspectTask(compare_on=files) if files:
             task = CompareTask(
-                model=work.model, shapes=work.shapes, samples=files, sensor=work.sensor
+                model=work.model,
+                shapes=work.shapes,
+                samples=files,
+                sensor=work.sensor,
+                features=work.compare_features,
+                stream=work.stream,
             )
         case QuantiseTask(compressing=Compressing(goal=None)):
             task = RunOriginalTask(**dict(work))

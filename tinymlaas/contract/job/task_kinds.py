@@ -13,6 +13,7 @@ from typing import Any, Generic, Literal, TypeVar
 
 from tinymlaas.contract.base import Model
 from tinymlaas.contract.digest import digest_of
+from tinymlaas.contract.front_ends.features import GivenFeatures
 from tinymlaas.contract.front_ends.sensor import Sensor
 from tinymlaas.contract.front_ends.stream import StreamRequest
 from tinymlaas.contract.job.jobs import CandidateJob, Inspection, Outcome
@@ -113,6 +114,8 @@ class CompareTask(Model):
     shapes: dict[TensorName, Shape]
     samples: tuple[ModelFile, ...]
     sensor: Sensor | None  # chooses the columns of the samples
+    features: GivenFeatures | None = None  # are computed from samples that are a sensor's readings
+    stream: StreamRequest | None = None  # cuts a recording into windows
 
 
 class CompressTask(QuantiseTask):

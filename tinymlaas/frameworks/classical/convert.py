@@ -41,6 +41,7 @@ from tinymlaas.frameworks.classical.tree_model import (
 )
 from tinymlaas.frameworks.classical.wrappers import unwrap
 from tinymlaas.frameworks.conversion import Conversion, UserSamples
+from tinymlaas.frameworks.network_samples import load_model_inputs
 from tinymlaas.models import class_names, classical_libraries, column_names, input_columns
 from tinymlaas.models.arrays import Array
 from tinymlaas.models.export_mark import add_mark
@@ -50,8 +51,7 @@ from tinymlaas.models.onnx.graph import remove_unused_nodes
 from tinymlaas.models.onnx.nodes import Builder
 from tinymlaas.models.reference import OnnxReference
 from tinymlaas.models.summary import inspect
-from tinymlaas.samples.readers import ModelTensors, load_excerpt
-from tinymlaas.samples.user_files.excerpts import Excerpt
+from tinymlaas.samples.readers import ModelTensors
 
 _MAX_SAMPLES = 1000  # of each of the user's files
 _FLOAT, _INT64 = 1, 7  # in onnx.TensorProto
@@ -183,8 +183,8 @@ def _read_rows(
     )
     for file in samples.files:
         try:
-            found = load_excerpt(Excerpt.whole(file.data), file.name, tensors, _MAX_SAMPLES, True)
-        except Rejection:  # as a sensor's readings do not, from which a module computes features
+            found = load_model_inputs(file, samples, tensors, _MAX_SAMPLES, spread=True)
+        except Rejection:
             continue
         yield file.name, found.inputs[0].reshape(len(found.inputs[0]), -1)
 
