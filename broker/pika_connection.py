@@ -1,4 +1,4 @@
-"""Adapts pika's connection. It overrides private methods, which pika 1.3 to 1.5 have."""
+"""Adapts pika's connection. It overrides private methods, which pika 1.3 and 1.4 have."""
 
 from __future__ import annotations
 
