@@ -5,7 +5,7 @@ from __future__ import annotations
 import functools
 from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 
 from tinymlaas.contract.job.client_messages import JobEnded, JobState
 from tinymlaas.contract.job.delivery import AckToken, Reply
@@ -57,11 +57,10 @@ class FarmJob:
     correlation_id: str | None = None  # of its first request
     build_seconds: float = 0.0  # its share of the time of workers
     waited_seconds: float = 0.0  # for its turn, and for workers while none worked for it
+    key: JobKey = field(init=False)  # tenant and job id; all queues and tables share this tuple
 
-    @property
-    def key(self) -> JobKey:
-        """Tenant and job id."""
-        return self.tenant, self.job_id
+    def __post_init__(self) -> None:
+        self.key = self.tenant, self.job_id
 
     def merge_redelivery(self, other: FarmJob) -> None:
         """Merge a repeated delivery of a job's request, dropping tokens of closed connections."""

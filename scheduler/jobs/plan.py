@@ -145,7 +145,7 @@ class LeftOut:
 class Failures:
     """What a job's result says about its tasks that failed."""
 
-    quarantined: list[str] = field(default_factory=list)  # the reasons
+    quarantined: tuple[str, ...] = ()  # the reasons
     log: str | None = None  # the digest of the last such task's log
     last_words: bytes | None = None  # the end of the logs of workers that died
 
@@ -164,7 +164,8 @@ class Plan:
         wants: the actions that the job waits for, each with the function that takes its end.
         progress: the last report of each action that has begun, the most recent one last.
         reads_store: whether the job waits for an answer of the store.
-        phases: the object of each phase that the job has entered; only `Lifecycle` uses them.
+        runner: the `JobPhase` that the job is in; only `Lifecycle` uses it.
+        repeatable: the runners of the phases that the job may return to.
     """
 
     order: CompileOrder
@@ -181,7 +182,8 @@ class Plan:
     wants: dict[str, OnTaskEnd] = field(default_factory=dict)
     progress: dict[str, TaskStanding] = field(default_factory=dict)
     reads_store: bool = False
-    phases: dict[Phase, Any] = field(default_factory=dict)
+    runner: Any = None
+    repeatable: dict[Phase, Any] = field(default_factory=dict)
 
     @property
     def has_loss_limit(self) -> bool:

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import sys
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 from functools import partial
 
 from tinymlaas.contract.compiler_names import RACES
@@ -86,7 +86,7 @@ class BudgetedPhase(JobPhase):
 class BuildCandidates(BudgetedPhase):
     """Builds the candidates that the store lacks, and has each run on the user's samples."""
 
-    looked_up: set[str] = field(default_factory=set)  # the builds that the store was asked for
+    looked_up: tuple[str, ...] = ()  # the builds that the store was asked for
     announced: bool = False  # whether the job's observer has heard of the candidates
 
     def start(self) -> None:
@@ -103,7 +103,7 @@ class BuildCandidates(BudgetedPhase):
         plan = self.plan
         pending = plan.pending_builds()
         actions = {need.action: need.pool for need in (_all_builds(plan) if held_back else pending)}
-        self.looked_up |= actions.keys()
+        self.looked_up += tuple(actions)
         ordered = pending and plan.early_end_rules.may_end_early
         core = core_kind_digest(candidate_of(pending[0]).task.target) if ordered else None
         outdated = partial(retries_failure, self.job)

@@ -59,11 +59,12 @@ SEQUENCE = {
     Phase.FINISHING: Step(FinishWinner),
 }
 _FOLLOWING = dict(pairwise(SEQUENCE))
+_REPEATABLE = (Phase.COMPRESSING, Phase.TIMING_ON_BOARD)
 
 
 def next_phase(ended: Phase, plan: Plan) -> Phase:
     """Return the phase that follows the one that has `ended`."""
-    if ended is Phase.TIMING_ON_BOARD and plan.phases[ended].attempt is not None:
+    if ended is Phase.TIMING_ON_BOARD and plan.runner.attempt is not None:
         phase = Phase.COMPRESSING  # a new winner needs its loss measured, and its own time
     else:
         phase = _FOLLOWING[ended]
@@ -112,9 +113,13 @@ class Lifecycle:
         self._enter(job, Phase.CHECKING_ORDER)
 
     def _enter(self, job: FarmJob, phase: Phase) -> None:
-        """Start `phase`. If the job was in it before, it keeps its data."""
+        """Start `phase`. A phase that the job returns to still has its data."""
+        plan = plan_of(job)
         job.phase = phase
-        plan_of(job).phases.setdefault(phase, SEQUENCE[phase].runner(job, self._shared)).start()
+        plan.runner = SEQUENCE[phase].runner(job, self._shared)
+        if phase in _REPEATABLE:
+            plan.runner = plan.repeatable.setdefault(phase, plan.runner)
+        plan.runner.start()
 
     def _advance(self, job: FarmJob) -> None:
         """Enter one phase after the other, until the job waits for something or has ended."""
@@ -135,7 +140,7 @@ class Lifecycle:
 
     def on_order_facts_read(self, job: FarmJob, facts: OrderFacts) -> None:
         """Pass on the answer to `ReadOrderFacts`."""
-        phase: CheckOrder = plan_of(job).phases[Phase.CHECKING_ORDER]
+        phase: CheckOrder = plan_of(job).runner
         phase.on_order_facts_read(facts)
         self._advance(job)
 
@@ -148,7 +153,7 @@ class Lifecycle:
 
     def on_times_read(self, job: FarmJob, action: str, stored: Mapping[str, BoardTime]) -> None:
         """Pass on the answer to `ReadBoardTimes`."""
-        phase: TimeOnBoard = plan_of(job).phases[Phase.TIMING_ON_BOARD]
+        phase: TimeOnBoard = plan_of(job).runner
         phase.on_stored_times_read(action, stored)
         self._advance(job)
 
@@ -178,5 +183,5 @@ class Lifecycle:
 
 
 def _present_phase(job: FarmJob) -> JobPhase:
-    phase: JobPhase = plan_of(job).phases[job.phase]
+    phase: JobPhase = plan_of(job).runner
     return phase
