@@ -11,6 +11,7 @@ import threading
 import time
 from collections.abc import Sequence
 from dataclasses import replace
+from functools import cache, partial
 
 from tinymlaas.broker.direct_replies import DirectReplies
 from tinymlaas.broker.farm_publisher import FarmPublisher
@@ -47,11 +48,15 @@ from tinymlaas.scheduler.runtime.service import Ports, QueueRole, Service
 from tinymlaas.scheduler.runtime.store import FarmStore
 from tinymlaas.settings import KEYRING_VARIABLE
 from tinymlaas.settings.sandbox import ignore_user_choice
+from tinymlaas.signing.authenticated_store import AuthenticatedStore
 from tinymlaas.signing.farm_keyring import FarmKeyring
+from tinymlaas.signing.keys import PublicKey
+from tinymlaas.signing.result_keys import PoolResultKeys
 from tinymlaas.signing.stored_module import check_envelope
 from tinymlaas.signing.trust import make_pool_key_lookup
 from tinymlaas.storage import rights
-from tinymlaas.storage.keys import Key
+from tinymlaas.storage.damage import count_unusable
+from tinymlaas.storage.keys import Key, signer_of
 from tinymlaas.storage.outage import StoreOutageDetector
 from tinymlaas.storage.port import ObjectStore
 from tinymlaas.system.secret_variables import with_secrets
@@ -147,9 +152,23 @@ def _process_display_name(contained: bool) -> str:
     return host if contained else f"{host}/{os.getpid()}"
 
 
-def _read_envelope(key: Key, envelope: bytes) -> str | None:
+def _read_envelope(trusted: PoolResultKeys, key: Key, envelope: bytes) -> str | None:
     """Return the digest of the image that a module's envelope names; see `Finisher`."""
-    return check_envelope(key, envelope, None).image_digest
+    return check_envelope(key, envelope, trusted.find(signer_of(key))).image_digest
+
+
+def _find_pool_keys(trusted: PoolResultKeys, pool: str) -> list[PublicKey]:
+    if not (found := trusted(pool)):
+        _warn_once_of_missing_key(pool)
+    return found
+
+
+@cache
+def _warn_once_of_missing_key(pool: str) -> None:
+    _log.warning(
+        f"stored results of pool {pool} cannot be authenticated, so every job needs its workers: "
+        f"set {KEYRING_VARIABLE} to a keyring that has a key for that pool"
+    )
 
 
 def _start_self_checks(services: Services, keyring: FarmKeyring) -> SelfChecks:
@@ -269,7 +288,7 @@ class _Scheduler:
         self._watch = StoreOutageDetector()
         self._metrics.set_outages(lambda: self._publisher.alarm, self._watch.describe_outage)
         store = self._watch.wrap_store(services.store, self._metrics.record_store_request)
-        records = self._open_store(environment, names, store)
+        records = self._open_store(environment, policy, names, store)
         ports = Ports(
             self._source,
             message_kinds_by_queue(services.names),
@@ -294,15 +313,25 @@ class _Scheduler:
             amqp, services.wanted, self._publisher, self._source, checks=True
         )
 
-    def _open_store(self, environment: Environment, names: Names, store: ObjectStore) -> FarmStore:
+    def _open_store(
+        self, environment: Environment, policy: Policy, names: Names, store: ObjectStore
+    ) -> FarmStore:
         """Return the scheduler's view of `store`, whose copies and writes go to the finishers."""
         amqp = environment.farm.amqp_url
-        self._finisher = Finisher(store, _read_envelope, self._metrics.count_finisher_work)
+        count_unusable(self._metrics.count_unusable_object)
+        trusted = PoolResultKeys(environment.own)
+        self._finisher = Finisher(
+            store, partial(_read_envelope, trusted), self._metrics.count_finisher_work
+        )
         self._finishers = FinisherQueue(
             amqp, names, self._finisher.perform_encoded, lambda: not self._source.has_lock
         )
         return FarmStore(
-            store,
+            AuthenticatedStore(
+                store,
+                pool_keys=partial(_find_pool_keys, trusted),
+                keyless_pools=policy.boards,
+            ),
             signers=make_pool_key_lookup(environment.own),
             recorded=self._history.add,
             accepted=make_pool_key_lookup(environment.own, include_retiring=True),

@@ -40,14 +40,22 @@ class PoolResultKeys:
         Raises:
             StoreFault: the keyring cannot be read, or is not valid.
         """
+        return self._load().get(pool_builder(pool), [])
+
+    def find(self, fingerprint: str | None) -> PublicKey | None:
+        """Return the key of any pool that has this fingerprint, unless it is revoked."""
+        known = (key for of_builder in self._load().values() for key in of_builder)
+        return next((key for key in known if key.fingerprint == fingerprint), None)
+
+    def _load(self) -> dict[str, list[PublicKey]]:
         try:
             status = os.stat(self._path)
         except OSError:
-            return []
+            return {}
         version = (status.st_ino, status.st_mtime_ns, status.st_size)
         if version != self._loaded[0]:
             self._loaded = (version, _group_by_builder(read_farm_keyring(self._path)))
-        return self._loaded[1].get(pool_builder(pool), [])
+        return self._loaded[1]
 
 
 def _group_by_builder(keyring: Keyring | None) -> dict[str, list[PublicKey]]:
