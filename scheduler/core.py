@@ -413,6 +413,18 @@ class Core:
                 self.finished_jobs.add_unpublished(key, record, self._clock.utc())
         return own
 
+    def on_module_lost(self, key: JobKey, why: str) -> None:
+        """Have a job's module made again, since it could not be copied to the tenant."""
+        self._turns.on_record_write_finished(key)
+        job = self._jobs.get(key)
+        if job is None or job.phase is not Phase.ENDING:
+            return
+        with self._current.mark_in_progress(key):
+            if not self._lifecycle.repair(job):
+                self._ending.end_with_state(job, JobState.FAILED, (Code.UNUSABLE_OBJECT(why=why),))
+            elif job.deadline is not None:  # it is ignored while a job ends
+                self._deadlines.add(job.deadline, key)
+
     def on_finished(self, key: JobKey, state: JobState, received: float | None = None) -> None:
         """Forget a job whose final record is stored and published. `state` is the record's.
 

@@ -79,10 +79,14 @@ class StoreFiles:
 
 @dataclass(frozen=True, slots=True)
 class ReadOrderFacts:
-    """Read the store's cached facts of an order's model, then call `Core.on_order_facts_read`."""
+    """Read the store's cached facts of an order's model, then call `Core.on_order_facts_read`.
+
+    For a `repair` no stored result is used, and the order's files are copied for the workers again.
+    """
 
     key: JobKey
     order: CompileOrder
+    repair: bool = False
 
 
 @dataclass(frozen=True, slots=True)

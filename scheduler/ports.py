@@ -106,6 +106,10 @@ class Unreachable:
     broker: str | None = None
 
 
+class ModuleLost(Exception):
+    """A file of a job's module is missing or damaged. The message names it."""
+
+
 class CacheMiss(Exception):
     """The scheduler's in-memory cache lacks the answer, so the object store must be read."""
 
@@ -117,9 +121,11 @@ class SchedulerStore(Protocol):
         """Store the files of a request in the tenant's folder."""
         ...
 
-    def read_facts(self, tenant: str, job_id: str, order: CompileOrder, service: str) -> OrderFacts:
+    def read_facts(
+        self, tenant: str, job_id: str, order: CompileOrder, service: str, repair: bool = False
+    ) -> OrderFacts:
         """Return the store's facts about an order: missing files, cached inspection, earlier
-        result.
+        result. `ReadOrderFacts` explains `repair`.
         """
         ...
 
@@ -167,6 +173,9 @@ class SchedulerStore(Protocol):
 
         `log` is a log that the record refers to. It is stored first. `body` is the record
         encoded, if the caller has that already.
+
+        Raises:
+            ModuleLost: the record's module cannot be delivered, so no record was stored.
         """
         ...
 

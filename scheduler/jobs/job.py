@@ -44,6 +44,7 @@ class FarmJob:
     phase: Phase = Phase.STORING_FILES
     state: JobState = JobState.QUEUED  # for clients; only the stored record says how it has ended
     replans: int = 0
+    repairs: int = 0  # how often it was planned again because a stored object could not be used
     until: float | None = None
     since: float = 0.0
     plan: Plan | None = None

@@ -104,6 +104,8 @@ class BuildCandidates(BudgetedPhase):
         pending = plan.pending_builds()
         actions = {need.action: need.pool for need in (_all_builds(plan) if held_back else pending)}
         self.looked_up += tuple(actions)
+        if self.job.repairs:  # only a worker reads the module that a stored result names
+            actions = {}
         ordered = pending and plan.early_end_rules.may_end_early
         core = core_kind_digest(candidate_of(pending[0]).task.target) if ordered else None
         outdated = partial(retries_failure, self.job)

@@ -1,10 +1,11 @@
 """Moves each job through its phases. This is the only place that says which follows which.
 
 A job's files are stored, and it is queued. When its turn comes, it gets a plan and passes through
-`SEQUENCE`. There are three other transitions:
+`SEQUENCE`. There are four other transitions:
 
 - After new times from a board it goes back, since the winner may have changed (`next_phase`).
 - If a task meets a worker of another version, it is queued again (`Lifecycle.replan`).
+- If a stored object is lost, even while the job ends, it is queued again (`Lifecycle.repair`).
 - Any phase, a cancellation or a deadline may end it (`job_end`).
 """
 
@@ -14,6 +15,7 @@ from collections.abc import Callable, Mapping, Sequence
 from itertools import pairwise
 from typing import NamedTuple
 
+from tinymlaas.contract.codes import Code
 from tinymlaas.contract.job.client_messages import JobState
 from tinymlaas.contract.job.jobs import Outcome
 from tinymlaas.contract.job.pool_messages import TaskEnd, TaskStatus
@@ -60,6 +62,7 @@ SEQUENCE = {
 }
 _FOLLOWING = dict(pairwise(SEQUENCE))
 _REPEATABLE = (Phase.COMPRESSING, Phase.TIMING_ON_BOARD)
+_MAX_REPAIRS = 3  # one is enough, unless the job joins a task that has begun before the repair
 
 
 def next_phase(ended: Phase, plan: Plan) -> Phase:
@@ -102,7 +105,7 @@ class Lifecycle:
         shared = self._shared
         job.state = JobState.PLANNING
         job.since = shared.clock.seconds()
-        if not job.replans:
+        if not (job.replans or job.repairs):
             job.waited_seconds = job.since - job.received
             shared.meter.record_queue_time(job.tenant, job.waited_seconds)
         job.plan = Plan(read_order(job.order))
@@ -138,6 +141,20 @@ class Lifecycle:
             self._shared.ending.drop_plan(job)
             self.enqueue(job)
 
+    def repair(self, job: FarmJob) -> bool:
+        """Queue the job again, to be planned without stored results; False if that has not helped.
+
+        Each step then goes to a worker, which checks its stored objects and replaces bad ones.
+        """
+        if job.repairs >= _MAX_REPAIRS:
+            return False
+        job.repairs += 1
+        job.end = None
+        job.until = None
+        self._shared.ending.drop_plan(job)
+        self.enqueue(job)
+        return True
+
     def on_order_facts_read(self, job: FarmJob, facts: OrderFacts) -> None:
         """Pass on the answer to `ReadOrderFacts`."""
         phase: CheckOrder = plan_of(job).runner
@@ -167,7 +184,7 @@ class Lifecycle:
         # A new plan does not help if it is the worker's board that does not fit.
         if end.status is TaskStatus.STALE and need.kind.board(need.work) is None:
             self.replan(job)
-        else:
+        elif not (any(map(Code.UNUSABLE_OBJECT.matches, end.reasons)) and self.repair(job)):
             on_end(need, end)
             self._advance(job)
 

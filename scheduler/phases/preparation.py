@@ -34,7 +34,7 @@ class CheckOrder(JobPhase):
     def start(self) -> None:
         """Ask the store."""
         self.shared.turns.on_store_read_started(self.job.key)
-        self.read_store(ReadOrderFacts(self.job.key, self.plan.order))
+        self.read_store(ReadOrderFacts(self.job.key, self.plan.order, repair=self.job.repairs > 0))
 
     def on_order_facts_read(self, facts: OrderFacts) -> None:
         """Take the store's answer."""

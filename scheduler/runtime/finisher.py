@@ -16,6 +16,7 @@ from typing import Annotated
 from pydantic import Field, TypeAdapter
 
 from tinymlaas.contract.digest import sha256
+from tinymlaas.contract.errors import StoreError
 from tinymlaas.contract.job.order import MAX_FILE_BYTES
 from tinymlaas.contract.wire import MAX_TRUSTED_BYTES, parse_stored
 from tinymlaas.module.stored_zip import MAX_ARCHIVE_BYTES
@@ -32,7 +33,15 @@ from tinymlaas.scheduler.runtime.finisher_work import (
 from tinymlaas.scheduler.runtime.race_records import store_race_record
 from tinymlaas.signing import dsse
 from tinymlaas.storage import keys
-from tinymlaas.storage.port import ObjectNotFound, ObjectStore, ObjectUnusable, read_at_most
+from tinymlaas.storage.damage import report_unusable
+from tinymlaas.storage.finished_work import discard
+from tinymlaas.storage.port import (
+    ObjectDamaged,
+    ObjectNotFound,
+    ObjectStore,
+    ObjectUnusable,
+    read_at_most,
+)
 
 _FILES_AT_ONCE = 4  # large files in memory: uploads up to `MAX_FILE_BYTES`, and archives
 _MAX_ENVELOPES = 64  # copied for a tenant if the signers are not known
@@ -108,8 +117,13 @@ class Finisher:
             upload = keys.tenant_blob(work.tenant, file.digest)
             try:
                 sizes[upload.path] = self._share_input(upload, file)
-            except ObjectUnusable:
+            except ObjectNotFound:
                 missing.append(file.digest)
+            except ObjectDamaged as error:
+                missing.append(file.digest)
+                # A client skips an upload that exists. On AWS this role may not delete it.
+                with contextlib.suppress(StoreError):
+                    discard(self._store, upload, error)
         if missing or work.job_id is None:
             return Receipt(sizes=sizes, missing=tuple(missing))
         return Receipt(sizes=sizes, record=self._read_record(work.tenant, work.job_id))
@@ -138,7 +152,9 @@ class Finisher:
             try:
                 sizes = self._deliver_module(work, work.module)
             except ObjectUnusable as error:
-                return Receipt(lost=str(error))
+                report_unusable(error)
+                # A job that has ended before keeps its result, whatever has become of its module.
+                return Receipt(lost=str(error), record=self._read_record(work.tenant, work.job_id))
         if self._store.put_if_absent(keys.job_result(work.tenant, work.job_id), work.record):
             return Receipt(sizes=sizes, written=True)
         return Receipt(sizes=sizes, record=self._read_record(work.tenant, work.job_id))
@@ -153,7 +169,7 @@ class Finisher:
         """Make sure that the tenant has an intact module. Return the archive's size by its path.
 
         Raises:
-            ObjectUnusable: the archive or its image is missing, damaged or too large.
+            ObjectUnusable: the archive, its image or every envelope cannot be used.
         """
         own = keys.ModuleCopy(work.tenant, digest)
         archive = keys.module_archive(digest)
@@ -169,10 +185,20 @@ class Finisher:
     def _find_whole_module(
         self, copy: keys.ModuleCopy, envelopes: Sequence[keys.Key]
     ) -> dict[keys.Key, bytes] | None:
-        """Return the files of a module, or None if any is missing or damaged."""
+        """Return the files of a module, or None if any is missing, damaged or outdated."""
         try:
             files = self._read_module(copy, envelopes)
-        except ObjectUnusable:
+            has_image = any(key.path.startswith(keys.images_prefix(copy.digest)) for key in files)
+            # An image that failed may have been made since, and then the envelope has changed.
+            if not has_image and not all(
+                files.get(key) == read_at_most(self._store, key, dsse.MAX_ENVELOPE_BYTES)
+                for key in envelopes
+            ):
+                return None
+        except ObjectNotFound:
+            return None
+        except ObjectDamaged as error:
+            report_unusable(error)
             return None
         return files if files.keys() >= set(envelopes) else None
 
@@ -184,15 +210,25 @@ class Finisher:
         The archive comes last, so that a copy has its signatures and its image once it has that.
 
         Raises:
-            ObjectUnusable: the archive or its image is missing, damaged or too large.
+            ObjectUnusable: the archive, its image or every envelope cannot be used.
         """
         files = {}
         image = None
+        problem: ObjectUnusable = ObjectNotFound(
+            f"{keys.envelopes_prefix(copy.digest)} has no envelope"
+        )
         for key in envelopes:
-            with contextlib.suppress(ObjectUnusable):
-                envelope = read_at_most(self._store, copy.key_for(key), dsse.MAX_ENVELOPE_BYTES)
-                image = self._read_envelope(key, envelope) or image
+            place = copy.key_for(key)
+            try:
+                envelope = read_at_most(self._store, place, dsse.MAX_ENVELOPE_BYTES)
+                image = self._read_envelope(place, envelope) or image
                 files[key] = envelope
+            except ObjectNotFound:  # during a rotation, only one of the keys may have signed
+                continue
+            except ObjectDamaged as error:
+                problem = error
+        if not files:
+            raise problem
         images = [keys.module_image(copy.digest, image)] if image else []
         for key in (*images, keys.module_archive(copy.digest)):
             files[key] = read_at_most(self._store, copy.key_for(key), MAX_ARCHIVE_BYTES)

@@ -39,6 +39,7 @@ from tinymlaas.scheduler.ports import (
     Confirmed,
     EventPublisher,
     MessageSource,
+    ModuleLost,
     OrderFacts,
     PoolSender,
     SchedulerStore,
@@ -294,11 +295,11 @@ class Service:
                 self._perform_refusal(effect)
             case do.StoreFiles():
                 self._store_request_files(effect)
-            case do.ReadOrderFacts(key, order):
+            case do.ReadOrderFacts(key, order, repair):
                 # Inspections are stored under their worker's version, which may not be ours.
                 version = self._core.known.service_version(PREPARE_POOL)
                 self._query_cached(
-                    lambda store: store.read_facts(key[0], key[1], order, version),
+                    lambda store: store.read_facts(key[0], key[1], order, version, repair),
                     partial(self._on_order_facts_read, key),
                     partial(self._core.fail_job, key),
                     key,
@@ -326,7 +327,7 @@ class Service:
             case do.SaveFinalRecord():
                 self._query(
                     _FinalRecordWriter(ports.store, effect),
-                    lambda kept: self._on_final_record_stored(effect, *kept),
+                    partial(self._on_final_record_stored, effect),
                     lambda reason: self._on_final_record_not_stored(effect, reason),
                     effect.key,
                 )
@@ -455,8 +456,12 @@ class Service:
         self._ports.pools.send(effect.pool, effect.body, self._loop_callback(confirmed))
 
     def _on_final_record_stored(
-        self, effect: do.SaveFinalRecord, kept: JobEnded, body: bytes
+        self, effect: do.SaveFinalRecord, answer: tuple[JobEnded, bytes] | ModuleLost
     ) -> None:
+        if isinstance(answer, ModuleLost):
+            self._core.on_module_lost(effect.key, str(answer))
+            return
+        kept, body = answer
         if self._core.on_job_record_saved(effect.key, kept):
             self._publish_end(effect, kept, body)
 
@@ -623,8 +628,14 @@ class _FinalRecordWriter:
     def __init__(self, store: SchedulerStore, effect: do.SaveFinalRecord) -> None:
         self._store, self._effect, self._event = store, effect, effect.event
 
-    def __call__(self) -> tuple[JobEnded, bytes]:
-        """Return the stored record, and its encoding."""
+    def __call__(self) -> tuple[JobEnded, bytes] | ModuleLost:
+        """Return the stored record and its encoding, or the reason why the job cannot end yet."""
+        try:
+            return self._save_or_replace()
+        except ModuleLost as error:
+            return error
+
+    def _save_or_replace(self) -> tuple[JobEnded, bytes]:
         kept, body = self._save()
         if kept.time == self._event.time or not self._effect.outdated(kept):
             return kept, body

@@ -26,7 +26,7 @@ from tinymlaas.contract.results.history import RaceRecord
 from tinymlaas.contract.results.report import CandidateReport
 from tinymlaas.contract.wire import MAX_TRUSTED_BYTES, is_damaged, parse_stored
 from tinymlaas.module.stored_zip import MAX_ARCHIVE_BYTES
-from tinymlaas.scheduler.ports import CacheMiss, OrderFacts
+from tinymlaas.scheduler.ports import CacheMiss, ModuleLost, OrderFacts
 from tinymlaas.scheduler.race.measured_times import with_stored_times
 from tinymlaas.scheduler.runtime.finisher import Finisher
 from tinymlaas.scheduler.runtime.finisher_work import (
@@ -43,11 +43,21 @@ from tinymlaas.scheduler.runtime.race_records import read_race_records
 from tinymlaas.scheduler.work_items import inspection_hash
 from tinymlaas.storage import keys
 from tinymlaas.storage.board_times import read_board_times
-from tinymlaas.storage.port import ObjectNotFound, ObjectStore, ObjectUnusable, read_at_most
+from tinymlaas.storage.damage import report_unusable
+from tinymlaas.storage.port import (
+    ObjectDamaged,
+    ObjectNotFound,
+    ObjectStore,
+    ObjectUnusable,
+    read_at_most,
+)
 from tinymlaas.system.recent_values import RecentValues
 
 # Retention may delete what is cached here, but only long after its last use.
 _REMEMBERED_SECONDS = 60.0
+# A burst of equal jobs shares one check of the tenant's copy, but a later job notices its loss.
+_DELIVERED_SECONDS = 2.0
+_INLINE_BYTES = 4 << 20  # of the files that came inside requests
 _OUTCOME_BYTES = 16 << 20  # of JSON, which takes several times as much once it is parsed
 _INSPECTION_BYTES = _RACE_BYTES = 8 << 20  # likewise
 _NAME_BYTES = 4 << 20  # of the names of files
@@ -101,7 +111,10 @@ class FarmStore:
         names = partial(RecentValues[str, int], _NAME_BYTES, _REMEMBERED_SECONDS, now)
         self._files = names()  # uploads that their tenants are known to have
         self._shared = names()  # uploads that workers can read
-        self._given = names()  # modules that their tenants have, with `_rotations` at that time
+        # Modules that their tenants have, with `_rotations` at that time.
+        self._given = RecentValues[str, int](_NAME_BYTES, _DELIVERED_SECONDS, now)
+        # Files that were not stored again because `_files` had them, in case that was wrong.
+        self._skipped = RecentValues[str, bytes](_INLINE_BYTES, _REMEMBERED_SECONDS, now)
         # Uploads that were new to the farm, until the first job with them is planned.
         self._new = RecentValues[str, bool](2 * _NAME_BYTES, _NEW_SECONDS, now)
         self._rotations = 1
@@ -123,6 +136,8 @@ class FarmStore:
         """Store the files of a request in the tenant's folder, unless that was done recently."""
         by_path = {keys.tenant_blob(tenant, sha256(data)).path: data for data in files}
         unstored = {path: data for path, data in by_path.items() if self._files.get(path) is None}
+        for path in by_path.keys() - unstored:
+            self._skipped.put(path, by_path[path], len(by_path[path]))
         if not unstored:
             return
         receipt = self._finish(StoreUploads(tenant=tenant, files=tuple(unstored.values())))
@@ -132,23 +147,27 @@ class FarmStore:
             self._shared.put(digest, 1)
             self._new.put(keys.tenant_blob(tenant, digest).path, True)
 
-    def read_facts(self, tenant: str, job_id: str, order: CompileOrder, service: str) -> OrderFacts:
+    def read_facts(
+        self, tenant: str, job_id: str, order: CompileOrder, service: str, repair: bool = False
+    ) -> OrderFacts:
         """Return the store's facts about an order, and have its files copied for the workers.
 
         A tenant learns what is known of a file only if it has uploaded exactly that content.
         """
         is_new = bool(self._new.get(keys.tenant_blob(tenant, order.model.digest).path))
         inspection = None
-        if order.float_races and not is_new:
+        if order.float_races and not is_new and not repair:
             inspection = self._read_inspection(order.model.digest, inspection_hash(order, service))
         # A converted model is still to be compared with its framework on the data.
         inspected = inspection is not None and not (inspection.converted and order.data)
         needs_worker = not inspected or order.calibration is not None
-        files = self._list_unready_files(tenant, order, inspected=inspected)
+        files = self._list_unready_files(tenant, order, inspected=inspected, repair=repair)
         if not files and not needs_worker:
             return OrderFacts(inspection=inspection)
         work = ShareInputs(tenant=tenant, files=files, job_id=job_id if needs_worker else None)
         receipt = self._finish(work)
+        if receipt.missing and self._restore_uploads(tenant, receipt.missing):
+            receipt = self._finish(work)
         if receipt.missing:
             lacking = (each for each in order.payloads() if each.digest in receipt.missing)
             missing = tuple(f"{each.filename} {each.digest[:12]}…" for each in lacking)
@@ -164,15 +183,23 @@ class FarmStore:
             record, inspection=inspection, record_was_read=needs_worker, model_is_new=is_new
         )
 
+    def _restore_uploads(self, tenant: str, digests: Sequence[str]) -> bool:
+        """Store lost files again if a request has just brought them; return whether any had."""
+        paths = [keys.tenant_blob(tenant, digest).path for digest in digests]
+        files = tuple(data for path in paths if (data := self._skipped.get(path)) is not None)
+        if files:
+            self._finish(StoreUploads(tenant=tenant, files=files))
+        return bool(files)
+
     def _list_unready_files(
-        self, tenant: str, order: CompileOrder, *, inspected: bool
+        self, tenant: str, order: CompileOrder, *, inspected: bool, repair: bool
     ) -> tuple[InputFile, ...]:
         """Return the files of `order` that have yet to be checked, or copied for the workers."""
         for_workers = {each.digest for each in _files_for_workers(order, inspected=inspected)}
         files = []
         for digest in dict.fromkeys(each.digest for each in order.payloads()):
             path = keys.tenant_blob(tenant, digest).path
-            share = digest in for_workers and self._shared.get(digest) is None
+            share = digest in for_workers and (repair or self._shared.get(digest) is None)
             if (share or self._files.get(path) is None) and not self._new.get(path):
                 files.append(InputFile(digest=digest, share=share))
         return tuple(files)
@@ -257,9 +284,13 @@ class FarmStore:
         """Return an object that a worker has stored, unless it is larger than any worker may write.
 
         Raises:
-            ObjectUnusable: there is none, or it is damaged or too large.
+            ObjectUnusable: there is none, or it is damaged, too large or not authentic.
         """
-        return read_at_most(self._store, key, MAX_TRUSTED_BYTES)
+        try:
+            return read_at_most(self._store, key, MAX_TRUSTED_BYTES)
+        except ObjectDamaged as error:
+            report_unusable(error)
+            raise
 
     def read_pools(self, names: Sequence[str]) -> Sequence[PoolDescription]:
         """Return the stored descriptions of the worker pools `names`, leaving out damaged ones."""
@@ -322,9 +353,9 @@ class FarmStore:
             log_content=log,
         )
         receipt = self._finish(work)
-        if receipt.lost is not None:  # fetching the module will say that it is gone
-            receipt = self._finish(work.model_copy(update={"module": None}))
-        elif to_copy:
+        if receipt.lost is not None and receipt.record is None:
+            raise ModuleLost(receipt.lost)
+        if to_copy and receipt.lost is None:
             self._given.put(to_copy, rotations)
         stored = record if receipt.written else self._use_earlier_record(end, receipt.record)
         if stored is None:

@@ -58,6 +58,7 @@ class Code(Enum):
         "B, in {slowdown:.2f} times the cycles: add {option}"
     )
     TOO_FEW_SAMPLES = "cannot tell whether {what} still found: {why}; give more such samples{how}"
+    UNUSABLE_OBJECT = "a stored object cannot be used: {why}"
     UNTRUSTED_POOL = "in pool {pool}, {why}"
     NO_SANDBOX = "no sandbox: parsers and compilers run with all your rights, as asked ({flag})"
     NOT_TIMED = "the candidates could not be timed: {why}"

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from dataclasses import replace
 
+from tinymlaas.contract.codes import Code
 from tinymlaas.contract.errors import MachineFault, Rejection, TinymlaasError, UnsupportedModel
 from tinymlaas.contract.job.faults import StoreFault
 from tinymlaas.contract.job.pool_messages import (
@@ -12,8 +13,10 @@ from tinymlaas.contract.job.pool_messages import (
     TaskStatus,
 )
 from tinymlaas.contract.job.task_adapter import refusal_fields
+from tinymlaas.storage.damage import report_unusable
 from tinymlaas.storage.observed import ObservedStore
 from tinymlaas.storage.outage import AWAY
+from tinymlaas.storage.port import ObjectUnusable
 from tinymlaas.workers.build.build_tools import BuildTools
 from tinymlaas.workers.build.candidate import CompilerVersionChanged
 from tinymlaas.workers.tasks.handlers import run_handler
@@ -39,6 +42,9 @@ def execute_task(task: PoolTask, worker: str, bench: BuildTools) -> TaskEnd:
         facts |= refusal_fields(task.work)
     except CompilerVersionChanged as error:
         facts = {"status": TaskStatus.STALE, "reasons": error.reasons}
+    except ObjectUnusable as error:  # by this code, the scheduler has the object made again
+        report_unusable(error)
+        facts = {"status": TaskStatus.FAILED, "reasons": (Code.UNUSABLE_OBJECT(why=str(error)),)}
     except TinymlaasError as error:
         failed = {"status": TaskStatus.FAILED, "reasons": error.reasons}
         facts = retry_fields(error, task.pool) if error.retryable else {**failed}

@@ -79,7 +79,7 @@ class Farm:
         self.judged: list[str] = []
 
     def ports(self) -> Ports:
-        library = FarmStore(self.store)
+        library = FarmStore(self.store, now=lambda: 0.0)
         return Ports(
             JoinedSources(self.requests, self.pool, self.control),
             ROLES,
@@ -110,6 +110,7 @@ class Farm:
                 elif isinstance(task.work, BuildTask):
                     outcome = of_module(built(task))
                     self.store.put(keys.module_archive(sha256(MODULE)), MODULE)
+                    self.store.overwrite(keys.module_envelope(sha256(MODULE), "1" * 64), b"signed")
                     key = keys.action_outcome(task.pool, task.action)
                     assert self.store.put_if_absent(key, outcome.model_dump_json().encode())
                     self.built.append(task.action)

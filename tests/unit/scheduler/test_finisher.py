@@ -97,6 +97,18 @@ def test_stored_module_is_copied_again_only_if_its_copy_lacks_a_file(lost: keys.
     assert ("put" in replicas.of_standby) == (lost is not None)
 
 
+def test_copy_without_an_image_is_replaced_once_the_module_has_one() -> None:
+    replicas = Replicas()
+    replicas.store.put(keys.tenant_copy("a", ARCHIVE), FILES[ARCHIVE])
+    envelope = keys.module_envelope(ARCHIVE.sha256, "1" * 64)
+    replicas.store.overwrite(keys.tenant_copy("a", envelope), b"no image")
+    finisher = Finisher(
+        replicas.store, lambda _, data: None if data == b"no image" else IMAGE.sha256
+    )
+    finisher.perform(RESULT.model_copy(update={"was_stored": True}))
+    assert replicas.read_tenants_files() == FILES
+
+
 def test_record_with_nothing_to_copy_is_written_by_the_active_scheduler() -> None:
     replicas = Replicas()
     replicas.finish(RESULT.model_copy(update={"module": None}))

@@ -16,6 +16,7 @@ from tinymlaas.contract.results.report import (
     ResultStatus,
 )
 from tinymlaas.contract.wire import MAX_TRUSTED_BYTES
+from tinymlaas.scheduler.ports import ModuleLost
 from tinymlaas.scheduler.runtime import finisher
 from tinymlaas.scheduler.runtime.store import FarmStore
 from tinymlaas.signing.dsse import MAX_ENVELOPE_BYTES
@@ -123,9 +124,39 @@ def test_oversized_archive_is_not_copied_to_the_tenant(monkeypatch: pytest.Monke
     monkeypatch.setattr(finisher, "MAX_ARCHIVE_BYTES", len(ARCHIVE) - 1)
     store = Reads()
     store.put(keys.module_archive(sha256(ARCHIVE)), ARCHIVE)
-    FarmStore(store).save_final(_built())
-    assert not store.read
-    assert not list(store.list("tenants/"))
+    store.put_if_absent(keys.module_envelope(sha256(ARCHIVE), "1" * 64), b"an envelope")
+    with pytest.raises(ModuleLost, match=r"module\.zip has 7 bytes"):
+        FarmStore(store).save_final(_built())
+    assert keys.module_archive(sha256(ARCHIVE)) not in store.read
+    assert not [*store.list("tenants/"), *store.list("jobs/")]
+
+
+def test_a_job_that_has_ended_keeps_its_record_when_its_module_is_lost() -> None:
+    store = MemoryStore()
+    store.put_if_absent(keys.job_result("a", "1"), _built().to_json())
+    assert FarmStore(store).save_final(_built()) == _built()
+
+
+def test_a_repair_restores_the_files_of_a_request_that_were_erased() -> None:
+    store = MemoryStore()
+    library = FarmStore(store)
+    order = request("a", "1").data
+    library.store_files("a", [b"m"])
+    library.read_facts("a", "1", order, SERVICE)
+    for info in store.list():
+        store.delete(info.key)
+    library.store_files("a", [b"m"])
+    assert not library.read_facts("a", "2", order, SERVICE, repair=True).missing
+    assert store.get(keys.blob_of(b"m")) == b"m"
+
+
+def test_a_damaged_upload_is_deleted_so_that_its_client_sends_it_again() -> None:
+    store = MemoryStore()
+    upload = keys.tenant_blob("a", sha256(b"m"))
+    store.put(upload, b"m")
+    store._objects[upload] = b""
+    assert FarmStore(store).read_facts("a", "1", request("a", "1").data, SERVICE).missing
+    assert store.head(upload) is None
 
 
 def test_module_signed_only_by_a_former_key_is_sent_for_signing_again() -> None:

@@ -174,15 +174,6 @@ def test_tenant_gets_the_new_envelope_after_a_key_rotation() -> None:
     assert store.get(given) == b"new"
 
 
-def test_job_ends_even_if_its_module_was_lost() -> None:
-    store, library = uploaded()
-    library.save_final(done("acme"))
-    assert not list(store.list("tenants/"))
-    assert library.read_job_record("acme", "1") is not None or store.head(
-        keys.job_result("acme", "1")
-    )
-
-
 @pytest.mark.parametrize("sender", ["rival", "", "acme.more"])
 def test_tenant_cannot_cancel_or_query_another_tenants_job(sender: str) -> None:
     world = World()

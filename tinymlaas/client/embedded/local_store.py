@@ -45,10 +45,12 @@ class LocalStore:
     def store_files(self, tenant: str, files: Sequence[bytes]) -> None:
         """Do nothing: the local engine already has a job's input files."""
 
-    def read_facts(self, tenant: str, job_id: str, order: CompileOrder, service: str) -> OrderFacts:
+    def read_facts(
+        self, tenant: str, job_id: str, order: CompileOrder, service: str, repair: bool = False
+    ) -> OrderFacts:
         """Return the job's record and stored model inspection; see `SchedulerStore.read_facts`."""
         inspection = None
-        if order.float_races:
+        if order.float_races and not repair:
             facts = inspection_hash(order, service)
             key = keys.model_summary(order.model.digest, facts[:40])
             with contextlib.suppress(StoreError):

@@ -1,0 +1,30 @@
+"""A job is done only if its module could be copied to its tenant."""
+
+from __future__ import annotations
+
+import pytest
+
+from tests.unit.scheduler.farm import Farm, scheduler
+from tests.unit.scheduler.world import request
+from tinymlaas.storage import keys
+
+
+@pytest.mark.parametrize(("losses", "state", "builds"), [(1, "done", 2), (100, "failed", 4)])
+def test_a_lost_module_is_built_again_a_few_times(losses: int, state: str, builds: int) -> None:
+    farm = Farm()
+    head = farm.store.head
+
+    def lose_the_module(key: keys.Key) -> object:
+        if key.path.endswith(".zip") and len(farm.built) <= losses:
+            for info in (*farm.store.list("modules/"), *farm.store.list("actions/")):
+                farm.store.delete(info.key)
+        return head(key)
+
+    farm.store.head = lose_the_module
+    with scheduler(farm):
+        farm.hello()
+        farm.requests.put(request("a", "1").to_json())
+        farm.until(lambda: not len(farm.requests))
+    assert (farm.ends(), len(farm.built)) == ({"1": state}, builds)
+    record = farm.store.get(keys.job_result("a", "1"))
+    assert (b"a stored object cannot be used" in record) == (state == "failed")
