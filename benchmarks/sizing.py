@@ -51,7 +51,7 @@ def main() -> int:
 
 
 def _job(client: Client, worker: FarmProcess, compiler: str, model: Path, board: str) -> str:
-    before, most = _processor(worker), 0
+    before, most = read_processor_seconds(worker), 0
     job = client.submit(model, board, compiler=compiler)
     while not (status := job.status()).final:
         for _ in range(4):
@@ -59,13 +59,14 @@ def _job(client: Client, worker: FarmProcess, compiler: str, model: Path, board:
             time.sleep(_LOOK_SECONDS)
     if status.status != "done":
         return f"{status.status} | | |"
-    seconds = _processor(worker) - before
+    seconds = read_processor_seconds(worker) - before
     return (
         f"{seconds:.1f} | {3600 / seconds:.0f} | {most / _MIB:.0f} | {_memory(worker) / _MIB:.0f}"
     )
 
 
-def _processor(worker: FarmProcess) -> float:
+def read_processor_seconds(worker: FarmProcess) -> float:
+    """Return the processor seconds of a worker with all its children, by its own metric."""
     page = worker.get("/metrics")[1]
     return float(re.findall(r"^tinymlaas_worker_cpu_seconds_total\S* (\S+)", page, re.M)[0])
 

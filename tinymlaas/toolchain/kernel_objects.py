@@ -6,11 +6,13 @@ same key for every model, whatever other parts of the library the model needs.
 
 from __future__ import annotations
 
+import contextlib
 import logging
 import posixpath
 import re
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
+from contextvars import ContextVar
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -18,6 +20,7 @@ from tinymlaas import sandbox
 from tinymlaas.contract.device import CapabilityClass, Core
 from tinymlaas.sandbox import WorkKind
 from tinymlaas.sandbox.job_files import Files
+from tinymlaas.sandbox.shared_calls import ResultCache
 from tinymlaas.system.sandbox_choice import bind_choice
 from tinymlaas.toolchain import cflags, object_cache
 from tinymlaas.toolchain.cross_compilers import archiver_for
@@ -29,6 +32,17 @@ _NAMED = re.compile(rb'include(?:_next)?[\s\\(]{0,80}["<]([^">\n]{1,400})[">]')
 _BY_MACRO = re.compile(rb"#[ \t]{0,80}include[ \t]{1,80}(\w+)")
 _DEFINED = re.compile(rb"#[ \t]{0,80}define[ \t]{1,80}(\w+)")
 _log = logging.getLogger(__name__)
+_shared: ContextVar[ResultCache | None] = ContextVar("shared_objects", default=None)
+
+
+@contextlib.contextmanager
+def use_shared_objects(shared: ResultCache | None) -> Iterator[None]:
+    """Have this thread's kernel libraries exchange objects with other machines through `shared`."""
+    token = _shared.set(shared)
+    try:
+        yield
+    finally:
+        _shared.reset(token)
 
 
 @dataclass(frozen=True)
@@ -83,18 +97,24 @@ class KernelLibrary:
     def get_objects(
         self, sources: Sequence[str], target: CapabilityClass, cache: Path | None
     ) -> list[bytes]:
-        """Return the objects of `sources`: prebuilt, from `cache`, or compiled in the sandbox."""
+        """Return the objects of `sources`: prebuilt, from `cache`, shared, or compiled."""
+        shared = _shared.get()
 
         def get_object(number: int) -> bytes:
             place = f"{number + 1} of {len(sources)}"
-            return load_or_compile(self.plan_compile(sources[number], target), cache, place)
+            wanted = self.plan_compile(sources[number], target)
+            return load_or_compile(wanted, cache, place, shared)
 
         with ThreadPoolExecutor(max_workers=_JOBS) as pool:
             return list(pool.map(bind_choice(get_object), range(len(sources))))
 
 
-def load_or_compile(wanted: Compilation, cache: Path | None, place: str = "") -> bytes:
+def load_or_compile(
+    wanted: Compilation, cache: Path | None, place: str = "", shared: ResultCache | None = None
+) -> bytes:
     """Return the object of a source that no model changes; `place` says which of how many it is.
+
+    `shared` is asked only if this machine lacks the object, and gets only what is compiled now.
 
     Raises:
         CompilerCrashed: the source does not compile.
@@ -102,6 +122,9 @@ def load_or_compile(wanted: Compilation, cache: Path | None, place: str = "") ->
     """
     key = wanted.cache_key
     if found := object_cache.load(object_cache.PREBUILT, key) or object_cache.load(cache, key):
+        return found
+    if shared is not None and (found := shared.get(key)):
+        object_cache.store_object(cache, key, found)
         return found
     if place:
         _log.debug("compiling kernel source %s: %s", place, posixpath.basename(wanted.source))
@@ -114,5 +137,7 @@ def load_or_compile(wanted: Compilation, cache: Path | None, place: str = "") ->
         step=WorkKind.COMPILE,
         what=f"compiling {wanted.source.removeprefix('src/')}",
     )
+    if shared is not None:  # first, since a retry would find the cached object and share nothing
+        shared.put(key, made)
     object_cache.store_object(cache, key, made)
     return made

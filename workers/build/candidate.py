@@ -80,6 +80,7 @@ def _run_build(job: CandidateJob, bench: BuildTools, expected: tuple[str, str] |
     """Run all build stages for a candidate, store its module, and return the outcome."""
     from tinymlaas.workers.build.build_stages import Stages
     from tinymlaas.workers.build.reference_outputs import fetch_model_files
+    from tinymlaas.workers.build.shared_objects import share_kernel_objects
     from tinymlaas.workers.build.shared_steps import share_steps
 
     compiler = bench.compilers.get(job.compiler)
@@ -91,7 +92,10 @@ def _run_build(job: CandidateJob, bench: BuildTools, expected: tuple[str, str] |
     stages = Stages(job, compiler, bench.store, bench.toolchain_cache, bench.progress, bench.pool)
     try:
         calibration = load_samples(job.calibration, bench) if job.calibration else None
-        with share_steps(bench.store, bench.pool, job.static_digest, job.task.target):
+        with (
+            share_steps(bench.store, bench.pool, job.static_digest, job.task.target),
+            share_kernel_objects(bench.store, bench.pool, compiler),
+        ):
             product = stages.run(files, _anomaly_threshold_samples(job, bench), calibration)
     except DoesNotFit as error:
         return Outcome(report=_size_report(job, error, stages.estimate), variants=stages.variants)

@@ -1,0 +1,59 @@
+"""Keeps the objects of a vendor's kernel library in the store, for the pool's other workers.
+
+Compiling TFLM takes minutes, which every new machine would otherwise spend again.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import platform
+import threading
+
+from tinymlaas import sandbox
+from tinymlaas.contract.digest import digest_of, sha256
+from tinymlaas.storage import keys
+from tinymlaas.storage.finished_work import read_intact
+from tinymlaas.storage.port import ObjectStore
+from tinymlaas.toolchain.kernel_objects import use_shared_objects
+from tinymlaas.workers.compilers.built_in_compiler import BuiltInCompiler
+from tinymlaas.workers.compilers.interface import Compiler
+
+# They are stored as the steps of no model, so released rights, gc and backups cover them.
+_NO_MODEL = sha256(b"kernel objects")
+
+
+def share_kernel_objects(
+    store: ObjectStore, pool: str, compiler: Compiler
+) -> contextlib.AbstractContextManager[None]:
+    """Return a context in which kernel objects are looked up in `store`, and added to it.
+
+    Only a vendor's tree is shared: another compiler's sources may hold a tenant's weights, which
+    erasure would not find here. A laptop has its own cache, and nobody to share with.
+    """
+    is_shared = (
+        pool != keys.LOCAL_POOL and isinstance(compiler, BuiltInCompiler) and compiler.trees()
+    )
+    return use_shared_objects(_StoredObjects(store, pool) if is_shared else None)
+
+
+class _StoredObjects:
+    """A `ResultCache` in the store, which authenticates each object for its key."""
+
+    def __init__(self, store: ObjectStore, pool: str) -> None:
+        self._store = store
+        self._pool = pool
+        self._lock = threading.Lock()  # a worker times one request of its task at a time
+
+    def _key(self, digest: str) -> keys.Key:
+        # What was made without a sandbox must not get into a module that claims one. The host's
+        # gcc has the same version on every kind of processor.
+        call = digest_of([digest, sandbox.sandbox_kind(), platform.machine()])
+        return keys.step_result(self._pool, _NO_MODEL, call)
+
+    def get(self, digest: str) -> bytes | None:
+        with self._lock:
+            return read_intact(self._store, self._key(digest))
+
+    def put(self, digest: str, result: bytes) -> None:
+        with self._lock:
+            self._store.put_if_absent(self._key(digest), result)
