@@ -40,11 +40,8 @@ def _restore_cache_variable(environment: MutableMapping[str, str], before: str |
 
 
 def _is_writable(folder: Path) -> bool:
-    """Return whether files can be created in `folder`, or the folder itself can be created.
-
-    A file in a folder's place counts as writable here: the code that opens the folder reports it.
-    """
+    """Return whether files can be created in `folder`, or the folder itself can be created."""
     there = folder.absolute()
     while not there.exists() and there != there.parent:
         there = there.parent
-    return not there.is_dir() or os.access(there, os.W_OK | os.X_OK)
+    return there.is_dir() and os.access(there, os.W_OK | os.X_OK)

@@ -99,7 +99,6 @@ def test_json_output_is_one_object_for_every_error(
         ("TINYMLAAS_STORE", 1),
         ("TINYMLAAS_KEYS", 1),
         ("TINYMLAAS_COMPILERS", 2),
-        ("XDG_CACHE_HOME", 1),
     ],
 )
 def test_file_in_place_of_a_configured_folder_is_reported(

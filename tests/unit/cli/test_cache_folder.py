@@ -75,3 +75,11 @@ def test_command_runs_with_one_note_when_the_cache_is_unwritable(tmp_path: Path)
     assert "native" in done.stdout
     (note,) = done.stderr.splitlines()
     assert "are not cached" in note
+
+
+def test_a_file_in_place_of_the_cache_is_named_in_a_warning(tmp_path: Path) -> None:
+    blocked = tmp_path / "file"
+    blocked.touch()
+    with ExitStack() as ending:
+        (warning,) = writable_cache.ensure_writable_cache(ending, {"XDG_CACHE_HOME": str(blocked)})
+    assert f"{blocked}/tinymlaas cannot be written" in warning
