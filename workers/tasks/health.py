@@ -20,7 +20,8 @@ from tinymlaas.system import files, fork_server, tool_paths, tools
 
 MIN_FREE_BYTES = 4 << 20  # for a task's log; the files of sandbox jobs are in memory
 _TIMEOUT_SECONDS = 60.0
-_TOOLS = (*tool_paths.COMPILERS, "qemu-system-arm", "qemu-system-riscv32", "qemu-system-xtensa")
+_EMULATORS = ("qemu-system-arm", "qemu-system-riscv32", "qemu-system-xtensa")
+_TOOLCHAIN_PROGRAMS = ("gcc", "g++", "as", "ld", "ar", "objdump")
 _log = logging.getLogger(__name__)
 
 
@@ -39,7 +40,7 @@ class MachineHealth:
         self._check_compiler = check_compiler
         self._lock = threading.Lock()
         self._tool_stamps: dict[str, tuple[int, int]] = {}
-        for name in _TOOLS:
+        for name in _list_tool_names():
             if found := tool_paths.find_tool(name):
                 # Jobs run the first, but use it only while our own PATH has the second.
                 for path in (found, shutil.which(name) or found):
@@ -94,6 +95,15 @@ class MachineHealth:
             if status != 0:
                 raise MachineFault(f"{name} --version ends with status {status}")
             self._tool_stamps[path] = stamp
+
+
+def _list_tool_names() -> list[str]:
+    names = {
+        compiler.replace("gcc", program)
+        for compiler in tool_paths.COMPILERS
+        for program in _TOOLCHAIN_PROGRAMS
+    }
+    return [*sorted(names), *_EMULATORS]
 
 
 def _read_stamp(path: str) -> tuple[int, int]:
