@@ -130,6 +130,13 @@ VARIABLES = (
         "how long a task may go on after SIGTERM (also `--drain-seconds`)",
         "until it is done",
     ),
+    Variable(
+        "TINYMLAAS_HTTP_EARLY_ANSWER",
+        "scheduler",
+        "`1` [begins the answer](http.md#through-a-proxy) to a long `?wait=` after 45 seconds, for "
+        "a proxy whose time limit you cannot raise",
+        "`0`",
+    ),
     Variable("TINYMLAAS_HTTP_HOST", "scheduler, workers", "address to listen on", "`127.0.0.1`"),
     Variable(
         "TINYMLAAS_HTTP_PORT",
@@ -143,13 +150,6 @@ VARIABLES = (
         "[path](../network.md#a-path-prefix) at which a proxy serves the pages and the HTTP API, "
         "as in `/tinymlaas`",
         "the header `X-Forwarded-Prefix`, else none",
-    ),
-    Variable(
-        "TINYMLAAS_HTTP_EARLY_ANSWER",
-        "scheduler",
-        "`1` [begins the answer](http.md#through-a-proxy) to a long `?wait=` after 45 seconds, for "
-        "a proxy whose time limit you cannot raise",
-        "`0`",
     ),
     Variable(
         "TINYMLAAS_JOB_MEMORY",
