@@ -5,6 +5,7 @@ from __future__ import annotations
 import logging
 import queue
 import threading
+from collections import deque
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from functools import partial
@@ -17,6 +18,8 @@ from tinymlaas.contract.job.delivery import AckToken, Delivery
 
 _BACKLOG_BYTES = 16 * 1024 * 1024
 _BACKLOG_SECONDS = 3.0  # shorter than a heartbeat
+_ACK_BATCH = 100
+_ACK_SECONDS = 1.0
 _FIRST_VERSION_WITH_OWN_DEATHS = 4
 _log = logging.getLogger(__name__)
 
@@ -71,6 +74,8 @@ class Consumer(Reconnector):
         self._subscriptions = tuple(subscriptions)
         self._lock = lock
         self._inbox: queue.SimpleQueue[Delivery | None] = queue.SimpleQueue()
+        self._unsent_acks: deque[AckToken] = deque()
+        self._has_ack_timer = False
         self._backlog = 0
         self._waited = False  # in this turn of the loop; used by the link's thread only
         self._room = threading.Condition()
@@ -109,6 +114,7 @@ class Consumer(Reconnector):
     def close(self) -> None:
         """Disconnect. Unacknowledged messages go back into their queues."""
         self._stopped.set()
+        self.call_on_io_thread(self._send_acks)
         super().close()
         self._inbox.put(None)
 
@@ -120,6 +126,29 @@ class Consumer(Reconnector):
     def ack(self, token: AckToken) -> None:
         """Acknowledge a RabbitMQ message. A token from an earlier connection is ignored."""
         self.call_on_io_thread(partial(self._settle, token, "basic_ack"))
+
+    def ack_later(self, token: AckToken) -> None:
+        """Acknowledge a message within a second, together with others, which takes less time.
+
+        Its subscription's prefetch should be several times `_ACK_BATCH`.
+        """
+        self._unsent_acks.append(token)
+        if len(self._unsent_acks) >= _ACK_BATCH or not self._has_ack_timer:
+            self.call_on_io_thread(self._send_acks)
+
+    def _send_acks(self) -> None:
+        """Send the acknowledgements of `ack_later`, and collect further ones for a second."""
+        with self._connection.write_together():
+            while self._unsent_acks:
+                self._settle(self._unsent_acks.popleft(), "basic_ack")
+        if not self._has_ack_timer:
+            self._has_ack_timer = True
+            self._connection.ioloop.call_later(_ACK_SECONDS, self._on_ack_timer)
+
+    def _on_ack_timer(self) -> None:
+        self._has_ack_timer = False
+        if self._unsent_acks:
+            self._send_acks()
 
     def requeue(self, token: AckToken) -> None:
         """Put a message back into its queue. A token from an earlier connection is ignored.
@@ -246,6 +275,7 @@ class Consumer(Reconnector):
 
     def _on_connection_lost(self) -> None:
         self._waited = False
+        self._has_ack_timer = False
         self._end()
 
     def _dispatch(self) -> None:

@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
+import contextlib
 import functools
 import struct
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from typing import Any
 
 from tinymlaas.broker.properties import decode_properties
@@ -43,6 +44,19 @@ def connection_class() -> Any:
     class Connection(pika.SelectConnection):  # type: ignore[misc]
         channel_frames = 0  # received; heartbeats are on no channel
         _socket_error: BaseException | None = None
+        _collected: list[bytes] | None = None
+
+        @contextlib.contextmanager
+        def write_together(self) -> Iterator[None]:
+            """Send all frames of a ``with`` block in one piece."""
+            frames: list[bytes] = []
+            self._collected = frames
+            try:
+                yield
+            finally:
+                self._collected = None
+                if frames:
+                    super()._output_marshaled_frames([b"".join(frames)])
 
         def abort(self, reason: str) -> None:
             """End an open connection without waiting for the node."""
@@ -59,6 +73,9 @@ def connection_class() -> Any:
             super()._on_stream_terminated(error)
 
         def _output_marshaled_frames(self, frames: Sequence[bytes]) -> None:
+            if self._collected is not None:
+                self._collected += frames
+                return
             small = len(frames) <= _SMALL_FRAMES
             super()._output_marshaled_frames([b"".join(frames)] if small else frames)
 

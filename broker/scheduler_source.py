@@ -127,7 +127,10 @@ class SchedulerSource:
     def ack(self, token: AckToken) -> None:
         """Acknowledge a RabbitMQ message. A token from an earlier connection is ignored."""
         self._pop_delivery(token)
-        self._consumer_for_token(token).ack(token)
+        if token.source == self._names.heartbeat_queue:  # most messages; a repeated one is harmless
+            self._control.ack_later(token)
+        else:
+            self._consumer_for_token(token).ack(token)
 
     def dead_letter(self, token: AckToken, reason: str) -> None:
         """Publish the message as a dead letter with `reason`, then acknowledge it.

@@ -179,7 +179,8 @@ class Service:
         while self._later and self._later[0][0] <= now:
             heapq.heappop(self._later)[2]()
         self._perform_effects()
-        return min([self._tick_at, *(self._later[0][:1] if self._later else ())]) - now
+        next_retry = self._later[0][0] if self._later else self._tick_at
+        return min(self._tick_at, next_retry) - now
 
     def _drain_inbox(self, seconds: float) -> None:
         """Wait up to `seconds` for callbacks in the main loop's inbox, then run a batch of them."""

@@ -130,7 +130,8 @@ def loads(data: bytes, limit: int = MAX_BYTES) -> Any:
         raise _nesting_error() from None
     except ValueError as error:
         raise MalformedMessage(f"the message is not JSON: {_truncate(str(error))}") from None
-    _check_depth(value)
+    if data.count(b"{") + data.count(b"[") > MAX_DEPTH:  # most messages have too few to be deep
+        _check_depth(value)
     return value
 
 

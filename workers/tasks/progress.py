@@ -1,4 +1,4 @@
-"""Coalesces a task's progress, since each report costs the scheduler about as much as a result."""
+"""Coalesces a task's progress, since each report costs the scheduler a message and an event."""
 
 from __future__ import annotations
 
@@ -6,7 +6,8 @@ import time
 from collections.abc import Callable
 
 STARTING = "starting"
-PAUSE_SECONDS = 1.0
+# As often as heartbeats. With a report each second, 200 workers would take a third of a scheduler.
+PAUSE_SECONDS = 5.0
 
 
 class CoalescedProgress:

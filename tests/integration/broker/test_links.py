@@ -208,6 +208,19 @@ def test_blocked_requests_delay_no_other_message_and_follow_the_lock(
         second.close()
 
 
+def test_batched_acknowledgements_are_sent_by_the_timer_and_on_closing(
+    amqp_url: str, names: Names
+) -> None:
+    name = names.heartbeat_queue
+    with opened(amqp_url) as publisher, Received(amqp_url, name, ack=False, prefetch=1) as got:
+        for body in (b"at once", b"by the timer", b"on closing"):
+            publisher.publish_and_wait(to(name, body), 30)
+            got.consumer.ack_later(got.get().token)  # the next comes only once this is sent
+    with opened(amqp_url) as publisher, Received(amqp_url, name) as got:
+        publisher.publish_and_wait(to(name, b"next"), 30)
+        assert got.get().body == b"next"
+
+
 def test_message_to_workers_published_before_connecting_is_delivered(
     amqp_url: str, names: Names
 ) -> None:
