@@ -6,6 +6,7 @@ import contextlib
 import itertools
 import time
 from collections.abc import Iterator
+from pathlib import Path
 
 from benchmarks.farm_figures.cold import BOARD, MODEL, fresh_model
 from benchmarks.farm_figures.load import Client, Sent, metric_total
@@ -15,6 +16,8 @@ from tests.support.farm import FarmProcess, RunningFarm, stop
 from tests.support.full_store import full_store
 from tests.support.waiting import eventually
 from tinymlaas.contract.job.order import CompileOrder, Payload
+from tinymlaas.settings import KEYRING_VARIABLE, KEYS_VARIABLE
+from tinymlaas.signing.own_keyring import add_folder_keys
 
 _UNCONFIRMED = 500  # requests at a time
 _START_SECONDS = 120.0
@@ -70,7 +73,9 @@ def watch_schedulers_requests(farm: RunningFarm) -> Iterator[list[str]]:
     """Start a farm's first scheduler, and yield the list of the paths that it asks S3 for.
 
     A proxy makes the list. Processes that are started later use that proxy too.
+    The schedulers are given the keyring, as by ``farm up``.
     """
+    farm.environment[KEYRING_VARIABLE] = str(add_folder_keys(Path(farm.environment[KEYS_VARIABLE])))
     with full_store(farm.environment["TINYMLAAS_S3_ENDPOINT"]) as proxy:
         farm.environment["TINYMLAAS_S3_ENDPOINT"] = proxy.endpoint
         farm.scheduler()
@@ -82,6 +87,7 @@ def watch_schedulers_requests(farm: RunningFarm) -> Iterator[list[str]]:
 def add_standbys(farm: RunningFarm, count: int) -> list[FarmProcess]:
     """Start `count` more schedulers, and wait until they take work from the first."""
     standbys = [farm.scheduler() for _ in range(count)]
+    farm.await_ready()
     active = farm.schedulers[0]
     name = "tinymlaas_scheduler_finishers"
     if not eventually(lambda: metric_total(active, name) == count, _START_SECONDS):

@@ -42,7 +42,6 @@ from tinymlaas.workers.tasks.pool_worker import HeartbeatTiming
 _PREFETCH = 1000
 _SETTLE_SECONDS = 0.5  # for messages that are on their way
 _HEARTBEAT_SECONDS = HeartbeatTiming().heartbeat_seconds
-_HEARTBEATS = {WorkerSeen.TYPE: WorkerSeen, WorkerAlive.TYPE: WorkerAlive}
 _INSPECT = "inspect"
 _FINISH = "finish"
 
@@ -110,14 +109,16 @@ def record(farm: RunningFarm, run_job: Callable[[], object]) -> list[Recording]:
     began: dict[str, float] = {}
     messages: dict[str, Heard] = defaultdict(list)
     scripts: dict[str, dict[str, Script]] = defaultdict(dict)
-    heartbeats = {}
+    heartbeats: dict[str, WorkerStanding] = {}
     for at, body in heard:
         event = json.loads(body)
         data = event["data"]
         task_id = data.get("task_id")
         began.setdefault(task_id, at)
-        if event["type"] in _HEARTBEATS:
-            heartbeats[data["pool"]] = parse_stored(body, _HEARTBEATS[event["type"]]).data
+        if event["type"] in (WorkerSeen.TYPE, WorkerAlive.TYPE):
+            is_full = event["type"] == WorkerSeen.TYPE
+            beat = parse_stored(body, WorkerSeen) if is_full else parse_stored(body, WorkerAlive)
+            heartbeats[data["pool"]] = beat.data
             continue
         messages[task_id].append((at - began[task_id], body))
         if event["type"] == TaskEnded.TYPE:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import dataclasses
 from collections.abc import Callable
 from queue import SimpleQueue
@@ -11,7 +12,9 @@ import pika
 import pytest
 
 from tests.integration.farm.rights.conftest import Broker
+from tests.support.waiting import until
 from tinymlaas.broker.errors import BrokerUnavailable, NotAllowed
+from tinymlaas.broker.finisher_queue import FinisherQueue
 from tinymlaas.broker.publisher import Message, Publisher
 from tinymlaas.broker.scheduler_source import SchedulerSource
 from tinymlaas.broker.topology import (
@@ -20,6 +23,7 @@ from tinymlaas.broker.topology import (
     OUTCOME_KEY,
     SEEN_KEY,
     STATUS_KEY,
+    finisher_queue,
     sender_routing_key,
 )
 from tinymlaas.contract.job.delivery import Delivery
@@ -147,6 +151,21 @@ def test_other_roles_cannot_declare_or_delete_farm_queues(broker: Broker, role: 
         lambda channel: channel.queue_bind(names.outcome_queue, names.requests, "#"),
     ):
         assert not may(broker, role, do)
+
+
+def test_only_schedulers_use_the_finishers_queue(broker: Broker) -> None:
+    url = broker.server.url_of("scheduler")
+    active = FinisherQueue(url, broker.names, bytes.upper, lambda: False, answer_seconds=60)
+    standby = FinisherQueue(url, broker.names, bytes.upper, lambda: True)
+    with contextlib.closing(active), contextlib.closing(standby):
+        standby.open()
+        active.open()
+        until(lambda: active.finishers)
+        assert active.delegate(lambda: b"work") == b"WORK"
+    name = finisher_queue(broker.names).name
+    for role in ("tenant-acme", "worker-cc"):
+        assert not may(broker, role, lambda channel: channel.basic_get(name))
+        assert not may(broker, role, publishing("", name))
 
 
 def test_tenant_receives_only_its_own_events(broker: Broker) -> None:

@@ -14,6 +14,7 @@ from tests.unit.project.project import ROOT
 from tinymlaas.system import guardian
 
 RELEASED = "0f2ca88"
+BEFORE_FINISHERS = "40783872"
 _FOLDERS = ("broker", "deploy", "scheduler", "storage", "tinymlaas", "workers")
 
 

@@ -1,6 +1,6 @@
-"""Processes and clients of the first released version beside today's, with jobs under way.
+"""Processes and clients of released versions beside today's, with jobs under way.
 
-The old ones are the sources of that commit, from the repository's history, in the environment of
+The old ones are the sources of a commit, from the repository's history, in the environment of
 the tests.
 """
 
@@ -10,16 +10,20 @@ import itertools
 import json
 import subprocess
 import sys
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
 
 import pytest
 
-from tests.integration.farm.versions.released import released
-from tests.support.farm import RunningFarm, farm, stop
+from benchmarks.farm_figures.load import metric_total
+from tests.integration.farm.versions.released import BEFORE_FINISHERS, released
+from tests.support.farm import FarmProcess, RunningFarm, farm, stop
 from tests.support.stub_compiler import FAST, install, model
+from tests.support.waiting import until
 from tests.unit.project.project import ROOT
+from tinymlaas.storage.ledger import read_ledger
 
 SECONDS = 120
 
@@ -120,6 +124,57 @@ def test_farm_is_upgraded_and_rolled_back_with_jobs_running(old: Path, tmp_path:
         running.await_ready()
         again = both.ask(old, 1)
         again.check()
+
+
+@pytest.mark.slow
+def test_version_without_finishers_works_beside_this_one_in_every_role(tmp_path: Path) -> None:
+    stub = install(tmp_path / "stub")
+    with (
+        released(BEFORE_FINISHERS) as old,
+        farm(tmp_path / "farm", ["stub"], compilers=[stub.folder], PYTHONPATH=str(old)) as running,
+    ):
+        both = Farm(running, tmp_path)
+
+        def start_standby(sources: Path) -> FarmProcess:
+            scheduler = running.scheduler(PYTHONPATH=str(sources))
+            scheduler.await_page("/readyz", "standby")
+            return scheduler
+
+        def serve_both_clients(meanwhile: Callable[[], None] = lambda: None) -> None:
+            askers = [both.ask(old, 1), both.ask(ROOT, 1)]
+            meanwhile()
+            for each in askers:
+                each.check()
+
+        def count_results(scheduler: FarmProcess) -> float:
+            return metric_total(scheduler, "tinymlaas_finisher_work_total", kind="result")
+
+        first, *old_workers = running.processes()
+        upgraded = start_standby(ROOT)
+        serve_both_clients(meanwhile=lambda: stop([first]))
+
+        # An old standby takes no work, so the active scheduler does it.
+        running.await_ready()
+        old_standby = start_standby(old)
+        before = count_results(upgraded)
+        serve_both_clients()
+        assert count_results(upgraded) == before + 2
+
+        # A new standby delivers the modules of old and new workers.
+        finisher = start_standby(ROOT)
+        until(lambda: metric_total(upgraded, "tinymlaas_scheduler_finishers") == 1)
+        serve_both_clients()
+        for pool in ("stub", "prepare"):
+            running.worker(pool, PYTHONPATH=str(ROOT)).await_page("/readyz")
+        serve_both_clients(meanwhile=lambda: stop(old_workers))
+        assert count_results(finisher) == 4
+
+        # RabbitMQ gives the lock to the standby that has waited longest.
+        serve_both_clients(meanwhile=lambda: stop([upgraded]))
+        running.await_ready()
+        assert old_standby.get("/readyz")[1].startswith("active")
+        ledger = partial(read_ledger, running.store, "default")
+        until(lambda: sum(month.jobs for month in ledger().months.values()) == 10)
 
 
 @pytest.mark.slow
