@@ -197,14 +197,18 @@ class FaultyModule:
         self._find_switch()[:] = _NUMBERS[fault.kind], fault.step, *place
 
     def run(
-        self, samples: Sequence[Sequence[Array]], shown: Collection[int] = ()
+        self, samples: Sequence[Sequence[Array]], shown: Collection[int] = (), *, taps: bool = False
     ) -> Iterator[tuple[list[Array], bytes]]:
-        """Yield the outputs for a sequence of `samples`, and the arena if it is to be `shown`."""
+        """Yield the outputs for a sequence of `samples`, and the arena if it is to be `shown`.
+
+        With `taps`, the tensors that a tapped module keeps follow its outputs.
+        """
         arena, compiled = self._arena, self.compiled
         address = ctypes.c_void_p(arena.ctypes.data)
+        kept = [tap.tensor for tap in compiled.taps if taps]
         inputs, outputs = (
             [np.ndarray(t.spec.shape, t.spec.dtype.value, arena, t.offset) for t in side]
-            for side in (compiled.inputs, compiled.outputs)
+            for side in (compiled.inputs, (*compiled.outputs, *kept))
         )
         arena[:] = 0xA5  # as the harness fills it
         self._library.start(address)

@@ -6,6 +6,9 @@ Each model is built with the default kernels and with the generic ones. A fault 
 changes an output on held-out real samples: by a step, or by 1e-4 of a float's range. Faults that
 crash do not count. Inputs, references and comparison are those of a build for the board, but the C
 runs on the host. "With samples" adds the other half of the real samples, as `--data` does.
+
+Where verification makes a second build that shows the layers, that build stands for both. So a
+fault is in both, as a compiler's would be, and no difference between the two gives it away.
 """
 
 from __future__ import annotations
@@ -31,6 +34,7 @@ from tinymlaas import sandbox
 from tinymlaas.contract.digest import sha256
 from tinymlaas.contract.errors import Failure
 from tinymlaas.contract.job.jobs import CandidateJob, Inspection
+from tinymlaas.contract.module.compiler import Compiled
 from tinymlaas.contract.tensors import TensorSpec
 from tinymlaas.models.summary import inspect
 from tinymlaas.models.tflite import tflm_host
@@ -39,6 +43,7 @@ from tinymlaas.targets import catalog
 from tinymlaas.verify.reference import budget
 from tinymlaas.verify.reference.runners import ModelFiles
 from tinymlaas.workers.build.arena_comparison import ArenaView
+from tinymlaas.workers.build.layer_probe import CannotProbe, LayerProbe
 from tinymlaas.workers.build.output_verification import Verifier, promises_exactness
 from tinymlaas.workers.build.reference_outputs import (
     Reference,
@@ -46,6 +51,7 @@ from tinymlaas.workers.build.reference_outputs import (
     reference_for_user_samples,
 )
 from tinymlaas.workers.build.sample_selection import count_user_samples, select_samples
+from tinymlaas.workers.compilers.built_in_compiler import BuiltInCompiler
 from tinymlaas.workers.compilers.native import plugin
 
 BOARD = "nucleo-l4r5zi"
@@ -84,7 +90,8 @@ class Check:
 
     def __init__(self, job: CandidateJob, files: ModelFiles, module: FaultyModule) -> None:
         exact = promises_exactness(plugin.describe(), files.summary, job.task.kernels)
-        self._verifier = Verifier(job, files, None, exact, Path(), "host", lambda _: None)
+        compiler = BuiltInCompiler(plugin.__name__) if job.task.tapped else None
+        self._verifier = Verifier(job, files, compiler, exact, Path(), "host", lambda _: None)
         self._module, self._target, compiled = module, job.task.target, module.compiled
         self._view = ArenaView(tensors=compiled.visible if exact else (), size=compiled.arena.size)
 
@@ -105,10 +112,16 @@ class Check:
         outputs, arenas = zip(*self._module.run(reference.samples, shown), strict=True)
         try:
             self._verifier.verify_arenas(reference, self._view, list(filter(None, arenas)))
-            verify(reference, list(outputs))
+            with mock.patch.object(LayerProbe, "_build_and_run", self._run_with_taps):
+                verify(reference, list(outputs))
         except Failure as error:
             return str(error)
         return ""
+
+    def _run_with_taps(self, _target: object, samples: Samples) -> tuple[Compiled, Samples]:
+        if not self._module.compiled.taps:
+            raise CannotProbe("the module keeps no tensors")
+        return self._module.compiled, [each for each, _ in self._module.run(samples, taps=True)]
 
 
 def measure(subject: Subject, faults: int, seed: int, folder: Path) -> Tally:
@@ -146,7 +159,7 @@ def without_sandbox() -> contextlib.AbstractContextManager[Any]:
 def make_native_job(files: ModelFiles, options: dict[str, str]) -> CandidateJob:
     """Return the job that builds a model for `BOARD` with our own kernels."""
     digests = {"source_digest": sha256(files.source or b""), "static_digest": sha256(files.static)}
-    return make_job(
+    job = make_job(
         Candidate(plugin.describe(), "portable", {"objective": "latency", **options}),
         Inspection(**digests, summary=files.summary),
         name="model",
@@ -154,6 +167,8 @@ def make_native_job(files: ModelFiles, options: dict[str, str]) -> CandidateJob:
         shapes={},
         service="benchmark",
     )
+    tapped = files.quantised and not promises_exactness(plugin.describe(), files.summary)
+    return job.model_copy(update={"task": job.task.model_copy(update={"tapped": tapped})})
 
 
 def _split_samples(real: Array, files: ModelFiles) -> tuple[Samples, Samples]:
@@ -196,7 +211,7 @@ def _try_fault(
     if (child := os.fork()) == 0:
         status = 0
         try:
-            with module.plant(fault):
+            with module.plant(fault), np.errstate(invalid="ignore"):  # a fault may write any NaN
                 if _changes_outputs(module, held_out, right):
                     caught = [each for system in systems for each in check.catches(system)]
                     status = _COUNTS + sum(each << n for n, each in enumerate((caught * 2)[:4]))

@@ -105,6 +105,8 @@ def describe_coverage(coverage: Coverage) -> str:
         parts.append(f"also {coverage.tensors:,} of its inner tensors, in the same run")
     if coverage.layers_on_host:
         parts.append("its layers only on the host")
+    if coverage.outputs_only:
+        parts.append("a mixed model, judged by its outputs only")
     if coverage.searched:
         parts.append(f"{coverage.searched:,} trial inputs ran only in the reference, on the host")
     return "; ".join(parts)

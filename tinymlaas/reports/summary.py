@@ -326,6 +326,8 @@ def _describe_verification(report: CandidateReport) -> str:
         match = f"{report.verdict}, within {error} of {reference}"
     level = f", {report.level}" if report.level else ""
     layers = "; its layers only on the host" if coverage and coverage.layers_on_host else ""
+    if coverage and coverage.outputs_only:
+        layers = "; a mixed model, judged by its outputs only"
     run_by = f" by the compiler {report.chip.run_by}" if report.chip and report.chip.run_by else ""
     return f"{match}{_coverage_text(coverage)}{level}{run_by}{layers}"
 

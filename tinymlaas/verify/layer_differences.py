@@ -13,7 +13,6 @@ from tinymlaas.models.numerics import (
     FLOAT16_TOLERANCE,
     FLOAT32_TOLERANCE,
     QUANTIZED_STEPS,
-    QUANTIZED_TOLERANCE,
     compare,
     value_range,
 )
@@ -27,15 +26,11 @@ def compare_layers(
     got: Sequence[Sequence[Array]],
     *,
     exact: bool,
-    loose: Sequence[bool] | None = None,
 ) -> list[LayerNumerics]:
     """Compare each intermediate tensor (tap) of a module with the reference, over all samples.
 
     The tolerance is what rounding alone can cause: 1e-4 of the tensor's range in float32, 2e-3 in
     float16, two steps in integers, and nothing if the compiler promises to be `exact`.
-
-    With `loose`, the reference has computed each tensor from the module's own before it. Then the
-    tolerance is one step, but for the tensors that are marked in it; see `LayerOutputs`.
 
     Raises:
         Failure: a tensor has another shape or type than the reference's.
@@ -45,24 +40,36 @@ def compare_layers(
         expected = [[sample[index]] for sample in reference]
         actual = [[sample[index]] for sample in got]
         bound = 0.0 if exact else relative_rounding_error([values for (values,) in expected])
-        if loose is not None:
-            step = 1 / value_range([values for (values,) in expected])
-            bound = max(bound, QUANTIZED_TOLERANCE) if loose[index] else step
-        found.append(
-            LayerNumerics(
-                layer=tap.layer,
-                operator=tap.operator,
-                tensor=tap.tensor.spec.name,
-                numerics=compare(expected, actual, [bound]),
-            )
-        )
+        found.append(describe_tap(tap, compare(expected, actual, [bound])))
     return found
 
 
-def to_tap_layout(tap: Tap, array: Array) -> Array:
-    """Return a tensor of the reference with the type, axes and channels that a module gives it."""
-    if array.dtype == np.uint8 and tap.tensor.spec.dtype == "int8":
-        array = np.asarray(array ^ np.uint8(128)).view(np.int8)
+def describe_tap(tap: Tap, numerics: Numerics) -> LayerNumerics:
+    """Return the errors of a tap with the names of its layer and tensor."""
+    name = tap.tensor.spec.name
+    return LayerNumerics(layer=tap.layer, operator=tap.operator, tensor=name, numerics=numerics)
+
+
+def from_tap_layout(tap: Tap, array: Array, own: Array) -> Array:
+    """Return a module's tensor like the reference's `own`, which supplies dropped channels."""
+    if array.dtype != own.dtype:
+        array = np.asarray(array.view(np.uint8) ^ np.uint8(128))
+    found = np.array(own, order="C")
+    view = found.transpose(tap.axes) if tap.axes else found
+    view[(..., list(tap.channels)) if tap.channels else ...] = array
+    return found
+
+
+def to_tap_layout(tap: Tap, array: Array, rounded: Array | None = None) -> Array:
+    """Return a tensor of the reference with the type, axes and channels that a module gives it.
+
+    With `rounded`, `array` holds the values of that integer tensor before they were rounded.
+    """
+    if tap.tensor.spec.dtype == "int8":
+        if array.dtype == np.uint8:
+            array = np.asarray(array ^ np.uint8(128)).view(np.int8)
+        elif rounded is not None and rounded.dtype == np.uint8:
+            array = np.asarray(array - 128)
     array = array.transpose(tap.axes) if tap.axes else array
     return array[..., list(tap.channels)] if tap.channels else array
 

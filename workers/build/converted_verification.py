@@ -41,12 +41,17 @@ class ConvertedProbe(LayerProbe):
                 "the converted model shows no layers: it has no intermediate tensors to compare"
             )
         self._check_same_outputs([sample[:count] for sample in ran], outputs)
-        found = self._compare_stepwise(taps, samples, [sample[count:] for sample in ran])
+        found = self.compare_stepwise(golden, outputs, taps, [sample[count:] for sample in ran])
         return replace(found, on_host=True)
 
 
 def verify_via_tflite(
-    probe: ConvertedProbe, reference: Reference, outputs: Outputs, golden: int
+    probe: ConvertedProbe,
+    reference: Reference,
+    outputs: Outputs,
+    golden: Vectors,
+    *,
+    generated: bool,
 ) -> LayerwiseResult | None:
     """Verify a module layer by layer through its TFLite conversion; None if that fails.
 
@@ -55,7 +60,7 @@ def verify_via_tflite(
     the model's.
     """
     try:
-        return verify_each_layer(probe, reference, outputs, golden)
+        return verify_each_layer(probe, reference, outputs, golden, generated=generated)
     except (CompilerCrashed, MachineFault):  # a verdict must not depend on a crash or a time limit
         raise
     except (Failure, Rejection):

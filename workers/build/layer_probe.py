@@ -11,10 +11,18 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 
 from tinymlaas import sandbox
+from tinymlaas.contract.compiler_names import NATIVE, WEIGHTS_BLOCK, WITH_TVM
 from tinymlaas.contract.device import CapabilityClass, Core
-from tinymlaas.contract.errors import CompilerCrashed, Failure, Rejection, ToolchainError
+from tinymlaas.contract.errors import (
+    CompilerCrashed,
+    Failure,
+    MachineFault,
+    Rejection,
+    ToolchainError,
+)
 from tinymlaas.contract.job.jobs import CandidateJob
-from tinymlaas.contract.module.compiler import Compiled, Tap
+from tinymlaas.contract.models.model import ModelFormat, ModelSummary
+from tinymlaas.contract.module.compiler import Compiled, CompilerDescription, Tap
 from tinymlaas.contract.module.manifest import LayerNumerics, Layers
 from tinymlaas.models.arrays import Array
 from tinymlaas.models.numerics import compare
@@ -25,17 +33,24 @@ from tinymlaas.toolchain.firmware import CannotLink
 from tinymlaas.toolchain.static_library import build_library
 from tinymlaas.verify.layer_differences import (
     compare_layers,
+    describe_tap,
     relative_rounding_error,
     summarise,
     to_tap_layout,
 )
 from tinymlaas.verify.machines import CannotSimulate
 from tinymlaas.verify.reference.front_ends import to_network_inputs
-from tinymlaas.verify.reference.stepwise import run_by_layer
+from tinymlaas.verify.reference.mixed_models import (
+    choose_reference_type,
+    is_mixed_tflite,
+)
+from tinymlaas.verify.reference.stepwise.comparison import StepwiseResult, compare_stepwise
 from tinymlaas.verify.run import run_module
 from tinymlaas.workers.compilers.interface import Compiler
 
 Outputs = Sequence[Sequence[Array]]
+
+_MAX_RECORDED_BYTES = 128 << 20  # of all samples together
 
 
 class CannotProbe(Failure):
@@ -52,14 +67,13 @@ class OutputMismatch(CannotProbe):
 class ProbeResult:
     """The result of a layer-by-layer comparison: errors for each tensor, and their summary.
 
-    Of a quantised ONNX model, `outputs` are what the reference computes from the module's last
-    rounded tensors; see `LayerOutputs` for `loose`. `on_host` says that the target had no room.
+    `stepwise` is set if the model was compared in stretches.
+    `on_host` says that the target had no room.
     """
 
     rows: tuple[LayerNumerics, ...]
     layers: Layers
-    outputs: Outputs = ()
-    loose: Sequence[bool] = ()
+    stepwise: StepwiseResult | None = None
     on_host: bool = False
 
 
@@ -69,6 +83,34 @@ def can_probe(compiler: Compiler) -> bool:
     return described.taps and not described.runs  # its run shows only the outputs
 
 
+def list_exact_operators(
+    compiler: CompilerDescription, form: ModelFormat, kernels: str
+) -> set[tuple[str, str]]:
+    """Return the type and name of each operator for which `compiler` claims bit-exact results."""
+    if (compiler.name, kernels) == (NATIVE, WITH_TVM):  # TVM computes its layers in float
+        return set()
+    return {
+        (support.dtype.value, operator)
+        for support in compiler.operators
+        if support.exact and support.format == form
+        for operator in support.operators
+    }
+
+
+def is_mixed(summary: ModelSummary) -> bool:
+    """Return whether a model has quantised layers, and others that are computed in floats."""
+    if not has_quantised_activations(summary):
+        return is_mixed_tflite(summary)
+    from tinymlaas.compiler.lower.onnx_operators import INTEGER_OPERATORS
+
+    return any(use.name not in INTEGER_OPERATORS.get(use.dtype, ()) for use in summary.operators)
+
+
+def needs_probe(summary: ModelSummary) -> bool:
+    """Return whether even a right module of this model is verified by a second build."""
+    return has_quantised_activations(summary) or is_mixed_tflite(summary)
+
+
 @dataclass(frozen=True)
 class LayerProbe:
     """Rebuilds a job's module so that it records each layer's output, for comparison.
@@ -76,6 +118,7 @@ class LayerProbe:
     `data` is the model with static shapes.
 
     `exact` means that the compiler promises the same bits as the reference.
+    `stepwise` asks for a comparison in stretches, which mixed models and quantised ONNX always get.
     """
 
     job: CandidateJob
@@ -83,11 +126,18 @@ class LayerProbe:
     data: bytes
     exact: bool
     cache: Path
+    stepwise: bool = False
 
     @property
     def can_compare_layers(self) -> bool:
         """Whether there is a way to see the tensors between the layers."""
         return can_probe(self.compiler)
+
+    @property
+    def exact_operators(self) -> set[tuple[str, str]]:
+        """The operators for which the module's compiler claims bit-exact results."""
+        task = self.job.task
+        return list_exact_operators(self.compiler.describe(), task.format, task.kernels)
 
     def compare_by_layer(self, golden: Vectors, outputs: Outputs) -> ProbeResult:
         """Compare a module with the reference layer by layer, on the `golden` inputs.
@@ -101,23 +151,37 @@ class LayerProbe:
             Failure: a tool or simulator failed, or no machine has enough memory for the copies.
         """
         task, samples = self.job.task, split_samples(golden.inputs, golden.samples)
-        if task.summary.stream is not None:
-            raise CannotProbe("a stream shows no layers: compile without --stream and --state")
-        stepped, on_host = has_quantised_activations(task.summary), False
+        stepped = self.stepwise or needs_probe(task.summary)
+        if (stream := task.summary.stream) is not None:
+            # Sliding layers keep only their newest results. Behind them, ONNX has no strict rule.
+            onnx_shows = stream.window is None and is_mixed(task.summary)
+            if not stepped or (task.format is ModelFormat.ONNX and not onnx_shows):
+                raise CannotProbe("a stream shows no layers: compile without --stream and --state")
+        on_host = False
         try:
             compiled, ran = self._build_and_run(task.target, samples)
-        except (CannotLink, CannotSimulate, Rejection, ToolchainError):
-            if not stepped:
+        except (CannotLink, CannotSimulate, Rejection, ToolchainError) as error:
+            if not stepped or isinstance(error, MachineFault):
                 raise
             # A small core has no room for the copies, and integers are the same on every core.
             compiled, ran = self._build_and_run(CapabilityClass(core=Core.HOST), samples)
             on_host = True
         count = len(compiled.outputs)
-        self._check_same_outputs([list(sample[:count]) for sample in ran], outputs)
+        try:
+            self._check_same_outputs([list(sample[:count]) for sample in ran], outputs)
+        except OutputMismatch:
+            # Floats round differently on the host, and may in the older code that takes weights.
+            updatable = task.options.get(WEIGHTS_BLOCK) == "on"
+            if (on_host and is_mixed(task.summary)) or (
+                updatable and is_mixed_tflite(task.summary)
+            ):
+                raise CannotProbe("a second build does not give the module's outputs") from None
+            raise
         got = [sample[count:] for sample in ran]
-        samples = to_network_inputs(task.summary.front_end, samples)
         if stepped:
-            return replace(self._compare_stepwise(compiled.taps, samples, got), on_host=on_host)
+            found = self.compare_stepwise(golden, outputs, compiled.taps, got)
+            return replace(found, on_host=on_host)
+        samples = to_network_inputs(task.summary.front_end, samples)
         whole_tensors, tensors = self._run_reference_layers(compiled, samples)
         expected = [_to_recorded_layouts(compiled.taps, sample) for sample in whole_tensors]
         rows = compare_layers(compiled.taps, expected, got, exact=self.exact)
@@ -131,28 +195,48 @@ class LayerProbe:
         if not compiled.taps:
             raise CannotProbe(f"{self.job.compiler} keeps no tensor of the model unchanged")
         kept = tuple(tap.tensor for tap in compiled.taps)
+        recorded_bytes = sum(each.spec.nbytes for each in kept) * len(samples)
+        if recorded_bytes > _MAX_RECORDED_BYTES and is_mixed(task.summary):
+            raise CannotProbe(
+                f"its tensors take more than {_MAX_RECORDED_BYTES >> 20} MiB to record"
+            )
         whole = compiled.model_copy(update={"outputs": (*compiled.outputs, *kept)})
         library = build_library(output.files, whole, task.name, target, cache=self.cache)
         ran = run_module(library, task.name, target, whole, samples, cache=self.cache)
         return compiled, ran.outputs
 
-    def _compare_stepwise(self, kept: Sequence[Tap], samples: Outputs, got: Outputs) -> ProbeResult:
+    def compare_stepwise(
+        self, vectors: Vectors, outputs: Outputs, taps: Sequence[Tap] = (), tensors: Outputs = ()
+    ) -> ProbeResult:
+        """Compare a module's `outputs`, and the `tensors` of its `taps` if any, in stretches.
+
+        Raises:
+            UnsupportedModel: the reference cannot run the model in stretches.
+        """
+        summary = self.job.task.summary
+        samples = split_samples(vectors.inputs, vectors.samples)
+        pairs = zip(outputs, tensors or [()] * len(outputs), strict=True)
         found = sandbox.call(
-            run_by_layer,
-            *(self.data, samples, kept, got),
+            compare_stepwise,
+            self.data,
+            summary,
+            sorted(self.exact_operators),
+            taps,
+            to_network_inputs(summary.front_end, samples),
+            [[*ends, *inner] for ends, inner in pairs],
             step=WorkKind.REFERENCE,
             what="the reference",
         )
-        count = len(self.job.task.summary.outputs)
-        lengths = {n - count for n in (*map(len, found.results), len(found.loose))}
-        if lengths != {len(found.fed)} or not set(found.fed) <= set(range(len(kept))):
+        count = len(summary.outputs)
+        if (
+            not len(found.compared) == len(found.numerics) == len(found.loose) >= count
+            or not set(found.compared[count:]) <= set(range(count, count + len(taps)))
+            or [each.shape for each in found.outputs] != [each.shape for each in vectors.outputs]
+        ):
             raise CompilerCrashed("the reference returned the wrong tensors")
-        taps = [kept[number] for number in found.fed]
-        expected = [_to_recorded_layouts(taps, sample[count:]) for sample in found.results]
-        ours = [[sample[number] for number in found.fed] for sample in got]
-        rows = compare_layers(taps, expected, ours, exact=False, loose=found.loose[count:])
-        outputs = [sample[:count] for sample in found.results]
-        return ProbeResult(tuple(rows), summarise(rows, found.tensors), outputs, found.loose)
+        inner_errors = zip(found.compared[count:], found.numerics[count:], strict=True)
+        rows = [describe_tap(taps[position - count], each) for position, each in inner_errors]
+        return ProbeResult(tuple(rows), summarise(rows, found.tensors), found)
 
     def _check_same_outputs(self, probe: Outputs, module: Outputs) -> None:
         """Raise an error if the layer-recording build's outputs differ from the real module's."""
@@ -201,7 +285,7 @@ def read_reference_tensors(
     from tinymlaas.models.reference import count_computed_tensors, open_reference
 
     task = job.task
-    reference = open_reference(data, task.format, task.summary.dtype, places)
+    reference = open_reference(data, task.format, choose_reference_type(task.summary), places)
     outputs = len(task.summary.outputs)
     found = [reference.run(sample)[outputs:] for sample in samples]
     return found, count_computed_tensors(data, task.format)

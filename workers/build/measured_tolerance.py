@@ -1,14 +1,25 @@
-"""Measures a tolerance for a float model whose outputs rounding alone moves beyond the usual."""
+"""Measures a tolerance for a model whose outputs rounding alone moves beyond the usual."""
 
 from __future__ import annotations
 
+from collections.abc import Sequence
+from contextlib import suppress
+
+import numpy as np
+
 from tinymlaas import sandbox
+from tinymlaas.contract.errors import CompilerCrashed, Rejection
 from tinymlaas.contract.models.model import ModelFormat
+from tinymlaas.models.arrays import Array
+from tinymlaas.models.numerics import FLOAT32_TOLERANCE, is_discrete, value_range
 from tinymlaas.models.tolerance import QUANTIZED_TOLERANCE, float_tolerances, has_only_float32
-from tinymlaas.module.golden_vectors import Vectors
+from tinymlaas.module.golden_vectors import Vectors, split_samples
 from tinymlaas.sandbox import WorkKind
+from tinymlaas.verify.reference.front_ends import to_network_inputs
+from tinymlaas.verify.reference.noisy_models import NOISE_MARGIN
 from tinymlaas.verify.reference.rounding_tolerance import has_dynamic_range
 from tinymlaas.verify.reference.runners import ModelFiles
+from tinymlaas.verify.reference.stepwise.comparison import measure_output_noise
 from tinymlaas.verify.sample_errors import sample_errors
 from tinymlaas.workers.build.reference_outputs import measure_tolerance
 
@@ -37,3 +48,38 @@ def measure_golden_tolerance(
     share = float((moved / scales)[:, real].max(initial=0.0))
     # Two digits keep the last bits of this machine's reference out of the certificate.
     return min(float(f"{share:.2g}"), QUANTIZED_TOLERANCE if dynamic else MAX_FLOAT_TOLERANCE)
+
+
+def measure_rerun_tolerance(
+    files: ModelFiles, expected: Vectors, got: Sequence[Array], golden: Vectors
+) -> float:
+    """Return the tolerance for the `golden` outputs of a module that was verified in stretches.
+
+    Another C compiler, or an image's own math.h, may round a float to the next step. The measure
+    is how far noise moves these outputs, or how far what the module `got` is from `expected`.
+    """
+    specs = files.summary.outputs
+    bounds = float_tolerances(specs)
+    errors = sample_errors(expected.outputs, got, golden.outputs, stepped=False)
+    moved = (errors.absolute * errors.exceeding(bounds)).max(axis=0)
+    inputs = to_network_inputs(
+        files.summary.front_end, split_samples(golden.inputs, golden.samples)
+    )
+    with suppress(Rejection):  # an input lies at the end of what the model takes
+        by_noise = sandbox.call(
+            measure_output_noise,
+            files.static,
+            files.summary,
+            inputs,
+            step=WorkKind.REFERENCE,
+            what="the reference",
+        )
+        if len(by_noise) != len(specs):
+            raise CompilerCrashed("the reference returned the wrong tolerances")
+        moved = np.fmax(moved, by_noise)
+    shares = [
+        NOISE_MARGIN * error / value_range([values])
+        for spec, error, values in zip(specs, moved, golden.outputs, strict=True)
+        if not is_discrete(spec)
+    ]
+    return min(float(f"{max([FLOAT32_TOLERANCE, *bounds, *shares]):.2g}"), QUANTIZED_TOLERANCE)

@@ -24,7 +24,6 @@ from tinymlaas.contract.tensors import TensorSpec
 from tinymlaas.models import class_names, input_columns
 from tinymlaas.models.column_names import split_name, to_key
 from tinymlaas.models.float_origin import was_quantised_from_float
-from tinymlaas.models.onnx.quantised import has_quantised_activations
 from tinymlaas.models.readings import find_readings
 from tinymlaas.module.archive import Archive
 from tinymlaas.module.golden_files import PROVEN_FILE
@@ -111,9 +110,10 @@ def make_new_weights(
     record = _describe_model(stored, job, files.static)
     _check_header_still_holds(stored, record, files.summary)
     module = with_constants(_as_module_of(stored, job, record), constants)
-    # Only the layers of a quantised ONNX model are proved by a second build that shows them.
+    # Only a quantised model without promised bits needs a second build that shows its layers.
     compiler = bench.compilers.get(job.compiler)
-    prober = compiler if has_quantised_activations(files.summary) else None
+    exact = promises_exactness(compiler.describe(), files.summary, job.task.kernels)
+    prober = compiler if files.quantised and not exact else None
     verdict, ran, tested = _verify(module, job, files, prober, bench)
     module = _with_results(module, verdict, ran)
     notes = (*verdict.coverage.notes, *check_cost(stored, module, ran, cache, max_seconds))
@@ -272,10 +272,14 @@ def _with_results(module: Archive, verdict: Verdict, ran: RunResult) -> Archive:
     footprint = manifest.footprint
     if ran.stack_bytes and ran.stack_bytes > (footprint.stack_bytes or 0):
         footprint = with_stack(footprint, ran.stack_bytes, manifest.target)  # the board's RAM too
+    verification = manifest.verification
+    if verification is not None:  # a measured tolerance belongs to the golden data
+        found = {"numerics": verdict.numerics, "samples": verdict.golden.samples}
+        verification = verification.model_copy(update=found)
     inputs, outputs = ([x.spec for x in side] for side in (manifest.inputs, manifest.outputs))
     return replace(
         module,
-        manifest=manifest.model_copy(update={"footprint": footprint}),
+        manifest=manifest.model_copy(update={"footprint": footprint, "verification": verification}),
         members={**module.members, **encode_golden(verdict.golden, inputs, outputs)},
     )
 

@@ -8,14 +8,22 @@ from pathlib import Path
 
 import numpy as np
 
-from tinymlaas.contract.compiler_names import NATIVE, TFLM, TFLM_ARM, WITH_TVM
+from tinymlaas.contract.compiler_names import TFLM, TFLM_ARM
 from tinymlaas.contract.errors import Failure, Rejection, TinymlaasError
 from tinymlaas.contract.job.jobs import CandidateJob
-from tinymlaas.contract.models.model import ModelSummary
+from tinymlaas.contract.models.model import ModelFormat, ModelSummary
 from tinymlaas.contract.module.compiler import CompilerDescription
 from tinymlaas.contract.module.coverage import Coverage
 from tinymlaas.contract.module.export_check import NOT_CHECKED, ExportCheck
-from tinymlaas.contract.module.manifest import PARTLY_STEPWISE, STEPWISE, Layers, Numerics
+from tinymlaas.contract.module.manifest import (
+    BY_OUTPUTS,
+    IN_STRETCHES,
+    PARTLY_IN_STRETCHES,
+    PARTLY_STEPWISE,
+    STEPWISE,
+    Layers,
+    Numerics,
+)
 from tinymlaas.contract.tensors import TensorSpec
 from tinymlaas.models import export_mark
 from tinymlaas.models.arrays import Array
@@ -24,10 +32,10 @@ from tinymlaas.models.numerics import (
     QUANTIZED_TOLERANCE,
     compare,
     float_tolerances,
-    is_discrete,
     is_within,
     tolerance_usage,
     tolerances,
+    value_range,
 )
 from tinymlaas.models.onnx.quantised import has_quantised_activations
 from tinymlaas.models.tflite import tflm_host
@@ -37,19 +45,41 @@ from tinymlaas.verify.layer_differences import describe_layers
 from tinymlaas.verify.machines import CannotSimulate
 from tinymlaas.verify.reference import budget
 from tinymlaas.verify.reference.budget import GOLDEN_SAMPLES
+from tinymlaas.verify.reference.mixed_models import has_quantised_layers
+from tinymlaas.verify.reference.noisy_models import is_flat
 from tinymlaas.verify.reference.runners import FLOAT64, ModelFiles
 from tinymlaas.verify.sample_errors import Errors, max_differences, pick_nearer, sample_errors
 from tinymlaas.verify.tied_classes import accept_tied_classes
 from tinymlaas.workers.build.arena_comparison import ArenaView
 from tinymlaas.workers.build.converted_verification import ConvertedProbe, verify_via_tflite
-from tinymlaas.workers.build.layer_probe import CannotProbe, LayerProbe, Outputs, can_probe
-from tinymlaas.workers.build.layerwise_verification import verify_each_layer
-from tinymlaas.workers.build.measured_tolerance import measure_golden_tolerance
-from tinymlaas.workers.build.reference_outputs import Reference, measure_tolerance, run_in_float64
+from tinymlaas.workers.build.layer_probe import (
+    CannotProbe,
+    LayerProbe,
+    Outputs,
+    can_probe,
+    is_mixed,
+    list_exact_operators,
+    needs_probe,
+)
+from tinymlaas.workers.build.layerwise_verification import LayerwiseResult, verify_each_layer
+from tinymlaas.workers.build.measured_tolerance import (
+    measure_golden_tolerance,
+    measure_rerun_tolerance,
+)
+from tinymlaas.workers.build.reference_outputs import (
+    Reference,
+    measure_summation_tolerance,
+    measure_tolerance,
+    run_in_float64,
+)
 from tinymlaas.workers.build.weak_checks import flat_outputs, name_unseen_classes, unfilled_warning
 from tinymlaas.workers.compilers.interface import Compiler
 
 _SHOWN = 5  # wrong samples whose layers are compared
+_MIN_GOLDEN_SAMPLES = 2  # so that a self-test notices a constant output
+# Noise on sums counts only if it moves outputs this many times as far as noise on inputs does.
+# Where both reach a sum, the wider allowance would excuse a loop that loses digits.
+_UNREACHED = 8
 _AMPLIFIED = 0.01  # of the range: an error of float32 itself that is worth a remark
 
 
@@ -123,26 +153,58 @@ class Verifier:
         name = _name_with_export(reference.name, export)
         layers: Layers | None
         if stepwise is not None:
-            further, layers, whole = stepwise
-            # The accumulated error is reported, and becomes the tolerance for repeated runs.
-            numerics = _with_achievable_tolerance(expected, got, further.numerics)
-            name += STEPWISE if whole else PARTLY_STEPWISE
-            if whole and self._is_compiler_independent():
-                golden = replace(golden, proven=stack(got))
+            further, proof = stepwise
+            layers = proof.layers
+            golden, numerics = self._prepare_reruns(reference, outputs, golden, further, proof)
+            name += _describe_method(self._summary, proof)
         else:
             self.say("comparing with the reference")
             bounds = self._tolerances(reference, expected)
             decided, remark = self._choose_expected_outputs(reference, golden, got, bounds)
-            bounds = self._widen_for_golden(reference, decided, got, bounds)
-            numerics, layers = self._check_golden_outputs(reference, decided, got, bounds, remark)
             vectors = _replace_leading_outputs(reference.vectors, decided)
+            by_float64 = decided is not golden
+            golden, got, bounds = self._allow_for_rounding(reference, decided, outputs, bounds)
+            numerics, layers = self._check_golden_outputs(reference, golden, got, bounds, remark)
             further = self._check_each(reference, vectors, outputs, decided, sequence=True)
             numerics = _worse_numerics(numerics, further.numerics, self._summary.outputs)
-            if decided is not golden or further.by_float64:
-                golden, further = decided, replace(further, by_float64=True)
+            if by_float64 or further.by_float64:
+                further = replace(further, by_float64=True)
                 name += f" and {FLOAT64}"
-        coverage = self._build_coverage(reference, further).model_copy(update={"export": export})
-        return Verdict(name, numerics, golden, coverage, layers)
+        by_outputs = is_mixed(self._summary) and (stepwise is None or layers is None)
+        found = {"export": export, "outputs_only": by_outputs}
+        coverage = self._build_coverage(reference, further).model_copy(update=found)
+        return Verdict(name + BY_OUTPUTS * by_outputs, numerics, golden, coverage, layers)
+
+    def _prepare_reruns(
+        self,
+        reference: Reference,
+        outputs: Outputs,
+        golden: Vectors,
+        total: ComparisonResult,
+        proof: LayerwiseResult,
+    ) -> tuple[Vectors, Numerics]:
+        """Return the golden vectors of a module that was verified in stretches, and its errors.
+
+        These are the `total` errors that have accumulated, with the tolerance for later runs.
+        """
+        specs = self._summary.outputs
+        got = outputs[: golden.samples]
+        expected = split_samples(golden.outputs, golden.samples)
+        numerics = _with_achievable_tolerance(expected, got, total.numerics)
+        proven = replace(golden, proven=stack(got))
+        is_onnx = self._summary.format is ModelFormat.ONNX
+        if is_onnx and not is_mixed(self._summary):
+            # Integers are the same with every C compiler.
+            in_integers = self.job.task.options.get("integer-onnx") != "off"
+            return proven if proof.whole and in_integers else golden, numerics
+        room = measure_rerun_tolerance(self.files, reference.vectors, stack(outputs), golden)
+        if room < QUANTIZED_TOLERANCE:
+            numerics = numerics.model_copy(update={"tolerance": room})
+        # A manifest has one tolerance, which later runs do not apply to all types of outputs.
+        usual = tolerances(specs, expected, stepped=is_onnx and room >= QUANTIZED_TOLERANCE)
+        bounds = widen_tolerances(specs, usual, numerics.tolerance)
+        bounds = [min(each, numerics.tolerance) for each in bounds]
+        return golden if is_within(compare(expected, got, bounds)) else proven, numerics
 
     def verify_arenas(self, reference: Reference, view: ArenaView, arenas: Sequence[bytes]) -> int:
         """Verify the tensors that a run has left in its `arenas`, and return how many there are.
@@ -195,14 +257,48 @@ class Verifier:
             reference, golden.outputs, exact, errors.exceeding(bounds)
         )
 
-    def _widen_for_golden(
-        self, reference: Reference, golden: Vectors, got: Outputs, bounds: list[float]
-    ) -> list[float]:
-        """Return `bounds`, widened to what rounding can do if the golden outputs exceed them."""
-        if is_within(compare(split_samples(golden.outputs, golden.samples), got, bounds)):
-            return bounds
+    def _allow_for_rounding(
+        self, reference: Reference, golden: Vectors, outputs: Outputs, bounds: list[float]
+    ) -> tuple[Vectors, Outputs, list[float]]:
+        """Return the golden vectors, the module's outputs for them and the bounds to check.
+
+        If the outputs exceed `bounds`, these are widened to what rounding can do. If that is too
+        little, ill-conditioned inputs are left out instead, since no firmware could repeat them.
+        """
+        got = outputs[: golden.samples]
+        expected = split_samples(golden.outputs, golden.samples)
+        if is_within(compare(expected, got, bounds)):
+            return golden, got, bounds
         measured = measure_golden_tolerance(self.files, reference.name, golden)
-        return widen_tolerances(self._summary.outputs, bounds, measured)
+        wider = widen_tolerances(self._summary.outputs, bounds, measured)
+        if is_within(compare(expected, got, wider)):
+            return golden, got, wider
+        linked = self._summary.stateful
+        kept = _find_passing_samples(golden, got, bounds, linked=linked)
+        samples = enumerate(split_samples(golden.inputs, golden.samples))
+        # One random input may lie at a threshold by chance, but several show a fault.
+        ordinary = sum(number not in kept and not is_flat(each) for number, each in samples)
+        if (ordinary > 1 and not linked) or not self._is_explained_by_rounding(reference, outputs):
+            return golden, got, wider
+        if kept.size < _MIN_GOLDEN_SAMPLES:
+            return replace(golden, proven=stack(got)), got, wider
+        return golden.select(kept), [got[number] for number in kept], bounds
+
+    def _is_explained_by_rounding(self, reference: Reference, outputs: Outputs) -> bool:
+        """Return whether a float module passes most inputs, and rounding explains the rest."""
+        golden = reference.golden
+        if self.files.quantised or measure_golden_tolerance(
+            self.files, reference.name, golden, only_dynamic_range=True
+        ):
+            return False
+        without_layers = replace(self, compiler=None)
+        try:
+            found = without_layers._check_each(
+                reference, reference.vectors, outputs, golden, sequence=True
+            )
+        except OutputMismatch:
+            return False
+        return 0 < 2 * found.inconclusive <= len(outputs)
 
     def _can_use_float64_reference(self, reference: Reference) -> bool:
         """Return whether a float64 evaluation of the model can serve as a second reference."""
@@ -270,11 +366,12 @@ class Verifier:
         self, reference: Reference, golden: Vectors, got: Outputs, bounds: Sequence[float], why: str
     ) -> tuple[Numerics, Layers | None]:
         """Check a module's golden outputs against fixed `bounds`, as firmware will."""
-        numerics = compare(split_samples(golden.outputs, golden.samples), got, bounds)
+        expected = split_samples(golden.proven or golden.outputs, golden.samples)
+        numerics = compare(expected, got, bounds)
         layers, finding = None, ""
         if not numerics.bit_exact and numerics.max_rel_error > FLOAT32_TOLERANCE:
             failed = not is_within(numerics)
-            layers, finding = self._find_bad_layer(reference, reference.golden, got, failed=failed)
+            layers, finding = self._find_bad_layer(reference, golden, got, failed=failed)
         if not is_within(numerics):
             raise self._mismatch_error(
                 reference, numerics.max_rel_error, numerics.tolerance, "", finding, why
@@ -328,13 +425,16 @@ class Verifier:
             part = vectors.select(asked)
             leeway[asked] = measure_tolerance(self.files, reference.name, part, sequence=sequence)
             wrong = errors.exceeding(bounds, leeway)
+            if wrong.any() and not self.files.quantised and self._summary.trees is None:
+                inside = measure_summation_tolerance(self.files, part)
+                unreached = inside > _UNREACHED * leeway[asked]
+                leeway[asked] = np.where(unreached, inside, leeway[asked])
+                wrong = errors.exceeding(bounds, leeway)
         if wrong.any():
             failed = np.flatnonzero(wrong.any(axis=1))
             shown = np.arange(failed[0] + 1) if linked else failed[:_SHOWN]
             finding = ""
-            if not has_quantised_activations(self._summary) and (
-                sequence or not self._summary.stateful
-            ):
+            if not needs_probe(self._summary) and (sequence or not self._summary.stateful):
                 ran = [outputs[n] for n in shown]
                 finding = self._find_bad_layer(reference, vectors.select(shown), ran, failed=True)[
                     1
@@ -352,48 +452,60 @@ class Verifier:
 
     def _verify_layer_by_layer(
         self, reference: Reference, outputs: Outputs, golden: Vectors, *, sequence: bool = True
-    ) -> tuple[ComparisonResult, Layers, bool] | None:
-        """Verify a quantised ONNX model layer by layer; None if the module exposes no layers.
+    ) -> tuple[ComparisonResult, LayerwiseResult] | None:
+        """Verify a module in stretches; None if its model needs none, or cannot be cut into any.
 
-        Returns the end-to-end errors, the per-layer errors, and whether every requantisation was
-        visible.
+        Returns the end-to-end errors, and what the stretches have shown.
         """
-        if self.compiler is None or not has_quantised_activations(self._summary):
+        if self.compiler is None:
+            return None
+        converted = has_quantised_activations(self._summary) and (
+            self.compiler.describe().needs_converted(self._summary)
+        )
+        probe = (ConvertedProbe if converted else LayerProbe)(
+            self.job, self.compiler, self.files.static, exact=False, cache=self.cache, stepwise=True
+        )
+        if not self._needs_stretches(probe, reference, outputs, generated=sequence):
             return None
         self.say("comparing layer by layer")
-        given = self.job, self.compiler, self.files.static, False, self.cache
-        judged = reference, outputs, GOLDEN_SAMPLES if sequence else 0
-        if self.compiler.describe().needs_converted(self._summary):
-            proof = verify_via_tflite(ConvertedProbe(*given), *judged)
+        if isinstance(probe, ConvertedProbe):
+            proof = verify_via_tflite(probe, reference, outputs, golden, generated=sequence)
         else:
-            proof = verify_each_layer(LayerProbe(*given), *judged)
+            proof = verify_each_layer(probe, reference, outputs, golden, generated=sequence)
         if proof is None:
             return None
-        specs, vectors = self._summary.outputs, reference.vectors
-        # After a rounding step that the module hides, the predicted class may differ.
-        bounds = [
-            tight if not loose else np.inf if is_discrete(spec) else QUANTIZED_TOLERANCE
-            for spec, tight, loose in zip(specs, float_tolerances(specs), proof.loose, strict=False)
-        ]
-        last = replace(vectors, outputs=stack(proof.outputs))
-        rest = self._check_each(reference, last, outputs, golden, sequence=sequence, bounds=bounds)
-        total = compare([vectors.outputs], [stack(outputs)], [1.0] * len(specs))
-        apart = max_differences(last.outputs, stack(outputs))[:, np.isinf(bounds)].any(axis=1)
-        return (
-            ComparisonResult(
-                total, rest.inconclusive + int(apart.sum()), layers_on_host=proof.on_host
-            ),
-            proof.layers,
-            not any(proof.loose),
+        got = stack(outputs)
+        last = replace(reference.vectors, outputs=stack(proof.outputs))
+        linked = sequence or self._summary.stateful
+        rest = self._check_each(
+            reference, last, outputs, golden, sequence=linked, bounds=proof.bounds
         )
+        total = compare([reference.vectors.outputs], [got], [1.0] * len(got))
+        apart = max_differences(last.outputs, got)[:, np.isinf(proof.bounds)].any(axis=1)
+        inconclusive = min(proof.inconclusive + rest.inconclusive + int(apart.sum()), len(outputs))
+        return ComparisonResult(total, inconclusive, layers_on_host=proof.on_host), proof
 
-    def _is_compiler_independent(self) -> bool:
-        """Return whether a quantised ONNX model computes the same with every C compiler."""
-        from tinymlaas.compiler.lower.onnx_operators import INTEGER_OPERATORS
-
-        uses = self._summary.operators
-        known = all(use.name in INTEGER_OPERATORS.get(use.dtype, ()) for use in uses)
-        return known and self.job.task.options.get("integer-onnx") != "off"
+    def _needs_stretches(
+        self, probe: LayerProbe, reference: Reference, outputs: Outputs, *, generated: bool
+    ) -> bool:
+        """Return whether no single tolerance suits all layers that lead to the `outputs`."""
+        summary = self._summary
+        facts = reference.facts
+        if not has_quantised_layers(summary):
+            return has_quantised_activations(summary)
+        if self.exact and facts.exact:
+            return False
+        if not facts.exact and facts.remark and facts.second:  # LiteRT has overruled TFLM
+            return False
+        if is_mixed(summary):
+            if generated:
+                return True
+        elif not (probe.can_compare_layers and probe.exact_operators):
+            return False
+        # Outputs that are the reference's need no explanation, which saves a build.
+        expected = reference.vectors.outputs
+        errors = sample_errors(expected, stack(outputs), expected, stepped=False)
+        return bool(errors.exceeding(float_tolerances(summary.outputs)).any())
 
     def _find_bad_layer(
         self, reference: Reference, vectors: Vectors, outputs: Outputs, *, failed: bool
@@ -431,14 +543,7 @@ def promises_exactness(
     compiler: CompilerDescription, summary: ModelSummary, kernels: str = ""
 ) -> bool:
     """Return whether `compiler` claims bit-exact results for every operator of the model."""
-    if (compiler.name, kernels) == (NATIVE, WITH_TVM):  # TVM computes its layers in float
-        return False
-    exact = {
-        (support.dtype, operator)
-        for support in compiler.operators
-        if support.exact and support.format == summary.format
-        for operator in support.operators
-    }
+    exact = list_exact_operators(compiler, summary.format, kernels)
     return all((use.dtype, use.name) in exact for use in summary.operators)
 
 
@@ -470,6 +575,33 @@ def recheck_with_second(verdict: Verdict, reference: Reference, outputs: Outputs
 def _name_with_export(reference: str, export: ExportCheck) -> str:
     """Return a manifest's text for its reference; released versions would refuse a new field."""
     return f"{reference} (export: {export.text})"
+
+
+def _describe_method(summary: ModelSummary, proof: LayerwiseResult) -> str:
+    """Return the suffix of a manifest's reference that says how the layers were compared."""
+    if proof.layers is None:
+        return ""
+    if summary.format is ModelFormat.ONNX:
+        return STEPWISE if proof.whole else PARTLY_STEPWISE
+    return IN_STRETCHES if proof.whole else PARTLY_IN_STRETCHES
+
+
+def _find_passing_samples(
+    golden: Vectors, got: Outputs, bounds: Sequence[float], *, linked: bool
+) -> Array:
+    """Return the indices of golden samples that are within `bounds` of their own outputs' range.
+
+    If the samples are `linked` by state, they end before the first that is not.
+    """
+    errors = max_differences(golden.outputs, stack(got))
+    kept = np.arange(golden.samples)
+    while kept.size:
+        ranges = np.array([value_range([each[kept]]) for each in golden.outputs])
+        passes = (errors[kept] / ranges <= np.array(bounds)).all(axis=1)
+        if passes.all():
+            break
+        kept = kept[np.logical_and.accumulate(passes) if linked else passes]
+    return kept
 
 
 def _outliers(beyond: Array, *, linked: bool) -> Array:

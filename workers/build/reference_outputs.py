@@ -36,6 +36,7 @@ from tinymlaas.verify.reference import budget, inner_tensors, jobs
 from tinymlaas.verify.reference.budget import GOLDEN_SAMPLES
 from tinymlaas.verify.reference.inner_tensors import InnerTensors
 from tinymlaas.verify.reference.jobs import Effort, GoldenVectors
+from tinymlaas.verify.reference.rounding_tolerance import measure_summation_error
 from tinymlaas.verify.reference.runners import ModelFiles
 from tinymlaas.workers.build.model_inspection import check_size_limits
 
@@ -191,6 +192,17 @@ def measure_tolerance(files: ModelFiles, name: str, vectors: Vectors, *, sequenc
     found = sandbox.call(
         jobs.measure_tolerance, files, samples, name, sequence, **_sandbox_job(files)
     )
+    return _validate_tolerances(found, vectors)
+
+
+def measure_summation_tolerance(files: ModelFiles, vectors: Vectors) -> Array:
+    """Measure the same as `measure_tolerance` for the rounding of sums inside a float model."""
+    samples = split_samples(vectors.inputs, vectors.samples)
+    found = sandbox.call(measure_summation_error, files, samples, **_sandbox_job(files))
+    return _validate_tolerances(found, vectors)
+
+
+def _validate_tolerances(found: Array, vectors: Vectors) -> Array:
     if found.shape != (vectors.samples, len(vectors.outputs)) or not (found >= 0).all():
         raise CompilerCrashed("the reference returned the wrong tolerances")
     return found

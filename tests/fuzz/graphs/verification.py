@@ -1,7 +1,7 @@
 """``python -m tests.fuzz.graphs.verification FIRST COUNT``: the product passes right modules.
 
 The other tests of random graphs judge by a comparison of their own. This one uses the product's
-inputs and rules, on the host. It leaves out quantised ONNX, which needs a second build.
+inputs and rules, on the host.
 """
 
 from __future__ import annotations
@@ -16,7 +16,6 @@ from benchmarks.planted_faults import Check, make_native_job, without_sandbox
 from tests.fuzz.graphs import cases
 from tests.fuzz.graphs.__main__ import Apart
 from tinymlaas.contract.errors import Rejection
-from tinymlaas.models.onnx.quantised import has_quantised_activations
 from tinymlaas.models.summary import inspect
 from tinymlaas.verify.reference.runners import ModelFiles
 from tinymlaas.workers.build.reference_outputs import make_reference
@@ -34,7 +33,7 @@ def verify_graph(seed: int) -> str:
             files = ModelFiles(found.summary, found.model, data)
             job = make_native_job(files, cases.options_for(case, native.describe().options))
             task = job.task.model_copy(update={"target": cases.TARGETS[case.target]})
-            if has_quantised_activations(found.summary) or native.supports(task).reasons:
+            if native.supports(task).reasons:
                 return LEFT_OUT
             module = FaultyModule(task, found.model, Path(folder), "-O0")
             reference = make_reference(files)
@@ -52,7 +51,7 @@ def main() -> int:
     for seed in range(first, first + count):
         verdict = apart(verify_graph, seed) or "crashed"
         if verdict not in (PASSED, PASSED_INSIDE, LEFT_OUT):
-            print(seed, verdict)
+            print(seed, verdict, flush=True)
             verdict = "failed"
         verdicts[verdict] += 1
         if verdicts.total() % 50 == 0:

@@ -21,7 +21,7 @@ from tinymlaas.graph import Graph, from_tflite
 from tinymlaas.graph.convert import convert_and_check
 from tinymlaas.models.reference import open_reference
 from tinymlaas.models.summary import summarise
-from tinymlaas.verify.reference.stepwise import run_by_layer
+from tinymlaas.verify.reference.stepwise.onnx_stretches import OnnxStretches
 from tinymlaas.workers.build.converted_verification import run_converted_layers
 
 
@@ -31,7 +31,8 @@ def checked(model: bytes, steps: int = 1) -> Graph:
     data, summary = convert_and_check(model, summarise(model, ONNX))
     taps, ran = run_converted_layers(model, inputs)
     count = len(summary.outputs)
-    wanted = run_by_layer(model, inputs, taps, [each[count:] for each in ran]).results
+    stretches = OnnxStretches(model, summarise(model, ONNX), taps, inputs[0])
+    wanted = [each.values.values() for each in stretches.run(inputs, ran)]
     interpreter = open_reference(data, summary.format, DType.INT8)
     for given, ours, theirs in zip(inputs, ran, wanted, strict=True):
         for one, other in zip(interpreter.run(given), ours, strict=False):

@@ -58,6 +58,7 @@ class Coverage(Model):
     build for the host. `searched` counts the calls of a reference on the host, by which the inputs
     were chosen. `unseen_classes` won for no input; each has its name, if there is one. If the model
     is a `detector`, which has one score, class 1 means that it fires.
+    `outputs_only` says that the model has integer and float layers, and the module shows none.
     """
 
     inputs: int
@@ -75,6 +76,7 @@ class Coverage(Model):
     searched: int = omittable(0)
     unseen_classes: tuple[UnseenClass, ...] = omittable(())
     detector: bool = omittable(False)
+    outputs_only: bool = omittable(False)
 
     def weighed(self) -> Coverage:
         """Return a copy in which `weak` says whether a wrong module could have passed."""

@@ -126,6 +126,11 @@ class Layers(Model):
 PARTLY_STEPWISE = ", each layer within one step, or 15% after a hidden rounding"
 STEPWISE = ", each layer within one step"
 """Suffix of `Verification.reference` if layers were checked instead of the outputs' tolerance."""
+PARTLY_IN_STRETCHES = ", in stretches, or within 15% after a hidden rounding"
+IN_STRETCHES = ", in stretches"
+"""The same for a TFLite model, each of whose stretches has the tolerance of its own layers."""
+BY_OUTPUTS = ", by its outputs only"
+"""Suffix of `Verification.reference` for a mixed model whose module shows no layers."""
 NOT_VERIFIED = ", not verified: the chip has its own arithmetic"
 """Suffix of `Verification.reference` for a module that is judged by its loss."""
 

@@ -87,6 +87,8 @@ def build_example(archive: Archive) -> SelfTestExample:
         shares = float_tolerances(specs)
     elif proven is not None and stepped:  # per-layer rounding errors may add up to more
         shares = [share and max(share, proven.tolerance) for share in shares]
+    elif proven is not None and proven.tolerance and len(specs) == 1:
+        shares = [proven.tolerance]
     elif proven is not None:
         shares = widen_tolerances(specs, shares, proven.tolerance)
     # Versions that stored no coverage did not say whether a module has state either.

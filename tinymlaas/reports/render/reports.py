@@ -14,7 +14,9 @@ from rich.text import Text
 from tinymlaas.contract.front_ends.stream import Hit
 from tinymlaas.contract.models.model import ModelSummary
 from tinymlaas.contract.module.manifest import (
+    IN_STRETCHES,
     NOT_VERIFIED,
+    PARTLY_IN_STRETCHES,
     PARTLY_STEPWISE,
     STEPWISE,
     RegionUse,
@@ -250,7 +252,9 @@ def verification_table(found: Verification) -> Table:
     table.add_row("ran on", f"{found.machine} ({simulator or 'as stated by its user'})")
     table.add_row("reference", f"{found.reference}, {found.samples} golden samples")
     table.add_row("max abs error", f"{numerics.max_abs_error:.3g}")
-    stepwise = found.reference.endswith((STEPWISE, PARTLY_STEPWISE))
+    stepwise = found.reference.endswith(
+        (STEPWISE, PARTLY_STEPWISE, IN_STRETCHES, PARTLY_IN_STRETCHES)
+    )
     allowed = "these steps added up" if stepwise else f"allowed {numerics.tolerance:g}"
     if found.reference.endswith(NOT_VERIFIED):
         allowed = "no limit"

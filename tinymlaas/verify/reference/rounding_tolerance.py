@@ -9,6 +9,7 @@ module exceeds its tolerance, and the model in float64 does not give the module'
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
+from contextlib import suppress
 from dataclasses import replace
 from typing import Protocol
 
@@ -19,14 +20,22 @@ from tinymlaas.contract.models.model import ModelFormat
 from tinymlaas.models.arrays import Array
 from tinymlaas.models.numerics import WORST, is_discrete
 from tinymlaas.models.reference import Place, Reference, open_reference
-from tinymlaas.verify.reference.dynamic_range import find_rounding_layers, make_noisy_models
+from tinymlaas.module.golden_vectors import stack
 from tinymlaas.verify.reference.front_ends import to_network_inputs
+from tinymlaas.verify.reference.noisy_models import (
+    NOISE_MARGIN,
+    NOISE_PATTERNS,
+    add_noise_to_sums,
+    choose_noise_margins,
+    find_rounding_layers,
+    make_noisy_models,
+)
 from tinymlaas.verify.reference.random_inputs import InputGenerator, Sample
 from tinymlaas.verify.reference.runners import ModelFiles, RuntimeFactory
 from tinymlaas.verify.sample_errors import max_differences
 
 _SHAKES, _ULPS = 4, 4
-_MARGIN, _STEP_MARGIN = 4.0, 2.0
+_STEP_MARGIN = 2.0
 _SUM_MARGIN = 6.0  # a plain loop over a short sum errs more than the vector lanes of a reference
 _TIE = 1e-5
 
@@ -61,7 +70,7 @@ def measure_rounding_error(
         return found
 
     dynamic = has_dynamic_range(files)
-    margin = _STEP_MARGIN if files.quantised or dynamic else _MARGIN
+    margin = _STEP_MARGIN if files.quantised or dynamic else NOISE_MARGIN
     found = moved(1 if dynamic else _SHAKES, outwards=False) * margin
     if not files.quantised and not dynamic:
         # Changes in random directions cancel in a mean, and hardly change how it is rounded.
@@ -75,6 +84,31 @@ def measure_rounding_error(
     if any(discrete):
         found[np.ix_(_find_near_ties(files, samples), discrete)] = WORST
     return found
+
+
+def measure_summation_error(files: ModelFiles, samples: Sequence[Sample]) -> Array:
+    """Return the error that the rounding of a float model's sums can cause, by sample and output.
+
+    The `samples` are one sequence. Unlike noise on them, this also reaches an input of zeros.
+    """
+
+    def run(model: bytes, open_runtime: Callable[[RuntimeFactory], Reference]) -> Sequence[Array]:
+        runtimes = RuntimeFactory(replace(files, static=model, source=None), samples[0])
+        return stack([*map(open_runtime(runtimes).run, samples)])
+
+    nothing = np.zeros((len(samples), len(files.summary.outputs)))
+    if has_dynamic_range(files):  # `measure_rounding_error` has added noise inside it
+        return nothing
+    form = files.summary.format
+    margins = choose_noise_margins(samples, linked=files.summary.stateful)[:, None]
+    # In float32, the noise would also measure the errors of the reference's own functions.
+    for open_runtime in (RuntimeFactory.open_float64_runtime, RuntimeFactory.open_standard):
+        with suppress(Rejection):
+            expected = run(files.static, open_runtime)
+            models = (add_noise_to_sums(files.static, form, n) for n in range(NOISE_PATTERNS))
+            moved = [max_differences(expected, run(model, open_runtime)) for model in models]
+            return np.asarray(margins * np.max(moved, axis=0))
+    return nothing
 
 
 def has_dynamic_range(files: ModelFiles) -> bool:

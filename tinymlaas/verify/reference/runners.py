@@ -32,6 +32,11 @@ from tinymlaas.models.reference import (
 from tinymlaas.models.tflite import tflm_host
 from tinymlaas.verify.reference.float64 import widen
 from tinymlaas.verify.reference.front_ends import FrontEndReference
+from tinymlaas.verify.reference.mixed_models import (
+    MixedReference,
+    choose_reference_type,
+    is_mixed_tflite,
+)
 from tinymlaas.verify.reference.streams import StreamReference
 
 _MAX_CALLS = 300_000  # of Python functions in ONNX's evaluator, about a quarter of a second
@@ -107,7 +112,7 @@ class RuntimeFactory:
             raise UnsupportedModel("ONNX's evaluator keeps no tensors between operators")
         if self._onnx:
             return self._wrap_model(_open_onnx_evaluator(self._model, self._summary))
-        if self._summary.dtype in _INTEGER:
+        if choose_reference_type(self._summary) in _INTEGER:
             return self._wrap_model(self._open_exact(keep))
         if not tflm_host.available():
             raise UnsupportedModel("tflite-micro is not installed")
@@ -117,7 +122,10 @@ class RuntimeFactory:
         try:
             return open_exact_reference(self._static, keep)
         except UnsupportedModel as error:
-            if not tflm_host.available():
+            if is_mixed_tflite(self._summary):
+                if not keep:
+                    return MixedReference(self._static)
+            elif not tflm_host.available():
                 self.remark = (
                     f"{error}, so modules are compared with LiteRT, within a tolerance; "
                     "on Linux for x86-64, tflite-micro has more operators"
@@ -142,10 +150,10 @@ class RuntimeFactory:
     def openers_by_priority(self) -> list[Callable[..., Reference]]:
         """Return both reference runtimes, starting with the one that modules must match.
 
-        For integers that is TFLM or its stand-in. CMSIS-NN and our own kernels round as its kernels
-        do, while LiteRT's sometimes round differently.
+        With any integer layer that is TFLM or its stand-in. CMSIS-NN and our own kernels round as
+        its kernels do, while LiteRT's sometimes round differently.
         """
-        integer = not self._onnx and self._summary.dtype in _INTEGER
+        integer = not self._onnx and choose_reference_type(self._summary) in _INTEGER
         return (
             [self.open_second, self.open_standard]
             if integer

@@ -11,6 +11,7 @@ import numpy as np
 
 from tinymlaas.contract.errors import UnsupportedModel
 from tinymlaas.contract.models.model import ModelSummary
+from tinymlaas.contract.tensors import DType
 from tinymlaas.models.arrays import Array
 from tinymlaas.models.numerics import compare, is_discrete, is_within, tolerances
 from tinymlaas.verify.reference import budget
@@ -22,6 +23,7 @@ from tinymlaas.verify.reference.decisions import (
     is_saturated,
     wins_clearly,
 )
+from tinymlaas.verify.reference.mixed_models import is_mixed_tflite
 from tinymlaas.verify.reference.random_inputs import InputGenerator, Sample, flatten_sample
 
 Run = Callable[[Sample], list[Array]]
@@ -242,7 +244,10 @@ class InputSearch:
         Its sigmoid is a table, of which each value reads one entry.
         """
         spec = self._summary.outputs[self._scored]
-        if self._watch.logits is None or spec.size != 1 or spec.dtype.itemsize != 1 or count <= 0:
+        layers = {(use.name, use.dtype) for use in self._summary.operators}
+        in_mixed_model = is_mixed_tflite(self._summary) and ("LOGISTIC", DType.INT8) in layers
+        has_table = spec.dtype.itemsize == 1 or in_mixed_model
+        if self._watch.logits is None or spec.size != 1 or not has_table or count <= 0:
             return []
         found = {trial.margins[1]: trial for trial in pool}
         gaps, end = deque(pairwise(found[logit] for logit in sorted(found))), self.calls + 2 * count

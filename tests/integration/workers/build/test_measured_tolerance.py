@@ -10,13 +10,15 @@ import pytest
 from tests.integration.workers.build.networks import build_with
 from tests.integration.workers.build.planted import Misled
 from tests.integration.workers.compilers.tvm.tflite_models import Op, Tensor, build
+from tests.unit.compiler.onnx_networks import Net
 from tests.unit.compiler.test_loops import looping
 from tinymlaas.contract.results.report import CandidateStatus
 from tinymlaas.models.reference import TfliteReference
 from tinymlaas.module.archive import read_archive
 from tinymlaas.module.exports.example import build_example
+from tinymlaas.module.golden_vectors import decode_golden
 from tinymlaas.storage import keys
-from tinymlaas.verify.reference.dynamic_range import find_rounding_layers, make_noisy_models
+from tinymlaas.verify.reference.noisy_models import find_rounding_layers, make_noisy_models
 from tinymlaas.verify.replay.archive_run import replay_golden
 
 ROWS, UNITS = 150, 32
@@ -106,6 +108,45 @@ def test_sums_that_cancel_on_a_golden_input_refuse_only_a_wrong_module(cache):
     numerics = read_module(model, cache, log_spectrum(nudged=True)).manifest.verification.numerics
     assert 1e-4 < numerics.tolerance <= 0.01
     report = build_twin(model, log_spectrum(gain=1.01), cache)[0].report
+    assert report.status is CandidateStatus.FAILED
+
+
+def normalised_logarithm(form: str, mean_factor: float = 1.0) -> bytes:
+    """A normalisation of logarithms, which magnifies the last place of a flat input's mean."""
+    shape = (1, 100)
+    if form == "onnx":
+        n = Net(*shape)
+        x = n("Log", n("Add", n("Mul", "x", "x"), 1e-7))
+        centred = n("Sub", x, n("Mul", n("ReduceMean", x), mean_factor))
+        variance = n("Add", n("ReduceMean", n("Mul", centred, centred)), 1e-11)
+        return n.model(n("Div", centred, n("Sqrt", variance)))
+    tensors = [Tensor(shape), Tensor((1,), "int32", np.int32([1]))]
+    tensors += [Tensor((1,), data=np.float32([each])) for each in (1e-7, mean_factor, 1e-11)]
+    operators = []
+
+    def add(name: str, *inputs: int) -> int:
+        reduces = name == "MEAN"
+        tensors.append(Tensor((1, 1) if reduces else tensors[inputs[0]].shape))
+        options = ("ReducerOptions", {"keepDims": True}) if reduces else (f"{name.title()}Options",)
+        operators.append(Op(name, inputs, [len(tensors) - 1], *(options if inputs[1:] else ())))
+        return len(tensors) - 1
+
+    x = add("LOG", add("ADD", add("MUL", 0, 0), 2))
+    centred = add("SUB", x, add("MUL", add("MEAN", x, 1), 3))
+    variance = add("ADD", add("MEAN", add("MUL", centred, centred), 1), 4)
+    result = add("DIV", centred, add("SQRT", variance))
+    return build(tensors, operators, [0], [result])
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("form", ["onnx", "tflite"])
+def test_ill_conditioned_golden_input_is_left_out_and_widens_no_tolerance(form, cache):
+    model = normalised_logarithm(form)
+    archive = read_module(model, cache, normalised_logarithm(form, 1 + 2.0**-22))
+    assert archive.manifest.verification.numerics.tolerance == 1e-4
+    assert all(each.any() for each in decode_golden(archive.members).inputs[0])
+    replay_golden(archive, cache)
+    report = build_twin(model, normalised_logarithm(form, 1.002), cache)[0].report
     assert report.status is CandidateStatus.FAILED
 
 

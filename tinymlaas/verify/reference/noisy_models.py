@@ -1,0 +1,166 @@
+"""Adds noise of the size of rounding errors inside a model, where noise on inputs does not reach.
+
+A dynamic-range TFLite model has int8 weights and float activations, and each layer rounds its input
+to 8 bits. The last bit of a tanh may move a value to the next step, and later layers carry that on.
+
+In any model, the mean of equal values is off by a last place, which a normalisation then magnifies.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterator, Sequence
+from copy import copy
+from typing import Any
+
+import numpy as np
+
+from tinymlaas.contract.models.model import ModelFormat
+from tinymlaas.models.arrays import Array
+from tinymlaas.models.tflite.editing import add_buffer, pack, unpack
+from tinymlaas.models.tflite.model import read_tflite
+
+_NOISE = 2.0**-15
+"""A share of each value, and at most 1/256 of a step. It also covers a value of half a step whose
+error is one last place of the tensor's largest."""
+_PRODUCTS = ("BATCH_MATMUL", "CONV_2D", "DEPTHWISE_CONV_2D", "FULLY_CONNECTED")
+_TFLITE_SUMS = (*_PRODUCTS, "AVERAGE_POOL_2D", "MEAN", "SUM")
+_ONNX_SUMS = (
+    "AveragePool",
+    "Conv",
+    "Gemm",
+    "GlobalAveragePool",
+    "GroupNormalization",
+    "InstanceNormalization",
+    "LayerNormalization",
+    "MatMul",
+    "MeanVarianceNormalization",
+    "ReduceMean",
+    "ReduceSum",
+)
+_FLOAT_NOISE = 4 * float(np.finfo(np.float32).eps)
+_FLAT_FACTOR = 16
+
+NOISE_PATTERNS = 6
+NOISE_MARGIN = 4.0
+"""A right module may be this many times as far from the reference as the noise moves that."""
+
+
+def is_flat(sample: Sequence[Array]) -> bool:
+    """Return whether one of a sample's inputs has the same value in all of its several elements."""
+    return any(each.size > 1 and each.min() == each.max() for each in sample)
+
+
+def choose_noise_margins(samples: Sequence[Sequence[Array]], *, linked: bool) -> Array:
+    """Return the `NOISE_MARGIN` for each of the `samples`, which may be `linked` by state.
+
+    It is wider for a flat input, since a sum of equal terms rounds the same way in every addition.
+    """
+    flat = np.array([*map(is_flat, samples)])
+    flat = np.logical_or.accumulate(flat) if linked else flat
+    return np.where(flat, _FLAT_FACTOR * NOISE_MARGIN, NOISE_MARGIN)
+
+
+def draw_factors(shape: tuple[int, ...], pattern: int, seed: int) -> Array:
+    """Return factors that move a tensor's floats by a few last places; `seed` is the tensor's.
+
+    An odd `pattern` is the opposite of the one before it. The first two move all elements the same
+    way, since random changes cancel in a sum.
+    """
+    random = np.random.RandomState([pattern // 2, seed])
+    signs = random.choice((-1, 1), shape) if pattern > 1 else 1
+    noise = (-1) ** pattern * signs * random.uniform(0.5, 1, shape) * _FLOAT_NOISE
+    return np.asarray(1 + noise, "<f4")
+
+
+def add_noise_to_sums(data: bytes, form: ModelFormat, pattern: int) -> bytes:
+    """Return a static model with noise before and after each layer that adds up floats."""
+    if form is ModelFormat.ONNX:
+        return add_onnx_noise(data, pattern, _ONNX_SUMS)
+    tree = unpack(data)
+    graph = read_tflite(data).graphs[0]
+    sums = {each.outputs[0] for each in graph.operators if each.name in _TFLITE_SUMS}
+    inserted = 0
+    for index, operator in enumerate(graph.operators):
+        for operand, number in enumerate(operator.inputs):
+            is_summed = operator.name in _TFLITE_SUMS and operand == 0
+            if (is_summed or number in sums) and graph.tensors[number].type == "FLOAT32":
+                factor = _insert_mul(tree, tree.subgraphs[0], index + inserted, operand)
+                inserted += 1
+                values = draw_factors(graph.tensors[number].shape, pattern, index)
+                tree.buffers[factor.buffer].data = np.frombuffer(values.tobytes(), np.uint8)
+    return pack(tree)
+
+
+def add_onnx_noise(data: bytes, pattern: int, operators: Collection[str] = ()) -> bytes:
+    """Return a static model with noise before and after these `operators`, or else all."""
+    import onnx
+
+    model = onnx.shape_inference.infer_shapes(onnx.load_from_string(data))
+    graph = model.graph
+    types = {x.name: x.type.tensor_type for x in (*graph.input, *graph.value_info, *graph.output)}
+    computed = {x.name for x in graph.input} - {x.name for x in graph.initializer}
+    results = {node.output[0] for node in graph.node if node.op_type in operators}
+    nodes: list[Any] = []
+    for node in graph.node:
+        if computed.intersection(node.input):
+            computed.update(filter(None, node.output))
+        for operand, name in enumerate(node.input):
+            kind = types.get(name) if name in computed else None
+            chosen = not operators or node.op_type in operators or name in results
+            if chosen and kind is not None and kind.elem_type == onnx.TensorProto.FLOAT:
+                shape = tuple(each.dim_value or 1 for each in kind.shape.dim)
+                factor = f"tinymlaas_noise_{len(nodes)}"
+                product = f"tinymlaas_noisy_{len(nodes)}"
+                values = onnx.numpy_helper.from_array(draw_factors(shape, pattern, len(nodes)))
+                nodes.append(onnx.helper.make_node("Constant", [], [factor], value=values))
+                nodes.append(onnx.helper.make_node("Mul", [name, factor], [product]))
+                node.input[operand] = product
+        nodes.append(node)
+    del graph.node[:]
+    graph.node.extend(nodes)
+    return bytes(model.SerializeToString())
+
+
+def find_rounding_layers(data: bytes) -> list[tuple[int, int]]:
+    """Return the subgraph and the index of each operator that rounds a float input to 8 bits."""
+    return [
+        (number, index)
+        for number, graph in enumerate(read_tflite(data).graphs)
+        for index, operator in enumerate(graph.operators)
+        if operator.name in _PRODUCTS
+        and [graph.tensors[n].type for n in operator.inputs[:2]] == ["FLOAT32", "INT8"]
+    ]
+
+
+def make_noisy_models(data: bytes, pairs: int) -> Iterator[bytes]:
+    """Yield `pairs` pairs of models with opposite noise before each layer that rounds its input."""
+    layers, tree = find_rounding_layers(data), unpack(data)
+    factors = [_insert_mul(tree, tree.subgraphs[number], index) for number, index in layers[::-1]]
+    random = np.random.default_rng(0)
+    for _ in range(pairs):
+        noises = [random.choice((-_NOISE, _NOISE), each.shape) for each in factors]
+        for sign in (1, -1):
+            for tensor, noise in zip(factors, noises, strict=True):
+                values = np.asarray(1 + sign * noise, "<f4")
+                tree.buffers[tensor.buffer].data = np.frombuffer(values.tobytes(), np.uint8)
+            yield pack(tree)
+
+
+def _insert_mul(tree: Any, graph: Any, index: int, operand: int = 0) -> Any:
+    """Multiply an operator's input by a new constant of its shape; return that, without data."""
+    from ai_edge_litert import schema_py_generated as schema
+
+    inputs = [*map(int, graph.operators[index].inputs)]
+    source = inputs[operand]
+    factor, product = copy(graph.tensors[source]), copy(graph.tensors[source])
+    factor.buffer, factor.shapeSignature, product.buffer = add_buffer(tree, b""), None, 0
+    graph.tensors += [factor, product]
+    code, mul = schema.OperatorCodeT(), schema.OperatorT()
+    code.builtinCode = code.deprecatedBuiltinCode = schema.BuiltinOperator.MUL
+    tree.operatorCodes.append(code)
+    mul.opcodeIndex = len(tree.operatorCodes) - 1
+    mul.inputs, mul.outputs = [source, len(graph.tensors) - 2], [len(graph.tensors) - 1]
+    inputs[operand] = mul.outputs[0]
+    graph.operators[index].inputs = inputs
+    graph.operators.insert(index, mul)
+    return factor

@@ -1,0 +1,214 @@
+"""Compares a module's outputs and taps with the reference's, each by its own rule."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
+from functools import cached_property
+
+import numpy as np
+
+from tinymlaas.contract.errors import Rejection
+from tinymlaas.contract.models.model import ModelFormat, ModelSummary
+from tinymlaas.contract.module.compiler import Tap
+from tinymlaas.contract.module.manifest import Numerics
+from tinymlaas.models.arrays import Array
+from tinymlaas.models.numerics import (
+    QUANTIZED_STEPS,
+    QUANTIZED_TOLERANCE,
+    compare,
+    is_discrete,
+)
+from tinymlaas.models.reference import count_computed_tensors
+from tinymlaas.module.golden_vectors import stack
+from tinymlaas.verify.layer_differences import relative_rounding_error
+from tinymlaas.verify.reference.noisy_models import NOISE_PATTERNS, choose_noise_margins
+from tinymlaas.verify.reference.stepwise.onnx_stretches import OnnxStretches
+from tinymlaas.verify.reference.stepwise.rules import Expected, Precision, Samples, Stretches
+from tinymlaas.verify.reference.stepwise.tflite_stretches import Promises, TfliteStretches
+from tinymlaas.verify.sample_errors import max_differences, sample_errors
+
+_MIN_TIE_STEPS = 2e-4  # a few last places of the largest 8-bit value
+
+
+@dataclass(frozen=True)
+class StepwiseResult:
+    """The comparison of a module's tensors with the reference's.
+
+    Attributes:
+        compared: The positions of the compared tensors among the module's outputs and then taps.
+        numerics: For each of them, errors that exceed their tolerance only if it is wrong.
+        loose: For each of them, whether it follows a rounding that the module does not show.
+        outputs: Each as (samples, …): the reference's where such a rounding leaves the verdict to
+            the tolerance for quantised outputs, and otherwise the module's own.
+        inconclusive: The number of samples that pass only since rounding moves the reference too.
+        tensors: The number of all tensors in the model.
+    """
+
+    compared: list[int]
+    numerics: list[Numerics]
+    loose: list[bool]
+    outputs: list[Array]
+    inconclusive: int
+    tensors: int
+
+
+def compare_stepwise(
+    data: bytes,
+    summary: ModelSummary,
+    promises: Promises,
+    taps: Sequence[Tap],
+    inputs: Samples,
+    shown: Samples,
+) -> StepwiseResult:
+    """Compare the outputs and `taps` that a module has `shown` for a sequence of `inputs`.
+
+    Raises:
+        UnsupportedModel: the reference cannot run the model in stretches.
+    """
+    model = _cut_model(data, summary, promises, taps, inputs)
+    compared = sorted(model.rules)
+    with np.errstate(all="ignore"):
+        comparison = _Comparison(model, summary, inputs, shown)
+        numerics = [comparison.check_tensor(position) for position in compared]
+    return StepwiseResult(
+        compared=compared,
+        numerics=numerics,
+        loose=[model.rules[position].precision > Precision.CLOSE for position in compared],
+        outputs=comparison.outputs,
+        inconclusive=int(comparison.inconclusive.sum()),
+        tensors=count_computed_tensors(data, summary.format),
+    )
+
+
+def measure_output_noise(data: bytes, summary: ModelSummary, inputs: Samples) -> list[float]:
+    """Return how far the last places of floats move each output, for a sequence of `inputs`.
+
+    Raises:
+        UnsupportedModel: the reference cannot run the model in stretches.
+    """
+    model = _cut_model(data, summary, (), (), inputs)
+
+    def run(noise: int | None) -> Sequence[Array]:
+        found = model.run(inputs, [()] * len(inputs), noise)
+        return stack([[*each.values.values()] for each in found])
+
+    with np.errstate(all="ignore"):
+        plain = run(None)
+        moved = [max_differences(plain, run(pattern)) for pattern in range(NOISE_PATTERNS)]
+    return [float(each) for each in np.max(moved, axis=(0, 1))]
+
+
+def _cut_model(
+    data: bytes, summary: ModelSummary, promises: Promises, taps: Sequence[Tap], inputs: Samples
+) -> Stretches:
+    if summary.format is ModelFormat.ONNX:
+        return OnnxStretches(data, summary, taps, inputs[0])
+    return TfliteStretches(data, summary, taps, promises)
+
+
+@dataclass(frozen=True)
+class _Leeway:
+    """For each sample, how far rounding can move each tensor, and whether it can decide a tie."""
+
+    tensors: dict[int, Array]
+    tied: Array
+
+
+class _Comparison:
+    """Checks tensors in order, and collects `outputs` and `inconclusive` for a `StepwiseResult`."""
+
+    def __init__(
+        self, model: Stretches, summary: ModelSummary, inputs: Samples, shown: Samples
+    ) -> None:
+        self._model = model
+        self._specs = summary.outputs
+        self._stateful = summary.stateful
+        self._inputs = inputs
+        self._shown = shown
+        self._expected = model.run(inputs, shown)
+        self.outputs: list[Array] = []
+        self.inconclusive = np.zeros(len(inputs), bool)
+
+    def check_tensor(self, position: int) -> Numerics:
+        """Return a tensor's errors, which exceed their tolerance only if it breaks its rule."""
+        rule = self._model.rules[position]
+        got = np.stack([sample[position] for sample in self._shown])
+        values = np.stack([each.values[position] for each in self._expected])
+        numerics = compare([[values]], [[got]], [0.0])
+        errors = sample_errors([values], [got], [values], stepped=False)
+        if values.dtype.kind == "f":
+            bound = relative_rounding_error([values])
+            judged = errors
+        else:
+            bound = 0.0
+            target = np.stack([_targets(each)[position] for each in self._expected])
+            target = np.where(np.isnan(target), got, target)  # no format defines a quantised NaN
+            judged = sample_errors([target], [got], [target], stepped=True)
+        beyond = judged.exceeding([bound], rule.allowed)[:, 0] & (errors.absolute[:, 0] > 0)
+        wrong = beyond
+        undecided = np.full(len(got), rule.precision is Precision.LOOSE)
+        if beyond.any() and Precision.EXACT < rule.precision < Precision.LOOSE:
+            leeway = self._leeway.tensors[position][:, None]
+            wrong = beyond & judged.exceeding([bound], rule.allowed + leeway)[:, 0]
+            if rule.precision is Precision.UNLESS_TIED:
+                undecided = wrong & self._leeway.tied
+            self.inconclusive |= beyond & (undecided | ~wrong)
+        if position < len(self._specs):
+            wrong = wrong & ~undecided
+            if rule.precision is Precision.LOOSE or not is_discrete(self._specs[position]):
+                got[undecided] = values[undecided]
+            self.outputs.append(got)
+        elif values.dtype.kind == "f":  # the quantiser's result is compared too
+            wrong = wrong & ~undecided
+        else:
+            far = errors.absolute > np.maximum(QUANTIZED_STEPS, QUANTIZED_TOLERANCE * errors.scale)
+            wrong = wrong & (far[:, 0] | ~undecided)
+        if not wrong.any():
+            return numerics.model_copy(update={"tolerance": max(bound, numerics.max_rel_error)})
+        return Numerics(
+            max_abs_error=errors.absolute[wrong].max(),
+            max_rel_error=errors.relative[wrong].max(),
+            bit_exact=False,
+            tolerance=bound,
+        )
+
+    @cached_property
+    def _leeway(self) -> _Leeway:
+        """Measured by further runs with noise, which only a tensor beyond its rule asks for."""
+        count = len(self._inputs)
+        tensors = {position: np.zeros(count) for position in self._model.rules}
+        hidden = {key: np.full(count, _MIN_TIE_STEPS) for key in self._expected[0].hidden}
+        targets = [*map(_targets, self._expected)]
+        steps = [each.hidden for each in self._expected]
+        margins = choose_noise_margins(self._inputs, linked=self._stateful)
+        for pattern in range(NOISE_PATTERNS):
+            try:
+                noisy = self._model.run(self._inputs, self._shown, pattern)
+            except Rejection:  # a sample lies at the end of what the model takes
+                continue
+            _widen_leeway(tensors, margins, targets, [*map(_targets, noisy)])
+            _widen_leeway(hidden, margins, steps, [each.hidden for each in noisy])
+        tied = np.zeros(count, bool)
+        for key, leeway in hidden.items():
+            distances = [np.abs(each[key] % 1 - 0.5).min(initial=np.inf) for each in steps]
+            tied |= ~(np.array(distances) > leeway)  # also true for NaN
+        return _Leeway(
+            tensors, np.logical_or.accumulate(tied) if self._model.ties_persist else tied
+        )
+
+
+def _targets(expected: Expected) -> dict[int, Array]:
+    return expected.values | expected.unrounded
+
+
+def _widen_leeway(
+    leeway: dict[int, Array],
+    margins: Array,
+    plain: Sequence[Mapping[int, Array]],
+    noisy: Sequence[Mapping[int, Array]],
+) -> None:
+    for key, known in leeway.items():
+        before = np.stack([sample[key] for sample in plain])
+        after = np.stack([sample[key] for sample in noisy])
+        leeway[key] = np.maximum(known, margins * max_differences([before], [after])[:, 0])

@@ -1,0 +1,222 @@
+"""Cuts a quantised ONNX model at the tensors that a module shows, and derives a rule for each.
+
+ONNX defines its quantised layers in floats, so there are no exact bits for an integer kernel.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Any
+
+import numpy as np
+
+from tinymlaas.contract.models.model import ModelSummary
+from tinymlaas.contract.module.compiler import Tap
+from tinymlaas.contract.tensors import DType
+from tinymlaas.models.arrays import Array
+from tinymlaas.models.onnx.graph import names_read_by, runtime_inputs
+from tinymlaas.models.onnx.quantised import ROUNDING, STATIC_ROUNDING
+from tinymlaas.models.reference import OnnxReference, Place, Reference
+from tinymlaas.verify.layer_differences import from_tap_layout, to_tap_layout
+from tinymlaas.verify.reference.noisy_models import add_onnx_noise
+from tinymlaas.verify.reference.stepwise.rules import (
+    NEGLIGIBLE_STEPS,
+    Expected,
+    Precision,
+    Quantiser,
+    Rule,
+    Samples,
+)
+from tinymlaas.verify.reference.streams import StreamReference
+
+_ONE_STEP = 1.5  # from the unrounded value
+_PRODUCTS = ("Conv", "Gemm", "MatMul")
+_SELECTING = ("Flatten", "MaxPool", "Relu", "Reshape", "Slice", "Squeeze", "Transpose", "Unsqueeze")
+_APPROXIMATED = ("Erf", "GRU", "LSTM", "Sigmoid", "Tanh")
+_APPROXIMATION_ERROR = 1e-6  # of those functions in onnxruntime, also for results near 0
+
+
+class OnnxStretches:
+    """Runs the model in onnxruntime, with the module's tensors as inputs; see `Stretches`."""
+
+    ties_persist = False
+
+    def __init__(
+        self, data: bytes, summary: ModelSummary, taps: Sequence[Tap], sample: Sequence[Array]
+    ) -> None:
+        """Load a static model, for a module that shows its outputs and `taps`.
+
+        A valid `sample` is run to find the types and shapes of the model's tensors.
+        """
+        import onnx
+
+        model = onnx.load_from_string(data)
+        graph = model.graph
+        self._stream = summary.stream
+        self._output_count = len(graph.output)
+        self._writers = {name: node for node in graph.node for name in node.output}
+        self._constants = {each.name: each for each in graph.initializer}
+        self._taps = dict(enumerate(taps, len(summary.outputs)))
+        self._fed = {  # positions by the index of their node
+            tap.layer: position
+            for position, tap in self._taps.items()
+            if graph.node[tap.layer].op_type in STATIC_ROUNDING and not tap.channels
+        }
+        uncut = _CutModel(data, self._output_count, [(layer, 0) for layer in self._fed])
+        self._with_state(uncut).run(sample)
+        self._likes = dict(zip(self._fed.values(), uncut.tensors, strict=True))
+        self._names: dict[int, str] = {}  # of the compared taps' tensors in the cut model
+        self._quantisers: dict[int, tuple[str, Quantiser]] = {}
+        self.rules: dict[int, Rule] = {}
+        self._cut_graph(graph)
+        self._derive_rules(graph)
+        sources = [name for name, _ in self._quantisers.values()]
+        self._kept = [*dict.fromkeys([*self._names.values(), *sources])]
+        for number, name in enumerate(self._kept):
+            kept = f"tinymlaas_kept_{number}"
+            graph.node.append(onnx.helper.make_node("Identity", [name], [kept]))
+            graph.output.append(onnx.helper.make_empty_tensor_value_info(kept))
+        self._data = bytes(model.SerializeToString())
+
+    def _cut_graph(self, graph: Any) -> None:
+        """Make each fed tensor an input, and give the result of its node another name."""
+        from onnx import helper
+
+        for layer, position in self._fed.items():
+            node = graph.node[layer]
+            like = self._likes[position]
+            kind = helper.np_dtype_to_tensor_dtype(like.dtype)
+            graph.input.append(helper.make_tensor_value_info(node.output[0], kind, like.shape))
+            node.output[0] = f"tinymlaas_stepwise_{layer}"
+            self._names[position] = node.output[0]
+
+    def _derive_rules(self, graph: Any) -> None:
+        inputs = [value.name for value in runtime_inputs(graph)]
+        outputs = [value.name for value in graph.output]
+        loose = _tensors_after_hidden_rounding(graph, set(self._fed), set())
+        pairs = self._stream.state if self._stream else ()
+        if any(outputs[computed] in loose for _, computed in pairs):
+            states = {inputs[given] for given, _ in pairs}
+            loose = _tensors_after_hidden_rounding(graph, set(self._fed), states)
+
+        def make_rule(name: str, allowed: float) -> Rule:
+            return Rule(Precision.LOOSE if name in loose else Precision.CLOSE, allowed)
+
+        approximates = any(node.op_type in _APPROXIMATED for node in graph.node)
+        negligible = _APPROXIMATION_ERROR if approximates else 0.0
+        exposed = self._stream.shown if self._stream else range(len(outputs))
+        for position, number in enumerate(exposed):
+            self.rules[position] = make_rule(outputs[number], negligible)
+        floats = {
+            graph.node[tap.layer].output[tap.output]: position
+            for position, tap in self._taps.items()
+            if tap.tensor.spec.dtype is DType.FLOAT32
+        }
+        for layer, position in self._fed.items():
+            node = graph.node[layer]
+            source = node.input[0]
+            allowed = 1.0
+            if quantiser := self._read_quantiser(node, self._likes[position]):
+                self._quantisers[position] = source, quantiser
+                allowed = quantiser.max_error_steps + negligible / quantiser.scale
+                if source in floats:
+                    self._names[floats[source]] = source
+                    error = negligible + NEGLIGIBLE_STEPS * quantiser.scale
+                    self.rules[floats[source]] = make_rule(source, error)
+                elif source not in inputs and not self._only_selects(source, quantiser):
+                    # An integer kernel rounds the bias and the scaled sum before its last shift.
+                    allowed += 2 * self._find_sum_scale(source) / quantiser.scale
+                    allowed = min(allowed, _ONE_STEP)
+            self.rules[position] = make_rule(node.output[0], allowed)
+
+    def _read_constant(self, name: str) -> Array | None:
+        from onnx.numpy_helper import to_array
+
+        return to_array(self._constants[name]) if name in self._constants else None
+
+    def _read_quantiser(self, node: Any, result: Array) -> Quantiser | None:
+        """Return the parameters of a QuantizeLinear with one constant scale; else None."""
+        if node.op_type != "QuantizeLinear":
+            return None
+        scale = self._read_constant(node.input[1])
+        zero = self._read_constant(node.input[2]) if any(node.input[2:]) else np.zeros(())
+        if scale is None or zero is None or scale.size != 1 or scale.dtype != np.float32:
+            return None
+        found = Quantiser(scale.item(), int(zero.item()), result.dtype.name)
+        return found if found.scale > 0 else None
+
+    def _only_selects(self, name: str, quantiser: Quantiser) -> bool:
+        """Return whether a tensor holds unchanged integers that have the `quantiser`'s scale."""
+        node = self._writers.get(name)
+        while node is not None and node.op_type in _SELECTING:
+            node = self._writers.get(node.input[0])
+        if node is None or node.op_type != "DequantizeLinear":
+            return False
+        scales = self._read_constant(node.input[1])
+        return scales is not None and bool((scales == quantiser.scale).all())
+
+    def _find_sum_scale(self, name: str) -> float:
+        """Return the largest step of a quantised product's sums; infinity for another tensor."""
+        node = self._writers.get(name)
+        if node is not None and node.op_type in ("Clip", "Relu"):
+            node = self._writers.get(node.input[0])
+        if node is None or node.op_type not in _PRODUCTS:
+            return np.inf
+        found: float = next((abs(each.f) for each in node.attribute if each.name == "alpha"), 1.0)
+        for operand in map(self._writers.get, node.input[:2]):
+            if operand is None or operand.op_type != "DequantizeLinear":
+                return np.inf
+            scales = self._read_constant(operand.input[1])
+            found *= np.inf if scales is None else float(np.abs(scales).max())
+        return found
+
+    def _with_state(self, model: Reference) -> Reference:
+        return StreamReference(model, self._stream, variables=False) if self._stream else model
+
+    def run(self, inputs: Samples, shown: Samples, noise: int | None = None) -> list[Expected]:
+        """Run the model from its initial state; see `Stretches.run`."""
+        data = self._data if noise is None else add_onnx_noise(self._data, noise)
+        model = _CutModel(data, self._output_count)
+        reference = self._with_state(model)
+        taps = self._taps
+        found = []
+        for given, tensors in zip(inputs, shown, strict=True):
+            model.fed = [from_tap_layout(taps[n], tensors[n], x) for n, x in self._likes.items()]
+            values = dict(enumerate(reference.run(given)))
+            kept = dict(zip(self._kept, model.tensors, strict=True))
+            values |= {n: to_tap_layout(taps[n], kept[name]) for n, name in self._names.items()}
+            unrounded = {
+                n: to_tap_layout(taps[n], quantiser.to_steps(kept[name]), self._likes[n])
+                for n, (name, quantiser) in self._quantisers.items()
+            }
+            found.append(Expected(values, unrounded))
+        return found
+
+
+class _CutModel(OnnxReference):
+    """A model whose further inputs are `fed`, and whose further outputs go to `tensors`."""
+
+    def __init__(self, data: bytes, output_count: int, keep: Sequence[Place] = ()) -> None:
+        super().__init__(data, keep)
+        self._output_count = output_count
+        self.fed: list[Array] = []
+        self.tensors: list[Array] = []
+
+    def run(self, inputs: Sequence[Array]) -> list[Array]:
+        """Run one inference, and return the model's own outputs."""
+        results = super().run([*inputs, *self.fed])
+        self.tensors = results[self._output_count :]
+        return results[: self._output_count]
+
+
+def _tensors_after_hidden_rounding(graph: Any, seen: set[int], inputs: set[str]) -> set[str]:
+    """Return the tensors downstream of these `inputs`, or of a quantising node that is not seen."""
+    computed = {value.name for value in runtime_inputs(graph)}
+    loose = set(inputs)
+    for index, node in enumerate(graph.node):
+        names = set(names_read_by(node))
+        if names & computed:
+            computed.update(filter(None, node.output))
+            if names & loose or (node.op_type in ROUNDING and index not in seen):
+                loose.update(filter(None, node.output))
+    return loose

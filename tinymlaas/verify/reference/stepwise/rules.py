@@ -1,0 +1,95 @@
+"""Defines what the formats tell the comparison: a rule for each tensor, and its expected values."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import dataclass, field
+from enum import IntEnum
+from typing import Protocol
+
+import numpy as np
+
+from tinymlaas.models.arrays import Array
+from tinymlaas.models.tolerance import FLOAT32_TOLERANCE
+
+Samples = Sequence[Sequence[Array]]
+
+NEGLIGIBLE_STEPS = 0.002
+"""An error of a float that is always allowed, in steps of the quantiser that reads it."""
+
+
+class Precision(IntEnum):
+    """How closely the reference predicts a tensor of a right module, from best to worst."""
+
+    EXACT = 0
+    CLOSE = 1
+    """Float rounding comes before it."""
+    UNLESS_TIED = 2
+    """Floats were quantised unseen before it, so a value near a tie may have gone either way."""
+    LOOSE = 3
+    """An integer layer that may round in its own way comes unseen before it."""
+
+
+@dataclass(frozen=True)
+class Quantiser:
+    """Rounds real numbers to the integers of `dtype`."""
+
+    scale: float
+    zero_point: int
+    dtype: str
+
+    @property
+    def max_error_steps(self) -> float:
+        """Half a step, and the float tolerance of the quantiser's range."""
+        limits = np.iinfo(self.dtype)
+        return 0.5 + FLOAT32_TOLERANCE * (limits.max - limits.min)
+
+    def to_steps(self, real: Array) -> Array:
+        """Return the saturated result before it is rounded."""
+        limits = np.iinfo(self.dtype)
+        steps = real.astype(np.float32) / np.float32(self.scale) + self.zero_point
+        return np.asarray(np.clip(steps, limits.min, limits.max))
+
+
+@dataclass(frozen=True)
+class Rule:
+    """How far a module's tensor may be from the reference's.
+
+    `allowed` is in the tensor's own units. A float tensor also has the usual float tolerance.
+    """
+
+    precision: Precision
+    allowed: float = 0.0
+
+
+@dataclass(frozen=True)
+class Expected:
+    """The reference's tensors for one sample, in the module's layout and by the keys of the rules.
+
+    Attributes:
+        values: What the reference computes.
+        unrounded: The same before rounding, for results of a quantiser. The rule applies to these.
+        hidden: The unrounded results of those quantisers that make tensors `UNLESS_TIED`.
+    """
+
+    values: dict[int, Array]
+    unrounded: dict[int, Array]
+    hidden: dict[int, Array] = field(default_factory=dict)
+
+
+class Stretches(Protocol):
+    """A model that is cut at the quantised tensors which a module shows.
+
+    Attributes:
+        rules: One for each tensor to compare, by its position among the module's outputs and taps.
+        ties_persist: Whether the state carries the effect of a tie into later calls.
+    """
+
+    rules: dict[int, Rule]
+    ties_persist: bool
+
+    def run(self, inputs: Samples, shown: Samples, noise: int | None = None) -> list[Expected]:
+        """Run a sequence of `inputs`, for each of which the module has `shown` outputs and taps.
+
+        With `noise`, floats are disturbed by the pattern of that number; see `draw_factors`.
+        """

@@ -1,0 +1,222 @@
+"""Cuts a TFLite model at the tensors that a module shows, and derives a rule for each."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Sequence
+from functools import cache
+
+import numpy as np
+
+from tinymlaas.contract.models.model import ModelSummary
+from tinymlaas.contract.module.compiler import Tap
+from tinymlaas.models.arrays import Array
+from tinymlaas.models.reference import Reference
+from tinymlaas.models.tflite.model import TfliteGraph, TfliteOperator, TfliteTensor, read_tflite
+from tinymlaas.models.tolerance import QUANTIZED_STEPS
+from tinymlaas.verify.layer_differences import from_tap_layout, to_tap_layout
+from tinymlaas.verify.reference.mixed_models import MixedReference, only_moves_data
+from tinymlaas.verify.reference.noisy_models import draw_factors
+from tinymlaas.verify.reference.stepwise.rules import (
+    NEGLIGIBLE_STEPS,
+    Expected,
+    Precision,
+    Quantiser,
+    Rule,
+    Samples,
+)
+from tinymlaas.verify.reference.streams import StreamReference
+
+Promises = Collection[tuple[str, str]]
+"""The type and name of each operator for which a compiler promises TFLM's bits."""
+
+_SELECTING = ("GATHER", "GATHER_ND", "REDUCE_MAX", "REDUCE_MIN", "SELECT", "SELECT_V2", "TOPK_V2")
+_UNPROMISED_STEPS = {
+    "INT8": QUANTIZED_STEPS,
+    "UINT8": QUANTIZED_STEPS,
+    "INT16": QUANTIZED_STEPS << 8,
+}
+
+
+class TfliteStretches:
+    """Runs integer layers with TFLM's arithmetic and float layers in LiteRT; see `Stretches`."""
+
+    def __init__(
+        self, data: bytes, summary: ModelSummary, taps: Sequence[Tap], promises: Promises
+    ) -> None:
+        """Load a static model, for a module that shows its outputs and `taps`."""
+        self._graphs = read_tflite(data).graphs
+        self._graph = self._graphs[0]
+        self._summary = summary
+        self._promises = promises
+        self._interpreter = MixedReference(data, self._intercept)
+        self._noise: int | None = None
+        self._draw_factors = cache(draw_factors)
+        self._shown: Sequence[Array] = ()
+        self._computed: dict[int, Array] = {}
+
+        graph = self._graph
+        self._quantisers = {
+            each.outputs[0]: (each.inputs[0], _read_quantiser(graph.tensors[each.outputs[0]]))
+            for each in graph.operators
+            if each.name == "QUANTIZE" and graph.tensors[each.inputs[0]].type == "FLOAT32"
+        }
+        float_ends = dict(self._quantisers.values())
+        exposed = summary.stream.shown if summary.stream else range(len(graph.outputs))
+        self._indices = dict(enumerate(graph.outputs[number] for number in exposed))
+        self._taps = dict(enumerate(taps, len(self._indices)))
+        self._fed: dict[int, int] = {}  # positions by the index of their tensor
+        for position, tap in self._taps.items():
+            index = graph.operators[tap.layer].outputs[tap.output]
+            if _is_quantised(graph.tensors[index]):
+                self._fed[index] = position
+            if index in self._fed or index in float_ends:
+                self._indices[position] = index
+
+        self._hidden: set[int] = set()
+        rules, state = self._derive_rules(Precision.EXACT)
+        before = Precision.EXACT
+        while state > before:
+            before = state
+            rules, state = self._derive_rules(before)
+        self.ties_persist = state >= Precision.UNLESS_TIED
+        for index in float_ends.keys() & rules.keys():
+            rules[index] = Rule(rules[index].precision, NEGLIGIBLE_STEPS * float_ends[index].scale)
+        self.rules = {
+            position: rules.get(index, Rule(state)) for position, index in self._indices.items()
+        }
+
+    def _derive_rules(self, state: Precision) -> tuple[dict[int, Rule], Precision]:
+        """Return each tensor's rule if the `state` has this precision, and the next state's."""
+        graph = self._graph
+        pairs = self._summary.stream.state if self._summary.stream else ()
+        as_read = {graph.inputs[given]: state for given, _ in pairs}
+        rules: dict[int, Rule] = {}
+        stored = [state]
+        for layer, operator in enumerate(graph.operators):
+            read = [as_read.get(index, Precision.EXACT) for index in operator.inputs]
+            before = max(read, default=Precision.EXACT)
+            if operator.name == "READ_VARIABLE":
+                before = state
+            if operator.name == "ASSIGN_VARIABLE" or _keeps_state(operator, graph):
+                stored.append(before)
+            rule, if_hidden = self._rate_layer(layer, before)
+            for index in operator.outputs:
+                rules[index] = rule
+                as_read[index] = Precision.EXACT if index in self._fed else if_hidden
+                if index in self._quantisers and as_read[index] is Precision.UNLESS_TIED:
+                    self._hidden.add(index)
+        stored += [as_read.get(graph.outputs[computed], state) for _, computed in pairs]
+        return rules, max(stored)
+
+    def _rate_layer(self, layer: int, before: Precision) -> tuple[Rule, Precision]:
+        """Return the rule for a layer's results, and their precision for later layers if hidden.
+
+        `before` is the worst precision among the layer's inputs.
+        """
+        graph = self._graph
+        operator = graph.operators[layer]
+        exact = layer not in self._interpreter.delegated and self._is_promised(operator, graph)
+        close = max(before, Precision.CLOSE)
+        loose = Rule(Precision.LOOSE), Precision.LOOSE
+        quantises = not self._quantisers.keys().isdisjoint(operator.outputs)
+        if before > Precision.EXACT and (quantises or self._calls(operator, "FLOAT32")):
+            exact = False
+        if exact or _keeps_values(operator, graph):
+            return Rule(before), before
+        if quantises:
+            _, quantiser = self._quantisers[operator.outputs[0]]
+            # A compiler that promises nothing may not round here at all.
+            if_hidden = Precision.UNLESS_TIED if self._promises else Precision.LOOSE
+            return Rule(close, quantiser.max_error_steps), max(before, if_hidden)
+        reads_integers = self._calls(operator, *_UNPROMISED_STEPS) or any(
+            _is_quantised(graph.tensors[index]) for index in operator.inputs if index >= 0
+        )
+        if operator.name == "DEQUANTIZE" or not reads_integers:
+            return Rule(close), close
+        if operator.subgraphs or _keeps_state(operator, graph):  # it rounds many times
+            return loose
+        if _is_quantised(result := graph.tensors[operator.outputs[0]]):
+            return Rule(before, _UNPROMISED_STEPS[result.type]), Precision.LOOSE
+        # What remains decides on integers, or is a dynamic-range layer, which rounds its input.
+        rounds_floats = result.type == "FLOAT32" and before > Precision.EXACT
+        return loose if rounds_floats or not self._promises else (Rule(close), close)
+
+    def _calls(self, operator: TfliteOperator, *types: str) -> bool:
+        """Return whether the subgraphs of `operator` have a tensor of one of `types`."""
+        called = (self._graphs[number] for number in operator.subgraphs)
+        return any(tensor.type in types for graph in called for tensor in graph.tensors)
+
+    def _is_promised(self, operator: TfliteOperator, graph: TfliteGraph) -> bool:
+        if operator.subgraphs:
+            return all(
+                self._is_promised(each, body) or _keeps_values(each, body)
+                for body in (self._graphs[number] for number in operator.subgraphs)
+                for each in body.operators
+                if any(_is_quantised(body.tensors[index]) for index in each.outputs)
+            )
+        inputs = (graph.tensors[index] for index in operator.inputs if index >= 0)
+        dtype = next((each.type.lower() for each in inputs if each.data_bytes is None), "")
+        return (dtype, operator.name) in self._promises
+
+    def run(self, inputs: Samples, shown: Samples, noise: int | None = None) -> list[Expected]:
+        """Run the model from its initial state; see `Stretches.run`."""
+        reference: Reference = self._interpreter
+        if (stream := self._summary.stream) is not None:
+            variables = self._summary.unstreamed().stateful
+            reference = StreamReference(reference, stream, variables=variables)
+        reference.reset()
+        self._noise = noise
+        found = []
+        for given, tensors in zip(inputs, shown, strict=True):
+            self._shown = tensors
+            seeds = enumerate(given, len(self._graph.tensors))
+            reference.run([self._add_noise(seed, values) for seed, values in seeds])
+            found.append(self._collect_tensors())
+        return found
+
+    def _intercept(self, index: int, values: Array) -> Array:
+        self._computed[index] = values
+        if (position := self._fed.get(index)) is not None:
+            return from_tap_layout(self._taps[position], self._shown[position], values)
+        return self._add_noise(index, values)
+
+    def _add_noise(self, seed: int, values: Array) -> Array:
+        if self._noise is None or values.dtype != np.float32:
+            return values
+        return np.asarray(values * self._draw_factors(values.shape, self._noise, seed))
+
+    def _collect_tensors(self) -> Expected:
+        found = Expected({}, {}, {index: self._read_unrounded(index) for index in self._hidden})
+        for position, index in self._indices.items():
+            if (values := self._computed.get(index)) is None:  # an input or a constant
+                (values,) = self._interpreter.read_tensors([index])
+            tap = self._taps.get(position)
+            found.values[position] = np.array(to_tap_layout(tap, values) if tap else values)
+            if index in self._quantisers and self.rules[position].allowed:
+                steps = self._read_unrounded(index)
+                found.unrounded[position] = to_tap_layout(tap, steps, values) if tap else steps
+        return found
+
+    def _read_unrounded(self, index: int) -> Array:
+        source, quantiser = self._quantisers[index]
+        return quantiser.to_steps(self._interpreter.read_tensors([source])[0])
+
+
+def _is_quantised(tensor: TfliteTensor) -> bool:
+    return tensor.type in _UNPROMISED_STEPS and bool(tensor.quantization.scales)
+
+
+def _read_quantiser(tensor: TfliteTensor) -> Quantiser:
+    zero_point = next(iter(tensor.quantization.zero_points), 0)
+    return Quantiser(tensor.quantization.scales[0], zero_point, tensor.type.lower())
+
+
+def _keeps_state(operator: TfliteOperator, graph: TfliteGraph) -> bool:
+    return any(index >= 0 and graph.tensors[index].variable for index in operator.inputs)
+
+
+def _keeps_values(operator: TfliteOperator, graph: TfliteGraph) -> bool:
+    """Return whether an operator only moves or selects values, and rescales none."""
+    tensors = (graph.tensors[n] for n in (*operator.inputs, *operator.outputs) if n >= 0)
+    scales = {each.quantization for each in tensors if _is_quantised(each)}
+    return len(scales) <= 1 and (only_moves_data(operator.name) or operator.name in _SELECTING)
