@@ -7,10 +7,22 @@ import sys
 import warnings
 from collections.abc import Callable
 from dataclasses import dataclass
+from importlib import import_module
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any
 
 import numpy as np
+
+from tinymlaas.contract.results.quantisation import Activations
+from tinymlaas.contract.tensors import DType
+from tinymlaas.graph import Graph, float_run, to_tflite
+from tinymlaas.graph.from_onnx.reading import translate
+from tinymlaas.graph.operators import WEIGHTED
+from tinymlaas.models.summary import inspect
+from tinymlaas.quantise import mixed_graph
+from tinymlaas.quantise.integer_model import simplify
+from tinymlaas.training.model_files import Scaler, complete_graph
 
 Array = np.ndarray[Any, Any]
 DIGITS = Path(__file__).parents[1] / "examples" / "digits"
@@ -89,6 +101,48 @@ def _quantise_detector(folder: Path) -> Subject:
     return Subject((folder / "int8.tflite").read_bytes(), found.samples[100:])
 
 
+def _read_float_graph(model: bytes) -> Graph:
+    return simplify(translate(inspect(model, "model").model), Activations.INT8)
+
+
+def _load_calibration_digits() -> Array:
+    return np.load(DIGITS / "calibration_digits.npz")["x"].reshape(-1, 1, 1, 8, 8).astype("f4")
+
+
+def _scale_detector(folder: Path) -> Subject:
+    """Return the detector as `train` writes a network: a float scaler, int8, and a float score."""
+    x, _, rest = _split("breast_cancer")
+    scaler = Scaler.fit(x)
+    graph = complete_graph(_read_float_graph(_train_detector(folder).model), scaler, x)
+    return Subject(to_tflite.write(graph), rest)
+
+
+def _mix_digits(*layer_types: DType) -> Subject:
+    """Return the digits in TFLite, with a type for each layer with weights and what follows it."""
+    found = _load_digits("digits.onnx")
+    graph = _read_float_graph(found.model)
+    ranges = float_run.find_ranges(graph, [[each] for each in _load_calibration_digits()])
+    layers = np.cumsum([each.name in WEIGHTED for each in graph.operators]).clip(1) - 1
+    types = {each: layer_types[n] for each, n in zip(graph.operators, layers, strict=True)}
+    return Subject(to_tflite.write(mixed_graph.build_graph(graph, ranges, types)), found.samples)
+
+
+def _mix_digits_in_onnx(folder: Path) -> Subject:
+    """Return the digits as onnxruntime quantises them if its first layer is to stay in float."""
+    import onnx
+
+    from tinymlaas.models.onnx.ort import ort
+
+    quantization = import_module(".quantization", ort.__name__)  # with its telemetry off
+    found = _load_digits("digits.onnx")
+    model = onnx.load_from_string(inspect(found.model, "model").model)
+    feeds = ({model.graph.input[0].name: each} for each in _load_calibration_digits())
+    reader = SimpleNamespace(get_next=lambda: next(feeds, None))
+    path = folder / "mixed.onnx"
+    quantization.quantize_static(model, path, reader, per_channel=True, nodes_to_exclude=["conv1"])
+    return Subject(path.read_bytes(), found.samples)
+
+
 def _train_trees(kind: str, data: str, **options: int) -> Subject:
     from skl2onnx import to_onnx
     from sklearn import ensemble
@@ -108,5 +162,9 @@ BUILT_IN: dict[str, Callable[[Path], Subject]] = {
     "boosted": lambda _: _train_trees(
         "GradientBoostingClassifier", "breast_cancer", n_estimators=40
     ),
+    "mixed_scaler": _scale_detector,
+    "mixed_middle": lambda _: _mix_digits(DType.INT8, DType.FLOAT32, DType.INT8),
+    "mixed_head": lambda _: _mix_digits(DType.INT16, DType.INT8, DType.FLOAT32),
+    "mixed_onnx": _mix_digits_in_onnx,
 }
 """Each makes its subject, and may keep files in the folder that it is given."""
