@@ -25,6 +25,7 @@ from tinymlaas.devices.management.rollout_images import Modules
 from tinymlaas.module import image
 from tinymlaas.module.archive import Archive
 from tinymlaas.module.image import Image
+from tinymlaas.module.image_sequence import fit_sequence
 from tinymlaas.module.record import class_names_of, read_record
 from tinymlaas.settings import from_environment
 from tinymlaas.signing import image_signature
@@ -118,6 +119,7 @@ class ImageMaker:
 
         stated, made = images.parse_stated_meaning(meaning), []
         self._use_modules(modules)
+        devices = list(devices)
         counts = Counter(each.code_id for each in devices if each.code_id)
         if not counts.keys() & self._codes.keys():
             have = ", ".join(code[:12] for code, _ in counts.most_common(3))
@@ -134,7 +136,9 @@ class ImageMaker:
                 raise type(error)(*(about_file(which, each) for each in error.reasons)) from None
             self._remarks += new.notes
             self._archives[_identify(new.image)] = new.module
-            made.append(image_meaning.with_meaning(new.image, *stated) if stated else new.image)
+            slots = [each.slot_bytes for each in devices if each.code_id == code]
+            fitted = fit_sequence(new.image, min(slots)) if slots else new.image
+            made.append(image_meaning.with_meaning(fitted, *stated) if stated else fitted)
         return made
 
     def check_weights(self, made: Iterable[Image], modules: Modules, options: Options) -> None:
@@ -242,11 +246,13 @@ class ImageMaker:
         self, model: Source, facts: DeviceFacts, arguments: Mapping[str, Any], job: _JobHandle
     ) -> Image:
         made = self._best_image(model, facts, arguments, job.result())
+        made = fit_sequence(made, facts.slot_bytes)
         if (lack := _memory_shortage(made, facts)) is not None:  # a slower module may be smaller
             arguments = {**arguments, "objective": lack[0]}
             made = self._best_image(
                 model, facts, arguments, self._submit_job(model, facts, arguments).result()
             )
+            made = fit_sequence(made, facts.slot_bytes)
         if (lack := _memory_shortage(made, facts)) is not None:
             raise Rejection(f"{lack[1]}: quantise it (--calibration), or choose others (--to)")
         return made

@@ -11,9 +11,10 @@ from collections.abc import Sequence
 from dataclasses import replace
 
 from tinymlaas.contract.module.manifest import ModuleManifest
-from tinymlaas.module.image import HEADER_BYTES, Image
+from tinymlaas.module.image import HEADER_BYTES, Image, decode_tensors
 
 _MARKER = b"TSEQ"
+_TRAILER = struct.Struct("<I4s")  # the size of the bounds and the calls, and the marker
 _MIN_BYTES = 4 << 10
 _MAX_BYTES = 16 << 10
 _MAX_INSTRUCTIONS = 100_000_000  # a device runs all calls without a pause
@@ -46,7 +47,25 @@ def with_sequence(image: Image, bounds: Sequence[float], calls: Sequence[bytes])
         calls: for each call, its inputs and then its expected outputs.
     """
     sequence = struct.pack(f"<{len(bounds)}f", *bounds) + b"".join(calls)
-    sequence += struct.pack("<I", len(sequence)) + _MARKER
+    sequence += _TRAILER.pack(len(sequence), _MARKER)
     at = image.selftest - HEADER_BYTES
     content = image.content[:at] + sequence + image.content[at:]
     return replace(image, content=content, selftest=image.selftest + len(sequence))
+
+
+def fit_sequence(image: Image, slot_bytes: int) -> Image:
+    """Return an unsigned `image` with only as many calls in its test sequence as fit a slot."""
+    excess = HEADER_BYTES + len(image.content) - slot_bytes
+    selftest = image.selftest - HEADER_BYTES
+    if excess <= 0 or not image.content.endswith(_MARKER, 0, selftest):
+        return image
+    end = selftest - _TRAILER.size
+    size, _ = _TRAILER.unpack_from(image.content, end)
+    start = end - size
+    bounds = struct.unpack_from(f"<{image.outputs}f", image.content, start)
+    call_bytes = sum(each.spec.nbytes for each in decode_tensors(image))
+    offsets = range(start + 4 * len(bounds), end - excess - call_bytes + 1, call_bytes)
+    calls = [image.content[offset : offset + call_bytes] for offset in offsets]
+    content = image.content[:start] + image.content[selftest:]
+    bare = replace(image, content=content, selftest=HEADER_BYTES + start)
+    return with_sequence(bare, bounds, calls) if calls else bare
