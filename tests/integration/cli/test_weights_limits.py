@@ -10,7 +10,13 @@ import pytest
 from onnx import TensorProto, helper, numpy_helper
 
 from tests.integration.cli.runner import Cli
-from tests.integration.cli.test_new_weights import compile_module, write_convolutions
+from tests.integration.cli.test_new_weights import (
+    compile_module,
+    predict,
+    write_convolutions,
+    write_trainings,
+)
+from tests.support import retrained_models as models
 from tinymlaas.client.new_weights import make_weights
 from tinymlaas.contract.errors import Rejection
 from tinymlaas.contract.requests.options import Options
@@ -133,3 +139,15 @@ def test_weights_that_need_more_ram_or_time_need_other_limits(cli: Cli) -> None:
     assert f"breaks --max-ram {ram}" in refused.err
     assert f"breaks --max-instructions {instructions}" in refused.err
     assert cli(*command, "1s", "--max-ram", "64k", "--max-instructions", "99000000").status == 0
+
+
+@pytest.mark.slow
+def test_a_streams_weights_are_judged_on_labelled_clips(cli: Cli) -> None:
+    write_trainings(cli, models.filter_bank, 16, 8)
+    clips = models.samples(3, 40, 16, 8)
+    first, second = (predict(models.filter_bank(seed), clips).argmax(axis=1) for seed in (1, 2))
+    np.savez(cli.home / "clips.npz", x=clips, y=first)
+    flags = ("--stream", "2", "--data", "clips.npz", "--min-accuracy", "95%")
+    module = compile_module(cli, "1.onnx", *flags, board="host")
+    refused = cli("image", "2.onnx", "--for", module, "--data", "clips.npz")
+    assert f"its accuracy is {100 * np.mean(first == second):g}%" in refused.err
