@@ -200,6 +200,7 @@ class Stages:
         # The library depends on none of these.
         special = logit or decision or names or labels or self._columns or self._updatable
         if special or self._readings or any(each is not None for each in extras):
+            graph_scale = self._scales.get(task.summary.inputs[0].name) if self._readings else None
             header = c_interface.generate_header(
                 task.name,
                 compiled,
@@ -213,7 +214,7 @@ class Stages:
                 columns=self._columns,
                 code_id=self._updatable.code.code_id if self._updatable else None,
                 readings=self._readings,
-                graph_scale=self._readings and self._scales.get(task.summary.inputs[0].name),
+                graph_scale=graph_scale,
             )
             library = replace(library, header=header.encode())
         return self._pack_module(output, library, proof, threshold)
