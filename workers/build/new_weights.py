@@ -11,6 +11,7 @@ from dataclasses import dataclass, replace
 
 from tinymlaas import sandbox
 from tinymlaas.contract.errors import Failure, UnsupportedModel
+from tinymlaas.contract.front_ends.sensor import RATE_TOLERANCE
 from tinymlaas.contract.front_ends.stream import MAX_SMOOTHED
 from tinymlaas.contract.job.jobs import CandidateJob
 from tinymlaas.contract.models.model import ModelSummary
@@ -176,8 +177,10 @@ def _check_header_still_holds(stored: Archive, new: ModuleRecord, summary: Model
         axes = tuple([*map(to_key, each.names)] for each in (new.readings, first.readings))
         if sorted(axes[0]) == sorted(axes[1]):  # other headings may well mean the same axes
             facts["axes"] = axes
-        if new.readings.rate and first.readings.rate:
-            facts["rate"] = (f"{new.readings.rate:.3g} Hz", f"{first.readings.rate:.3g} Hz")
+        rate = new.readings.rate
+        first_rate = first.readings.rate
+        if rate and first_rate and abs(rate / first_rate - 1) > RATE_TOLERANCE:
+            facts["rate"] = (f"{rate:g} Hz", f"{first_rate:g} Hz")
     for what, (ours, theirs) in facts.items():
         if ours != theirs:
             raise UnsupportedModel(

@@ -11,6 +11,7 @@ from tinymlaas.contract.front_ends.stream import Rate
 
 MAX_COLUMNS = 1024
 MAX_HEADING_CHARS = 200
+RATE_TOLERANCE = 0.02  # a sensor's clock may be off by this share
 
 Column = Annotated[str, Field(min_length=1, max_length=MAX_HEADING_CHARS)]
 _Heading = Annotated[str, Field(max_length=MAX_HEADING_CHARS)]

@@ -8,10 +8,10 @@ from math import log
 import numpy as np
 
 from tinymlaas.contract.codes import Code
+from tinymlaas.contract.front_ends.sensor import RATE_TOLERANCE
 from tinymlaas.models.arrays import Array
 from tinymlaas.samples.readers.headings import SECONDS_IN
 
-_TOLERANCE = 0.02  # a sensor's clock may be off by this share
 _GAP = 1.75  # usual steps: one missing reading makes 2, and jitter stays below
 _MAX_GUESS_RATIO = 10  # units are 1,000 apart, so one that gives a rate this near is the right one
 _MAX_PERIOD_SECONDS = 3600
@@ -96,7 +96,7 @@ def check_timing(stamps: Array, heading: str, unit: str | None, wanted: float | 
     overall = len(spanned) / (float(np.abs(spanned).sum()) * SECONDS_IN[unit])
     seconds = None if jumps.size else (stamps - stamps[0]) * SECONDS_IN[unit]
     start = float(stamps[0]) * SECONDS_IN[unit]
-    if min(abs(rate / wanted - 1), abs(overall / wanted - 1)) <= _TOLERANCE + coarse:
+    if min(abs(rate / wanted - 1), abs(overall / wanted - 1)) <= RATE_TOLERANCE + coarse:
         return LogTiming(backwards, None, tuple(remarks), seconds, start)
     return LogTiming(backwards, rate, tuple(filter(None, (*remarks, guessed))), seconds, start)
 
@@ -159,7 +159,7 @@ def _guess_time_unit(stamps: Array, period: float, wanted: float) -> str | None:
 
     nearest = min(units, key=distance)
     counts_rows = bool((np.diff(stamps) == 1).all())
-    if distance(nearest) <= (_TOLERANCE if counts_rows else log(_MAX_GUESS_RATIO)):
+    if distance(nearest) <= (RATE_TOLERANCE if counts_rows else log(_MAX_GUESS_RATIO)):
         return nearest
     first, last = _SINCE_1970
     return next((unit for unit in units if first < stamps[0] * SECONDS_IN[unit] < last), None)
