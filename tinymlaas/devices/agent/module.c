@@ -67,24 +67,18 @@ static uint32_t draw(const struct tinymlaas_tensor *tensor, uint8_t *arena, uint
     return word;
 }
 
-/* Whether floats are within `tolerance` of the expected ones, as a share of these' range. */
-static bool near(const uint8_t *found, const uint8_t *expected, uint32_t bytes, float tolerance)
+/* Returns the width of the range that holds some floats and 0. */
+static float range_of(const uint8_t *floats, uint32_t bytes)
 {
-    float least = 0, most = 0, worst = 0;
+    float least = 0, most = 0;
 
     for (uint32_t i = 0; i < bytes; i += sizeof(float)) {
-        float a, b, off;
-        memcpy(&a, found + i, sizeof a);
-        memcpy(&b, expected + i, sizeof b);
-        off = a < b ? b - a : a - b;
-        if (off != off) {
-            return false;
-        }
-        worst = off > worst ? off : worst;
-        least = b < least ? b : least;
-        most = b > most ? b : most;
+        float value;
+        memcpy(&value, floats + i, sizeof value);
+        least = value < least ? value : least;
+        most = value > most ? value : most;
     }
-    return worst <= tolerance * (most - least);
+    return most - least;
 }
 
 /* Returns an integer element, or the bits of a float; the low half of an int64. */
@@ -112,16 +106,16 @@ static bool is_within(const struct tinymlaas_tensor *tensor, const uint8_t *foun
 {
     uint32_t type = tensor->type;
 
-    if (type > TINYMLAAS_INT16) {
-        return memcmp(found, expected, tensor->bytes) == 0;
+    if (memcmp(found, expected, tensor->bytes) == 0) { /* also where NaN is expected */
+        return true;
     }
     for (uint32_t at = 0; at < tensor->bytes; at += SIZES[type]) {
         union {
             int32_t integer;
             float real;
         } a = {element(type, found + at)}, b = {element(type, expected + at)};
-        float off = type == TINYMLAAS_FLOAT32 ? a.real - b.real : (float)(a.integer - b.integer);
-        if (!(off <= bound && -off <= bound)) {
+        float off = type == TINYMLAAS_FLOAT32 ? a.real - b.real : (float)a.integer - (float)b.integer;
+        if (type > TINYMLAAS_INT16 || !(off <= bound && -off <= bound)) {
             return false;
         }
     }
@@ -145,8 +139,8 @@ static bool passes_sequence(const struct tinymlaas_code *code, const struct tiny
     bounds = end - bytes;
     passed = (code != 0 ? code->setup(arena, constants) : tinymlaas_module_setup(image, arena)) == 0;
     for (const uint8_t *at = bounds + image->outputs * sizeof(float); passed && at < end;) {
-        for (uint32_t i = 0; i < image->inputs; at += inputs[i++].bytes) {
-            memcpy(arena + inputs[i].offset, at, inputs[i].bytes);
+        for (const struct tinymlaas_tensor *input = inputs; input < outputs; at += input++->bytes) {
+            memcpy(arena + input->offset, at, input->bytes);
         }
         passed = (code != 0 ? code->run(arena, constants) : tinymlaas_module_run(image, arena)) == 0;
         for (uint32_t i = 0; passed && i < image->outputs; at += outputs[i++].bytes) {
@@ -178,9 +172,8 @@ bool tinymlaas_module_selftest(const struct tinymlaas_image *image, uint8_t *are
         return false;
     }
     for (; tensor < outputs + image->outputs; tensor++) {
-        const uint8_t *found = arena + tensor->offset;
-        if (memcmp(found, expected, tensor->bytes) != 0 &&
-            (tensor->type != TINYMLAAS_FLOAT32 || !near(found, expected, tensor->bytes, tolerance))) {
+        float bound = tensor->type == TINYMLAAS_FLOAT32 ? tolerance * range_of(expected, tensor->bytes) : 0.0f;
+        if (!is_within(tensor, arena + tensor->offset, expected, bound)) {
             return false;
         }
         expected += tensor->bytes;
@@ -242,10 +235,11 @@ uint32_t tinymlaas_module_interface(const struct tinymlaas_image *image, char *t
  * range: firmware compiles its code itself, and another compiler may round the floats before it in another way. */
 static bool agrees(const struct tinymlaas_tensor *tensor, const uint8_t *found, const uint8_t *expected, float tolerance)
 {
-    if (tensor->type == TINYMLAAS_FLOAT32) {
-        return memcmp(found, expected, tensor->bytes) == 0 || near(found, expected, tensor->bytes, tolerance);
-    }
-    return is_within(tensor, found, expected, tolerance * (tensor->type == TINYMLAAS_INT16 ? 65536.0f : 256.0f));
+    float range = tensor->type == TINYMLAAS_FLOAT32 ? range_of(expected, tensor->bytes)
+                  : tensor->type == TINYMLAAS_INT16 ? 65536.0f
+                                                    : 256.0f;
+
+    return is_within(tensor, found, expected, tolerance * range);
 }
 
 bool tinymlaas_weights_selftest(const struct tinymlaas_code *code, const struct tinymlaas_image *image, uint8_t *arena)
