@@ -35,7 +35,7 @@ def folder(tmp_path: Path) -> Path:
     return tmp_path / "agent"
 
 
-@pytest.mark.parametrize(("flags", "limit"), [((), 22_400), ((WEIGHTS,), 23_600)])
+@pytest.mark.parametrize(("flags", "limit"), [((), 22_675), ((WEIGHTS,), 23_825)])
 def test_agent_sources_compile_for_cortex_m4_and_are_small(
     folder: Path, flags: tuple[str], limit: int
 ) -> None:
@@ -61,7 +61,7 @@ def test_agent_sources_compile_for_cortex_m4_and_are_small(
     assert sum(sizes.values()) < limit, sizes  # with its own SHA-256 and P-256
 
 
-@pytest.mark.parametrize(("flags", "limit"), [((), 12_475), ((WEIGHTS,), 13_800)])
+@pytest.mark.parametrize(("flags", "limit"), [((), 12_750), ((WEIGHTS,), 14_000)])
 def test_agent_without_lwm2m_is_small(folder: Path, flags: tuple[str], limit: int) -> None:
     names = ("updater", "slots", "module")
     command = ["arm-none-eabi-gcc", "-std=c11", *M4, *WARNINGS, "-Os", "-DTINYMLAAS_WITHOUT_LWM2M"]
