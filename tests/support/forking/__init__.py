@@ -6,16 +6,9 @@ hash seed, so a test that compares the bytes of two runs needs that mark.
 
 from __future__ import annotations
 
-import contextlib
 import functools
-import json
 import os
-import select
-import signal
 import socket
-import subprocess
-import sys
-import threading
 from collections.abc import Mapping, Sequence
 from importlib.util import find_spec
 from pathlib import Path
@@ -23,6 +16,7 @@ from typing import IO, Any
 
 import pytest
 
+from tests.support.forking.server import Fork, Request, start_server
 from tinymlaas import sandbox
 from tinymlaas.workers.compilers.built_in_table import BUILT_IN
 
@@ -35,7 +29,7 @@ _SERVER_ENVIRONMENT = {
     "LANG": "C.UTF-8",
     "PYTHONPATH": str(_ROOT),
 }
-_ROOM = "." * 4096
+_NO_SANDBOX = "TINYMLAAS_UNSAFE_NO_SANDBOX"
 _enabled = False
 
 
@@ -53,19 +47,7 @@ def can_fork(module: str, environment: Mapping[str, str]) -> bool:
 
 @functools.cache
 def _connect(module: str) -> socket.socket:
-    """Start the server of `module`, which ends when the returned socket is closed."""
-    ours, theirs = socket.socketpair(type=socket.SOCK_SEQPACKET)
-    program = Path(__file__).with_name("server.py")
-    with theirs:
-        subprocess.Popen(
-            [sys.executable, "-P", program, str(theirs.fileno()), module, _ROOM],
-            env=_SERVER_ENVIRONMENT | {"ROOM": _ROOM},
-            cwd=os.sep,
-            stdin=subprocess.DEVNULL,
-            stdout=subprocess.DEVNULL,
-            pass_fds=[theirs.fileno()],
-        )
-    return ours
+    return start_server(module, _SERVER_ENVIRONMENT)
 
 
 def _share_zygotes() -> str | None:
@@ -78,7 +60,7 @@ def _share_zygotes() -> str | None:
     return str(sandbox.settings_for_child().folder)
 
 
-class ForkedProcess:
+class ForkedProcess(Fork):
     """``python -m module`` in a session of its own, with the methods of `subprocess.Popen`."""
 
     def __init__(
@@ -89,44 +71,16 @@ class ForkedProcess:
         folder: Path,
         output: tuple[IO[Any], IO[Any]],
     ) -> None:
-        request = {
-            "arguments": list(arguments),
-            "environment": dict(environment),
-            "folder": str(folder.absolute()),
-            "zygotes": None if module == "scheduler" else _share_zygotes(),
-        }
-        reader, writer = os.pipe()
-        descriptors = [writer, *(file.fileno() for file in output)]
-        socket.send_fds(_connect(module), [json.dumps(request).encode()], descriptors)
-        os.close(writer)
-        self._reports = open(reader, "rb", buffering=0)  # noqa: SIM115 - as long as this object
-        if not (started := self._reports.readline()):
-            _connect.cache_clear()
-            raise RuntimeError(f"the fork server of {module} has ended; see its stderr")
-        self.pid = int(started)
-        self.returncode: int | None = None
-        self._lock = threading.Lock()
-
-    def wait(self, timeout: float | None = None) -> int:
-        if self.returncode is None:
-            poll = select.poll()
-            poll.register(self._reports, select.POLLIN)
-            if not poll.poll(None if timeout is None else timeout * 1000):
-                raise subprocess.TimeoutExpired(str(self.pid), timeout or 0)
-            with self._lock:
-                if self.returncode is None:
-                    self.returncode = int(self._reports.readline())
-        return self.returncode
-
-    def poll(self) -> int | None:
-        with contextlib.suppress(subprocess.TimeoutExpired):
-            self.wait(0)
-        return self.returncode
-
-    def send_signal(self, number: int) -> None:
-        if self.poll() is None:
-            with contextlib.suppress(ProcessLookupError):
-                os.kill(self.pid, number)
-
-    def kill(self) -> None:
-        self.send_signal(signal.SIGKILL)
+        is_sandboxed = module != "scheduler" and environment.get(_NO_SANDBOX) != "1"
+        request = Request(
+            arguments=list(arguments),
+            environment=dict(environment),
+            folder=str(folder.absolute()),
+            zygotes=_share_zygotes() if is_sandboxed else None,
+        )
+        with open(os.devnull, "rb") as stdin:
+            try:
+                super().__init__(_connect(module), request, (stdin, *output))
+            except ConnectionError:
+                _connect.cache_clear()
+                raise

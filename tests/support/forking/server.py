@@ -10,20 +10,139 @@ from __future__ import annotations
 
 import contextlib
 import ctypes
+import functools
 import importlib
 import json
 import os
 import pkgutil
 import runpy
+import select
 import signal
 import socket
+import subprocess
 import sys
+import threading
+from collections.abc import Mapping, Sequence
+from importlib.util import find_spec
 from pathlib import Path
-from typing import Any
+from types import SimpleNamespace
+from typing import IO, Any, TypedDict
 
 from tinymlaas.system import startup
 
 _MAX_REQUEST_BYTES = 1 << 18
+_ROOM = "." * 4096
+_SIGNER = "tinymlaas.signer"
+# What each program imports at its start, or later in most runs.
+_IMPORTS = {
+    "tinymlaas": (
+        "tinymlaas.workers.build.build_stages",
+        "tinymlaas.workers.build.quantised_model",
+        "tinymlaas.tools.modules",
+        "tinymlaas.reports.render.jobs",
+        "tinymlaas.reports.render.reports",
+        "boto3",
+        "pika",
+    ),
+    "scheduler": ("tinymlaas.farm.scheduler", "boto3"),
+    "workers": ("tinymlaas.farm.worker",),
+    _SIGNER: ("tinymlaas.signing.signer",),
+}
+
+
+class Request(TypedDict):
+    """How a fork is to run."""
+
+    arguments: list[str]
+    environment: dict[str, str]
+    folder: str
+    zygotes: str | None  # the folder of the sandbox's fork servers that it may use
+
+
+def start_server(module: str, environment: Mapping[str, str]) -> socket.socket:
+    """Start the server of `module`, which ends when the returned socket is closed."""
+    ours, theirs = socket.socketpair(type=socket.SOCK_SEQPACKET)
+    with theirs:
+        subprocess.Popen(
+            [sys.executable, "-P", __file__, str(theirs.fileno()), module, _ROOM],
+            env={**environment, "ROOM": _ROOM},
+            cwd=os.sep,
+            stdin=subprocess.DEVNULL,
+            stdout=subprocess.DEVNULL,
+            pass_fds=[theirs.fileno()],
+        )
+    return ours
+
+
+class Fork:
+    """A fork of a server, with `streams` as its stdin, stdout and stderr."""
+
+    def __init__(self, server: socket.socket, request: Request, streams: Sequence[IO[Any]]) -> None:
+        reader, writer = os.pipe()
+        descriptors = [writer, *(stream.fileno() for stream in streams)]
+        socket.send_fds(server, [json.dumps(request).encode()], descriptors)
+        os.close(writer)
+        self._reports = open(reader, "rb", buffering=0)  # noqa: SIM115 - as long as this object
+        if not (started := self._reports.readline()):
+            raise ConnectionError("the tests' fork server has ended; see its stderr")
+        self.pid = int(started)
+        self.returncode: int | None = None
+        self._lock = threading.Lock()
+
+    def wait(self, timeout: float | None = None) -> int:
+        if self.returncode is None:
+            poll = select.poll()
+            poll.register(self._reports, select.POLLIN)
+            if not poll.poll(None if timeout is None else timeout * 1000):
+                raise subprocess.TimeoutExpired(str(self.pid), timeout or 0)
+            with self._lock:
+                if self.returncode is None:
+                    self.returncode = int(self._reports.readline())
+        return self.returncode
+
+    def poll(self) -> int | None:
+        with contextlib.suppress(subprocess.TimeoutExpired):
+            self.wait(0)
+        return self.returncode
+
+    def send_signal(self, number: int) -> None:
+        if self.poll() is None:
+            with contextlib.suppress(ProcessLookupError):
+                os.kill(self.pid, number)
+
+    def kill(self) -> None:
+        self.send_signal(signal.SIGKILL)
+
+
+class _ForkedSigner(Fork):
+    """A signer with pipes for stdin and stdout, as `SignerProcess` asks of `subprocess.Popen`."""
+
+    def __init__(self, server: socket.socket, command: list[str], **options: Any) -> None:
+        request = Request(
+            arguments=command[command.index(_SIGNER) + 1 :],
+            environment=options["env"],
+            folder=os.getcwd(),
+            zygotes=None,
+        )
+        their_stdin, our_stdin = os.pipe()
+        our_stdout, their_stdout = os.pipe()
+        self.stdin = os.fdopen(our_stdin, "w")
+        self.stdout = os.fdopen(our_stdout)
+        with os.fdopen(their_stdin) as stdin, os.fdopen(their_stdout, "w") as stdout:
+            super().__init__(server, request, (stdin, stdout, sys.__stderr__))
+
+    def communicate(self) -> None:
+        self.stdin.close()
+        self.stdout.close()
+        self.wait()
+
+
+def _fork_signers() -> None:
+    """Fork the command line's signers too: a new one costs as much as the command's own process."""
+    from tinymlaas.signing import signer_process
+
+    start = functools.partial(_ForkedSigner, start_server(_SIGNER, os.environ))
+    signer_process.subprocess = SimpleNamespace(**vars(subprocess) | {"Popen": start})
 
 
 def _import_commands() -> None:
@@ -39,18 +158,20 @@ def _preload(module: str) -> None:
     from tinymlaas.module.source_digest import service_sources_digest
 
     if module == "tinymlaas":
+        _fork_signers()
         _import_commands()
-    else:
-        importlib.import_module(f"tinymlaas.farm.{module.removesuffix('s')}")
+    for name in _IMPORTS[module]:
+        if find_spec(name):  # `make quick` installs fewer libraries
+            importlib.import_module(name)
     prebuild_validators()
     service_sources_digest()
 
 
-def _await_request(requests: socket.socket) -> dict[str, Any]:
+def _await_request(requests: socket.socket) -> Request:
     """Serve until the tests end; return only in the fork that is to run a request."""
     signal.signal(signal.SIGCHLD, signal.SIG_IGN)
     while True:
-        data, descriptors, _, _ = socket.recv_fds(requests, _MAX_REQUEST_BYTES, 3)
+        data, descriptors, _, _ = socket.recv_fds(requests, _MAX_REQUEST_BYTES, 4)
         if not data:
             os._exit(0)
         if os.fork() == 0:
@@ -61,19 +182,21 @@ def _await_request(requests: socket.socket) -> dict[str, Any]:
             os.close(descriptor)
 
 
-def _fork_and_report(reports: int, stdout: int, stderr: int) -> None:
+def _fork_and_report(reports: int, *streams: int) -> None:
     """Return in a child; the parent writes that child's process id, and later its exit status."""
     signal.signal(signal.SIGCHLD, signal.SIG_DFL)
     if pid := os.fork():
         try:
+            for descriptor in streams:
+                os.close(descriptor)
             os.write(reports, b"%d\n" % os.waitstatus_to_exitcode(os.waitpid(pid, 0)[1]))
         finally:
             os._exit(0)
     os.setsid()
     os.write(reports, b"%d\n" % os.getpid())
-    os.dup2(stdout, 1)
-    os.dup2(stderr, 2)
-    for descriptor in (reports, stdout, stderr):
+    os.close(reports)
+    for number, descriptor in enumerate(streams):
+        os.dup2(descriptor, number)
         os.close(descriptor)
 
 
