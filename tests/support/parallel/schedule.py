@@ -80,6 +80,6 @@ class Schedule:
             needs_a_process = remaining[folder] > busy[folder] * even_share
             suits = uses_servers(self._root / folder) == has_servers
             is_unit = f"{folder}/".startswith(UNIT_TESTS)
-            return needs_a_process, suits, not is_unit, remaining[folder] / (busy[folder] + 1)
+            return needs_a_process, not is_unit, suits, remaining[folder] / (busy[folder] + 1)
 
         return max(remaining, key=urgency)
