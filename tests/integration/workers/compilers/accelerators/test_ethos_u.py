@@ -26,8 +26,8 @@ BOARDS = [
 
 
 @pytest.mark.parametrize("name", BOARDS)
-def test_core_and_npu_are_verified_together(name: str, tmp_path: Path) -> None:
-    cli, board = Cli(tmp_path, tmp_path / "cache"), catalog.get(name)
+def test_core_and_npu_are_verified_together(name: str, tmp_path: Path, caches: Path) -> None:
+    cli, board = Cli(tmp_path, caches), catalog.get(name)
     (tmp_path / "net.tflite").write_bytes(network(mixed=True).to_bytes())
     ran = cli("compile", "net.tflite", "--board", name, *ONE_VARIANT, "--profile", "--json")
     assert ran.status == 0, ran.out
@@ -47,11 +47,11 @@ def test_core_and_npu_are_verified_together(name: str, tmp_path: Path) -> None:
     )
 
 
-def test_cpu_part_of_an_npu_module_uses_vector_kernels(tmp_path: Path) -> None:
+def test_cpu_part_of_an_npu_module_uses_vector_kernels(tmp_path: Path, caches: Path) -> None:
     """One element at a time, a table takes three instructions and QUANTIZE more than ten."""
     (tmp_path / "net.tflite").write_bytes(gated().to_bytes())
     asked = ("--board", "corstone-300-u55-128", *ONE_VARIANT, "--profile", "--json")
-    ran = Cli(tmp_path, tmp_path / "cache")("compile", "net.tflite", *asked)
+    ran = Cli(tmp_path, caches)("compile", "net.tflite", *asked)
     assert ran.status == 0, ran.out
     (report,) = ran.json["candidates"]
     assert (report["status"], report["bit_exact"]) == ("verified", True)

@@ -55,9 +55,9 @@ def make(home: Path, *targets: str) -> subprocess.CompletedProcess[str]:
 
 
 @pytest.fixture(scope="module")
-def made(tmp_path_factory: pytest.TempPathFactory) -> tuple[Cli, dict]:
+def made(tmp_path_factory: pytest.TempPathFactory, caches: Path) -> tuple[Cli, dict]:
     home = tmp_path_factory.mktemp("fpga")
-    cli = Cli(home, home / "cache")
+    cli = Cli(home, caches)
     return cli, built(cli, DIGITS, "icebreaker", "until=netlist")
 
 
@@ -124,8 +124,8 @@ def test_float_model_for_an_fpga_gets_a_quantisation_hint(made: tuple[Cli, dict]
 
 
 @pytest.mark.slow
-def test_the_driver_computes_features_and_keeps_the_window(tmp_path: Path) -> None:
-    cli = Cli(tmp_path, tmp_path / "cache")
+def test_the_driver_computes_features_and_keeps_the_window(tmp_path: Path, caches: Path) -> None:
+    cli = Cli(tmp_path, caches)
     model, _ = files(tmp_path, INT8_TFLITE, with_state=False)
     keys = (f"{key} = {json.dumps(value)}\n" for key, value in FEATURE_KEYS.items())
     (tmp_path / "f.toml").write_text("".join(keys))
@@ -140,6 +140,7 @@ def test_the_driver_computes_features_and_keeps_the_window(tmp_path: Path) -> No
 
 
 @pytest.mark.slow
+@pytest.mark.no_fork
 def test_fpga_build_shows_its_stages_and_can_be_rerun_and_rebuilt(tmp_path: Path) -> None:
     cli = Cli(tmp_path, tmp_path / "cache")
     ran = cli("compile", DIGITS, "--board", "icebreaker", "--name", "net", "-o", ".")
@@ -172,9 +173,9 @@ def test_the_synthesised_netlist_gives_the_golden_outputs(made: tuple[Cli, dict]
 
 @pytest.mark.slow
 @pytest.mark.shared
-def test_kws_is_routed_on_an_ecp5_25f(tmp_path: Path) -> None:
+def test_kws_is_routed_on_an_ecp5_25f(tmp_path: Path, caches: Path) -> None:
     (tmp_path / "kws.tflite").write_bytes(content("kws"))
-    cli = Cli(tmp_path, tmp_path / "cache")
+    cli = Cli(tmp_path, caches)
     chosen = built(cli, tmp_path / "kws.tflite", "colorlight-i5", "multipliers=32")
     assert (chosen["status"], chosen["bit_exact"]) == ("verified", True)
     assert used(chosen)["multipliers"] == 28
@@ -204,11 +205,13 @@ def test_farm_compiles_in_the_fpga_pool() -> None:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("exporter", ["pytorch", "onnxruntime"])
-def test_quantised_onnx_is_verified_layer_by_layer(exporter: str, tmp_path: Path) -> None:
+def test_quantised_onnx_is_verified_layer_by_layer(
+    exporter: str, tmp_path: Path, caches: Path
+) -> None:
     """PyTorch narrows each range by a Clip, and onnxruntime gives a softmax a scale of its own."""
     model = tmp_path / "model.onnx"
     model.write_bytes(trained(1, 1, 8, 6) if exporter == "pytorch" else quantised(classifier()))
-    chosen = built(Cli(tmp_path, tmp_path / "cache"), model, "icebreaker", "until=verilog")
+    chosen = built(Cli(tmp_path, caches), model, "icebreaker", "until=verilog")
     assert chosen["status"] == "verified"
     verification = read_archive((tmp_path / ZIP).read_bytes()).manifest.verification
     assert verification.reference.endswith(STEPWISE)

@@ -40,10 +40,10 @@ with_nvcc = pytest.mark.skipif(not shutil.which("nvcc"), reason=optional("nvcc i
 
 
 @pytest.fixture(scope="module")
-def cli(tmp_path_factory: pytest.TempPathFactory) -> Cli:
+def cli(tmp_path_factory: pytest.TempPathFactory, caches: Path) -> Cli:
     """Its home has the module, also unpacked."""
     home = tmp_path_factory.mktemp("gpu")
-    cli = Cli(home, home / "cache")
+    cli = Cli(home, caches)
     (home / "net.tflite").write_bytes(MODEL)
     (home / "main.c").write_text(MAIN)
     ran = cli("compile", "net.tflite", "--board", "gpu", "-o", ".", "--details")
@@ -102,9 +102,9 @@ def test_c_and_python_cuda_runners_work_on_a_mock(cli: Cli, tmp_path: Path, monk
 
 
 @pytest.mark.slow
-def test_a_stream_runs_from_c_and_from_python(tmp_path: Path, monkeypatch) -> None:
+def test_a_stream_runs_from_c_and_from_python(tmp_path: Path, monkeypatch, caches: Path) -> None:
     """The C runner is built by the command in its own comment, and Python's uses CUDA's mock."""
-    cli, file = Cli(tmp_path, tmp_path / "cache"), keywords()
+    cli, file = Cli(tmp_path, caches), keywords()
     (tmp_path / "net.tflite").write_bytes(file)
     (tmp_path / "main.c").write_text(MAIN)
     ran = cli("compile", "net.tflite", "--board", "gpu", "--stream", "2", "--time-axis", "1")
