@@ -120,6 +120,7 @@ def test_a_frame_beyond_the_boards_ram_is_named_as_the_cause(cli, scenes) -> Non
         ("corstone-300-u55-128", "ethos-u"),
     ],
 )
+@pytest.mark.no_fork
 def test_each_compiler_builds_a_model_calibrated_with_pictures(
     cli, scenes, board, compiler
 ) -> None:

@@ -70,6 +70,7 @@ def test_compress_accepts_and_passes_on_class_names(cli):
 
 
 @pytest.mark.slow
+@pytest.mark.no_fork
 def test_the_report_names_the_classes_and_its_command_gives_the_same_module(cli):
     x, classes = classifier(cli.home / "m.onnx", 3)
     odd = os.fsdecode(b"donn\xe9es.npz")  # not UTF-8

@@ -146,6 +146,7 @@ def test_wake_word_detecting_all_positives_scores_full_accuracy(cli: Cli) -> Non
 
 
 @pytest.mark.slow
+@pytest.mark.no_fork
 def test_detect_on_host_matches_simulator_and_settings_are_compiled_in(cli: Cli) -> None:
     _recording(cli.home, 60)
     quantise = ("--calibration", "long.wav", "--int8", "--accept-loss")

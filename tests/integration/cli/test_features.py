@@ -71,6 +71,7 @@ def test_quantised_module_uses_fixed_point_features_without_an_fpu(cli, words, c
 
 
 @pytest.mark.slow
+@pytest.mark.no_fork
 def test_module_with_features_is_rebuilt_checked_and_shipped(cli, words) -> None:
     features = np.load(cli.home / "features.npy")[:, None, None]
     model = quantised((cli.home / "m.onnx").read_bytes(), calibration=list(features))

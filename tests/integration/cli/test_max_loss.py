@@ -47,6 +47,7 @@ def classes_by_litert(model: bytes, x: np.ndarray) -> np.ndarray:
 
 
 @pytest.mark.slow
+@pytest.mark.no_fork
 def test_a_network_too_large_for_an_uno_is_made_to_fit(cli: Cli) -> None:
     refused = cli("compile", "large.onnx", *UNO, "--compiler", "native")
     assert refused.status == 2

@@ -140,6 +140,7 @@ def use_module(cli: Cli, module: Path, samples: str, **more: str) -> list[object
 
 @pytest.mark.slow
 @pytest.mark.parametrize("case", CASES)
+@pytest.mark.no_fork
 def test_two_files_and_an_empty_store_give_what_the_module_gave_in_place(
     cli: Cli, case: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -198,6 +199,7 @@ def test_a_frame_of_integers_gives_its_headings_too(
 
 
 @pytest.mark.slow
+@pytest.mark.no_fork
 def test_a_copied_stream_keeps_its_rate_and_its_detector(cli: Cli) -> None:
     (cli.home / "net.onnx").write_bytes(wave_classifier())
     np.savez(cli.home / "x.npz", x=waves(4, 1)[0])
@@ -211,6 +213,7 @@ def test_a_copied_stream_keeps_its_rate_and_its_detector(cli: Cli) -> None:
 
 
 @pytest.mark.slow
+@pytest.mark.no_fork
 def test_a_quantised_module_is_audited_from_the_users_files(cli: Cli) -> None:
     write_files(cli.home)
     module = compile_module(cli, "net.onnx", *QUICK, *INT8)
@@ -232,6 +235,7 @@ def test_a_quantised_module_is_audited_from_the_users_files(cli: Cli) -> None:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("step", ["compressed", "distilled"])
+@pytest.mark.no_fork
 def test_a_compressed_module_is_rebuilt_from_the_users_files(cli: Cli, step: str) -> None:
     (cli.home / "net.onnx").write_bytes(wave_classifier())
     (cli.home / "small.onnx").write_bytes(wave_classifier(8, fitted=False))

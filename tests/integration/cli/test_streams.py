@@ -127,6 +127,7 @@ int main(void) {
 
 @pytest.mark.slow
 @pytest.mark.parametrize("dtype", ["float32", "int8"])
+@pytest.mark.no_fork
 def test_stream_module_supports_hits_export_image_and_rebuild(
     cli: Cli, scores: np.ndarray, cache: Path, dtype: str
 ) -> None:

@@ -60,6 +60,7 @@ def test_header_splits_a_logit_at_zero_if_the_model_names_its_own_classes(cli):
 
 
 @pytest.mark.slow
+@pytest.mark.no_fork
 def test_meaning_and_rebuild_keep_to_the_split_of_a_models_own_classes(cli):
     write_logit_with_own_classes(cli)
     for stated, wanted in ((("--meaning", "score"), [0, 0, 1]), ((), [0, 1, 1])):
@@ -69,6 +70,7 @@ def test_meaning_and_rebuild_keep_to_the_split_of_a_models_own_classes(cli):
 
 
 @pytest.mark.slow
+@pytest.mark.no_fork
 def test_stated_meaning_decides_the_split_and_rebuild_repeats_it(cli):
     write_task(cli, "logit")
     for meaning, wanted in (("score", [0, 0, 1]), ("logits", [0, 1, 1])):

@@ -83,6 +83,7 @@ def test_a_mistake_gets_one_line(cli: Cli, words: tuple[str, ...], said: str) ->
 
 
 @pytest.mark.slow
+@pytest.mark.no_fork
 def test_the_same_request_gives_the_same_module_and_its_model_compiles(cli: Cli) -> None:
     write_tones(cli.home)
     first = cli("train", "tones.npz", *QUICK, "--plot", "plot.png", "--export", "cmake")
@@ -104,6 +105,7 @@ def test_the_same_request_gives_the_same_module_and_its_model_compiles(cli: Cli)
 
 
 @pytest.mark.slow
+@pytest.mark.no_fork
 def test_training_again_gives_weights_for_the_code_that_devices_have(cli: Cli) -> None:
     write_tones(cli.home)
     write_tones(cli.home, "more.npz", x=make_tones(seed=2)["x"] * 3 + 500)

@@ -70,6 +70,7 @@ def test_pytorch_module_compiles_without_being_modified(net, torch, cli: Cli, ca
     assert_computes(made.path, net, torch, cache)
 
 
+@pytest.mark.no_fork
 def test_the_commands_take_a_pt2_file(net, torch, cli: Cli, cache):
     batch = {0: torch.export.Dim.DYNAMIC}
     program = torch.export.export(net.eval(), (torch.randn(2, 1, 8, 8),), dynamic_shapes=[batch])

@@ -9,6 +9,7 @@ MODEL, SAMPLES = DIGITS / "digits.onnx", DIGITS / "test_digits.npz"
 
 
 @pytest.mark.slow
+@pytest.mark.no_fork
 def test_quantize_writes_a_model_that_compiles(cli):
     done = cli("quantize", MODEL, "--calibration", SAMPLES, "-o", "small.tflite", "--json")
     assert done.status == 0, done.err

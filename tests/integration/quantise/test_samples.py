@@ -12,6 +12,7 @@ MODEL = DIGITS / "digits.onnx"
 
 
 @pytest.mark.slow
+@pytest.mark.no_fork
 def test_run_calibration_and_quantize_read_samples_identically(cli, tmp_path):
     """Real numbers stored as int8, axes as scikit-learn has them, classes one-hot."""
     with np.load(DIGITS / "test_digits.npz") as held:

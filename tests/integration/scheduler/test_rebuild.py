@@ -39,6 +39,7 @@ def test_rebuild_from_only_the_stored_model_is_identical(cli: Cli, tmp_path: Pat
 
 
 @pytest.mark.slow
+@pytest.mark.no_fork
 def test_rebuild_reports_a_changed_compiler_and_changed_files(cli: Cli, tmp_path: Path) -> None:
     plugin = planted(tmp_path, "mine", "{0} > 0.0f ? {0} : 0.0f")
     found = {"TINYMLAAS_COMPILERS": str(plugin)}

@@ -118,6 +118,7 @@ def test_a_module_from_zig_is_verified_and_names_its_toolchain(cli: Cli) -> None
 @pytest.mark.slow
 @pytest.mark.parametrize("board", ["nucleo-l4r5zi", "rpi-pico", "esp32-c3-devkitm-1"])
 @pytest.mark.parametrize("model", ["digits_int8.tflite", "digits.onnx"])
+@pytest.mark.no_fork
 def test_zig_makes_device_images_and_rebuilds_the_same_bytes(cli: Cli, model, board) -> None:
     cli.environment[VARIABLE] = "zig"
     module = cli("compile", DIGITS / model, "--board", board, "--json").json["module"]

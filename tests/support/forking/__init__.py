@@ -1,7 +1,7 @@
 """Starts our programs as forks of a process that has imported them, which halves a short run.
 
-Only `Cli` and `FarmProcess` do so, and not in tests marked `slow` or `no_fork`. Forks share their
-hash seed, so a test that compares the bytes of two runs needs that mark.
+Only `Cli` and `FarmProcess` do so, and not in tests marked `no_fork`. Forks share their hash seed,
+so a test that compares the bytes of two runs needs that mark.
 """
 
 from __future__ import annotations
@@ -36,7 +36,7 @@ _enabled = False
 @pytest.hookimpl(tryfirst=True)
 def pytest_runtest_setup(item: pytest.Item) -> None:
     global _enabled  # noqa: PLW0603
-    _enabled = not any(map(item.get_closest_marker, ("slow", "no_fork")))
+    _enabled = item.get_closest_marker("no_fork") is None
 
 
 def can_fork(module: str, environment: Mapping[str, str]) -> bool:

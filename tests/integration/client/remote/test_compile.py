@@ -57,6 +57,7 @@ def test_farm_compile_matches_local_compile(laptop: Cli, user: Cli, url: str) ->
 
 @pytest.mark.slow
 @pytest.mark.parametrize("model", ["net.onnx", "net.pkl"])
+@pytest.mark.no_fork
 def test_the_record_is_the_same_from_a_laptop_a_farm_and_fetch(
     laptop: Cli, user: Cli, url: str, running: RunningFarm, model: str
 ) -> None:

@@ -54,6 +54,7 @@ def test_evidence_signature_covers_every_archive_member(
 
 
 @pytest.mark.slow
+@pytest.mark.no_fork
 def test_evidence_can_be_reproduced_with_its_recorded_commands(
     file: Path, key: Path, cli: Cli
 ) -> None:

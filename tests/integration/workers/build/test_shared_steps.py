@@ -240,6 +240,7 @@ MODELS = {"digits": DIGITS.read_bytes, "wide layers": wide_layers, "forest": for
 
 @pytest.mark.slow
 @pytest.mark.parametrize("model", MODELS)
+@pytest.mark.no_fork
 def test_every_board_gets_the_same_module_from_a_filled_store_as_from_an_empty_one(
     model: str, cache: Path, calls: Counter[str]
 ) -> None:

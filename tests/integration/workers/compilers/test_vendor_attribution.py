@@ -119,6 +119,7 @@ def test_native_module_with_tvm_layers_names_both_compilers(cli: Cli, tmp_path: 
 
 
 @pytest.mark.slow
+@pytest.mark.no_fork
 def test_native_module_with_tvm_layers_needs_tvm_and_is_reproducible(
     cli: Cli, tmp_path: Path
 ) -> None:

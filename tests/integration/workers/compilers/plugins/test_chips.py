@@ -74,6 +74,7 @@ def test_vendor_plugin_compiles_for_a_custom_core(tmp_path: Path, caches: Path) 
 
 
 @pytest.mark.slow
+@pytest.mark.no_fork
 def test_later_commands_use_the_vendor_plugins_runner(tmp_path: Path, caches: Path) -> None:
     user = Cli(tmp_path, caches)
     (tmp_path / "net.onnx").write_bytes(model(3, "Neg"))

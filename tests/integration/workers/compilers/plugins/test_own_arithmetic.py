@@ -185,6 +185,7 @@ def test_chip_beats_the_core_only_once_its_loss_is_known(tmp_path: Path, caches:
 
 
 @pytest.mark.slow
+@pytest.mark.no_fork
 def test_later_commands_take_an_evaluated_module(evaluated) -> None:
     user, _ = evaluated
     assert "not verified" in " ".join(user("verify", MODULE, "--rerun").out.split())
