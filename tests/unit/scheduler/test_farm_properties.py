@@ -167,6 +167,9 @@ def test_priority_counts_among_a_tenants_own_jobs() -> None:
 @pytest.mark.parametrize("jobs", [4_000, pytest.param(50_000, marks=pytest.mark.slow)])
 def test_waiting_jobs_take_little_memory(jobs: int) -> None:
     """At most 2 kB for a waiting job and 10 MB for planned jobs: 110 MB for 50,000 jobs."""
+    earlier = World()  # the first job of a process builds validators, which belong to no job
+    earlier.submit(request("a", "first"))
+    earlier.run(until=10)
     world = World(policy=Policy(waiting=50_000), pools={"cc": 2})
     bodies = [
         request(f"tenant-{n % 20}", f"job-{n}", model=f"model-{n}", name=f"n{n % 50}").to_json()
