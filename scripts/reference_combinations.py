@@ -10,6 +10,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
+from scripts import reference_journeys
 from tinymlaas.contract.accelerators import GPU
 from tinymlaas.contract.compiler_names import TFLM_SOURCE
 from tinymlaas.contract.front_ends.feature_keys import Features
@@ -84,6 +85,8 @@ _FRAMES = TensorSpec(name="x", shape=(1, 4, 6), dtype=DType.FLOAT32)
 
 _HEAD = """\
 # Formats, targets and options
+
+## Compilers
 
 This table says which kind of model works with which compiler and option.
 It is derived from the [abilities](plugin-interface.md#abilities) that the compilers declare, and a test compiles a small dense network for enough cells to cover every pair of target, format and option.
@@ -173,4 +176,4 @@ def page() -> str:
             rows.append([target.hardware, f"`{name}`", kind, *cells])
     table = "".join(f"| {' | '.join(row)} |\n" for row in rows)
     numbered = "".join(f"{number}. {reason}\n" for reason, number in reasons.items())
-    return f"{_HEAD}\n{table}\n{numbered}\n{_FOOT}"
+    return f"{_HEAD}\n{table}\n{numbered}\n{_FOOT}\n{reference_journeys.section()}"

@@ -1,0 +1,26 @@
+# Links whatever the journey has written into this folder: an export, the agent, or both.
+cmake_minimum_required(VERSION 3.16)
+project(journey C)
+add_executable(app main.c application.c)
+
+if(EXISTS ${PROJECT_SOURCE_DIR}/agent)
+  set(TINYMLAAS_WITHOUT_LWM2M ON)
+  add_subdirectory(agent)
+  target_link_libraries(app tinymlaas_agent m)
+endif()
+
+if(EXISTS ${PROJECT_SOURCE_DIR}/net-tflm)
+  set(CMAKE_CXX_COMPILER arm-none-eabi-g++)
+  set(CMAKE_CXX_FLAGS "${CMAKE_C_FLAGS} -fno-exceptions")
+  enable_language(CXX)
+  add_subdirectory(net-tflm)
+  target_sources(app PRIVATE through_tflm.cc model_data.cc)
+  target_link_libraries(app tinymlaas::net)
+  set_target_properties(app PROPERTIES LINKER_LANGUAGE C) # the start-up code is in C
+elseif(EXISTS ${PROJECT_SOURCE_DIR}/net-cmake)
+  add_subdirectory(net-cmake)
+  target_sources(app PRIVATE through_header.c)
+  target_link_libraries(app tinymlaas::net)
+else()
+  target_sources(app PRIVATE through_agent.c)
+endif()
