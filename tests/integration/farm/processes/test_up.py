@@ -16,9 +16,11 @@ from datetime import UTC, datetime, timedelta
 from pathlib import Path
 
 import pytest
+from botocore.exceptions import ClientError
 from prometheus_client.parser import text_string_to_metric_families
 
 from tests.integration.farm.processes.running_up import Client, Up, alive, family, farm_up, page
+from tests.integration.farm.rights import attempts
 from tests.support import stub_compiler
 from tests.support.http_api import Http
 from tests.support.ports import reserve_port
@@ -51,9 +53,8 @@ def stub(folder: Path) -> Stub:
 
 
 @pytest.fixture(scope="module")
-def up(folder: Path, stub: Stub) -> Iterator[Up]:
-    """A farm for the tests of this file; SIGTERM must end it and all it has started."""
-    variables = {
+def variables(stub: Stub) -> dict[str, str]:
+    return {
         "TINYMLAAS_COMPILERS": str(stub.folder),
         "TINYMLAAS_UNSAFE_NO_SANDBOX": "1",  # the stub writes down what it is told to do
         # What a user may have about that must not get in the way:
@@ -62,6 +63,11 @@ def up(folder: Path, stub: Stub) -> Iterator[Up]:
         "AWS_PROFILE": "none",
         "TINYMLAAS_HTTP_HOST": "127.0.0.2",
     }
+
+
+@pytest.fixture(scope="module")
+def up(folder: Path, variables: dict[str, str]) -> Iterator[Up]:
+    """A farm for the tests of this file. The last test stops it."""
     state = folder / "state"
     state.mkdir(mode=0o755)
     for tenant in ("acme", "rival"):  # other tests' farms want port 5683
@@ -69,11 +75,6 @@ def up(folder: Path, stub: Stub) -> Iterator[Up]:
     named = ("--pool", "stub", "--tenant", "acme", "--tenant", "rival")
     with farm_up(state, "--private", *named, variables=variables) as running:
         yield running
-        processes = family(running.process.pid)
-        assert len(processes) > 5, "guardian, RabbitMQ, S3, scheduler, two workers"
-        assert running.drain() == 0
-        assert not list(state.glob("*env"))
-        running.until(lambda: not alive(processes))
 
 
 def values(url: str) -> dict[tuple[str, ...], float]:
@@ -271,3 +272,40 @@ def test_stored_modules_are_signed_again_after_key_rotation(
     assert before["signer"] != after["signer"] == rotated.keyring.keys[-1].fingerprint
     assert Path(before["module"]).read_bytes() == Path(after["module"]).read_bytes()
     assert stub.begun().count("turned") == 1
+
+
+def accepted_credentials(env: dict[str, str]) -> set[str]:
+    """Return the services that let in the tenant of an env file."""
+    accepted = set()
+    if attempts.can_log_in(env["TINYMLAAS_AMQP_URL"]):
+        accepted.add("broker")
+    s3 = attempts.s3_client(
+        env["TINYMLAAS_S3_ENDPOINT"], env["AWS_ACCESS_KEY_ID"], env["AWS_SECRET_ACCESS_KEY"]
+    )
+    with contextlib.suppress(ClientError):
+        s3.put_object(Bucket="tinymlaas", Key=f"fleets/{env['TINYMLAAS_TENANT']}/tried", Body=b"x")
+        accepted.add("store")
+    http = Http(env["TINYMLAAS_API_URL"], env["TINYMLAAS_API_TOKEN"])
+    if http.session.get(f"{http.url}/v1/pins", timeout=120).status_code != 401:
+        accepted.add("api")
+    return accepted
+
+
+# This test stops the farm, so it must be the last one.
+def test_farm_stops_cleanly_and_a_tenant_removed_at_its_next_start_is_locked_out(
+    up: Up, variables: dict[str, str]
+) -> None:
+    acme = up.env
+    rival = up.exported("rival.env")
+    assert accepted_credentials(rival) == {"broker", "store", "api"}
+
+    processes = family(up.process.pid)
+    assert len(processes) > 5, "guardian, RabbitMQ, S3, scheduler, two workers"
+    assert up.drain() == 0
+    assert not list(up.state.glob("*env"))
+    up.until(lambda: not alive(processes))
+
+    arguments = ("--private", "--pool", "native", "--tenant", "acme", "--without", "rival")
+    with farm_up(up.state, *arguments, variables=variables):
+        assert accepted_credentials(rival) == set()
+        assert accepted_credentials(acme) == {"broker", "store", "api"}
