@@ -1,13 +1,13 @@
 """Does the work of each kind that `contract.job.task_kinds` declares.
 
 A handler imports its libraries when it is called, since each pool has only some of them.
-It looks its result up, and stores it, through `load_or_compute`.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable
 from dataclasses import replace
+from functools import partial
 from typing import Any
 
 from tinymlaas.contract.errors import Failure
@@ -49,18 +49,23 @@ from tinymlaas.workers.build.candidate import build
 from tinymlaas.workers.build.model_inspection import ModelSource, inspect_cached
 from tinymlaas.workers.build.signing import load_module
 from tinymlaas.workers.build.task_keys import make_result_key
+from tinymlaas.workers.tasks.stored_results import load_or_handle
 
 Handler = Callable[[Inputs, PoolTask, BuildTools], Result]
 HANDLERS: dict[TaskKind[Any, Any], Handler[Any, Any]] = {}
 
 
 def handles(
-    kind: TaskKind[Inputs, Result],
+    kind: TaskKind[Inputs, Result], *, custom_storage: bool = False
 ) -> Callable[[Handler[Inputs, Result]], Handler[Inputs, Result]]:
-    """Mark a function as the handler of `kind`."""
+    """Mark a function as the handler of `kind`. It runs only if its result is not stored.
+
+    With `custom_storage` it always runs, and calls `load_or_compute` itself. That is for a result
+    whose key is released, depends on the worker's libraries, or is also used without a task.
+    """
 
     def register(handler: Handler[Inputs, Result]) -> Handler[Inputs, Result]:
-        HANDLERS[kind] = handler
+        HANDLERS[kind] = handler if custom_storage else partial(load_or_handle, handler)
         return handler
 
     return register
@@ -74,7 +79,7 @@ def run_handler(task: PoolTask, bench: BuildTools) -> dict[str, object]:
     return encode_result(kind, HANDLERS[kind](work, task, bench))
 
 
-@handles(kinds.BUILD)
+@handles(kinds.BUILD, custom_storage=True)
 def _build(work: BuildTask, task: PoolTask, bench: BuildTools) -> Outcome:
     # Without a last step, others deliver the module as soon as its outcome is stored.
     bench = replace(bench, sign_first=not task.signs_winners_only)
@@ -84,14 +89,14 @@ def _build(work: BuildTask, task: PoolTask, bench: BuildTools) -> Outcome:
     return outcome
 
 
-@handles(kinds.FINISH)
+@handles(kinds.FINISH, custom_storage=True)
 def _finish(work: FinishTask, task: PoolTask, bench: BuildTools) -> Outcome:
     from tinymlaas.workers.build.finishing import finish
 
     return finish(work, task.action, bench)
 
 
-@handles(kinds.INSPECT)
+@handles(kinds.INSPECT, custom_storage=True)
 def _inspect(work: InspectTask, task: PoolTask, bench: BuildTools) -> Inspection:
     return inspect_model(work, task.service, bench)
 
@@ -112,7 +117,7 @@ def inspect_model(work: InspectTask, service: str, bench: BuildTools) -> Inspect
     )
 
 
-@handles(kinds.COMPARE)
+@handles(kinds.COMPARE, custom_storage=True)
 def _compare(work: CompareTask, task: PoolTask, bench: BuildTools) -> int:
     return compare_with_framework(work, task.service, bench)
 
@@ -129,7 +134,7 @@ def compare_with_framework(work: CompareTask, service: str, bench: BuildTools) -
     return found.compared_samples
 
 
-@handles(kinds.TRAIN)
+@handles(kinds.TRAIN, custom_storage=True)
 def _train(work: TrainTask, task: PoolTask, bench: BuildTools) -> TrainingOutcome:
     from tinymlaas.training.sandboxed import WHO
     from tinymlaas.workers.build.trained_model import list_library_versions, train_model
@@ -148,7 +153,7 @@ def _train(work: TrainTask, task: PoolTask, bench: BuildTools) -> TrainingOutcom
     return TrainingOutcome(trained=trained)
 
 
-@handles(kinds.QUANTISE)
+@handles(kinds.QUANTISE, custom_storage=True)
 def _quantise(work: QuantiseTask, task: PoolTask, bench: BuildTools) -> QuantisationOutcome:
     return quantise_model(work, task.seconds, bench)
 
@@ -191,19 +196,13 @@ def _compress(work: CompressTask, task: PoolTask, bench: BuildTools) -> Compress
     from tinymlaas.workers.build.compressed_model import compress_model
 
     asked = work.compressing
-
-    def compress() -> CompressionOutcome:
-        data = _load_file(asked.data, bench) if asked.data else None
-        student = _load_file(asked.student, bench) if asked.student else None
-        files = _load_file(work.model, bench), _load_file(work.samples, bench), data, student
-        return compress_model(work, asked, files, task.service, task.seconds, bench)
-
-    key = make_result_key(work, task.service)
-    inputs = [each.digest for each in (work.model, work.samples, asked.data, asked.student) if each]
-    return load_or_compute(bench.store, key, CompressionOutcome, compress, inputs=inputs)
+    data = _load_file(asked.data, bench) if asked.data else None
+    student = _load_file(asked.student, bench) if asked.student else None
+    files = _load_file(work.model, bench), _load_file(work.samples, bench), data, student
+    return compress_model(work, asked, files, task.service, task.seconds, bench)
 
 
-@handles(kinds.JUDGE)
+@handles(kinds.JUDGE, custom_storage=True)
 def _evaluate_module(work: JudgeTask, task: PoolTask, bench: BuildTools) -> SampleResults:
     service = task.service
     comparing = work.comparing
@@ -254,14 +253,14 @@ def _measure_accuracy(work: JudgeTask, service: str, bench: BuildTools) -> dict[
     return {"accuracy": found.accuracy, "evaluation": found.evaluation}
 
 
-@handles(kinds.TIME)
+@handles(kinds.TIME, custom_storage=True)
 def _time_modules(work: TimeTask, _: PoolTask, bench: BuildTools) -> Times:
     from tinymlaas.verify.replay.stopwatch import load_or_measure
 
     return load_or_measure(work.modules, bench.store, bench.toolchain_cache, bench.pool)
 
 
-@handles(kinds.MEASURE)
+@handles(kinds.MEASURE, custom_storage=True)
 def _measure_without_board(*_: object) -> BoardTimes:
     """Fail: a worker that owns a board gives its tasks to `OwnedBoard.run_timing_task`."""
     raise Failure("the task needs a physical board, but its worker owns no board")

@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
+from fnmatch import fnmatch
 from pathlib import Path
 from typing import Any
-from unittest.mock import patch
+from unittest.mock import Mock, patch
 
 import pytest
 
@@ -31,6 +33,10 @@ from tinymlaas.scheduler.jobs.plan import Phase
 from tinymlaas.scheduler.phases.base import JobPhase
 from tinymlaas.scheduler.phases.lifecycle import SEQUENCE, Step
 from tinymlaas.scheduler.work_items import WorkItem
+from tinymlaas.signing.authenticated_store import AuthenticatedStore
+from tinymlaas.signing.keys import LocalSigner
+from tinymlaas.storage import rights
+from tinymlaas.storage.finished_work import read_input_digests
 from tinymlaas.storage.memory import MemoryStore
 from tinymlaas.workers.build.build_tools import BuildTools
 from tinymlaas.workers.tasks.execution import execute_task
@@ -124,3 +130,41 @@ def test_a_new_kind_needs_only_its_declaration_and_its_handler(tools: BuildTools
     world.run()
     assert counts == {"a": 3, "b": 3}
     assert [each.data.state for each in world.events] == [JobState.DONE, JobState.DONE]
+
+
+class ReadFilesTask(Model):
+    files: tuple[ModelFile, ...]
+
+
+@pytest.mark.parametrize(
+    ("pool", "role", "result"),
+    [
+        ("prepare", rights.for_prepare_pool(), 7),
+        ("tvm", rights.worker_rights("tvm"), CountWordsTask(text="7")),
+    ],
+)
+@patch.dict(kinds.KINDS)
+@patch.dict(HANDLERS)
+def test_the_result_of_a_new_kind_is_stored_and_authenticated(
+    pool: str, role: rights.Rights, result: object, tools: BuildTools
+) -> None:
+    kind = kinds.declare(kinds.TaskKind("read-files", ReadFilesTask, type(result)))
+    handler = Mock(return_value=result)
+    handles(kind)(handler)
+    bucket = tools.store
+    tools = replace(tools, store=AuthenticatedStore(bucket, LocalSigner.generate()), pool=pool)
+
+    def run(*files: ModelFile) -> int:
+        work = encode_task(ReadFilesTask(files=files))
+        task = PoolTask(
+            task_id="a" * 32, action="b" * 64, pool=pool, service="1", seconds=1, work=work
+        )
+        assert decode_result(kind, execute_task(task, "worker", tools)) == result
+        return handler.call_count
+
+    assert (run(FILE), run(FILE)) == (1, 1)
+    (key,) = (each.key for each in bucket.list())
+    assert any(fnmatch(key.path, pattern) for pattern in role.write)
+    assert read_input_digests(bucket.get(key)) == {FILE.digest}
+    bucket.overwrite(key, bucket.get(key).replace(b"7", b"8", 1))
+    assert (run(FILE), run(FILE, FILE)) == (2, 3)

@@ -1,0 +1,55 @@
+"""Stores the result of a task from nothing but the declaration of its kind."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator, Mapping
+from typing import Any
+
+from pydantic import create_model
+
+from tinymlaas.contract.base import Model
+from tinymlaas.contract.job.pool_messages import PREPARE_POOL, ModelFile, PoolTask
+from tinymlaas.contract.job.task_kinds import kind_of
+from tinymlaas.storage import keys
+from tinymlaas.storage.finished_work import load_or_compute
+from tinymlaas.workers.build.build_tools import BuildTools
+from tinymlaas.workers.build.task_keys import make_result_key
+
+
+def load_or_handle(
+    handler: Callable[[Any, PoolTask, BuildTools], Any],
+    work: Model,
+    task: PoolTask,
+    bench: BuildTools,
+) -> Any:
+    """Return the stored result of `work`, or else call `handler` and store what it returns."""
+    kind = kind_of(work)
+    # Each pool may write only its own folders.
+    if task.pool == PREPARE_POOL:
+        key = make_result_key(work, task.service)
+    else:
+        key = keys.accuracy(bench.pool, kind.key(work, task.service))
+    inputs = list(_find_file_digests(work))  # by which an erasure finds the result
+
+    def compute() -> Any:
+        return handler(work, task, bench)
+
+    if issubclass(kind.result, Model):
+        return load_or_compute(bench.store, key, kind.result, compute, inputs=inputs)
+    # A stored result must be a JSON object, since it also holds its signature.
+    holder: Any = create_model("StoredValue", __base__=Model, value=(kind.result, ...))
+    found = load_or_compute(
+        bench.store, key, holder, lambda: holder(value=compute()), inputs=inputs
+    )
+    return found.value
+
+
+def _find_file_digests(value: object) -> Iterator[str]:
+    """Yield the digests of the files that a task names, in the order of its fields."""
+    if isinstance(value, ModelFile):
+        yield value.digest
+    elif isinstance(value, Model | Mapping):
+        yield from _find_file_digests(list(dict(value).values()))
+    elif isinstance(value, list | tuple):
+        for each in value:
+            yield from _find_file_digests(each)
