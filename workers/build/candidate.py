@@ -29,11 +29,19 @@ class CompilerVersionChanged(Failure):
     """The compiler's version has changed since the scheduler planned this build."""
 
 
-def build(job: CandidateJob, bench: BuildTools, expected: tuple[str, str] | None = None) -> Outcome:
+def build(
+    job: CandidateJob,
+    bench: BuildTools,
+    expected: tuple[str, str] | None = None,
+    *,
+    expected_module: str | None = None,
+) -> Outcome:
     """Build `job` and store its outcome, or return the stored one.
 
     A candidate that cannot work has an outcome too (`rejected`), which is stored. A failure of ours
     is returned but not stored, so that it is tried again.
+
+    With `expected_module`, a new outcome is stored only if its module has that digest.
 
     Raises:
         CompilerVersionChanged: the compiler's version and build are not the `expected`.
@@ -47,13 +55,17 @@ def build(job: CandidateJob, bench: BuildTools, expected: tuple[str, str] | None
             load_module(outcome, job, bench)
         return outcome
 
+    def keep(outcome: Outcome) -> bool:
+        is_expected = expected_module is None or outcome.archive_digest == expected_module
+        return is_expected and outcome.report.status is not CandidateStatus.FAILED
+
     return load_or_compute(
         bench.store,
         keys.action_outcome(job.compiler, job.action_digest),
         Outcome,
         compute,
         reuse=reuse_outcome,
-        keep=lambda outcome: outcome.report.status is not CandidateStatus.FAILED,
+        keep=keep,
     )
 
 

@@ -56,7 +56,8 @@ def _pack_and_sign(work: FinishTask, action: str, bench: BuildTools) -> tuple[Ou
     job = work.job
     store = bench.store
     # Only an authentic outcome shows that this pool has built the module. Any other is built again.
-    built = build(job, bench)
+    # This task names no version of the compiler, so ours may not be the one in the build's key.
+    built = build(job, bench, expected_module=work.module)
     if built.report.status is CandidateStatus.FAILED:
         raise Failure(*built.report.reasons)
     if built.archive_digest != work.module:

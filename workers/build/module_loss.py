@@ -13,7 +13,7 @@ from tinymlaas.compression import judging
 from tinymlaas.compression.judging import HeldOutSet
 from tinymlaas.contract.base import Model
 from tinymlaas.contract.digest import digest_of
-from tinymlaas.contract.errors import Failure, UsageError
+from tinymlaas.contract.errors import Failure, MachineFault, UsageError
 from tinymlaas.contract.job.jobs import CandidateJob
 from tinymlaas.contract.job.pool_messages import MeasuredLoss, Measuring
 from tinymlaas.contract.models.evaluation import Criteria, OutputMeaning
@@ -315,6 +315,8 @@ class _SampleRunner:
             run = partial(built.run, cache=self.bench.toolchain_cache)
             here = self._run_in_batches(run, self.cross_check_samples, _RUNS * self.each)
             outputs = self._run_in_batches(run, wanted, _RUNS * self.each)
+        except MachineFault:  # or a loss on the simulator's fewer samples would be stored
+            raise
         except Failure:  # its C is for its own core alone
             return None
         pairs = zip(here, self.run_in_simulator(self.cross_check_samples), strict=True)
