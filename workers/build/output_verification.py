@@ -39,7 +39,7 @@ from tinymlaas.models.numerics import (
 )
 from tinymlaas.models.onnx.quantised import has_quantised_activations
 from tinymlaas.models.tflite import tflm_host
-from tinymlaas.models.tolerance import widen_tolerances
+from tinymlaas.models.tolerance import has_only_float32, widen_tolerances
 from tinymlaas.module.golden_vectors import Vectors, split_samples, stack
 from tinymlaas.verify.layer_differences import describe_layers
 from tinymlaas.verify.machines import CannotSimulate
@@ -192,18 +192,18 @@ class Verifier:
         expected = split_samples(golden.outputs, golden.samples)
         numerics = _with_achievable_tolerance(expected, got, total.numerics)
         proven = replace(golden, proven=stack(got))
-        is_onnx = self._summary.format is ModelFormat.ONNX
-        if is_onnx and not is_mixed(self._summary):
+        if self._summary.format is ModelFormat.ONNX and not is_mixed(self._summary):
             # Integers are the same with every C compiler.
             in_integers = self.job.task.options.get("integer-onnx") != "off"
             return proven if proof.whole and in_integers else golden, numerics
         room = measure_rerun_tolerance(self.files, reference.vectors, stack(outputs), golden)
-        if room < QUANTIZED_TOLERANCE:
+        # A manifest has one tolerance, and a measured one cannot serve outputs of different types.
+        serves_all = len(specs) == 1 or has_only_float32(specs) or room <= FLOAT32_TOLERANCE
+        if serves_all and room < QUANTIZED_TOLERANCE:
             numerics = numerics.model_copy(update={"tolerance": room})
-        # A manifest has one tolerance, which later runs do not apply to all types of outputs.
-        usual = tolerances(specs, expected, stepped=is_onnx and room >= QUANTIZED_TOLERANCE)
-        bounds = widen_tolerances(specs, usual, numerics.tolerance)
-        bounds = [min(each, numerics.tolerance) for each in bounds]
+        usual = tolerances(specs, expected, stepped=True)
+        bounds = [each and numerics.tolerance for each in usual]
+        # No tolerance covers a class number that differs at a tie.
         return golden if is_within(compare(expected, got, bounds)) else proven, numerics
 
     def verify_arenas(self, reference: Reference, view: ArenaView, arenas: Sequence[bytes]) -> int:

@@ -15,7 +15,13 @@ from tinymlaas.contract.errors import UsageError, VerificationError
 from tinymlaas.contract.front_ends.image_front_end import ImageFrontEnd
 from tinymlaas.contract.models.heads import Head
 from tinymlaas.contract.module.compiler import CompiledLayer
-from tinymlaas.contract.module.manifest import Level, Verification
+from tinymlaas.contract.module.manifest import (
+    BY_OUTPUTS,
+    IN_STRETCHES,
+    PARTLY_IN_STRETCHES,
+    Level,
+    Verification,
+)
 from tinymlaas.contract.module.measurement import Measurement
 from tinymlaas.contract.progress import Progress
 from tinymlaas.contract.tensors import TensorSpec
@@ -381,10 +387,12 @@ def _tolerances(archive: Archive, expected: Sequence[Sequence[Array]]) -> list[f
     if before is not None and (len(outputs) == 1 or before.numerics.tolerance == 0):
         return [before.numerics.tolerance] * len(outputs)
     known = before.numerics.tolerance if before is not None else 0.0
-    onnx = before is not None and before.reference.startswith("onnxruntime")
-    stepped = known >= QUANTIZED_TOLERANCE and (onnx or not any(s.quantization for s in outputs))
+    reference = before.reference if before is not None else ""
+    mixed = reference.endswith((IN_STRETCHES, PARTLY_IN_STRETCHES, BY_OUTPUTS))
+    rounds = mixed or reference.startswith("onnxruntime")
+    stepped = known >= QUANTIZED_TOLERANCE and (rounds or not any(s.quantization for s in outputs))
     bounds = widen_tolerances(outputs, tolerances(outputs, expected, stepped=stepped), known)
-    # The steps of an ONNX model's layers may have added up to more.
+    # The steps of the model's layers may have added up to more.
     return [max(bound, known) if stepped and bound else bound for bound in bounds]
 
 

@@ -35,6 +35,8 @@ from tinymlaas.workers.compilers.built_in_compiler import BuiltInCompiler
 
 ROWS = 4
 UNITS = 8
+INT8_OUTPUT = 8
+FLOAT_OUTPUT = 9
 LAST_PLACE = 1 - 2.0**-23
 STATE = StreamRequest(state={})
 WINDOW = StreamRequest(hop=1, axis=1)
@@ -42,7 +44,7 @@ slow = pytest.mark.slow
 
 
 def mixed_tflite(
-    gain: float = 1.0, bias: int = 0, *, ties=False, state=False, int8_output=False
+    gain: float = 1.0, bias: int = 0, *, ties=False, state=False, outputs=(FLOAT_OUTPUT,)
 ) -> bytes:
     """Float layers, an int8 dense layer and a float output; most elements are floats.
 
@@ -71,10 +73,10 @@ def mixed_tflite(
         Op("FULLY_CONNECTED", [5, 6, 7], [8], "FullyConnectedOptions", {"keepNumDims": True}),
         Op("DEQUANTIZE", [8], [9]),
     ]
-    if int8_output:
-        return build(tensors[:-1], operators[:-1], [0], [8])
+    if FLOAT_OUTPUT not in outputs:
+        return build(tensors[:-1], operators[:-1], [0], outputs)
     if not state:
-        return build(tensors, operators, [0], [9])
+        return build(tensors, operators, [0], outputs)
     tensors += [Tensor(shape, name="state_in"), Tensor(shape), Tensor(shape, name="state_out")]
     operators = [Op("ADD", [0, 10], [11], "AddOptions"), *operators, Op("TANH", [9], [12])]
     return build(tensors, operators, [0, 10], [9, 12])
@@ -181,14 +183,16 @@ def built_in(name: str) -> BuiltInCompiler:
 
 
 @slow
-@pytest.mark.parametrize(("int8_output", "board"), [(False, "nucleo-f446re"), (True, "host")])
-def test_later_runs_of_a_mixed_module_notice_one_step(int8_output, board, cache):
-    model = mixed_tflite(int8_output=int8_output)
+@pytest.mark.parametrize(
+    ("output", "board"), [(FLOAT_OUTPUT, "nucleo-f446re"), (INT8_OUTPUT, "host")]
+)
+def test_later_runs_of_a_mixed_module_notice_one_step(output, board, cache):
+    model = mixed_tflite(outputs=[output])
     report, archive = build_module(built_in("native"), model, cache, board)
     assert report.bit_exact
     assert not report.coverage.outputs_only
     assert archive.manifest.verification.reference.endswith(IN_STRETCHES)
-    step = 1 if int8_output else 1 / 32
+    step = 1 if output == INT8_OUTPUT else 1 / 32
     assert build_example(archive).outputs[0].bound < step
     golden = decode_golden(archive.members)
     right = RunResult(
@@ -202,16 +206,25 @@ def test_later_runs_of_a_mixed_module_notice_one_step(int8_output, board, cache)
 
 
 @slow
-@pytest.mark.parametrize("int8_output", [False, True])
-def test_self_test_allows_for_the_steps_that_rounding_has_moved(int8_output, cache):
-    model = mixed_tflite(ties=True, int8_output=int8_output)
-    twin = mixed_tflite(LAST_PLACE, ties=True, int8_output=int8_output)
+@pytest.mark.parametrize("output", [FLOAT_OUTPUT, INT8_OUTPUT])
+def test_self_test_allows_for_the_steps_that_rounding_has_moved(output, cache):
+    model = mixed_tflite(ties=True, outputs=[output])
+    twin = mixed_tflite(LAST_PLACE, ties=True, outputs=[output])
     report, archive = build_module(Misled("native", twin), model, cache)
     assert report.verdict == "near"
     assert report.coverage.inconclusive
     again = replay_golden(archive, cache).numerics
     assert 0 < again.max_rel_error < again.tolerance < 0.1
     assert 1 < build_example(archive).outputs[0].bound / again.max_abs_error <= 10
+
+
+@slow
+def test_outputs_of_different_types_may_round_otherwise_in_later_runs(cache):
+    outputs = [INT8_OUTPUT, FLOAT_OUTPUT]
+    twin = Misled("native", mixed_tflite(LAST_PLACE, ties=True, outputs=outputs))
+    _, archive = build_module(twin, mixed_tflite(ties=True, outputs=outputs), cache)
+    assert not replay_golden(archive, cache).numerics.bit_exact
+    assert build_example(archive).outputs[1].bound > 1 / 32
 
 
 @slow
