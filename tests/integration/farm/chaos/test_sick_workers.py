@@ -21,6 +21,7 @@ from tests.support.farm import FarmProcess, RunningFarm, farm
 from tests.support.waiting import until
 from tinymlaas.contract.job.client_messages import JobState
 from tinymlaas.contract.job.order import CompileOrder, Payload
+from tinymlaas.signing.own_keyring import add_folder_keys
 from tinymlaas.system import guardian
 
 SECONDS = 900
@@ -46,10 +47,10 @@ class Machine:
                 (folder / "bin" / program.name).symlink_to(program)
         return cls(running.worker("native", **variables), folder)
 
-    def count_tasks(self, *outcomes: str) -> float:
-        names = tuple(f'tinymlaas_worker_tasks_total{{outcome="{each}"' for each in outcomes)
+    def count_tasks(self, outcome: str) -> float:
+        name = f'tinymlaas_worker_tasks_total{{outcome="{outcome}"'
         lines = self.worker.get("/metrics")[1].splitlines()
-        return sum(float(line.split()[-1]) for line in lines if line.startswith(names))
+        return sum(float(line.split()[-1]) for line in lines if line.startswith(name))
 
     def await_pause(self, cause: str, words: str) -> None:
         self.worker.await_page("/readyz", words, status=503)
@@ -160,6 +161,7 @@ def start_farm(workers: int, *, own_tools: bool) -> Iterator[tuple[Desk, list[Ma
             for number in range(workers)
         ]
         running.await_ready()
+        add_folder_keys(folder / "keys")
         yield desk, machines
 
 
@@ -204,8 +206,8 @@ def test_100_jobs_are_done_although_one_of_three_workers_is_always_sick() -> Non
             sick = machines[turn % 3]
             recovered = machines[(turn - 1) % 3]
             recovered.worker.await_page("/readyz")
-            built = recovered.count_tasks("built")
+            built = recovered.count_tasks("verified")
             with make_sick(sick):
                 assert_done(desk, [submit(desk, f"m{turn}_{number}") for number in range(10)])
-            assert recovered.count_tasks("built") > built, "it takes work again"
+            assert recovered.count_tasks("verified") > built, "it takes work again"
         assert sum(each.count_tasks("retry") for each in machines) > 0, "some tasks were hit"
