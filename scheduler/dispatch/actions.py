@@ -337,6 +337,7 @@ class Actions:
         elif status is TaskStatus.RETRY and end.waits_for and self._policy.patient:
             self._retry_after_outage(action, end.waits_for, now)
         elif self._may_succeed_elsewhere(action, end):
+            action.failed_seconds += end.seconds
             self._retry_for_another_worker(action, end.worker, now)
         elif again or status is TaskStatus.KILLED:
             self._schedule_retry(action, status, now)
@@ -392,6 +393,8 @@ class Actions:
         failed = {*action.failed_on, end.worker}
         if len(failed) >= _MAX_FAILED_WORKERS or len(action.failed_on) >= _MAX_REPEATS:
             return False
+        if action.failed_seconds + end.seconds > self._policy.build_seconds:
+            return False  # a model that uses up the memory late would occupy a worker for hours
         return bool(self._other_capable_workers(action, *failed))
 
     def _retry_for_another_worker(self, action: Action, worker: str, now: float) -> None:

@@ -279,6 +279,7 @@ class Action:
     the action waits to be retried, and `outages` counts the tries that ended so.
     `held_once` says that it has waited for the same build for another board.
     `failed_on` has the worker of each try that was repeated to reach another worker.
+    `failed_seconds` is the time of these tries together.
     """
 
     need: WorkItem
@@ -302,6 +303,7 @@ class Action:
     outages: int = 0
     held_once: bool = False
     failed_on: tuple[str, ...] = ()
+    failed_seconds: float = 0.0
 
     @property
     def is_crash_suspect(self) -> bool:

@@ -78,3 +78,13 @@ def test_jobs_and_the_status_page_say_why_a_worker_is_paused() -> None:
     ]
     wait(world, 20)
     assert overview_values(farm_overview(world.core))["limitations"] == [], "the worker is gone"
+
+
+def test_long_tries_on_one_worker_are_not_repeated_for_free() -> None:
+    world = World(pools={"cc": 2}, seconds_of=lambda _: 1e6)  # the first worker gets every try
+    world.submit(request("a", "1"))
+    for _ in range(6):
+        wait(world, 12)
+        world.end(world.workers[0], TaskStatus.RETRY, reasons=KILLED[1], seconds=1000.0)
+    world.settle()
+    assert [event.data.state for event in world.events] == [JobState.FAILED]
