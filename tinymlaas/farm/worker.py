@@ -131,7 +131,7 @@ class _CompilingWorker(WorkerProcess):
     """A worker with a compiler, or one that prepares models."""
 
     def __init__(self, environment: Environment, pool: str, stop: Stop) -> None:
-        self._health = MachineHealth(self._check_compiler)
+        self._health = MachineHealth(self._check_compiler, needs_tools=pool != PREPARE_POOL)
         super().__init__(environment, pool, stop)
         self._metrics.export_pause(lambda: self._health.fault)
         self._metrics.init_labels(

@@ -31,16 +31,19 @@ class MachineHealth:
     `fault` is what the latest check has found and could not repair.
     """
 
-    def __init__(self, check_compiler: Callable[[], object] = lambda: None) -> None:
+    def __init__(
+        self, check_compiler: Callable[[], object] = lambda: None, *, needs_tools: bool = True
+    ) -> None:
         """Note which tools are installed, since only the loss of one is a fault.
 
         `check_compiler` raises a `TinymlaasError` if the files of the pool's compiler are lost.
+        Without `needs_tools`, toolchains and QEMU are not checked.
         """
         self.fault: Fault | None = None
         self._check_compiler = check_compiler
         self._lock = threading.Lock()
         self._tool_stamps: dict[str, tuple[int, int]] = {}
-        for name in _list_tool_names():
+        for name in _list_tool_names() if needs_tools else ():
             if found := tool_paths.find_tool(name):
                 # Jobs run the first, but use it only while our own PATH has the second.
                 for path in (found, shutil.which(name) or found):
