@@ -9,7 +9,7 @@ from pathlib import Path
 import numpy as np
 
 from tinymlaas.contract.compiler_names import TFLM, TFLM_ARM
-from tinymlaas.contract.errors import Failure, Rejection, TinymlaasError
+from tinymlaas.contract.errors import Failure, MachineFault, Rejection, TinymlaasError
 from tinymlaas.contract.job.jobs import CandidateJob
 from tinymlaas.contract.models.model import ModelFormat, ModelSummary
 from tinymlaas.contract.module.compiler import CompilerDescription
@@ -523,6 +523,8 @@ class Verifier:
         probe = LayerProbe(self.job, self.compiler, self.files.static, exact, self.cache)
         try:
             found = probe.compare_by_layer(vectors, outputs).layers
+        except MachineFault:
+            raise
         except TinymlaasError as error:
             if not failed and not isinstance(error, Rejection | CannotProbe | CannotSimulate):
                 raise
