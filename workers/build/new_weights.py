@@ -52,7 +52,7 @@ from tinymlaas.workers.build.model_inspection import read_graph_scales
 from tinymlaas.workers.build.output_verification import Verdict, Verifier, promises_exactness
 from tinymlaas.workers.build.reference_outputs import (
     fetch_model_files,
-    load_or_compute,
+    load_or_make_reference,
     make_reference,
 )
 from tinymlaas.workers.build.sample_check import compare_on_samples
@@ -251,7 +251,7 @@ def _verify(
 
     say("running the reference")
     summary, target, cache = files.summary, job.task.target, bench.toolchain_cache
-    reference = load_or_compute(job, bench.pool, bench.store, lambda: make_reference(files))
+    reference = load_or_make_reference(job, bench.pool, bench.store, lambda: make_reference(files))
     reference = reference.head(budget.GOLDEN_SAMPLES + budget.extra_count(summary, target))
     say("running in the simulator")
     view = ArenaView.from_members(module.members)

@@ -310,7 +310,7 @@ def _find_fault(reference: Reference, summary: ModelSummary, counts: range) -> s
     return None if all(0 < n <= vectors.samples for n in seconds) else "too many samples"
 
 
-def load_or_compute(
+def load_or_make_reference(
     job: CandidateJob, pool: str, store: ObjectStore, compute: Callable[[], Reference]
 ) -> Reference:
     """Return the outputs that `pool` has stored for the job's model, or compute and store them.

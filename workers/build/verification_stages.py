@@ -72,7 +72,7 @@ from tinymlaas.workers.build.output_verification import (
 from tinymlaas.workers.build.plausible_outputs import check_build
 from tinymlaas.workers.build.reference_outputs import (
     Reference,
-    load_or_compute,
+    load_or_make_reference,
     make_reference,
     reference_for_user_samples,
 )
@@ -282,7 +282,7 @@ class VerificationStages:
         """Return test inputs and reference outputs, as many as the simulator has time to run."""
         self._announce("running the reference")
         with self._reference_lock:
-            found = load_or_compute(
+            found = load_or_make_reference(
                 self._job, self._pool, self._store, lambda: make_reference(files)
             )
         further = budget.extra_count(self._task.summary, self._task.target)

@@ -41,7 +41,7 @@ from tinymlaas.workers.build.output_verification import (
 )
 from tinymlaas.workers.build.reference_outputs import (
     fetch_model_files,
-    load_or_compute,
+    load_or_make_reference,
     make_reference,
     reference_for_user_samples,
 )
@@ -119,7 +119,7 @@ def _recheck_archive(
         return _check_source_module(archive, job, files, cache)
     if read_record(archive).own_arithmetic is not None:
         return Finding.UNCHECKED, ("its chip has its own arithmetic: only your samples judge it",)
-    reference = load_or_compute(job, keys.LOCAL_POOL, scratch, lambda: make_reference(files))
+    reference = load_or_make_reference(job, keys.LOCAL_POOL, scratch, lambda: make_reference(files))
     reference = reference.head(budget.GOLDEN_SAMPLES + budget.extra_count(summary, manifest.target))
     view = ArenaView.from_members(archive.members)
     shown = view.samples_to_show(reference.inner, manifest.target)

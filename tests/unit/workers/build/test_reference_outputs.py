@@ -31,7 +31,7 @@ from tinymlaas.verify.reference.runners import ModelFiles
 from tinymlaas.workers.build.reference_outputs import (
     Reference,
     ReferenceInfo,
-    load_or_compute,
+    load_or_make_reference,
     make_reference,
 )
 
@@ -72,7 +72,7 @@ def test_bit_flip_in_a_stored_reference_never_gives_wrong_outputs(
         asked += 1
         return wanted
 
-    load_or_compute(job, "tvm", store, compute)
+    load_or_make_reference(job, "tvm", store, compute)
     (info,) = store.list("")
     whole = store.get(info.key)
     start = whole.index(b"PK\x01\x02")  # of the first entry: versions, flags, method, sizes, name
@@ -82,7 +82,7 @@ def test_bit_flip_in_a_stored_reference_never_gives_wrong_outputs(
             damaged[place] ^= 1 << bit
             store.delete(info.key)
             store.put_if_absent(info.key, bytes(damaged))
-            found = load_or_compute(job, "tvm", store, compute)
+            found = load_or_make_reference(job, "tvm", store, compute)
             assert found.facts == wanted.facts
             assert (found.golden.outputs[0] == wanted.golden.outputs[0]).all()
             assert store.get(info.key) in (whole, bytes(damaged))
@@ -123,13 +123,13 @@ def test_implausible_stored_reference_is_recomputed_without_unpacking(
     job: CandidateJob, forged: bytes, reads: int
 ) -> None:
     store, wanted = Counting(), reference(job)
-    load_or_compute(job, "tvm", store, lambda: wanted)
+    load_or_make_reference(job, "tvm", store, lambda: wanted)
     (info,) = store.list("")
     whole = MemoryStore.get(store, info.key)
     _replaced(store, info.key, forged)
     tracemalloc.start()
     try:
-        assert load_or_compute(job, "tvm", store, lambda: wanted) is wanted, "computed anew"
+        assert load_or_make_reference(job, "tvm", store, lambda: wanted) is wanted, "computed anew"
         peak = tracemalloc.get_traced_memory()[1]
     finally:
         tracemalloc.stop()
@@ -150,28 +150,30 @@ def test_implausible_stored_reference_is_recomputed_without_unpacking(
 )
 def test_stored_reference_with_an_invalid_name_is_recomputed(job: CandidateJob, name: Any) -> None:
     store, wanted = MemoryStore(), reference(job)
-    load_or_compute(job, "tvm", store, lambda: wanted)
+    load_or_make_reference(job, "tvm", store, lambda: wanted)
     (info,) = store.list("")
     with np.load(io.BytesIO(store.get(info.key))) as file:
         arrays = dict(file)
     changed = io.BytesIO()
     np.savez(changed, **arrays)
     _replaced(store, info.key, changed.getvalue())
-    assert load_or_compute(job, "tvm", store, pytest.fail).name == wanted.name
+    assert load_or_make_reference(job, "tvm", store, pytest.fail).name == wanted.name
     changed = io.BytesIO()
     np.savez(changed, **arrays | {"facts": name})
     _replaced(store, info.key, changed.getvalue())
-    assert load_or_compute(job, "tvm", store, lambda: wanted) is wanted
+    assert load_or_make_reference(job, "tvm", store, lambda: wanted) is wanted
 
 
 def test_reference_stored_by_another_pool_is_not_trusted(job: CandidateJob) -> None:
     """Who took over one pool's worker would choose what another pool signs as verified."""
     store, ours = MemoryStore(), reference(job)
     golden = Vectors(ours.golden.inputs, tuple(7 * each for each in ours.golden.outputs))
-    load_or_compute(job, "tflm", store, lambda: Reference(ReferenceInfo(name="forged"), golden))
-    found = load_or_compute(job, "tvm", store, lambda: ours)
+    load_or_make_reference(
+        job, "tflm", store, lambda: Reference(ReferenceInfo(name="forged"), golden)
+    )
+    found = load_or_make_reference(job, "tvm", store, lambda: ours)
     assert (found.name, found.golden.outputs[0].max()) == (ours.name, 1)
-    assert load_or_compute(job, "tvm", store, pytest.fail).name == ours.name
+    assert load_or_make_reference(job, "tvm", store, pytest.fail).name == ours.name
 
 
 def _findings(job: CandidateJob, name: str = "one") -> GoldenVectors:
