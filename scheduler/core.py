@@ -417,11 +417,16 @@ class Core:
         """Have a job's module made again, since it could not be copied to the tenant."""
         self._turns.on_record_write_finished(key)
         job = self._jobs.get(key)
-        if job is None or job.phase is not Phase.ENDING:
+        if job is None or job.end is None:
             return
+        reasons = (Code.UNUSABLE_OBJECT(why=why),)
         with self._current.mark_in_progress(key):
-            if not self._lifecycle.repair(job):
-                self._ending.end_with_state(job, JobState.FAILED, (Code.UNUSABLE_OBJECT(why=why),))
+            if not job.order:  # it was not admitted: it only repeats a record, which is gone now
+                failed = {"state": JobState.FAILED, "reasons": reasons, "result": None}
+                end = job.end.model_copy(update={"data": job.end.data.model_copy(update=failed)})
+                self._ending.save_and_publish_end(job, end)
+            elif not self._lifecycle.repair(job):
+                self._ending.end_with_state(job, JobState.FAILED, reasons)
             elif job.deadline is not None:  # it is ignored while a job ends
                 self._deadlines.add(job.deadline, key)
 

@@ -5,7 +5,9 @@ from __future__ import annotations
 import pytest
 
 from tests.unit.scheduler.farm import Farm, scheduler
-from tests.unit.scheduler.world import request
+from tests.unit.scheduler.world import World, request
+from tinymlaas.scheduler.effects import Effect, SaveFinalRecord
+from tinymlaas.scheduler.jobs.admission import Policy
 from tinymlaas.storage import keys
 
 
@@ -28,3 +30,23 @@ def test_a_lost_module_is_built_again_a_few_times(losses: int, state: str, build
     assert (farm.ends(), len(farm.built)) == ({"1": state}, builds)
     record = farm.store.get(keys.job_result("a", "1"))
     assert (b"a stored object cannot be used" in record) == (state == "failed")
+
+
+def test_a_busy_farm_fails_a_repeated_job_that_is_erased_while_it_is_answered() -> None:
+    world = World(policy=Policy(waiting=1))
+    world.submit(request("a", "0"))
+    world.run()
+    world.kill_scheduler()
+    perform = world._do
+
+    def erase_first(effect: Effect) -> None:
+        if isinstance(effect, SaveFinalRecord) and world.records.pop(effect.key, None):
+            world.core.on_module_lost(effect.key, "it was erased")
+        else:
+            perform(effect)
+
+    world._do = erase_first
+    world.submit(request("a", "1", "another model"))
+    world.submit(request("a", "0"))
+    world.run()
+    assert [world.records["a", job].data.state for job in "01"] == ["failed", "done"]
