@@ -109,7 +109,8 @@ func (b *bucket) verified(key string, trusted []string) ([]byte, error) {
 		}
 		pool := strings.TrimPrefix(strings.TrimSuffix(filepath.Base(file), ".pub"), "builder-")
 		builder := "urn:tinymlaas:builder:" + pool + ":v1"
-		if said(signed, public.(*ecdsa.PublicKey), builder, digestOf(module)) {
+		// The key of prepare signs only stored results.
+		if pool != "prepare" && said(signed, public.(*ecdsa.PublicKey), builder, digestOf(module)) {
 			return module, nil
 		}
 	}

@@ -31,6 +31,7 @@ export function readKeyring(text, root, now = Date.now()) {
   const keys = keyring.keys
     .filter((key) => ['active', 'retiring'].includes(key.status) && now >= Date.parse(key.not_before))
     .filter((key) => !ended(key.overlap_end) && !ended(key.not_after))
+    .filter((key) => !key.builders.includes('urn:tinymlaas:builder:prepare:v1')) // it signs only stored results
     .map((key) => ({ publicKey: createPublicKey(key.public_key), builders: key.builders }));
   return { keys, threshold: keyring.threshold };
 }

@@ -95,7 +95,7 @@ const get = async (key) =>
 // Read it for each module, so that a rotation or a revocation takes effect.
 async function readTrust(files) {
   if (!files[0].endsWith('.pub')) return readKeyring(await readFile(files[0], 'utf8'), files[1]);
-  const keys = files.map(async (file) => ({
+  const keys = files.filter((file) => basename(file) !== 'builder-prepare.pub').map(async (file) => ({
     publicKey: createPublicKey(await readFile(file)),
     builders: [basename(file, '.pub').replace('builder-', 'urn:tinymlaas:builder:') + ':v1'],
   }));

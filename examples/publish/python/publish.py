@@ -133,6 +133,8 @@ def verified(key, trusted):
             break
         says = json.loads(statement)
         pool = file.stem.removeprefix("builder-")
+        if pool == "prepare":  # its key signs only stored results
+            continue
         builder = says["predicate"]["runDetails"]["builder"]["id"]
         subjects = [subject["digest"]["sha256"] for subject in says["subject"]]
         if sha256(module) in subjects and builder == f"urn:tinymlaas:builder:{pool}:v1":
