@@ -114,7 +114,7 @@ def some_labelled(folder: Path, count: int = 40) -> Path:
 def test_float_and_int8_candidates_are_compared_on_labelled_data(
     tmp_path: Path, common: Path, cli: Cli
 ) -> None:
-    stored = {"TINYMLAAS_STORE": str(common / "store")}
+    stored = {"TINYMLAAS_STORE": str(common / "store"), "TINYMLAAS_KEYS": str(common / "keys")}
     arguments = ("compile", DIGITS / "digits.onnx", "--board", BOARD, "-o", tmp_path, "--json")
     calibration = ("--calibration", DIGITS / "calibration_digits.npz")
     labelled = ("--data", some_labelled(tmp_path), "--min-accuracy", "0.95")
@@ -168,7 +168,7 @@ def test_race_is_plotted_and_impossible_plots_are_refused_early(
     assert (ran.status, len(ran.lines)) == (2, 1)
     assert "ends in .png" in ran.lines[0]
     assert not (tmp_path / "out").exists()
-    stored = {"TINYMLAAS_STORE": str(common / "store")}
+    stored = {"TINYMLAAS_STORE": str(common / "store"), "TINYMLAAS_KEYS": str(common / "keys")}
     ran = cli(*arguments, tmp_path / "race.png", **stored)
     assert ran.status == 0, ran.err
     data = (tmp_path / "race.png").read_bytes()
@@ -179,7 +179,7 @@ def test_race_is_plotted_and_impossible_plots_are_refused_early(
 def test_unwritable_plot_does_not_lose_the_report(cli: Cli, common: Path, tmp_path: Path) -> None:
     """Nobody, not even root, may write a file there, though the folder looks as if one could."""
     arguments = ("compile", relu(tmp_path), "--board", BOARD, "-o", tmp_path, "--json")
-    stored = {"TINYMLAAS_STORE": str(common / "store")}
+    stored = {"TINYMLAAS_STORE": str(common / "store"), "TINYMLAAS_KEYS": str(common / "keys")}
     ran = cli(*arguments, "--compiler", "native", "--plot", "/proc/race.png", **stored)
     assert ran.status == 1
     assert ran.json["status"] == "done"

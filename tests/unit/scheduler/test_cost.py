@@ -28,6 +28,7 @@ def test_a_repeated_stored_job_only_writes_its_record(version: str) -> None:
     found = MODEL.model_copy(update={"source_digest": sha256(b"m"), "static_digest": static.sha256})
     facts = inspection_hash(request("a", "0").data, version)[:40]
     farm.store.put(static, b"static")
+    farm.store.put(keys.blob_of(b"m"), b"m")
     farm.store.put_if_absent(
         keys.model_summary(sha256(b"m"), facts), found.model_dump_json().encode()
     )

@@ -8,19 +8,24 @@ import pytest
 
 from tests.integration.workers.build.networks import build_with, five_layers
 from tinymlaas import sandbox
+from tinymlaas.contract.digest import sha256
 from tinymlaas.contract.errors import CompilerCrashed
 from tinymlaas.contract.job.jobs import Outcome
 from tinymlaas.contract.job.pool_messages import BuildTask, FinishTask, PoolTask
-from tinymlaas.contract.module.module_record import JobFacts
+from tinymlaas.contract.module.module_record import JobFacts, Origin
 from tinymlaas.contract.progress import Silent
 from tinymlaas.module import image
+from tinymlaas.module.archive import read_archive
+from tinymlaas.module.record import read_record
 from tinymlaas.observability.metrics.worker import task_outcome_label
 from tinymlaas.signing.keys import LocalSigner
 from tinymlaas.signing.provenance import LOCAL_BUILDER
 from tinymlaas.signing.verify import trusted_key, verify_module
 from tinymlaas.storage import keys
+from tinymlaas.storage.port import ObjectNotAuthentic
 from tinymlaas.workers.build import device_image
 from tinymlaas.workers.build.build_tools import BuildTools
+from tinymlaas.workers.build.finishing import finish
 from tinymlaas.workers.compilers.built_in_compiler import BuiltInCompiler
 from tinymlaas.workers.compilers.registry import Registry
 from tinymlaas.workers.tasks.execution import execute_task
@@ -99,6 +104,25 @@ def test_a_winner_without_an_image_is_signed_and_says_why(cache: Path) -> None:
     assert note.startswith("the module has no image for updates over the air: an image for avr")
     assert "`tinymlaas image --address`" in note  # `compile` has no such option
     assert pool.read_signed_image(finished.archive_digest) is None
+
+
+def test_a_task_can_name_a_false_origin_but_not_a_module_that_the_pool_has_not_built(
+    cache: Path,
+) -> None:
+    """This is the limit that docs/security.md states for whoever controls the scheduler."""
+    pool = NativePool(cache, "host")
+    pool.store.put(keys.module_archive(sha256(b"foreign")), b"foreign")
+    with pytest.raises(ObjectNotAuthentic):
+        finish(
+            FinishTask(job=pool.job, module=sha256(b"foreign"), facts=JobFacts()),
+            "e" * 64,
+            pool.bench,
+        )
+    assert "provenance" not in pool.list_files()
+    signed = pool.finish(JobFacts(origin=Origin(model="0" * 64))).archive_digest
+    pool.read_signed_image(signed)  # verifies the signature
+    archive = read_archive(pool.store.get(keys.module_archive(signed)))
+    assert read_record(archive).origin.model == "0" * 64
 
 
 def test_an_image_that_failed_once_is_made_for_the_next_job(
