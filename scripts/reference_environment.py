@@ -160,9 +160,9 @@ VARIABLES = (
     ),
     Variable(
         "TINYMLAAS_KEYRING",
-        "clients, command line, scheduler",
-        "the [keyring](../security.md#signing) that says whose modules are trusted; the scheduler "
-        "reads there which modules need a new signature",
+        "clients, command line, scheduler, workers",
+        "the [keyring](../security.md#signing) that says whose modules and stored results are "
+        "trusted; the scheduler reads there which modules need a new signature",
         "your own keys",
     ),
     Variable(
