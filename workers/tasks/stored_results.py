@@ -36,12 +36,16 @@ def load_or_handle(
 
     if issubclass(kind.result, Model):
         return load_or_compute(bench.store, key, kind.result, compute, inputs=inputs)
-    # A stored result must be a JSON object, since it also holds its signature.
-    holder: Any = create_model("StoredValue", __base__=Model, value=(kind.result, ...))
+    holder = _make_holder(kind.result)
     found = load_or_compute(
         bench.store, key, holder, lambda: holder(value=compute()), inputs=inputs
     )
     return found.value
+
+
+def _make_holder(result: Any) -> Any:
+    """Return a model with one `value`: a stored result is a JSON object, to hold its signature."""
+    return create_model("StoredValue", __base__=Model, value=(result, ...))
 
 
 def _find_file_digests(value: object) -> Iterator[str]:
