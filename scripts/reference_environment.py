@@ -223,12 +223,6 @@ VARIABLES = (
         "Debian's",
     ),
     Variable(
-        "TINYMLAAS_WEED",
-        "`farm up`",
-        "[your own SeaweedFS program](../security.md#whose-programs-we-run), 4.18 or newer",
-        "the one that pip has installed",
-    ),
-    Variable(
         "TINYMLAAS_REMOVED_TENANTS",
         "scheduler",
         "[removed tenants](../tenants.md), separated by commas or spaces; their "
@@ -343,6 +337,12 @@ VARIABLES = (
         "scheduler",
         "[hosts that webhooks may be sent to](../webhooks.md#allow-hosts), separated by commas",
         "none: webhooks are off",
+    ),
+    Variable(
+        "TINYMLAAS_WEED",
+        "`farm up`",
+        "[your own SeaweedFS program](../security.md#whose-programs-we-run), 4.18 or newer",
+        "the one that pip has installed",
     ),
 )
 HEAD = """\
