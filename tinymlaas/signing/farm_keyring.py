@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from datetime import UTC, datetime
+from functools import lru_cache
 from pathlib import Path
 
 from tinymlaas.contract.errors import VerificationError
@@ -10,6 +11,12 @@ from tinymlaas.contract.job.faults import Cause, Fault, StoreFault
 from tinymlaas.signing.keyring import Keyring, KeyStatus, open_keyring
 from tinymlaas.signing.provenance import pool_builder
 from tinymlaas.system import files
+
+
+@lru_cache(maxsize=1)
+def _open_if_changed(data: bytes) -> Keyring:
+    """Verify a keyring. A scheduler reads the same one each second, and for each job."""
+    return open_keyring(data)
 
 
 def read_farm_keyring(path: Path | None) -> Keyring | None:
@@ -21,7 +28,7 @@ def read_farm_keyring(path: Path | None) -> Keyring | None:
     if path is None:
         return None
     try:
-        return open_keyring(files.read(path))
+        return _open_if_changed(files.read(path))
     except FileNotFoundError:
         return None
     except OSError as error:
