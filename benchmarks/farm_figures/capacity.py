@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
+import ctypes
 import time
 from dataclasses import dataclass
 
 from benchmarks.farm_figures.figure import Figure
-from benchmarks.farm_figures.load import Client, connected, cpu_seconds, metric_total
+from benchmarks.farm_figures.load import Client, connected, metric_total
 from benchmarks.farm_figures.new_models import (
     add_standbys,
     build_new_models,
@@ -16,7 +17,7 @@ from tests.support.farm import RunningFarm
 
 _JOBS = 8
 _IDLE_SECONDS = 20.0
-_HISTORY_SECONDS = 6.0  # until the last job is in the history
+_HISTORY_SECONDS = 3.0  # until the last job is in the history
 _WORKER_SECONDS = "tinymlaas_worker_cpu_seconds_total"
 _MIN_WORKERS = {"one scheduler": 25, "three replicas": 80}
 _MAX_REQUESTS = 15
@@ -33,7 +34,8 @@ class _Cost:
 def capacity(farm: RunningFarm) -> list[Figure]:
     """Divide the workers' processor time for new models by the active scheduler's.
 
-    What both take while they are idle is left out. The `farm` must have no scheduler yet.
+    What both take while they are idle is left out. On a crowded machine jobs take so long that this
+    correction exceeds the result. The `farm` must have no scheduler yet.
     """
     with watch_schedulers_requests(farm) as paths, connected(farm.amqp_url, farm.names) as client:
         alone = _measure(farm, client, paths)
@@ -75,17 +77,28 @@ def _measure(farm: RunningFarm, client: Client, paths: list[str]) -> _Cost:
     build_new_models(client, _JOBS)
     time.sleep(_HISTORY_SECONDS)
     after = _spent(farm)
-    idle_periods = (after["at"] - before["at"]) / (before["at"] - start["at"])
+    time.sleep(_IDLE_SECONDS)
+    end = _spent(farm)
+    busy = {name: after[name] - before[name] for name in end}
+    idle = {name: end[name] - start[name] - busy[name] for name in end}
     seconds = {
-        name: (after[name] - before[name] - idle_periods * (before[name] - start[name])) / _JOBS
+        name: (busy[name] - idle[name] * busy["at"] / idle["at"]) / _JOBS
         for name in ("workers", "active", "standbys")
     }
     return _Cost(seconds, [path for path in paths if ".probe" not in path])
 
 
+def _exact_cpu_seconds(pid: int) -> float:
+    """Return a process's time. That of /proc has steps of 10 ms, too coarse for its idle cost."""
+    clock = ctypes.c_int()
+    if error := ctypes.CDLL(None).clock_getcpuclockid(pid, ctypes.byref(clock)):
+        raise OSError(error, f"process {pid} has no clock")
+    return time.clock_gettime(clock.value)
+
+
 def _spent(farm: RunningFarm) -> dict[str, float]:
     workers = (each for pool in farm.workers.values() for each in pool)
-    active, *standbys = (cpu_seconds(each.pid or 0) for each in farm.schedulers)
+    active, *standbys = (_exact_cpu_seconds(each.pid or 0) for each in farm.schedulers)
     return {
         "workers": sum(metric_total(each, _WORKER_SECONDS) for each in workers),
         "active": active,
