@@ -232,7 +232,7 @@ class _Pool:
                 self._sender.send_heartbeat(body)
             else:
                 self._sender.send_task_outcome(body, lambda _: None)
-        self._set_task(worker, {})
+        self.running[worker] = {}
 
     def _make_digests(self, name: str, end: dict[str, Any], task: dict[str, Any]) -> dict[str, str]:
         """Return the digests of this task's results, by those in the recorded `end`."""

@@ -155,6 +155,7 @@ class BaseWorker(ABC):
         # A task comes again if its connection is lost, often to the same worker.
         self._ends: RecentValues[str, TaskEnd] = RecentValues(_ENDS_BYTES)
         self._beat_at = 0.0
+        self._reported: WorkerStanding | None = None
         about = identity.description
         self._digest = None if about is None else sha256(about.model_dump_json().encode())
         self._short_until = 0.0
@@ -174,6 +175,7 @@ class BaseWorker(ABC):
         with self._lock:
             self._task = task
         self.send_heartbeat()
+        is_done = False
         try:
             with self._trace(message, deliveries) as trace:
                 end = self._ends.get(task.task_id) or self._add_signer_fingerprint(
@@ -187,13 +189,22 @@ class BaseWorker(ABC):
                     encoded = self._encode_task_ended(end, trace.start_publish_span(end))
                 self._ends.put(task.task_id, end, len(encoded))
                 self._outbox.tell(encoded)
+                is_done = end.status is TaskStatus.DONE
         finally:
             with self._lock:
                 self._task = None
                 if task.task_id in self._killed:
                     self._killed.remove(task.task_id)
-            self.send_heartbeat()
+            if not is_done or self._has_news():  # the result tells that this worker is idle
+                self.send_heartbeat()
         return end
+
+    def _has_news(self) -> bool:
+        """Return whether more has changed since the last heartbeat than that its task is over."""
+        idle = {"action": None, "task_id": None}
+        return self._reported is None or self._reported.model_copy(update=idle) != self._status(
+            None
+        )
 
     def _add_signer_fingerprint(self, end: TaskEnd) -> TaskEnd:
         """Add the signing key's fingerprint to a task's result, for the scheduler to check."""
@@ -244,6 +255,7 @@ class BaseWorker(ABC):
             task, self._beat_at = self._task, time.monotonic()
         name = f"{self._who.worker}-{self._beat_at:.3f}"
         source, standing = self._event_source(), self._status(task)
+        self._reported = standing
         # A scheduler that lacks the description could not ask for it after the last heartbeat.
         if self._beat_at < self._short_until and not standing.leaving:
             short = standing.model_copy(update={"description": None})

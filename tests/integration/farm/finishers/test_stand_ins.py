@@ -6,7 +6,6 @@ import json
 import re
 from collections import Counter
 from dataclasses import dataclass
-from itertools import groupby
 from pathlib import Path
 from urllib.parse import unquote
 
@@ -31,7 +30,7 @@ class Counts:
 
     requests: Counter[str]  # of the schedulers to S3, by the path without digests and numbers
     reports: Counter[str]  # of workers about tasks, by type
-    heartbeats: int  # that begin or end a task; the periodic ones depend on the time
+    heartbeats: int  # that announce a task; the periodic ones depend on the time
     events: int  # for clients
 
 
@@ -49,15 +48,14 @@ def count_job(running: RunningFarm, client: Client, paths: list[str]) -> Counts:
     ):
         build_and_await_history(running, client)
     reports = Counter[str]()
-    tasks: dict[str, list[str | None]] = {}
+    announced = set()
     for message in (json.loads(body) for _, body in heard):
         if message["type"] in (TaskEnded.TYPE, TaskProgressed.TYPE):
             reports[message["type"]] += 1
-        else:
-            tasks.setdefault(message["data"]["pool"], [None]).append(message["data"].get("task_id"))
-    changes = sum(len(list(groupby(each))) - 1 for each in tasks.values())
+        elif message["data"].get("task_id"):
+            announced.add(message["data"]["task_id"])
     kinds = (re.sub(r"\b[0-9a-f]+\b", "N", unquote(path)) for path in paths if ".probe" not in path)
-    return Counts(Counter(kinds), reports, changes, len(events))
+    return Counts(Counter(kinds), reports, len(announced), len(events))
 
 
 def test_stand_ins_cause_the_same_messages_and_requests_as_real_workers(tmp_path: Path) -> None:
@@ -79,7 +77,7 @@ def test_stand_ins_cause_the_same_messages_and_requests_as_real_workers(tmp_path
     assert replayed.requests == real.requests
     assert replayed.reports == real.reports
     tasks = real.reports[TaskEnded.TYPE]
-    assert replayed.heartbeats == real.heartbeats == 2 * tasks
+    assert replayed.heartbeats == real.heartbeats == tasks
     # A task's last progress comes by another queue than its end, and gives no event if it is later.
     assert abs(replayed.events - real.events) < tasks
 

@@ -251,6 +251,15 @@ def said(bench: Bench) -> list[str | None]:
     return [e.data.action for e in bench.outbox.mentioned if isinstance(e, WorkerSeen)]
 
 
+def test_no_heartbeat_follows_a_done_task_unless_the_worker_leaves(bench: Bench) -> None:
+    task = build_task("refuses")
+    bench.worker.handle(message(task))
+    assert set(said(bench)) == {task.action}
+    bench.worker.announce_leaving()
+    bench.worker.handle(message(task))
+    assert said(bench)[-2:] == [task.action, None]
+
+
 def test_kill_may_arrive_before_its_task(bench: Bench) -> None:
     task = build_task("refuses")
     kill = TaskKill(task_id=task.task_id, action=task.action)
