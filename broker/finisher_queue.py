@@ -7,6 +7,7 @@ farm works without the queue.
 
 from __future__ import annotations
 
+import contextlib
 import itertools
 import logging
 import queue
@@ -23,6 +24,7 @@ from tinymlaas.contract.errors import StoreError
 
 _AT_ONCE = 32  # as many as the active scheduler has threads that wait for answers
 _POLL_SECONDS = 1.0
+_SILENCE_SECONDS = 10.0  # without any answer; then the finishers count as hanging
 _PAUSE_SECONDS = 30.0
 _MAX_WORK_BYTES = 12 << 20  # RabbitMQ 4 takes 16 MiB by default
 _NO_ANSWER = b""
@@ -42,7 +44,7 @@ class FinisherQueue(Reconnector):
         names: Names,
         perform: Callable[[bytes], bytes],
         is_standby: Callable[[], bool],
-        answer_seconds: float = FINISHER_SECONDS,
+        silence_seconds: float = _SILENCE_SECONDS,
     ) -> None:
         """Prepare to answer work with `perform` for as long as `is_standby`; `open` connects.
 
@@ -54,7 +56,8 @@ class FinisherQueue(Reconnector):
         self._queue = finisher_queue(names)
         self._perform = perform
         self._is_standby = is_standby
-        self._answer_seconds = answer_seconds
+        self._silence_seconds = silence_seconds
+        self._answered_at = 0.0
         self._threads = ThreadPoolExecutor(_AT_ONCE, "finisher")
         self._answer_queue = ""
         self._consumer_tag: str | None = None
@@ -78,13 +81,21 @@ class FinisherQueue(Reconnector):
         try:
             if not self.call_on_io_thread(partial(self._publish, self._queue.name, name, body)):
                 return None
-            return answers.get(timeout=self._answer_seconds) or None
-        except queue.Empty:
-            _log.warning("no finisher has answered in time; this scheduler does their work for now")
-            self._send_from = time.monotonic() + _PAUSE_SECONDS
-            return None
+            return self._await_answer(answers) or None
         finally:
             del self._waiting[name]
+
+    def _await_answer(self, answers: queue.SimpleQueue[bytes]) -> bytes:
+        """Wait for an answer. Finishers that answer other work are only busy, and get more time."""
+        deadline = time.monotonic() + FINISHER_SECONDS
+        while time.monotonic() < deadline:
+            with contextlib.suppress(queue.Empty):
+                return answers.get(timeout=self._silence_seconds)
+            if time.monotonic() - self._answered_at >= self._silence_seconds:
+                self._send_from = time.monotonic() + _PAUSE_SECONDS
+                break
+        _log.warning("no finisher has answered in time; this scheduler does the work")
+        return _NO_ANSWER
 
     def close(self) -> None:
         """Disconnect. RabbitMQ gives unanswered work to another finisher."""
@@ -156,6 +167,7 @@ class FinisherQueue(Reconnector):
             self._channel.basic_publish("", to, body, properties)
 
     def _on_answer(self, channel: Any, method: Any, properties: Any, body: bytes) -> None:
+        self._answered_at = time.monotonic()
         if (answers := self._waiting.get(properties.correlation_id)) is not None:
             answers.put(body)
 

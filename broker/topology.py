@@ -25,7 +25,7 @@ _WAITING = 100_000  # messages in a queue; further ones are refused, and their p
 _DEAD = 100_000
 _SEEN = 10_000
 _SEEN_MILLISECONDS = 60_000
-FINISHER_SECONDS = 10  # then the active scheduler does the work itself
+FINISHER_SECONDS = 60  # then the active scheduler does the work itself
 _FINISHER_DELIVERIES = 3
 _UNUSED_MILLISECONDS = 600_000
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import threading
+import time
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 
@@ -19,13 +20,15 @@ Start = Callable[..., FinisherQueue]
 
 @pytest.fixture
 def start(amqp_url: str, names: Names) -> Iterator[Start]:
-    """A function that connects a replica. No answer is given up for being late."""
+    """A function that connects a replica. By default no answer is given up for being late."""
     with contextlib.ExitStack() as stack:
 
         def connect(
-            perform: Callable[[bytes], bytes], is_standby: Callable[[], bool] = lambda: True
+            perform: Callable[[bytes], bytes],
+            is_standby: Callable[[], bool] = lambda: True,
+            silence_seconds: float = 3600,
         ) -> FinisherQueue:
-            link = FinisherQueue(amqp_url, names, perform, is_standby, answer_seconds=3600)
+            link = FinisherQueue(amqp_url, names, perform, is_standby, silence_seconds)
             stack.callback(link.close)
             link.open()
             assert link.await_ready(60)
@@ -84,3 +87,20 @@ def test_finisher_without_the_store_returns_its_work_and_pauses(start: Start) ->
     until(lambda: active.finishers == 1)
     assert active.delegate(lambda: b"work") is None
     until(lambda: active.finishers == 0)
+
+
+@pytest.mark.slow
+def test_busy_finisher_is_waited_for_but_a_silent_one_is_not(start: Start) -> None:
+    def sleep(seconds: bytes) -> bytes:
+        time.sleep(float(seconds))
+        return b"done"
+
+    active = start(bytes.title, lambda: False, silence_seconds=3)
+    start(sleep)
+    until(lambda: active.finishers == 1)
+    with ThreadPoolExecutor() as threads:
+        slow = threads.submit(active.delegate, lambda: b"7")
+        until(lambda: active.delegate(lambda: b"0") and slow.done())
+    assert slow.result() == b"done"
+    assert active.delegate(lambda: b"7") is None
+    assert active.delegate(lambda: b"0") is None, "for a while no work is sent"

@@ -155,7 +155,7 @@ def test_other_roles_cannot_declare_or_delete_farm_queues(broker: Broker, role: 
 
 def test_only_schedulers_use_the_finishers_queue(broker: Broker) -> None:
     url = broker.server.url_of("scheduler")
-    active = FinisherQueue(url, broker.names, bytes.upper, lambda: False, answer_seconds=60)
+    active = FinisherQueue(url, broker.names, bytes.upper, lambda: False, silence_seconds=60)
     standby = FinisherQueue(url, broker.names, bytes.upper, lambda: True)
     with contextlib.closing(active), contextlib.closing(standby):
         standby.open()
