@@ -17,14 +17,20 @@ from tests.integration.cli.runner import Cli
 from tests.integration.journeys.network import FFT, Network, compute_motion_features
 from tests.integration.journeys.sensor import AXES, CLASSES, RATE_HZ, WINDOW, Recording, Sensor
 
-# In g and degrees a second, no single int8 scale suits all axes.
-_UNLIKE_UNITS = (0.4, 0.4, 300.0)
-_LIKE_UNITS = (0.4, 0.4, 0.8)
 _STREAM_HOP = 8
 
 
 class Refused(Exception):
     """A command has ended with status 2; the text is what it has printed on stderr."""
+
+
+def _choose_units(journey: Journey) -> tuple[float, ...]:
+    """Return the size of each axis. One large axis damages plain int8, so the job mixes types."""
+    if journey.numbers in (Numbers.INT8, Numbers.COMPRESSED):
+        return (0.4, 0.4, 0.8)
+    if journey.numbers is Numbers.MIXED and journey.input is Input.FEATURES:
+        return (0.4, 0.4, 3000.0)  # logarithmic spectra survive coarser steps than readings do
+    return (0.4, 0.4, 300.0)  # g, and degrees a second
 
 
 class Project:
@@ -37,9 +43,8 @@ class Project:
         self.module = self.folder / f"net-{self.board}.zip"
         self.hop = _STREAM_HOP if journey.input is Input.STREAM else WINDOW
         self._cli = cli
-        is_int8 = journey.numbers in (Numbers.INT8, Numbers.COMPRESSED)
         self.sensor = Sensor(
-            units=_LIKE_UNITS if is_int8 else _UNLIKE_UNITS,
+            units=_choose_units(journey),
             same_spectra=journey.source is Source.RECORDINGS and journey.input is Input.PLAIN,
             take_windows=200 if journey.long_memory else 4,
         )
