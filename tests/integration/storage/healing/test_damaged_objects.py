@@ -235,12 +235,13 @@ def test_a_farm_heals(on_a_farm: Trial, kind: str, fault: str) -> None:
 
 
 def test_a_damaged_object_is_named_in_the_log_and_counted(on_a_farm: Trial) -> None:
-    kind = "modules/*/provenance/*.intoto.jsonl"
+    kind = "actions/*/outcome.json"  # which both the scheduler and a worker read
     on_a_farm.check(kind, "edit")
-    (path,) = (each for each in on_a_farm.good if kind_of(each) == kind)
+    paths = [each for each in on_a_farm.good if kind_of(each) == kind]
     running = on_a_farm.place.running
     for process in (*running.schedulers, *running.workers["native"]):
-        assert f"{path} is damaged" in process.log.read_text()
+        log = process.log.read_text()
+        assert any(f"{path} was changed" in log for path in paths)
         counted = r'tinymlaas_store_unusable_objects_total\{reason="damaged"\} [1-9]'
         assert re.search(counted, process.get("/metrics")[1])
 
