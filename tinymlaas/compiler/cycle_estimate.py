@@ -47,6 +47,7 @@ SMALL_CACHE_BYTES = 256
 
 _SIMILAR = {Family.PLAIN: CortexM3, Family.DSP: CortexM33}  # for a core without prices
 _ON_SMALL_CORES = 4.0  # times the cycles of 32-bit arithmetic
+_FEATURES_ON_SMALL_CORES = 8.0  # the same for a front end; measured with motion features on an AVR
 _PIXELS, _SOUND = 3, 6  # cycles for a multiplication of a front end
 _CEPSTRUM = 15  # cycles for each band of each coefficient
 _FIXED, _FIXED_WITHOUT_LONG_MULTIPLY = 2.2, 3.2  # times the cycles of a front end in float
@@ -142,7 +143,7 @@ def estimate_front_end_cycles(front_end: AnyFrontEnd, target: CapabilityClass) -
     found, factor = front_end.features.definition, 1.0
     if found.arithmetic == "fixed":
         factor = _FIXED if isa_of(target).long_multiply else _FIXED_WITHOUT_LONG_MULTIPLY
-        factor *= _ON_SMALL_CORES if record_of(target.core).small else 1
+        factor *= _FEATURES_ON_SMALL_CORES if record_of(target.core).small else 1
     if found.kind != "motion":
         cepstra = _CEPSTRUM * front_end.frames * found.bands * found.coefficients
         return round(factor * (_SOUND * front_end.work + cepstra))

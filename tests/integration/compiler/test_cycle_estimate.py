@@ -57,6 +57,14 @@ def test_estimated_cycles_of_front_ends_are_within_a_third_on_each_core(name, ch
     assert estimate_front_end(keys, board) == pytest.approx(traced, rel=0.33)
 
 
+@pytest.mark.slow
+def test_estimated_cycles_of_motion_features_are_within_a_third_on_an_avr():
+    """The factor was measured on other sizes."""
+    keys = features.FRONT_ENDS["motion, 3 axes"] | {"window": 48, "fft": 16}
+    traced = features.ours(keys, "arduino-mega2560").cycles
+    assert estimate_front_end(keys, "arduino-mega2560") == pytest.approx(traced, rel=0.33)
+
+
 def estimate_front_end(keys, board):
     wanted = tinymlaas.read_features(keys)
     fed = TensorSpec(name="x", shape=(1, wanted.definition.width), dtype=DType.FLOAT32)
