@@ -425,6 +425,8 @@ class Core:
                 failed = {"state": JobState.FAILED, "reasons": reasons, "result": None}
                 end = job.end.model_copy(update={"data": job.end.data.model_copy(update=failed)})
                 self._ending.save_and_publish_end(job, end)
+            elif job.cancel_requested:
+                self._ending.end_with_state(job, JobState.CANCELLED, (Code.CANCELLED(),))
             elif not self._lifecycle.repair(job):
                 self._ending.end_with_state(job, JobState.FAILED, reasons)
             elif job.deadline is not None:  # it is ignored while a job ends
@@ -514,6 +516,7 @@ class Core:
             self._emit(Ack(token))
             return
         job.tokens = (*job.tokens, token)
+        job.cancel_requested = True  # a job that is ending may yet turn out to need a repair
         if job.phase is not Phase.ENDING:
             with self._current.mark_in_progress(key):
                 self._ending.end_with_state(job, JobState.CANCELLED, (Code.CANCELLED(),))

@@ -5,7 +5,9 @@ from __future__ import annotations
 import pytest
 
 from tests.unit.scheduler.farm import Farm, scheduler
+from tests.unit.scheduler.test_core import CONTROL
 from tests.unit.scheduler.world import World, request
+from tinymlaas.contract.job.client_messages import JobName
 from tinymlaas.scheduler.effects import Effect, SaveFinalRecord
 from tinymlaas.scheduler.jobs.admission import Policy
 from tinymlaas.storage import keys
@@ -50,3 +52,23 @@ def test_a_busy_farm_fails_a_repeated_job_that_is_erased_while_it_is_answered() 
     world.submit(request("a", "0"))
     world.run()
     assert [world.records["a", job].data.state for job in "01"] == ["failed", "done"]
+
+
+@pytest.mark.parametrize(("is_lost", "state"), [(True, "cancelled"), (False, "done")])
+def test_a_cancellation_while_a_job_ends_prevents_its_repair(is_lost: bool, state: str) -> None:
+    world = World()
+    perform = world._do
+
+    def cancel_first(effect: Effect) -> None:
+        if isinstance(effect, SaveFinalRecord):
+            world._do = perform
+            world.core.cancel(JobName(tenant="a", job_id="1"), CONTROL)
+            if is_lost:
+                world.core.on_module_lost(effect.key, "it was erased")
+                return
+        perform(effect)
+
+    world._do = cancel_first
+    world.submit(request("a", "1"))
+    world.run()
+    assert world.records["a", "1"].data.state == state
