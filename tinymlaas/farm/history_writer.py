@@ -320,13 +320,13 @@ class HistoryWriter:
         for tenant, own in groupby(records, key=lambda pair: pair[0][0]):
             ledger = self._ledgers[tenant] = read_ledger(self._store, tenant)
             since = ledger.whole_until and ledger.whole_until - _SKEW
-            # For a job that can run again, the time of its latest end.
-            known: dict[str, datetime | None] = {}
-            for line in job_history.summaries_since(self._store, tenant, since and since - _SKEW):
-                before = known.get(line.job_id, line.time)
-                known[line.job_id] = (
-                    before and max(before, line.time) if line.state.repeatable else None
-                )
+            known = self._read_listed_jobs(tenant, since)
+            # A finisher may still hold a batch of the previous scheduler. An empty batch takes the
+            # ledger's next version, after which that batch can no longer be counted.
+            self._batches.append(_Batch(tenant, []))
+            self._write_batches()
+            if self._ledgers.get(tenant, ledger).number != ledger.number + 1:
+                known = self._read_listed_jobs(tenant, since)  # the finisher has written first
             doubtful = (
                 (at, job_id)
                 for (_, job_id), at in own
@@ -341,6 +341,16 @@ class HistoryWriter:
         for tenant, ledger in self._ledgers.copy().items():
             if ledger.number and ledger.whole_until is None:
                 yield _Batch(tenant, [], began)  # its first job has ended meanwhile
+
+    def _read_listed_jobs(self, tenant: str, since: datetime | None) -> dict[str, datetime | None]:
+        """Return the ids in the history, with the latest end of each job that can run again."""
+        known: dict[str, datetime | None] = {}
+        for line in job_history.summaries_since(self._store, tenant, since and since - _SKEW):
+            before = known.get(line.job_id, line.time)
+            known[line.job_id] = (
+                before and max(before, line.time) if line.state.repeatable else None
+            )
+        return known
 
     def _read_job(self, tenant: str, written: datetime, job_id: str) -> _Entry | None:
         try:

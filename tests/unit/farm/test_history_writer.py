@@ -16,6 +16,8 @@ from tinymlaas.contract.job.order import CompileOrder, Payload
 from tinymlaas.contract.job.usage import Amounts, MonthlyLimits, month_of
 from tinymlaas.farm.history_writer import HistoryWriter
 from tinymlaas.scheduler.jobs.admission import Admission, Policy, Quota
+from tinymlaas.scheduler.runtime.finisher import Finisher
+from tinymlaas.scheduler.runtime.finisher_work import Receipt, Work
 from tinymlaas.scheduler.runtime.store import FarmStore
 from tinymlaas.storage import job_history, keys, retention
 from tinymlaas.storage.ledger import read_ledger
@@ -113,6 +115,33 @@ def test_record_that_a_finisher_stores_after_the_takeover_is_counted_once() -> N
         records.save_final(record("a"))
         settled(writer)
     assert (listed(store), counted(store).jobs) == (["a done"], 1)
+
+
+@pytest.mark.parametrize("earlier_writes", range(3))
+def test_batch_that_a_finisher_stores_during_the_takeover_is_counted_once(
+    earlier_writes: int,
+) -> None:
+    store = Flaky()
+    finisher = Finisher(store)
+    in_flight: list[Work] = []
+    writes = itertools.count()
+
+    def send_and_die(work: Work) -> Receipt:
+        in_flight.append(work)
+        raise SystemExit
+
+    def finish_late_batch_first(work: Work) -> Receipt:
+        if next(writes) == earlier_writes:
+            finisher.perform(in_flight.pop())
+        return finisher.perform(work)
+
+    killed = settled(HistoryWriter(store, finish=send_and_die))
+    FarmStore(store, recorded=killed.add).save_final(record("a"))
+    with pytest.raises(SystemExit):
+        killed.write_pending_jobs()
+    settled(HistoryWriter(store, finish=finish_late_batch_first))
+    assert (listed(store), counted(store).jobs) == (["a done"], 1)
+    assert not in_flight
 
 
 def test_answer_that_comes_after_the_scan_has_found_its_record_is_not_counted() -> None:
