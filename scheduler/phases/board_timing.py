@@ -29,7 +29,7 @@ from tinymlaas.contract.results.report import CandidateStatus, Objective, name_o
 from tinymlaas.scheduler.effects import ReadBoardTimes
 from tinymlaas.scheduler.jobs.plan import Plan
 from tinymlaas.scheduler.phases.base import JobPhase
-from tinymlaas.scheduler.phases.finishing import signing_work_items
+from tinymlaas.scheduler.phases.finishing import may_record_time, signing_work_items
 from tinymlaas.scheduler.rules.race_rules import rank
 from tinymlaas.scheduler.work_items import WorkItem
 from tinymlaas.targets.cores import record_of
@@ -81,7 +81,9 @@ class TimeOnBoard(JobPhase):
         self.pool = pool
         self.attempt = _Attempt(task, WorkItem(action, pool, task, PROTOCOL))
         offers = pools.boards_for_tenant(pool, task.tenant)
-        if conditions := tuple(dict.fromkeys(filter(None, (each.conditions for each in offers)))):
+        conditions = tuple(dict.fromkeys(filter(None, (each.conditions for each in offers))))
+        # Only the worker that has stored a time can authenticate it.
+        if conditions and not may_record_time(self.plan):
             self.update_public_state()
             self.read_store(ReadBoardTimes(self.job.key, action, pool, task.modules, conditions))
         else:

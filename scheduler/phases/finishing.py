@@ -128,6 +128,15 @@ def signing_work_items(plan: Plan, modules: Collection[str]) -> list[WorkItem]:
     ]
 
 
+def may_record_time(plan: Plan) -> bool:
+    """Return whether the winner's measured time may become part of its signed record."""
+    return any(
+        (plan.model.trained or report.options.get(WEIGHTS_BLOCK) == "on")
+        and (plan.order.race.limits.seconds or report.real_time)
+        for report in plan.reports()
+    )
+
+
 def _make_work_item(build: WorkItem, module: str, facts: JobFacts) -> WorkItem:
     task = FinishTask(job=candidate_of(build), module=module, facts=facts)
     return WorkItem.of(task, build.pool, build.service)

@@ -22,6 +22,7 @@ from tinymlaas.farm.worker_process import LIMITS, WorkerProcess
 from tinymlaas.observability.logs import get_logger
 from tinymlaas.observability.metrics.worker import BoardMetrics
 from tinymlaas.settings import valid_tenant
+from tinymlaas.signing.result_keys import WorkerResultSigner
 from tinymlaas.storage import rights
 from tinymlaas.targets import catalog
 from tinymlaas.workers.tasks.pool_worker import BaseWorker, Outbox, WorkerIdentity
@@ -98,7 +99,7 @@ def board_from_arguments(asked: argparse.Namespace) -> OwnedBoard | None:
 
 
 class BoardWorkerProcess(WorkerProcess):
-    """A worker with a board. It needs no compiler, no sandbox and no signing key."""
+    """A worker with a board. It needs no compiler, no sandbox and no signer."""
 
     def __init__(self, environment: Environment, pool: str, stop: Stop, board: OwnedBoard) -> None:
         """Connect to the farm, and begin to check the board.
@@ -129,6 +130,7 @@ class BoardWorkerProcess(WorkerProcess):
             outbox,
             LIMITS,
             self._board_metrics.count_module,
+            WorkerResultSigner(self._pool_name, None, self._environment.own).authenticate,
             self._trail.trace_task,
         )
 

@@ -37,7 +37,8 @@ class AuthenticatedStore:
         inner: the store that holds the objects.
         signer: signs new results, and is trusted. The scheduler has none, as it stores no results.
         pool_keys: returns the other keys that are trusted for the results of a pool.
-        keyless_pools: the pools of real boards, whose times are read without a signature.
+        keyless_pools: the pools of real boards, whose times the scheduler reads unverified. It
+            must keep those out of signed records.
     """
 
     inner: ObjectStore

@@ -27,16 +27,19 @@ class BoardWorker(BaseWorker):
         outbox: Outbox,
         limits: HeartbeatTiming,
         count: Callable[[str], None],
+        authenticate: Callable[[ObjectStore], ObjectStore],
         trace: Tracer = no_op_trace,
     ) -> None:
         """Create a farm worker that runs timing tasks on the physical `board`.
 
         `images` is given the store, and returns the function that fetches a module with its image.
         `count` is called with each module's outcome; see `TimingContext`.
+        `authenticate` wraps the store so that it signs times, and returns only authentic ones.
         """
         super().__init__(identity, store, outbox, limits, trace=trace)
         self._board = board
-        self._place = TimingContext(self._store, identity.pool, images(self._store), count=count)
+        times = authenticate(self._store)
+        self._place = TimingContext(times, identity.pool, images(self._store), count=count)
 
     def _status(self, task: PoolTask | None) -> WorkerStanding:
         """Return the worker's heartbeat, including the description and health of its board.

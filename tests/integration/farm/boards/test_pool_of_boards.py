@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import dataclasses
+import json
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -15,6 +16,9 @@ from tests.support.farm import stop
 from tests.support.waiting import until
 from tinymlaas import settings
 from tinymlaas.contract.errors import UsageError, VerificationError
+from tinymlaas.contract.requests.race import Limits, Race
+from tinymlaas.module.archive import read_archive
+from tinymlaas.module.record import read_record
 from tinymlaas.signing import key_folder
 from tinymlaas.signing.own_keyring import add_folder_keys
 from tinymlaas.signing.provenance import LOCAL_BUILDER, pool_builder
@@ -142,6 +146,28 @@ def test_without_a_working_board_a_job_ends_as_modelled_and_says_why(tmp_path: P
         assert "pool lab had no working board for 10 s: " in notes(desk, end)
         assert bench.board.gdb in notes(desk, end)
         assert metric(desk.farm.schedulers[0], "tinymlaas_board_jobs_total", "no-board") == 1
+
+
+@pytest.mark.slow
+def test_an_edited_time_reaches_no_signed_record(tmp_path: Path) -> None:
+    options = {"objective": "latency", "weights-block": "on"}
+    with lab(tmp_path, 1) as (desk, (bench,)):
+        store = desk.farm.store
+
+        def assert_true_time_is_signed() -> None:
+            limited = order("model", options=options, race=Race(limits=Limits(seconds=10)))
+            report = chosen(desk.end(desk.submit(limited), SECONDS))
+            archive = read_archive(store.get(keys.module_archive(report.module_digest)))
+            assert read_record(archive).time_limit.milliseconds == report.milliseconds
+            assert report.on_board.cycles > 1
+
+        assert_true_time_is_signed()
+        (stored,) = store.list("accuracies/lab/")
+        edited = json.loads(store.get(stored.key)) | {"cycles": 1}
+        assert "attestation" in edited
+        store.overwrite(stored.key, json.dumps(edited, separators=(",", ":")).encode())
+        assert_true_time_is_signed()
+        assert bench.modules("timed") == 2
 
 
 @pytest.mark.slow
