@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import base64
 import hashlib
+import itertools
 import json
 from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
@@ -14,7 +15,9 @@ from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec
 
 from tests.unit.module import modules
+from tinymlaas.contract.base import Model
 from tinymlaas.contract.errors import VerificationError
+from tinymlaas.contract.module.board_times import BoardTime
 from tinymlaas.module.archive_layout import pack
 from tinymlaas.settings import Settings
 from tinymlaas.signing import key_folder, own_keyring
@@ -27,6 +30,8 @@ from tinymlaas.signing.result_keys import PoolResultKeys, WorkerResultSigner, op
 from tinymlaas.signing.result_statement import encode_result_statement
 from tinymlaas.signing.verify import trusted_key, verify_module
 from tinymlaas.storage import keys
+from tinymlaas.storage.board_times import read_board_times, store_board_time
+from tinymlaas.storage.finished_work import load_or_compute
 from tinymlaas.storage.memory import MemoryStore
 from tinymlaas.storage.port import ObjectDamaged, ObjectNotAuthentic
 
@@ -144,6 +149,46 @@ def test_a_worker_without_a_trusted_key_reuses_its_own_results_and_names_the_ste
     later = WorkerResultSigner("tvm", signer, settings)
     assert later.authenticate(bucket).get(OUTCOME) == CONTENT
     assert step in later.find_missing_step()
+
+
+def test_a_boards_worker_reuses_only_signed_times_and_the_scheduler_reads_all(
+    settings: Settings,
+) -> None:
+    bucket = MemoryStore()
+    worker = WorkerResultSigner("lab", None, settings).authenticate(bucket)
+    scheduler = AuthenticatedStore(bucket, keyless_pools=["lab"])
+    unsigned = BoardTime(board="board", clock_hz=1000, place="RAM", cycles=1)
+    measured = unsigned.model_copy(update={"cycles": 500})
+    store_board_time(bucket, "lab", DIGEST, unsigned)
+    assert read_board_times(scheduler, "lab", [DIGEST], unsigned) == {DIGEST: unsigned}
+    assert read_board_times(worker, "lab", [DIGEST], unsigned) == {}
+    assert store_board_time(worker, "lab", DIGEST, measured) == measured
+    for reader in (worker, scheduler):
+        assert read_board_times(reader, "lab", [DIGEST], measured) == {DIGEST: measured}
+
+
+class Answer(Model):
+    worker: str
+
+
+@pytest.mark.parametrize("earlier_requests", range(4))
+def test_a_worker_gets_its_result_whenever_another_replaces_it(earlier_requests: int) -> None:
+    bucket = MemoryStore()
+    requests = itertools.count()
+
+    def run_other_worker() -> None:
+        store = AuthenticatedStore(bucket, LocalSigner.generate())
+        load_or_compute(store, SUMMARY, Answer, lambda: Answer(worker="other"))
+
+    class InterruptedBucket:
+        def __getattr__(self, name: str) -> object:
+            if next(requests) >= earlier_requests:
+                run_other_worker()
+            return getattr(bucket, name)
+
+    run_other_worker()
+    store = AuthenticatedStore(InterruptedBucket(), SIGNER)
+    assert load_or_compute(store, SUMMARY, Answer, lambda: Answer(worker="own")).worker == "own"
 
 
 def test_a_laptop_keeps_its_results_if_its_folder_of_keys_cannot_be_written(

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import json
 import subprocess
 import sys
 from collections.abc import Iterator
@@ -76,6 +77,24 @@ def test_an_earlier_signer_and_prepare_without_a_key_serve_and_warn(
             signer.terminate()
     assert builder.log.read_text().count("upgrade its signer") == 1
     assert preparer.log.read_text().count("give it a signer") == 1
+
+
+def test_prepare_workers_that_distrust_each_other_fail_no_job(
+    running: RunningFarm, stub: Stub, tmp_path: Path
+) -> None:
+    (tmp_path / "file").touch()
+    # The first has no signer, and the keyring lacks the key of the second.
+    replace_worker(running, "prepare", TINYMLAAS_KEYS=str(tmp_path / "file"))
+    running.worker("prepare", TINYMLAAS_KEYS=str(tmp_path / "newer-keys"))
+    running.await_ready()
+    signers = set()
+    for number in range(20):
+        assert_served_from_one_build(running, stub, f"job-{number}")
+        (summary,) = running.store.list("models/")
+        signers.add(json.loads(running.store.get(summary.key))["attestation"].partition(":")[0])
+        if number >= 2 and len(signers) == 2:
+            return
+    pytest.fail("no worker has replaced the result of the other")
 
 
 def test_an_earlier_scheduler_reads_signed_results(
