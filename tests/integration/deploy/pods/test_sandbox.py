@@ -29,7 +29,7 @@ def contained(*arguments: str, **changes: object) -> Container:
 
 def pytest_inside(log: Path, *words: str, seconds: float = 300.0) -> None:
     """Run tests of ours within."""
-    command = ("python", "-m", "pytest", "-q", "-n0", "-p", "no:cacheprovider", *words)
+    command = ("python", "-m", "pytest", "-q", "-p", "no:cacheprovider", *words)
     status, said = run(contained(*command), log, seconds)
     assert status == 0, said[-4000:]
     assert " passed" in said
