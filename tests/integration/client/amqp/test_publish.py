@@ -169,7 +169,7 @@ def test_example_client_discards_a_module_with_an_untrusted_signature(
     """Nor is one by a trusted key that may speak for another builder only."""
     file, out = tmp_path / "model.onnx", tmp_path / "module.zip"
     file.write_bytes(model())
-    (signer,) = signers(place)
+    (signer,) = (each for each in signers(place) if "builder-prepare" not in str(each))
     of_another = tmp_path / "builder-other.pub"
     of_another.write_bytes(Path(signer).read_bytes())
     result = publish(command, place, str(file), FAST, str(out), str(of_another))
