@@ -78,6 +78,7 @@ def _list_working_versions(extra: str) -> list[str]:
     from importlib.metadata import PackageNotFoundError, requires
 
     from packaging.requirements import Requirement
+    from packaging.specifiers import SpecifierSet
 
     lines = TESTED_VERSIONS.read_text(encoding="utf-8").splitlines()
     tested = dict(line.split("==") for line in lines if not line.startswith("#"))
@@ -90,6 +91,9 @@ def _list_working_versions(extra: str) -> list[str]:
         applies = each.marker.evaluate({"extra": extra}) if each.marker else each.name == "numpy"
         if applies and each.name != extras.NAME:
             if each.name in tested and "==" not in str(each.specifier):
-                each.specifier &= f"<={tested[each.name]}"
+                newest = tested[each.name]
+                # An upper bound above the tested version would only lengthen the command.
+                kept = [str(b) for b in each.specifier if b.operator != "<" or newest not in b]
+                each.specifier = SpecifierSet(",".join([f"<={newest}", *kept]))
             ranges[each.name] = f"{each.name}{each.specifier}"
     return list(ranges.values())
