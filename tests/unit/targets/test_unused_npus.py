@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import pytest
 
+from tests.unit.scheduler.test_requests import order_for
 from tinymlaas.contract.results.report import CandidateReport, CompileResult
 from tinymlaas.reports.render.catalog import unused_npu_lines
 from tinymlaas.scheduler.jobs.plan import CandidateRow, Plan
@@ -28,6 +29,6 @@ def test_npu_of_a_users_profile_is_known_by_its_chip(mcu: str, npu: str | None) 
 @pytest.mark.parametrize(("board", "codes"), [("nicla-voice", ["npu-not-used"]), ("microbit", [])])
 def test_result_has_a_note_if_the_npu_is_idle(board: str, codes: list[str]) -> None:
     won = CandidateReport(compiler="cc", kernels="", status="verified")
-    plan = Plan(None, table=[CandidateRow(board=catalog.get(board))])
+    plan = Plan(order_for(board), table=[CandidateRow(board=catalog.get(board))])
     result = CompileResult(status="done", chosen=0, candidates=(won,))
     assert [note.code for note in missed_candidate_notes(plan, result)] == codes
