@@ -29,6 +29,7 @@ BUILDING = tuple(
         "targets.pie_instructions",
         "workers.tasks.execution",
         "workers.tasks.handlers",
+        "workers.tasks.stored_results",
     )
 )
 """The code that can affect a module or its verification. A test checks it against the imports."""
