@@ -50,13 +50,14 @@ from tinymlaas.workers.compilers.built_in_compiler import BuiltInCompiler
 from tinymlaas.workers.compilers.built_in_table import BUILT_IN
 from tinymlaas.workers.compilers.external_compiler import CommandCompiler
 from tinymlaas.workers.compilers.interface import Compiler
-from tinymlaas.workers.tasks.health import MachineHealth
+from tinymlaas.workers.tasks.health import MachineHealth, resume_stopped_children
 from tinymlaas.workers.tasks.observations import STAGES, EventKind, TaskEvent
 from tinymlaas.workers.tasks.pool_worker import Outbox, PoolWorker, WorkerIdentity
 from tinymlaas.workers.tasks.task_process import ToolsFactory
 
 _SIGNER_SECONDS = 10.0
 _HEALTH_SECONDS = 2.0
+_RESUME_SECONDS = 10.0  # well below the time limit of any step
 _log = get_logger(__name__)
 
 
@@ -148,6 +149,7 @@ class _CompilingWorker(WorkerProcess):
         self._connect(bucket_rights(pool))
         self._checks.add("signer", self._check_signer, _SIGNER_SECONDS)
         self._checks.add("machine", self._health.check, _HEALTH_SECONDS)
+        self._checks.add("children", resume_stopped_children, _RESUME_SECONDS)
 
     def _make_pool_worker(self, services: Services, outbox: Outbox) -> PoolWorker:
         pool, socket = self._pool_name, self._socket

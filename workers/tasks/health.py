@@ -17,11 +17,13 @@ from tinymlaas import sandbox
 from tinymlaas.contract.errors import MachineFault, NotInstalled, TinymlaasError
 from tinymlaas.contract.job.faults import MAX_SUMMARY_CHARS, Cause, Fault
 from tinymlaas.system import files, fork_server, tool_paths, tools
+from tinymlaas.system.stopped_processes import resume_stopped_descendants
 
 MIN_FREE_BYTES = 4 << 20  # for a task's log; the files of sandbox jobs are in memory
 _TIMEOUT_SECONDS = 60.0
 _EMULATORS = ("qemu-system-arm", "qemu-system-riscv32", "qemu-system-xtensa")
 _TOOLCHAIN_PROGRAMS = ("gcc", "g++", "as", "ld", "ar", "objdump")
+_TEST_SOURCE = "#include <stdint.h>\n#include <string.h>\nint32_t zero(void) { return 0; }\n"
 _log = logging.getLogger(__name__)
 
 
@@ -48,6 +50,8 @@ class MachineHealth:
                 # Jobs run the first, but use it only while our own PATH has the second.
                 for path in (found, shutil.which(name) or found):
                     self._tool_stamps[path] = _read_stamp(path)
+        compilers = (path for path in self._tool_stamps if path.endswith(("gcc", "g++")))
+        self._working_compilers = list(filter(_can_compile, compilers))
 
     def check(self, *, thorough: bool = False) -> Fault | None:
         """Check the machine, and return the fault that it had, even if that is now repaired.
@@ -74,6 +78,7 @@ class MachineHealth:
         ]
         if thorough:
             checks += [
+                (Cause.WORKER_TOOL, "has a damaged toolchain", self._check_toolchains),
                 (Cause.WORKER_TOOL, "has lost its compiler", self._check_compiler),
                 (Cause.WORKER_SANDBOX, "cannot start processes", _check_processes),
             ]
@@ -98,6 +103,28 @@ class MachineHealth:
             if status != 0:
                 raise MachineFault(f"{name} --version ends with status {status}")
             self._tool_stamps[path] = stamp
+
+    def _check_toolchains(self) -> None:
+        """Find damage that a compiler's own file does not show, as to cc1 or its C library."""
+        for path in self._working_compilers:
+            if not _can_compile(path):
+                raise MachineFault(f"{Path(path).name} no longer compiles a trivial function")
+
+
+def resume_stopped_children() -> None:
+    """Resume helpers and tools that SIGSTOP has frozen, which would fail or block every task."""
+    if resumed := resume_stopped_descendants():
+        _log.warning("resumed processes that a signal had stopped: %s", resumed)
+
+
+def _can_compile(compiler: str) -> bool:
+    try:
+        with tempfile.TemporaryDirectory() as folder:
+            Path(folder, "zero.c").write_text(_TEST_SOURCE)
+            done = tools.run([compiler, "-c", "zero.c"], Path(folder), _TIMEOUT_SECONDS)
+    except (OSError, TinymlaasError):
+        return False
+    return done.returncode == 0
 
 
 def _list_tool_names() -> list[str]:

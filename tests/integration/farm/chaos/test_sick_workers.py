@@ -197,6 +197,17 @@ def test_a_paused_worker_recovers_and_repeats_a_build_that_is_killed() -> None:
 
 
 @pytest.mark.slow
+def test_a_job_is_done_although_all_children_of_its_worker_are_frozen() -> None:
+    with start_farm(workers=1, own_tools=False) as (desk, (machine,)):
+        send_signal(family(machine.worker.pid), signal.SIGSTOP)
+        job = submit(desk, "m")
+        until(lambda: machine.find_tools("cc1", QEMU), SECONDS)
+        send_signal(family(machine.worker.pid), signal.SIGSTOP)
+        assert_done(desk, [job])
+        assert machine.worker.log.read_text().count("resumed processes") >= 2
+
+
+@pytest.mark.slow
 def test_100_jobs_are_done_although_one_of_three_workers_is_always_sick() -> None:
     rng = random.Random(1)
     schedule = [*SICKNESSES, *rng.sample(SICKNESSES, 3)]

@@ -31,6 +31,24 @@ def test_a_broken_tool_is_a_fault_and_an_upgraded_one_is_not(
     assert (machine.check(), machine.fault) == (None, None)
 
 
+def test_a_compiler_whose_cc1_crashes_is_a_fault(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(sandbox, "stop_fork_servers", lambda: None)
+    monkeypatch.setattr(health, "_check_processes", lambda: None)
+    gcc = tmp_path / "gcc"
+    gcc.touch(0o755)
+    gcc.write_text(f'#!/bin/sh\nPATH=/usr/bin exec gcc -B {tmp_path} "$@"\n')
+    monkeypatch.setenv("PATH", str(tmp_path))
+    machine = health.MachineHealth()
+    cc1 = tmp_path / "cc1"
+    cc1.touch(0o755)
+    cc1.write_text("#!/bin/sh\nkill -SEGV $$\n")
+    assert "damaged toolchain: gcc" in machine.check(thorough=True).summary
+    cc1.unlink()
+    assert machine.check() is None
+
+
 @pytest.mark.slow
 def test_a_full_disk_is_a_fault(tmp_path: Path) -> None:
     code = f"""if True:
