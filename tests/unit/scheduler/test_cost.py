@@ -64,7 +64,7 @@ def lines_for_a_job(workers: int, waiting: int) -> float:
     for number in range(workers + waiting + jobs):
         world.submit(request("a", f"{number}", name=f"n{number}"))
     world.settle()
-    own, lines, tracer = str(Path(inspect.getfile(LiveWorkers)).parent), 0, sys.gettrace()
+    own, lines, tracer = str(Path(inspect.getfile(LiveWorkers)).parents[1]), 0, sys.gettrace()
 
     def count(frame: FrameType, event: str, _: object) -> object:
         nonlocal lines
