@@ -196,6 +196,7 @@ class KnownPools:
         self._expected = tuple(expected)
         self._own = service
         self._descriptions: dict[str, PoolDescription] = {}
+        self._unconfirmed: set[str] = set()  # pools that are known only from the store
         self._described: tuple[CompilerDescription, ...] | None = None
         self._since: float | None = None
         self.not_installed: Sequence[str] = ()  # compilers that a laptop could have
@@ -223,6 +224,14 @@ class KnownPools:
         names = required_pools(compiler, self.all_compilers())
         return [pool for pool in missing if pool in names]
 
+    def contradicts_store(self, standing: WorkerStanding) -> bool:
+        """Return whether a pool's first worker has another compiler than the store describes."""
+        return (
+            standing.pool in self._unconfirmed
+            and not standing.leaving
+            and standing.description != self._descriptions[standing.pool].description
+        )
+
     def on_heartbeat(self, standing: WorkerStanding) -> PoolDescription | None:
         """Process a worker's description of its pool. Return it if it is new and should be
         stored.
@@ -232,7 +241,10 @@ class KnownPools:
             service=standing.service,
             description=standing.description,
         )
-        if standing.leaving or self._descriptions.get(standing.pool) == description:
+        if standing.leaving:
+            return None
+        self._unconfirmed.discard(standing.pool)
+        if self._descriptions.get(standing.pool) == description:
             return None
         self._descriptions[standing.pool] = description
         self._described = None
@@ -240,8 +252,9 @@ class KnownPools:
 
     def load_stored_description(self, description: PoolDescription) -> None:
         """Add a stored description, unless a worker has already described the pool."""
-        if description.pool in self._expected:
-            self._descriptions.setdefault(description.pool, description)
+        if description.pool in self._expected and description.pool not in self._descriptions:
+            self._descriptions[description.pool] = description
+            self._unconfirmed.add(description.pool)
             self._described = None
 
     def work_item(self, task: Model, pool: str = PREPARE_POOL) -> WorkItem:

@@ -164,6 +164,7 @@ class Plan:
         wants: the actions that the job waits for, each with the function that takes its end.
         progress: the last report of each action that has begun, the most recent one last.
         reads_store: whether the job waits for an answer of the store.
+        is_outdated: whether the candidates follow a description that has turned out to be wrong.
         runner: the `JobPhase` that the job is in; only `Lifecycle` uses it.
         repeatable: the runners of the phases that the job may return to.
     """
@@ -182,6 +183,7 @@ class Plan:
     wants: dict[str, OnTaskEnd] = field(default_factory=dict)
     progress: dict[str, TaskStanding] = field(default_factory=dict)
     reads_store: bool = False
+    is_outdated: bool = False
     runner: Any = None
     repeatable: dict[Phase, Any] = field(default_factory=dict)
 

@@ -126,6 +126,9 @@ class Lifecycle:
 
     def _advance(self, job: FarmJob) -> None:
         """Enter one phase after the other, until the job waits for something or has ended."""
+        if job.plan is not None and job.plan.is_outdated and not job.plan.reads_store:
+            job.replans = max(job.replans, 1)  # this happens once for a pool, so it needs no limit
+            self._plan_again(job)
         while job.plan is not None and not _present_phase(job).is_waiting():
             self._enter(job, next_phase(job.phase, job.plan))
         if job.phase is Phase.WAITING_FOR_POOL:
@@ -138,8 +141,19 @@ class Lifecycle:
             reason = "workers of several versions are running: try again when the farm is updated"
             self._shared.ending.end_with_state(job, JobState.FAILED, (reason,))
         else:
-            self._shared.ending.drop_plan(job)
-            self.enqueue(job)
+            self._plan_again(job)
+
+    def discard_candidates(self) -> None:
+        """Plan again all jobs that have candidates, each as soon as the store has answered it."""
+        for job in self._shared.turns.planned_jobs():
+            if plan_of(job).table:
+                with self._shared.current.mark_in_progress(job.key):
+                    plan_of(job).is_outdated = True
+                    self._advance(job)
+
+    def _plan_again(self, job: FarmJob) -> None:
+        self._shared.ending.drop_plan(job)
+        self.enqueue(job)
 
     def repair(self, job: FarmJob) -> bool:
         """Queue the job again, to be planned without stored results; False if that has not helped.
@@ -151,8 +165,7 @@ class Lifecycle:
         job.repairs += 1
         job.end = None
         job.until = None
-        self._shared.ending.drop_plan(job)
-        self.enqueue(job)
+        self._plan_again(job)
         return True
 
     def on_order_facts_read(self, job: FarmJob, facts: OrderFacts) -> None:

@@ -17,7 +17,7 @@ from tinymlaas.signing.result_statement import (
     join_result,
     split_result,
 )
-from tinymlaas.storage.keys import Key, pool_of_result
+from tinymlaas.storage.keys import LOCAL_POOL, POOLS, Key, pool_of_result
 from tinymlaas.storage.port import (
     ObjectDamaged,
     ObjectInfo,
@@ -87,14 +87,21 @@ class AuthenticatedStore:
         """Delete an object; return whether it existed."""
         return self.inner.delete(key)
 
+    def _find_pool(self, key: Key) -> str | None:
+        """Return the pool that signs the object `key`; None if it needs no signature."""
+        # A laptop signs the descriptions of its compilers. A scheduler has no key to do so.
+        if self.signer is not None and key.path.startswith(POOLS):
+            return LOCAL_POOL
+        return pool_of_result(key)
+
     def _sign(self, key: Key, data: bytes) -> bytes:
-        if self.signer is None or pool_of_result(key) is None:
+        if self.signer is None or self._find_pool(key) is None:
             return data
         signature = self.signer.sign(encode_result_statement(key, data))
         return join_result(key, AttestedResult(data, self.signer.public_key.key_id, signature))
 
     def _verify(self, key: Key, data: bytes) -> bytes:
-        pool = pool_of_result(key)
+        pool = self._find_pool(key)
         if pool is None or pool in self.keyless_pools:
             return data
         result = split_result(key, data)

@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import pytest
+
 from tests.unit.scheduler.facts import compiler
-from tests.unit.scheduler.world import SERVICE, World, request
+from tests.unit.scheduler.world import SERVICE, Worker, World, request
 from tinymlaas.contract.job.client_messages import JobName, JobState
 from tinymlaas.contract.job.delivery import Reply
 from tinymlaas.contract.job.pool_messages import PREPARE_POOL, PoolDescription, WorkerStanding
@@ -94,6 +96,28 @@ def test_a_pool_that_was_known_once_is_planned_for_while_it_has_no_worker() -> N
     world.run(until=1)
     assert world.core.unfinished.count_by_state() == {JobState.COMPILING: 1}
     assert [task.pool for task, _ in world.queues["late"]] == ["late"]
+
+
+@pytest.mark.parametrize("is_edited", [False, True])
+def test_an_edited_description_does_not_choose_what_is_built(is_edited: bool) -> None:
+    world = Away()
+    stored = compiler("late").model_copy(update={"kernels": ("edited",)} if is_edited else {})
+    world.told["late"] = PoolDescription(pool="late", service=SERVICE, description=stored)
+    world.kill_scheduler()
+    world.submit(request("a", "1", compiler="late"))
+    world.run(until=1)
+    ((first_task, _),) = world.queues["late"]
+    world.workers.append(Worker("late", "late-0"))
+    world.beat()
+    world.settle()
+    world.dispatch()
+    world.beats(30)
+    world.run()
+    (event,) = world.events
+    assert event.data.state is JobState.DONE
+    assert [each.kernels for each in event.data.result.candidates] == ["generated"]
+    assert world.compiled[first_task.action] == (0 if is_edited else 1)
+    assert world.told["late"].description == compiler("late")
 
 
 def test_stored_descriptions_of_retired_pools_are_ignored() -> None:

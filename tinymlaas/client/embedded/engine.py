@@ -197,7 +197,7 @@ class InProcessFarm:
                 self._known.add(pool)
                 about = None
                 if pool in wanted:
-                    about = describe(pool, wanted[pool], self.store, self._service)
+                    about = describe(pool, wanted[pool], self._results, self._service)
                 standing = WorkerStanding(
                     pool=pool, worker=pool, service=self._service, description=about
                 )

@@ -9,6 +9,8 @@ import pytest
 from tests.unit.scheduler.facts import compiler
 from tinymlaas.client.embedded import descriptions
 from tinymlaas.contract.module.compiler import CompilerDescription
+from tinymlaas.signing.authenticated_store import AuthenticatedStore
+from tinymlaas.signing.keys import LocalSigner
 from tinymlaas.storage import keys
 from tinymlaas.storage.memory import MemoryStore
 
@@ -27,7 +29,9 @@ class Asked:
 def test_compiler_description_is_cached_unless_it_may_have_changed(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    store, asked = MemoryStore(), Asked()
+    folder = MemoryStore()
+    store = AuthenticatedStore(folder, LocalSigner.generate())
+    asked = Asked()
     monkeypatch.delenv("TINYMLAAS_CMSIS_NN_ROOT", raising=False)
     monkeypatch.delenv("TINYMLAAS_TFLM_ROOT", raising=False)
 
@@ -40,9 +44,11 @@ def test_compiler_description_is_cached_unless_it_may_have_changed(
     assert [told(service="another"), told(service="another")] == [2, 2]
     monkeypatch.setattr(descriptions, "_library_path_and_mtime", lambda _: ["upgraded"])
     assert told(service="another") == 3
-    store.delete(keys.pool_description("tvm"))
-    store.put_if_absent(keys.pool_description("tvm"), b"{damaged")
+    key = keys.pool_description("tvm")
+    folder.overwrite(key, b"{damaged")
     assert [told(service="another"), told(service="another")] == [4, 4]
-    assert [told("elsewhere"), told("elsewhere")] == [5, 6], "one from outside may change any time"
+    folder.overwrite(key, folder.get(key).replace(b"generated", b"edited"))
+    assert [told(service="another"), told(service="another")] == [5, 5]
+    assert [told("elsewhere"), told("elsewhere")] == [6, 7], "one from outside may change any time"
     monkeypatch.setenv("TINYMLAAS_TFLM_ROOT", "/a/tree")
-    assert [told(), told()] == [7, 8]
+    assert [told(), told()] == [8, 9]
