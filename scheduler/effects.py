@@ -156,6 +156,7 @@ class StorePool:
 class StoreRaceRecord:
     """Save how a job's candidates ranked on a kind of CPU core. A failed write is not retried."""
 
+    key: JobKey
     core: str
     record: RaceRecord
 

@@ -163,8 +163,11 @@ class SchedulerStore(Protocol):
         """
         ...
 
-    def store_race_record(self, core: str, record: RaceRecord) -> None:
-        """Store how a job's candidates ranked, to order the builds of later jobs."""
+    def store_race_record(self, core: str, record: RaceRecord, is_new: bool = False) -> None:
+        """Store how a job's candidates ranked, to order the builds of later jobs.
+
+        `is_new` says that the model is new to the store, which therefore has no record to merge.
+        """
         ...
 
     def save_final(self, record: JobEnded, log: bytes | None = None, body: bytes = b"") -> JobEnded:

@@ -69,7 +69,7 @@ class FinishWinner(JobPhase):
         plain = (row for row in self.plan.table if row.compression is None)
         raced = [(row.summary, row.report) for row in plain if row.summary and row.report]
         if self.plan.core and (record := make_record(raced)) is not None:
-            self.shared.effects.append(StoreRaceRecord(self.plan.core, record))
+            self.shared.effects.append(StoreRaceRecord(self.job.key, self.plan.core, record))
 
     def on_stored_outcomes_read(
         self, outcomes: Mapping[str, Outcome], races: Sequence[RaceRecord]

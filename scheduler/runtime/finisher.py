@@ -82,7 +82,7 @@ class Finisher:
             case StoreHistory():
                 return self._store_history(work)
             case StoreRace():
-                store_race_record(work.core, work.record, self._store)
+                store_race_record(work.core, work.record, self._store, work.is_new)
                 return Receipt()
 
     def perform_encoded(self, body: bytes) -> bytes:

@@ -82,6 +82,7 @@ class StoreRace(_Message):
     kind: Literal["race"] = "race"
     core: str
     record: RaceRecord
+    is_new: bool = False  # whether the job has brought the model to the farm
 
 
 class StoreHistory(_Message):

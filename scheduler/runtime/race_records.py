@@ -17,10 +17,15 @@ def read_race_records(core: str, store: ObjectStore) -> list[RaceRecord]:
     return [record for record in found if record is not None]
 
 
-def store_race_record(core: str, record: RaceRecord, store: ObjectStore) -> None:
-    """Store a candidate comparison in its model's slot, merged with the record already there."""
+def store_race_record(
+    core: str, record: RaceRecord, store: ObjectStore, is_new: bool = False
+) -> None:
+    """Store a candidate comparison in its model's slot, merged with the record already there.
+
+    If the model `is_new`, the slot can only have another model's record, and is not read.
+    """
     key = keys.race_record_key(core, record.model_digest)
-    old = _read_race_record(key, store)
+    old = None if is_new else _read_race_record(key, store)
     if old is not None:
         record = merge_race_records(old, record)
     if old == record:

@@ -317,8 +317,9 @@ class Service:
                 read = partial(self._read_board_times, effect)
                 answer = partial(self._core.on_times_read, key, action)
                 self._query(read, answer, partial(self._core.fail_job, key), key)
-            case do.StoreRaceRecord(core, record):
-                self._write_best_effort(lambda: ports.store.store_race_record(core, record))
+            case do.StoreRaceRecord(key, core, record):
+                is_new = bool(self._model_is_new.get(key))
+                self._write_best_effort(lambda: ports.store.store_race_record(core, record, is_new))
             case do.SendTask() | do.KillTask() | do.PollWorkers() | do.StorePool() | do.ReadPools():
                 self._perform_pool_effect(effect)
             case do.PublishStatus():

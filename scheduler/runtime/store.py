@@ -298,7 +298,10 @@ class FarmStore:
         for name in names:
             with contextlib.suppress(ObjectNotFound, ValidationError):
                 data = self._store.get(keys.pool_description(name))
-                found.append(parse_stored(data, PoolDescription))
+                stored = parse_stored(data, PoolDescription)
+                compiler = stored.description
+                if stored.pool == name and (compiler is None or compiler.name == name):
+                    found.append(stored)
         return found
 
     def store_pool_description(self, description: PoolDescription) -> None:
@@ -325,9 +328,9 @@ class FarmStore:
             self._races.put(core, found, sum(len(each.model_dump_json()) for each in found))
         return found
 
-    def store_race_record(self, core: str, record: RaceRecord) -> None:
+    def store_race_record(self, core: str, record: RaceRecord, is_new: bool = False) -> None:
         """Store how a job's candidates ranked, to order the builds of later jobs."""
-        self._finish(StoreRace(core=core, record=record))
+        self._finish(StoreRace(core=core, record=record, is_new=is_new))
 
     def save_final(self, record: JobEnded, log: bytes | None = None, body: bytes = b"") -> JobEnded:
         """Store a job's final record unless it has one, and return the record that is stored.

@@ -252,7 +252,7 @@ class World:
                     if each and each.clock_hz in [known.clock_hz for known in conditions]
                 }
                 core.on_times_read(key, action, found)
-            case do.StoreRaceRecord(where, record):
+            case do.StoreRaceRecord(_, where, record):
                 self.races.append((where, record))
             case do.SendTask(pool, body):
                 task = parse(body, TaskSent, MAX_TRUSTED_BYTES).data

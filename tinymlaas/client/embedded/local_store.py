@@ -111,10 +111,10 @@ class LocalStore:
         except StoreError:
             return ()
 
-    def store_race_record(self, core: str, record: RaceRecord) -> None:
+    def store_race_record(self, core: str, record: RaceRecord, is_new: bool = False) -> None:
         """Store the result of a comparison of candidates; a failure only adds a note."""
         try:
-            store_race_record(core, record, self._store)
+            store_race_record(core, record, self._store, is_new)
         except StoreError as error:
             self._remark(f"the results were not saved for later jobs: {error}")
 
