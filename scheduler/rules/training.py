@@ -2,13 +2,17 @@
 
 from __future__ import annotations
 
+from tinymlaas.contract.codes import Code
 from tinymlaas.contract.device import DeviceProfile, MemoryKind
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.job.order import CompileOrder, Payload, upload_key
 from tinymlaas.contract.job.training import TrainedModel, Training, TrainingGoal
 from tinymlaas.contract.models.evaluation import EVERY_OUTPUT
+from tinymlaas.contract.module.training_report import TrainingReport
 from tinymlaas.contract.prepared import Prepared
 from tinymlaas.contract.requests.race import Limits
+
+_PROMISING_SCORE = 0.85
 
 
 def make_training_goal(asked: Training, limits: Limits, board: DeviceProfile) -> TrainingGoal:
@@ -53,3 +57,15 @@ def to_compile_order(order: CompileOrder, trained: TrainedModel) -> CompileOrder
         "prepared": (order.prepared or Prepared()).model_copy(update=origin),
     }
     return order.model_copy(update=changes)
+
+
+def list_shortfalls(report: TrainingReport, least: float | None) -> tuple[str, ...]:
+    """Return why a trained model is not good enough; `least` is the minimum accuracy."""
+    reasons = []
+    if not report.learnt:
+        score = report.balanced_accuracy or report.auc
+        seems_good = score is not None and score.value >= _PROMISING_SCORE
+        reasons.append(Code.TOO_FEW_TO_TEST() if seems_good else Code.LEARNT_NOTHING())
+    if least is not None and report.accuracy is not None and report.accuracy.value < least:
+        reasons.append(Code.BELOW_MIN_ACCURACY(accuracy=report.accuracy.value, least=least))
+    return tuple(reasons)

@@ -36,6 +36,7 @@ from tinymlaas.contract.requests.race import Limits, Race
 from tinymlaas.contract.wire import format_error
 from tinymlaas.frameworks.conversion import UserSamples
 from tinymlaas.frameworks.dispatch import find_object_converter
+from tinymlaas.frameworks.saved_models import is_keras_or_saved_model
 from tinymlaas.samples.user_files.excerpts import UserFile
 from tinymlaas.system.inputs import read_input
 from tinymlaas.targets import catalog
@@ -45,7 +46,6 @@ from tinymlaas.targets.profile_files import file_of
 from tinymlaas.tools.inputs.class_files import classes_of
 from tinymlaas.tools.inputs.model_files import ModelFile, load_model
 from tinymlaas.tools.inputs.sample_files import DATA, collect_job_samples, open_job_samples
-from tinymlaas.tools.inputs.saved_models import is_keras_or_saved_model
 from tinymlaas.tools.inputs.uploads import Upload
 
 _FILE_NAME = 80

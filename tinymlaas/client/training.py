@@ -19,7 +19,6 @@ from tinymlaas.contract.codes import Code
 from tinymlaas.contract.errors import Failure, Rejection, UsageError
 from tinymlaas.contract.job.order import MAX_FILE_BYTES
 from tinymlaas.contract.job.training import Training
-from tinymlaas.contract.module.training_report import TrainingReport
 from tinymlaas.contract.names import module_name
 from tinymlaas.contract.prepared import Prepared
 from tinymlaas.contract.progress import Progress
@@ -43,7 +42,7 @@ from tinymlaas.reports.progress.automatic import open_progress
 from tinymlaas.reports.reproduction import find_typed_values
 from tinymlaas.samples.user_files.excerpts import UserFile
 from tinymlaas.scheduler.race.nearest_miss import needs_smaller_model
-from tinymlaas.scheduler.rules.training import make_training_goal
+from tinymlaas.scheduler.rules.training import list_shortfalls, make_training_goal
 from tinymlaas.settings.sandbox import is_disabled
 from tinymlaas.system import sandbox_choice
 from tinymlaas.targets import catalog
@@ -60,7 +59,6 @@ if TYPE_CHECKING:
 
 # The search goes by estimates. If its module misses a limit, it aims lower.
 _HEADROOMS = (0.75, 0.5)
-_PROMISING_SCORE = 0.85
 
 
 @dataclass(frozen=True)
@@ -170,7 +168,11 @@ def prepare_training(
     Raises:
         UsageError: the recordings or an argument are not acceptable.
     """
-    from tinymlaas.tools.inputs.recordings import name_classes, read_recordings
+    from tinymlaas.samples.readers.given_recordings import (
+        check_window,
+        name_classes,
+        read_recordings,
+    )
     from tinymlaas.training.data_checks import split_recordings
     from tinymlaas.training.packing import pack_data_set
     from tinymlaas.training.sandboxed import make_request
@@ -204,9 +206,7 @@ def prepare_training(
     data = read_recordings(source, options.groups, to_read_options(options, axes))
     if options.classes is not None:
         data = name_classes(data, classes_of(options.classes, options.classes_encoding))
-    longest = max(len(each.readings) for each in data.recordings)
-    if (training.window or 0) > longest:
-        raise UsageError(f"--window is longer than every recording: give at most {longest:,}")
+    check_window(data, training.window)
     parts = split_recordings(make_request(data, goal))
     if parts.is_detector and least is not None:
         raise UsageError("these recordings give a detector, which has no --min-accuracy to meet")
@@ -328,7 +328,7 @@ def _with_training(done: CompileOutcome, job: TrainingJob) -> CompileOutcome:
         text = "".join(f"{name} = {json.dumps(x)}\n" for name, x in keys.items() if x is not None)
         write_file(features_path(model), text.encode())
     changes: dict[str, object] = {"training": report, "model": str(model)}
-    if reasons := _list_shortfalls(report, job.min_accuracy):
+    if reasons := list_shortfalls(report, job.min_accuracy):
         changes |= {"status": ResultStatus.REJECTED, "reasons": reasons}
     elif job.earlier is not None and read_record(job.earlier.archive).code_id is not None:
         from tinymlaas.client.new_weights import write_weights_image
@@ -344,14 +344,3 @@ def _with_training(done: CompileOutcome, job: TrainingJob) -> CompileOutcome:
 def features_path(model: Path) -> Path:
     """Return where the front end of the trained `model` is written."""
     return model.with_suffix(".features.toml")
-
-
-def _list_shortfalls(report: TrainingReport, least: float | None) -> tuple[str, ...]:
-    reasons = []
-    if not report.learnt:
-        score = report.balanced_accuracy or report.auc
-        seems_good = score is not None and score.value >= _PROMISING_SCORE
-        reasons.append(Code.TOO_FEW_TO_TEST() if seems_good else Code.LEARNT_NOTHING())
-    if least is not None and report.accuracy is not None and report.accuracy.value < least:
-        reasons.append(Code.BELOW_MIN_ACCURACY(accuracy=report.accuracy.value, least=least))
-    return tuple(reasons)

@@ -13,8 +13,8 @@ from tests.support.farm import farm
 from tests.support.optional import needs
 from tests.unit.samples.readers.files import npz
 from tinymlaas.contract.errors import InvalidModel, UnsupportedModel
+from tinymlaas.frameworks.saved_models import pack
 from tinymlaas.graph import from_tflite
-from tinymlaas.tools.inputs.saved_models import pack
 
 needs("tensorflow", "quantize")
 

@@ -167,9 +167,9 @@ def _list_digests_of(
     Raises:
         UsageError: it cannot be read.
     """
+    from tinymlaas.frameworks.saved_models import pack
     from tinymlaas.samples.readers.zipped_folders import is_folder_or_zipped
     from tinymlaas.tools.inputs.sample_files import read_samples_each_way
-    from tinymlaas.tools.inputs.saved_models import pack
 
     found = set() if path.is_dir() else {UserFile.at(path, "file", _MAX_FILE_BYTES).digest}
     if path.is_dir():

@@ -14,6 +14,7 @@ from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.prepared import Prepared
 from tinymlaas.frameworks import dispatch as frameworks
 from tinymlaas.frameworks.conversion import Conversion, UserSamples
+from tinymlaas.frameworks.saved_models import pack
 from tinymlaas.models.c_arrays import extract_tflite
 from tinymlaas.models.onnx.external_data import ExternalRange, inline_external_data
 from tinymlaas.models.other_files import EON_EXPORT
@@ -21,7 +22,6 @@ from tinymlaas.samples.user_files.excerpts import UserFile
 from tinymlaas.system.broken_imports import report_broken_imports
 from tinymlaas.system.files import PLAIN
 from tinymlaas.system.inputs import read_input
-from tinymlaas.tools.inputs.saved_models import pack
 
 _Samples = Callable[[], UserSamples]
 _EON_FOLDERS = ("tflite-model/", "src/tflite-model/", "")

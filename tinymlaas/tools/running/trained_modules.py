@@ -11,8 +11,12 @@ import numpy as np
 from tinymlaas.contract.module.training_report import TrainingReport
 from tinymlaas.models.arrays import Array
 from tinymlaas.samples.readers import python_objects as objects
+from tinymlaas.samples.readers.given_recordings import (
+    is_list_of_recordings,
+    read_recordings,
+    to_steps,
+)
 from tinymlaas.samples.readers.recording_reader import ReadOptions
-from tinymlaas.tools.inputs.recordings import is_list_of_recordings, read_recordings, to_steps
 
 _DETECTOR_THRESHOLD = 0.5
 

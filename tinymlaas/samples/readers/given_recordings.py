@@ -151,3 +151,10 @@ def name_classes(data: DataSet, names: Sequence[str]) -> DataSet:
             f"have {', '.join(data.classes[:6]) or 'none'}: leave it out"
         )
     return replace(data, classes=tuple(names[int(each)] for each in data.classes))
+
+
+def check_window(data: DataSet, window: int | None) -> None:
+    """Raise UsageError if no recording has the readings of one `window`."""
+    longest = max(len(each.readings) for each in data.recordings)
+    if (window or 0) > longest:
+        raise UsageError(f"--window is longer than every recording: give at most {longest:,}")
