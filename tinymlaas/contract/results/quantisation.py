@@ -61,6 +61,8 @@ class QuantisationReport(CodedModel):
 
     `layers` are listed only if the model has mixed precision, because plain quantising damaged it.
     `origins` has for the first operators, by their kind and index, the name in the float model.
+
+    With `int8_weights`, only the weights were rounded: inputs, outputs and state are still float.
     """
 
     source: FloatFormat
@@ -83,6 +85,7 @@ class QuantisationReport(CodedModel):
     evaluated_on_data: bool = omittable(False)
     layers: tuple[LayerPrecision, ...] | None = omittable(None)
     origins: dict[str, str] | None = omittable(None)
+    int8_weights: bool = omittable(False)
 
     @property
     def mixed(self) -> bool:
@@ -91,7 +94,7 @@ class QuantisationReport(CodedModel):
 
 
 NEWER_IN_QUANTISATION = dict.fromkeys(
-    ("evaluation", "evaluated_on_data", "layers", "origins", "codes"), True
+    ("evaluation", "evaluated_on_data", "layers", "origins", "int8_weights", "codes"), True
 )
 """The fields of a `QuantisationReport` that older versions would refuse in a message."""
 
