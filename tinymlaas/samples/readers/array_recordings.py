@@ -11,11 +11,11 @@ from tinymlaas.contract.tensors import DType, TensorSpec
 from tinymlaas.models.arrays import Array
 from tinymlaas.samples.readers import naming
 from tinymlaas.samples.readers.answers import read_class_labels, read_groups
+from tinymlaas.samples.readers.column_roles import MIN_ROW_WINDOW
 from tinymlaas.samples.readers.file_formats import Arrays, open_arrays, read_number
 from tinymlaas.samples.readers.log_reading import Log
 from tinymlaas.samples.readers.model_tensors import ModelTensors
 from tinymlaas.samples.readers.recording_reader import ReadOptions, Recording, split_log
-from tinymlaas.samples.readers.role_columns import MIN_ROW_WINDOW
 from tinymlaas.samples.user_files.excerpts import ExcerptReader, UserFile
 
 _RATES, _TEST = ("rate", "sample_rate", "fs", "sr"), "test"

@@ -14,8 +14,8 @@ from typing import Any, NamedTuple
 import numpy as np
 
 from tinymlaas.contract.errors import UsageError
+from tinymlaas.samples.readers.parsed_table import Table
 from tinymlaas.samples.readers.table_text import NotATable
-from tinymlaas.samples.readers.tables import Table
 from tinymlaas.samples.user_files.excerpts import ExcerptReader
 from tinymlaas.system.extras import install_command
 from tinymlaas.system.inputs import read_input

@@ -15,13 +15,18 @@ from tinymlaas.models.arrays import Array
 from tinymlaas.models.column_names import to_key
 from tinymlaas.samples.readers import edge_impulse, headings, logs, naming
 from tinymlaas.samples.readers.clips import RATE, CutRecording, Recordings
+from tinymlaas.samples.readers.column_roles import (
+    TARGETS,
+    ColumnRoles,
+    assign_column_roles,
+    split_target_columns,
+    take_role_columns,
+)
 from tinymlaas.samples.readers.groups import find_window_starts, list_rows_by_group
-from tinymlaas.samples.readers.logs import ColumnSelection
 from tinymlaas.samples.readers.naming import ANONYMOUS, LABELS, OF_OUTPUT, PICTURES, savez_hint
-from tinymlaas.samples.readers.role_columns import take_role_columns
+from tinymlaas.samples.readers.parsed_table import ColumnSelection, Table, UnfitLog
 from tinymlaas.samples.readers.table_text import MAX_TEXT_BYTES, NoNumbers, NotATable, NotText
-from tinymlaas.samples.readers.tables import Table, read_table
-from tinymlaas.samples.readers.target_columns import TARGETS, split_target_columns
+from tinymlaas.samples.readers.tables import read_table
 from tinymlaas.samples.readers.wav import Wav, is_wav
 from tinymlaas.samples.user_files.excerpts import ExcerptReader
 from tinymlaas.samples.user_files.npz import (
@@ -323,8 +328,7 @@ def read_any_table(
     file.seek(0)
     if edge_impulse.is_sample(start):
         return edge_impulse.read_sample(file)
-    texts, named = signal.text_columns, signal.named_columns
-    return read_table(file, rows, gaps=gaps, log=log, text_columns=texts, named=named)
+    return read_table(file, rows, gaps=gaps, log=log, signal=signal)
 
 
 def _read_table(
@@ -364,7 +368,7 @@ def _split_table(
     """Split a CSV table into the model's input values and the column of labels."""
     table = take_role_columns(_add_unused_columns(table, signal), size, signal, name)
     table, targets = (table, None) if signal.width else split_target_columns(table, size)
-    found = logs.assign_column_roles(table, size, signal, name)
+    found = assign_column_roles(table, size, signal, name)
     remarks = [*table.remarks, *logs.describe_column_use(table, found, signal)]
     rows: Array | slice = slice(None)
     if len(found.data) == signal.width:
@@ -401,7 +405,7 @@ def _split_table(
 
 
 def _read_each_group(
-    table: Table, found: logs.ColumnRoles, rate: float | None, name: str, *, whole: bool
+    table: Table, found: ColumnRoles, rate: float | None, name: str, *, whole: bool
 ) -> tuple[Array, Array, list[str]]:
     """Apply `logs.order_and_resample` to each group's rows, as its clock starts anew."""
     if table.groups is None:
@@ -455,7 +459,7 @@ def _cut_windows(
     left = len(values) - len(starts) * length
     if not len(starts):
         has = f"{left:,} readings" if left < length else "fewer readings in each group"
-        raise logs.UnfitLog(f"{name}: has {has}, and a window takes {length:,}")
+        raise UnfitLog(f"{name}: has {has}, and a window takes {length:,}")
     remark = f"{name}: {len(values):,} readings were cut into windows of {length:,}"
     if left:
         remark += f"; the last {left:,}{'' if groups is None else ' of the groups'} do not fill one"

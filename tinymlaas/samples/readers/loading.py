@@ -49,8 +49,8 @@ from tinymlaas.samples.readers.labels import (
     is_text,
 )
 from tinymlaas.samples.readers.log_files import read_log_files
-from tinymlaas.samples.readers.logs import ColumnSelection
 from tinymlaas.samples.readers.model_tensors import ModelTensors
+from tinymlaas.samples.readers.parsed_table import ColumnSelection
 from tinymlaas.samples.readers.pictures import Pictures, find_pictures
 from tinymlaas.samples.readers.sensors import are_raw_counts
 from tinymlaas.samples.readers.subsampling import SubsampledArrays

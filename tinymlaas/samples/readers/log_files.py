@@ -19,6 +19,11 @@ from tinymlaas.contract.tensors import TensorSpec
 from tinymlaas.models.arrays import Array
 from tinymlaas.samples.readers import naming
 from tinymlaas.samples.readers.clips import CutSettings
+from tinymlaas.samples.readers.column_roles import (
+    assign_column_roles,
+    count_reading_columns,
+    take_role_columns,
+)
 from tinymlaas.samples.readers.data_sets import FileNotes
 from tinymlaas.samples.readers.edge_impulse import Period
 from tinymlaas.samples.readers.file_formats import (
@@ -35,15 +40,9 @@ from tinymlaas.samples.readers.groups import (
     to_names,
 )
 from tinymlaas.samples.readers.log_reading import Log, LogFile, peek_table, read_log_file
-from tinymlaas.samples.readers.logs import (
-    ColumnSelection,
-    UnfitLog,
-    assign_column_roles,
-    count_reading_columns,
-)
 from tinymlaas.samples.readers.model_tensors import ModelTensors
 from tinymlaas.samples.readers.naming import ANONYMOUS, LABELS, LOGS
-from tinymlaas.samples.readers.role_columns import take_role_columns
+from tinymlaas.samples.readers.parsed_table import ColumnSelection, UnfitLog
 
 SIZES, NAMES = "log_sizes", "log_names"
 """The arrays with the bytes and the name of each file in `LOGS`."""

@@ -10,6 +10,7 @@ import numpy as np
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.models.arrays import Array
 from tinymlaas.samples.readers import naming
+from tinymlaas.samples.readers.column_roles import MIN_ROW_WINDOW
 from tinymlaas.samples.readers.data_sets import FileNotes
 from tinymlaas.samples.readers.file_formats import (
     Arrays,
@@ -18,10 +19,8 @@ from tinymlaas.samples.readers.file_formats import (
     open_arrays,
     read_any_table,
 )
-from tinymlaas.samples.readers.logs import ColumnSelection, UnfitLog
-from tinymlaas.samples.readers.role_columns import MIN_ROW_WINDOW
+from tinymlaas.samples.readers.parsed_table import ColumnSelection, Table, UnfitLog
 from tinymlaas.samples.readers.table_text import NotATable
-from tinymlaas.samples.readers.tables import Table
 from tinymlaas.samples.user_files.excerpts import Excerpt, ExcerptReader
 from tinymlaas.samples.user_files.npz import MAGIC, BadNpy, read_npy_header, read_rows
 

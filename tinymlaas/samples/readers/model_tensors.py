@@ -14,7 +14,7 @@ from tinymlaas.contract.tensors import TensorSpec
 from tinymlaas.models import column_names
 from tinymlaas.models.class_names import index_by_output
 from tinymlaas.samples.readers.clips import CutSettings
-from tinymlaas.samples.readers.logs import ColumnSelection
+from tinymlaas.samples.readers.parsed_table import ColumnSelection
 from tinymlaas.samples.readers.text_columns import TextColumns
 
 _FASTEST_AUDIO = 400_000  # Hz; recorders for bats reach 384 kHz

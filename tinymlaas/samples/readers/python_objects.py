@@ -16,8 +16,12 @@ import numpy as np
 
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.models.arrays import Array
-from tinymlaas.samples.readers import headings, logs, naming
+from tinymlaas.samples.readers import headings, naming
 from tinymlaas.samples.readers.array_layout import batch_slices
+from tinymlaas.samples.readers.column_roles import (
+    check_known_places,
+    find_known_order,
+)
 from tinymlaas.samples.readers.number_notation import is_number
 from tinymlaas.samples.readers.subsampling import stratified_rows
 from tinymlaas.samples.readers.table_text import MAX_TEXT_BYTES
@@ -94,8 +98,8 @@ def pack_samples(
         text = _encode_text_rows(np.atleast_2d(cells), truth, groups)
         return UserFile.of(text, name + ".csv" * suffix)
     if known and (names := list_headings(samples)):
-        order = logs.find_known_order(names, known)
-        logs.check_known_places([names[at] for at in order], known, name)
+        order = find_known_order(names, known)
+        check_known_places([names[at] for at in order], known, name)
         samples = to_array(samples, name)[:, order]
     arrays = dict(samples) if isinstance(samples, Mapping) else {naming.ANONYMOUS: samples}
     if truth is not None:

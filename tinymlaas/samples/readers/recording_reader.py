@@ -22,7 +22,7 @@ from tinymlaas.samples.readers.folders import Folder, FolderChoice, LogFolder, r
 from tinymlaas.samples.readers.groups import find_stretches, number_groups, to_names
 from tinymlaas.samples.readers.log_reading import Log, LogFile, read_log_file
 from tinymlaas.samples.readers.log_survey import SURVEYED_FILES, survey_logs
-from tinymlaas.samples.readers.logs import ColumnSelection, UnfitLog
+from tinymlaas.samples.readers.parsed_table import ColumnSelection, UnfitLog
 from tinymlaas.samples.readers.wav import open_wav, resampled_note
 
 _SENSOR = re.compile(r"(?<![a-z])(acc|acel|gyr|giros|mag(?!ic))", re.IGNORECASE)

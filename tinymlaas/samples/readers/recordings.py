@@ -16,6 +16,7 @@ from tinymlaas.evaluate.truth import take_truth
 from tinymlaas.models.arrays import Array
 from tinymlaas.samples.readers import naming
 from tinymlaas.samples.readers.clips import CutSettings
+from tinymlaas.samples.readers.column_roles import assign_column_roles, take_role_columns
 from tinymlaas.samples.readers.file_formats import (
     READ_WHOLE,
     column_names,
@@ -26,14 +27,8 @@ from tinymlaas.samples.readers.file_formats import (
 )
 from tinymlaas.samples.readers.groups import take_groups
 from tinymlaas.samples.readers.loading import MAX_OUT_BYTES, LoadResult, ModelTensors, Samples, load
-from tinymlaas.samples.readers.logs import (
-    ColumnSelection,
-    LogClock,
-    UnfitLog,
-    assign_column_roles,
-    compare_clock,
-)
-from tinymlaas.samples.readers.role_columns import take_role_columns
+from tinymlaas.samples.readers.logs import LogClock, compare_clock
+from tinymlaas.samples.readers.parsed_table import ColumnSelection, UnfitLog
 from tinymlaas.samples.readers.subsampling import stratified_rows
 from tinymlaas.samples.readers.table_text import NotATable
 from tinymlaas.samples.user_files.excerpts import Excerpt, ExcerptReader, MissingRange, try_read

@@ -9,6 +9,7 @@ from collections import Counter
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
 
+from tinymlaas.samples.readers.column_roles import TextRoles, find_text_roles
 from tinymlaas.samples.readers.headings import (
     find_group_heading,
     is_time,
@@ -24,7 +25,7 @@ from tinymlaas.samples.readers.number_notation import (
     infer_number_separators,
     is_number,
 )
-from tinymlaas.samples.readers.table_roles import NamedColumns, TextRoles, find_text_roles
+from tinymlaas.samples.readers.parsed_table import ColumnSelection
 from tinymlaas.samples.readers.table_text import (
     HEAD_LINES,
     NoNumbers,
@@ -113,7 +114,7 @@ class Dialect:
         return cell
 
 
-def detect_dialect(lines: Sequence[str], named: NamedColumns) -> Dialect:
+def detect_dialect(lines: Sequence[str], named: ColumnSelection) -> Dialect:
     """Find separator and header in the first lines."""
     declared = find_declared_separator(lines)
     start = int(bool(declared))
@@ -157,7 +158,7 @@ def _has_row_names(header: Sequence[str], rows: Sequence[Row], first_line: str) 
     return counts == [*range(1, len(firsts) + 1)] and not is_time(header[0])
 
 
-def _with_column_kinds(form: Dialect, rows: Sequence[list[str]], named: NamedColumns) -> Dialect:
+def _with_column_kinds(form: Dialect, rows: Sequence[list[str]], named: ColumnSelection) -> Dialect:
     """Return `form` with the columns that hold numbers, labels and groups in its first `rows`."""
     names = form.columns
     # The name of a class may begin with a digit.

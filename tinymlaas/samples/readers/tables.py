@@ -10,7 +10,7 @@ import itertools
 import re
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import suppress
-from dataclasses import dataclass, replace
+from dataclasses import replace
 
 import numpy as np
 
@@ -26,6 +26,7 @@ from tinymlaas.samples.readers.number_notation import (
     infer_number_separators,
     is_number,
 )
+from tinymlaas.samples.readers.parsed_table import ColumnSelection, Table
 from tinymlaas.samples.readers.table_dialect import (
     EMPTY,
     SEPARATORS,
@@ -37,7 +38,6 @@ from tinymlaas.samples.readers.table_dialect import (
     split_line,
     with_decimal_mark,
 )
-from tinymlaas.samples.readers.table_roles import NamedColumns
 from tinymlaas.samples.readers.table_text import (
     HEAD_LINES,
     NotATable,
@@ -53,31 +53,7 @@ _ALIKE = 8  # lines whose numbers must be written alike, to notice one that is c
 _MAX_LABEL_CHARS = 200  # NumPy gives every cell the room of the longest
 _TOTAL = re.compile(r"(grand )?totals?:?|sum(me)?:?|gesamt:?", re.IGNORECASE)
 _COMMENT = re.compile(r"#(?!N/A|[A-Z/0]+[!?])")  # but not a spreadsheet's error, such as #DIV/0!
-_UNNAMED = NamedColumns()
-
-
-@dataclass(frozen=True)
-class Table:
-    """Rows of numbers, and the `lines` that they are in; `columns` are the headings, if any.
-
-    `unlabelled` says why a column of labels has no numbers; `words` are its cells. `places` are
-    the positions of the columns in the file. `clock` has the time stamps that are not plain
-    numbers. If `are_labels_settled`, the `words` may be numbers, and come before any column that is
-    headed like labels. `groups` are the cells of a column of groups. `lacking` has a message for
-    each column that the user named and that is not there.
-    """
-
-    columns: tuple[str, ...]
-    values: Array
-    lines: Array
-    remarks: tuple[str, ...] = ()
-    unlabelled: str = ""
-    words: Array | None = None
-    places: tuple[int, ...] = ()
-    clock: Clock | None = None
-    groups: Array | None = None
-    are_labels_settled: bool = False
-    lacking: tuple[str, ...] = ()
+_UNNAMED = ColumnSelection()
 
 
 def read_table(
@@ -86,24 +62,23 @@ def read_table(
     *,
     gaps: bool = False,
     log: bool = False,
-    text_columns: TextColumns | None = None,
-    named: NamedColumns = _UNNAMED,
+    signal: ColumnSelection = _UNNAMED,
 ) -> Table:
     """Return the table in `file`, or its first `rows`; with `gaps`, missing values are NaN.
 
     In a sensor's `log`, times of day are read too, and the last line may be cut off. The
-    categories of a model's `text_columns` become their codes. The columns that the user has
-    `named` may hold anything.
+    categories of the `signal`'s text columns become their codes. Its columns of labels and groups
+    may hold anything.
 
     Raises:
         NotATable: it is no text, or a line has anything but numbers, or an ambiguous number.
     """
     text = read_text(file, None if rows is None else rows + _SPARE)
     lines, stamps = strip_serial_monitor(split_lines(text))
-    if text_columns is not None:
-        lines = _encode_categories(lines, text_columns, gaps=gaps)
+    if signal.text_columns is not None:
+        lines = _encode_categories(lines, signal.text_columns, gaps=gaps)
     lines = strip_final_semicolons(lines)
-    form = detect_dialect(lines, named)
+    form = detect_dialect(lines, signal)
     body = lines[form.begin :]
     if total := _find_total_line(body, form):
         remark = f"its last line, {form.begin + total + 1}, is a total and was not read"
@@ -396,9 +371,7 @@ def _drop_index_column(table: Table) -> Table:
     if repeats or (numbers != np.floor(numbers)).any():
         return table
     remark = "the first column is a row index and was ignored"
-    remarks = (*table.remarks, remark)
-    names, values, places = table.columns[1:], table.values[:, 1:], table.places[1:]
-    return replace(table, columns=names, values=values, remarks=remarks, places=places)
+    return table.keep_columns(range(1, len(table.columns)), remark)
 
 
 def _sort_numbered_columns(table: Table) -> Table:
@@ -413,8 +386,4 @@ def _sort_numbered_columns(table: Table) -> Table:
         return table
     order = [column for _, column in sorted(zip(numbers, data, strict=True))]
     order += [i for i in range(len(table.columns)) if i not in data]
-    remark = "columns were sorted by the numbers in their names"
-    names = tuple(table.columns[i] for i in order)
-    remarks = (*table.remarks, remark)
-    values, places = table.values[:, order], tuple(table.places[i] for i in order)
-    return replace(table, columns=names, values=values, remarks=remarks, places=places)
+    return table.keep_columns(order, "columns were sorted by the numbers in their names")

@@ -188,7 +188,7 @@ def read_recording(
         UsageError: it cannot be read, or is no recording for these features.
     """
     from tinymlaas.contract.requests.options import Options, flag
-    from tinymlaas.samples.readers.logs import ColumnSelection
+    from tinymlaas.samples.readers.parsed_table import ColumnSelection
     from tinymlaas.samples.readers.python_objects import pack_samples
     from tinymlaas.samples.readers.recordings import read_log
     from tinymlaas.samples.readers.table_text import MAX_TEXT_BYTES
