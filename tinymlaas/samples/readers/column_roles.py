@@ -92,6 +92,18 @@ def find_text_roles(
     return TextRoles(label, group, is_named, lacking)
 
 
+def list_unused_columns(
+    names: Sequence[str], among: Sequence[int], signal: ColumnSelection
+) -> list[int]:
+    """Return the columns that the `signal` leaves out, and whose headings give them no role."""
+    if not signal.columns or signal.layout:
+        return []
+    needed = {_find_named(names, max(among) + 1, each) for each in signal.columns}
+    signs = (is_label, headings.may_be_label, headings.is_time)
+    needed |= {at for at, name in enumerate(names) if any(sign(name) for sign in signs)}
+    return [] if None in needed else [at for at in among if at not in needed]
+
+
 def _find_named(names: Sequence[str], width: int, wanted: str) -> int | None:
     if found := headings.find_heading(names, wanted):
         return found[0] if len(found) == 1 else None

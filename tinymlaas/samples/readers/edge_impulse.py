@@ -75,6 +75,9 @@ def read_sample(file: ExcerptReader) -> Table:
     try:
         payload = document["payload"]  # type: ignore[index]
         names = [" ".join(sensor["name"].split()) for sensor in payload["sensors"]]
+        is_sound = len(names) == 1 and (
+            payload["sensors"][0].get("units") == "wav" or names[0].casefold() == "audio"
+        )
         values = np.array(payload["values"], np.float64)
         values = values.reshape(len(values), len(names))
         times = np.arange(len(values)) * float(payload["interval_ms"])
@@ -88,6 +91,7 @@ def read_sample(file: ExcerptReader) -> Table:
         np.column_stack([times, values]),
         np.arange(len(values)) + 1,
         places=tuple(range(-1, len(names))),  # --columns counts the sensors
+        is_sound=is_sound,
     )
 
 

@@ -22,7 +22,12 @@ from tinymlaas.samples.readers.column_roles import (
     split_target_columns,
     take_role_columns,
 )
-from tinymlaas.samples.readers.groups import find_window_starts, list_rows_by_group
+from tinymlaas.samples.readers.groups import (
+    find_window_starts,
+    list_rows_by_group,
+    number_recordings,
+    take_groups,
+)
 from tinymlaas.samples.readers.naming import ANONYMOUS, LABELS, OF_OUTPUT, PICTURES, savez_hint
 from tinymlaas.samples.readers.parsed_table import ColumnSelection, Table, UnfitLog
 from tinymlaas.samples.readers.table_text import MAX_TEXT_BYTES, NoNumbers, NotATable, NotText
@@ -116,9 +121,11 @@ class InMemoryArrays:
         unlabelled: str = "",
         columns: tuple[str, ...] = (),
         labelled_lines: tuple[Array, Array] | None = None,
+        takes: Array | None = None,
     ) -> None:
         """Wrap `arrays`; `columns` are the headings of the samples' values."""
         self.labelled_lines = labelled_lines  # the label and the line of each row of a table
+        self.takes = takes  # of each row of a log
         self._arrays = arrays
         self.columns = columns
         self.remarks = remarks
@@ -390,28 +397,29 @@ def _split_table(
     ):
         inputs = {each: values[:, at : at + 1] for at, each in enumerate(signal.named)}
     inputs |= {} if table.groups is None else {naming.GROUPS: table.groups[rows]}
+    takes = take_groups(table.takes, rows)
     if found.label is None or table.are_labels_settled:
         words = {} if table.words is None else {LABELS: table.words[rows]}
         lines = None if table.words is None else (table.words, table.lines)
         arrays = {**inputs, **words} | ({} if targets is None else {TARGETS: targets})
-        return InMemoryArrays(arrays, tuple(remarks), table.unlabelled, names, lines)
+        return InMemoryArrays(arrays, tuple(remarks), table.unlabelled, names, lines, takes)
     label = table.columns[found.label]
     may_be_values = label.casefold() in ("y", "target", TARGETS)
     if not may_be_values and not label.startswith(OF_OUTPUT):
         label = LABELS
     arrays = {**inputs, label: table.values[rows, found.label]}
     lines = (table.values[:, found.label].copy(), table.lines)
-    return InMemoryArrays(arrays, tuple(remarks), "", names, lines)
+    return InMemoryArrays(arrays, tuple(remarks), "", names, lines, takes)
 
 
 def _read_each_group(
     table: Table, found: ColumnRoles, rate: float | None, name: str, *, whole: bool
 ) -> tuple[Array, Array, list[str]]:
-    """Apply `logs.order_and_resample` to each group's rows, as its clock starts anew."""
-    if table.groups is None:
+    """Apply `logs.order_and_resample` to each group and take, as its clock may start anew."""
+    if (recordings := number_recordings(table.groups, table.takes)) is None:
         return logs.order_and_resample(table, found, rate, name, whole=whole)
     values, rows, remarks = [], [], dict[str, None]()
-    for own in list_rows_by_group(table.groups):
+    for own in list_rows_by_group(recordings):
         clock = table.clock and replace(table.clock, seconds=table.clock.seconds[own])
         part = replace(table, values=table.values[own], clock=clock)
         readings, nearest, said = logs.order_and_resample(part, found, rate, name, whole=whole)
@@ -455,7 +463,7 @@ def _cut_windows(
         UnfitLog: the readings do not fill one window.
     """
     groups = None if table.groups is None else table.groups[rows]
-    starts = find_window_starts(groups, len(values), length)
+    starts = find_window_starts(groups, take_groups(table.takes, rows), len(values), length)
     left = len(values) - len(starts) * length
     if not len(starts):
         has = f"{left:,} readings" if left < length else "fewer readings in each group"

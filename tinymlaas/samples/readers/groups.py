@@ -48,9 +48,21 @@ def find_stretches(groups: Array | None, count: int) -> list[tuple[int, int]]:
     return list(pairwise([0, *changes, count]))
 
 
-def find_window_starts(groups: Array | None, count: int, length: int) -> Array:
-    """Return the first rows of windows that follow each other, and lie within one group each."""
-    stretches = find_stretches(groups, count)
+def number_recordings(groups: Array | None, takes: Array | None) -> Array | None:
+    """Return a value for each row that changes wherever its group or its take does."""
+    if groups is None or takes is None:
+        return takes if groups is None else groups
+    return np.asarray(number_groups(groups).numbers * (takes.max() + 1) + takes)
+
+
+def find_window_starts(groups: Array | None, takes: Array | None, count: int, length: int) -> Array:
+    """Return the first rows of windows that follow each other, each within one group and take.
+
+    If no take is as long as a window, the model was made for the log as a whole.
+    """
+    stretches = find_stretches(number_recordings(groups, takes), count)
+    if all(end - first < length for first, end in stretches):
+        stretches = find_stretches(groups, count)
     return np.concatenate([np.arange(first, end - length + 1, length) for first, end in stretches])
 
 

@@ -201,7 +201,7 @@ def _cut_log(
         return log.rows, np.arange(count)
     if window is None:
         length = spec.size // width
-        starts = find_window_starts(log.groups, count, length)
+        starts = find_window_starts(log.groups, log.takes, count, length)
         if not len(starts):
             notes.add(log.name, f"was left out: a window takes {length:,} readings")
         elif count > length:

@@ -15,6 +15,7 @@ from tinymlaas.samples.readers.data_sets import FileNotes
 from tinymlaas.samples.readers.file_formats import (
     Arrays,
     EmptyTable,
+    InMemoryArrays,
     is_table,
     open_arrays,
     read_any_table,
@@ -41,20 +42,21 @@ class LogFile:
 
 @dataclass(frozen=True)
 class Log:
-    """The `rows` of one log, and the label and the group of each, as far as they are stated."""
+    """The `rows` of one log, and the label, group and take of each, as far as they are stated."""
 
     name: str
     rows: Array
     labels: Array | None
     groups: Array | None
     has_row_labels: bool
+    takes: Array | None = None
 
     def select(self, samples: Array, rows: Array) -> Log:
         """Return a log of `samples`, which have the labels and groups of these `rows`."""
         labels, groups = (
             None if each is None else each[rows] for each in (self.labels, self.groups)
         )
-        return replace(self, rows=samples, labels=labels, groups=groups)
+        return replace(self, rows=samples, labels=labels, groups=groups, takes=None)
 
 
 def peek_table(data: bytes, signal: ColumnSelection, *, gaps: bool) -> Table | None:
@@ -109,6 +111,7 @@ def read_log_file(
         _fill(labels, file.label, len(rows)),
         _fill(arrays.get(naming.GROUPS), file.group, len(rows)),
         has_row_labels=labels is not None,
+        takes=arrays.takes if isinstance(arrays, InMemoryArrays) else None,
     )
 
 

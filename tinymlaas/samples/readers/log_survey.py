@@ -34,6 +34,7 @@ class Survey:
     signal: ColumnSelection
     axes: tuple[str, ...] = ()
     notes: tuple[str, ...] = ()
+    is_sound: bool = False
 
 
 def survey_logs(files: Sequence[LogFile], signal: ColumnSelection) -> Survey:
@@ -73,7 +74,7 @@ def survey_logs(files: Sequence[LogFile], signal: ColumnSelection) -> Survey:
         read = peek_table(files[[x.name for x in files].index(name)].data, signal, gaps=False)
         read = take_role_columns(read or first, len(axes), signal, name)
         signal = replace(signal, layout=(read.columns, read.values.shape[1]))
-    return Survey(signal, axes if first.columns else (), tuple(notes))
+    return Survey(signal, axes if first.columns else (), tuple(notes), first.is_sound)
 
 
 def _has_row_windows(table: Table, found: ColumnRoles) -> bool:
@@ -121,4 +122,4 @@ def _measure_rate(
         return signal.rate
     rate, guess = measured[len(measured) // 2]
     notes += [guess] if guess else []
-    return float(f"{rate:.3g}")
+    return float(f"{rate:.5g}" if tables[0].is_sound else f"{rate:.3g}")

@@ -19,7 +19,8 @@ class Table:
     the positions of the columns in the file. `clock` has the time stamps that are not plain
     numbers. If `are_labels_settled`, the `words` may be numbers, and come before any column that is
     headed like labels. `groups` are the cells of a column of groups. `lacking` has a message for
-    each column that the user named and that is not there.
+    each column that the user named and that is not there. `takes` numbers the take of each row, if
+    a log has several. `is_sound` says that the file declares its values to be 16-bit sound.
     """
 
     columns: tuple[str, ...]
@@ -33,6 +34,8 @@ class Table:
     groups: Array | None = None
     are_labels_settled: bool = False
     lacking: tuple[str, ...] = ()
+    takes: Array | None = None
+    is_sound: bool = False
 
     def keep_columns(self, kept: Sequence[int], *remarks: str) -> Table:
         """Return the table with only the columns `kept`, in that order, and further `remarks`."""

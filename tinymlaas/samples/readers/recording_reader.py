@@ -19,12 +19,18 @@ from tinymlaas.models.arrays import Array
 from tinymlaas.samples.readers.data_sets import FileNotes, Split
 from tinymlaas.samples.readers.file_labels import to_labels
 from tinymlaas.samples.readers.folders import Folder, FolderChoice, LogFolder, read_log_bytes
-from tinymlaas.samples.readers.groups import find_stretches, number_groups, to_names
+from tinymlaas.samples.readers.groups import (
+    find_stretches,
+    number_groups,
+    number_recordings,
+    to_names,
+)
 from tinymlaas.samples.readers.log_reading import Log, LogFile, read_log_file
 from tinymlaas.samples.readers.log_survey import SURVEYED_FILES, survey_logs
 from tinymlaas.samples.readers.parsed_table import ColumnSelection, UnfitLog
 from tinymlaas.samples.readers.wav import open_wav, resampled_note
 
+_PCM_STEP = 2.0**-15
 _SENSOR = re.compile(r"(?<![a-z])(acc|acel|gyr|giros|mag(?!ic))", re.IGNORECASE)
 
 
@@ -140,6 +146,7 @@ class RecordingReader:
         found = survey_logs([self._open_log(folder, at) for at in places.tolist()], signal)
         self._signal, self.rate, self.axes = found.signal, found.signal.rate, found.axes
         self._notes += found.notes
+        self.is_audio = found.is_sound
 
     def _name(self, path: Path) -> str:
         return path_text(path.relative_to(self._root).as_posix())
@@ -154,7 +161,12 @@ class RecordingReader:
 
     def _read_log(self, folder: LogFolder, at: int) -> Log | None:
         file = self._open_log(folder, at)
-        return read_log_file(file, self._signal, None, self._file_notes, gaps=False)
+        log = read_log_file(file, self._signal, None, self._file_notes, gaps=False)
+        if log is None:
+            return None
+        if log.takes is not None and log.rows.shape[1] == self._signal.width:
+            self.add_note(log.name, "was divided into takes, at empty lines or rows of dashes")
+        return replace(log, rows=log.rows * _PCM_STEP) if self.is_audio else log
 
     def _read_wav(self, folder: Folder, at: int, path: Path, most: int | None) -> Log:
         with open_wav(path) as wav:
@@ -169,13 +181,13 @@ class RecordingReader:
 
 
 def split_log(log: Log, axes: int) -> Iterator[Recording]:
-    """Yield a recording for each group of a log, or for each row if that is a window.
+    """Yield a recording for each group and take of a log, or for each row if that is a window.
 
     Raises:
         UsageError: its labels are measured values.
     """
     count, is_window = len(log.rows), log.rows.shape[1] != axes
-    groups = None if _is_constant(log.groups) else log.groups
+    groups = number_recordings(None if _is_constant(log.groups) else log.groups, log.takes)
     for first, end in find_stretches(np.arange(count) if is_window else groups, count):
         readings = log.rows[first:end].reshape(-1, axes)
         readings = readings[~np.isnan(readings[:, 0])] if is_window else readings

@@ -35,8 +35,12 @@ from tinymlaas.samples.readers.table_text import (
 SEPARATORS = ("\t", ";", "|", ",")
 SPACE = " "  # any number of spaces, as written by numpy.savetxt and in tables for people
 _MISSING = ("", "na", "n/a", "#n/a", "null")  # as pandas, R, spreadsheets and databases write them
-# Values of a column that are neither numbers nor unusual spellings of them: words and times.
-_NO_NUMBER = re.compile(r"\D.*|.*\d:\d\d.*|\d{1,4}([-/.])\d{1,2}\1\d{1,4}(\b|T).*|", re.DOTALL)
+# Values of a column that are neither numbers nor unusual spellings of them: words, names such as
+# 0_NoGas and 12.png, and times.
+_NO_NUMBER = re.compile(
+    r"\D.*|\d[\d_]*(?:_[^\W\d_]|[-.][^\W\d_]{3}).*|.*\d:\d\d.*|\d{1,4}([-/.])\d{1,2}\1\d{1,4}(\b|T).*|",
+    re.DOTALL,
+)
 _QUOTED_COMMA = re.compile(r'"\s*[+-]?\d[\d.]*,\d[^"]*"')
 EMPTY = " \t;,|\"'"
 # A cell between spaces: quoted, or with the unit that follows a heading, as in time (ms).

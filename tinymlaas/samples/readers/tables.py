@@ -16,6 +16,7 @@ import numpy as np
 
 from tinymlaas.models.arrays import Array
 from tinymlaas.samples.readers.clocks import Clock, is_stamp, read_clock, strip_serial_monitor
+from tinymlaas.samples.readers.column_roles import list_unused_columns
 from tinymlaas.samples.readers.headings import (
     is_time,
     may_be_time,
@@ -45,6 +46,7 @@ from tinymlaas.samples.readers.table_text import (
     split_lines,
     strip_final_semicolons,
 )
+from tinymlaas.samples.readers.takes import number_takes, remove_take_marks
 from tinymlaas.samples.readers.text_columns import TextColumns, UnknownCategory
 from tinymlaas.samples.user_files.excerpts import Excerpt, ExcerptReader
 
@@ -75,6 +77,7 @@ def read_table(
     """
     text = read_text(file, None if rows is None else rows + _SPARE)
     lines, stamps = strip_serial_monitor(split_lines(text))
+    marks = remove_take_marks(lines)
     if signal.text_columns is not None:
         lines = _encode_categories(lines, signal.text_columns, gaps=gaps)
     lines = strip_final_semicolons(lines)
@@ -91,9 +94,10 @@ def read_table(
         values = _parse(body, form, rows)
     except NotATable:
         sparse = _with_sparse_labels(form, body) if log else None
-        if not gaps and sparse is None:
+        lenient = _without_unused_text(sparse or form, body, signal)
+        if not gaps and lenient == form:
             raise
-        form = sparse or form
+        form = lenient
         values = _parse(body, replace(form, gaps=gaps), rows)  # slower, so only if it is needed
     names = tuple(form.columns[column] for column in form.used) if form.columns else ()
     clock = _read_time_column(body, form, len(values)) if log else None
@@ -104,7 +108,8 @@ def read_table(
     remarks = form.remarks
     if unread := [name for name in form.unread if name != timed]:
         remarks += (f"columns without numbers were not read: {name_list(unread)}",)
-    table = Table(names, values, numbers, remarks, places=form.used, clock=clock)
+    takes = number_takes(lines, numbers, marks) if log else None
+    table = Table(names, values, numbers, remarks, places=form.used, clock=clock, takes=takes)
     return _sort_numbered_columns(_drop_index_column(_with_text_roles(table, body, form)))
 
 
@@ -193,6 +198,14 @@ def _with_sparse_labels(form: Dialect, body: Sequence[str]) -> Dialect | None:
         return None
     used = tuple(at for at in form.used if at != column)
     return replace(form, used=used, roles=replace(form.roles, label=column))
+
+
+def _without_unused_text(form: Dialect, body: Sequence[str], signal: ColumnSelection) -> Dialect:
+    """Return `form` without the columns that --columns leaves out, if they hold text."""
+    unused = list_unused_columns(form.columns, form.used, signal)
+    rows = map(form.split, _lines(body, form) if unused else ())
+    worded = {at for row in rows for at in unused if at < len(row) and not is_number(row[at])}
+    return replace(form, used=tuple(at for at in form.used if at not in worded))
 
 
 # ---------------------------------------------------------------------------------- the numbers
