@@ -15,6 +15,7 @@ from tinymlaas.compiler.lower.table import Lowering
 from tinymlaas.compiler.lower.unsigned import has_uint8_weights
 from tinymlaas.compiler.passes.front_end import prepend_feature_extraction
 from tinymlaas.compiler.passes.fusion import drop_unread
+from tinymlaas.compiler.passes.int8_weights import mark_int8_weights
 from tinymlaas.compiler.passes.state_in_place import update_state_in_place
 from tinymlaas.compiler.passes.summation_order import keep_summation_order
 from tinymlaas.compiler.passes.table import optimise
@@ -131,10 +132,12 @@ def add_stream_and_features(
     """Add the streaming, state and feature extraction of `summary` to a network's program.
 
     This is the last stage of `to_program`. Call it directly only for a program that another
-    compiler has made or completed.
+    compiler has made or completed. It also marks the layers with int8 weights.
     """
     if summary is None:
         return program
+    if summary.int8_weights:
+        program = mark_int8_weights(program)
     if summary.stream is not None:
         from tinymlaas.compiler.stream import make_streaming  # imported late: few jobs stream
 

@@ -84,6 +84,7 @@ class ConvertedModel:
                 f"{name}: is already quantised by its training: leave out --calibration"
             )
         mark = find_mark(add_mark(self._converted.model, self.reference, inputs))
+        self.file = self._converted.model
         head = find_head(self._converted.summary)
         self.boundary = replace(self._model.boundary, export_mark=mark, head=head)
 

@@ -10,6 +10,7 @@ from tinymlaas.contract.errors import UnsupportedModel, UsageError
 from tinymlaas.contract.models.model import ModelFormat, ModelSummary
 from tinymlaas.contract.tensors import DType, TensorSpec
 from tinymlaas.models.file_check import check_format
+from tinymlaas.models.float_origin import has_int8_weights
 from tinymlaas.models.model_limits import DEFAULT_LIMITS, ModelLimits
 from tinymlaas.models.onnx.quantised import float_io_notes
 from tinymlaas.models.static_shapes import Shapes, StaticModel
@@ -175,7 +176,9 @@ def summarise(model: bytes, format: ModelFormat) -> ModelSummary:
     if format is ModelFormat.ONNX:
         from tinymlaas.models.onnx.summary import summarise_onnx
 
-        return summarise_onnx(model, sha256(model))
-    from tinymlaas.models.tflite.summary import summarise_tflite
+        summary = summarise_onnx(model, sha256(model))
+    else:
+        from tinymlaas.models.tflite.summary import summarise_tflite
 
-    return summarise_tflite(model, sha256(model))
+        summary = summarise_tflite(model, sha256(model))
+    return summary.model_copy(update={"int8_weights": True}) if has_int8_weights(model) else summary

@@ -24,8 +24,8 @@ class OnnxModel:
         Raises:
             Rejection: see `read_float_model`.
         """
-        self._data, self.boundary = read_float_model(data, name, shapes)
-        self._float = OnnxReference(self._data)
+        self.file, self.boundary = read_float_model(data, name, shapes)
+        self._float = OnnxReference(self.file)
         self.reference = self._float.name
 
     def run(self, inputs: Sequence[Array]) -> list[Array]:
@@ -34,4 +34,4 @@ class OnnxModel:
 
     def graph(self) -> Graph:
         """Translate the ONNX model into a float graph of TFLite operators."""
-        return translate(self._data)
+        return translate(self.file)

@@ -28,7 +28,9 @@ class TfliteModel:
         model, self.boundary = read_float_model(data, name, shapes)
         self._graph, hybrids = to_float(from_tflite.read(model))
         self.remarks: tuple[str, ...] = (_HYBRID.format(hybrids),) if hybrids else ()
-        self._float = TfliteReference(to_tflite.write(self._graph) if hybrids else model)
+        names = [spec.name for spec in (*self.boundary.inputs, *self.boundary.outputs)]
+        self.file = to_tflite.write(self._graph, names) if hybrids else model
+        self._float = TfliteReference(self.file)
         self.reference = self._float.name
 
     def run(self, inputs: Sequence[Array]) -> list[Array]:

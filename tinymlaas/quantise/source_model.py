@@ -199,6 +199,7 @@ class FloatModel(Protocol):
     """A loaded float model of any format, which the quantiser can run and convert to a graph."""
 
     boundary: ModelInterface
+    file: bytes  # as ONNX or TFLite, with static shapes
     reference: str  # the implementation behind `run`
     remarks: tuple[str, ...]  # for the user, about the source
 

@@ -42,7 +42,8 @@ class ConvolutionF32(FloatLayer):
     ONNX's dynamic quantisation may add `zero_points`, to subtract from each channel's weights.
 
     With `int8_weights` the float `weights` were int8 times a scale for each channel in the model,
-    and are stored so for any objective.
+    and are stored so for any objective. With `int16_inputs` too, the kernel may round its inputs
+    to 16 bits and multiply in integers.
     """
 
     input_shape: tuple[int, int, int, int]
@@ -59,6 +60,7 @@ class ConvolutionF32(FloatLayer):
     zero_points: NDArray[np.int64] | None = None
     in_order: bool = False
     int8_weights: bool = False
+    int16_inputs: bool = False
 
 
 def _has_long_sum_of_one_sign(layer: ConvolutionF32) -> bool:
@@ -201,3 +203,4 @@ class RecurrentF32Layer(FloatLayer):
     clip: float = 0.0  # the limit of an LSTM's cell, if it is positive
     gate_clip: float = 0.0  # the limit of each gate's pre-activation, if it is positive
     peepholes: Floats | None = None  # an LSTM's cell-to-gate weights: input, output, forget
+    int16_inputs: tuple[bool, bool] = (False, False)  # for both `weights`; see `ConvolutionF32`

@@ -74,9 +74,10 @@ def gate_matrices(layer: RecurrentF32Layer, *, joined: bool) -> dict[str, tuple[
     layer, first = _reorder_gates(layer), count_first_rows(layer)
     (inputs, recurrent), (input_bias, bias) = layer.weights, layer.biases
     size = recurrent.shape[1]
-    if joined and layer.kind == "lstm":  # one product, of input and state together
+    # One product takes input and state together, unless each needs a scale of its own.
+    if joined and layer.kind == "lstm" and not any(layer.int16_inputs):
         return {"gates": (np.hstack([inputs, recurrent]), input_bias + bias)}
-    if joined:
+    if joined and layer.kind == "gru":
         inputs, input_bias = np.roll(inputs, size, axis=0), np.roll(input_bias, size)
     found = {"input": (inputs, input_bias), "gates": (recurrent[:first], bias[:first])}
     if first < len(recurrent):  # the rest of a GRU's rows need the reset gate

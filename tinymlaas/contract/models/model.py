@@ -97,7 +97,8 @@ class ModelSummary(Model):
     element-wise operators (binary ones too) into the preceding operator, overwrites tensors at
     their last use, and keeps quantised values as real numbers between operators; None if it was not
     requested. `dtype` is the dominant element type of activations. With a `stream` or a
-    `front_end`, `inputs` and `outputs` are those of its module.
+    `front_end`, `inputs` and `outputs` are those of its module. With `int8_weights`, tinymlaas has
+    rounded the model's float weights, so that a module can store them as int8.
     """
 
     digest: str
@@ -117,6 +118,7 @@ class ModelSummary(Model):
     stream: Stream | None = omittable(None)
     front_end: AnyFrontEnd | None = omittable(None)
     trees: TreeSummary | None = omittable(None)
+    int8_weights: bool = omittable(False)
 
     @property
     def quantised(self) -> bool:

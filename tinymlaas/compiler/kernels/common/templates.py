@@ -35,6 +35,7 @@ _RARE_FOLDERS = (
     "classical/",
     "features/",
     "indexing/",
+    "int8_weights/",
     "normalisation/",
     "selection/",
     "soft_float/",

@@ -9,6 +9,7 @@ from tinymlaas.compiler.kernels.common.code import Constant, KernelCode
 from tinymlaas.compiler.kernels.common.templates import render_body
 from tinymlaas.compiler.kernels.common.updatable import is_updatable, unmasked
 from tinymlaas.compiler.kernels.convolution import sliding
+from tinymlaas.compiler.kernels.int8_weights.product import dense_kernel
 from tinymlaas.compiler.kernels.product.float32 import (
     CoreTraits,
     Matmul,
@@ -62,6 +63,13 @@ def _suits_pointers(layer: ConvF32Layer | GroupedConvF32Layer, groups: int) -> b
     return bool(depth >= _MIN_DEPTH and rows * columns <= _MAX_POINTERS)
 
 
+def _has_adjacent_windows(layer: ConvF32Layer | GroupedConvF32Layer) -> bool:
+    """Return whether each window is a pixel or a whole image, and so follows the one before."""
+    window = layer.weights.shape[1:3]
+    points = window == layer.stride == (1, 1)
+    return not any(layer.padding) and (points or window == layer.input_shape[1:3])
+
+
 def conv_f32(
     layer: ConvF32Layer | GroupedConvF32Layer, prefix: str, machine: CoreTraits
 ) -> KernelCode:
@@ -84,9 +92,9 @@ def conv_f32(
         layer.weights[0].size,
         layer.scales is not None,
     )
-    window = layer.weights.shape[1:3]
-    points = window == layer.stride == (1, 1)
-    direct = groups == 1 and not any(layer.padding) and (points or window == layer.input_shape[1:3])
+    direct = groups == 1 and _has_adjacent_windows(layer)
+    if direct and layer.int16_inputs:
+        return dense_kernel(layer, prefix, machine)
     images, pixels = layer.output_shape[0], prod(layer.output_shape[1:3])
     if direct and not integer:
         images, pixels = 1, images * pixels

@@ -50,6 +50,8 @@ class CoreTraits:
     memory: Sequence[MemoryRegion] = ()
     rounds_votes: bool = False  # a forest's probabilities may be added as integers
     capacity: int | None = None  # bytes for the trees or support vectors of an updatable module
+    integer_helium: bool = False
+    hosted: bool = False
 
     @staticmethod
     def of(target: CapabilityClass, switches: Switches) -> CoreTraits:
@@ -79,6 +81,8 @@ class CoreTraits:
             memory=target.memory,
             rounds_votes=switches.is_on("specialise"),
             capacity=switches.capacity,
+            integer_helium=target.mve is not Mve.NONE,
+            hosted=host,
         )
 
     @property

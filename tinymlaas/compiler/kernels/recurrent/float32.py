@@ -1,7 +1,7 @@
 """Writes the kernels of float32 LSTM and GRU layers.
 
-All products of a layer go through one function, so that its loop fits a small cache of code. Rows
-of zeros fill its last block.
+All float products of a layer go through one function, so that its loop fits a small cache of code.
+Rows of zeros fill its last block.
 """
 
 from __future__ import annotations
@@ -13,6 +13,7 @@ from tinymlaas.compiler.kernels.common.code import KernelCode, Snippet
 from tinymlaas.compiler.kernels.common.pack import round_up, unroll_factor
 from tinymlaas.compiler.kernels.common.templates import render_body, render_shared
 from tinymlaas.compiler.kernels.common.updatable import is_updatable, unmasked
+from tinymlaas.compiler.kernels.int8_weights.product import tile_for, write_product
 from tinymlaas.compiler.kernels.product.float32 import (
     CoreTraits,
     Matmul,
@@ -25,6 +26,8 @@ from tinymlaas.compiler.kernels.product.float32 import (
 from tinymlaas.compiler.layers.float32 import RecurrentF32Layer
 from tinymlaas.compiler.packers import compact
 from tinymlaas.compiler.packers.float32 import count_first_rows, gate_matrices, pack_recurrent
+from tinymlaas.compiler.packers.int8_weights import is_rounded, pack_rounded_recurrent
+from tinymlaas.compiler.packers.registry import Packer
 
 _MAX_ACCUMULATORS, _MAX_VECTORS = 12, 6  # that stay in registers
 _MAX_ARM_ACCUMULATORS = 24  # beside these, Arm's FPU has registers for a few weights at a time
@@ -37,16 +40,26 @@ def recurrent_f32(layer: RecurrentF32Layer, prefix: str, machine: CoreTraits) ->
     layer = unmasked(layer)
     rows, size = layer.weights[1].shape
     first, matrices = count_first_rows(layer), gate_matrices(layer, joined=machine.scalar_arm)
-    half = not (machine.tiled or is_updatable()) and compact.fits_float16(*layer.weights)
-    width, product = _choose_matvec(
-        machine, [weights.shape for weights, _ in matrices.values()], half
-    )
-    stored = {"block": width, "joined": machine.scalar_arm}
+    rounded = {
+        name: write_product(machine, weights.shape, layer.steps * layer.batch)
+        for name, (weights, _) in matrices.items()
+        if is_rounded(layer, name)
+    }
+    shapes = [weights.shape for name, (weights, _) in matrices.items() if name not in rounded]
+    half = not (machine.tiled or is_updatable() or rounded) and compact.fits_float16(*layer.weights)
+    width, product = _choose_matvec(machine, shapes, half) if shapes else (1, None)
+    stored: dict[str, object] = {"block": width, "joined": machine.scalar_arm}
+    packer: Packer = pack_recurrent
+    if rounded:
+        packer = pack_rounded_recurrent
+        stored["tile"] = tile_for(machine)
     constants = [
         as_float16(each) if half and each.name.endswith("_weights") else each
-        for each in weight_arrays(prefix, machine, pack_recurrent, layer, **stored)
+        for each in weight_arrays(prefix, machine, packer, layer, **stored)
     ]
     back_at, back = rows, round_up(first, width)
+    if layer.kind == "lstm" and ("input" not in matrices or "gates" in rounded):
+        back = 0  # the state's product goes straight into the gates' sums
     functions: dict[str, Snippet]
     if machine.scalar_arm:
         lanes = 4 if machine.dual_issue else 2
@@ -54,27 +67,36 @@ def recurrent_f32(layer: RecurrentF32Layer, prefix: str, machine: CoreTraits) ->
         functions = {
             "exponentials": render_shared("recurrent/exponentials_f32", _EXPONENTIALS, **values)
         }
-        back = max(0 if layer.kind == "lstm" else back, round_up(size, lanes))
+        back = max(back, round_up(size, lanes))
         if layer.peepholes is not None:
             # The input and forget gates are written `lanes` floats at a time. The second scratch
             # buffer, which starts `back_at` floats in, must lie beyond the last of these writes.
             back_at = max(rows, size + round_up(2 * size, lanes))
     else:
         functions = {each: curves.curve_snippet(each, helium=machine.helium) for each in _CURVES}
-    functions["product"] = product
+    if product is not None:
+        functions["product"] = product
     floats = joined = max(back_at + back, round_up(rows, width))
     if "input" not in matrices:
         floats += matrices["gates"][0].shape[1]
     facts = {"first": first, "width": width, "joined": joined, "paired": machine.dual_issue}
     facts["back_at"] = back_at
+    scratch_bytes = 4 * floats
+    snippets = tuple(functions.values())
+    if rounded:
+        facts["product_scratch"] = round_up(scratch_bytes, 16)
+        scratch_bytes = facts["product_scratch"] + max(x.scratch_bytes for x in rounded.values())
+        snippets += tuple(dict.fromkeys(x for each in rounded.values() for x in each.snippets))
     names = {"exponentials": ""} | {role: snippet.name for role, snippet in functions.items()}
     library = (*curves.activation_headers(helium=machine.helium), *machine.library_headers)
     return KernelCode(
         prefix,
-        render_body("recurrent/recurrent_f32", name=prefix, layer=layer, **facts, **names),
+        render_body(
+            "recurrent/recurrent_f32", name=prefix, layer=layer, rounded=rounded, **facts, **names
+        ),
         tuple(constants),
-        scratch_bytes=4 * floats,
-        snippets=tuple(functions.values()),
+        scratch_bytes=scratch_bytes,
+        snippets=snippets,
         library=(*library, compact.HALF_LIBRARY) if half else library,
     )
 

@@ -87,7 +87,7 @@ def recurrent(layer: RecurrentF32Layer, function: str, core: CoreRecord) -> Kern
     functions = {kind: curves.curve_snippet(kind, helium=False) for kind in ("logistic", "tanh")}
     functions["product"] = render_shared("soft_float/gates", "nn_multiply_gates")
     names = {"exponentials": ""} | {role: snippet.name for role, snippet in functions.items()}
-    facts = {"first": first, "width": 1, "back_at": rows}
+    facts = {"first": first, "width": 1, "back_at": rows, "rounded": {}}
     return KernelCode(
         function,
         render_body("recurrent/recurrent_f32", name=function, layer=layer, **facts, **names),

@@ -70,7 +70,8 @@ def has_soft_float_kernel(layer: Layer, target: CapabilityClass) -> TypeGuard[_M
         return not (layer.in_order or layer.pairwise)
     if isinstance(layer, RecurrentF32Layer):
         taps = max(weights.shape[1] for weights in layer.weights)
-        return taps <= MAX_TAPS and _are_all_finite(*layer.weights, *layer.biases)
+        suits = taps <= MAX_TAPS and not any(layer.int16_inputs)
+        return suits and _are_all_finite(*layer.weights, *layer.biases)
     if not isinstance(layer, ConvF32Layer | DepthwiseF32Layer):
         return isinstance(layer, _Classical) and classical.has_kernel(layer)
     long = layer.weights[0].size > _MAX_MEAN_TAPS

@@ -1,0 +1,1 @@
+"""Kernels of float layers with int8 weights, which round their inputs to 16 bits."""

@@ -1,0 +1,80 @@
+"""Lays out the int8 weights of float layers that round their inputs to 16 bits."""
+
+from __future__ import annotations
+
+from typing import NamedTuple
+
+import numpy as np
+
+from tinymlaas.compiler.layers.float32 import ConvolutionF32, RecurrentF32Layer
+from tinymlaas.compiler.packers.float32 import gate_matrices
+from tinymlaas.compiler.packers.layouts import pack_blocks
+from tinymlaas.compiler.packers.registry import DoesNotFit, packer
+from tinymlaas.models.arrays import Array
+from tinymlaas.models.int8_weights import split_rounded_rows
+
+MAX_INT32_TAPS = 512
+"""So many products of an int8 weight and an int16 input always fit an int32."""
+
+
+class Tile(NamedTuple):
+    """The weights that a kernel reads together: `taps` of each of `rows` rows.
+
+    If they are `paired`, two neighbours b and a are stored as the int16 256 a + b.
+    """
+
+    rows: int
+    taps: int
+    paired: bool = False
+
+
+def count_dropped_bits(taps: int) -> int:
+    """Return by how many bits a sum of `taps` products is shifted to fit an int32."""
+    return ((taps - 1) // MAX_INT32_TAPS).bit_length()
+
+
+@packer("dense-int8-weights/1")
+def pack_dense(layer: ConvolutionF32, *, tile: Tile) -> dict[str, Array]:
+    """Store the weights in tiles, and a scale and a bias for each channel."""
+    weights, scales = _pack_matrix(layer.weights.reshape(len(layer.weights), -1), Tile(*tile))
+    return {"weights": weights, "scales": scales, "bias": layer.bias}
+
+
+@packer("recurrent-int8-weights/1")
+def pack_rounded_recurrent(
+    layer: RecurrentF32Layer, *, tile: Tile, block: int, joined: bool
+) -> dict[str, Array]:
+    """Store the rounded `gate_matrices` in tiles, and the others in whole blocks of floats."""
+    arrays = {}
+    matrices = gate_matrices(layer, joined=joined)
+    biases = {name: bias for name, (_, bias) in matrices.items()}
+    if layer.kind == "lstm" and is_rounded(layer, "gates"):  # that product adds to the input's
+        biases = {"input": biases["input"] + biases["gates"]}
+    for name, (weights, _) in matrices.items():
+        more = (0, 0)
+        if is_rounded(layer, name):
+            arrays[f"{name}_weights"], arrays[f"{name}_scales"] = _pack_matrix(weights, Tile(*tile))
+        else:
+            more = (0, -len(weights) % block)
+            arrays[f"{name}_weights"] = pack_blocks(np.pad(weights, (more, (0, 0))), block)
+        if name in biases:
+            arrays[f"{name}_bias"] = np.pad(biases[name], more)
+    return arrays | ({} if layer.peepholes is None else {"peepholes": layer.peepholes})
+
+
+def is_rounded(layer: RecurrentF32Layer, matrix: str) -> bool:
+    """Return whether the one of the `gate_matrices` with this name has int8 weights."""
+    return layer.int16_inputs[0 if matrix == "input" else 1]
+
+
+def _pack_matrix(rows: Array, tile: Tile) -> tuple[Array, Array]:
+    if (found := split_rounded_rows(rows)) is None:
+        raise DoesNotFit("its weights are not multiples of a scale, as the module's int8 are")
+    steps, scales = found
+    steps = np.pad(steps, ((0, -len(rows) % tile.rows), (0, -rows.shape[1] % tile.taps)))
+    tiles = steps.reshape(len(steps) // tile.rows, tile.rows, -1, tile.taps)
+    stream = tiles.swapaxes(1, 2).flatten()
+    if tile.paired:
+        stream[1::2] -= stream[::2] < 0
+        stream = np.pad(stream, (0, tile.rows * tile.taps))  # that kernel loads one tile ahead
+    return stream, scales * np.float32(1 << count_dropped_bits(rows.shape[1]))

@@ -1,0 +1,36 @@
+"""Finds the layers of a model with int8 weights that may multiply in integers."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+from tinymlaas.compiler.layers.float32 import ConvF32Layer, RecurrentF32Layer
+from tinymlaas.compiler.layers.loop import LoopLayer
+from tinymlaas.compiler.layers.steps import Program, Step
+from tinymlaas.models.arrays import Array
+from tinymlaas.models.int8_weights import split_rounded_rows, suits_int8
+
+
+def mark_int8_weights(program: Program) -> Program:
+    """Return `program` with `int16_inputs` set wherever a layer's weights were rounded.
+
+    Their values show that, whatever the readers have transposed, reordered or folded into them.
+    """
+    return replace(program, steps=tuple(map(_mark_step, program.steps)))
+
+
+def _mark_step(step: Step) -> Step:
+    layer = step.layer
+    if isinstance(layer, LoopLayer):
+        layer = replace(layer, body=mark_int8_weights(layer.body))
+    elif isinstance(layer, RecurrentF32Layer):
+        of_input, of_state = map(_is_rounded, layer.weights)
+        layer = replace(layer, int16_inputs=(of_input, of_state))
+    elif isinstance(layer, ConvF32Layer) and not layer.in_order and _is_rounded(layer.weights):
+        layer = replace(layer, int8_weights=True, int16_inputs=True)
+    return replace(step, layer=layer)
+
+
+def _is_rounded(weights: Array) -> bool:
+    rows = weights.reshape(len(weights), -1)
+    return suits_int8(rows) and split_rounded_rows(rows) is not None

@@ -1,0 +1,81 @@
+"""Defines the form of a model with int8 weights and float activations.
+
+It is a float ONNX or TFLite file whose weights are multiples of a scale for each row, so every
+runtime can run it. Its mark allows our compiler to round the inputs of those layers to 16 bits.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+import numpy as np
+
+from tinymlaas.contract.models.model import ModelFormat
+from tinymlaas.models.arrays import Array
+
+MIN_INPUTS = 16
+"""A layer with fewer inputs is faster in float. They are also often readings in unlike units."""
+MAX_INPUTS = 1 << 16
+"""With more inputs, the sums of Helium's kernel could overflow."""
+MIN_WEIGHTS = 256
+
+_MAX_STEP = 127
+_STEP_TOLERANCE = 1e-4  # for float32's rounding, also of a normalisation that was folded in
+
+
+def suits_int8(rows: Array) -> bool:
+    """Return whether a matrix of [output, input] weights is large enough to store as int8."""
+    is_large = MIN_INPUTS <= rows.shape[1] <= MAX_INPUTS and rows.size >= MIN_WEIGHTS
+    return bool(is_large and rows.dtype == np.float32 and np.isfinite(rows).all())
+
+
+def round_rows(rows: Array) -> Array:
+    """Round each row to multiples of 1/127 of its largest weight, and keep its sum.
+
+    Inputs often have a common offset, which multiplies the sum of a row's errors. So the few
+    weights that are nearest to a tie are rounded the other way, until that sum is half a step.
+    """
+    exact, scales = _divide_by_scales(rows)
+    steps = np.rint(exact)
+    errors = exact - steps
+    missing = np.rint(errors.sum(axis=1, keepdims=True))
+    ranks = np.argsort(-errors * np.sign(missing), axis=1, kind="stable").argsort(axis=1)
+    steps += np.sign(missing) * (ranks < np.abs(missing))
+    return np.asarray(steps * scales, np.float32)
+
+
+def split_rounded_rows(rows: Array) -> tuple[Array, Array] | None:
+    """Return the int8 steps and the scales of rows that `round_rows` made; None for others."""
+    exact, scales = _divide_by_scales(rows)
+    steps = np.rint(exact)
+    # A switched-off channel may have subnormal weights, which are too coarse to be multiples.
+    is_near = np.abs(exact - steps) <= _STEP_TOLERANCE
+    if not (is_near | (scales < np.finfo(np.float32).tiny)).all():
+        return None
+    return steps.astype(np.int8), scales.ravel().astype(np.float32)
+
+
+def _divide_by_scales(rows: Array) -> tuple[Array, Array]:
+    scales = np.abs(rows).max(axis=1, keepdims=True).astype(np.float64) / _MAX_STEP
+    return rows / np.where(scales > 0, scales, 1), scales
+
+
+def change_matrices(
+    data: bytes, format: ModelFormat, change: Callable[[Array], Array], mark: str = ""
+) -> bytes | None:
+    """Apply `change` to the rows of each dense, recurrent or pointwise layer that suits int8.
+
+    Returns the static model `data` with these weights and the `mark`; None if no layer suits.
+    """
+
+    def change_if_suitable(rows: Array) -> Array | None:
+        # Without negative weights it is a filter bank, whose quiet bands need more than 16 bits.
+        return change(rows) if suits_int8(rows) and rows.min() < 0 else None
+
+    if format is ModelFormat.ONNX:
+        from tinymlaas.models.onnx.weight_matrices import change_onnx_matrices
+
+        return change_onnx_matrices(data, change_if_suitable, mark)
+    from tinymlaas.models.tflite.weight_matrices import change_tflite_matrices
+
+    return change_tflite_matrices(data, change_if_suitable, mark)

@@ -1,0 +1,105 @@
+"""Replaces the weights of an ONNX model's dense, recurrent and pointwise layers."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator, Mapping
+from hashlib import sha256
+from math import prod
+from typing import Any
+
+import numpy as np
+
+from tinymlaas.models.arrays import Array
+from tinymlaas.models.onnx.graph import parse_onnx, remove_unused_nodes, runtime_inputs
+from tinymlaas.models.onnx.node_evaluation import NOT_FOLDED, evaluate
+from tinymlaas.models.onnx.node_fields import Node, attributes, operator_name
+
+_WEIGHT_POSITIONS = {
+    "Conv": (1,),
+    "Gemm": (1,),
+    "MatMul": (1,),
+    "GRU": (1, 2),
+    "LSTM": (1, 2),
+    "RNN": (1, 2),
+}
+_MIN_IR_VERSION = 4  # before it, each initializer had to be an input too
+
+
+def change_onnx_matrices(
+    data: bytes, change: Callable[[Array], Array | None], mark: str
+) -> bytes | None:
+    """Return the model with what `change` makes of each [output, input] matrix, and the `mark`.
+
+    `change` returns None to keep a matrix. If it keeps all, the result is None too.
+    """
+    from onnx import inliner, numpy_helper
+
+    model = parse_onnx(data)
+    if model.functions:
+        model = inliner.inline_local_functions(model)
+    added: dict[str, Array] = {}
+    names: dict[tuple[int, int], str] = {}  # the steps of an unrolled loop share their weights
+    for node, position, weights in list(_find_weights(model.graph, {}, model.opset_import)):
+        axis = _find_input_axis(node, weights.shape)
+        if axis is None or not weights.size:
+            continue
+        key = id(weights), axis
+        if key not in names:
+            moved = np.moveaxis(weights, axis, -1)
+            rows = change(moved.reshape(-1, weights.shape[axis]))
+            if rows is None:
+                continue
+            names[key] = f"weights_{len(names)}_{sha256(rows.tobytes()).hexdigest()[:8]}"
+            added[names[key]] = np.moveaxis(rows.reshape(moved.shape), -1, axis)
+        node.input[position] = names[key]
+    if not added:
+        return None
+    graph = model.graph
+    inputs = runtime_inputs(graph)
+    del graph.input[:]
+    graph.input.extend(inputs)
+    present = {each.name for each in graph.initializer}  # if the model was rounded before
+    graph.initializer.extend(
+        numpy_helper.from_array(array, name) for name, array in added.items() if name not in present
+    )
+    remove_unused_nodes(graph)
+    model.ir_version = max(model.ir_version, _MIN_IR_VERSION)
+    model.doc_string += mark
+    return bytes(model.SerializeToString(deterministic=True))
+
+
+def _find_weights(
+    graph: Any, outer: Mapping[str, Array], opsets: Any
+) -> Iterator[tuple[Node, int, Array]]:
+    """Yield the node, the position and the values of all constant weights, also within loops.
+
+    Exporters may leave a transposition or a reordering of gates between a constant and its layer.
+    """
+    from onnx import numpy_helper
+
+    own_inputs = {each.name for each in graph.input}
+    constants = {name: array for name, array in outer.items() if name not in own_inputs}
+    constants |= {each.name: numpy_helper.to_array(each) for each in graph.initializer}
+    for node in graph.node:
+        bodies = [each.g for each in node.attribute if each.HasField("g")]
+        for body in bodies:
+            yield from _find_weights(body, constants, opsets)
+        if bodies or node.op_type in NOT_FOLDED:
+            continue
+        if all(name in constants for name in node.input if name):
+            results = evaluate(node, [constants.get(name) for name in node.input], opsets)
+            constants.update(zip(filter(None, node.output), results or (), strict=False))
+            continue
+        for position in _WEIGHT_POSITIONS.get(operator_name(node), ()):
+            if node.input[position] in constants:
+                yield node, position, constants[node.input[position]]
+
+
+def _find_input_axis(node: Node, shape: tuple[int, ...]) -> int | None:
+    """Return the axis of its weights that a layer sums over; None if they are not a matrix."""
+    given = attributes(node)
+    if node.op_type == "Conv":
+        return 1 if prod(shape[2:]) == 1 and given.get("group", 1) == 1 else None
+    if node.op_type in ("Gemm", "MatMul"):
+        return int(bool(given.get("transB"))) if len(shape) == 2 else None
+    return 2

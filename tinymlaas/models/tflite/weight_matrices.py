@@ -1,0 +1,81 @@
+"""Replaces the weights of a TFLite model's dense, recurrent and pointwise layers."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from copy import copy
+from math import prod
+from typing import Any
+
+import numpy as np
+
+from tinymlaas.models.arrays import Array
+from tinymlaas.models.tflite.editing import add_buffer, pack, unpack
+from tinymlaas.models.tflite.model import TfliteGraph, read_tflite
+
+_WEIGHT_POSITIONS = {
+    "CONV_2D": range(1, 2),
+    "FULLY_CONNECTED": range(1, 2),
+    "UNIDIRECTIONAL_SEQUENCE_LSTM": range(1, 9),
+}
+_FLOATS = {"FLOAT32": "<f4", "FLOAT16": "<f2"}
+
+
+def change_tflite_matrices(
+    data: bytes, change: Callable[[Array], Array | None], mark: str
+) -> bytes | None:
+    """Return the model with what `change` makes of each [output, input] matrix, and the `mark`.
+
+    `change` returns None to keep a matrix. If it keeps all, the result is None too.
+    """
+    tree = unpack(data)
+    first_new_buffer = len(tree.buffers)
+    for graph, edited in zip(read_tflite(data).graphs, tree.subgraphs, strict=True):
+        replaced: dict[int, int] = {}  # by new tensors, since other layers may read the old ones
+        for index, position, weights in _find_weights(graph, tree):
+            inputs = [*map(int, edited.operators[index].inputs)]
+            old = inputs[position]
+            if old not in replaced:
+                rows = change(weights.astype(np.float32))
+                if rows is None:
+                    continue
+                replaced[old] = len(edited.tensors)
+                edited.tensors.append(copy(edited.tensors[old]))
+                edited.tensors[-1].buffer = add_buffer(tree, rows.astype("<f4").tobytes())
+            inputs[position] = replaced[old]
+            edited.operators[index].inputs = inputs
+        used = {n for each in edited.operators for n in each.inputs} | set(graph.outputs)
+        for old in replaced.keys() - used:
+            edited.tensors[old].buffer = 0
+    if len(tree.buffers) == first_new_buffer:
+        return None
+    _empty_unused_buffers(tree)
+    tree.description = (tree.description or b"") + mark.encode()
+    return pack(tree)
+
+
+def _find_weights(graph: TfliteGraph, tree: Any) -> Iterator[tuple[int, int, Array]]:
+    """Yield the operator's index, the position and the rows of each constant matrix of floats."""
+    widened = {x.outputs[0]: x.inputs[0] for x in graph.operators if x.name == "DEQUANTIZE"}
+    for index, operator in enumerate(graph.operators):
+        for position, number in enumerate(operator.inputs):
+            if number < 0 or position not in _WEIGHT_POSITIONS.get(operator.name, ()):
+                continue
+            tensor = graph.tensors[widened.get(number, number)]
+            content = tree.buffers[tensor.buffer].data
+            if content is None or not len(content) or tensor.sparse or tensor.type not in _FLOATS:
+                continue
+            depth = graph.tensors[operator.inputs[0]].shape[-1:]
+            has_groups = operator.name == "CONV_2D" and depth != tensor.shape[-1:]
+            is_float32 = graph.tensors[number].type == "FLOAT32"
+            if is_float32 and prod(tensor.shape[1:-1]) == 1 and not has_groups:
+                values = np.frombuffer(content, _FLOATS[tensor.type], tensor.size)
+                yield index, position, values.reshape(tensor.shape[0], -1)
+
+
+def _empty_unused_buffers(tree: Any) -> None:
+    used = {tensor.buffer for graph in tree.subgraphs for tensor in graph.tensors}
+    used |= {each.buffer for each in tree.metadata or ()}
+    for number, buffer in enumerate(tree.buffers):
+        if number not in used:
+            buffer.data = None
