@@ -37,6 +37,7 @@ def make_training_goal(asked: Training, limits: Limits, board: DeviceProfile) ->
         flash_bytes=find_least(limits.flash_bytes, target.capacity(MemoryKind.FLASH)),
         ram_bytes=find_least(limits.ram_bytes, target.capacity(MemoryKind.RAM)),
         cycles=find_least(in_time, limits.instructions),  # an instruction takes a cycle or more
+        cycles_per_second=find_least(board.clock_hz) if asked.stream else None,
     )
 
 
@@ -47,7 +48,7 @@ def to_compile_order(order: CompileOrder, trained: TrainedModel) -> CompileOrder
         return Payload(digest=digest, reference=upload_key(order.tenant, digest), filename=name)
 
     origin = {"converted_from": order.model.digest}
-    changes = {
+    changes: dict[str, object] = {
         "training": None,
         "model": refer_to(trained.model, trained.filename),
         "data": refer_to(trained.samples, "test-windows.npz"),
@@ -56,6 +57,11 @@ def to_compile_order(order: CompileOrder, trained: TrainedModel) -> CompileOrder
         "meanings": {EVERY_OUTPUT: trained.meaning},
         "prepared": (order.prepared or Prepared()).model_copy(update=origin),
     }
+    if (stream := trained.report.stream) is not None:
+        changes["stream"] = stream.hop
+        changes["time_axis"] = 1
+        changes["rate"] = trained.report.rate
+        changes["detector"] = stream.detector
     return order.model_copy(update=changes)
 
 
@@ -64,8 +70,11 @@ def list_shortfalls(report: TrainingReport, least: float | None) -> tuple[str, .
     reasons = []
     if not report.learnt:
         score = report.balanced_accuracy or report.auc
+        if report.stream and not any(each.false_alarms for each in report.stream.classes):
+            score = report.stream.found
         seems_good = score is not None and score.value >= _PROMISING_SCORE
         reasons.append(Code.TOO_FEW_TO_TEST() if seems_good else Code.LEARNT_NOTHING())
-    if least is not None and report.accuracy is not None and report.accuracy.value < least:
-        reasons.append(Code.BELOW_MIN_ACCURACY(accuracy=report.accuracy.value, least=least))
+    accuracy = report.stream.found if report.stream else report.accuracy
+    if least is not None and accuracy is not None and accuracy.value < least:
+        reasons.append(Code.BELOW_MIN_ACCURACY(accuracy=accuracy.value, least=least))
     return tuple(reasons)

@@ -5,6 +5,7 @@ from __future__ import annotations
 import contextlib
 import io
 import os
+import re
 import sys
 from typing import Annotated, Any, NoReturn
 
@@ -107,6 +108,7 @@ _SANDBOXED = frozenset(
 )
 # These commands do part of their work without running any job.
 _ALWAYS_RUN_JOBS = _SANDBOXED - {"compile", "evidence", "run", "train", "verify"}
+_HOP = re.compile(r"auto|-?\d+")
 _HELPS = "tinymlaas.helps"  # in the context: only a command's help is asked for
 
 
@@ -125,6 +127,15 @@ class _RootCommand(LazyGroup):
         given = [flag for flag in (sandbox_choice.FLAG, UNSAFE_FLAG) if flag in args]
         ctx.meta[_HELPS] = not {"-h", "--help"}.isdisjoint(args)
         return super().parse_args(ctx, [*given, *(arg for arg in args if arg not in given)])
+
+    def resolve_command(self, ctx: Any, args: list[str]) -> Any:
+        """Find the subcommand. Typer has no optional values, so `train --stream` gets one here."""
+        if args[0] == "train":
+            args = [
+                "--stream=auto" if word == "--stream" and not _HOP.fullmatch(following) else word
+                for word, following in zip(args, [*args[1:], ""], strict=True)
+            ]
+        return super().resolve_command(ctx, args)
 
     def invoke(self, ctx: Any) -> Any:
         """Run a subcommand; say what to do about a missing board or a flag that `train` lacks."""

@@ -57,6 +57,14 @@ def train(
         str | None,
         typer.Option(metavar="CLASS", help="Detect what differs from this class."),
     ] = None,
+    stream: Annotated[
+        str | None,
+        typer.Option(metavar="[HOP]", help="Detect events in a live signal; default hop: chosen."),
+    ] = None,
+    background: Annotated[
+        list[str] | None,
+        typer.Option(metavar="CLASS,…", help="With --stream: classes that are no events."),
+    ] = None,
     effort: Annotated[float, typer.Option(metavar="N", help="Search N times as long.")] = 1.0,
     seed: Annotated[int, typer.Option(metavar="N", help="Gives another split and model.")] = 0,
     earlier: Annotated[
@@ -98,6 +106,7 @@ def train(
     check_plot_path(plot)
     check_report_file(report_file)
     asked = {"window": window, "normal": normal, "effort": effort, "seed": seed}
+    asked |= {"stream": stream, "background": ",".join(background) if background else None}
     job = prepare_training(data, board, options, asked, axes, earlier, directory, told.extend)
     device = catalog.get(job.board, Overrides.of(job.options))
     systems = resolve_build_systems(export or (), device.core)
@@ -164,6 +173,7 @@ def _make_figure(report: TrainingReport, board: DeviceProfile) -> Any:
     score = "balanced accuracy" if report.false_alarms is None else "AUC"
     axes.set(xscale="log", title=f"Candidates for {board.name}; ★ was chosen")
     axes.set_xlabel(f"{'milliseconds' if board.clock_hz else 'cycles'} (estimated)")
-    axes.set_ylabel(f"{score} in cross-validation, %")
+    score = "F1 of the events in validation" if report.stream else f"{score} in cross-validation"
+    axes.set_ylabel(f"{score}, %")
     axes.grid(visible=True, alpha=0.3)
     return figure

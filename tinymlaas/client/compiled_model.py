@@ -182,7 +182,7 @@ class CompiledModel:
             Failure: no simulator here runs the module.
         """
         training, manifest = self.result.training, self._require_content().archive.manifest
-        if training is not None:
+        if training is not None and training.stream is None:
             from tinymlaas.tools.running.trained_modules import holds_readings, predict_recordings
 
             def run(windows: Any) -> Any:

@@ -19,6 +19,7 @@ from tinymlaas.contract.codes import Code
 from tinymlaas.contract.errors import Failure, Rejection, UsageError
 from tinymlaas.contract.job.order import MAX_FILE_BYTES
 from tinymlaas.contract.job.training import Training
+from tinymlaas.contract.module.training_report import TrainingReport
 from tinymlaas.contract.names import module_name
 from tinymlaas.contract.prepared import Prepared
 from tinymlaas.contract.progress import Progress
@@ -86,6 +87,7 @@ def train(
     axes: int | None = None,
     window: int | None = None,
     normal: str | int | None = None,
+    background: Sequence[str | int] | str | int | None = None,
     effort: float = 1.0,
     seed: int = 0,
     for_module: CompiledModel | Path | str | None = None,
@@ -108,6 +110,7 @@ def train(
         axes: The values in a reading, if a row is a window.
         window: The readings that one inference takes; by default it is chosen.
         normal: The normal class of an anomaly detector; the others only test it.
+        background: With `stream`, the classes that are no events.
         effort: Multiplies the work of the search.
         seed: Another one gives another split and model.
         for_module: A trained module whose architecture is kept. If it is updatable,
@@ -117,7 +120,8 @@ def train(
         progress: See `farm`.
         sandbox: See `farm`.
         keywords: `groups`, the person, machine or session of each row of `x`; `rate`, the readings
-            a second; and those options of `compile` that are not about a given model.
+            a second; `stream`, True or a hop, for a detector of events in a live signal;
+            and those options of `compile` that are not about a given model.
 
     Raises:
         Rejection: the recordings or an argument are not acceptable, or no module fits.
@@ -127,7 +131,9 @@ def train(
     given = Options(None, None, **unalias(keywords))
     client = compilation.open_farm_client(farm, token)
     earlier = for_module.path if isinstance(for_module, CompiledModel) else for_module
-    asked = {"window": window, "normal": normal, "effort": effort, "seed": seed}
+    asked: dict[str, Any] = {"window": window, "normal": normal, "effort": effort, "seed": seed}
+    asked |= {"stream": given.stream, "background": background}
+    given = replace(given, stream=None)
     problems = list[str]()
 
     def tell(notes: Iterable[str]) -> None:
@@ -176,6 +182,7 @@ def prepare_training(
     from tinymlaas.training.data_checks import split_recordings
     from tinymlaas.training.packing import pack_data_set
     from tinymlaas.training.sandboxed import make_request
+    from tinymlaas.training.streams.recordings import split_for_stream
     from tinymlaas.training.units import check_units
 
     for name, option in OPTIONS.items():
@@ -207,7 +214,10 @@ def prepare_training(
     if options.classes is not None:
         data = name_classes(data, classes_of(options.classes, options.classes_encoding))
     check_window(data, training.window)
-    parts = split_recordings(make_request(data, goal))
+    if training.background and not training.stream:
+        raise UsageError("--background is for a detector of events: add --stream")
+    split = split_for_stream if training.stream else split_recordings
+    parts = split(make_request(data, goal))
     if parts.is_detector and least is not None:
         raise UsageError("these recordings give a detector, which has no --min-accuracy to meet")
     first = read_record(kept.archive).training if kept else None
@@ -250,6 +260,9 @@ def _follow_module(
     if asked["window"] not in (None, report.design["window"]):
         raise UsageError(f"{path} has a window of {report.design['window']}: leave out --window")
     own = module.asked.build_options() | {"name": module.archive.manifest.name, "rate": report.rate}
+    asked = asked | _follow_stream(report, path, asked)
+    for name in ("stream", "time_axis", "detector"):  # the training sets these
+        own.pop(name, None)
     own["columns"] = record.sensor and record.sensor.columns
     limits = record.limits or Limits()
     own["min_accuracy"] = limits.accuracy
@@ -263,6 +276,20 @@ def _follow_module(
     defaults = {name: x for name, x in own.items() if options[name] is OPTIONS[name].default}
     normal = report.normal if asked["normal"] is None else asked["normal"]
     return replace(options, **defaults), asked | {"design": report.design, "normal": normal}, board
+
+
+def _follow_stream(report: TrainingReport, path: Path, asked: dict[str, Any]) -> dict[str, Any]:
+    """Return the fields of `Training` that keep the stream of the module at `path`, if any."""
+    given = asked.get("stream")
+    if report.stream is None:
+        if given:
+            raise UsageError(f"{path} was trained without --stream: leave out --for or --stream")
+        return {}
+    hop = report.stream.hop
+    if given and given is not True and str(given) not in ("auto", str(hop)):
+        raise UsageError(f"{path} has a hop of {hop}: leave out --stream")
+    named = asked.get("background")
+    return {"stream": hop, "background": report.stream.background if named is None else named}
 
 
 def train_anywhere(
@@ -335,6 +362,8 @@ def _with_training(done: CompileOutcome, job: TrainingJob) -> CompileOutcome:
 
         named = Options(classes=report.classes, features=features_path(model) if keys else None)
         named = replace(named, **{name: job.options[name] for name in (*COST_LIMITS, "race")})
+        if report.stream is not None:
+            named = replace(named, detector=report.stream.detector.model_dump())
         target = path.with_suffix(".tmi")
         image = write_weights_image(model, job.earlier, target, named, is_tested=True)
         changes["image"], done = image.file, replace(done, remarks=(*done.remarks, *image.remarks))

@@ -243,6 +243,15 @@ class Code(Enum):
         "the detector raises an alarm for {share:.1%} of new normal windows, not the {wanted:.0%} "
         "that its threshold aims at: train it on more normal recordings, of all usual conditions"
     )
+    BACKGROUND_CLASSES = (
+        "the detector reports {events}, and takes {background} as background. "
+        "To add classes to the background, use --background"
+    )
+    NO_BACKGROUND = (
+        "there are no background recordings. {outcome} Record a few minutes of rest, and of all "
+        "else that the sensor will meet, as a class 'background'; or name such classes with "
+        "--background"
+    )
     RATE_ASSUMED = (
         "the recordings state no rate, so the features assume {rate:g} Hz; give the module "
         "readings at the rate of the recordings"

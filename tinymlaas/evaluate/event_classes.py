@@ -24,6 +24,11 @@ def _normalise(name: str) -> str:
     return re.sub(r"[\W_]", "", name.casefold())
 
 
+def is_background_name(name: str) -> bool:
+    """Return whether a class's name, such as ``silence`` or ``idle``, says that it is no event."""
+    return _BACKGROUND.fullmatch(_normalise(name)) is not None
+
+
 def background_classes(count: int, names: Sequence[str]) -> tuple[str, ...]:
     """Return the classes that a detector should ignore, as far as their names tell.
 
@@ -31,7 +36,7 @@ def background_classes(count: int, names: Sequence[str]) -> tuple[str, ...]:
     """
     if len(names) != count or count == 1:
         return ("0",) if count == 2 else ()
-    found = tuple(name for name in names[:MAX_IGNORED] if _BACKGROUND.fullmatch(_normalise(name)))
+    found = tuple(name for name in names[:MAX_IGNORED] if is_background_name(name))
     return found if len(found) < count else ()
 
 
@@ -114,7 +119,7 @@ class DetectorClasses:
             found[label] = (
                 None if number is None or number < 0 or number in self.ignored else number
             )
-            if number is None and not _BACKGROUND.fullmatch(_normalise(label)):
+            if number is None and not is_background_name(label):
                 unknown.append(label)
         if not unknown or positive:
             return found, []

@@ -68,6 +68,8 @@ def reproduce_order(order: CompileOrder, typed: Mapping[str, Any]) -> tuple[str,
     if order.training is not None:
         verb = "train"
         own = order.training.model_dump(exclude_defaults=True, exclude={"design", "headroom"})
+        if order.training.background:
+            own["background"] = ",".join(order.training.background)
     if any(each is ... for each in typed.values()):
         return _write_call(verb, values, own), files
     model, board = str(values.pop("model")), values.pop("board")

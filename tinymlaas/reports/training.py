@@ -6,7 +6,8 @@ from collections.abc import Iterator
 
 from tinymlaas.contract.device import DeviceProfile
 from tinymlaas.contract.models.evaluation import Interval
-from tinymlaas.contract.module.training_report import TrainingReport
+from tinymlaas.contract.module.training_report import StreamReport, TrainingReport
+from tinymlaas.evaluate.text import time_text
 from tinymlaas.reports.report_text import format_3_digits
 from tinymlaas.reports.tables import Table
 
@@ -39,7 +40,11 @@ def list_training_facts(report: TrainingReport) -> Iterator[tuple[str, str]]:
     unit = report.held_out.removesuffix("s")
     tested = f"{report.test_windows:,} windows of {_format_count(report.test_groups, unit)}"
     trained = f"{report.training_windows:,} of {_format_count(report.training_groups, unit)}"
-    yield "tested on", f"{tested} that were held out; it learnt from {trained}"
+    if report.stream is None:
+        yield "tested on", f"{tested} that were held out; it learnt from {trained}"
+        yield "figures", "are for cut windows; to detect events in a live signal, use --stream"
+    else:
+        yield from _list_stream_facts(report.stream, _format_count(report.test_groups, unit))
     if report.held_out in _CAVEATS:
         yield _CAVEATS[report.held_out]
     if report.accuracy is not None:
@@ -53,6 +58,37 @@ def list_training_facts(report: TrainingReport) -> Iterator[tuple[str, str]]:
         yield "alarms", f"for {_describe(report.false_alarms)} of the normal windows"
         found = "nothing shows what it catches: add faults, and name the good class with --normal"
         yield "AUC", found if report.auc is None else _describe(report.auc, ".3f")
+
+
+def _list_stream_facts(stream: StreamReport, groups: str) -> Iterator[tuple[str, str]]:
+    lengths = {"recorded": stream.recorded_seconds, "spliced": stream.spliced_seconds}
+    played = " and ".join(f"{time_text(x)} of {kind}" for kind, x in lengths.items() if x)
+    tested = f"{played} stream, from {groups} that were held out"
+    if stream.simulated_seconds:
+        tested += f"; {time_text(stream.simulated_seconds)} of it is simulated rest"
+    yield "tested on", tested
+    found = sum(each.found for each in stream.classes)
+    events = _format_count(sum(each.events for each in stream.classes), "event")
+    yield "found", f"{found:,} of {events}: {_describe(stream.found)}"
+    alarms = _format_count(sum(each.false_alarms for each in stream.classes), "false alarm")
+    if (rate := stream.false_alarms_per_hour) is None:
+        alarms += "; their rate is unknown, since the stream has no background"
+    else:
+        alarms += f" for {time_text(stream.background_seconds)} of background: "
+        alarms += f"{rate.value:,.1f} an hour (at most {rate.high:,.1f})"
+    yield "alarms", alarms
+    if stream.repeats:
+        yield "repeats", f"{stream.repeats:,}: a lasting event is reported again after each pause"
+    hop = format_3_digits(1e3 * stream.hop_seconds)
+    yield "detector", f"{stream.detector.text}, as in the header; a hop is {hop} ms"
+
+
+def _make_event_table(stream: StreamReport) -> Table:
+    rows = [
+        (_shorten(x.name, _MAX_NAME_CHARS), f"{x.events:,}", f"{x.found:,}", f"{x.false_alarms:,}")
+        for x in stream.classes
+    ]
+    return Table("The held-out stream by class", ("class", "events", "found", "false alarms"), rows)
 
 
 def list_training_tables(report: TrainingReport, board: DeviceProfile | None) -> list[Table]:
@@ -70,8 +106,13 @@ def list_training_tables(report: TrainingReport, board: DeviceProfile | None) ->
         for each in report.candidates
     ]
     title = "Candidates: cross-validated scores and estimated needs; * was chosen"
+    by_class = _make_confusion_table(report)
+    if report.stream is not None:
+        title = "Candidates: scores after a short training, and estimated needs; * was chosen"
+        score = "F1"
+        by_class = _make_event_table(report.stream)
     headings = ("candidate", "window", score, "ms", "cycles", "flash B", "RAM B")
-    tables = [Table(title, headings, rows), _make_confusion_table(report)]
+    tables = [Table(title, headings, rows), by_class]
     return [each for each in tables if each.rows]
 
 

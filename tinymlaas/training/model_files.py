@@ -10,9 +10,11 @@ import numpy as np
 from tinymlaas.compiler import estimate, pipeline, switches
 from tinymlaas.compiler.cycle_estimate import estimate_cycles
 from tinymlaas.compiler.passes.front_end import prepend_feature_extraction
-from tinymlaas.contract.device import CapabilityClass, Fpu
+from tinymlaas.compiler.stream import make_streaming
+from tinymlaas.contract.device import CapabilityClass, Fpu, MemoryKind
 from tinymlaas.contract.front_ends.feature_keys import Features
 from tinymlaas.contract.front_ends.features import front_end
+from tinymlaas.contract.front_ends.stream import Stream, StreamRequest, Window
 from tinymlaas.contract.models.model import ModelFormat
 from tinymlaas.contract.tensors import DType, TensorSpec
 from tinymlaas.graph import FLOAT, Graph, Operator, Tensor, constant, float_run, to_tflite
@@ -24,6 +26,7 @@ from tinymlaas.training.request import Design, Request
 
 INPUT, PROBABILITIES = REAL_READINGS, "probabilities"
 _CLIPPED = 1e-4  # of the values at each end, so that one glitch does not take all int8 steps
+_RESERVE = 1.1  # for the error of the estimates
 _MAX_CALIBRATION, _MAX_SCALER_VALUES = 128, 1 << 20
 
 
@@ -138,19 +141,45 @@ class Needs:
     ram_bytes: int
 
 
+def list_excesses(needs: Needs, request: Request) -> list[tuple[float, str]]:
+    """Return the factor and a description for each limit that `needs` come too near."""
+    target = request.target
+    limits = (
+        ("cycles", needs.cycles, request.max_cycles, None),
+        ("B of flash", needs.flash_bytes, request.max_flash_bytes, MemoryKind.FLASH),
+        ("B of RAM", needs.ram_bytes, request.max_ram_bytes, MemoryKind.RAM),
+    )
+    found = []
+    for unit, need, given, memory in limits:
+        room = target.capacity(memory) if memory else None
+        most = min((each for each in (given, room) if each), default=0)
+        if most and (wanted := round(_RESERVE * need)) > most:
+            found.append((wanted / most, f"about {wanted:,} {unit} of {most:,}"))
+    return found
+
+
 def has_fpu(target: CapabilityClass) -> bool:
     """Return whether a module for `target` computes its features in float."""
     return target.core.hosted or target.fpu is not Fpu.NONE
 
 
 def estimate_needs(file: ModelFile, design: Design, request: Request) -> Needs:
-    """Ask our compiler what the module of `file` needs on the board."""
+    """Ask our compiler what the module of `file` needs on the board; a stream, for one hop."""
     how, target = switches.parse({}), request.target
     program = pipeline.to_program(pipeline.to_graph(file.data, file.format, how), how)
+    feeds = TensorSpec(name=INPUT, shape=file.shape, dtype=DType.FLOAT32)
+    if design.hop is not None:
+        stream = Stream(
+            asked=StreamRequest(hop=design.hop),
+            inputs=(feeds,),
+            outputs=(TensorSpec(name=PROBABILITIES, shape=(1, design.outputs), dtype=feeds.dtype),),
+            window=Window(inputs=(0,), axis=1, length=file.shape[1], hop=design.hop),
+        )
+        program = make_streaming(program, stream)
+        feeds = stream.module_input(0)
     if design.features is not None:
-        feeds = TensorSpec(name=INPUT, shape=file.shape, dtype=DType.FLOAT32)
         features = Features.model_validate(design.features)
-        made = front_end(features, feeds, continuous=False, fpu=has_fpu(target))
+        made = front_end(features, feeds, continuous=design.hop is not None, fpu=has_fpu(target))
         program = prepend_feature_extraction(program, made)
     built = pipeline.to_c(program, "model", target, how)
     sizes = estimate.sizes(built, target)

@@ -22,7 +22,7 @@ _STEPS, _MIN_STEPS = 900, 40
 _MAX_WORK = 6e11  # of a whole training, as `estimate_step_work` counts
 _EPOCHS = 300  # more only learn a few windows by heart
 _SMOOTHING = 0.05
-_DISTILLATION_TEMPERATURE = 2.0
+DISTILLATION_TEMPERATURE = 2.0
 
 
 class _Examples:
@@ -59,7 +59,7 @@ def _generate(design: Design, steps: int, channels: int) -> network.Network:
         nodes=(network.Node(network.DENSE, (0,), (1,), weights=weights, bias=bias),),
         tail=(network.Node("SOFTMAX", (1,), (2,), {"beta": 1.0}),),
         # Labels need no softening, so the head undoes that of distillation.
-        heads=(network.ComparedOutput(1, network.OutputKind.CLASSES, _DISTILLATION_TEMPERATURE),),
+        heads=(network.ComparedOutput(1, network.OutputKind.CLASSES, DISTILLATION_TEMPERATURE),),
     )
     generator = Generator(original, TimeLayout(0, (), shape), streams=False)
     return generator.generate(FAMILIES[design.family], design.size)

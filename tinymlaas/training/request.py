@@ -8,7 +8,7 @@ from typing import Annotated, Any, Literal
 
 from pydantic import Field
 
-from tinymlaas.contract.base import Model
+from tinymlaas.contract.base import Model, omittable
 from tinymlaas.contract.device import CapabilityClass, Timing
 from tinymlaas.contract.models.evaluation import Meaning
 from tinymlaas.contract.models.model import ModelFormat
@@ -32,6 +32,7 @@ class Design(Model):
         family: The kind of model, such as ``linear`` or ``separable``.
         size: Its width, or the number of its filters, trees or prototypes.
         int8: Whether its layers are quantised.
+        hop: For a stream, the readings or frames of features that a call takes.
     """
 
     version: Literal[1] = 1
@@ -42,6 +43,7 @@ class Design(Model):
     family: str
     size: _Count = 1
     int8: bool = False
+    hop: _Count | None = omittable(None)
 
     @property
     def name(self) -> str:
@@ -60,6 +62,7 @@ class Request:
     With fewer than two classes, or with the name of the `normal` one, the result is an anomaly
     detector; the other classes then only measure it. `window` fixes the readings of an inference,
     and `design` the whole architecture. `effort` multiplies the work of the search.
+    `stream` and `background` are as in `Training`.
     """
 
     data: DataSet
@@ -73,6 +76,9 @@ class Request:
     design: Design | None = None
     effort: float = 1.0
     seed: int = 0
+    stream: Literal["auto"] | int | None = None
+    background: tuple[str, ...] = ()
+    max_cycles_per_second: int | None = None
 
 
 @dataclass(frozen=True)

@@ -90,12 +90,16 @@ def make_request(data: DataSet, goal: TrainingGoal) -> Request:
         design=design,
         effort=asked.effort,
         seed=asked.seed,
+        stream=asked.stream,
+        background=asked.background,
+        max_cycles_per_second=goal.cycles_per_second,
     )
 
 
 def train_in_process(packed: bytes, goal: TrainingGoal) -> TrainedFiles:
     """Train a model in this process, and print how far it has come."""
     from tinymlaas.training.search import train_model
+    from tinymlaas.training.streams.search import train_detector
 
     data, shown = unpack_data_set(packed), [-1]
 
@@ -104,12 +108,14 @@ def train_in_process(packed: bytes, goal: TrainingGoal) -> TrainedFiles:
             shown[0] = int(share * _PROGRESS_STEPS)
             print(f"{_STAGE.decode()}{share:.0%}, {what}", flush=True)
 
+    search = train_detector if goal.asked.stream else train_model
     try:
-        result = train_model(make_request(data, goal), show)
+        result = search(make_request(data, goal), show)
     except DoesNotFit as error:  # which would count as a crash outside the sandbox
         raise UsageError(*error.reasons) from None
     model, tested = _with_names(result, data), result.test.x
-    samples = encode_npz(tested[:: -(-len(tested) // _VERIFIED_WINDOWS)])
+    step = 1 if goal.asked.stream else -(-len(tested) // _VERIFIED_WINDOWS)
+    samples = encode_npz(tested[::step])
     about: dict[str, object]
     about = {"rate": data.rate, "resolution": data.resolution, "classes": result.classes}
     about |= {"columns": data.axes, "rms": measure_rms(data)}

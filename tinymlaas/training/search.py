@@ -11,7 +11,6 @@ import numpy as np
 from threadpoolctl import threadpool_limits
 
 from tinymlaas.contract.codes import Code
-from tinymlaas.contract.device import MemoryKind
 from tinymlaas.contract.errors import DoesNotFit, TooBigToAddress, UsageError
 from tinymlaas.contract.models.evaluation import Meaning
 from tinymlaas.contract.module.training_report import TrainingCandidate, TrainingReport
@@ -23,7 +22,14 @@ from tinymlaas.training.data_checks import Parts, split_recordings
 from tinymlaas.training.designs import list_designs
 from tinymlaas.training.figures import measure_model
 from tinymlaas.training.front_ends import ASSUMED_RATE, compute_inputs, to_module_input
-from tinymlaas.training.model_files import Fitted, ModelFile, Needs, estimate_needs, has_fpu
+from tinymlaas.training.model_files import (
+    Fitted,
+    ModelFile,
+    Needs,
+    estimate_needs,
+    has_fpu,
+    list_excesses,
+)
 from tinymlaas.training.request import Design, Progress, Request, Result, Samples
 from tinymlaas.training.windows import Pool, balance_weights, cut_windows, propose_lengths
 
@@ -38,7 +44,6 @@ _MAX_SEARCH_VALUES = 1 << 23
 _TRIAL_EFFORT = 0.2  # of a network's whole training
 _DOUBLING = 0.003  # of the score is worth twice the cycles
 _HOPELESS = 0.03  # of the score behind the leader, beside chance
-_RESERVE = 1.1  # for the error of the estimates
 _UNBUILDABLE = Needs(*(1 << 31,) * 3)
 
 
@@ -204,23 +209,8 @@ class _Search:
         except TooBigToAddress:
             trial.needs = _UNBUILDABLE
         # A kept design has been built before, and the compiler has the last word.
-        trial.fits = self._request.design is not None or not self.list_excesses(trial.needs)
-
-    def list_excesses(self, needs: Needs) -> list[tuple[float, str]]:
-        """Return the factor and a description for each limit that `needs` come too near."""
-        request, target = self._request, self._request.target
-        limits = (
-            ("cycles", needs.cycles, request.max_cycles, None),
-            ("B of flash", needs.flash_bytes, request.max_flash_bytes, MemoryKind.FLASH),
-            ("B of RAM", needs.ram_bytes, request.max_ram_bytes, MemoryKind.RAM),
-        )
-        found = []
-        for unit, need, given, memory in limits:
-            room = target.capacity(memory) if memory else None
-            most = min((each for each in (given, room) if each), default=0)
-            if most and (wanted := round(_RESERVE * need)) > most:
-                found.append((wanted / most, f"about {wanted:,} {unit} of {most:,}"))
-        return found
+        is_kept = self._request.design is not None
+        trial.fits = is_kept or not list_excesses(trial.needs, self._request)
 
     def finish(self, trial: _Trial) -> tuple[ModelFile, Pool]:
         """Train the design of `trial` on all training windows; return it, and those windows."""
@@ -254,7 +244,7 @@ def train_model(request: Request, progress: Progress = lambda what, share: None)
             if chosen.fits:
                 break
         else:
-            misses = {x: search.list_excesses(x.needs or _UNBUILDABLE) for x in search.trials}
+            misses = {x: list_excesses(x.needs or _UNBUILDABLE, request) for x in search.trials}
             nearest = min((x for x in misses if misses[x]), key=lambda x: max(misses[x]))
             raise DoesNotFit(
                 f"no model meets the limits: the nearest, {nearest.design.name}, needs "

@@ -2,17 +2,38 @@
 
 from __future__ import annotations
 
-from typing import Annotated
+from typing import Annotated, Literal
 
-from pydantic import Field, JsonValue
+from pydantic import BeforeValidator, Field, JsonValue
 
 from tinymlaas.contract.base import WHOLE, Model, omittable
 from tinymlaas.contract.coded_model import CodedModel, Sentences
 from tinymlaas.contract.device import CapabilityClass, Timing
 from tinymlaas.contract.digest import Sha256
 from tinymlaas.contract.front_ends.features import GivenFeatures
+from tinymlaas.contract.front_ends.stream import Hop
 from tinymlaas.contract.models.evaluation import Meaning
 from tinymlaas.contract.module.training_report import TrainingReport
+
+_ClassName = Annotated[str, Field(min_length=1, max_length=256)]
+
+
+def _read_stream(value: object) -> object:
+    if isinstance(value, bool):
+        return "auto" if value else None
+    if value is None or value == "auto":
+        return value
+    if not str(value).isdecimal() or not 0 < int(str(value)) < 1 << 20:
+        raise ValueError("give --stream alone, or with the steps of time in a hop, such as 8")
+    return int(str(value))
+
+
+def _read_class_names(value: object) -> object:
+    if isinstance(value, str | int):
+        value = str(value).split(",")
+    if isinstance(value, list | tuple):
+        return tuple(str(each).strip() for each in value)
+    return () if value is None else value
 
 
 class Training(Model):
@@ -21,18 +42,28 @@ class Training(Model):
     `window` is the readings of one inference. With `normal`, a class's name, the model detects
     whatever differs from that class. `design` is that of an earlier training, which is kept.
     `effort` multiplies the work. The search aims at the share `headroom` of each limit.
+
+    With `stream`, a hop or ``auto``, the module detects events in a stream.
+    `background` names the classes that are no events.
     """
 
     window: Annotated[int, Field(ge=1, le=1 << 20), WHOLE] | None = None
-    normal: Annotated[str, Field(min_length=1, max_length=256)] | None = None
+    normal: _ClassName | None = None
     design: dict[str, JsonValue] | None = None
     effort: Annotated[float, Field(gt=0, le=100)] = 1.0
     seed: Annotated[int, Field(ge=0, lt=1 << 31), WHOLE] = 0
     headroom: Annotated[float, Field(gt=0, le=1)] = 1.0
+    stream: Annotated[Literal["auto"] | Hop | None, BeforeValidator(_read_stream)] = omittable(None)
+    background: Annotated[
+        tuple[_ClassName, ...], Field(max_length=256), BeforeValidator(_read_class_names)
+    ] = omittable(())
 
 
 class TrainingGoal(Model):
-    """What a worker is `asked` to train, for which `target`, and within which limits."""
+    """What a worker is `asked` to train, for which `target`, and within which limits.
+
+    `cycles_per_second` is what a stream may take, if it is to keep up with its sensor.
+    """
 
     asked: Training
     target: CapabilityClass
@@ -40,6 +71,7 @@ class TrainingGoal(Model):
     flash_bytes: int | None = None
     ram_bytes: int | None = None
     cycles: int | None = None
+    cycles_per_second: int | None = omittable(None)
 
 
 class TrainedModel(CodedModel):

@@ -7,6 +7,7 @@ from typing import Literal
 from pydantic import JsonValue
 
 from tinymlaas.contract.base import Model, omittable
+from tinymlaas.contract.front_ends.stream import HeaderDetector
 from tinymlaas.contract.models.evaluation import Interval
 
 
@@ -14,7 +15,8 @@ class TrainingCandidate(Model):
     """A model that the search tried, with its estimated needs on the board.
 
     `score` is its balanced accuracy in cross-validation, or for a detector the AUC against
-    distorted normal windows. It is None if the candidate does not fit the limits.
+    distorted normal windows. For a stream it is the F1 score of the events.
+    It is None if the candidate does not fit the limits.
     """
 
     name: str
@@ -24,6 +26,47 @@ class TrainingCandidate(Model):
     flash_bytes: int
     ram_bytes: int
     chosen: bool = False
+
+
+class EventCounts(Model):
+    """How many `events` of one class a stream had, how many were `found`, and the wrong hits."""
+
+    name: str
+    events: int
+    found: int
+    false_alarms: int
+
+
+class StreamReport(Model):
+    """How a trained detector does on held-out streams.
+
+    Attributes:
+        hop: The steps of time that a call takes: readings, or frames of features.
+        hop_seconds: The time between two calls.
+        detector: The settings in the module's header, with which all figures were measured.
+        background: The classes that the user has named as no events.
+        recorded_seconds: The length of the streams that were played as they were recorded.
+        spliced_seconds: The length of those that were joined from takes.
+        simulated_seconds: The rest that was generated between takes; a part of the spliced time.
+        background_seconds: The time outside the events.
+        classes: The counts for each class of events.
+        found: The share of the events that were found.
+        false_alarms_per_hour: For each hour outside the events; None if there is no such time.
+        repeats: Further hits during events that outlast the window. They are no false alarms.
+    """
+
+    hop: int
+    hop_seconds: float
+    detector: HeaderDetector
+    background: tuple[str, ...] = ()
+    recorded_seconds: float
+    spliced_seconds: float
+    simulated_seconds: float
+    background_seconds: float
+    classes: tuple[EventCounts, ...]
+    found: Interval
+    false_alarms_per_hour: Interval | None
+    repeats: int
 
 
 class TrainingReport(Model):
@@ -37,6 +80,7 @@ class TrainingReport(Model):
     commonest class. `confusion` counts test windows by true class (rows) and answer (columns).
     A detector has `false_alarms`, and an `auc` if there were anomalies to test it with; then
     `normal` is the user's name for the other recordings.
+    A detector of events has only the figures in `stream`, and its windows count hops.
 
     `design` is all that decides the module's code. The recordings had `rate` readings a second,
     and one step of their integers was worth `resolution`. `columns` are their axes' headings,
@@ -65,3 +109,4 @@ class TrainingReport(Model):
     normal: str | None = omittable(None)
     rms: tuple[float, ...] = omittable(())
     held_out: Literal["groups", "files", "parts"] = omittable("groups")
+    stream: StreamReport | None = omittable(None)

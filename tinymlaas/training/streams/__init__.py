@@ -1,0 +1,1 @@
+"""Trains a detector of events in a live signal: `tinymlaas train --stream`."""

@@ -1,0 +1,171 @@
+"""Chooses a detector's window, features and hop, and builds networks that stream cheaply."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Sequence
+from math import log2
+from typing import Any
+
+import numpy as np
+
+from tinymlaas.contract.errors import UsageError
+from tinymlaas.graph import FLOAT, Graph, Tensor, constant
+from tinymlaas.graph.operators import ACTIVATION, FUSED, VALID
+from tinymlaas.samples.readers.whole_data_set import DataSet
+from tinymlaas.training.front_ends import Keys
+from tinymlaas.training.model_files import add_dense
+from tinymlaas.training.request import Design, Request
+from tinymlaas.training.streams.splicing import LASTING_WINDOWS, Event
+
+FAMILY = "stream"
+LOG_OFFSET = 1e-5
+"""Is added to the energy of a mel band before its logarithm is taken."""
+_WIDTHS = (8, 16, 32, 48)
+_LATER_LAYERS = 3
+_HOPS_PER_WINDOW = 24
+_ROOM = 1.4  # a window's length over that of a long event
+_MIN_STEPS = 16
+_MAX_CHOSEN_STEPS = 1024
+_MAX_STEPS = 4096
+_SOUND_SECONDS = (1.0, 2.0)  # the usual and the longest window
+_MOTION_SECONDS = (2.0, 4.0)
+_MIN_SOUND_RATE = 2000
+_FRAME_SECONDS = 0.032
+_FRAME_HOP_SECONDS = 0.02
+_BANDS = 32
+
+
+def readings_per_step(design: Design) -> int:
+    """Return how many readings make one step of the network's input."""
+    return int(design.features["hop"]) if design.features else 1
+
+
+def steps_per_window(design: Design) -> int:
+    """Return the length of the network's input."""
+    return design.window // readings_per_step(design)
+
+
+def readings_per_hop(design: Design) -> int:
+    """Return how many readings a call of the module takes."""
+    return (design.hop or 1) * readings_per_step(design)
+
+
+def has_lasting_class(events: Sequence[Event], window: int) -> bool:
+    """Return whether the usual event of some class outlasts the window."""
+    return any(np.median(each) > LASTING_WINDOWS * window for each in _group_lengths(events))
+
+
+def _group_lengths(events: Sequence[Event]) -> list[list[int]]:
+    lengths = defaultdict[int, list[int]](list)
+    for each in events:
+        lengths[each.label].append(each.active_length)
+    return list(lengths.values())
+
+
+def list_designs(request: Request, data: DataSet, events: Sequence[Event]) -> list[Design]:
+    """Return the designs to try for `data` and its `events`, the cheapest first.
+
+    Raises:
+        UsageError: the window, the hop or the design that the user asks for is not possible.
+    """
+    if (kept := request.design) is not None:
+        if kept.family != FAMILY or kept.hop is None:
+            raise UsageError("the architecture to keep is of another version: train a new one")
+        return [kept]
+    features = _propose_features(data)
+    step = features["hop"] if features else 1
+    if request.window:
+        steps = request.window // step
+    else:
+        wanted = _choose_window(events, data.rate or 1, is_sound=features is not None)
+        steps = int(np.clip(wanted / step, _MIN_STEPS, _MAX_CHOSEN_STEPS))
+    if not _MIN_STEPS <= steps <= _MAX_STEPS:
+        raise UsageError(
+            f"with --stream, --window is {_MIN_STEPS * step:,} to {_MAX_STEPS * step:,} readings"
+        )
+    hop = request.stream if isinstance(request.stream, int) else max(steps // _HOPS_PER_WINDOW, 1)
+    if hop > steps // 2:
+        raise UsageError(
+            f"--stream {hop} would skip events, since the window has {steps:,} "
+            f"{'frames' if features else 'readings'}: give at most {steps // 2:,}, or no number"
+        )
+    return [
+        Design(
+            window=steps * step,
+            axes=data.recordings[0].readings.shape[1],
+            outputs=len(data.classes),
+            features=features,
+            family=FAMILY,
+            size=width,
+            int8=True,
+            hop=hop,
+        )
+        for width in _WIDTHS
+    ]
+
+
+def _choose_window(events: Sequence[Event], rate: float, *, is_sound: bool) -> float:
+    """Return the readings that hold nearly every event, except those of lasting classes."""
+    usual, longest = (rate * each for each in (_SOUND_SECONDS if is_sound else _MOTION_SECONDS))
+    brief = [each for each in _group_lengths(events) if np.median(each) <= longest]
+    wanted = max((_ROOM * float(np.quantile(each, 0.9)) for each in brief), default=usual)
+    # The soft start and end of a word lie outside its active part.
+    return min(max(wanted, usual if is_sound else 0), longest)
+
+
+def _propose_features(data: DataSet) -> Keys | None:
+    """Return a log-mel front end for sounds; the network takes other readings as they are."""
+    rate = data.rate or 0
+    if not data.is_audio or rate < _MIN_SOUND_RATE or data.recordings[0].readings.shape[1] > 1:
+        return None
+    frame = min(2 ** round(log2(rate * _FRAME_SECONDS)), 1024)
+    return {
+        "kind": "log-mel",
+        "like": "tf.signal",
+        "sample_rate": rate,
+        "window": frame,
+        "fft": frame,
+        "hop": min(round(rate * _FRAME_HOP_SECONDS), frame),
+        "bands": min(frame // 8, _BANDS),
+        "low": 60,
+        "high": rate / 2,
+        "power": 2,
+        "log_offset": LOG_OFFSET,
+        "continuous": True,
+    }
+
+
+def build_graph(design: Design, channels: int, random: np.random.Generator) -> Graph:
+    """Return an untrained network: convolutions along time, their maxima, and a dense layer.
+
+    Nothing is padded, and the only stride divides the hop. So a hop computes only the newest
+    results of each convolution.
+    """
+    steps = steps_per_window(design)
+    graph = Graph([Tensor((1, steps, channels))])
+
+    def add_convolution(x: Tensor, taps: int, stride: int = 1, dilation: int = 1) -> Tensor:
+        weights = constant(random.standard_normal((design.size, taps, 1, x.shape[3]), FLOAT))
+        bias = constant(np.zeros(design.size))
+        length = (x.shape[1] - (taps - 1) * dilation - 1) // stride + 1
+        options: dict[str, Any] = {"padding": VALID, FUSED: ACTIVATION["RELU"]}
+        options |= {"stride_h": stride, "stride_w": 1}
+        options |= {"dilation_h_factor": dilation, "dilation_w_factor": 1}
+        return graph.add("CONV_2D", x, weights, bias, shape=(1, length, 1, design.size), **options)
+
+    longest = max(steps // _MIN_STEPS, 1)
+    stride = max(each for each in range(1, longest + 1) if (design.hop or 1) % each == 0)
+    x = graph.reshape(graph.inputs[0], (1, steps, 1, channels))
+    # With the remainder among the taps, the last result ends at the newest reading.
+    x = add_convolution(x, max(2 * stride + steps % stride, 3), stride)
+    reach = x.shape[1] // 5
+    taps = min(reach + 1, 5)
+    for _ in range(_LATER_LAYERS):
+        x = add_convolution(x, taps, dilation=reach // (taps - 1))
+    pool = {"filter_height": x.shape[1], "filter_width": 1, "stride_h": 1, "stride_w": 1}
+    x = graph.add("MAX_POOL_2D", x, shape=(1, 1, 1, design.size), padding=VALID, **pool)
+    weights = random.standard_normal((design.outputs, design.size), FLOAT)
+    logits = add_dense(graph, x, weights, np.zeros(design.outputs))
+    graph.outputs = [graph.add("SOFTMAX", logits, beta=1.0)]
+    return graph

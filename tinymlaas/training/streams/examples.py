@@ -1,0 +1,189 @@
+"""Draws training windows from streams, at any shift and with other speed, gain and noise.
+
+Sounds are varied as log-mel frames, so that their features are computed only once.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+import numpy as np
+
+from tinymlaas.compression.divergence import Term
+from tinymlaas.graph import FLOAT
+from tinymlaas.models.arrays import Array
+from tinymlaas.training.front_ends import compute_inputs
+from tinymlaas.training.model_files import Scaler
+from tinymlaas.training.request import Design
+from tinymlaas.training.streams.designs import LOG_OFFSET, readings_per_step, steps_per_window
+from tinymlaas.training.streams.recordings import BACKGROUND
+from tinymlaas.training.streams.splicing import LASTING_WINDOWS, Stream
+
+UNCLEAR = -1
+"""The label of a window for which either answer is acceptable."""
+_WHOLE_SHARE = 0.95  # of an event: a window with so much of it must report it
+_PART_SHARE = 0.55  # a window with less must not
+_BACKGROUND_SHARE = 0.6  # of the drawn windows
+_REST_SHARE = 0.03
+_LABEL_SMOOTHING = 0.02
+_TYPICAL_WINDOWS = 256
+_NOISE_WINDOWS = 32
+_MAX_LOG_SPEED = 0.18
+_MAX_BAND_SHIFT = 1.5
+_SOUND_GAIN_DB = (-15, 8)
+_NOISE_DB = (-40, -3)  # relative to a window's mean energy
+_OTHER_SOUND_DB = (-35, -10)
+_MASKED_BANDS = 5
+
+
+def label_windows(stream: Stream, design: Design) -> Array:
+    """Return the class of the window that starts at each step of `stream`, or `UNCLEAR`."""
+    steps = steps_per_window(design)
+    step = readings_per_step(design)
+    labels = np.full(len(stream.values), BACKGROUND, np.int16)
+    for event in stream.events:
+        start = event.active_start // step
+        end = max(event.active_end // step, start + 1)
+        firsts = np.arange(max(start - steps, 0), end)
+        seen = np.minimum(firsts + steps, end) - np.maximum(firsts, start)
+        share = seen / min(end - start, steps)
+        is_lasting = end - start > LASTING_WINDOWS * steps
+        part, whole = (0.25, 0.6) if is_lasting else (_PART_SHARE, _WHOLE_SHARE)
+        labels[firsts[(share > part) & (labels[firsts] == BACKGROUND)]] = UNCLEAR
+        labels[firsts[share >= whole]] = event.label
+    # A window that lies mostly in a margin shows what nobody has recorded.
+    labels[: steps // 2] = UNCLEAR
+    labels[-(steps * 3 // 2) :] = UNCLEAR
+    return labels
+
+
+class Examples:
+    """An endless source of varied windows; all classes of events are drawn equally often.
+
+    Attributes:
+        typical: Some varied windows, to calibrate the quantiser with.
+        scaler: Scales the windows that `draw` returns.
+        inputs: The `typical` windows as the network takes them.
+    """
+
+    def __init__(
+        self,
+        streams: Sequence[Stream],
+        design: Design,
+        random: np.random.Generator,
+        *,
+        are_brief: bool,
+        scaler: Scaler | None = None,
+    ) -> None:
+        """Label all windows of `streams`.
+
+        Speed and pitch are varied, and rest is simulated, only if the events `are_brief`. Lasting
+        classes, such as a motor's speeds or a body's postures, may differ in nothing else.
+        """
+        self._random = random
+        self._are_brief = are_brief
+        self._is_sound = design.features is not None
+        self._steps = steps_per_window(design)
+        self._values = np.concatenate([each.values for each in streams])
+        labels = np.concatenate([label_windows(each, design) for each in streams])
+        self._starts = [np.flatnonzero(labels == each) for each in range(design.outputs)]
+        shares = np.full(design.outputs, (1 - _BACKGROUND_SHARE) / (design.outputs - 1))
+        shares[BACKGROUND] = _BACKGROUND_SHARE
+        shares *= [len(each) > 0 for each in self._starts]
+        self._shares = shares / shares.sum()
+        self._answers = np.eye(design.outputs, dtype=FLOAT) * (1 - _LABEL_SMOOTHING)
+        self._answers += _LABEL_SMOOTHING / design.outputs
+        noise = random.standard_normal((_NOISE_WINDOWS, design.window, design.axes), FLOAT)
+        if self._is_sound:
+            self._values = np.maximum(np.exp(self._values) - LOG_OFFSET, 0)
+            noise = np.exp(compute_inputs(design.features, 0.1 * noise))
+            self._noise = noise / noise.mean(axis=(0, 1))
+        else:
+            windows = self._cut_windows(self._draw_starts(_TYPICAL_WINDOWS)[0])
+            self._spread = windows.std(axis=1).mean(axis=0)
+            self._noise = noise
+        self.typical = self._draw_windows(_TYPICAL_WINDOWS)[0]
+        self.scaler = scaler or Scaler.fit(self.typical)
+        self.inputs = [self.scaler.apply(self.typical)[:, None]]
+
+    def draw(
+        self, terms: Sequence[Term], count: int, generator: np.random.Generator
+    ) -> list[Array]:
+        """Return `count` scaled windows, and the probabilities that the network should give."""
+        x, labels = self._draw_windows(count)
+        return [self.scaler.apply(x, int8=True)[:, None], self._answers[labels, None]]
+
+    def _draw_starts(self, count: int) -> tuple[Array, Array]:
+        labels = self._random.choice(len(self._shares), count, p=self._shares)
+        starts = np.zeros(count, int)
+        for label in np.unique(labels):
+            rows = labels == label
+            starts[rows] = self._random.choice(self._starts[label], rows.sum())
+        return starts, labels
+
+    def _draw_windows(self, count: int) -> tuple[Array, Array]:
+        starts, labels = self._draw_starts(count)
+        at_rest = self._are_brief & (self._random.random(count) < _REST_SHARE)
+        labels[at_rest] = BACKGROUND
+        vary = self._vary_sound if self._is_sound else self._vary_motion
+        return vary(self._cut_windows(starts), at_rest), labels
+
+    def _cut_windows(self, starts: Array) -> Array:
+        """Return the windows at `starts`, each half of which is played at a speed of its own."""
+        most = _MAX_LOG_SPEED if self._are_brief else 0
+        speeds = np.exp(self._uniform(-most, most, len(starts), 2))
+        offsets = np.arange(self._steps) - self._steps // 2
+        offsets = np.rint(offsets * speeds[:, (offsets > 0).astype(int)]).astype(int)
+        return self._values.take(starts[:, None] + self._steps // 2 + offsets, axis=0, mode="clip")
+
+    def _uniform(self, low: float, high: float, *shape: int) -> Array:
+        return low + (high - low) * self._random.random(shape, FLOAT)
+
+    def _draw_noise(self, count: int) -> Array:
+        rows = self._noise.reshape(-1, self._noise.shape[2])
+        return rows.take(self._random.integers(len(rows), size=(count, self._steps)), axis=0)
+
+    def _vary_motion(self, x: Array, at_rest: Array) -> Array:
+        """Vary the strength of the movements, the sensor's attitude, its offset and its noise."""
+        count, _, axes = x.shape
+        x[at_rest] = x[at_rest, :1]
+        mean = x.mean(axis=1, keepdims=True)
+        strength = 1.0 if self._are_brief else 0.3
+        gains = np.exp(strength * self._uniform(-0.35, 0.35, count, 1, 1))
+        leaks = strength * self._uniform(-0.4, 0.4, count, axes, axes) / axes**0.5
+        varied = (x - mean) / np.maximum(self._spread, 1e-30)
+        varied = varied @ (gains * (np.eye(axes, dtype=FLOAT) + leaks))
+        varied += strength * self._uniform(-0.7, 0.7, count, 1, axes)
+        varied += strength * self._uniform(0, 0.5, count, 1, 1) ** 2 * self._draw_noise(count)
+        return np.asarray(mean + varied * self._spread)
+
+    def _vary_sound(self, x: Array, at_rest: Array) -> Array:
+        """Vary the voice, microphone, loudness and noise of mel energies; return the logarithms."""
+        count, _, bands = x.shape
+        level = x.mean(axis=(1, 2), keepdims=True)
+        x[at_rest] = 0
+        if self._are_brief:
+            shifts = self._uniform(-_MAX_BAND_SHIFT, _MAX_BAND_SHIFT, count, 1, 1)
+            places = np.arange(bands, dtype=FLOAT)
+            sources = (places + shifts).clip(0, bands - 1)
+            x = x @ np.maximum(1 - np.abs(places[:, None] - sources), 0)
+        colours = self._draw_curves(count, bands, 3.0)
+        colours *= level / colours.mean(axis=2, keepdims=True)
+        x += self._draw_noise(count) * (colours * self._draw_gains(_NOISE_DB, count, chance=0.7))
+        if len(self._starts[BACKGROUND]):
+            other = self._cut_windows(self._random.choice(self._starts[BACKGROUND], count))
+            factors = level / (other.mean(axis=(1, 2), keepdims=True) + LOG_OFFSET)
+            x += other * (factors * self._draw_gains(_OTHER_SOUND_DB, count, chance=0.3))
+        x *= self._draw_curves(count, bands, 1.2) * self._draw_gains(_SOUND_GAIN_DB, count)
+        return np.asarray(np.log(x + LOG_OFFSET))
+
+    def _draw_gains(self, decibels: tuple[int, int], count: int, chance: float = 1.0) -> Array:
+        """Return factors of energy within `decibels` with that `chance`, and otherwise 0."""
+        gains = 10 ** (self._uniform(decibels[0], decibels[1], count, 1, 1) / 10)
+        return np.asarray(gains * (self._random.random(gains.shape) < chance))
+
+    def _draw_curves(self, count: int, bands: int, depth: float) -> Array:
+        """Return smooth random frequency responses, as [count, 1, bands]."""
+        orders = np.arange(1, 5, dtype=FLOAT)[:, None]
+        waves = np.cos(orders * np.linspace(0, np.pi, bands, dtype=FLOAT)) / orders
+        return np.asarray(np.exp(self._uniform(-depth, depth, count, len(orders)) @ waves)[:, None])

@@ -1,0 +1,169 @@
+"""Plays streams to a model, chooses its detector's settings, and counts events and false alarms.
+
+Hits are found and matched by the code of `tinymlaas detect`.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass
+
+import numpy as np
+from numpy.lib.stride_tricks import sliding_window_view
+
+from tinymlaas.contract.front_ends.stream import MAX_SMOOTHED, HeaderDetector
+from tinymlaas.contract.module.training_report import EventCounts, StreamReport
+from tinymlaas.evaluate import intervals
+from tinymlaas.evaluate.events import HitMatcher, LabelledClip, LabelledEvent
+from tinymlaas.evaluate.hits import SmoothedScores, StreamScores
+from tinymlaas.models.arrays import Array
+from tinymlaas.training.request import Design
+from tinymlaas.training.streams.designs import readings_per_hop, steps_per_window
+from tinymlaas.training.streams.recordings import BACKGROUND, BACKGROUND_NAME
+from tinymlaas.training.streams.splicing import LASTING_WINDOWS, Stream
+
+_MIN_TOLERANCE_SECONDS = 1.0
+_FALSE_ALARM_COST = 2  # misses
+_THRESHOLDS = np.arange(30, 98, 2) / 100
+_USUAL_THRESHOLD = 0.8
+_NEIGHBOURS = np.array([1, 2, 3, 4, 3, 2, 1]) / 16
+# Shares of a window. Of equally good ones the first is taken.
+_SMOOTHINGS = (0.16, 0.25, 0.08)
+_PAUSES = (0.6, 0.8, 0.4, 1.0)
+
+
+@dataclass(frozen=True)
+class Tally:
+    """Whether each event `is_found`, the class of each false alarm, and the number of `repeats`."""
+
+    is_found: Array
+    false_alarms: Array
+    repeats: int
+
+    @property
+    def cost(self) -> int:
+        """The misses, and the false alarms by their weight."""
+        return int((~self.is_found).sum()) + _FALSE_ALARM_COST * len(self.false_alarms)
+
+    @property
+    def f1(self) -> float:
+        """The harmonic mean of the events' recall and the hits' precision."""
+        found = int(self.is_found.sum())
+        return 2 * found / max(found + len(self.is_found) + len(self.false_alarms), 1)
+
+
+class Playback:
+    """A model's scores for each hop of some streams."""
+
+    def __init__(
+        self, run: Callable[[Array], Array], streams: Sequence[Stream], design: Design, rate: float
+    ) -> None:
+        """Score the `streams` with `run`, which takes windows as [count, steps, channels]."""
+        self._streams = streams
+        self._rate = rate
+        self._hop = design.hop or 1
+        hop_readings = readings_per_hop(design)
+        self._hops_per_window = design.window / hop_readings
+        scores = []
+        lasting = []
+        clips = []
+        for stream in streams:
+            # The margin is one window, so the first hop is that of the first recorded readings.
+            windows = sliding_window_view(stream.values, steps_per_window(design), axis=0)
+            scores.append(run(windows[self._hop :: self._hop].transpose(0, 2, 1)))
+            events = [each.shift(-stream.margin) for each in stream.events]
+            marks = [LabelledEvent(x.start / rate, x.end / rate, x.label) for x in events]
+            clips.append(LabelledClip("", stream.length / rate, marks))
+            lasting.append(np.zeros(scores[-1].shape, bool))
+            for each in events:
+                if each.active_length > LASTING_WINDOWS * design.window:
+                    last = (each.end + design.window) // hop_readings
+                    lasting[-1][each.start // hop_readings : last, each.label] = True
+        starts = np.cumsum([0, *map(len, scores[:-1])])
+        self._scores = StreamScores(np.concatenate(scores), starts)
+        self._is_lasting = np.concatenate(lasting)
+        tolerance = max(_MIN_TOLERANCE_SECONDS, design.window / rate)
+        self._matcher = HitMatcher(clips, self._scores, hop_readings / rate, tolerance)
+
+    def count(self, detector: HeaderDetector) -> Tally:
+        """Return what a detector with these settings finds."""
+        smoothed = SmoothedScores(self._scores, detector.smooth, [BACKGROUND])
+        return self._count(smoothed, detector.threshold, detector.pause)
+
+    def _count(self, smoothed: SmoothedScores, threshold: float, pause: int) -> Tally:
+        matches = self._matcher.match_hits(smoothed, smoothed.find_hits(threshold, pause))
+        is_found = matches.found_by >= 0
+        others = np.delete(matches.hits, matches.found_by[is_found])
+        is_repeat = self._is_lasting[others, smoothed.best[others]]
+        return Tally(is_found, smoothed.best[others[~is_repeat]], int(is_repeat.sum()))
+
+    def choose_detector(self) -> HeaderDetector:
+        """Return the settings with the lowest cost, averaged over neighbouring thresholds.
+
+        The average avoids a threshold that is good by luck. Few recordings show few of the false
+        alarms that a device will meet, so a tie goes to a strict threshold.
+        """
+        options = []
+        for smooth in self._to_hops(_SMOOTHINGS):
+            smoothed = SmoothedScores(self._scores, min(smooth, MAX_SMOOTHED), [BACKGROUND])
+            for pause in self._to_hops(_PAUSES):
+                counted = [self._count(smoothed, each, pause).cost for each in _THRESHOLDS]
+                padded = np.pad(counted, len(_NEIGHBOURS) // 2, "edge")
+                costs = np.convolve(padded, _NEIGHBOURS, "valid")
+                costs += np.abs(_THRESHOLDS - _USUAL_THRESHOLD)
+                detector = HeaderDetector(
+                    threshold=float(_THRESHOLDS[costs.argmin()]),
+                    smooth=smoothed.smooth,
+                    pause=pause,
+                    ignore=(BACKGROUND_NAME,),
+                )
+                options.append((costs.min(), detector))
+        return min(options, key=lambda each: each[0])[1]
+
+    def _to_hops(self, shares: Sequence[float]) -> list[int]:
+        return list(dict.fromkeys(max(round(x * self._hops_per_window), 1) for x in shares))
+
+    def report(self, detector: HeaderDetector, classes: Sequence[str]) -> StreamReport:
+        """Return the figures of a detector with these settings."""
+        tally = self.count(detector)
+        streams = self._streams
+        labels = np.array([event.label for each in streams for event in each.events])
+        counts = tuple(
+            EventCounts(
+                name=name,
+                events=int((labels == at).sum()),
+                found=int(tally.is_found[labels == at].sum()),
+                false_alarms=int((tally.false_alarms == at).sum()),
+            )
+            for at, name in enumerate(classes)
+            if at != BACKGROUND
+        )
+        hours = self._matcher.background_hours
+        return StreamReport(
+            hop=self._hop,
+            hop_seconds=self._matcher.hop_seconds,
+            detector=detector,
+            recorded_seconds=sum(x.length for x in streams if x.is_recorded) / self._rate,
+            spliced_seconds=sum(x.length for x in streams if not x.is_recorded) / self._rate,
+            simulated_seconds=sum(x.simulated for x in streams) / self._rate,
+            background_seconds=self._matcher.background,
+            classes=counts,
+            found=intervals.wilson(int(tally.is_found.sum()), len(labels)),
+            false_alarms_per_hour=intervals.rate(len(tally.false_alarms), hours) if hours else None,
+            repeats=tally.repeats,
+        )
+
+
+def has_learnt(report: StreamReport, window_seconds: float) -> bool:
+    """Return whether most hits are surely right, and the mean recall is surely above chance."""
+    found = sum(each.found for each in report.classes)
+    false_alarms = sum(each.false_alarms for each in report.classes)
+    if not found or intervals.wilson(found, found + false_alarms).low <= 0.5:
+        return False
+    recalls = [(x.found / x.events, float(x.events)) for x in report.classes if x.events]
+    if len(recalls) == 1:  # a single class has only the background to be told from
+        windows = max(report.background_seconds / window_seconds, 1)
+        recalls.append((max(1 - false_alarms / windows, 0), windows))
+    mean = sum(recall for recall, _ in recalls) / len(recalls)
+    count = len(recalls) ** 2 / sum(1 / size for _, size in recalls)  # Kish's effective size
+    return intervals.wilson(mean * count, count).low > 1 / len(recalls)

@@ -1,0 +1,264 @@
+"""Chooses a detector's network and settings on validation streams, then trains and tests it."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+from dataclasses import asdict, dataclass, replace
+from math import sqrt
+
+import numpy as np
+from threadpoolctl import threadpool_limits
+
+from tinymlaas.compression import distillation, initialisation, network
+from tinymlaas.compression.divergence import Term
+from tinymlaas.contract.codes import Code
+from tinymlaas.contract.errors import DoesNotFit, UsageError
+from tinymlaas.contract.front_ends.stream import HeaderDetector
+from tinymlaas.contract.models.evaluation import Meaning
+from tinymlaas.contract.module.training_report import TrainingCandidate, TrainingReport
+from tinymlaas.models.arrays import Array
+from tinymlaas.samples.readers.whole_data_set import DataSet
+from tinymlaas.training.front_ends import compute_inputs, to_module_input
+from tinymlaas.training.model_files import (
+    ModelFile,
+    Needs,
+    complete_graph,
+    estimate_needs,
+    has_fpu,
+    list_excesses,
+    run_graph,
+    write_graph,
+)
+from tinymlaas.training.networks import DISTILLATION_TEMPERATURE
+from tinymlaas.training.request import Design, Progress, Request, Result, Samples
+from tinymlaas.training.streams import designs
+from tinymlaas.training.streams.examples import Examples
+from tinymlaas.training.streams.judging import Playback, Tally, has_learnt
+from tinymlaas.training.streams.recordings import (
+    BACKGROUND,
+    hold_out,
+    is_continuous,
+    list_classes,
+    split_for_stream,
+)
+from tinymlaas.training.streams.splicing import Stream, find_events, make_streams
+
+_TRIAL_STEPS = 400
+_FINAL_STEPS = 1600
+_MIN_STEPS = 100
+_MIN_SPLICED_WINDOWS = 600  # a smaller data set is spliced in several orders
+_MAX_ORDERS = 10
+_VERIFIED_WINDOWS = 3
+_SILENT_AT_REST = (
+    "The detector has learnt only a simulated rest. It should be silent while nothing happens, but "
+    "will take other movements or sounds for events, which its figures do not show."
+)
+_REPORTS_AT_REST = "At rest, the detector will keep reporting one of its classes."
+
+
+@dataclass(frozen=True)
+class _Trial:
+    """A briefly trained `model`, with its best `detector` and that one's `tally` in validation."""
+
+    design: Design
+    model: network.Network
+    detector: HeaderDetector
+    tally: Tally
+
+
+class _Search:
+    """Trains and compares networks on the training recordings; it never sees the test."""
+
+    def __init__(self, request: Request, data: DataSet, progress: Progress) -> None:
+        self._request = request
+        self._progress = progress
+        self._rate = data.rate or 1.0
+        self._random = np.random.default_rng(request.seed)
+        events = [event for each in data.recordings for event in find_events(each)]
+        self._designs = designs.list_designs(request, data, events)
+        first = self._designs[0]  # the others differ only in their width
+        self.are_brief = not designs.has_lasting_class(events, first.window)
+        self.candidates: list[TrainingCandidate] = []
+        try:
+            parts = hold_out(request, data)
+            sides = (parts.training, parts.test)
+        except UsageError:  # too few to divide again; the test still judges the result
+            sides = (data, data)
+        progress("splicing streams", 0.0)
+        windows = sum(len(each.readings) for each in data.recordings) / first.window
+        orders = int(np.clip(_MIN_SPLICED_WINDOWS / windows, 1, _MAX_ORDERS))
+        orders = 1 if all(map(is_continuous, data.recordings)) else orders
+        fitted, self._validation = (self._splice(each, orders) for each in sides)
+        self.streams = [*fitted, *self._validation]
+        self._examples = Examples(fitted, first, self._random, are_brief=self.are_brief)
+
+    def _splice(self, data: DataSet, orders: int) -> list[Stream]:
+        design = self._designs[0]
+        streams = []
+        for _ in range(orders):
+            spliced = make_streams(
+                data, design.window, self._random, rests=self.are_brief, for_training=True
+            )
+            streams += _compute_features(spliced, design)
+        return streams
+
+    def choose(self) -> _Trial:
+        """Return the narrowest network whose cost is within a standard error of the lowest.
+
+        Raises:
+            DoesNotFit: even the narrowest breaks a limit.
+        """
+        trials: list[_Trial] = []
+        for at, design in enumerate(self._designs):
+            self._progress(f"trying {design.name}", 0.15 + 0.35 * at / len(self._designs))
+            model = self._initialise(design)
+            needs = estimate_needs(self._write(model), design, self._request)
+            excesses = self._list_excesses(design, needs)
+            if excesses and not trials:
+                raise DoesNotFit(
+                    f"no detector meets the limits: the smallest, {design.name}, needs "
+                    f"{' and '.join(excesses)}; raise them, or give fewer axes or a lower rate"
+                )
+            score = None
+            if not excesses:
+                trials.append(self._validate(design, self._fit(model, _TRIAL_STEPS)))
+                score = round(trials[-1].tally.f1, 4)
+            self.candidates.append(
+                TrainingCandidate(
+                    name=design.name, window=design.window, score=score, **asdict(needs)
+                )
+            )
+            if excesses or not trials[-1].tally.cost:  # no wider network can win
+                break
+        lowest = min(each.tally.cost for each in trials)
+        return next(each for each in trials if each.tally.cost <= lowest + sqrt(lowest))
+
+    def finish(self, trial: _Trial) -> ModelFile:
+        """Train the network of `trial` further, on the validation streams too."""
+        self._examples = Examples(
+            self.streams,
+            trial.design,
+            self._random,
+            are_brief=self.are_brief,
+            scaler=self._examples.scaler,
+        )
+        steps = _FINAL_STEPS if trial.tally.cost else 2 * _TRIAL_STEPS
+        return self._write(self._fit(trial.model, steps, stage=f"training {trial.design.name}"))
+
+    def _list_excesses(self, design: Design, needs: Needs) -> list[str]:
+        request = self._request
+        if request.design is not None:  # it has been built before
+            return []
+        if request.max_cycles_per_second:
+            hop_seconds = designs.readings_per_hop(design) / self._rate
+            in_time = int(request.max_cycles_per_second * hop_seconds)
+            request = replace(request, max_cycles=min(request.max_cycles or in_time, in_time))
+        return [text for _, text in list_excesses(needs, request)]
+
+    def _initialise(self, design: Design) -> network.Network:
+        channels = self._examples.typical.shape[2]
+        model = network.from_graph(designs.build_graph(design, channels, self._random))
+        return initialisation.standardise(model, self._examples.inputs, [np.zeros(0)])
+
+    def _fit(self, model: network.Network, usual_steps: int, stage: str = "") -> network.Network:
+        steps = max(round(self._request.effort * usual_steps), _MIN_STEPS)
+
+        def report(step: int) -> None:
+            if stage:
+                self._progress(stage, 0.5 + 0.4 * step / steps)
+
+        # Labels need no softening, so the head undoes that of distillation.
+        term = Term(replace(model.heads[0], beta=DISTILLATION_TEMPERATURE))
+        return distillation.distil_student(
+            self._examples,
+            model,
+            [(term, term)],
+            steps,
+            report,
+            rate=distillation.NEW_RATE,
+            batch_size=distillation.NEW_BATCH,
+        )
+
+    def _validate(self, design: Design, model: network.Network) -> _Trial:
+        examples = self._examples
+        graph = complete_graph(network.to_graph(model)[0], examples.scaler, examples.typical)
+        played = Playback(lambda x: run_graph(graph, x), self._validation, design, self._rate)
+        detector = played.choose_detector()
+        return _Trial(design, model, detector, played.count(detector))
+
+    def _write(self, model: network.Network) -> ModelFile:
+        examples = self._examples
+        return write_graph(network.to_graph(model)[0], examples.scaler, examples.typical)
+
+
+def _compute_features(streams: Iterable[Stream], design: Design) -> list[Stream]:
+    return [replace(x, values=compute_inputs(design.features, x.values[None])[0]) for x in streams]
+
+
+def _cut_hops(streams: Iterable[Stream], design: Design) -> Array:
+    """Return the module's inputs around the first event, on which the module is verified."""
+    stream = next(each for each in streams if each.events)
+    start = stream.events[0].active_start - design.window
+    readings = stream.values[start : start + _VERIFIED_WINDOWS * design.window]
+    hop = designs.readings_per_hop(design)
+    hops = readings[: len(readings) // hop * hop].reshape(-1, hop, design.axes)
+    return to_module_input(design.features, hops)
+
+
+def _count_hops(streams: Sequence[Stream], design: Design) -> int:
+    return sum(each.length for each in streams) // designs.readings_per_hop(design)
+
+
+def train_detector(request: Request, progress: Progress = lambda what, share: None) -> Result:
+    """Return a model that streams, its detector's settings, and their figures on held-out streams.
+
+    Raises:
+        UsageError: nothing can be learnt from the recordings; see `split_for_stream`.
+        DoesNotFit: no model meets the limits.
+    """
+    parts = split_for_stream(request)
+    with threadpool_limits(1):  # the order of sums, and so the result, depends on the threads
+        search = _Search(request, parts.training, progress)
+        chosen = search.choose()
+        file = search.finish(chosen)
+    progress("testing", 0.9)
+    design = on_board = chosen.design
+    if design.features is not None and not has_fpu(request.target):
+        on_board = design.model_copy(update={"features": design.features | {"arithmetic": "fixed"}})
+    random = np.random.default_rng(request.seed)
+    streams = list(
+        make_streams(parts.test, design.window, random, rests=search.are_brief, for_training=False)
+    )
+    rate = request.data.rate or 1.0
+    played = Playback(file.run, _compute_features(streams, on_board), design, rate)
+    figures = played.report(chosen.detector, parts.training.classes)
+    report = TrainingReport(
+        candidates=tuple(
+            each.model_copy(update={"chosen": each.name == design.name})
+            for each in search.candidates
+        ),
+        training_windows=_count_hops(search.streams, design),
+        training_groups=len(parts.training.groups),
+        test_windows=_count_hops(streams, design),
+        test_groups=len(parts.test.groups),
+        learnt=has_learnt(figures, design.window / rate),
+        stream=figures.model_copy(update={"background": request.background}),
+    )
+    notes = list(parts.notes)
+    if BACKGROUND not in list_classes(parts.training):
+        outcome = _SILENT_AT_REST if search.are_brief else _REPORTS_AT_REST
+        notes.append(Code.NO_BACKGROUND(outcome=outcome))
+    hops = _cut_hops(streams, design)
+    unlabelled = np.zeros(len(hops), int)
+    return Result(
+        model=file.data,
+        format=file.format,
+        features=design.features,
+        classes=parts.training.classes,
+        meaning=Meaning.PROBABILITIES,
+        threshold=chosen.detector.threshold,
+        design=design,
+        report=report,
+        test=Samples(hops, labels=unlabelled, groups=unlabelled),
+        notes=tuple(notes),
+    )

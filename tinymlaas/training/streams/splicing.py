@@ -1,0 +1,161 @@
+"""Finds the event in each take, and joins takes into streams such as a device would see."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass
+from itertools import pairwise
+from typing import NamedTuple
+
+import numpy as np
+
+from tinymlaas.models.arrays import Array
+from tinymlaas.samples.readers.recording_reader import Recording
+from tinymlaas.samples.readers.whole_data_set import DataSet
+from tinymlaas.training.streams.recordings import (
+    BACKGROUND,
+    cut_recording,
+    find_runs,
+    is_continuous,
+)
+
+LASTING_WINDOWS = 1.5
+"""An event that is longer than so many windows is a lasting one, such as walking."""
+_ENVELOPE_BLOCKS = 50
+_MIN_BLOCK_READINGS = 4
+_MIN_CONTRAST = 2.5  # of a take's most active block over its quiet ones, if it has a pause at all
+_TAKES_PER_STREAM = 100
+_MAX_BACKGROUND_WINDOWS = 3  # in one piece, so that a joint is no sign of an event
+
+
+class Event(NamedTuple):
+    """An event of the class `label`. All positions count readings.
+
+    `start` and `end` are as the user has marked or cut it. The signal is active between
+    `active_start` and `active_end`.
+    """
+
+    label: int
+    start: int
+    end: int
+    active_start: int
+    active_end: int
+
+    @property
+    def active_length(self) -> int:
+        """The readings of the active part."""
+        return self.active_end - self.active_start
+
+    def shift(self, readings: int) -> Event:
+        """Return the same event so many `readings` later."""
+        return Event(self.label, *(position + readings for position in self[1:]))
+
+
+@dataclass(frozen=True)
+class Stream:
+    """A signal with its events.
+
+    Attributes:
+        values: The readings as [time, axes], or frames of their features.
+        events: In the order of time.
+        length: The readings, without those of the `margin`.
+        margin: The readings of rest at each end, which fill the window and let the last event out.
+        is_recorded: Whether it was recorded in one piece.
+        simulated: The readings of rest between its takes.
+    """
+
+    values: Array
+    events: Sequence[Event]
+    length: int
+    margin: int
+    is_recorded: bool
+    simulated: int
+
+
+def find_events(recording: Recording) -> list[Event]:
+    """Return the events that a log's labels mark, or the one that a take holds."""
+    runs = [run for run in find_runs(recording) if run[2] != BACKGROUND]
+    if is_continuous(recording):
+        return [Event(label, start, end, start, end) for start, end, label in runs]
+    return [Event(label, 0, end, *_find_active_part(recording.readings)) for _, end, label in runs]
+
+
+def _find_active_part(readings: Array) -> tuple[int, int]:
+    """Return where a take's signal changes clearly more than in its quiet parts."""
+    block = max(len(readings) // _ENVELOPE_BLOCKS, _MIN_BLOCK_READINGS)
+    count = (len(readings) - 1) // block
+    if not count:
+        return 0, len(readings)
+    changes = np.abs(np.diff(readings[: count * block + 1], axis=0))
+    by_axis = changes.reshape(count, block, -1).mean(axis=1)
+    envelope = (by_axis / np.maximum(by_axis.mean(axis=0), 1e-30)).sum(axis=1)
+    floor = np.sort(envelope)[count // 5]
+    if envelope.max() <= _MIN_CONTRAST * floor:
+        return 0, len(readings)
+    activity = np.maximum(envelope - floor - 0.1 * (envelope.max() - floor), 0).cumsum()
+    first, last = np.searchsorted(activity / activity[-1], (0.02, 0.98)).tolist()
+    return first * block, (last + 1) * block
+
+
+def make_streams(
+    data: DataSet, window: int, random: np.random.Generator, *, rests: bool, for_training: bool
+) -> Iterator[Stream]:
+    """Yield streams that hold each recording once: logs as they are, and takes in random order.
+
+    With `rests`, a sensor at rest is simulated between some takes. For a test that is done only
+    between two events, since more rest would flatter the rate of false alarms.
+    """
+    takes = []
+    for each in data.recordings:
+        if is_continuous(each):
+            yield _join([each], [0], window, is_audio=data.is_audio)
+        elif _is_event(each):
+            takes.append(each)
+        else:
+            count = -(-len(each.readings) // (_MAX_BACKGROUND_WINDOWS * window))
+            edges = np.linspace(0, len(each.readings), count + 1).astype(int).tolist()
+            takes += [cut_recording(each, start, end) for start, end in pairwise(edges)]
+    takes = [takes[at] for at in random.permutation(len(takes))]
+    for first in range(0, len(takes), _TAKES_PER_STREAM):
+        some = takes[first : first + _TAKES_PER_STREAM]
+        chances = [
+            0.4 if for_training else 0.7 * (_is_event(before) and _is_event(after))
+            for before, after in pairwise(some)
+        ]
+        has_gap = rests & (random.random(len(chances)) < chances)
+        gaps = has_gap * random.integers(window // 4, window * 5 // 4, len(chances))
+        yield _join(some, [0, *gaps.tolist()], window, is_audio=data.is_audio)
+
+
+def _is_event(take: Recording) -> bool:
+    return find_runs(take)[0][2] != BACKGROUND
+
+
+def _join(
+    takes: Sequence[Recording], gaps: Sequence[int], margin: int, *, is_audio: bool
+) -> Stream:
+    """Return the stream of `takes`, each after its gap."""
+
+    def make_rest(before: Array, after: Array, count: int) -> Array:
+        if is_audio:
+            return np.zeros((count, len(before)), np.float32)
+        return np.linspace(before, after, count, dtype=np.float32)
+
+    last = takes[0].readings[0]
+    pieces = [make_rest(last, last, margin)]
+    events = []
+    position = margin
+    for take, gap in zip(takes, gaps, strict=True):
+        pieces += [make_rest(last, take.readings[0], gap), take.readings]
+        events += [each.shift(position + gap) for each in find_events(take)]
+        position += gap + len(take.readings)
+        last = take.readings[-1]
+    pieces.append(make_rest(last, last, margin))
+    return Stream(
+        values=np.concatenate(pieces),
+        events=events,
+        length=position - margin,
+        margin=margin,
+        is_recorded=len(takes) == 1,
+        simulated=sum(gaps),
+    )
