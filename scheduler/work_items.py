@@ -29,6 +29,7 @@ from tinymlaas.contract.job.task_kinds import (
     kind_of,
 )
 from tinymlaas.contract.module.abilities import NONE, Abilities
+from tinymlaas.contract.requests.activations import Activations
 from tinymlaas.contract.results.report import CandidateReport
 
 
@@ -78,22 +79,22 @@ def inspection_hash(order: CompileOrder, service: str) -> str:
 
 
 def make_quantise_task(order: CompileOrder) -> QuantiseTask:
-    """Return the task that quantises the order's model, which must have calibration samples."""
+    """Return the task that quantises the order's model."""
     calibration = order.calibration
-    assert calibration is not None  # noqa: S101 - for the type checker: the caller has asked
     return QuantiseTask(
         model=generic_file(order.model),
-        samples=generic_file(calibration.samples, "calibration"),
-        activations=calibration.activations,
+        samples=generic_file(calibration.samples, "calibration") if calibration else None,
+        activations=calibration.activations if calibration else Activations.INT8,
         shapes=order.shapes,
         signature=order.signature,
         features=order.features,
         stream=order.streaming,
         classes=order.classes,
         criteria=order.criteria.stated(),
-        data=_data_for_quantiser(order),
+        data=_data_for_quantiser(order) if calibration else None,
         sensor=order.sensor,
         updatable=bool(order.build_options().get("updatable")),
+        int8_weights=order.wants_int8_weights,
     )
 
 
@@ -119,7 +120,7 @@ def _data_for_quantiser(order: CompileOrder) -> ModelFile | None:
 
 def make_inspect_task(order: CompileOrder, quantised: str | None = None) -> InspectTask:
     """Return the task that inspects the order's model, or the one with the digest `quantised`."""
-    own = ModelFile(digest=quantised, filename="quantised.tflite") if quantised else None
+    own = ModelFile(digest=quantised, filename="quantised") if quantised else None
     return InspectTask(
         model=own or generic_file(order.model),
         shapes=order.shapes,

@@ -208,7 +208,8 @@ def _list_steps(plan: Plan, row: CandidateRow) -> tuple[OriginStep, ...]:
         task = row.compressed_by.model_dump(mode="json")
     elif row.quantisation is not None:
         kind = QUANTISED
-        task = make_quantise_task(plan.order).model_dump(mode="json")
+        form = {"int8_weights": row.quantisation.int8_weights}  # which may have raced unasked
+        task = make_quantise_task(plan.order).model_copy(update=form).model_dump(mode="json")
     else:
         return ()
     return (OriginStep(kind=kind, result=made, parameters=task),)

@@ -192,6 +192,7 @@ def _candidate_name_for_row(place: CandidateRow) -> str:
         job.task.options,
         quantised=quantised,
         mixed=place.quantisation is not None and place.quantisation.mixed,
+        int8_weights=place.quantisation is not None and place.quantisation.int8_weights,
         whole=bool(job.task.target.vendor_chip),
         compression=place.compression,
     )

@@ -86,7 +86,7 @@ class PrepareModel(JobPhase):
             self.plan.model.given = None
         elif self.plan.model.given is None:
             tasks.append((work_item(make_inspect_task(order)), self._on_inspected))
-        if order.calibration is not None:
+        if order.quantises:
             tasks.append((work_item(make_quantise_task(order)), self._on_quantised))
         if self.plan.has_loss_limit:
             tasks.append((work_item(make_compress_task(order)), self._on_original_run))

@@ -62,6 +62,7 @@ _CANNOT = {
     "--features": "computes no features",
     "--stream": "makes no streams",
     "--state": "keeps no state",
+    "--int8-weights": "would store the weights as floats",
 }
 
 

@@ -96,6 +96,7 @@ def tag_quantised(report: CandidateReport, quantised: QuantisationReport | None)
         errors.append(largest_error(quantised.evaluation))
     error = max(errors, default=None)
     facts = {"quantised": True, "mixed": quantised.mixed, "quantisation_error": error}
+    facts["int8_weights"] = quantised.int8_weights
     return report.model_copy(update=facts)
 
 
@@ -255,8 +256,9 @@ def rank(
     if not all(candidates[index].emulated for index in left):
         lost |= {index: _EMULATED for index in left if candidates[index].emulated}
         left = [index for index in left if not candidates[index].emulated]
-    exact = {candidates[index].quantised for index in left if candidates[index].equal}
-    off = [i for i in left if candidates[i].quantised in exact and not candidates[i].equal]
+    forms = [(each.quantised, each.int8_weights) for each in candidates]
+    exact = {forms[index] for index in left if candidates[index].equal}
+    off = [i for i in left if forms[i] in exact and not candidates[i].equal]
     off = [index for index in off if candidates[index].own_arithmetic is None]
     lost |= {index: Message(_describe_output_error(candidates[index]), "inexact") for index in off}
     left = [index for index in left if index not in off]

@@ -222,6 +222,7 @@ def _as_first_job(module: Archive, record: ModuleRecord, given: Options) -> Opti
         activations=str(first.get("activations", Activations.INT16X8 if is_wide else "int8")),
         features=given.features or (manifest.front_end.features if manifest.front_end else None),
         updatable=bool(first.get("updatable")),
+        int8_weights=bool(first.get("int8_weights")),
         stream=stream.hop if stream else None,
         time_axis=stream.axis if stream else None,
         state=stream.state if stream else None,
@@ -280,7 +281,8 @@ def _prepare(
         return handlers.inspect_model(work, service, bench)
 
     quantised = None
-    if record.from_float and order.calibration is not None and not is_quantised:
+    is_calibrated = record.from_float and order.calibration is not None
+    if (is_calibrated or order.wants_int8_weights) and not is_quantised:
         quantised = _quantise(order, record, bench, inspect)
     found = inspect(quantised.model_digest if quantised else None)
     if record.from_float and not found.summary.quantised:

@@ -53,6 +53,14 @@ class Code(Enum):
     )
     COMPRESSED = "the model was compressed; its loss: {loss}"
     WEAK_CHECK = "the check is weak: {why}, so a wrong module could pass; {advice}"
+    LOSS_NOT_MEASURED = (
+        "int8 weights can change the answers, and without samples the loss is not known: give a "
+        "recording or other samples as --calibration"
+    )
+    SLOW_FLASH = (
+        "the module waits for its weights in flash: with --option weights=ram it would be about "
+        "{speedup:.1f} times as fast ({cycles:,} cycles), and need {ram_bytes:,} B more RAM"
+    )
     SMALLER_MODULE = (
         "the module takes {share:.0%} of the board's {memory}; {candidate} takes {needed_bytes:,} "
         "B, in {slowdown:.2f} times the cycles: add {option}"

@@ -7,11 +7,17 @@ from collections.abc import Sequence
 from tinymlaas.contract.models.model import ModelFormat
 from tinymlaas.models.arrays import Array
 from tinymlaas.models.float_origin import INT8_WEIGHTS_MARK
-from tinymlaas.models.int8_weights import change_matrices, round_rows
+from tinymlaas.models.int8_weights import MIN_INPUTS, MIN_WEIGHTS, change_matrices, round_rows
 from tinymlaas.models.reference import open_reference
 from tinymlaas.models.summary import summarise
 from tinymlaas.models.tflite.schema import IDENTIFIER
 from tinymlaas.quantise.source_model import FloatModel, ModelInterface
+
+NO_LAYER = (
+    "int8 weights need a dense, recurrent or pointwise float layer with at least "
+    f"{MIN_INPUTS} inputs and {MIN_WEIGHTS} weights, and the model has none: leave out "
+    "--int8-weights"
+)
 
 
 class RoundedModel:

@@ -28,7 +28,7 @@ def rename_layers(
     if chosen.compression is not None:  # another network, whose operators have other numbers
         return profile
     names, usual = own, own.get("")
-    if chosen.quantised:
+    if chosen.quantised and not chosen.int8_weights:
         nodes = (result.quantisation.origins if result.quantisation else None) or {}
         names = {operator: own.get(node, usual or node) for operator, node in nodes.items()}
 

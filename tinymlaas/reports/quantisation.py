@@ -15,6 +15,8 @@ _LISTED = 3
 
 def loss_line(report: QuantisationReport) -> str:
     """Say in one line how much accuracy the quantised model has lost against the float model."""
+    if not report.samples:
+        return "not measured: add --calibration FILE with samples"
     evaluation = report.evaluation
     metric = overall_loss(evaluation) if evaluation else None
     if evaluation is None or metric is None or metric.loss is None:  # an older worker's report

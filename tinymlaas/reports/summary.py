@@ -184,6 +184,8 @@ def _precision(
     For a model that the job did not quantise, only the types of inputs and outputs are known. A
     model file with float32 inputs and outputs may still have int8 layers.
     """
+    if chosen.int8_weights:
+        return "int8 weights, rounded from the float model; activations and state stay float32"
     if chosen.quantised and result.quantisation:
         mostly = "mostly " if result.quantisation.mixed else ""
         return f"{mostly}{result.quantisation.activations.value}, quantised from the float model"

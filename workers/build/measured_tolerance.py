@@ -32,7 +32,8 @@ def measure_golden_tolerance(
 ) -> float:
     """Return how far rounding alone moves the `golden` outputs, as a share of their range.
 
-    It is 0 for a model that gets no such tolerance.
+    It is 0 for a model that gets no such tolerance. With `only_dynamic_range`, a model gets
+    one only if its layers round their inputs in each call, as those with int8 weights do.
     """
     summary = files.summary
     if files.quantised or not has_only_float32(summary.outputs):
@@ -40,7 +41,7 @@ def measure_golden_tolerance(
     dynamic = summary.format is ModelFormat.TFLITE and sandbox.call(
         has_dynamic_range, files, step=WorkKind.REFERENCE, what="the reference"
     )
-    if only_dynamic_range and not dynamic:
+    if only_dynamic_range and not (dynamic or summary.int8_weights):
         return 0.0
     moved = measure_tolerance(files, reference, golden, sequence=True)
     scales = sample_errors(golden.outputs, golden.outputs, golden.outputs, stepped=False).scale

@@ -166,8 +166,13 @@ def quantise_model(
 ) -> QuantisationOutcome:
     """Quantise the model of a task; see `quantise_with_cache`, and `Request` for `precisions`."""
     from tinymlaas.workers.build.quantised_model import Request, quantise_with_cache
+    from tinymlaas.workers.build.rounded_model import round_with_cache
 
-    model, samples = _load_file(work.model, bench), _load_file(work.samples, bench)
+    model = _load_file(work.model, bench)
+    if work.samples is None:
+        name = model.name or work.model.filename
+        return round_with_cache(_file_bytes(model), name, work, seconds, bench)
+    samples = _load_file(work.samples, bench)
     data = _load_file(work.data, bench) if work.data else None
     request = Request(
         _file_bytes(model),

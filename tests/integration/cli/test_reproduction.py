@@ -66,6 +66,7 @@ CASES: dict[str, tuple[Callable[[], bytes], str]] = {
     ),
     "section": (classifier, f"net.onnx {ONE_BUILD} --weights-section .qspi"),
     "updatable": (classifier, f"net.onnx {ONE_BUILD} --updatable --capacity 8k"),
+    "int8-weights": (classifier, f"net.onnx {ONE_BUILD} --int8-weights"),
     "compressed": (
         classifier,
         f"net.onnx {ONE_BUILD} --calibration 'in/my samples.npz' --max-loss 20% --max-flash 8k",

@@ -249,6 +249,8 @@ class CompileOrder(OrderOptions):
             raise ValueError("features of an image cannot be combined with --stream or --state")
         if self.race.limits.loss is not None or self.always_compresses:
             self._check_compressible()
+        if self.wants_int8_weights:
+            self._check_int8_weights()
         for payload in self.payloads():
             expected = upload_key(self.tenant, payload.digest)
             if payload.reference is not None and payload.reference != expected:
@@ -257,6 +259,12 @@ class CompileOrder(OrderOptions):
                     "other tenants and other places are not read"
                 )
         return self
+
+    def _check_int8_weights(self) -> None:
+        if self.race.limits.loss is not None:
+            raise ValueError("compressed models are all int8: leave out int8_weights, or max_loss")
+        if self.calibration and self.calibration.activations is not Activations.INT8:
+            raise ValueError("int8_weights keeps float activations: leave it out, or activations")
 
     def _check_compressible(self) -> None:
         if self.race.limits.loss is None:
@@ -328,7 +336,17 @@ class CompileOrder(OrderOptions):
     @property
     def float_races(self) -> bool:
         """Whether the original float model is compiled too, and not only its quantised variant."""
-        return self.calibration is None or not self.calibration.only
+        return not (self.wants_int8_weights or (self.calibration and self.calibration.only))
+
+    @property
+    def wants_int8_weights(self) -> bool:
+        """Whether the order asks for int8 weights with float activations."""
+        return bool(dict(self)["int8_weights"])
+
+    @property
+    def quantises(self) -> bool:
+        """Whether the job makes a quantised variant of the model."""
+        return self.calibration is not None or self.wants_int8_weights
 
     def payloads(self) -> tuple[Payload, ...]:
         """Return the order's files: the model, any calibration and test samples, any student."""

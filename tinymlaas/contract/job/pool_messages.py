@@ -145,11 +145,13 @@ class QuantiseTask(Model):
     `samples`. Older workers ignore both.
 
     For an `updatable` module, the operators do not depend on the ranges of the samples.
+
+    With `int8_weights` only the weights are quantised. Only then may the `samples` be left out.
     """
 
     kind: Literal["quantise"] = "quantise"
     model: ModelFile
-    samples: ModelFile
+    samples: ModelFile | None = omittable(None)
     activations: Activations
     shapes: dict[TensorName, Shape] = {}
     signature: TensorName | None = omittable(None)
@@ -161,6 +163,7 @@ class QuantiseTask(Model):
     data: ModelFile | None = omittable(None)
     sensor: Sensor | None = omittable(None)
     updatable: bool = omittable(False)
+    int8_weights: bool = omittable(False)
 
 
 class BuildTask(Model):

@@ -121,6 +121,7 @@ class CompareTask(Model):
 class CompressTask(QuantiseTask):
     """Compress a model until it meets the goal in `compressing`."""
 
+    samples: ModelFile
     compressing: Compressing
 
 

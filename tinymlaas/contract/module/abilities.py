@@ -28,6 +28,7 @@ class Abilities(Model):
     module may be much smaller than its model's weights. `sizes_compression` says that the sizes
     that ``--max-loss`` predicts are those of its modules. With `own_memory`, weights and tensors
     lie in the accelerator's own memory, and `Compiled` says how much of that they need.
+    With `int8_weights`, it stores the float weights of a summary with `int8_weights` as int8.
 
     `emulates_integers` says that it computes the layers of a quantised model in float. Such a
     module is only chosen if no integer kernels are usable.
@@ -62,6 +63,7 @@ class Abilities(Model):
     compares_variants: bool = omittable(False)
     own_arithmetic: bool = omittable(False)
     calibration_samples: Annotated[int, Field(ge=0, le=10_000)] = omittable(0)
+    int8_weights: bool = omittable(False)
 
     @model_validator(mode="after")
     def _check_calibration(self) -> Abilities:
@@ -79,8 +81,10 @@ class Abilities(Model):
         return self.own_arithmetic or self.calibration_samples > 0
 
     def lacking(self, summary: ModelSummary) -> tuple[str, ...]:
-        """Return which of the job's --features, --stream and --state the compiler lacks."""
-        return () if self.wrapped else self._missing_ability_reasons(summary)
+        """Return which of --features, --stream, --state and --int8-weights the compiler lacks."""
+        flags = () if self.wrapped else self._missing_ability_reasons(summary)
+        lacks_weights = summary.int8_weights and not self.int8_weights
+        return (*flags, "--int8-weights") if lacks_weights else flags
 
     def needs_wrapper(self, summary: ModelSummary) -> bool:
         """Return whether tinymlaas must add feature or streaming code around the network."""

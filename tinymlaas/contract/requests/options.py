@@ -377,6 +377,10 @@ class Options:
         None, "Room for later trees or support vectors, such as 64k; default: half as much again.",
         "BYTES", MODEL, parse_memory, needs="updatable", affects="build", wire_type=int,
     )
+    int8_weights: bool = _option(
+        False, "Quantise only the weights, and keep float state; needs no samples.",
+        "", INTEGERS, on_off, affects="model", wire_type=bool, label="Only int8 weights",
+    )
     # fmt: on
     groups: Any = None
     """In Python, the person, machine or recording of each sample of `data` or `calibration`."""

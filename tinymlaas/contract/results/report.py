@@ -113,6 +113,7 @@ class CandidateReport(CodedModel):
     `chip` is set for a vendor's accelerator or core, and says who has run the module.
     `own_memory` is set if weights and tensors lie in that chip, also if they do not fit there.
     `mixed` is true if the job's quantised model keeps some layers in a wider type.
+    `int8_weights` is true if the job has quantised only the weights.
     `emulated` is true if the module computes the layers of a quantised model in float.
     `own_arithmetic` is set if the module is judged by its loss in the task, and has that loss.
     `anomaly_threshold` is the one in the module's header, if the order asked for an anomaly score.
@@ -187,6 +188,7 @@ class CandidateReport(CodedModel):
     regions: tuple[RegionUse, ...] = ()
     quantised: bool = False
     mixed: bool = omittable(False)
+    int8_weights: bool = omittable(False)
     quantisation_error: float | None = None
     accuracy: float | None = None
     compression: Compression | None = omittable(None)
@@ -311,6 +313,7 @@ def candidate_name(
     *,
     quantised: bool = False,
     mixed: bool = False,
+    int8_weights: bool = False,
     whole: bool = False,
     compression: Compression | None = None,
 ) -> str:
@@ -330,6 +333,8 @@ def candidate_name(
             name += f" {option}={value}"
     if compression is not None:
         return f"{name} {compression.name}"
+    if int8_weights:
+        return f"{name} int8-weights"
     if mixed:
         return f"{name} {MIXED}"
     return f"{name} int8" if quantised else name
@@ -345,6 +350,7 @@ def name_of(report: CandidateReport) -> str:
         options,
         quantised=report.quantised,
         mixed=report.mixed,
+        int8_weights=report.int8_weights,
         whole=bool(report.chip),
         compression=report.compression,
     )

@@ -215,7 +215,8 @@ def quantisation(report: QuantisationReport) -> Iterator[str]:
     """Yield the lines of a quantisation report: sizes, accuracy, errors and metrics."""
     if report.model is not None:
         yield f"model       {report.model}"
-    yield f"size        {report.quantised_bytes:,} B (float: {report.float_bytes:,} B)"
+    if not report.int8_weights:  # whose file still has floats
+        yield f"size        {report.quantised_bytes:,} B (float: {report.float_bytes:,} B)"
     samples = f"{report.samples} calibration sample{'' if report.samples == 1 else 's'}"
     if report.float_accuracy is not None and report.quantised_accuracy is not None:
         yield (
@@ -235,7 +236,8 @@ def quantisation(report: QuantisationReport) -> Iterator[str]:
             f"RMS {error.rms_error:.2%} of the float output's range, {sqnr}; on the {samples}"
         )
     yield f"made by     {report.converter}"
-    yield f"compared    {report.quantised_reference} with {report.float_reference}"
+    if report.samples:
+        yield f"compared    {report.quantised_reference} with {report.float_reference}"
     yield from (f"{label:<12}{line}" for label, line in mixed_rows(report))
     yield from layer_types(report)
     yield from (f"{label:<12}{line}" for label, line in assumed_rows(report.evaluation))

@@ -85,14 +85,15 @@ def find_built_model(
             return BuiltModel(own, name, step.kind if step else None)
         if sha256(own) != original:
             raise UsageError(_explain_other_model(given.model, record))
-    if step is not None and given.calibration is not None:
+    needs_only_model = step is not None and "samples" not in step.parameters
+    if step is not None and (given.calibration is not None or (needs_only_model and own)):
         model = UserFile.of(own or _require_stored(original), name)
         return _repeat_step(step, model, files, given, record, bench)
     if step is None:
         return BuiltModel(held or _require_stored(digest))
     if (made := held or _read_stored(digest)) is None:
         advice = "compile your model again on this machine, and use that module"
-        if takes_samples:
+        if takes_samples or needs_only_model:
             advice = f"give {list_needed_options(record)}, as to compile"
         raise UsageError(
             f"the module was built from a {step.kind} model, which the store does not have any "

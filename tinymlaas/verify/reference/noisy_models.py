@@ -16,6 +16,7 @@ import numpy as np
 
 from tinymlaas.contract.models.model import ModelFormat
 from tinymlaas.models.arrays import Array
+from tinymlaas.models.int8_weights import change_matrices
 from tinymlaas.models.tflite.editing import add_buffer, pack, unpack
 from tinymlaas.models.tflite.model import read_tflite
 
@@ -39,6 +40,9 @@ _ONNX_SUMS = (
 )
 _FLOAT_NOISE = 4 * float(np.finfo(np.float32).eps)
 _FLAT_FACTOR = 16
+_INT16_NOISE = 2.0**-14
+"""A share of each weight. It moves a sum as far as rounding the inputs to 16 bits does, if their
+peak is seven times their root mean square."""
 
 NOISE_PATTERNS = 6
 NOISE_MARGIN = 4.0
@@ -144,6 +148,21 @@ def make_noisy_models(data: bytes, pairs: int) -> Iterator[bytes]:
                 values = np.asarray(1 + sign * noise, "<f4")
                 tree.buffers[tensor.buffer].data = np.frombuffer(values.tobytes(), np.uint8)
             yield pack(tree)
+
+
+def make_noisy_weights(data: bytes, form: ModelFormat, count: int) -> Iterator[bytes]:
+    """Yield `count` models with noise on their int8 weights, in place of rounded inputs.
+
+    Unlike noise on tensors, this reaches the state inside a recurrent layer.
+    """
+    random = np.random.default_rng(0)
+
+    def add_noise(rows: Array) -> Array:
+        noise = random.choice((-_INT16_NOISE, _INT16_NOISE), rows.shape)
+        return np.asarray(rows * (1 + noise), np.float32)
+
+    for _ in range(count):
+        yield change_matrices(data, form, add_noise) or data
 
 
 def _insert_mul(tree: Any, graph: Any, index: int, operand: int = 0) -> Any:

@@ -8,7 +8,7 @@ module exceeds its tolerance, and the model in float64 does not give the module'
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from contextlib import suppress
 from dataclasses import replace
 from typing import Protocol
@@ -29,6 +29,7 @@ from tinymlaas.verify.reference.noisy_models import (
     choose_noise_margins,
     find_rounding_layers,
     make_noisy_models,
+    make_noisy_weights,
 )
 from tinymlaas.verify.reference.random_inputs import InputGenerator, Sample
 from tinymlaas.verify.reference.runners import ModelFiles, RuntimeFactory
@@ -75,11 +76,15 @@ def measure_rounding_error(
     if not files.quantised and not dynamic:
         # Changes in random directions cancel in a mean, and hardly change how it is rounded.
         found = np.maximum(found, moved(_SHAKES, outwards=True) * _SUM_MARGIN)
+    models: Iterable[bytes] = ()
     if dynamic:
-        for model in make_noisy_models(files.static, _SHAKES):
-            noisy = RuntimeFactory(replace(files, static=model, source=None), samples[0])
-            apart = max_differences(expected, run(samples, noisy.open_standard))
-            found = np.maximum(found, apart * margin)
+        models = make_noisy_models(files.static, _SHAKES)
+    elif files.summary.int8_weights:
+        models = make_noisy_weights(files.static, files.summary.format, _SHAKES)
+    for model in models:
+        noisy = RuntimeFactory(replace(files, static=model, source=None), samples[0])
+        apart = max_differences(expected, run(samples, noisy.open_standard))
+        found = np.maximum(found, apart * margin)
     discrete = [is_discrete(spec) for spec in files.summary.outputs]
     if any(discrete):
         found[np.ix_(_find_near_ties(files, samples), discrete)] = WORST

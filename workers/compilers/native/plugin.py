@@ -125,6 +125,7 @@ def describe() -> CompilerDescription:
             spare_kernels={WITH_TVM: PORTABLE},
             quick=True,
             compares_variants=True,
+            int8_weights=True,
         ),
     )
 

@@ -40,6 +40,7 @@ VALUES = {
     "features": [SIGNAL, IMAGE],
     "weights_section": [".qspi"],
     **{"updatable": [True], "capacity": ["64k", 30_001]},
+    "int8_weights": [True],
     **{"label_column": [1, "Activity (id)"], "group_column": ["who"]},
     "file_pattern": ["{group}/{label}_*.csv"],
     **{"fastest": [True], "student": ["m.onnx"]},

@@ -1,0 +1,98 @@
+"""Rounds the weights of a float model to int8 if there are no samples to measure the loss on."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+from tinymlaas import sandbox
+from tinymlaas.contract.codes import Code, with_default_code
+from tinymlaas.contract.digest import sha256
+from tinymlaas.contract.errors import UnsupportedModel
+from tinymlaas.contract.job.pool_messages import QuantiseTask
+from tinymlaas.contract.results.quantisation import (
+    FloatFormat,
+    QuantisationOutcome,
+    QuantisationReport,
+    Quantised,
+)
+from tinymlaas.frameworks import libraries
+from tinymlaas.frameworks.from_tensorflow import ConvertedModel
+from tinymlaas.module.source_digest import service_sources_digest
+from tinymlaas.quantise.int8_weights import NO_LAYER, round_weights_of_file
+from tinymlaas.quantise.precheck import choose_signature, detect_format
+from tinymlaas.quantise.source_model import is_keras, read_float_model
+from tinymlaas.storage import keys
+from tinymlaas.storage.finished_work import load_or_compute
+from tinymlaas.system import guardian
+from tinymlaas.system.startup import module_names
+from tinymlaas.workers.build.build_tools import BuildTools
+from tinymlaas.workers.build.model_inspection import preload_tensorflow
+from tinymlaas.workers.build.quantised_model import WHO
+from tinymlaas.workers.build.task_keys import make_result_key
+
+
+def round_without_samples(model: bytes, name: str, task: QuantiseTask) -> Quantised:
+    """Return the file `model` with int8 weights. This runs inside the sandbox.
+
+    Raises:
+        Rejection: it is no valid float model, or has no layer that suits int8 weights.
+    """
+    source = detect_format(model, name)
+    data, notes = choose_signature(model, source, task.signature)
+    if source is FloatFormat.KERAS:
+        converted = ConvertedModel(data, name, task.shapes, Path.cwd())
+        static = converted.file
+        boundary = converted.boundary
+    else:
+        static, boundary = read_float_model(data, name, task.shapes)
+    rounded = round_weights_of_file(static, boundary.with_classes(task.classes or ()))
+    if rounded is None:
+        raise UnsupportedModel(NO_LAYER)
+    warnings = (*notes, *boundary.notes, Code.LOSS_NOT_MEASURED())
+    report = QuantisationReport(
+        source=source,
+        activations=task.activations,
+        samples=0,
+        inputs=rounded.summary.inputs,
+        outputs=rounded.summary.outputs,
+        float_bytes=len(model),
+        quantised_bytes=len(rounded.model),
+        float_accuracy=None,
+        quantised_accuracy=None,
+        errors=(),
+        float_reference=rounded.reference,
+        quantised_reference=rounded.reference,
+        converter=libraries.require_libraries(source),
+        warnings=with_default_code(warnings, "quantisation-note"),
+        int8_weights=True,
+    )
+    return Quantised(rounded.model, report)
+
+
+def round_with_cache(
+    model: bytes, name: str, task: QuantiseTask, seconds: float, bench: BuildTools
+) -> QuantisationOutcome:
+    """Return the stored result of `task`, or run `round_without_samples` and store its result."""
+
+    def compute() -> QuantisationOutcome:
+        bench.progress.stage(WHO, "rounding the weights to int8")
+        with guardian.scratch_folder("quantise") as scratch:
+            done = sandbox.call(
+                round_without_samples,
+                model,
+                name,
+                task,
+                step=sandbox.WorkKind.QUANTISE,
+                seconds=seconds,
+                log=scratch / "log",
+                what="rounding the weights",
+                preload=module_names(preload_tensorflow) if is_keras(model) else (),
+            )
+        bench.progress.end(WHO, "done")
+        bench.store.put(keys.blob_of(done.model), done.model)
+        return QuantisationOutcome(model_digest=sha256(done.model), report=done.report)
+
+    converter = libraries.require_libraries(FloatFormat.KERAS) if is_keras(model) else ""
+    key = make_result_key(task, service_sources_digest(), converter)
+    inputs = (task.model.digest,)
+    return load_or_compute(bench.store, key, QuantisationOutcome, compute, inputs=inputs)
