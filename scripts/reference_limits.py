@@ -24,11 +24,11 @@ from tinymlaas.farm import http_server
 from tinymlaas.models.model_limits import DEFAULT_LIMITS as MODEL
 from tinymlaas.module import archive, stored_zip
 from tinymlaas.samples.readers import file_formats, folders, loading, picture_files, table_text
-from tinymlaas.samples.user_files import excerpts
+from tinymlaas.samples.user_files import excerpts, unzipping
 from tinymlaas.signing import dsse, keyring, trust
 from tinymlaas.targets import check
 from tinymlaas.tools.features import extraction
-from tinymlaas.web.api import application, bodies, body_limits, export_routes
+from tinymlaas.web.api import application, bodies, body_limits, export_routes, form_folders
 from tinymlaas.web.status import http
 from tinymlaas.webhooks import registry
 
@@ -147,6 +147,15 @@ def _requests() -> Rows:
             f"{_size(bodies.MAX_BODY_BYTES)}, {bodies.MAX_FORM_FIELDS} fields and "
             f"{bodies.MAX_FORM_FILES} files; "
             f"a field of more than {_size(bodies.MAX_FIELD_BYTES)} must be sent as a file"
+        ),
+        "files of a form's repeated field, which count as one": (
+            f"{form_folders.MAX_FOLDER_FILES:,}, with paths of {form_folders.MAX_PATH_CHARS} "
+            "characters"
+        ),
+        "ZIP file that a farm unpacks": (
+            f"{unzipping.FARM_LIMITS.members:,} files and folders, nested "
+            f"{unzipping.MAX_FOLDER_DEPTH} deep, of {_size(unzipping.FARM_LIMITS.unpacked_bytes)} "
+            "together; archives inside it are not unpacked"
         ),
         "text of an HTTP body, without its models, samples and images": _size(
             body_limits.MAX_TEXT_CHARS

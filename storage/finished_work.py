@@ -15,6 +15,7 @@ from tinymlaas.contract.base import Model
 from tinymlaas.contract.job.jobs import Inspection, Outcome
 from tinymlaas.contract.job.pool_messages import CompressionOutcome
 from tinymlaas.contract.job.training import TrainedModel
+from tinymlaas.contract.job.unpacking import UnpackedFile
 from tinymlaas.contract.results.quantisation import QuantisationOutcome
 from tinymlaas.contract.wire import is_damaged, parse_stored
 from tinymlaas.storage import keys
@@ -120,8 +121,8 @@ def _list_needed_objects(result: Model) -> set[Key]:
             return {keys.module_archive(digest)}
         case Inspection():
             return {keys.blob(result.static_digest), keys.blob(result.source_digest)}
-        case QuantisationOutcome():
-            return {keys.blob(result.model_digest)}
+        case QuantisationOutcome(model_digest=digest) | UnpackedFile(digest=str(digest)):
+            return {keys.blob(digest)}
         case TrainedModel():
             return {keys.blob(result.model), keys.blob(result.samples)}
         case CompressionOutcome():

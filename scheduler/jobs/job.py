@@ -45,6 +45,7 @@ class FarmJob:
     state: JobState = JobState.QUEUED  # for clients; only the stored record says how it has ended
     replans: int = 0
     repairs: int = 0  # how often it was planned again because a stored object could not be used
+    has_packed_file: bool = False  # a worker has found that one of its files must be unpacked
     cancel_requested: bool = False
     until: float | None = None
     since: float = 0.0

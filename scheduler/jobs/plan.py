@@ -41,6 +41,7 @@ class Phase(Enum):
     STORING_FILES = auto()
     QUEUED = auto()
     CHECKING_ORDER = auto()
+    UNPACKING = auto()
     TRAINING = auto()
     PREPARING_MODEL = auto()
     COMPARING = auto()
@@ -155,7 +156,8 @@ class Plan:
     """The state that a job's phases share. What only one phase needs is in that phase's object.
 
     Attributes:
-        order: the job's order; after training, the order for the trained model.
+        order: the job's order; after unpacking or training, the order for the new files.
+        unpacks: whether workers first unpack the order's files.
         notes: remarks for the user.
         table: the candidates, in the order of the result.
         rows_by_build: the candidates that are not held back, by the action that builds each.
@@ -170,6 +172,7 @@ class Plan:
     """
 
     order: CompileOrder
+    unpacks: bool = False
     notes: tuple[str, ...] = ()
     model: PreparedModel = field(default_factory=PreparedModel)
     failures: Failures = field(default_factory=Failures)
@@ -186,6 +189,11 @@ class Plan:
     is_outdated: bool = False
     runner: Any = None
     repeatable: dict[Phase, Any] = field(default_factory=dict)
+
+    @property
+    def has_given_order(self) -> bool:
+        """Whether `order` is still the one that the client has sent."""
+        return not self.unpacks and self.model.trained is None
 
     @property
     def has_loss_limit(self) -> bool:

@@ -101,7 +101,7 @@ def end_event(
     It refers to the log of the job's build, or to `last_words`.
     """
     log = job.plan.failures.log if job.plan else None
-    order = job.plan.order if job.plan and not job.plan.model.trained else read_order(job.order)
+    order = job.plan.order if job.plan and job.plan.has_given_order else read_order(job.order)
     device = order.device.name if order.device else None
     notes = job.plan.notes if job.plan else ()
     if job.plan and job.plan.model.compared_samples:  # the conversion had only generated inputs

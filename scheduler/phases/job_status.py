@@ -105,7 +105,7 @@ def missed_deadline_message(job: FarmJob, actions: Actions, known: KnownPools) -
 def job_details(job: FarmJob, actions: Actions, now: float) -> JobDetails:
     """Return the details for one job's status: order, age, candidates and the log's last lines."""
     plan = job.plan
-    order = plan.order if plan and not plan.model.trained else read_order(job.order)
+    order = plan.order if plan and plan.has_given_order else read_order(job.order)
     progress = _latest_progress(plan) if plan else None
     return JobDetails(
         order=order,

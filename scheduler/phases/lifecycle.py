@@ -1,11 +1,12 @@
 """Moves each job through its phases. This is the only place that says which follows which.
 
 A job's files are stored, and it is queued. When its turn comes, it gets a plan and passes through
-`SEQUENCE`. There are four other transitions:
+`SEQUENCE`. There are five other transitions:
 
 - After new times from a board it goes back, since the winner may have changed (`next_phase`).
 - If a task meets a worker of another version, it is queued again (`Lifecycle.replan`).
 - If a stored object is lost, even while the job ends, it is queued again (`Lifecycle.repair`).
+- If a worker finds that a file must be unpacked, the job is queued again, and begins with that.
 - Any phase, a cancellation or a deadline may end it (`job_end`).
 """
 
@@ -35,8 +36,10 @@ from tinymlaas.scheduler.phases.preparation import (
     CompareWithFramework,
     PrepareModel,
     TrainModel,
+    UnpackFiles,
 )
 from tinymlaas.scheduler.ports import OrderFacts
+from tinymlaas.scheduler.rules.unpacking import has_zipped_samples
 from tinymlaas.scheduler.work_items import WorkItem
 
 
@@ -49,6 +52,7 @@ class Step(NamedTuple):
 
 SEQUENCE = {
     Phase.CHECKING_ORDER: Step(CheckOrder),
+    Phase.UNPACKING: Step(UnpackFiles, lambda plan: plan.unpacks),
     Phase.TRAINING: Step(TrainModel, lambda plan: plan.order.training is not None),
     Phase.PREPARING_MODEL: Step(PrepareModel),
     Phase.COMPARING: Step(CompareWithFramework, lambda plan: plan.model.is_converted),
@@ -105,10 +109,11 @@ class Lifecycle:
         shared = self._shared
         job.state = JobState.PLANNING
         job.since = shared.clock.seconds()
-        if not (job.replans or job.repairs):
+        if not (job.replans or job.repairs or job.has_packed_file):
             job.waited_seconds = job.since - job.received
             shared.meter.record_queue_time(job.tenant, job.waited_seconds)
-        job.plan = Plan(read_order(job.order))
+        order = read_order(job.order)
+        job.plan = Plan(order, unpacks=job.has_packed_file or has_zipped_samples(order))
         shared.turns.mark_planned(job)
         if (own := shared.trail.on_planning_started(job)) is not None:
             job.traceparent = own
@@ -197,6 +202,10 @@ class Lifecycle:
         # A new plan does not help if it is the worker's board that does not fit.
         if end.status is TaskStatus.STALE and need.kind.board(need.work) is None:
             self.replan(job)
+        elif any(map(Code.NEEDS_UNPACKING.matches, end.reasons)) and not plan_of(job).unpacks:
+            job.has_packed_file = True
+            self._shared.ending.drop_plan(job)
+            self.enqueue(job)
         elif not (any(map(Code.UNUSABLE_OBJECT.matches, end.reasons)) and self.repair(job)):
             on_end(need, end)
             self._advance(job)

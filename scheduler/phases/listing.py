@@ -92,7 +92,7 @@ class ListCandidates(JobPhase):
             raise Rejection(*(unknown_pool_report(name).reasons[0] for name in missing_pools))
         board = self.board
         forms = self._take_model_forms(board)
-        plan.notes = tuple(dict.fromkeys(note for found, _ in forms for note in found.notes))
+        plan.notes += tuple(dict.fromkeys(note for found, _ in forms for note in found.notes))
         for result in (plan.model.trained, plan.model.original_outputs):
             plan.notes += result.notes if result else ()
         if means_native(order.compiler, described):

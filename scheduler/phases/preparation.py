@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from functools import partial
+
 from tinymlaas.contract.codes import Code
 from tinymlaas.contract.errors import Rejection
 from tinymlaas.contract.job.client_messages import JobState
@@ -10,14 +12,17 @@ from tinymlaas.contract.job.pool_messages import (
     TaskStatus,
 )
 from tinymlaas.contract.job.task_adapter import decode_result
-from tinymlaas.contract.job.task_kinds import TRAIN, TrainTask
+from tinymlaas.contract.job.task_kinds import TRAIN, UNPACK, TrainTask
+from tinymlaas.contract.job.training import TrainedModel
+from tinymlaas.contract.job.unpacking import FileRole
 from tinymlaas.contract.results.report import CandidateReport, CandidateStatus
 from tinymlaas.scheduler.effects import ReadOrderFacts
 from tinymlaas.scheduler.jobs.plan import PreparedModel
 from tinymlaas.scheduler.phases.base import AwaitedTask, JobPhase
 from tinymlaas.scheduler.phases.compression import failure_reasons
 from tinymlaas.scheduler.ports import OrderFacts
-from tinymlaas.scheduler.rules.training import make_training_goal, to_compile_order
+from tinymlaas.scheduler.rules.training import list_shortfalls, make_training_goal, to_compile_order
+from tinymlaas.scheduler.rules.unpacking import list_unpack_tasks, with_unpacked_file
 from tinymlaas.scheduler.work_items import (
     WorkItem,
     generic_file,
@@ -44,6 +49,23 @@ class CheckOrder(JobPhase):
             self.end_job(JobState.REJECTED, (reason,))
 
 
+class UnpackFiles(JobPhase):
+    """Has the job's files unpacked. The job goes on as if it had been given the results."""
+
+    def start(self) -> None:
+        """Request a task for each file."""
+        work_item = self.shared.pools.work_item
+        tasks = list_unpack_tasks(self.plan.order)
+        self.wait_for_all([(work_item(x), partial(self._on_unpacked, x.role)) for x in tasks])
+
+    def _on_unpacked(self, role: FileRole, _: WorkItem, end: TaskEnd) -> None:
+        if (file := decode_result(UNPACK, end)) is None:
+            _fail_job(self, end)
+            return
+        self.plan.order = with_unpacked_file(self.plan.order, role, file)
+        self.plan.notes += file.notes
+
+
 class TrainModel(JobPhase):
     """Has a model trained on the job's recordings. The job goes on as if it had been given that."""
 
@@ -62,13 +84,26 @@ class TrainModel(JobPhase):
     def _on_trained(self, _: WorkItem, end: TaskEnd) -> None:
         outcome = decode_result(TRAIN, end)
         if outcome is not None and outcome.trained is not None:
-            self.plan.model = PreparedModel(trained=outcome.trained)
-            self.plan.order = to_compile_order(self.plan.order, outcome.trained)
+            self._take_model(outcome.trained)
         elif outcome is None and end.refused:  # it has taken the recordings for a model
             reasons = (Code.CANNOT_TRAIN(part="workers are"),)
             _fail_job(self, end.model_copy(update={"refused": False, "reasons": reasons}))
         else:
             _fail_job(self, end)
+
+    def _take_model(self, trained: TrainedModel) -> None:
+        """Go on with the model, unless it misses the order's minimum accuracy."""
+        plan = self.plan
+        least = plan.order.race.limits.accuracy
+        shortfalls = list_shortfalls(trained.report, least)
+        if least is not None and trained.report.accuracy is None:
+            reason = "these recordings give no classifier, so there is no --min-accuracy to meet"
+            self.end_job(JobState.REJECTED, (reason,))
+        elif any(map(Code.BELOW_MIN_ACCURACY.matches, shortfalls)):
+            self.end_job(JobState.REJECTED, shortfalls)
+        else:
+            plan.model = PreparedModel(trained=trained)
+            plan.order = to_compile_order(plan.order, trained)
 
 
 class PrepareModel(JobPhase):

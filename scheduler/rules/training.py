@@ -47,9 +47,13 @@ def to_compile_order(order: CompileOrder, trained: TrainedModel) -> CompileOrder
     def refer_to(digest: str, name: str) -> Payload:
         return Payload(digest=digest, reference=upload_key(order.tenant, digest), filename=name)
 
-    origin = {"converted_from": order.model.digest}
+    origin: dict[str, object] = {"converted_from": order.model.digest}
+    if order.race.limits.accuracy is not None:  # it was met on all test windows, not on these few
+        origin["min_accuracy"] = order.race.limits.accuracy
+    limits = order.race.limits.model_copy(update={"accuracy": None})
     changes: dict[str, object] = {
         "training": None,
+        "race": order.race.model_copy(update={"limits": limits}),
         "model": refer_to(trained.model, trained.filename),
         "data": refer_to(trained.samples, "test-windows.npz"),
         "features": trained.features,

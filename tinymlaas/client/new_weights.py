@@ -192,7 +192,7 @@ def check_ready_weights(
     evaluation = None
     if stated.data is not None:
         configure_sandbox()
-        samples = open_job_samples(stated.data, DATA, True, False, stated)
+        samples = open_job_samples(stated.data, DATA, True, stated)
         evaluation = evaluate_weights(module, samples, limits, is_test_data=True)
     on_labels = Limits(accuracy=limits.accuracy, metrics=limits.metrics)
     return module, judge_weights(module, Figures(evaluation), on_labels, stated)

@@ -198,7 +198,7 @@ def _samples_for_conversion(options: Options) -> UserSamples:
     for source, what in ((options.calibration, "calibration file"), (options.data, DATA)):
         if source is None or (isinstance(source, str | Path) and Path(source).is_fifo()):
             continue
-        files.append(open_job_samples(source, what, False, False, options))
+        files.append(open_job_samples(source, what, False, options))
         if not first and options.features is None and options.stream is None:
             first = take_first_sample(source)
     features = None
@@ -219,18 +219,16 @@ def _by_reference(tenant: str, file: UserFile, name: str) -> Payload:
 def _collect_input_files(model: Source, options: Options, *, for_farm: bool) -> list[UserFile]:
     """Return a job's files, in the order of `CompileOrder.payloads`."""
     found = [load_job_model(model, options)]
-    samples: Callable[[Samples, str, bool, bool, Options], UserFile] = open_job_samples
+    samples: Callable[[Samples, str, bool, Options], UserFile] = open_job_samples
     if for_farm:
         samples = functools.partial(_pack_samples_for_farm, model=found[0])
     lossy = options.max_loss is not None
     if options.calibration is not None:
         # The rows of a stream's array may be the steps of one recording, which must stay together.
         recording = options.stream is not None and not isinstance(options.calibration, str | Path)
-        found.append(
-            samples(options.calibration, "calibration file", lossy or recording, False, options)
-        )
+        found.append(samples(options.calibration, "calibration file", lossy or recording, options))
     if options.data is not None:
-        found.append(samples(options.data, DATA, True, options.needs_labels(), options))
+        found.append(samples(options.data, DATA, True, options))
     if options.student is not None:
         found.append(load_job_model(options.student, options))
     return found
@@ -375,15 +373,16 @@ def _is_keras_model(model: UserFile) -> bool:
     if isinstance(model, ModelFile) and model.is_keras:
         return True
     beginning = model.beginning if isinstance(model, Upload) else model.data or b""
-    return is_keras_or_saved_model(beginning, model.name)
+    is_unpacked = isinstance(model, ModelFile) and model.name.lower().endswith(".zip")
+    return is_keras_or_saved_model(beginning, "" if is_unpacked else model.name)
 
 
 def _pack_samples_for_farm(
-    source: Samples, what: str, whole: bool, judged: bool, options: Options, *, model: UserFile
+    source: Samples, what: str, whole: bool, options: Options, *, model: UserFile
 ) -> UserFile:
     """Pack and check the samples of a `model` for upload to a farm.
 
-    `judged` samples need labels. Large arrays are subsampled unless `whole` is set.
+    Large arrays are subsampled unless `whole` is set.
 
     Raises:
         UsageError: they cannot be read, or hold what can be samples of no model.
@@ -397,17 +396,17 @@ def _pack_samples_for_farm(
     from tinymlaas.samples.readers.zipped_folders import is_folder_or_zipped
 
     if isinstance(source, str | Path) and is_folder_or_zipped(Path(source)):
-        file = _load_input_file(open_job_samples(source, what, whole, judged, options), what)
+        file = _load_input_file(open_job_samples(source, what, whole, options), what)
     elif isinstance(source, str | Path):
         _check_size(Path(source), what)
         file = _load_input_file(source, what)
     else:
-        file = _load_input_file(open_job_samples(source, what, whole, judged, options), what)
+        file = _load_input_file(open_job_samples(source, what, whole, options), what)
     columns = read_embedded(model.data or b"")
     check_file(
         file.data or b"",
         file.name or what,
-        need_labels=judged,
+        need_labels=what == DATA and options.needs_labels(),
         columns=columns,
         sensor=Sensor.of(options),
     )

@@ -67,6 +67,10 @@ class Code(Enum):
     )
     TOO_FEW_SAMPLES = "cannot tell whether {what} still found: {why}; give more such samples{how}"
     UNUSABLE_OBJECT = "a stored object cannot be used: {why}"
+    NEEDS_UNPACKING = (
+        "{file}: has to be unpacked, which the farm's scheduler is too old for: ask its operator "
+        "to update it, or give the file to the tinymlaas command"
+    )
     UNTRUSTED_POOL = "in pool {pool}, {why}"
     NO_SANDBOX = "no sandbox: parsers and compilers run with all your rights, as asked ({flag})"
     NOT_TIMED = "the candidates could not be timed: {why}"

@@ -59,8 +59,12 @@ def find_object_converter(model: object) -> ObjectConverter | None:
     return next((each for each in _OBJECT_CONVERTERS if each.recognises(model)), None)
 
 
-def convert_file(data: bytes, name: str, samples: Callable[[], UserSamples]) -> Conversion | None:
+def convert_file(
+    data: bytes, name: str, samples: Callable[[], UserSamples], *, named_by_user: bool = True
+) -> Conversion | None:
     """Convert a file that a framework has saved; return None for any other file.
+
+    A file that was found in a folder is not `named_by_user`, so its suffix shows no trust.
 
     Raises:
         UsageError: a library is missing, or the file is not trusted to be loaded.
@@ -69,7 +73,7 @@ def convert_file(data: bytes, name: str, samples: Callable[[], UserSamples]) -> 
     converter = next((each for each in _FILE_CONVERTERS if each.recognises(data)), None)
     if converter is None:
         return None
-    if not is_linux() and not name.lower().endswith(converter.suffixes):
+    if not is_linux() and not (named_by_user and name.lower().endswith(converter.suffixes)):
         raise UsageError(
             f"{name}: is {converter.kind}, which can run code when it is loaded, and this system "
             "has no sandbox: if you trust it, give it as a file whose name ends in "

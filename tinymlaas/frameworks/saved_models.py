@@ -23,9 +23,6 @@ def pack(folder: Path, limit: int) -> bytes:
     The result is reproducible. Other files, such as vocabularies and Keras metadata, are left out,
     because a microcontroller cannot use them.
 
-    The same folder gives the same bytes. What else lies there (vocabularies, Keras' notes) is no
-    part of what can run on a microcontroller.
-
     Raises:
         UsageError: it is no SavedModel, is too large, or cannot be read.
     """
@@ -52,4 +49,6 @@ def is_keras_or_saved_model(beginning: bytes, name: str) -> bool:
     """Return whether a file's first bytes and name show a Keras model or a packed SavedModel."""
     if not beginning.startswith(b"PK\x03\x04"):
         return beginning.startswith(_HDF5)
+    if name.lower().endswith(".zip"):  # any zipped folder may begin with a config.json
+        return beginning[30:].startswith(_GRAPH.encode())
     return beginning[30:].startswith(_FIRST_MEMBERS) or name.lower().endswith(".keras")

@@ -18,6 +18,11 @@ _ELEMENT = re.compile(rb"[^,\s]++")
 _HEADER_BYTES = 8
 
 
+def may_hold_c_array(data: bytes) -> bool:
+    """Return whether `data` looks like C source with an array, without parsing it."""
+    return bool(_UTF16_START.match(data) or _SOURCE_START.match(data)) and b"{" in data
+
+
 def extract_tflite(data: bytes, name: str) -> bytes | None:
     """Return the TFLite model in the C or C++ source `data`; None if it is no such file.
 

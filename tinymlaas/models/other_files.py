@@ -52,12 +52,13 @@ _ZIP = b"PK\x03\x04"
 # Members of the archives of torch.export.save, since PyTorch 2.8 and before.
 _OF_EXPORTED_PROGRAM = (b"/archive_format", b"serialized_exported_program.json")
 _EXPORTED_PROGRAM = (
-    "a PyTorch exported program, which a farm does not load since that can run code: give it to "
-    "the tinymlaas command, which converts it on your machine"
+    "a PyTorch exported program, which a farm does not load since that can run code: send the "
+    "files that torch.onnx.export writes, or give it to the tinymlaas command, which converts it "
+    "on your machine"
 )
 _CLASSICAL = (
-    "a saved estimator or booster, which a farm does not load since that can run code: give it to "
-    "the tinymlaas command, which converts it on your machine"
+    "a saved estimator or booster, which a farm does not load since that can run code: send it as "
+    "ONNX, or give it to the tinymlaas command, which converts it on your machine"
 )
 # What an archive of each kind holds uncompressed; the first that is found decides.
 _ARCHIVES: tuple[tuple[tuple[bytes, ...], str], ...] = (
@@ -75,7 +76,6 @@ EON_EXPORT = (
     "an export of Edge Impulse's EON Compiler, which is C++ code without a model file: download "
     "the TensorFlow Lite model from your project's dashboard, and give that"
 )
-_EON_MEMBER = re.compile(rb"tflite-model/[\w-]{1,80}_compiled\.cpp")
 # Both the source and the header that EON writes have these.
 _OF_EON_SOURCE = (b'"edge-impulse-sdk/tensorflow/lite/c/common.h"', b"_invoke()")
 _TEXT_PROBE = 256
@@ -132,12 +132,10 @@ def _is_text(start: bytes) -> bool:
 def _describe_archive(data: bytes) -> str:
     if is_exported_program(data):
         return _EXPORTED_PROGRAM
-    if _EON_MEMBER.search(data):
-        return EON_EXPORT
-    if b"edge-impulse-sdk/" in data:
-        return "an export of Edge Impulse: unpack it, and give the model's file in tflite-model/"
     known = (what for marks, what in _ARCHIVES if all(mark in data for mark in marks))
-    return next(known, "a ZIP archive (PyTorch or Keras?): export it to ONNX or TFLite")
+    return next(
+        known, "a ZIP archive that is truncated, nested or of another format: give the model"
+    )
 
 
 def _detect_safetensors(data: bytes) -> str | None:

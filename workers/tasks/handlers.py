@@ -10,7 +10,8 @@ from dataclasses import replace
 from functools import partial
 from typing import Any
 
-from tinymlaas.contract.errors import Failure
+from tinymlaas.contract.codes import Code
+from tinymlaas.contract.errors import Failure, UsageError
 from tinymlaas.contract.job import task_kinds as kinds
 from tinymlaas.contract.job.jobs import Inspection, Outcome
 from tinymlaas.contract.job.pool_messages import (
@@ -35,6 +36,7 @@ from tinymlaas.contract.job.task_kinds import (
     TrainTask,
 )
 from tinymlaas.contract.job.training import TrainedModel, TrainingOutcome
+from tinymlaas.contract.job.unpacking import UnpackedFile, UnpackTask
 from tinymlaas.contract.models.evaluation import Criteria
 from tinymlaas.contract.module.board_times import BoardTimes
 from tinymlaas.contract.module.timing import Times
@@ -49,6 +51,7 @@ from tinymlaas.workers.build.candidate import build
 from tinymlaas.workers.build.model_inspection import ModelSource, inspect_cached
 from tinymlaas.workers.build.signing import load_module
 from tinymlaas.workers.build.task_keys import make_result_key
+from tinymlaas.workers.build.unpacked_files import needs_unpacking, unpack_upload
 from tinymlaas.workers.tasks.stored_results import load_or_handle
 
 Handler = Callable[[Inputs, PoolTask, BuildTools], Result]
@@ -94,6 +97,11 @@ def _finish(work: FinishTask, task: PoolTask, bench: BuildTools) -> Outcome:
     from tinymlaas.workers.build.finishing import finish
 
     return finish(work, task.action, bench)
+
+
+@handles(kinds.UNPACK)
+def _unpack(work: UnpackTask, _: PoolTask, bench: BuildTools) -> UnpackedFile:
+    return unpack_upload(work, bench)
 
 
 @handles(kinds.INSPECT, custom_storage=True)
@@ -272,9 +280,17 @@ def _measure_without_board(*_: object) -> BoardTimes:
 
 
 def _load_file(file: ModelFile, bench: BuildTools) -> UserFile:
-    """Return a user's input file: from this machine if it is here, else from the object store."""
-    given = bench.given.get(file.digest)
-    return given or UserFile.of(bench.store.get(keys.blob(file.digest)), file.filename)
+    """Return a user's input file: from this machine if it is here, else from the object store.
+
+    Raises:
+        UsageError: it must be unpacked first. By its code, the scheduler has that done.
+    """
+    if (given := bench.given.get(file.digest)) is not None:
+        return given
+    data = bench.store.get(keys.blob(file.digest))
+    if needs_unpacking(data, role=file.filename):  # tasks name a file by its role
+        raise UsageError(Code.NEEDS_UNPACKING(file=file.filename))
+    return UserFile.of(data, file.filename)
 
 
 def _file_bytes(file: UserFile) -> bytes:

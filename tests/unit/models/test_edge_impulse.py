@@ -1,6 +1,7 @@
 """Exports of Edge Impulse are recognised, with the layout of its public firmware projects."""
 
 import shutil
+import zipfile
 from pathlib import Path
 
 import pytest
@@ -30,7 +31,9 @@ def test_eon_export_is_pointed_to_its_tflite_model(given: str, tmp_path: Path) -
         read(tmp_path / given)
 
 
-def test_archive_without_eon_is_pointed_to_the_model_in_it(tmp_path: Path) -> None:
+def test_archive_without_eon_gives_the_model_in_it(tmp_path: Path) -> None:
     write_export(tmp_path / "library", "net.h")
-    with pytest.raises(InvalidModel, match="give the model's file in tflite-model/"):
-        read(tmp_path / "library.zip")
+    model = b"\x1c\0\0\0TFL3" + bytes(range(40))
+    with zipfile.ZipFile(tmp_path / "library.zip", "a") as archive:
+        archive.writestr("tflite-model/learn_5.h", f"char net[] = {{{str([*model])[1:-1]}}};")
+    assert read_model(tmp_path / "library.zip", 1 << 20) == model

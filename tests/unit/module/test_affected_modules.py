@@ -132,10 +132,8 @@ def test_a_folder_is_found_as_it_was_packed_with_a_modules_classes(
             file.setparams((1, 2, 16000, 0, "NONE", ""))
             file.writeframes(bytes(64))
     classes = ("foot", "hand")
-    packed = open_job_samples(
-        tmp_path, DATA, True, False, Options(classes=classes, file_pattern=pattern)
-    )
-    assert packed.digest != open_job_samples(tmp_path, DATA, True, False, Options()).digest
+    packed = open_job_samples(tmp_path, DATA, True, Options(classes=classes, file_pattern=pattern))
+    assert packed.digest != open_job_samples(tmp_path, DATA, True, Options()).digest
     record = ModuleRecord(classes=classes, origin=Origin(model="b" * 64, data=packed.digest))
     new, made = pack(modules.manifest(), modules.MEMBERS | encode_record(record)), MemoryStore()
     for data in (new, module("ours")):

@@ -72,7 +72,7 @@ def test_a_folder_is_recognised_with_the_jobs_file_pattern(tmp_path: Path) -> No
     for name in ("ann-up", "bob-down", "other"):
         (tmp_path / f"{name}.csv").write_bytes(SAMPLES)
     pattern = "{group}-{label}"
-    packed = open_job_samples(tmp_path, DATA, True, False, Options(file_pattern=pattern))
+    packed = open_job_samples(tmp_path, DATA, True, Options(file_pattern=pattern))
     module = module_with(ModuleRecord(origin=Origin(model=sha256(MODEL), data=packed.digest)))
     given = GivenFiles(data=tmp_path, file_pattern=pattern)
     assert find_built_model(module, given, None).data == MODEL

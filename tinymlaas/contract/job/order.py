@@ -6,9 +6,16 @@ import base64
 import binascii
 import contextlib
 from datetime import datetime
-from typing import Annotated
+from typing import Annotated, Any
 
-from pydantic import AfterValidator, AwareDatetime, BeforeValidator, Field, model_validator
+from pydantic import (
+    AfterValidator,
+    AwareDatetime,
+    BeforeValidator,
+    ConfigDict,
+    Field,
+    model_validator,
+)
 
 from tinymlaas.contract.base import WHOLE, Model, omittable
 from tinymlaas.contract.device import DeviceProfile
@@ -97,18 +104,43 @@ BoardName = Annotated[
 Deadline = Annotated[AwareDatetime, BeforeValidator(_parse_rfc3339_time)]
 
 
+def _decode_inline(inline: str) -> bytes:
+    try:
+        data = base64.b64decode(inline.encode(), validate=True)
+    except (binascii.Error, UnicodeEncodeError):
+        raise ValueError("inline is not base64: encode the file's content that way") from None
+    if not 0 < len(data) <= MAX_INLINE:
+        raise ValueError(f"inline has {len(data)} bytes; 1 to {MAX_INLINE} are allowed")
+    return data
+
+
+def _require_digest_unless_inline(schema: dict[str, Any]) -> None:
+    del schema["required"]
+    schema |= {"if": {"required": ["inline"]}, "else": {"required": ["digest"]}}
+
+
 class Payload(Model):
     """A model or sample file of a job: uploaded (`reference`) or in the message (`inline`).
 
     A reference is ``tenants/<tenant>/blobs/<sha256>``, the place to which the tenant has uploaded
-    the file. `inline` is base64 and holds files below 48 KiB. `filename` is used in error messages
-    only.
+    the file. `inline` is base64 and holds files below 48 KiB; its `digest` may be left out.
+    `filename` is used in messages. A model or a folder of samples may be a ZIP file.
     """
+
+    model_config = ConfigDict(json_schema_extra=_require_digest_unless_inline)
 
     digest: Sha256
     reference: Annotated[str, Field(max_length=200)] | None = None
     inline: Annotated[str, Field(max_length=_INLINE_CHARACTERS)] | None = None
     filename: FileName = "model"
+
+    @model_validator(mode="before")
+    @classmethod
+    def _add_digest_of_inline(cls, given: object) -> object:
+        match given:
+            case {"inline": str(inline)} if "digest" not in given:
+                return {**given, "digest": sha256(_decode_inline(inline))}
+        return given
 
     @model_validator(mode="after")
     def _check_reference_xor_inline(self) -> Payload:
@@ -124,13 +156,7 @@ class Payload(Model):
         Raises:
             ValueError: there is none, it is not base64, or it is too large.
         """
-        try:
-            data = base64.b64decode((self.inline or "").encode(), validate=True)
-        except (binascii.Error, UnicodeEncodeError):
-            raise ValueError("inline is not base64: encode the file's content that way") from None
-        if not 0 < len(data) <= MAX_INLINE:
-            raise ValueError(f"inline has {len(data)} bytes; 1 to {MAX_INLINE} are allowed")
-        return data
+        return _decode_inline(self.inline or "")
 
     @staticmethod
     def of(data: bytes, tenant: str, filename: str = "model") -> Payload:
@@ -193,6 +219,7 @@ class CompileOrder(OrderOptions):
       limit on the loss. Older schedulers refuse both.
     - `prepared` has facts about the files for the module's record. Older schedulers ignore it.
     - `training` says that `model` holds recordings to train on. Older schedulers refuse it.
+      They may be a ZIP file, a table, a WAV or a NumPy file; `rate` is then that of their readings.
     """
 
     tenant: TenantName
@@ -236,7 +263,7 @@ class CompileOrder(OrderOptions):
             raise ValueError("give either board or device: a board's name, or a whole profile")
         if self.training is not None and (self.payloads()[1:] or self.features or self.shapes):
             raise ValueError("a training takes only its recordings: no samples, features or shapes")
-        if self.race.limits.accuracy is not None and self.data is None:
+        if self.race.limits.accuracy is not None and self.data is None and self.training is None:
             raise ValueError("a minimum accuracy needs labelled samples: add data")
         if self.race.limits.metrics and not self.has_samples:
             raise ValueError("a limit on a metric needs samples to measure it on: add data")

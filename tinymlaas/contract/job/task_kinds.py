@@ -31,6 +31,7 @@ from tinymlaas.contract.job.pool_messages import (
     TimeTask,
 )
 from tinymlaas.contract.job.training import TrainingGoal, TrainingOutcome
+from tinymlaas.contract.job.unpacking import UnpackedFile, UnpackTask
 from tinymlaas.contract.models.evaluation import Evaluation
 from tinymlaas.contract.module.board_times import BoardTimes, MeasureTask
 from tinymlaas.contract.module.coverage import SampleCheck
@@ -170,6 +171,7 @@ def _finish_key(task: FinishTask, _: str) -> str:
     return digest_of({"finish": task.module, "build": task.job.action_digest, "facts": facts})
 
 
+UNPACK = declare(TaskKind("unpack", UnpackTask, UnpackedFile))
 TRAIN = declare(TaskKind("train", TrainTask, TrainingOutcome, lane="long"))
 INSPECT = declare(TaskKind("inspect", InspectTask, Inspection))
 QUANTISE = declare(TaskKind("quantise", QuantiseTask, QuantisationOutcome))

@@ -15,6 +15,8 @@ from tinymlaas.contract.front_ends.stream import Hop
 from tinymlaas.contract.models.evaluation import Meaning
 from tinymlaas.contract.module.training_report import TrainingReport
 
+PACKED_RECORDINGS = b"tinymlaas recordings "
+"""How the file begins that a job trains on. A worker packs any other recordings first."""
 _ClassName = Annotated[str, Field(min_length=1, max_length=256)]
 
 
@@ -45,6 +47,7 @@ class Training(Model):
 
     With `stream`, a hop or ``auto``, the module detects events in a stream.
     `background` names the classes that are no events.
+    `axes` is the number of values in a reading, for recordings whose rows are whole windows.
     """
 
     window: Annotated[int, Field(ge=1, le=1 << 20), WHOLE] | None = None
@@ -57,6 +60,7 @@ class Training(Model):
     background: Annotated[
         tuple[_ClassName, ...], Field(max_length=256), BeforeValidator(_read_class_names)
     ] = omittable(())
+    axes: Annotated[int, Field(ge=1, le=1 << 16), WHOLE] | None = omittable(None)
 
 
 class TrainingGoal(Model):

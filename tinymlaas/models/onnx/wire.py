@@ -45,7 +45,7 @@ def check_onnx_wire(data: bytes, limits: ModelLimits) -> WireSummary:
     if _EXTERNAL in watched or watched.get(_LOCATION, set()) - {0}:
         raise InvalidModel(
             "a tensor keeps its data in another file (external data): keep both files in one "
-            "folder and give the model's path, or save it as one file"
+            "folder and give the model's path, upload both in a ZIP file, or save it as one file"
         )
     if counts["Segment"]:
         raise InvalidModel("a tensor is stored in segments: save the model with whole tensors")

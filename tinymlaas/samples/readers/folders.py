@@ -65,6 +65,8 @@ from tinymlaas.system.inputs import read_input
 
 AT_ONCE = 1 << 22
 """The samples of audio in a piece that is read or run at once: over four minutes at 16 kHz."""
+CALIBRATION_SAMPLES = 1000
+"""The samples of a large array or folder that a job gets: as many as the quantiser uses."""
 _OTHER_PICTURES = (".bmp", ".gif", ".tif", ".tiff", ".webp", ".heic", ".avif", ".ppm", ".pgm")
 MAX_PICTURE_BYTES = 64 << 20
 """The limit of one picture's file, and of those in a piece."""
@@ -470,6 +472,32 @@ def open_samples(
         choice = FolderChoice(most=most, labelled=labelled, spread=spread, classes=classes)
         choice = replace(choice, pattern=pattern, grouped=grouped)
         return open_folder(folder, what, choice, training=training).pack()
+
+
+def open_job_path(
+    path: Path,
+    *,
+    is_data: bool,
+    whole: bool,
+    classes: Sequence[str] | None,
+    pattern: str | None,
+    grouped: bool = True,
+) -> UserFile:
+    """Open a job's ``--data``, or else its ``--calibration``; see `open_samples`.
+
+    Unless the `whole` folder is needed, as many samples are taken as the quantiser uses.
+    """
+    return open_samples(
+        path,
+        "data" if is_data else "calibration file",
+        None if whole else CALIBRATION_SAMPLES,
+        labelled=is_data,
+        spread=True,
+        classes=classes,
+        training=not is_data,
+        pattern=pattern,
+        grouped=grouped,
+    )
 
 
 def _load_classes(labels: Array | None, name: str, ends: ModelTensors, rate: int) -> LoadResult:

@@ -22,7 +22,14 @@ if TYPE_CHECKING:
 
 _DATA_SUFFIXES = (".csv", ".tsv", ".txt", ".dat", ".log", ".wav", ".npy", ".npz", ".data")
 _MODEL_MEMBERS = frozenset(
-    ("saved_model.pb", "saved_model.pbtxt", "model.weights.h5", "manifest.json", "data.pkl")
+    (
+        "MLmodel",
+        "saved_model.pb",
+        "saved_model.pbtxt",
+        "model.weights.h5",
+        "manifest.json",
+        "data.pkl",
+    )
 )
 _BOOSTER_TEXT = re.compile(rb"(\xef\xbb\xbf)?\s*(tree\s*\n|booster\[)")  # LightGBM's and XGBoost's
 
@@ -42,16 +49,31 @@ def is_data_set(path: Path) -> bool:
 
     try:
         if path.is_dir():
-            return _MODEL_MEMBERS.isdisjoint(each.name for each in path.iterdir())
+            is_known = not _MODEL_MEMBERS.isdisjoint(each.name for each in path.iterdir())
+            return not (is_known or _is_only_a_model(each.name for each in path.rglob("*")))
         if path.suffix.lower() == ".zip":
             with zipfile.ZipFile(path) as archive:
-                return _MODEL_MEMBERS.isdisjoint(x.rpartition("/")[2] for x in archive.namelist())
+                names = [re.split(r"[/\\]", each)[-1] for each in archive.namelist()]
+            return _MODEL_MEMBERS.isdisjoint(names) and not _is_only_a_model(names)
         if path.suffix.lower() == ".txt" and path.is_file():
             with path.open("rb") as file:
                 return not _BOOSTER_TEXT.match(file.read(64))
     except (zipfile.BadZipFile, OSError, ValueError, NotImplementedError):
         return False  # reading it as a model says why
     return path.suffix.lower() in _DATA_SUFFIXES
+
+
+def _is_only_a_model(names: Iterable[str]) -> bool:
+    """Return whether the files with these names are a model, and no samples."""
+    from tinymlaas.frameworks.model_folders import find_kind
+    from tinymlaas.samples.readers.data_sets import PICTURES
+
+    has_model = False
+    for name in names:
+        if name.lower().endswith((*_DATA_SUFFIXES, *PICTURES)):
+            return False
+        has_model = has_model or find_kind(name) is not None
+    return has_model
 
 
 def to_read_options(options: Options, axes: int | str | None = None) -> ReadOptions:

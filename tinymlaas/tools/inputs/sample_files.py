@@ -17,8 +17,6 @@ if TYPE_CHECKING:
     from tinymlaas.samples.readers.iterables import InputShapes
 
 DATA = "data"
-# Samples of a large array or folder that are sent: as many as the quantiser uses.
-_CALIBRATED_WITH = 1000
 
 
 def read_samples_each_way(
@@ -32,30 +30,20 @@ def read_samples_each_way(
     Raises:
         UsageError: they cannot be read in any way.
     """
-    from tinymlaas.samples.readers.folders import open_samples
+    from tinymlaas.samples.readers.folders import open_job_path
     from tinymlaas.samples.readers.zipped_folders import is_folder_or_zipped
 
     pattern = Options(file_pattern=pattern).checked().file_pattern
-    what = DATA if is_data else "calibration file"
     ways: list[tuple[bool, tuple[str, ...]]] = [(False, ()), (True, ())]
     if is_data:  # only these have labels
         ways = [(True, named) for named in sorted({(), *map(tuple, class_lists)})]
     ways, errors = ways[: None if is_folder_or_zipped(path) else 1], []
-    open_way = partial(
-        open_samples,
-        path,
-        what,
-        labelled=is_data,
-        spread=True,
-        training=not is_data,
-        pattern=pattern,
-    )
+    open_way = partial(open_job_path, path, is_data=is_data, pattern=pattern)
     for whole, named in ways:
-        most = None if whole else _CALIBRATED_WITH
         try:
-            yield open_way(most, classes=named or None)
+            yield open_way(whole=whole, classes=named or None)
             if is_folder_or_zipped(path):  # as earlier releases packed it
-                yield open_way(most, classes=named or None, grouped=False)
+                yield open_way(whole=whole, classes=named or None, grouped=False)
         except UsageError as error:
             errors.append(error)
     if len(errors) == len(ways):
@@ -111,29 +99,22 @@ def _attach_groups(options: Options) -> Options:
     return replace(options, groups=None, **grouped)
 
 
-def open_job_samples(
-    source: Samples, what: str, whole: bool, judged: bool, options: Options
-) -> UserFile:
+def open_job_samples(source: Samples, what: str, whole: bool, options: Options) -> UserFile:
     """Return samples for a local job, left in place; the sandbox checks their content later.
 
     Raises:
         UsageError: they cannot be read.
     """
-    from tinymlaas.samples.readers.folders import open_samples
+    from tinymlaas.samples.readers.folders import CALIBRATION_SAMPLES, open_job_path
     from tinymlaas.samples.readers.python_objects import pack_samples
 
-    most = None if whole else _CALIBRATED_WITH
     if isinstance(source, str | Path):
-        named, labelled = options.classes, judged or what == DATA
-        classes = None if named is None else classes_of(named, options.classes_encoding)
-        return open_samples(
+        named = options.classes
+        return open_job_path(
             Path(source),
-            what,
-            most,
-            labelled=labelled,
-            spread=True,
-            classes=classes,
-            training=what != DATA,
+            is_data=what == DATA,
+            whole=whole,
+            classes=None if named is None else classes_of(named, options.classes_encoding),
             pattern=options.file_pattern,
         )
-    return pack_samples(source, what.removesuffix(" file"), most)
+    return pack_samples(source, what.removesuffix(" file"), None if whole else CALIBRATION_SAMPLES)

@@ -11,10 +11,11 @@ import re
 from collections.abc import AsyncGenerator, AsyncIterator, Iterable
 from concurrent.futures import Future
 from http import HTTPStatus
-from typing import Annotated, Any, BinaryIO, get_args, get_origin
+from typing import IO, Annotated, Any, BinaryIO, get_args, get_origin
 
 from pydantic import BeforeValidator, Field, PrivateAttr, ValidationError, WithJsonSchema
 from python_multipart.exceptions import FormParserError
+from starlette.concurrency import run_in_threadpool
 from starlette.datastructures import FormData, UploadFile
 from starlette.formparsers import MultiPartException, MultiPartParser
 from starlette.requests import Request
@@ -30,6 +31,7 @@ from tinymlaas.samples.user_files.excerpts import UserFile
 from tinymlaas.tools.inputs.uploads import wrap_upload
 from tinymlaas.web.api import body_limits
 from tinymlaas.web.api.errors import JSON, HttpError
+from tinymlaas.web.api.form_folders import FormFolder
 from tinymlaas.web.api.json_files import JsonFiles, decode_base64
 from tinymlaas.web.api.upload_space import Reservation, UploadSpace
 from tinymlaas.web.status.http import Busy
@@ -118,8 +120,58 @@ def collect_fields(kind: type[Model], pairs: Iterable[tuple[str, Any]]) -> dict[
 class _Parser(MultiPartParser):
     spool_max_size = MAX_FIELD_BYTES  # a larger file goes to a temporary file without a name
 
+    def __init__(
+        self,
+        request: Request,
+        pieces: AsyncGenerator[bytes],
+        folder_fields: frozenset[str],
+        opened: contextlib.AsyncExitStack,
+    ) -> None:
+        super().__init__(
+            request.headers,
+            pieces,
+            max_files=MAX_FORM_FILES,
+            max_fields=MAX_FORM_FIELDS,
+            max_part_size=MAX_FIELD_BYTES,
+        )
+        self.folders: dict[str, FormFolder] = {}
+        self._folder_fields = folder_fields
+        self._opened = opened
+        self._first_files: dict[str, UploadFile] = {}
+        self._member: IO[bytes] | None = None
+
+    @property
+    def is_inside_folder_file(self) -> bool:
+        """Whether a file of a folder has begun, but not ended."""
+        return self._member is not None and not self._member.closed
+
+    def on_headers_finished(self) -> None:
+        """Send the further files of a repeated field into its folder."""
+        super().on_headers_finished()
+        name = self._current_part.field_name
+        file = self._current_part.file
+        self._member = None
+        if file is None or name not in self._folder_fields:
+            return
+        if (first := self._first_files.setdefault(name, file)) is file:
+            return
+        file.file.close()
+        self.max_files += 1  # a folder has its own limit
+        if name not in self.folders:
+            self.folders[name] = FormFolder(name, first, self._opened)
+        self._member = self.folders[name].add(file.filename)
+
+    def on_part_data(self, data: bytes, start: int, end: int) -> None:
+        if self._member is None:
+            super().on_part_data(data, start, end)
+        else:
+            self._member.write(data[start:end])
+
     def on_part_end(self) -> None:
         """Refuse class names that are not UTF-8, which Starlette would read as Latin-1."""
+        if self._member is not None:
+            self._member.close()
+            return
         part = self._current_part
         if part.file is None and part.field_name == "classes":
             try:
@@ -212,8 +264,8 @@ async def _parse_body_fields(
             if media == JSON:
                 fields = await _read_json(pieces, named, files)
             else:
-                form = await _parse_form(request, pieces)
-                files.push_async_callback(form.close)
+                folder_fields = named if issubclass(kind, OptionsModel) else frozenset[str]()
+                form = await _parse_form(request, pieces, folder_fields, files)
                 parts = form.multi_items()
                 body_limits.check_text(sum(_length(part) for n, part in parts if n not in named))
                 encoding = _class_file_encoding(form)
@@ -263,20 +315,25 @@ async def _read_json(
     return fields
 
 
-async def _parse_form(request: Request, pieces: AsyncGenerator[bytes]) -> FormData:
+async def _parse_form(
+    request: Request,
+    pieces: AsyncGenerator[bytes],
+    folder_fields: frozenset[str],
+    opened: contextlib.AsyncExitStack,
+) -> FormData:
+    """Parse a form. The files of a repeated one of the `folder_fields` become one ZIP file."""
     if len(request.headers["content-type"]) > MAX_CONTENT_TYPE_CHARS:
         raise UsageError(f"Content-Type has more than {MAX_CONTENT_TYPE_CHARS:,} characters")
-    parser = _Parser(
-        request.headers,
-        pieces,
-        max_files=MAX_FORM_FILES,
-        max_fields=MAX_FORM_FIELDS,
-        max_part_size=MAX_FIELD_BYTES,
-    )
+    parser = _Parser(request, pieces, folder_fields, opened)
     try:
-        return await parser.parse()
+        form = await parser.parse()
     except (MultiPartException, FormParserError) as error:
         raise UsageError(f"the form is malformed: {error}") from None
+    opened.push_async_callback(form.close)
+    if parser.is_inside_folder_file:
+        raise UsageError("the form is malformed: it ends in the middle of a file")
+    zipped = {name: await run_in_threadpool(x.finish) for name, x in parser.folders.items()}
+    return FormData([(name, zipped.get(name, part)) for name, part in form.multi_items()])
 
 
 def _length(part: str | UploadFile) -> int:

@@ -16,6 +16,7 @@ from pydantic import AfterValidator, Field
 from tinymlaas.client import Client
 from tinymlaas.client.jobs.access import checked_job_id
 from tinymlaas.client.jobs.trace_context import is_valid_traceparent
+from tinymlaas.client.orders import limits_of
 from tinymlaas.contract.base import SECONDS, Model, omittable
 from tinymlaas.contract.client_errors import (
     FarmBusy,
@@ -37,6 +38,7 @@ from tinymlaas.contract.patterns import JOB_ID
 from tinymlaas.contract.prepared import Prepared
 from tinymlaas.contract.requests.options import Options, flag
 from tinymlaas.contract.requests.options_model import build_options_model
+from tinymlaas.contract.requests.race import Race
 from tinymlaas.storage.job_history import CURSOR
 from tinymlaas.targets import catalog
 from tinymlaas.targets.overrides import Overrides
@@ -92,7 +94,8 @@ class NewJob(build_options_model(File)):  # type: ignore[misc]
 
     Give `board`, a name, or `device`, a whole profile. Values may be written as on the command
     line: ``64k``, ``30m``, ``95%``. A client that has converted the model says so in `prepared`.
-    With `training`, the model is a file of recordings as `tinymlaas train` packs them.
+    A file may be a ZIP file of a folder. In a form, its field may also be repeated for each file.
+    With `training`, `model` holds recordings, and the fields mean what they do for `train`.
     """
 
     model: File
@@ -164,7 +167,11 @@ def submit_job(call: Call, order: NewJob, query: Annotated[_Waiting, Query()]) -
     After 429 there is no job, and the id is free.
     """
     trace = call.headers.get("traceparent", "")
-    options = order.to_job_options(File.to_user_file).checked(flag)
+    options = order.to_job_options(File.to_user_file)
+    if order.training is not None and options.min_accuracy is not None:  # it needs no `data` then
+        race = (options.race or Race()).model_copy(update={"limits": limits_of(options)})
+        options = replace(options, race=race, min_accuracy=None)
+    options = options.checked(flag)
     board, device = order.board, order.device
     if board is not None and device is None:
         board, device = _board_name_or_profile(board, options)

@@ -65,7 +65,7 @@ def test_each_log_of_a_folder_is_a_group_with_one_entry_for_each_label(tmp_path,
 @pytest.mark.parametrize("data", [X, (X, np.arange(12) % 2), {"x": X}])
 def test_groups_in_python_go_with_the_samples_that_are_as_many(data):
     options, _ = collect_job_samples(Options(data=data, calibration=X[:5], groups=PEOPLE), ())
-    files = [open_job_samples(x, "data", True, False, options) for x in (options.data, X[:5])]
+    files = [open_job_samples(x, "data", True, options) for x in (options.data, X[:5])]
     first, second = (read(file.data, spec(1, 2), output=spec(1, 2)) for file in files)
     assert (_names(first), second.groups) == (PEOPLE.tolist(), None)
 

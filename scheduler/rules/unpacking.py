@@ -1,0 +1,64 @@
+"""Lists the tasks that unpack an order's files, and puts their results into the order."""
+
+from __future__ import annotations
+
+from tinymlaas.contract.front_ends.sensor import Sensor
+from tinymlaas.contract.job.order import CompileOrder, Payload, upload_key
+from tinymlaas.contract.job.pool_messages import ModelFile
+from tinymlaas.contract.job.unpacking import FileRole, UnpackedFile, UnpackTask
+from tinymlaas.contract.prepared import Prepared
+
+
+def has_zipped_samples(order: CompileOrder) -> bool:
+    """Return whether a name shows that samples are zipped, which a worker would notice late.
+
+    A model's name says nothing: clients keep the name of a file that they have unpacked.
+    """
+    samples = (order.data, order.calibration.samples if order.calibration else None)
+    return any(each and each.filename.lower().endswith(".zip") for each in samples)
+
+
+def list_unpack_tasks(order: CompileOrder) -> list[UnpackTask]:
+    """Return a task for each of the order's files."""
+    tasks = []
+    for role, payload in _files_by_role(order).items():
+        fields: dict[str, object] = {"role": role}
+        fields["file"] = ModelFile(digest=payload.digest, filename=payload.filename)
+        if role not in ("model", "student"):
+            fields |= {"classes": order.classes, "file_pattern": dict(order)["file_pattern"]}
+        if role == "calibration":
+            fields["whole"] = order.race.limits.loss is not None
+        if role == "recordings":
+            fields |= {"sensor": Sensor.of(order, order.rate), "training": order.training}
+        tasks.append(UnpackTask.model_validate(fields))
+    return tasks
+
+
+def with_unpacked_file(order: CompileOrder, role: FileRole, file: UnpackedFile) -> CompileOrder:
+    """Return the order that our client would have sent, had it unpacked the file itself."""
+    if file.digest is None:
+        return order
+    upload = _files_by_role(order)[role]
+    reference = upload_key(order.tenant, file.digest)
+    payload = Payload(digest=file.digest, reference=reference, filename=upload.filename)
+    changes: dict[str, object] = {role: payload}
+    if role == "recordings":  # for the module, a rate would count inferences
+        changes = {"model": payload, "rate": None, "file_pattern": None}
+    elif role == "calibration" and order.calibration:
+        changes[role] = order.calibration.model_copy(update={"samples": payload})
+    elif role == "model":
+        prepared = order.prepared or Prepared()
+        changes["prepared"] = prepared.model_copy(update={"converted_from": upload.digest})
+        if file.is_keras and order.calibration:
+            changes["calibration"] = order.calibration.model_copy(update={"only": True})
+    return order.model_copy(update=changes)
+
+
+def _files_by_role(order: CompileOrder) -> dict[FileRole, Payload]:
+    files: dict[FileRole, Payload | None] = {
+        "model" if order.training is None else "recordings": order.model,
+        "calibration": order.calibration.samples if order.calibration else None,
+        "data": order.data,
+        "student": order.student,
+    }
+    return {role: payload for role, payload in files.items() if payload is not None}

@@ -1,0 +1,81 @@
+"""Jobs whose files a worker has to unpack, in the simulated farm."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+
+import pytest
+
+from tests.unit.scheduler.test_training import TRAINED, TrainingFarm
+from tests.unit.scheduler.world import Worker, World, ended, request
+from tinymlaas.contract.codes import Code
+from tinymlaas.contract.digest import sha256
+from tinymlaas.contract.job.client_messages import JobState
+from tinymlaas.contract.job.order import Payload
+from tinymlaas.contract.job.pool_messages import TaskStatus
+from tinymlaas.contract.job.task_adapter import decode_task, encode_result
+from tinymlaas.contract.job.task_kinds import INSPECT, UNPACK
+from tinymlaas.contract.job.training import TrainingOutcome
+from tinymlaas.contract.job.unpacking import UnpackedFile
+from tinymlaas.contract.module.training_report import TrainingReport
+
+ZIPPED = sha256(b"zipped")
+
+
+@dataclass
+class UnpackingFarm(World):
+    """Its workers refuse the file `ZIPPED`, and unpack it to `unpacked`."""
+
+    unpacked: str = "c" * 64
+    inspected: bool = False
+
+    def _done(self, worker: Worker) -> None:
+        kind, work = decode_task(worker.task.work)
+        if kind is UNPACK:
+            found = UnpackedFile(digest=self.unpacked, notes=("left out a.txt",))
+            result = found if work.file.digest == ZIPPED else UnpackedFile()
+            return self.end(worker, TaskStatus.DONE, **encode_result(UNPACK, result))
+        if kind is INSPECT and work.model.digest == ZIPPED:
+            reasons = (Code.NEEDS_UNPACKING(file="model"),)
+            return self.end(worker, TaskStatus.DONE, refused=True, reasons=reasons)
+        return super()._done(worker)
+
+    def list_kinds(self) -> list[str]:
+        return [decode_task(task.work)[0].name for _, _, task in self.started]
+
+
+def test_the_unpacked_model_is_built_and_the_record_keeps_the_upload() -> None:
+    farm = UnpackingFarm()
+    farm.submit(request("a", "1", "zipped"))
+    end, _ = ended(farm)
+    assert farm.list_kinds()[:4] == ["inspect", "unpack", "inspect", "build"]
+    assert farm.started[3][2].work.job.source_digest == farm.unpacked
+    assert (end.state, end.order.model.digest) == (JobState.DONE, ZIPPED)
+    assert "left out a.txt" in farm.events[0].user_notes
+
+
+def test_a_file_is_unpacked_only_once() -> None:
+    farm = UnpackingFarm(unpacked=ZIPPED)
+    farm.submit(request("a", "1", "zipped"))
+    farm.run()
+    assert farm.list_kinds() == ["inspect", "unpack", "inspect"]
+    assert farm.events[0].data.state is JobState.REJECTED
+
+
+@pytest.mark.parametrize(("name", "first"), [("Pictures.ZIP", "unpack"), ("x.npz", "inspect")])
+def test_samples_named_zip_are_unpacked_before_any_build(name: str, first: str) -> None:
+    farm = UnpackingFarm()
+    farm.submit(request("a", "1", data=Payload.of(b"zipped", "a", name)))
+    farm.run(until=0.5)
+    assert farm.list_kinds()[0] == first
+
+
+@pytest.mark.parametrize(("least", "state"), [(0.7, JobState.DONE), (0.9, JobState.REJECTED)])
+def test_a_training_is_held_to_the_orders_minimum_accuracy(least: float, state: JobState) -> None:
+    accuracy = {"value": 0.8, "low": 0.7, "high": 0.9}
+    report = TrainingReport.model_validate(dict(TRAINED.report) | {"accuracy": accuracy})
+    trained = TRAINED.model_copy(update={"report": report})
+    farm = TrainingFarm(answer={"training": TrainingOutcome(trained=trained)})
+    farm.submit(request("a", "1", training={}, race={"limits": {"accuracy": least}}))
+    farm.run()
+    assert farm.events[0].data.state is state

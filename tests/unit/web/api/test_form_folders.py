@@ -1,0 +1,48 @@
+"""A form's repeated field reaches the job as one ZIP file."""
+
+from __future__ import annotations
+
+import io
+import zipfile
+from unittest.mock import Mock
+
+import pytest
+
+from tests.support.http_api import Http
+from tests.unit.web.api.test_requests import ACME, served
+from tinymlaas.contract.client_errors import NoScheduler
+from tinymlaas.web.api import form_folders
+
+
+@pytest.fixture(scope="module")
+def client() -> Mock:
+    return Mock(submit=Mock(side_effect=NoScheduler("nobody")))
+
+
+@pytest.fixture(scope="module")
+def http(client: Mock) -> Http:
+    return Http(served(client), ACME)
+
+
+def test_files_of_two_fields_may_alternate(http: Http, client: Mock) -> None:
+    logs = {f"logs/<b>Tür/{n}.csv": bytes([n]) for n in range(60)}
+    parts = [("data", each) for each in logs.items()]
+    parts.insert(0, ("model", ("a.data", b"weights")))
+    parts.insert(9, ("model", ("net.onnx", b"graph")))
+    http("POST", "/v1/jobs", 503, files=parts)
+    found = {}
+    for field in ("model", "data"):
+        file = client.submit.call_args.kwargs[field]
+        with zipfile.ZipFile(io.BytesIO(file.data)) as archive:
+            found[file.name] = {name: archive.read(name) for name in archive.namelist()}
+    assert found == {"logs.zip": logs, "net.zip": {"a.data": b"weights", "net.onnx": b"graph"}}
+
+
+@pytest.mark.parametrize(
+    ("names", "reason"),
+    [("aba", "path of its own"), (["a", "b" * 513], "512 characters"), ("abcd", "as a ZIP file")],
+)
+def test_repeated_long_or_too_many_paths_are_refused(names, reason, http, monkeypatch) -> None:
+    monkeypatch.setattr(form_folders, "MAX_FOLDER_FILES", 3)
+    parts = [("model", (name, b"x")) for name in names]
+    assert reason in http.reason("POST", "/v1/jobs", 400, files=parts)

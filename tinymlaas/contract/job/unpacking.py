@@ -1,0 +1,50 @@
+"""Defines the task that turns an upload, such as a ZIP file, into the one file that a job takes."""
+
+from __future__ import annotations
+
+from typing import Literal
+
+from tinymlaas.contract.base import Model
+from tinymlaas.contract.coded_model import CodedModel, Sentences
+from tinymlaas.contract.digest import Sha256
+from tinymlaas.contract.front_ends.sensor import Sensor
+from tinymlaas.contract.job.pool_messages import ModelFile
+from tinymlaas.contract.job.training import Training
+
+FileRole = Literal["model", "student", "calibration", "data", "recordings"]
+
+
+class UnpackTask(Model):
+    """Read an uploaded file as the command line reads it.
+
+    Attributes:
+        file: The upload, with its own name, which may be the class of its files.
+        role: What the file is to its job.
+        whole: Whether all calibration samples are needed, and not only enough to quantise with.
+        classes: The names of the classes.
+        file_pattern: As ``--file-pattern``.
+        sensor: The columns and the rate of recordings.
+        training: What else the order says about recordings.
+    """
+
+    file: ModelFile
+    role: FileRole
+    whole: bool = False
+    classes: tuple[str, ...] | None = None
+    file_pattern: str | None = None
+    sensor: Sensor | None = None
+    training: Training | None = None
+
+
+class UnpackedFile(CodedModel):
+    """The stored file that replaces an upload.
+
+    Attributes:
+        digest: That of the new file; None if the upload is used as it is.
+        is_keras: Whether it is a model of Keras or TensorFlow.
+        notes: How recordings were read, and what was left out.
+    """
+
+    digest: Sha256 | None = None
+    is_keras: bool = False
+    notes: Sentences = ()

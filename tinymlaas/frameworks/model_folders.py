@@ -1,0 +1,136 @@
+"""Finds the model among the files of a folder, such as an unpacked ZIP file or one of MLflow."""
+
+from __future__ import annotations
+
+import os
+from dataclasses import dataclass
+from pathlib import Path
+
+from tinymlaas.contract.errors import UsageError
+from tinymlaas.models.c_arrays import extract_tflite
+from tinymlaas.models.other_files import EON_EXPORT
+from tinymlaas.samples.user_files.unzipping import FARM_LIMITS
+from tinymlaas.system.inputs import read_input
+
+MAX_MLMODEL_BYTES = 1 << 20
+_EON_FOLDERS = ("tflite-model/", "src/tflite-model/", "")
+# The keys with which MLflow's flavours name their file or folder: see each one's `save_model`.
+_MLFLOW_PATH_KEYS = ("data", "pickled_model", "model_data", "saved_model_dir")
+_LISTED_MODELS = 4
+
+
+@dataclass(frozen=True)
+class ModelKind:
+    """A form in which a folder may hold a model.
+
+    Attributes:
+        name: What messages call it.
+        endings: Those of its file's path, in small letters.
+        rank: Of several kinds in one folder, that with the lowest rank is the model.
+        on_farm: Whether a farm reads it. Loading the others can run code.
+    """
+
+    name: str
+    endings: tuple[str, ...]
+    rank: int
+    on_farm: bool = True
+
+
+_MLFLOW = ModelKind("MLflow", ("/mlmodel",), rank=0)
+_SAVED_MODEL = ModelKind("SavedModel", ("/saved_model.pb",), rank=1)
+_C_ARRAY = ModelKind("C array", (".cc", ".cpp", ".c", ".h", ".hpp"), rank=2)
+MODEL_KINDS = (
+    _MLFLOW,
+    ModelKind("ONNX", (".onnx",), rank=1),
+    ModelKind("TFLite", (".tflite", ".lite"), rank=1),
+    ModelKind("Keras", (".keras", ".h5", ".hdf5"), rank=1),
+    _SAVED_MODEL,
+    _C_ARRAY,
+    ModelKind("PyTorch", (".pt2", ".pth", ".pt"), rank=3, on_farm=False),
+    ModelKind("scikit-learn", (".skops", ".joblib", ".pkl", ".pickle"), rank=3, on_farm=False),
+    ModelKind("booster", (".ubj", ".cbm"), rank=3, on_farm=False),
+)
+
+
+def find_kind(path: str) -> ModelKind | None:
+    """Return the kind of model that a file's name suggests, or None."""
+    return next((x for x in MODEL_KINDS if f"/{path.lower()}".endswith(x.endings)), None)
+
+
+def find_model(folder: Path, name: str, limit: int) -> Path:
+    """Return the model's file in `folder`, or the folder of a SavedModel.
+
+    `name` is the folder's in messages. No file of more than `limit` bytes is read.
+
+    Raises:
+        Rejection: it holds no model, or several.
+    """
+    found = _search(folder, name, limit)
+    if find_kind(found.name) is _MLFLOW:
+        found = _read_mlflow_path(found, name)
+        if found.is_dir():
+            found = _search(found, name, limit)
+    return found.parent if find_kind(found.name) is _SAVED_MODEL else found
+
+
+def _search(folder: Path, name: str, limit: int) -> Path:
+    if (graph := folder / "saved_model.pb").is_file():  # its conversions often lie beside it
+        return graph
+    files = _list_model_files(folder, name)
+    for rank in sorted({kind.rank for kind in files.values()}):
+        found = [path for path, kind in files.items() if kind.rank == rank]
+        if rank == _C_ARRAY.rank:
+            found = [x for x in found if extract_tflite(read_input(x, "model", limit), x.name)]
+        if len(found) == 1:
+            return found[0]
+        if found:
+            listed = ", ".join(x.relative_to(folder).as_posix() for x in found[:_LISTED_MODELS])
+            raise UsageError(f"{name}: holds {len(found):,} models ({listed}): give only one")
+    if any(any(folder.glob(f"{below}*_compiled.cpp")) for below in _EON_FOLDERS):
+        raise UsageError(f"cannot read the model {name}: it looks like {EON_EXPORT}")
+    kinds = ", ".join(kind.name for kind in MODEL_KINDS if kind.on_farm)
+    raise UsageError(f"{name}: is a folder or ZIP file without a model ({kinds}): give the model")
+
+
+def _list_model_files(folder: Path, name: str) -> dict[Path, ModelKind]:
+    """Return the files whose names suggest a model. Hidden ones are left out."""
+    found = {}
+    seen = 0
+    for parent, folders, files in os.walk(folder):
+        seen += len(folders) + len(files)
+        if seen > FARM_LIMITS.members:
+            raise UsageError(
+                f"{name}: has more than {FARM_LIMITS.members:,} files: give the model's own file"
+            )
+        # MLflow keeps a copy of this file in a subfolder.
+        folders[:] = [] if "MLmodel" in files else sorted(x for x in folders if x[0] != ".")
+        for file in sorted(files):
+            path = Path(parent, file)
+            if file[0] != "." and (kind := find_kind(file)) and path.is_file():
+                found[path] = kind
+    return found
+
+
+def _read_mlflow_path(mlmodel: Path, name: str) -> Path:
+    """Return the file or folder that MLflow's file ``MLmodel`` names as the model."""
+    import yaml
+
+    text = read_input(mlmodel, "file", MAX_MLMODEL_BYTES)
+    try:
+        flavours = yaml.load(text, yaml.BaseLoader)["flavors"]  # noqa: S506 - it makes only strings
+        own = [keys for flavour, keys in flavours.items() if flavour != "python_function"]
+        paths = [x[key].replace("\\", "/") for x in own for key in _MLFLOW_PATH_KEYS if key in x]
+    except (yaml.YAMLError, RecursionError, KeyError, TypeError, AttributeError):
+        raise UsageError(f"{name}: its file MLmodel is damaged: give the model's file") from None
+    if not paths:
+        raise UsageError(
+            f"{name}: its MLflow flavours ({', '.join(flavours)[:80]}) name no model's file: log "
+            "the model with mlflow.onnx, mlflow.sklearn, mlflow.keras or mlflow.pytorch"
+        )
+    relative = Path(paths[0])
+    if relative.anchor or ".." in relative.parts or not os.path.exists(mlmodel.parent / relative):
+        raise UsageError(
+            f"{name}: its file MLmodel names {paths[0][:80]!r}, which is not in its folder: give "
+            "the whole folder"
+        )
+    return mlmodel.parent / relative

@@ -1,0 +1,102 @@
+"""Makes one file of a model that is plain data, for the command line and for a farm's workers."""
+
+from __future__ import annotations
+
+import os
+import stat
+from contextlib import ExitStack
+from pathlib import Path
+
+from tinymlaas.contract.errors import UsageError
+from tinymlaas.frameworks.saved_models import pack
+from tinymlaas.models.c_arrays import extract_tflite
+from tinymlaas.models.onnx.external_data import ExternalRange, inline_external_data
+from tinymlaas.system.files import PLAIN
+from tinymlaas.system.inputs import read_input
+
+_ONE_FILE = "save the model as one file (onnx.save(onnx.load('model.onnx'), 'one.onnx'))"
+
+
+def read_plain_model(path: Path, limit: int, data: bytes | None = None) -> bytes:
+    """Return the model at `path` as one file of at most `limit` bytes. No code of it is run.
+
+    Most files stay as they are; `data` is the content of one that was read already. A SavedModel
+    is packed, and a C array decoded. An ONNX file may have its weights in others (external data).
+    Those are taken only from its own folder, as the model may come from anybody.
+
+    Raises:
+        Rejection: a file is missing, unreadable, too large, or not what the model says.
+    """
+    if path.is_dir():
+        return pack(path, limit)
+    if data is None:
+        data = read_input(path, "model", limit)
+    if embedded := extract_tflite(data, path.name):
+        return embedded
+    with ExitStack() as files:
+        return inline_external_data(data, _ExternalWeights(path, limit - len(data), files).read)
+
+
+class _ExternalWeights:
+    """Reads an ONNX model's external weight files, at most `left` bytes in total."""
+
+    def __init__(self, model: Path, left: int, files: ExitStack) -> None:
+        self._model = model
+        self._left = left
+        self._limit = left
+        self._files = files
+        self._opened: dict[str, tuple[int, int]] = {}
+
+    def read(self, wanted: ExternalRange) -> bytes:
+        """Return the `wanted` byte range of an ONNX model's external weight file.
+
+        Raises:
+            UsageError: see `read_plain_model`.
+        """
+        if wanted.name not in self._opened:
+            self._opened[wanted.name] = self._open(wanted.name)
+        file, size = self._opened[wanted.name]
+        length = size - wanted.offset if wanted.length is None else wanted.length
+        if length < 0 or wanted.offset + length > size:
+            raise UsageError(
+                f"the model {self._model} needs bytes {wanted.offset:,} to "
+                f"{wanted.offset + max(length, 0):,} of {wanted.name}, which has {size:,}: the two "
+                "files are from different exports, or one is truncated"
+            )
+        self._left -= length
+        if self._left < 0:
+            raise UsageError(
+                f"the model {self._model} is too large: the limit for its external weights is "
+                f"{self._limit:,} bytes"
+            )
+        with open(file, "rb", closefd=False) as stream:
+            stream.seek(wanted.offset)
+            data = stream.read(length)
+        if len(data) != length:
+            raise UsageError(f"cannot read {wanted.name} beside {self._model}: it has changed")
+        return data
+
+    def _open(self, name: str) -> tuple[int, int]:
+        """Return a descriptor of the file `name` beside the model, and its size."""
+        says = f"the model {self._model} keeps weights in {name[:200]!r} (external data)"
+        if Path(name).name != str(Path(name)) or "\\" in name or "\0" in name or name == "..":
+            raise UsageError(f"{says}, and only files in its own folder are read: {_ONE_FILE}")
+        try:
+            place = (self._model.parent / name).resolve(strict=True)
+            # A cache of downloads may hold links to both files, which then lie side by side.
+            folders = (self._model.parent.resolve(), self._model.resolve().parent)
+            if place.parent not in folders:
+                raise UsageError(f"{says}, a link to another folder: copy the file itself there")
+            file = os.open(place, os.O_RDONLY | PLAIN | getattr(os, "O_NONBLOCK", 0))
+        except FileNotFoundError:
+            raise UsageError(
+                f"{says}, which is not beside it: copy it there too, or {_ONE_FILE}"
+            ) from None
+        except (OSError, RuntimeError) as error:  # RuntimeError: links in a circle
+            reason = getattr(error, "strerror", None) or "it is a broken link"
+            raise UsageError(f"{says}, which cannot be read: {reason}") from None
+        self._files.callback(os.close, file)
+        found = os.fstat(file)
+        if not stat.S_ISREG(found.st_mode):
+            raise UsageError(f"{says}, which is not a file")
+        return file, found.st_size

@@ -1,0 +1,73 @@
+"""Tells a zipped folder from the file formats that are ZIP files too, by its members' names.
+
+Nothing is unpacked, and no library sees the file, so this may run outside the sandbox.
+The offsets are those of PKWARE's APPNOTE 6.3.9, sections 4.3.7, 4.3.12 and 4.3.16.
+"""
+
+from __future__ import annotations
+
+import re
+import struct
+from mmap import mmap
+
+_LOCAL_HEADER = b"PK\x03\x04"
+_DIRECTORY_ENTRY = b"PK\x01\x02"
+_DIRECTORY_END = b"PK\x05\x06"
+_ENTRY_LENGTHS = struct.Struct("<28x3H12x")  # of name, extra field and comment
+_MAX_END_BYTES = 22 + 0xFFFF
+_MAX_LISTED_MEMBERS = 10_000
+_SAVED_MODEL_MEMBER = re.compile(rb"saved_model\.pb|variables/variables\.[\w-]+")
+# One such member shows a file of PyTorch, a workbook, or a module of ours.
+_TELLING_MEMBER = re.compile(
+    rb"[^/]+/(archive_format|byteorder|constants\.pkl|data/0)|serialized_exported_program\.json"
+    rb"|\[Content_Types\]\.xml|mimetype|verify/golden\.json"
+)
+
+
+def is_zip(data: bytes | mmap) -> bool:
+    """Return whether `data` begins like a ZIP file, which may be empty."""
+    return data[:4] in (_LOCAL_HEADER, _DIRECTORY_END)
+
+
+def is_zipped_folder(data: bytes | mmap, name: str = "") -> bool:
+    """Return whether `data` is a ZIP file of a user's files, and not a format such as ``.npz``.
+
+    An array's name may have a slash. So only the file's `name` tells folders that hold nothing but
+    ``.npy`` files from an ``.npz`` file. It also decides about a truncated file.
+    """
+    if not is_zip(data):
+        return False
+    members = _list_members(data)
+    is_named_zip = name.lower().endswith(".zip")
+    if not members:
+        return is_named_zip
+    if all(each.endswith(b".npy") for each in members):
+        return is_named_zip and any(b"/" in each or b"\\" in each for each in members)
+    is_keras = b"config.json" in members and any(x.startswith(b"model.weights.") for x in members)
+    is_uncompressed = data[8:10] == b"\0\0"
+    is_saved_model = is_uncompressed and all(map(_SAVED_MODEL_MEMBER.fullmatch, members))
+    is_other_format = any(map(_TELLING_MEMBER.fullmatch, members))
+    return not (is_keras or is_saved_model or is_other_format or is_skops_file(data))
+
+
+def is_skops_file(data: bytes | mmap) -> bool:
+    """Return whether `data` looks like a file that ``skops.io.dump`` wrote."""
+    members = _list_members(data) if is_zip(data) else []
+    return [x for x in members if not x.endswith((b".npy", b".npz", b".bin"))] == [b"schema.json"]
+
+
+def _list_members(data: bytes | mmap) -> list[bytes]:
+    """Return the first names in a ZIP file's directory; none if it has no directory."""
+    end = data.rfind(_DIRECTORY_END, max(len(data) - _MAX_END_BYTES, 0))
+    if end < 0:
+        return []
+    offset = int.from_bytes(data[end + 16 : end + 20], "little")
+    names = list[bytes]()
+    while offset + _ENTRY_LENGTHS.size <= end and len(names) < _MAX_LISTED_MEMBERS:
+        if data[offset : offset + 4] != _DIRECTORY_ENTRY:
+            break
+        lengths = _ENTRY_LENGTHS.unpack_from(data, offset)
+        offset += _ENTRY_LENGTHS.size
+        names.append(data[offset : offset + lengths[0]])
+        offset += sum(lengths)
+    return names

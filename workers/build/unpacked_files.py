@@ -1,0 +1,151 @@
+"""Reads an uploaded ZIP file, C array or recording with the command line's readers.
+
+That happens in the sandbox, which imports the readers. The result is the file that our client would
+have uploaded.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from pathlib import Path
+
+from tinymlaas import sandbox
+from tinymlaas.contract.digest import sha256
+from tinymlaas.contract.errors import UsageError
+from tinymlaas.contract.front_ends.sensor import Sensor
+from tinymlaas.contract.job.order import MAX_FILE_BYTES
+from tinymlaas.contract.job.training import PACKED_RECORDINGS, Training
+from tinymlaas.contract.job.unpacking import UnpackedFile, UnpackTask
+from tinymlaas.models.c_arrays import may_hold_c_array
+from tinymlaas.models.other_files import is_tensorflow_model
+from tinymlaas.models.zip_formats import is_zip, is_zipped_folder
+from tinymlaas.samples.user_files.unzipping import FARM_LIMITS, unzip
+from tinymlaas.storage import keys
+from tinymlaas.workers.build.build_tools import BuildTools
+
+_MODEL_ROLES = ("model", "student")
+_SCRATCH_BYTES = 1 << 30  # gives the sandbox an inode for each member; only used pages take memory
+_MAX_NOTES = 32
+
+
+@dataclass(frozen=True)
+class _Content:
+    data: bytes
+    notes: tuple[str, ...] = ()
+
+
+def needs_unpacking(data: bytes, role: str, name: str = "") -> bool:
+    """Return whether an upload must be unpacked before a job can use it in this `role`."""
+    if role == "recordings":
+        return not data.startswith(PACKED_RECORDINGS)
+    return is_zipped_folder(data, name) or (role in _MODEL_ROLES and may_hold_c_array(data))
+
+
+def unpack_upload(task: UnpackTask, bench: BuildTools) -> UnpackedFile:
+    """Unpack the file of `task` if it needs that, and store the result.
+
+    Raises:
+        Rejection: it cannot be read, exceeds a limit, or holds a model that a farm does not load.
+    """
+    if task.file.digest in bench.given:  # the client in this process has read it already
+        return UnpackedFile()
+    data = bench.store.get(keys.blob(task.file.digest))
+    if not needs_unpacking(data, task.role, task.file.filename):
+        return UnpackedFile()
+    bench.progress.stage(task.role, "unpacking")
+    found = sandbox.call(
+        read_upload,
+        data,
+        task,
+        step=sandbox.WorkKind.INSPECT,
+        what=f"unpacking {task.file.filename}",
+        files=_SCRATCH_BYTES,
+    )
+    bench.store.put(keys.blob_of(found.data), found.data)
+    bench.progress.end(task.role, "unpacked")
+    is_keras = task.role in _MODEL_ROLES and is_tensorflow_model(found.data)
+    return UnpackedFile(
+        digest=sha256(found.data), is_keras=is_keras, notes=found.notes[:_MAX_NOTES]
+    )
+
+
+def read_upload(data: bytes, task: UnpackTask) -> _Content:
+    """Unpack an upload into the working folder, and read it from there."""
+    name = task.file.filename
+    if is_zipped_folder(data, name):
+        path = unzip(data, name, Path(), FARM_LIMITS)
+    else:
+        path = _name_by_content(data, name)
+        path.write_bytes(data)
+    if task.role in _MODEL_ROLES:
+        found = _read_model(path, name)
+    elif task.role == "recordings":
+        found = _read_recordings(path, task)
+    else:
+        found = _read_samples(path, task)
+    if len(found.data) > MAX_FILE_BYTES:
+        raise UsageError(
+            f"{name}: its content takes {len(found.data):,} bytes, and a farm takes at most "
+            f"{MAX_FILE_BYTES:,}: send less, or use the tinymlaas command on your own machine"
+        )
+    return found
+
+
+def _name_by_content(data: bytes, name: str) -> Path:
+    """Return a path whose suffix leads the readers to the file's format. A name is optional."""
+    path = Path(Path(name).name)
+    if is_zip(data):
+        return path.with_suffix(".npz")
+    if data.startswith(b"\x93NUMPY"):
+        return path.with_suffix(".npy")
+    if path.suffix.lower() == ".zip":
+        raise UsageError(f"{name}: is not a ZIP file: zip the recordings again")
+    return path
+
+
+def _read_model(path: Path, name: str) -> _Content:
+    from tinymlaas.frameworks.model_folders import find_model
+    from tinymlaas.frameworks.plain_models import read_plain_model
+    from tinymlaas.models.file_check import check_format
+
+    if path.is_dir():
+        path = find_model(path, name, MAX_FILE_BYTES)
+    data = read_plain_model(path, MAX_FILE_BYTES)
+    if is_zipped_folder(data) or not is_tensorflow_model(data):
+        check_format(data, path.name)  # here, the refusal of a pickle can name its file
+    return _Content(data)
+
+
+def _read_samples(folder: Path, task: UnpackTask) -> _Content:
+    from tinymlaas.samples.readers.folders import open_job_path
+
+    packed = open_job_path(
+        folder,
+        is_data=task.role == "data",
+        whole=task.whole or task.role == "data",
+        classes=task.classes,
+        pattern=task.file_pattern,
+    )
+    return _Content(packed.data or b"")
+
+
+def _read_recordings(path: Path, task: UnpackTask) -> _Content:
+    from tinymlaas.samples.readers import given_recordings
+    from tinymlaas.samples.readers.recording_reader import ReadOptions
+    from tinymlaas.training.packing import pack_data_set
+
+    sensor = task.sensor or Sensor()
+    training = task.training or Training()
+    options = ReadOptions(
+        columns=sensor.columns,
+        label_column=sensor.label,
+        group_column=sensor.group,
+        file_pattern=task.file_pattern,
+        rate=sensor.rate,
+        axes=training.axes,
+    )
+    data = given_recordings.read_recordings(path, None, options)
+    if task.classes is not None:
+        data = given_recordings.name_classes(data, task.classes)
+    given_recordings.check_window(data, training.window)
+    return _Content(pack_data_set(data), data.notes)
