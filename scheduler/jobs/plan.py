@@ -19,6 +19,7 @@ from tinymlaas.contract.job.pool_messages import (
 from tinymlaas.contract.job.training import TrainedModel
 from tinymlaas.contract.models.evaluation import Evaluation
 from tinymlaas.contract.models.model import ModelSummary
+from tinymlaas.contract.module.compiler import MovableWeights
 from tinymlaas.contract.module.compressed_modules import Compression
 from tinymlaas.contract.module.coverage import SampleCheck
 from tinymlaas.contract.module.timing import Work
@@ -80,17 +81,23 @@ class CandidateRow:
     after: CandidateRow | None = None  # it is held back until that row has a report
     variants: tuple[VariantEstimate, ...] = ()  # its build's estimates; see `waiting_variants`
     _traced: dict[str, object] | None = None  # what a report loses when it gets its time
+    movable_weights: MovableWeights | None = None  # of its build; see `slow_flash`
+
+    @property
+    def work(self) -> Work | None:
+        """The trace of this row's module, if it has one."""
+        work = (self._traced or {}).get("work")
+        return work if isinstance(work, Work) else None
 
     @property
     def wait_cycles(self) -> int | None:
         """The cycles of this row's report that are waits for memory; None if it was not traced."""
-        work = (self._traced or {}).get("work")
-        return wait_cycles(work, self.board) if self.board and isinstance(work, Work) else None
+        return wait_cycles(self.work, self.board) if self.board and self.work else None
 
     def add_samples(self, report: CandidateReport, check: SampleCheck) -> CandidateReport:
         """Return this row's `report` with a later `check`, and the time of that check's samples."""
         report = report.with_samples(check)
-        if self.board is None or not check.samples or not (self._traced or {}).get("work"):
+        if self.board is None or not check.samples or self.work is None:
             return report
         return with_estimated_time(report.model_copy(update=self._traced), self.board)
 
@@ -100,6 +107,9 @@ class CandidateRow:
         """
         self.build = self.need or self.build
         self.need = self.built = None
+        if report.movable_weights is not None:
+            self.movable_weights = report.movable_weights
+            report = report.model_copy(update={"movable_weights": None})
         if self.compression is not None:
             named = self.compression.model_copy(update={"layers": (), "variants": ()})
             report = report.model_copy(update={"quantised": True, "compression": named})

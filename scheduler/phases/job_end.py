@@ -38,6 +38,7 @@ from tinymlaas.scheduler.ports import Clock
 from tinymlaas.scheduler.race.missed_candidates import missed_candidate_notes
 from tinymlaas.scheduler.race.nearest_miss import suggest_max_loss, with_loss_or_nearest_miss
 from tinymlaas.scheduler.race.skipped_compilers import skipped_compilers_note
+from tinymlaas.scheduler.race.slow_flash import slow_flash_notes
 from tinymlaas.scheduler.rules.race_rules import make_compile_result
 from tinymlaas.scheduler.rules.smaller_modules import smaller_module_notes
 from tinymlaas.system.recent_values import RecentValues
@@ -117,6 +118,7 @@ def end_event(
     notes += tuple(missed_candidate_notes(job.plan, result)) if job.plan and result else ()
     if job.plan and result:
         notes += tuple(smaller_module_notes(result, job.plan.order.race.limits))
+        notes += tuple(slow_flash_notes(job.plan, result))
     notes = with_default_code(notes, "job-note")
     end = JobEnd(
         tenant=job.tenant,

@@ -21,13 +21,20 @@ from tinymlaas.compiler.layers.steps import Program
 from tinymlaas.compiler.layers.strips import all_layers
 from tinymlaas.compiler.memory import taps
 from tinymlaas.compiler.memory.arena import Layout
+from tinymlaas.compiler.memory.resident_constants import describe_movable
 from tinymlaas.compiler.memory.visible import find_visible_tensors
 from tinymlaas.compiler.switches import Switches
 from tinymlaas.contract.compiler_names import ALIGNED_ONLY_FLAG, FAST_SECTION
 from tinymlaas.contract.device import CapabilityClass, Core
 from tinymlaas.contract.errors import UnsupportedModel
 from tinymlaas.contract.models.model import ModelFormat
-from tinymlaas.contract.module.compiler import ArenaPlan, ArenaTensor, Compiled, CompileTask
+from tinymlaas.contract.module.compiler import (
+    ArenaPlan,
+    ArenaTensor,
+    Compiled,
+    CompileTask,
+    MovableWeights,
+)
 from tinymlaas.contract.module.weights_layout import CONSTANTS_FILE, LAYOUT_FILE
 from tinymlaas.contract.tensors import DType, TensorSpec
 from tinymlaas.targets.core_record import CoreFamily
@@ -222,10 +229,18 @@ class BuiltModule:
             extras=(LAYOUT_FILE, CONSTANTS_FILE) if updatable else (),
             weights_layout=LAYOUT_FILE if updatable else None,
             constants=CONSTANTS_FILE if updatable else None,
+            movable_weights=self._describe_movable_weights(),
             visible=find_visible_tensors(self.program, self.module.codes, self.layout)
             if whole
             else (),
         )
+
+    def _describe_movable_weights(self) -> MovableWeights | None:
+        switches = self.switches
+        # Beside a fast RAM, the arena is in a slow one.
+        if switches.resident or switches.updatable or switches.fast_ram or not self.chosen_for:
+            return None
+        return describe_movable(self.module.codes, self.weight_bytes)
 
     def _kernel_notes(self) -> tuple[str, ...]:
         codes = [code for _, _, code in self.module.live_steps()]

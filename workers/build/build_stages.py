@@ -21,7 +21,13 @@ from tinymlaas.contract.front_ends.sensor import Readings
 from tinymlaas.contract.job.jobs import CandidateJob, VariantEstimate
 from tinymlaas.contract.models.classes import find_classification_output
 from tinymlaas.contract.module.anomaly import AnomalyThreshold
-from tinymlaas.contract.module.compiler import Compiled, CompileTask, Estimate, OwnMemory
+from tinymlaas.contract.module.compiler import (
+    Compiled,
+    CompileTask,
+    Estimate,
+    MovableWeights,
+    OwnMemory,
+)
 from tinymlaas.contract.module.coverage import COVERAGE_PATH, Coverage
 from tinymlaas.contract.module.input_columns import InputColumn
 from tinymlaas.contract.module.manifest import (
@@ -108,6 +114,7 @@ class BuiltModule:
     threshold: AnomalyThreshold | None = None
     own_arithmetic: OwnArithmetic | None = None
     sample_work: SampleWork | None = None
+    movable_weights: MovableWeights | None = None
 
 
 class Stages:
@@ -283,7 +290,8 @@ class Stages:
         remark = "; ".join(filter(None, remarks))
         archive, memory = pack(manifest, members), output.compiled.own_memory
         facts = (proof.work, proof.coverage, memory, threshold, proof.own_arithmetic)
-        return BuiltModule(manifest, archive, remark, *facts, proof.sample_work)
+        movable = output.compiled.movable_weights if proof.work else None
+        return BuiltModule(manifest, archive, remark, *facts, proof.sample_work, movable)
 
     def _make_record(self, proof: Evidence, threshold: AnomalyThreshold | None) -> ModuleRecord:
         job = self._job

@@ -189,5 +189,6 @@ def _make_report(job: CandidateJob, product: BuiltModule, digest: str) -> Candid
             "own_memory": product.own_memory,
             "anomaly_threshold": product.threshold,
             "sample_work": product.sample_work,
+            "movable_weights": product.movable_weights,
         }
     )

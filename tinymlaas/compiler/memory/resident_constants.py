@@ -10,20 +10,18 @@ from dataclasses import replace
 
 import numpy as np
 
-from tinymlaas.compiler.kernels.common.code import KernelCode, parameter_names
+from tinymlaas.compiler.kernels.common.code import Constant, KernelCode, parameter_names
 from tinymlaas.compiler.kernels.common.pack import round_up
 from tinymlaas.compiler.layers.steps import Program, Value
+from tinymlaas.contract.module.compiler import MAX_MOVABLE_ARRAYS, MovableWeights
 from tinymlaas.contract.tensors import DType
 
 _MIN_CONSTANT_BYTES = 64  # bytes; the copy takes code, and the pointer a register
 _ALIGNMENT = 16
 
 
-def copy_constants_to_arena(
-    program: Program, codes: Sequence[KernelCode], room: int
-) -> tuple[Program, Sequence[KernelCode]]:
-    """Return the program with as many constants in the arena as fit `room`, the largest first."""
-    values, steps, changed = dict(program.values), list(program.steps), list(codes)
+def _list_movable(codes: Sequence[KernelCode]) -> list[tuple[int, Constant]]:
+    """Return each constant that can move, with the index of its step, the largest first."""
     movable = [
         (index, c)
         for index, code in enumerate(codes)
@@ -31,9 +29,26 @@ def copy_constants_to_arena(
         if not c.far and c.data.nbytes >= _MIN_CONSTANT_BYTES
         if c.name in code.body.statements and c.name not in code.body.helpers
     ]
-    movable.sort(key=lambda each: -each[1].data.nbytes)
+    return sorted(movable, key=lambda each: -each[1].data.nbytes)
+
+
+def describe_movable(codes: Sequence[KernelCode], weight_bytes: int) -> MovableWeights | None:
+    """Return what `copy_constants_to_arena` could move of a module's `weight_bytes`."""
+    sizes = [round_up(each.data.nbytes, _ALIGNMENT) for _, each in _list_movable(codes)]
+    if not sizes:
+        return None
+    # Layers that share an array in flash would each get a copy.
+    total = max(weight_bytes, sum(sizes))
+    return MovableWeights(array_bytes=tuple(sizes[:MAX_MOVABLE_ARRAYS]), total_bytes=total)
+
+
+def copy_constants_to_arena(
+    program: Program, codes: Sequence[KernelCode], room: int
+) -> tuple[Program, Sequence[KernelCode]]:
+    """Return the program with as many constants in the arena as fit `room`, the largest first."""
+    values, steps, changed = dict(program.values), list(program.steps), list(codes)
     room -= _ALIGNMENT
-    for number, (index, c) in enumerate(movable, max(values, default=0) + 1):
+    for number, (index, c) in enumerate(_list_movable(codes), max(values, default=0) + 1):
         if (size := round_up(c.data.nbytes, _ALIGNMENT)) > room:
             continue
         room -= size

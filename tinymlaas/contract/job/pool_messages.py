@@ -374,6 +374,7 @@ class TaskEnded(ExtendedEvent):
                 **dict.fromkeys(("work", "coverage", "reason_code", "chip", "own_memory"), True),
                 **dict.fromkeys(("emulated", "anomaly_threshold", "codes", "own_arithmetic"), True),
                 "sample_work": True,
+                "movable_weights": True,
                 "built_digest": True,
             }
         },

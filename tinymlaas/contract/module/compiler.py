@@ -386,6 +386,20 @@ class OwnMemory(Model):
     channel_multiple: Annotated[int, Field(ge=1, le=1 << 16)] = omittable(1)
 
 
+MAX_MOVABLE_ARRAYS = 256
+_Bytes = Annotated[int, Field(ge=0, le=1 << 60)]
+
+
+class MovableWeights(Model):
+    """The arrays that the option ``weights=ram`` could copy into the arena, the largest first.
+
+    `total_bytes` also counts the constants that would stay in flash.
+    """
+
+    array_bytes: Annotated[tuple[_Bytes, ...], Field(max_length=MAX_MOVABLE_ARRAYS)]
+    total_bytes: _Bytes
+
+
 class Compiled(Model):
     """``compiled.json``: what ``compile`` has written into its output folder.
 
@@ -411,6 +425,7 @@ class Compiled(Model):
     calls it once for each step; the service then adds ``<name>_step``. The `visible` tensors of a
     compiler that promises exact results are compared with the reference's. An updatable module has
     a `weights_layout`, and its own constants are in the file `constants`; both are `extras`.
+    `movable_weights` are set if the option ``weights=ram`` could be added.
     """
 
     interface: int = INTERFACE_VERSION
@@ -447,6 +462,7 @@ class Compiled(Model):
     )
     weights_layout: RelativePath | None = omittable(None)
     constants: RelativePath | None = omittable(None)
+    movable_weights: MovableWeights | None = omittable(None)
 
 
 class Unsupported(Model):

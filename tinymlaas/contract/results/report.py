@@ -18,7 +18,7 @@ from tinymlaas.contract.models.evaluation import EVERY_OUTPUT, Evaluation, Meani
 from tinymlaas.contract.module.anomaly import AnomalyThreshold
 from tinymlaas.contract.module.board_times import BoardTime
 from tinymlaas.contract.module.chips import Chip
-from tinymlaas.contract.module.compiler import OwnMemory
+from tinymlaas.contract.module.compiler import MovableWeights, OwnMemory
 from tinymlaas.contract.module.compressed_modules import Compression
 from tinymlaas.contract.module.compression import Loss
 from tinymlaas.contract.module.coverage import Coverage, SampleCheck
@@ -126,6 +126,7 @@ class CandidateReport(CodedModel):
     the worker's `long_steps`.
     If the time depends on the input, it is the mean of the samples in the worker's `sample_work`,
     and `worst_case` is that of the slowest.
+    From the worker's `movable_weights`, the scheduler tells what weights in RAM would gain.
     `on_board` is set if the cycles were counted on a real board, and names it and its clock.
 
     `compression` is set if the job compressed the model. `loss` is against the original. It is
@@ -171,6 +172,7 @@ class CandidateReport(CodedModel):
     long_steps: Annotated[tuple[Work, ...], Field(max_length=16)] = omittable(())
     longest_step_cycles: int | None = omittable(None)
     sample_work: SampleWork | None = omittable(None)
+    movable_weights: MovableWeights | None = omittable(None)
     worst_case: WorstCase | None = omittable(None)
     max_abs_error: float | None = None
     max_rel_error: float | None = None
