@@ -43,6 +43,7 @@ _FLOAT_CHANGE = 1e-4
 _REAL_BYTES = 200_000
 _WEIGHTS = re.compile(r"static const ([^=\n]*? (\w+_weights\w*)\[\d+\])")
 _GLUE = """#include "net_self_test.h"
+#define TINYMLAAS_WEIGHTS_ONLY
 #include "module.c"
 static _Alignas(NET_ARENA_ALIGN) uint8_t arena[NET_ARENA_BYTES];
 int self_test(void) { return net_self_test(arena); }

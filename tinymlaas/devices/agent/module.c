@@ -28,6 +28,18 @@ int32_t tinymlaas_module_run(const struct tinymlaas_image *image, uint8_t *arena
     return call(image, image->run, arena);
 }
 
+#ifdef TINYMLAAS_WEIGHTS_ONLY
+int32_t tinymlaas_weights_setup(const struct tinymlaas_code *code, const struct tinymlaas_image *image, uint8_t *arena)
+{
+    return code != 0 ? code->setup(arena, tinymlaas_constants(image)) : tinymlaas_module_setup(image, arena);
+}
+
+int32_t tinymlaas_weights_run(const struct tinymlaas_code *code, const struct tinymlaas_image *image, uint8_t *arena)
+{
+    return code != 0 ? code->run(arena, tinymlaas_constants(image)) : tinymlaas_module_run(image, arena);
+}
+#endif
+
 /* Fills a tensor with what the seed gives (`generate_self_test_inputs` in workers/build/image_self_test.py). */
 static uint32_t draw(const struct tinymlaas_tensor *tensor, uint8_t *arena, uint32_t word)
 {
@@ -128,7 +140,6 @@ static bool passes_sequence(const struct tinymlaas_code *code, const struct tiny
 {
     const struct tinymlaas_tensor *inputs = tinymlaas_tensors(image), *outputs = inputs + image->inputs;
     const uint8_t *end = (const uint8_t *)image + image->selftest - 8, *bounds;
-    const uint8_t *constants = tinymlaas_constants(image);
     uint32_t bytes;
     bool passed;
 
@@ -137,12 +148,12 @@ static bool passes_sequence(const struct tinymlaas_code *code, const struct tiny
     }
     memcpy(&bytes, end, sizeof bytes);
     bounds = end - bytes;
-    passed = (code != 0 ? code->setup(arena, constants) : tinymlaas_module_setup(image, arena)) == 0;
+    passed = tinymlaas_weights_setup(code, image, arena) == 0;
     for (const uint8_t *at = bounds + image->outputs * sizeof(float); passed && at < end;) {
         for (const struct tinymlaas_tensor *input = inputs; input < outputs; at += input++->bytes) {
             memcpy(arena + input->offset, at, input->bytes);
         }
-        passed = (code != 0 ? code->run(arena, constants) : tinymlaas_module_run(image, arena)) == 0;
+        passed = tinymlaas_weights_run(code, image, arena) == 0;
         for (uint32_t i = 0; passed && i < image->outputs; at += outputs[i++].bytes) {
             float bound;
             memcpy(&bound, bounds + i * sizeof bound, sizeof bound);
@@ -152,33 +163,55 @@ static bool passes_sequence(const struct tinymlaas_code *code, const struct tiny
     return passed;
 }
 
-bool tinymlaas_module_selftest(const struct tinymlaas_image *image, uint8_t *arena)
+/* Returns what a self-test's tolerance is a share of. An image of code must give its integers exactly. Weights need
+ * not: firmware compiles their code itself, and another compiler may round the floats before them in another way. */
+static float tolerated_range(const struct tinymlaas_tensor *tensor, const uint8_t *expected, bool is_of_weights)
 {
-    const struct tinymlaas_tensor *tensor = tinymlaas_tensors(image), *outputs = tensor + image->inputs;
+    if (tensor->type == TINYMLAAS_FLOAT32) {
+        return range_of(expected, tensor->bytes);
+    }
+    return !is_of_weights ? 0.0f : tensor->type == TINYMLAAS_INT16 ? 65536.0f : 256.0f;
+}
+
+#ifndef TINYMLAAS_WEIGHTS_ONLY
+static
+#endif
+bool tinymlaas_weights_selftest(const struct tinymlaas_code *code, const struct tinymlaas_image *image, uint8_t *arena)
+{
+    const struct tinymlaas_tensor *inputs = tinymlaas_tensors(image), *outputs = inputs + image->inputs, *tensor;
     const uint8_t *expected = (const uint8_t *)image + image->selftest;
-    uint32_t seed;
+    uint32_t seed, calls = 0;
     float tolerance;
 
+    if (code != 0) {
+        memcpy(&calls, image->padding, sizeof calls);
+    }
     memcpy(&seed, expected, sizeof seed);
     memcpy(&tolerance, expected + sizeof seed, sizeof tolerance);
     expected += sizeof seed + sizeof tolerance;
-    if (tinymlaas_module_setup(image, arena) != 0) {
+    if (tinymlaas_weights_setup(code, image, arena) != 0) {
         return false;
     }
-    for (; tensor < outputs; tensor++) {
-        seed = draw(tensor, arena, seed);
-    }
-    if (tinymlaas_module_run(image, arena) != 0) {
-        return false;
-    }
-    for (; tensor < outputs + image->outputs; tensor++) {
-        float bound = tensor->type == TINYMLAAS_FLOAT32 ? tolerance * range_of(expected, tensor->bytes) : 0.0f;
+    do {
+        for (tensor = inputs; tensor < outputs; tensor++) {
+            seed = draw(tensor, arena, seed);
+        }
+        if (tinymlaas_weights_run(code, image, arena) != 0) {
+            return false;
+        }
+    } while (calls-- > 1);
+    for (; tensor < outputs + image->outputs; expected += tensor++->bytes) {
+        float bound = tolerance * tolerated_range(tensor, expected, code != 0);
         if (!is_within(tensor, arena + tensor->offset, expected, bound)) {
             return false;
         }
-        expected += tensor->bytes;
     }
-    return passes_sequence(0, image, arena);
+    return passes_sequence(code, image, arena);
+}
+
+bool tinymlaas_module_selftest(const struct tinymlaas_image *image, uint8_t *arena)
+{
+    return tinymlaas_weights_selftest(0, image, arena);
 }
 
 uint32_t tinymlaas_digest(uint32_t digest, const void *data, uint32_t bytes)
@@ -229,43 +262,6 @@ uint32_t tinymlaas_module_interface(const struct tinymlaas_image *image, char *t
     }
     return made.used;
 }
-
-#ifdef TINYMLAAS_WEIGHTS_ONLY
-/* Whether an output is within `tolerance` of the expected one. That of a quantised output is a share of its type's
- * range: firmware compiles its code itself, and another compiler may round the floats before it in another way. */
-static bool agrees(const struct tinymlaas_tensor *tensor, const uint8_t *found, const uint8_t *expected, float tolerance)
-{
-    float range = tensor->type == TINYMLAAS_FLOAT32 ? range_of(expected, tensor->bytes)
-                  : tensor->type == TINYMLAAS_INT16 ? 65536.0f
-                                                    : 256.0f;
-
-    return is_within(tensor, found, expected, tolerance * range);
-}
-
-bool tinymlaas_weights_selftest(const struct tinymlaas_code *code, const struct tinymlaas_image *image, uint8_t *arena)
-{
-    const struct tinymlaas_tensor *inputs = tinymlaas_tensors(image), *outputs = inputs + image->inputs, *tensor;
-    const uint8_t *expected = (const uint8_t *)image + image->selftest, *constants = tinymlaas_constants(image);
-    uint32_t seed, calls;
-    float tolerance;
-    bool passed = code->setup(arena, constants) == 0;
-
-    memcpy(&calls, image->padding, sizeof calls);
-    memcpy(&seed, expected, sizeof seed);
-    memcpy(&tolerance, expected + sizeof seed, sizeof tolerance);
-    expected += sizeof seed + sizeof tolerance;
-    for (calls += calls == 0; passed && calls > 0; calls--) {
-        for (tensor = inputs; tensor < outputs; tensor++) {
-            seed = draw(tensor, arena, seed);
-        }
-        passed = code->run(arena, constants) == 0;
-    }
-    for (tensor = outputs; passed && tensor < outputs + image->outputs; expected += tensor++->bytes) {
-        passed = agrees(tensor, arena + tensor->offset, expected, tolerance);
-    }
-    return passed && passes_sequence(code, image, arena);
-}
-#endif
 
 static bool is_finite(const struct tinymlaas_tensor *tensor, const uint8_t *arena)
 {

@@ -77,8 +77,14 @@ static inline bool tinymlaas_threshold(const struct tinymlaas_image *image, uint
 }
 
 #ifdef TINYMLAAS_WEIGHTS_ONLY
-/* Like tinymlaas_module_selftest, for weights that belong to `code`. Their test may take several inferences. */
+/* Like tinymlaas_module_setup, _run and _selftest, for weights that belong to `code`. Their test may take several
+ * inferences. If `code` is null, the image's own code runs. */
+int32_t tinymlaas_weights_setup(const struct tinymlaas_code *code, const struct tinymlaas_image *image, uint8_t *arena);
+int32_t tinymlaas_weights_run(const struct tinymlaas_code *code, const struct tinymlaas_image *image, uint8_t *arena);
 bool tinymlaas_weights_selftest(const struct tinymlaas_code *code, const struct tinymlaas_image *image, uint8_t *arena);
+#else
+#define tinymlaas_weights_setup(code, image, arena) ((void)(code), tinymlaas_module_setup(image, arena))
+#define tinymlaas_weights_run(code, image, arena) ((void)(code), tinymlaas_module_run(image, arena))
 #endif
 
 #ifdef __cplusplus

@@ -11,28 +11,23 @@
 static inline int32_t setup_module(const struct tinymlaas_agent *agent, const struct tinymlaas_image *image,
                                    uint8_t *arena)
 {
-    const struct tinymlaas_code *code = slots_code(agent->port);
-
-    return code != 0 ? code->setup(arena, tinymlaas_constants(image)) : tinymlaas_module_setup(image, arena);
+    return tinymlaas_weights_setup(slots_code(agent->port), image, arena);
 }
 
 static inline int32_t run_module(const struct tinymlaas_agent *agent, const struct tinymlaas_image *image,
                                  uint8_t *arena)
 {
-    const struct tinymlaas_code *code = slots_code(agent->port);
-
-    return code != 0 ? code->run(arena, tinymlaas_constants(image)) : tinymlaas_module_run(image, arena);
+    return tinymlaas_weights_run(slots_code(agent->port), image, arena);
 }
 
 static inline bool test_module(const struct tinymlaas_agent *agent, const struct tinymlaas_image *image, uint8_t *arena)
 {
 #ifdef TINYMLAAS_WEIGHTS_ONLY
-    if (agent->port->code != 0) {
-        return tinymlaas_weights_selftest(agent->port->code, image, arena);
-    }
-#endif
+    return tinymlaas_weights_selftest(agent->port->code, image, arena);
+#else
     (void)agent;
     return tinymlaas_module_selftest(image, arena);
+#endif
 }
 
 /* Whether the firmware has code, and the image is anything but weights for it. */
