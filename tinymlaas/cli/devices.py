@@ -92,12 +92,14 @@ def show(name: Annotated[str, typer.Argument(metavar="NAME")], as_json: JsonOpti
     lines = {fact: str(value) for fact, value in reported.items() if value is not None}
     if fault := lines.pop("module_fault", None):
         lines["gave up"] = f"version {lines.pop('fault_version', 0)}: {fault}"
-    if revoked := lines.pop("revoked_version", None):
-        lines["gave up"] = f"version {revoked}: its key was revoked"
-        lines.pop("fault_version", None)
-    if other := lines.pop("other_code_version", None):
-        lines["gave up"] = f"version {other}: it is not weights for the firmware's code"
-        lines.pop("fault_version", None)
+    for fact, reason in (
+        ("revoked_version", "its key was revoked"),
+        ("other_code_version", "it is not weights for the firmware's code"),
+        ("superseded_version", "a new firmware has brought other linked weights"),
+    ):
+        if version := lines.pop(fact, None):
+            lines["gave up"] = f"version {version}: {reason}"
+            lines.pop("fault_version", None)
     if device.facts.runs_linked_weights:
         lines["version"] += " (the linked weights)"
     lines["code"] = lines.pop("code_id", "")

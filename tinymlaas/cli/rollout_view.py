@@ -66,7 +66,7 @@ def state_lines(found: RolloutSummary) -> list[str]:
     elif found.going_back and found.state != "back":
         lines.append(f"next        see whether it has ended: tinymlaas rollout status {name}")
     if detail is not None and detail.replaced:
-        other = "a newer rollout" if detail.firmware else "a rollout of a higher version"
+        other = "a newer rollout" if detail.firmware else "a higher version or a new firmware"
         lines.append(f"replaced    {other} has taken over its devices")
     return lines
 

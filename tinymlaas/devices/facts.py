@@ -34,7 +34,7 @@ _FAULT, _TRUSTED_KEYS, _REPORT, _CODE_ID = 22, 26, 28, 29
 _RELAYED_NUMBERS = ("fpu", "mve", "dsp", "float_abi", "arena_bytes", "slot_bytes", "stack_bytes")
 _NO_SUCH_RESOURCE = (Code.NOT_FOUND, Code.METHOD_NOT_ALLOWED)
 # An agent's fault codes that are not in `Fault`, as older clients reject unknown values.
-_REVOKED, _OTHER_CODE = 10, 11
+_FACTS_BY_FAULT = {10: "revoked_version", 11: "other_code_version", 12: "superseded_version"}
 # Binary resources. A client without TLV support is asked for each of them separately.
 _OPAQUE = (
     _DIGEST,
@@ -164,8 +164,8 @@ def _record_module(
         facts["module_interface"] = registry.interfaces.get(to_int(str(facts["version"])), "")
     facts["trusted_keys"] = decode_trusted_keys(found.get(_TRUSTED_KEYS))
     fault, code_id = to_int(found.get(_FAULT)), found.get(_CODE_ID)
-    facts["revoked_version"] = facts["fault_version"] if fault == _REVOKED else 0
-    facts["other_code_version"] = facts["fault_version"] if fault == _OTHER_CODE else 0
+    for number, name in _FACTS_BY_FAULT.items():
+        facts[name] = facts["fault_version"] if fault == number else 0
     facts["code_id"] = code_id[:CODE_ID_BYTES].hex() if isinstance(code_id, bytes) else ""
     if facts["code_id"] != device.facts.code_id:  # one version then stands for another module
         device.counters = device.reading = None

@@ -5,6 +5,7 @@ from __future__ import annotations
 from dataclasses import replace
 from pathlib import Path
 
+from tinymlaas.contract.digest import sha256
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.fleets.devices import LINKED_VERSION
 from tinymlaas.devices.management.fleet_room import measure_room
@@ -15,7 +16,7 @@ from tinymlaas.module.exports.package import Metadata, make_files
 from tinymlaas.module.exports.systems import find_build_systems
 from tinymlaas.module.image import Image
 from tinymlaas.module.notice import NOTICE_PATH
-from tinymlaas.module.updatable import linked_weights
+from tinymlaas.module.updatable import linked_weights, read_constants
 
 _BYTES_A_LINE = 16
 _HEADER = """\
@@ -99,15 +100,26 @@ def updatable_sources(archive: Archive) -> dict[str, bytes]:
 
 def code_sources(archive: Archive) -> dict[str, bytes]:
     """Return `describe_code` for an updatable module. Raises UsageError for any other."""
-    return describe_code(linked_weights(archive), archive.manifest.name)
+    return describe_code(linked_weights(archive), archive.manifest.name, read_constants(archive))
 
 
-def describe_code(linked: Image, name: str) -> dict[str, bytes]:
+def compute_linked_id(linked: Image, constants: bytes) -> bytes:
+    """Return the agent's ``struct linked_id``, which tells linked weights apart.
+
+    It covers scales, class names and thresholds too. Devices drop their downloaded weights when it
+    changes, so every later release must give the same bytes for the same module.
+    """
+    digests = (linked.code_id, sha256(linked.content + constants))
+    return b"".join(bytes.fromhex(each)[:4] for each in digests)
+
+
+def describe_code(linked: Image, name: str, constants: bytes) -> dict[str, bytes]:
     """Return the C files that define ``NAME_code`` for the module `name`.
 
-    `linked` is the image of its own weights, without constants or self-test.
+    `linked` is the image of its own weights, without their `constants` or a self-test.
     """
-    data = image.encode(replace(linked, version=LINKED_VERSION, setup=0, signature=b""))
+    linked_id = compute_linked_id(linked, constants)
+    data = image.encode(replace(linked, version=LINKED_VERSION, setup=0, signature=linked_id))
     lines = (data[at : at + _BYTES_A_LINE] for at in range(0, len(data), _BYTES_A_LINE))
     room = measure_room(linked, linked.arena_bytes)
     values = {

@@ -80,7 +80,7 @@ class Membership:
         self.comparisons: dict[str, AnswerComparison] = {}  # stored with the devices, not here
         self.away: set[str] = set()
         self.blocked: set[str] = set()
-        self.overtaken: set[str] = set()  # devices that a newer rollout has taken over
+        self.overtaken: set[str] = set()  # devices that a newer rollout or firmware has taken over
         self.revoked: set[str] = set()  # they gave the module up when its key was revoked
         self._firmwares: dict[str, str] = {}  # as its devices last reported them
         self._versions: dict[str, int] = {}  # of the modules that waiting devices run
@@ -135,9 +135,10 @@ class Membership:
 
     def _has_newer_update(self, device: DeviceStatus) -> bool:
         facts, order = device.facts, self.order
-        newer = (
-            is_superseded(device, self.later) if order.firmware else facts.version > order.version
-        )
+        if order.firmware:
+            newer = is_superseded(device, self.later)
+        else:
+            newer = facts.version > order.version or facts.superseded_version >= order.version
         return newer and (facts.name in self.progress or device.meets(order.to))
 
     def _on_started_status(self, device: DeviceStatus, known: DeviceProgress, now: float) -> bool:
@@ -177,6 +178,7 @@ class Membership:
             return
         # A waiting device that can no longer install this version stays listed, with the reason.
         passed = step is Step.WAITING and bool(facts.core) and facts.version < order.version
+        passed = passed and facts.superseded_version < order.version
         meant = order.is_for(device) or (passed and device.meets(order.to))
         if not meant or is_superseded(device, self.later):
             if known and known.lost and step is Step.WAITING and facts.version > order.version:

@@ -15,7 +15,7 @@ from tests.integration.devices.fleets import Site
 from tests.integration.farm.versions.released import released
 from tests.unit.devices import images, weights_device
 from tests.unit.devices.updater_device import KEY, SIGNER
-from tests.unit.devices.weights import NET, OTHER, Code
+from tests.unit.devices.weights import NET, OTHER, RETRAINED, Code
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.fleets.device_report import Action
 from tinymlaas.contract.fleets.devices import LINKED_VERSION
@@ -117,6 +117,23 @@ def test_device_whose_firmware_has_other_code_is_updated_again(
     with firmware(NET):  # the last rollout has weights for it too
         site.until(lambda: versions(site) == [3] and not site.device("sim-1").facts.on_trial)
         assert site.device("sim-1").facts.code_id == NET.code_id
+
+
+@pytest.mark.slow
+def test_rollout_leaves_a_device_alone_whose_new_firmware_has_other_weights(
+    site: Site, simulators: dict[Code, Path], tmp_path: Path
+) -> None:
+    (folder := tmp_path / "retrained").mkdir()
+    retrained = compile_simulator(folder, "-O0", code=RETRAINED.sources())
+    with site.devices(simulators[NET], 1, key=SIGNER.public_key):
+        first = start(site, 2, NET.image(9))
+        assert site.end(first).devices == DeviceCounts(done=1)
+    with site.devices(retrained, 1, key=SIGNER.public_key):
+        site.until(lambda: site.fleet.status(first).detail.replaced)
+        facts = site.device("sim-1").facts
+        assert (facts.runs_linked_weights, facts.superseded_version) == (True, 2)
+        assert (site.fleet.status(first).detail.running, facts.accepts(2)) == (0, False)
+        assert site.end(start(site, 3, NET.image(11))).devices == DeviceCounts(done=1)
 
 
 @pytest.mark.slow

@@ -9,6 +9,7 @@ from dataclasses import replace
 
 import pytest
 
+from tests.integration.farm.versions.released import released
 from tests.unit.devices import images
 from tests.unit.devices.test_agent_keys import listing
 from tests.unit.devices.updater_device import (
@@ -22,7 +23,7 @@ from tests.unit.devices.updater_device import (
     SLOT_BYTES,
     UpdaterDevice,
 )
-from tests.unit.devices.weights import NET, OTHER, Code
+from tests.unit.devices.weights import NET, OTHER, RETRAINED, Code
 from tests.unit.devices.weights_device import Device, compile_library
 from tinymlaas.contract.fleets.devices import LINKED_VERSION
 from tinymlaas.module.image import Image
@@ -32,11 +33,20 @@ from tinymlaas.signing.keys import LocalSigner
 LINKED = NET.linked_factor
 UNSUITABLE = 54
 SELF_TEST, CRASHED, ERRORS, DAMAGED, REVOKED, OTHER_CODE = 1, 2, 3, 8, 10, 11
+SUPERSEDED = 12
 
 
 @pytest.fixture(scope="module")
 def library(tmp_path_factory: pytest.TempPathFactory) -> ctypes.CDLL:
     return compile_library(tmp_path_factory.mktemp("weights"))
+
+
+@pytest.fixture(scope="module")
+def released_library(tmp_path_factory: pytest.TempPathFactory) -> ctypes.CDLL:
+    """The last agent that does not record the linked weights."""
+    with released("40783872") as tree:
+        agent = tree / "tinymlaas/devices/agent"
+        return compile_library(tmp_path_factory.mktemp("released"), agent)
 
 
 def weights(version: int, factor: int, code: Code = NET, **how: object) -> bytes:
@@ -231,9 +241,75 @@ def test_firmware_with_other_code_ignores_stored_weights_and_is_updated_again(
     assert (device.factor(), device.standing()) == (11, (3, 0, 0))
 
 
-def test_reverted_firmware_finds_its_weights_again(device: Device) -> None:
+@pytest.mark.parametrize("updated", [False, True])
+@pytest.mark.parametrize("stage", ["downloading", "untested", "on trial", "confirmed", "damaged"])
+def test_firmware_with_other_linked_weights_runs_them_and_refuses_the_dropped_ones(
+    library: ctypes.CDLL, stage: str, updated: bool
+) -> None:
+    device = Device(library, sleeps=True, retains=True, encrypted=updated)
+    if updated:
+        device.update(weights(2, 7))
+    file = weights(3, 9)
+    if stage == "downloading":
+        device.write(0, file[:2500])
+    else:
+        device.update(file, {"untested": 0, "on trial": 2}.get(stage, 12))
+    if stage == "damaged":
+        device.flip_bit(FLASH, updated * SLOT_BYTES + 999)
+        device.restart()
+    device.flash_firmware(RETRAINED, woke=True)
+    for _ in range(2):
+        assert [device.factor(), device.factor()] == [RETRAINED.linked_factor] * 2
+        assert (device.standing(), device.report().received) == ((LINKED_VERSION, SUPERSEDED, 3), 0)
+        device.restart()
+    assert (device.call("return"), device.write(0, file, last=True)) == (OUT_OF_TURN, NOT_NEWER)
+    device.update(weights(4, 11))
+    device.restart()
+    assert (device.factor(), device.standing()) == (11, (4, 0, 0))
+
+
+def test_linked_weights_are_told_apart_wherever_the_record_lies(library: ctypes.CDLL) -> None:
+    device = Device(library)
     device.update(weights(2, 7))
-    device.flash_firmware(OTHER)
+    for _ in range(40):  # more than both pages of the journal
+        device.flash_firmware(OTHER)
+        device.report()  # writes the latest record again
+        device.flash_firmware(RETRAINED)
+        assert device.factor() == RETRAINED.linked_factor
+
+
+def test_linked_id_of_a_module_is_the_same_in_every_release() -> None:
+    """Otherwise a firmware that is only built again would drop its devices' weights."""
+    assert "0x6e, 0x34, 0x0b, 0x9c, 0x20, 0xd6, 0x54, 0x44," in NET.sources()["net_code.c"].decode()
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("resets", [0, 1, 260])
+def test_weights_on_released_flash_are_kept_until_the_linked_ones_change_again(
+    library: ctypes.CDLL, released_library: ctypes.CDLL, resets: int
+) -> None:
+    old = Device(released_library)
+    old.update(weights(2, 7))
+    for _ in range(resets):  # after 255, a start writes no record
+        old.restart()
+    new = Device(library)
+    new.take_flash_of(old)
+    new.flash_firmware(RETRAINED)
+    assert (new.factor(), new.standing()) == (7, (2, 0, 0))
+    new.flash_firmware(NET)
+    assert new.factor() == LINKED
+    for version in range(3, 12):  # each agent reads the other's records, across both pages
+        writer, reader = (new, old) if version % 2 else (old, new)
+        writer.update(weights(version, 10 + version))
+        reader.take_flash_of(writer)
+        reader.restart()
+        assert (reader.factor(), reader.standing()) == (10 + version, (version, 0, 0))
+
+
+@pytest.mark.parametrize("between", [OTHER, RETRAINED], ids=lambda code: code.name)
+def test_reverted_firmware_finds_its_weights_again(device: Device, between: Code) -> None:
+    device.update(weights(2, 7))
+    device.flash_firmware(between)
     device.report()
     device.flash_firmware(NET)
     assert (device.factor(), device.standing()) == (7, (2, 0, 0))

@@ -49,7 +49,8 @@ class Code:
         """Return its files, as ``tinymlaas agent --for`` writes them."""
         values = {"name": self.name, "element": self.element, "factor": self.linked_factor}
         linked = self._describe(Weights(self.code_id, b"", ("off", "on"), (float("nan"), 0.5)))
-        return {f"{self.name}.c": (_SOURCE % values).encode(), **describe_code(linked, self.name)}
+        described = describe_code(linked, self.name, bytes([self.linked_factor]))
+        return {f"{self.name}.c": (_SOURCE % values).encode(), **described}
 
     def image(
         self,
@@ -94,3 +95,4 @@ class Code:
 
 
 NET, OTHER = Code("net", 0, 3), Code("other", 1, 4)
+RETRAINED = Code("retrained", 0, 5)  # the code of NET, with other linked weights

@@ -3,6 +3,7 @@
 
 #include "net_code.h"
 #include "other_code.h"
+#include "retrained_code.h"
 #include "updater_device.c"
 
 /* Of the one device that a test has at a time. */
@@ -70,10 +71,10 @@ void cut_power(int32_t operations, uint32_t eighths)
     last_eighths = eighths;
 }
 
-/* Starts a firmware with the code of net (0) or other (1), or with none. Only that may execute its flash. */
+/* Starts a firmware with the code of net (0), other (1) or retrained (2), or with none. Only that may execute its flash. */
 void flash_firmware(struct device *device, uint32_t code, bool is_wake)
 {
-    device->port.code = code == 0 ? &net_code : code == 1 ? &other_code : 0;
+    device->port.code = code == 0 ? &net_code : code == 1 ? &other_code : code == 2 ? &retrained_code : 0;
     mprotect(device, sizeof *device, PROT_READ | PROT_WRITE | (device->port.code == 0 ? PROT_EXEC : 0));
     reset(device, is_wake, false);
 }
@@ -87,6 +88,19 @@ void erase_chip(struct device *device, bool encrypts)
     device->port.write = write_until_cut;
     device->port.erased = encrypts ? erased : 0;
     device->port.write_bytes = 16;
+}
+
+void read_flash(const struct device *device, uint8_t *to)
+{
+    memcpy(to, device->flash, sizeof device->flash);
+}
+
+void load_flash(struct device *device, const uint8_t *from)
+{
+    for (uint32_t i = 0; i < sizeof device->flash; i++) {
+        device->flash[i] = from[i];
+        is_written[i] = from[i] != 0xff;
+    }
 }
 
 /* Reads a class name and a threshold of the weights that run; returns whether they have that threshold. */

@@ -6,18 +6,19 @@ import ctypes
 import subprocess
 from pathlib import Path
 
-from tests.unit.devices.updater_device import SOURCES, UpdaterDevice
-from tests.unit.devices.weights import NET, OTHER, Code
+from tests.unit.devices.updater_device import SLOT_BYTES, SOURCES, UpdaterDevice
+from tests.unit.devices.weights import NET, OTHER, RETRAINED, Code
 from tinymlaas.devices.simulation import AGENT
 
 _MACROS = ("WITHOUT_LWM2M", "WEIGHTS_ONLY", "ENCRYPTED_FLASH")
 
 
-def compile_library(folder: Path) -> ctypes.CDLL:
-    for name, content in (NET.sources() | OTHER.sources()).items():
+def compile_library(folder: Path, agent: Path = AGENT) -> ctypes.CDLL:
+    for name, content in (NET.sources() | OTHER.sources() | RETRAINED.sources()).items():
         (folder / name).write_bytes(content)
-    sources = [Path(__file__).with_suffix(".c"), *SOURCES, *folder.glob("*.c")]
-    command = ["gcc", "-O1", "-shared", "-fPIC", "-Wall", "-Werror", f"-I{AGENT}", f"-I{folder}"]
+    units = [agent / each.name for each in SOURCES]
+    sources = [Path(__file__).with_suffix(".c"), *units, *folder.glob("*.c")]
+    command = ["gcc", "-O1", "-shared", "-fPIC", "-Wall", "-Werror", f"-I{agent}", f"-I{folder}"]
     command += [f"-DTINYMLAAS_{macro}" for macro in _MACROS]
     subprocess.run([*command, *sources, "-o", folder / "device.so"], check=True)
     made = ctypes.CDLL(str(folder / "device.so"))
@@ -32,7 +33,13 @@ class Device(UpdaterDevice):
         self.flash_firmware(NET)
 
     def flash_firmware(self, code: Code | None, *, woke: bool = False) -> None:
-        self._library.flash_firmware(self._device, (NET, OTHER, None).index(code), woke)
+        self._library.flash_firmware(self._device, (NET, OTHER, RETRAINED, None).index(code), woke)
+
+    def take_flash_of(self, other: Device) -> None:
+        """Continue on the flash of a device that has another release of the agent."""
+        flash = ctypes.create_string_buffer(3 * SLOT_BYTES)
+        other._library.read_flash(other._device, flash)
+        self._library.load_flash(self._device, flash)
 
     def factor(self) -> int:
         """Return the factor of the weights that answer."""

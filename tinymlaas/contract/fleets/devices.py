@@ -68,6 +68,7 @@ class DeviceFacts(Model):
 
     A device with a `code_id` has an updatable module in its firmware, and takes only weights for
     that. The image with `other_code_version` was not such weights, so it refused or dropped it.
+    It dropped the weights with `superseded_version` because a new firmware has other linked ones.
     """
 
     name: str
@@ -102,6 +103,7 @@ class DeviceFacts(Model):
     scaled_tensors: int = omittable(0)
     code_id: str = omittable("")
     other_code_version: int = omittable(0)
+    superseded_version: int = omittable(0)
 
     @property
     def runs_linked_weights(self) -> bool:

@@ -50,7 +50,8 @@ enum tinymlaas_fault {
     TINYMLAAS_DAMAGED, /* its slot no longer holds what was signed */
     TINYMLAAS_RESETS,  /* three on trial with no good inference before them, and no port.crashed to ask */
     TINYMLAAS_REVOKED, /* a key list has revoked the key that signed it */
-    TINYMLAAS_OTHER_CODE /* it is not weights for the port's `code` */
+    TINYMLAAS_OTHER_CODE, /* it is not weights for the port's `code` */
+    TINYMLAAS_SUPERSEDED  /* a later firmware has the same code, and other linked weights */
 };
 
 /* A sensor as an IPSO object: 3303 is a thermometer, 3313 an accelerometer. */

@@ -29,7 +29,7 @@ static inline uint32_t first_digest(const struct tinymlaas_port *port)
 {
     const struct tinymlaas_code *code = slots_code(port);
 
-    return code != 0 ? digest_words(FIRST_DIGEST, code->linked->content_digest, 8) | 1 : FIRST_DIGEST;
+    return code != 0 ? digest_words(slots_linked_id(port).weights, code->linked->content_digest, 8) | 1 : FIRST_DIGEST;
 }
 
 /* Tells a copy from what RAM holds after a loss of power. */

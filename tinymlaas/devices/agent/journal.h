@@ -21,12 +21,18 @@ struct record {
     uint32_t former;
     uint32_t subject; /* the version that is installed, or the bytes written if UNFINISHED; else the fault's version */
     uint32_t wanted, check;
+#ifdef TINYMLAAS_WEIGHTS_ONLY
+    /* The firmware that has written the record. Other agents skip these bytes, as they skip a damaged record. */
+    struct linked_id linked;
+    uint32_t linked_check;
+#endif
 };
 
+enum { RECORD_BYTES = 32 }; /* up to `check`: what every agent writes */
 enum { COMPARED = UINT8_MAX };
 enum { UNFINISHED = 5 }; /* a state beside those of object 9, which earlier agents take for the initial one */
 
-_Static_assert(sizeof(struct record) == 32, "no compiler pads a record");
+_Static_assert(offsetof(struct record, check) + sizeof(uint32_t) == RECORD_BYTES, "no compiler pads a record");
 _Static_assert(TINYMLAAS_WRITE_BYTES >= 256 && (TINYMLAAS_WRITE_BYTES & (TINYMLAAS_WRITE_BYTES - 1)) == 0,
                "an image's header is judged before it is written");
 
@@ -55,8 +61,15 @@ static uint32_t check_of(const struct record *record)
 
 static uint32_t place_bytes(const struct tinymlaas_port *port)
 {
-    return port->write_bytes > sizeof(struct record) ? port->write_bytes : (uint32_t)sizeof(struct record);
+    return port->write_bytes > RECORD_BYTES ? port->write_bytes : RECORD_BYTES;
 }
+
+#ifdef TINYMLAAS_WEIGHTS_ONLY
+static uint32_t linked_check_of(const struct record *record)
+{
+    return record->check + record->linked.code + record->linked.weights;
+}
+#endif
 
 /* What cannot be read counts as used: it may be a write that was cut short. */
 static bool is_blank(const struct tinymlaas_port *port, const uint8_t *at)
@@ -78,19 +91,28 @@ static bool is_blank(const struct tinymlaas_port *port, const uint8_t *at)
 static void journal_read(struct tinymlaas_agent *agent, struct record *latest)
 {
     const struct tinymlaas_port *port = agent->port;
+    const uint8_t *end = port->journal + 2 * port->page_bytes;
 
     agent->latest_record = port->journal;
-    for (const uint8_t *at = port->journal; at < port->journal + 2 * port->page_bytes; at += place_bytes(port)) {
+    for (const uint8_t *at = port->journal; at < end; at += place_bytes(port)) {
         struct record record;
-        if (is_readable(port, at, sizeof record)) {
-            memcpy(&record, at, sizeof record);
+        if (is_readable(port, at, RECORD_BYTES)) {
+            memcpy(&record, at, RECORD_BYTES);
             if (record.check == check_of(&record) && record.sequence > agent->sequence) {
-                *latest = record;
+                bool has_more = sizeof record > RECORD_BYTES && at + RECORD_BYTES < end &&
+                                is_readable(port, at, sizeof record);
+
+                memcpy(latest, at, has_more ? sizeof record : RECORD_BYTES);
                 agent->sequence = record.sequence;
                 agent->latest_record = at;
             }
         }
     }
+#ifdef TINYMLAAS_WEIGHTS_ONLY
+    if (latest->linked_check != linked_check_of(latest)) {
+        latest->linked = (struct linked_id){0, 0};
+    }
+#endif
 }
 
 /* Returns the page of the latest record. */
@@ -111,16 +133,20 @@ static bool journal_write(struct tinymlaas_agent *agent, struct record *record)
     enum { STEP = TINYMLAAS_WRITE_BYTES < TINYMLAAS_KEY_LIST_BYTES ? TINYMLAAS_WRITE_BYTES : TINYMLAAS_KEY_LIST_BYTES };
     const struct tinymlaas_port *port = agent->port;
     const uint8_t *at = agent->latest_record, *page = journal_page(agent), *list = (const uint8_t *)agent->key_list;
+    const uint8_t *last = page + port->page_bytes - sizeof *record; /* where a record still fits */
     _Alignas(8) uint8_t buffer[TINYMLAAS_WRITE_BYTES];
 
     begin_writing(agent);
     record->sequence = ++agent->sequence;
     record->check = check_of(record);
+#ifdef TINYMLAAS_WEIGHTS_ONLY
+    record->linked_check = linked_check_of(record);
+#endif
     memcpy(buffer, record, sizeof *record);
-    while (at < page + port->page_bytes && !is_blank(port, at)) {
+    while (at <= last && !is_blank(port, at)) {
         at += place_bytes(port);
     }
-    if (at >= page + port->page_bytes || (list != 0 && list != page) || !program(port, at, buffer, sizeof *record)) {
+    if (at > last || (list != 0 && list != page) || !program(port, at, buffer, sizeof *record)) {
         at = page = page == port->journal ? page + port->page_bytes : port->journal;
         if (!port->erase(port->context, page, port->page_bytes)) {
             return false;
@@ -140,6 +166,15 @@ static bool journal_write(struct tinymlaas_agent *agent, struct record *record)
     }
     agent->latest_record = at;
     return true;
+}
+
+/* Appends a record that this firmware has made. */
+static bool journal_write_own(struct tinymlaas_agent *agent, struct record *record)
+{
+#ifdef TINYMLAAS_WEIGHTS_ONLY
+    record->linked = slots_linked_id(agent->port);
+#endif
+    return journal_write(agent, record);
 }
 
 #endif

@@ -47,14 +47,46 @@ static void default_to_linked(struct record *latest)
     }
 }
 
+#ifdef TINYMLAAS_WEIGHTS_ONLY
+/* Removes from a record all weights that run, were lost, or are on their way. Returns false if there are none. */
+static bool drop_downloads(const struct tinymlaas_agent *agent, struct record *latest)
+{
+    const uint8_t slot = latest->marks & 1;
+    const struct tinymlaas_image *coming = slots_image(agent, slot);
+    uint32_t newest = latest->wanted, floor = latest->floor;
+
+    if (latest->state != INITIAL && is_readable(agent->port, coming, slots_head_bytes(agent->port)) &&
+        judged(agent, coming, slot) == 0 && coming->version > floor) {
+        newest = floor = coming->version; /* so that their rollout cannot send them again */
+    }
+    if (newest <= TINYMLAAS_LINKED) {
+        return false;
+    }
+    *latest = (struct record){
+        .floor = floor,
+        .active = SLOT_LINKED,
+        .marks = TINYMLAAS_SUPERSEDED << 1,
+        .successes = COMPARED,
+        .subject = newest,
+    };
+    return true;
+}
+#endif
+
 /* Finds out from the journal how things stand. */
 APART static void start_after_reset(struct tinymlaas_agent *agent, bool crashed)
 {
     const struct tinymlaas_port *port = agent->port;
     struct record latest = {.active = SLOT_NONE};
+    bool is_new_firmware = false, has_dropped = false;
 
     journal_read(agent, &latest);
     trust_start(agent);
+#ifdef TINYMLAAS_WEIGHTS_ONLY
+    is_new_firmware = latest.linked.weights != slots_linked_id(port).weights;
+    /* Weights for other code are found by their own code id, and may come again for this code. */
+    has_dropped = is_new_firmware && latest.linked.code == slots_linked_id(port).code && drop_downloads(agent, &latest);
+#endif
     if (slots_code(port) != 0) {
         default_to_linked(&latest);
     }
@@ -101,8 +133,8 @@ APART static void start_after_reset(struct tinymlaas_agent *agent, bool crashed)
         } else if (agent->tries != latest.tries && !save(agent)) {
             (void)blame(agent, TINYMLAAS_FLASH_ERROR, latest.subject);
         }
-    } else if (agent->active != SLOT_NONE) {
-        count_reset(agent, crashed);
+    } else if (agent->active != SLOT_NONE && !has_dropped) { /* unrecorded, so a reverted firmware finds its weights */
+        count_reset(agent, crashed, is_new_firmware);
     }
 }
 

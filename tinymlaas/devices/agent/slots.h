@@ -44,6 +44,24 @@ enum { CONFIRMED = 0xff };
 #define slots_code(port) ((void)(port), (const struct tinymlaas_code *)0)
 #endif
 
+/* Tells one firmware's linked weights from another's. It takes the place of their image's signature. */
+struct linked_id {
+    uint32_t code;    /* the start of the code id */
+    uint32_t weights; /* the start of their SHA-256; 0 if an earlier release has written NAME_code.c */
+};
+
+static inline struct linked_id slots_linked_id(const struct tinymlaas_port *port)
+{
+    const struct tinymlaas_code *code = slots_code(port);
+    struct linked_id id = {0, 0};
+
+    if (code != 0) {
+        memcpy(&id.code, code->linked->signature, sizeof id.code);
+        memcpy(&id.weights, code->linked->signature + sizeof id.code, sizeof id.weights);
+    }
+    return id;
+}
+
 static inline bool slots_is_linked(const struct tinymlaas_agent *agent, uint8_t slot)
 {
     return slots_code(agent->port) != 0 && slot == SLOT_LINKED;

@@ -35,7 +35,7 @@ static bool save(struct tinymlaas_agent *agent)
         record.state = UNFINISHED;
         record.subject = agent->received - agent->received % TINYMLAAS_WRITE_BYTES;
     }
-    return journal_write(agent, &record);
+    return journal_write_own(agent, &record);
 }
 
 #ifdef TINYMLAAS_WITHOUT_LWM2M

@@ -83,7 +83,7 @@ APART static void activate(struct tinymlaas_agent *agent)
         .wanted = version,
     };
 
-    if (!journal_write(agent, &next)) {
+    if (!journal_write_own(agent, &next)) {
         (void)blame(agent, TINYMLAAS_FLASH_ERROR, version);
         (void)save(agent); /* or the next start would activate what was just reported as failed */
         return;
@@ -134,14 +134,14 @@ static void follow_trial(struct tinymlaas_agent *agent)
     }
 }
 
-/* Counts the reset that the active module has just been through. */
-static void count_reset(struct tinymlaas_agent *agent, bool crashed)
+/* Counts the reset that the active module has just been through. `must_save`: even if nothing is counted. */
+static void count_reset(struct tinymlaas_agent *agent, bool crashed, bool must_save)
 {
     struct tinymlaas_counters *counters = &agent->counters;
     bool on_trial = (agent->flags & ON_TRIAL) != 0, knows = agent->port->crashed != 0;
     bool strike = (knows ? crashed : (agent->flags & IDLE_ON_TRIAL) != 0) && counters->crashes < UINT8_MAX;
 
-    if (!on_trial && !strike && counters->resets == UINT8_MAX) {
+    if (!on_trial && !strike && !must_save && counters->resets == UINT8_MAX) {
         return; /* which bounds the wear of a device that resets whenever it wakes */
     }
     counters->resets = (uint8_t)(counters->resets + (counters->resets < UINT8_MAX));
