@@ -50,7 +50,7 @@ int self_test(void) { return net_self_test(arena); }
 static int32_t setup(uint8_t *at, const uint8_t *unused) { return net_setup(at); }
 static int32_t run(uint8_t *at, const uint8_t *unused) { return net_run(at); }
 int fails_sequence(const void *image) {
-  const struct tinymlaas_code code = {0, setup, run};
+  const struct tinymlaas_code code = {.setup = setup, .run = run};
   return !passes_sequence(&code, image, arena);
 }
 void start(void) { net_init(arena); }

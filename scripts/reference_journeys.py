@@ -113,6 +113,8 @@ WORKING = (
     Journey(Source.RECORDINGS, Numbers.FLOAT, Input.FEATURES, Delivery.TFLM),
     Journey(Source.RECORDINGS, Numbers.FLOAT, Input.FEATURES, Delivery.IMAGE),
     Journey(Source.RECORDINGS, Numbers.FLOAT, Input.FEATURES, Delivery.NEW_WEIGHTS),
+    Journey(Source.ONNX, Numbers.FLOAT, Input.PLAIN, Delivery.NEW_WEIGHTS, through_tflm=True),
+    Journey(Source.ONNX, Numbers.INT8, Input.STREAM, Delivery.NEW_WEIGHTS, through_tflm=True),
 )
 REFUSED = (
     Gap(
@@ -148,11 +150,6 @@ NOT_YET = (
         Journey(Source.ONNX, Numbers.INT8, Input.STATE, Delivery.CMAKE, long_memory=True),
         "Quantising is judged on single calls, so a state with a long memory can drift unnoticed. Check the module with `run --original`, or keep the model in float.",
     ),
-    Gap(
-        (Delivery.TFLM, Delivery.NEW_WEIGHTS),
-        Journey(Source.ONNX, Numbers.FLOAT, Input.PLAIN, Delivery.NEW_WEIGHTS, through_tflm=True),
-        "After an update, `MicroInterpreter` still runs the linked weights. Run the model through [the agent](../device-agent.md).",
-    ),
 )
 
 _HEAD = """\
@@ -177,7 +174,9 @@ def _describe_pair(row: StrEnum, column: StrEnum) -> str:
         if gap.pair == (row, column):
             verdict = "refused" if gap in REFUSED else "partly" if works else "not yet"
             return f"{verdict} ({number})"
-    if _DIMENSIONS.index(type(row)) >= _DIMENSIONS.index(type(column)):
+    if (row, column) == (Delivery.TFLM, Delivery.NEW_WEIGHTS):  # the only two that combine
+        works = any(journey.through_tflm for journey in WORKING)
+    elif _DIMENSIONS.index(type(row)) >= _DIMENSIONS.index(type(column)):
         return ""
     if not works:
         raise LookupError(f"no journey has both {row} and {column}")

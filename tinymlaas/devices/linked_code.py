@@ -12,8 +12,9 @@ from tinymlaas.devices.management.fleet_room import measure_room
 from tinymlaas.devices.simulation import AGENT
 from tinymlaas.module import image
 from tinymlaas.module.archive import Archive
-from tinymlaas.module.exports.package import Metadata, make_files
+from tinymlaas.module.exports.package import Metadata, make_files, render
 from tinymlaas.module.exports.systems import find_build_systems
+from tinymlaas.module.exports.tflm_layout import format_module_id
 from tinymlaas.module.image import Image
 from tinymlaas.module.notice import NOTICE_PATH
 from tinymlaas.module.updatable import linked_weights, read_constants
@@ -55,7 +56,18 @@ static const union {{
 {rows}
 }}}};
 
-const struct tinymlaas_code {name}_code = {{&linked.image, {name}_setup_with, {name}_run_with}};
+#ifdef TINYMLAAS_CODE_HAS_AGENT
+static struct tinymlaas_agent *volatile started_agent;
+#endif
+
+const struct tinymlaas_code {name}_code = {{
+    .linked = &linked.image,
+    .setup = {name}_setup_with,
+    .run = {name}_run_with,
+#ifdef TINYMLAAS_CODE_HAS_AGENT
+    .agent = &started_agent,
+#endif
+}};
 """
 _ALIAS = """\
 /* The updatable module under names that do not depend on its own. Written by tinymlaas. */
@@ -99,8 +111,16 @@ def updatable_sources(archive: Archive) -> dict[str, bytes]:
 
 
 def code_sources(archive: Archive) -> dict[str, bytes]:
-    """Return `describe_code` for an updatable module. Raises UsageError for any other."""
-    return describe_code(linked_weights(archive), archive.manifest.name, read_constants(archive))
+    """Return `describe_code` for a module, with the functions that TFLM's interface calls.
+
+    Raises:
+        UsageError: the module is not updatable.
+    """
+    name = archive.manifest.name
+    files = describe_code(linked_weights(archive), name, read_constants(archive))
+    facts = {"name": name, "module_id": format_module_id(archive)}
+    files[f"{name}_code.c"] += render("tflm/agent.c", facts)
+    return files
 
 
 def compute_linked_id(linked: Image, constants: bytes) -> bytes:

@@ -77,11 +77,16 @@ def _export_for_tflm(project: Project, folder: Path) -> None:
 def _write_agent(project: Project, folder: Path) -> None:
     linked = ["--for", project.module] if project.journey.delivery is Delivery.NEW_WEIGHTS else []
     project.run("agent", folder, *linked, board=project.board)
-    port = (folder / "port.c").read_text()
+    fill_in_port(folder / "port.c")
+
+
+def fill_in_port(file: Path) -> None:
+    """Complete the agent's port.c for QEMU's Cortex-M4."""
+    port = file.read_text()
     for pattern, replacement in _PORT_EDITS:
         port, count = re.subn(pattern, replacement, port, count=1)
         assert count, f"port.c has no {pattern}"
-    (folder / "port.c").write_text(port)
+    file.write_text(port)
 
 
 def _write_elements(path: Path, values: Iterable[float]) -> None:

@@ -22,12 +22,17 @@ struct tinymlaas_weights {
     uint32_t class_names, class_count, thresholds, threshold_count;
 };
 
+struct tinymlaas_agent;
+
 /* An updatable module in the firmware. `tinymlaas agent --for` writes it, as NAME_code. */
 struct tinymlaas_code {
     const struct tinymlaas_image *linked; /* describes the linked weights: an image without constants or self-test */
     int32_t (*setup)(uint8_t *arena, const uint8_t *constants);
     int32_t (*run)(uint8_t *arena, const uint8_t *constants);
+    struct tinymlaas_agent *volatile *agent; /* set when the agent has started, for TFLM's interface; or null */
 };
+
+#define TINYMLAAS_CODE_HAS_AGENT /* earlier agents lack that field */
 
 enum tinymlaas_threshold_index {
     TINYMLAAS_ANOMALY_THRESHOLD,

@@ -166,6 +166,12 @@ void slots_start(struct tinymlaas_agent *agent)
         start_after_reset(agent, crashed);
     }
     slots_retain(agent);
+    if (slots_code(port) != 0 && slots_code(port)->agent != 0) {
+#ifdef __GNUC__ /* which TFLM's interface needs */
+        __atomic_thread_fence(__ATOMIC_RELEASE); /* a thread that finds the agent must see all of its state */
+#endif
+        *slots_code(port)->agent = agent;
+    }
 }
 
 void slots_tick(struct tinymlaas_agent *agent)

@@ -28,7 +28,7 @@ from tinymlaas.module.exports.sources import (
     non_code_files,
 )
 from tinymlaas.module.exports.systems import MICROPYTHON, SYSTEMS, TFLM, BuildSystem
-from tinymlaas.module.exports.tflm_layout import interface_facts
+from tinymlaas.module.exports.tflm_layout import interface_facts, skip_if_agent_has_unit
 from tinymlaas.module.notice import NOTICE_PATH, notice
 from tinymlaas.module.record import read_record
 from tinymlaas.module.sbom import SBOM_PATH
@@ -141,7 +141,7 @@ def make_files(
         "definitions": [found.groups("1") for found in map(_DEFINITION.fullmatch, flags) if found],
     }
     if system is TFLM:
-        facts |= interface_facts(manifest, sources)
+        facts |= interface_facts(archive, sources)
     rendered = functools.partial(render, facts=facts)
     templates = {"README.md": "README.md", **system.files}
     files = {path.format(**names): rendered(template) for path, template in templates.items()}
@@ -152,11 +152,13 @@ def make_files(
     files |= {f"lib/{path}": content for path, content in libraries.items()}
     files |= {f"extras/{path}": content for path, content in extras.items()}
     for file, content in sources.items():
-        before = after = b""
+        text = content
         if file.endswith(".c"):
             unit = facts | describe_unit(manifest.name, file, sources)
-            before, after = render("preamble.c", unit), render("postamble.c", unit)
-        files[f"{system.sources}/{file}"] = before + content + after
+            text = render("preamble.c", unit) + content + render("postamble.c", unit)
+            if system is TFLM and facts["is_updatable"]:
+                text = skip_if_agent_has_unit(text, manifest.name)
+        files[f"{system.sources}/{file}"] = text
     return dict(sorted(files.items()))
 
 

@@ -5,7 +5,8 @@ from __future__ import annotations
 from collections.abc import Mapping
 
 from tinymlaas.contract.errors import UsageError
-from tinymlaas.contract.module.manifest import ModuleManifest
+from tinymlaas.module.archive import Archive
+from tinymlaas.module.record import read_record
 
 # The length of `TfLiteIntArray::data`, and TFLM's own limit. All exports share this type.
 _MAX_RANK = 6
@@ -55,7 +56,7 @@ _LITE = (
 )
 # Arduino finds a library by a header at its top. These are those of TFLM's usual packages.
 _ARDUINO = ("TensorFlowLite", "TensorFlowLite_ESP32", "Chirale_TensorFlowLite")
-_OWN = ("all", "interpreter", "log", "resolvers", "tensors")
+_OWN = ("agent", "all", "interpreter", "log", "resolvers", "tensors", "updates")
 
 # Templates by path. One folder is a library of all five build systems.
 FILES = {
@@ -74,13 +75,34 @@ FILES = {
     **{f"src/{header}.h": "tflm/forward.h" for header in _ARDUINO},
 }
 
+# Linkers take one of two copies from static libraries. Arduino, Zephyr and IDEs link all objects,
+# but they have one include path, on which the agent's copy can be seen.
+_UNLESS_AGENT = """\
+/* Added by `tinymlaas export`: the agent, if this build has it, brings the same file. */
+#if __has_include(<{name}_code.h>) || __has_include(<tinymlaas/{name}_code.h>) || \\
+    __has_include(<updatable/{name}_code.h>)
+typedef int {name}_is_in_the_agent; /* C forbids an empty file */
+#else
+"""
 
-def interface_facts(manifest: ModuleManifest, sources: Mapping[str, bytes]) -> dict[str, object]:
+
+def skip_if_agent_has_unit(unit: bytes, name: str) -> bytes:
+    """Wrap a C file of the updatable module `name`, so that a firmware gets it only once."""
+    return _UNLESS_AGENT.format(name=name).encode() + unit + b"\n#endif\n"
+
+
+def format_module_id(archive: Archive) -> str:
+    """Return the C constant by which an export and an agent tell that they have the same module."""
+    return f"0x{archive.manifest_digest[:8]}u"
+
+
+def interface_facts(archive: Archive, sources: Mapping[str, bytes]) -> dict[str, object]:
     """Return the variables that only this export's templates have.
 
     Raises:
         UsageError: a tensor has too many dimensions.
     """
+    manifest = archive.manifest
     for tensor in (*manifest.inputs, *manifest.outputs):
         if len(tensor.spec.shape) > _MAX_RANK:
             raise UsageError(
@@ -89,4 +111,9 @@ def interface_facts(manifest: ModuleManifest, sources: Mapping[str, bytes]) -> d
             )
     # The interface of a module without an init of its own has a setup that ignores the arena.
     needs_no_setup = b"(void)arena;" in sources[f"{manifest.name}_module.c"]
-    return {"max_rank": _MAX_RANK, "keeps_arena": manifest.stateful or not needs_no_setup}
+    return {
+        "max_rank": _MAX_RANK,
+        "keeps_arena": manifest.stateful or not needs_no_setup,
+        "is_updatable": read_record(archive).updatable is not None,
+        "module_id": format_module_id(archive),
+    }

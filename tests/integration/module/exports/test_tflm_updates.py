@@ -1,0 +1,241 @@
+"""An application of TensorFlow Lite Micro takes weights from the agent, on QEMU's Cortex-M4."""
+
+from __future__ import annotations
+
+import re
+import shutil
+from pathlib import Path
+
+import numpy as np
+import pytest
+
+from tests.integration.cli.runner import Cli
+from tests.integration.journeys.deliveries import fill_in_port
+from tests.integration.module.exports import builds
+from tests.integration.module.exports.conftest import M4
+from tests.unit.compiler.operators.options import (
+    AddOptions,
+    CallOnceOptions,
+    FullyConnectedOptions,
+    VarHandleOptions,
+)
+from tests.unit.compiler.operators.schema import Model, Op, T
+from tinymlaas.models.tflite import tflm_host
+
+pytestmark = pytest.mark.slow
+
+SAMPLES = np.random.default_rng(0).uniform(-1, 1, (12, 8)).astype(np.float32)
+# The faults of `enum tinymlaas_fault`.
+ERRORS = 3
+REJECTED = 4
+_FLAGS = (
+    f"{builds.M4}hard -Wall -Wextra -Werror -fno-exceptions -DTINYMLAAS_WITHOUT_LWM2M "
+    "-Iagent -Inet-tflm/src -I."
+)
+_DENSE = FullyConnectedOptions(0, 0, False, 0, False)
+
+
+def make_int8_model(training: int) -> bytes:
+    """Each training has other weights, scales and zero points."""
+    weights = np.random.default_rng(training).integers(-127, 128, (3, 8), np.int8)
+    model = Model()
+    source = model.input(T((1, 8), "int8", 0.01 * training, 7 * training))
+    constant = model.add(T((3, 8), "int8", 0.01, 0, weights))
+    result = T((1, 3), "int8", 0.02 + 0.02 * training, -5 * training)
+    model.outputs.append(model.op("FULLY_CONNECTED", (source, constant, -1), result, _DENSE))
+    return model.to_bytes()
+
+
+def make_summing_model(factor: float) -> bytes:
+    """A float model with state: it gives `factor` times the sum of all its inputs so far."""
+    start = Model()
+    variable = start.add(T((), "resource"))
+    zeros = start.add(T((1, 2), "float32", data=np.zeros((1, 2), np.float32)))
+    start.operators.append(Op("VAR_HANDLE", (), (variable,), VarHandleOptions("", "sum")))
+    start.operators.append(Op("ASSIGN_VARIABLE", (variable, zeros), ()))
+    model = Model(others=[start], operators=[Op("CALL_ONCE", (), (), CallOnceOptions(1))])
+    row = T((1, 2), "float32")
+    source = model.input(row)
+    handle = model.add(T((), "resource"))
+    model.operators.append(Op("VAR_HANDLE", (), (handle,), VarHandleOptions("", "sum")))
+    before = model.op("READ_VARIABLE", (handle,), row)
+    total = model.op("ADD", (before, source), row, AddOptions(0, False))
+    model.operators.append(Op("ASSIGN_VARIABLE", (handle, total), ()))
+    weights = model.add(T((1, 2), "float32", data=np.full((1, 2), factor, np.float32)))
+    result = T((1, 1), "float32")
+    model.outputs.append(model.op("FULLY_CONNECTED", (total, weights, -1), result, _DENSE))
+    return model.to_bytes()
+
+
+def answer_with_tflm(training: int) -> np.ndarray:
+    """Return the real outputs for `SAMPLES` by TFLM's own Python package."""
+    if not tflm_host.available():
+        pytest.skip("TFLM's wheel is not installed")
+    reference = tflm_host.load(make_int8_model(training))
+    source = reference.get_input_details(0)["quantization_parameters"]
+    result = reference.get_output_details(0)["quantization_parameters"]
+    inputs = (np.round(SAMPLES / source["scales"]) + source["zero_points"]).astype(np.int8)
+    outputs = np.concatenate([tflm_host.run(reference, [row[None]], 1)[0] for row in inputs])
+    return (outputs - result["zero_points"]).astype(np.float32) * result["scales"]
+
+
+class Firmware:
+    """Links all objects of an export and an agent, as Arduino and Zephyr do."""
+
+    def __init__(self, user: Cli, folder: Path, model: bytes) -> None:
+        self.folder = folder
+        self._user = user
+        self.export(model)
+        self._command(f"agent agent --for net-{M4}.zip --board {M4}")
+        fill_in_port(folder / "agent/port.c")
+        self._compile("agent")
+        self._compile("net-tflm")
+
+    def export(self, model: bytes) -> None:
+        (self.folder / "net.tflite").write_bytes(model)
+        self._command(f"compile net.tflite --board {M4} --first --updatable --export tflm")
+
+    def make_update(self, model: bytes, version: int) -> str:
+        """Return the statement that installs the weights of `model`."""
+        (self.folder / "new.tflite").write_bytes(model)
+        self._command(f"image new.tflite --for net-{M4}.zip --version {version} -o new.tmi")
+        return f"Install({{{', '.join(map(str, (self.folder / 'new.tmi').read_bytes()))}}});"
+
+    def run(self, *statements: str) -> str:
+        (self.folder / "scenario.h").write_text("\n".join(statements))
+        application = builds.STAND_INS / "tflm_with_agent.cpp"
+        objects = self.folder.glob("*-objects/*.o")
+        printed = builds.gcc_m4(self.folder, _FLAGS, application, *objects, "-lstdc++")
+        assert printed.strip().endswith("done"), printed
+        return printed
+
+    def replace_export(self, model: bytes) -> None:
+        self.export(model)
+        self._compile("net-tflm")
+
+    def _command(self, line: str) -> None:
+        ran = self._user(*line.split(), cwd=self.folder)
+        assert ran.status == 0, ran.err
+
+    def _compile(self, library: str) -> None:
+        sources = (self.folder / library).rglob("*.c*")
+        units = [path for path in sources if path.suffix in (".c", ".cpp")]
+        builds.run("arm-none-eabi-gcc", *_FLAGS.split(), "-c", *units, cwd=self.folder)
+        objects = self.folder / f"{library}-objects"
+        objects.mkdir(exist_ok=True)
+        for path in self.folder.glob("*.o"):
+            shutil.move(path, objects / path.name)
+
+
+def infer(label: str, samples: np.ndarray = SAMPLES) -> str:
+    rows = (", ".join(f"{value:.9e}f" for value in row) for row in samples)
+    return "\n".join(f'Infer("{label}", {{{row}}});' for row in rows)
+
+
+def read_rows(printed: str, label: str) -> np.ndarray:
+    lines = re.findall(rf"^{label} (.*)", printed, re.MULTILINE)
+    return np.array([line.split() for line in lines], np.float32)
+
+
+@pytest.fixture(scope="module")
+def firmware(user: Cli, tmp_path_factory: pytest.TempPathFactory) -> Firmware:
+    return Firmware(user, tmp_path_factory.mktemp("firmware"), make_int8_model(1))
+
+
+@pytest.fixture(scope="module")
+def second_training(firmware: Firmware) -> str:
+    return firmware.make_update(make_int8_model(2), version=2)
+
+
+def test_application_takes_new_weights_and_goes_back_from_rejected_ones(
+    firmware: Firmware, second_training: str
+) -> None:
+    printed = firmware.run(
+        "Setup();",
+        infer("before-agent"),
+        "firmware_agent_start();",
+        infer("linked"),
+        second_training,
+        'Invoke("self-test"); PrintStatus(); Invoke("kept-input"); Invoke("kept-input");',
+        infer("second"),
+        "PrintStatus();",
+        firmware.make_update(make_int8_model(3), version=3),
+        'Invoke("ignored"); Invoke("ignored");',
+        infer("third", SAMPLES[:3]),
+        "interpreter->Reset(); tinymlaas_reject(tinymlaas::InferenceOf(*interpreter));",
+        'PrintStatus(); Invoke("ignored");',
+        infer("back"),
+        "firmware_agent_start(); Setup();",
+        infer("restarted"),
+    )
+    linked, second, third = map(answer_with_tflm, (1, 2, 3))
+    expected = {
+        "before-agent": linked,
+        "linked": linked,
+        "self-test": linked[-1:],
+        "second": second,
+        "third": third[:3],
+        "back": second,
+        "restarted": second,
+    }
+    for label, answers in expected.items():
+        np.testing.assert_array_equal(read_rows(printed, label), answers, err_msg=label)
+    # This input was written with the former scale, so it is rounded twice.
+    np.testing.assert_allclose(read_rows(printed, "kept-input"), second[[-1, -1]], atol=0.07)
+    assert read_rows(printed, "status").tolist() == [[1, 0], [0, 0], [0, REJECTED]]
+    assert read_rows(printed, "compared")[1] >= len(SAMPLES)
+
+
+def test_application_with_constant_scales_gets_converted_values(
+    firmware: Firmware, second_training: str
+) -> None:
+    printed = firmware.run(
+        "net_tflm_keep_scales(); firmware_agent_start(); Setup();",
+        second_training,
+        'Invoke("self-test");',
+        infer("second"),
+        'printf("scales %g %g\\n", input->params.scale, output->params.scale);',
+    )
+    assert "scales 0.01 0.04" in printed
+    # One step of the new output, and half a step of the linked one.
+    np.testing.assert_allclose(read_rows(printed, "second"), answer_with_tflm(2), atol=0.081)
+
+
+def test_small_arena_loses_only_the_comparison(firmware: Firmware, second_training: str) -> None:
+    (needed,) = re.findall(r"too small; bytes needed: (\d+)", firmware.run("Setup(100);"))
+    printed = firmware.run(
+        f'firmware_agent_start(); Setup({needed}); puts("smallest");',
+        "size_t bytes = 100; do Setup(++bytes); while (!input);",
+        second_training,
+        'Invoke("ignored"); Invoke("ignored");',
+        infer("second"),
+        'PrintStatus(); printf("guards %x %x\\n", arena[0], arena[bytes + 1]);',
+    )
+    assert printed.partition("smallest")[0].strip() == "allocated 1"
+    assert f"cannot be compared; arena bytes needed: {needed}" in printed
+    assert "guards a5 a5" in printed
+    np.testing.assert_array_equal(read_rows(printed, "second"), answer_with_tflm(2))
+
+
+def test_model_with_state_goes_back_from_weights_that_overflow(user: Cli, tmp_path: Path) -> None:
+    firmware = Firmware(user, tmp_path, make_summing_model(1))
+    add_three = 'Infer("sum", {1, 2});'
+    printed = firmware.run(
+        "firmware_agent_start(); Setup();",
+        add_three * 2,
+        "interpreter->Reset();",
+        add_three,
+        firmware.make_update(make_summing_model(1024), version=2),
+        'Invoke("self-test");',
+        add_three * 2,
+        'Infer("sum", {1e36f, 0});' * 3,
+        "PrintStatus();",
+        add_three * 2,
+    )
+    assert read_rows(printed, "sum").ravel().tolist() == [3, 6, 3, 3072, 6144, *[np.inf] * 3, 3, 6]
+    assert read_rows(printed, "status").tolist() == [[0, ERRORS]]
+
+    firmware.replace_export(make_summing_model(2))
+    printed = firmware.run("Setup();")
+    assert "the agent was written for another module" in printed
+    assert "allocated 0" in printed
