@@ -33,7 +33,7 @@ from tinymlaas.targets import catalog
 from tinymlaas.training.data_checks import split_recordings
 from tinymlaas.training.request import Request
 from tinymlaas.training.search import train_model
-from tinymlaas.training.windows import cut_windows
+from tinymlaas.training.windows import cut_test_windows, cut_training_windows
 
 HERE = Path(__file__).parent
 MAX_POINTS_BEHIND, MAX_AUC_BEHIND, MAX_COMPILES, MAX_BYTES = 2.0, 0.02, 30, 2e9
@@ -42,7 +42,8 @@ MAX_POINTS_BEHIND, MAX_AUC_BEHIND, MAX_COMPILES, MAX_BYTES = 2.0, 0.02, 30, 2e9
 def run_baseline(request: Request, window: int, python: str, cache: Path) -> dict[str, float]:
     """Return the baseline's figures on the windows that the search had."""
     parts = split_recordings(request)
-    training, test = (cut_windows(each, window) for each in (parts.training, parts.test))
+    training = cut_training_windows(parts.training, window)
+    test = cut_test_windows(parts, window)
     arrays = {"x": training.x, "labels": training.labels}
     arrays |= {"test_x": test.x, "test_labels": test.labels}
     digest = hashlib.sha256(b"".join(each.tobytes() for each in arrays.values())).hexdigest()

@@ -264,6 +264,18 @@ class Code(Enum):
         "else that the sensor will meet, as a class 'background'; or name such classes with "
         "--background"
     )
+    UNEQUAL_TAKES = (
+        "the takes of {name} have up to about {count:,} readings, so longer ones were cut, or "
+        "their length would give the class away; for a longer window, record longer takes of it"
+    )
+    ANOMALIES_TOO_SHORT = (
+        "no anomaly lasts the {count:,} readings of a window, so none was tested: give a shorter "
+        "--window"
+    )
+    WINDOWS_WITHOUT_RATE = (
+        "the recordings state no rate, so windows of {lengths} readings were compared; with "
+        "--rate they are chosen by their duration"
+    )
     RATE_ASSUMED = (
         "the recordings state no rate, so the features assume {rate:g} Hz; give the module "
         "readings at the rate of the recordings"

@@ -6,7 +6,11 @@ from collections.abc import Iterator
 
 from tinymlaas.contract.device import DeviceProfile
 from tinymlaas.contract.models.evaluation import Interval
-from tinymlaas.contract.module.training_report import StreamReport, TrainingReport
+from tinymlaas.contract.module.training_report import (
+    StreamReport,
+    TrainingCandidate,
+    TrainingReport,
+)
 from tinymlaas.evaluate.text import time_text
 from tinymlaas.reports.report_text import format_3_digits
 from tinymlaas.reports.tables import Table
@@ -41,7 +45,8 @@ def list_training_facts(report: TrainingReport) -> Iterator[tuple[str, str]]:
     tested = f"{report.test_windows:,} windows of {_format_count(report.test_groups, unit)}"
     trained = f"{report.training_windows:,} of {_format_count(report.training_groups, unit)}"
     if report.stream is None:
-        yield "tested on", f"{tested} that were held out; it learnt from {trained}"
+        turns = f" in {report.folds} turns, each with a search of its own" if report.folds else ""
+        yield "tested on", f"{tested} that were held out{turns}; it learnt from {trained}"
         yield "figures", "are for cut windows; to detect events in a live signal, use --stream"
     else:
         yield from _list_stream_facts(report.stream, _format_count(report.test_groups, unit))
@@ -99,7 +104,7 @@ def list_training_tables(report: TrainingReport, board: DeviceProfile | None) ->
         (
             f"{'*' if each.chosen else ' '} {each.name}",
             f"{each.window:,}",
-            "too large" if each.score is None else f"{each.score:.1%}",
+            _describe_score(each),
             format_3_digits(1e3 * each.cycles / hertz) if hertz else "–",
             *(f"{n:,}" for n in (each.cycles, each.flash_bytes, each.ram_bytes)),
         )
@@ -114,6 +119,12 @@ def list_training_tables(report: TrainingReport, board: DeviceProfile | None) ->
     headings = ("candidate", "window", score, "ms", "cycles", "flash B", "RAM B")
     tables = [Table(title, headings, rows), by_class]
     return [each for each in tables if each.rows]
+
+
+def _describe_score(candidate: TrainingCandidate) -> str:
+    if candidate.score is None:
+        return "too slow" if candidate.too_slow else "too large"
+    return f"{candidate.score:.1%}"
 
 
 def _make_confusion_table(report: TrainingReport) -> Table:

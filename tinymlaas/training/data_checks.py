@@ -20,6 +20,7 @@ from tinymlaas.evaluate.runs import count_overlapping_windows, find_correlated_r
 from tinymlaas.evaluate.text import name_list
 from tinymlaas.samples.readers.recording_reader import Recording
 from tinymlaas.samples.readers.whole_data_set import UNLABELLED, DataSet, is_for_testing
+from tinymlaas.training.folds import make_folds
 from tinymlaas.training.request import Request
 
 MIN_READINGS = 4
@@ -27,6 +28,8 @@ MAX_AXES, MAX_CLASSES = 64, 256
 _FEW = 5  # recordings of a class
 _PIECES, _MIN_PIECE_READINGS, _MIN_PIECE_SECONDS = 4, 64, 1.0
 _TEST_SHARE, _MOSTLY = 0.25, 0.8
+_MANY_GROUPS = 40  # of a class; a quarter of fewer is too small a test
+_TEST_FOLDS = 4
 _WEIGHT = 64  # samples that stand for each class when groups are drawn
 _LOOKED_AT = 1000  # windows, to see whether neighbours are alike
 
@@ -37,6 +40,9 @@ class Parts:
 
     For a detector, class 0 is the normal one, and class 1 has all others. With `are_clips`, nearly
     all recordings for training are as the user gave them, and not stretches of longer ones.
+
+    `pooled` has the recordings of both sides, if their groups are too few to spare a test.
+    It is empty otherwise, and always if the test is the user's. See `split_into_folds`.
     """
 
     training: DataSet
@@ -44,6 +50,7 @@ class Parts:
     is_detector: bool
     are_clips: bool
     notes: tuple[str, ...]
+    pooled: Sequence[Recording] = ()
 
 
 def class_of(recording: Recording) -> int:
@@ -78,6 +85,7 @@ def split_recordings(request: Request) -> Parts:
     counts = Counter(map(class_of, (*training, *test)))
     if few := [classes[at] for at in sorted(counts) if counts[at] < _FEW]:
         notes.append(Code.FEW_RECORDINGS(classes=name_list(few), wanted=_FEW))
+    pooled = list[Recording]()
     if not test:
         training, divided = _divide_single_groups(training, data)
         if divided:
@@ -86,10 +94,13 @@ def split_recordings(request: Request) -> Parts:
             )
         if len(divided) > 1 and _has_file_per_class(training):
             notes.append(Code.CLASS_PER_FILE())
+        if not request.stream and np.median([*_count_groups(training).values()]) < _MANY_GROUPS:
+            pooled = training
         training, test = _hold_out(training, request.seed)
     elif shared := sorted({str(x.group) for x in training} & {str(x.group) for x in test}):
         notes.append(Code.GROUPS_ACROSS_SPLITS(groups=name_list(shared)))
-    if untested := sorted(set(counts) - set(map(class_of, test))):
+    tested = {at for at, count in _count_groups(pooled).items() if count > 1}
+    if untested := sorted(set(counts) - tested - set(map(class_of, test))):
         notes.append(Code.CLASS_NOT_TESTED(classes=name_list([classes[x] for x in untested])))
     training = _divide_single_groups(training, data)[0]  # for cross-validation
     test += anomalies if is_detector else []
@@ -101,7 +112,38 @@ def split_recordings(request: Request) -> Parts:
         is_detector=is_detector,
         are_clips=bool(np.mean([id(each.readings) in given for each in training]) > _MOSTLY),
         notes=tuple(notes),
+        pooled=pooled,
     )
+
+
+def split_into_folds(parts: Parts, seed: int) -> tuple[Parts, list[Parts]]:
+    """Return parts that train on all `pooled` recordings, and folds that test each of them once.
+
+    A detector's anomalies are dealt out among the folds. All tests number their groups alike.
+    """
+    pooled = parts.pooled
+    anomalies = [each for each in parts.test.recordings if parts.is_detector and class_of(each)]
+    everything = _with_groups(parts.test, [*pooled, *anomalies])
+
+    def make_parts(training: Sequence[Recording], test: Sequence[Recording]) -> Parts:
+        divided = _divide_single_groups(training, everything)[0]
+        tested = replace(everything, recordings=test)
+        return replace(parts, training=_with_groups(everything, divided), test=tested, pooled=())
+
+    classes = np.array([class_of(each) for each in pooled])
+    folds = make_folds(classes, _number(each.group for each in pooled), _TEST_FOLDS, seed)
+    result = []
+    for number, (fit, held) in enumerate(folds):
+        tested = held[np.isin(classes[held], classes[fit])]  # the model must know every class
+        training = [pooled[at] for at in np.setdiff1d(range(len(pooled)), tested)]
+        if test := [pooled[at] for at in tested]:
+            result.append(make_parts(training, test + anomalies[number :: len(folds)]))
+    return make_parts(pooled, anomalies), result
+
+
+def _count_groups(recordings: Iterable[Recording]) -> Counter[int]:
+    """Return in how many groups each class occurs."""
+    return Counter(number for number, _ in {(class_of(x), x.group) for x in recordings})
 
 
 def _split_by_label(recording: Recording, data: DataSet) -> Iterator[Recording]:

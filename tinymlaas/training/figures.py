@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from typing import Any
 
 import numpy as np
@@ -40,6 +41,22 @@ def balanced_accuracy(right: Array, labels: Array, dependence: Dependence) -> In
     count /= dependence.design_effect(weights * (right - expected))
     count = max(count, 1.0)
     return intervals.wilson(value * count, count)
+
+
+def join_tests(tests: Sequence[tuple[Array, Windows]]) -> tuple[Array, Windows]:
+    """Join the outputs and windows of several folds, in the order of their groups.
+
+    The readings are left out, since each fold has chosen its own length of window.
+    """
+    if len(tests) == 1:
+        return tests[0]
+    outputs, windows = zip(*tests, strict=True)
+    order = np.argsort(np.concatenate([each.groups for each in windows]), kind="stable")
+    names = ("labels", "groups", "recordings", "is_test", "is_mixed")
+    joined = {name: np.concatenate([getattr(x, name) for x in windows])[order] for name in names}
+    overlap = max(each.overlap for each in windows)
+    empty = np.zeros((len(order), 0, 0))
+    return np.concatenate(outputs)[order], Windows(x=empty, overlap=overlap, **joined)
 
 
 def measure_model(outputs: Array, test: Windows) -> dict[str, Any]:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 import numpy as np
 
@@ -156,6 +156,11 @@ def list_excesses(needs: Needs, request: Request) -> list[tuple[float, str]]:
         if most and (wanted := round(_RESERVE * need)) > most:
             found.append((wanted / most, f"about {wanted:,} {unit} of {most:,}"))
     return found
+
+
+def is_only_too_slow(needs: Needs, request: Request) -> bool:
+    """Return whether a module that misses a limit would fit the memory."""
+    return not list_excesses(replace(needs, cycles=0), request)
 
 
 def has_fpu(target: CapabilityClass) -> bool:

@@ -94,7 +94,8 @@ class Samples:
 class Result:
     """A `model` in its final precision, with what `compile` needs to make its module.
 
-    `test` has the windows behind the report. A detector has one score from 0 to 1, which means an
+    `test` has windows to verify the module on: the test's, or with folds the training's.
+    A detector has one score from 0 to 1, which means an
     anomaly from `threshold` up. `notes` are for the user.
     """
 

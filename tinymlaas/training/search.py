@@ -17,10 +17,12 @@ from tinymlaas.contract.module.training_report import TrainingCandidate, Trainin
 from tinymlaas.evaluate import intervals
 from tinymlaas.evaluate.anomalies import FALSE_ALARMS
 from tinymlaas.models.arrays import Array
+from tinymlaas.samples.readers.whole_data_set import Windows
 from tinymlaas.training import classical, detectors, filters, networks
-from tinymlaas.training.data_checks import Parts, split_recordings
+from tinymlaas.training.data_checks import Parts, class_of, split_into_folds, split_recordings
 from tinymlaas.training.designs import list_designs
-from tinymlaas.training.figures import measure_model
+from tinymlaas.training.figures import join_tests, measure_model
+from tinymlaas.training.folds import Fold, make_folds
 from tinymlaas.training.front_ends import ASSUMED_RATE, compute_inputs, to_module_input
 from tinymlaas.training.model_files import (
     Fitted,
@@ -28,10 +30,19 @@ from tinymlaas.training.model_files import (
     Needs,
     estimate_needs,
     has_fpu,
+    is_only_too_slow,
     list_excesses,
 )
 from tinymlaas.training.request import Design, Progress, Request, Result, Samples
-from tinymlaas.training.windows import Pool, balance_weights, cut_windows, propose_lengths
+from tinymlaas.training.windows import (
+    FOLDS,
+    Pool,
+    balance_weights,
+    cut_test_windows,
+    cut_training_windows,
+    describe_unequal_takes,
+    propose_lengths,
+)
 
 _FITS: dict[str, Callable[[Design, Pool, Array, float], Fitted]] = {
     "linear": classical.fit_linear,
@@ -44,6 +55,10 @@ _MAX_SEARCH_VALUES = 1 << 23
 _TRIAL_EFFORT = 0.2  # of a network's whole training
 _DOUBLING = 0.003  # of the score is worth twice the cycles
 _HOPELESS = 0.03  # of the score behind the leader, beside chance
+_FEW_WINDOWS = 150  # with fewer, one cross-validation is too much a matter of luck
+_REPEATS = 3  # of the cross-validation, for the finalists
+_FINALISTS = 3
+_FINAL_SHARE = 0.4  # of the work, if further searches test it
 _UNBUILDABLE = Needs(*(1 << 31,) * 3)
 
 
@@ -59,6 +74,7 @@ class _Trial:
     pool: Pool
     needs: Needs | None = None
     fits: bool = True
+    folds_done: int = 0
     rows: Array = field(default_factory=lambda: np.zeros(0, int))
     results: Array = field(default_factory=lambda: np.zeros(0))
     distances: Array = field(default_factory=lambda: np.zeros(0))
@@ -75,38 +91,51 @@ class _Trial:
     def cycles(self) -> int:
         return (self.needs or _UNBUILDABLE).cycles
 
-    def rate(self, doubling: float) -> float:
-        """Return the score, less a price for the cycles and for what few windows cannot show.
+    @property
+    def is_flawless(self) -> bool:
+        return bool((self.results == 1).all())
 
-        With few windows the best score is mostly luck, while many filters are reliably good. So
-        other designs must lead by a part of their score's interval.
-        """
-        design, count = self.design, 1 / float(self.weights @ self.weights)
-        pruned = log2(filters.MAX_FILTERS / design.size)
-        doubt = dict.fromkeys(detectors.FAMILIES, 0.0)
-        doubt["filters"] = 0.15 * pruned + 0.25 * design.int8
-        margin = self.score - intervals.wilson(self.score * count, count).low
-        margin /= 2 if self.results.all() else 1  # luck seldom explains a score without a mistake
-        return self.score - doubt.get(design.family, 1.0) * margin - doubling * log2(self.cycles)
+    def rate(self, doubling: float) -> float:
+        """Return the score, less the price `doubling` for each doubling of the cycles."""
+        return self.score - doubling * log2(max(self.cycles, 1))
+
+    def estimate_margin(self) -> float:
+        """Return how much lower the score may be, given the number of windows."""
+        count = 1 / float(self.weights @ self.weights)
+        score = max(self.score, 0)
+        return score - intervals.wilson(score * count, count).low
 
     def estimate_errors(self, other: _Trial) -> tuple[float, float]:
         """Return the standard error of the scores' difference, by windows and by whole groups."""
-        shares = self.weights * (self.results - other.results - self.score + other.score)
-        by_group = np.bincount(self.pool.groups[self.rows], shares)
+        count = min(len(self.rows), len(other.rows))  # one may be some folds ahead
+        rows = self.rows[:count]
+        weights = balance_weights(self.pool.labels[rows]) / count
+        differences = self.results[:count] - other.results[:count]
+        shares = weights * (differences - weights @ differences)
+        by_group = np.bincount(self.pool.groups[rows], shares)
         return sqrt(shares @ shares), sqrt(by_group @ by_group)
 
 
 class _Search:
-    """Compares designs on the training recordings; it never sees the test."""
+    """Compares designs on the training recordings; it never sees the test.
 
-    def __init__(self, request: Request, parts: Parts, progress: Progress) -> None:
-        self._request, self._parts, self._progress = request, parts, progress
+    A search within a fold only tests the `final` one, whose estimates of the needs it shares.
+    """
+
+    def __init__(
+        self, request: Request, parts: Parts, progress: Progress, final: _Search | None = None
+    ) -> None:
+        self._request = request
+        self._parts = parts
+        self._progress = progress
         self._outputs = 1 if parts.is_detector else len(parts.training.classes)
+        self._is_final = final is None
+        self._needs: dict[tuple[str, int], Needs] = {} if final is None else final._needs
         self.trials: list[_Trial] = []
 
     def cut_pool(self, length: int, most: int | None = None) -> Pool:
         """Return the training windows of `length`; for a trial, about `most` of them."""
-        cut = cut_windows(self._parts.training, length)
+        cut = cut_training_windows(self._parts.training, length)
         pool = Pool(cut.x, cut.labels, cut.groups, self._request.seed)
         if most is None:
             return pool
@@ -121,13 +150,16 @@ class _Search:
             if kept.family not in (detectors.FAMILIES if self._parts.is_detector else _FITS):
                 raise UsageError("the architecture to keep is of another version: train a new one")
             pool = self.cut_pool(kept.window, _SEARCH_WINDOWS)
+            if not self._is_final and not self._parts.is_detector:
+                return [_Trial(kept, pool)]
             return self._compare([_Trial(kept, pool)], 0.0, 0.7)
         lengths = [request.window] if request.window else propose_lengths(self._parts)
         length = lengths[0] if len(lengths) == 1 else self._choose_length(lengths)
         while True:
             pool = self.cut_pool(length, _SEARCH_WINDOWS)
             trials = [_Trial(each, pool) for each in list_designs(data, pool.x, self._outputs)]
-            ranked, length = self._compare(trials, 0.15, 0.7), length // 2
+            ranked = self._compare(trials, 0.15, 0.7, repeat=self._is_final)
+            length //= 2
             if ranked or request.window or data.window or length < 16:
                 return ranked
 
@@ -140,21 +172,34 @@ class _Search:
             probes += self._compare(
                 [_Trial(x, pool) for x in designs], at * share, (at + 1) * share
             )
-        best = max(probes, key=lambda each: each.rate(2 * _DOUBLING), default=None)
+        # Long windows are few, so their score is less certain.
+        best = max(
+            probes, key=lambda x: x.rate(2 * _DOUBLING) - x.estimate_margin() / 2, default=None
+        )
         length = best.design.window if best else lengths[0]
         self.trials = [each for each in self.trials if each.design.window != length]
         return length
 
-    def _compare(self, trials: list[_Trial], start: float, end: float) -> list[_Trial]:
-        """Cross-validate `trials` of one pool, and drop after each fold those that cannot win."""
+    def _compare(
+        self, trials: list[_Trial], start: float, end: float, *, repeat: bool = False
+    ) -> list[_Trial]:
+        """Cross-validate `trials` of one pool, and drop after each fold those that cannot win.
+
+        With `repeat` and few windows, the best are validated again in other folds.
+        """
         self.trials += trials
-        folds, dropped = trials[0].pool.folds, list[_Trial]()
-        for number, (fit, held) in enumerate(folds):
+        pool = trials[0].pool
+        folds = pool.folds
+        if not self._is_final:
+            folds = make_folds(pool.labels, pool.groups, FOLDS, pool.seed)
+            trials = self._drop_needless(trials, folds)
+        dropped = list[_Trial]()
+        for number in range(len(folds)):
             for at, trial in enumerate(trials):
                 done = (number + at / len(trials)) / len(folds)
                 what = f"trying {trial.design.name} on {trial.design.window:,} readings"
                 self._progress(what, start + (end - start) * done)
-                self._run_fold(trial, fit, held)
+                self._run_folds(trial, folds[: number + 1])
             if not (trials := [each for each in trials if each.fits]):
                 return []
             leader = max(trials, key=lambda each: each.score)
@@ -171,18 +216,39 @@ class _Search:
                 > _HOPELESS + 3 * sqrt(1 - share) * max(*each.estimate_errors(best), 0.01)
             ]
             trials, dropped = [each for each in trials if each not in behind], behind + dropped
-        # The doubt about a few windows may have dropped a design that is as good as the winner.
-        rivals = [
-            each
-            for each in dropped
-            if round(each.score - best.score, 9)
-            >= max(doubling * log2(each.cycles / best.cycles), 0)
-        ]
-        for each in rivals:
-            for fit, held in (fold for fold in folds if fold[1][0] not in each.rows):
-                self._run_fold(each, fit, held)
-        trials = sorted(trials + rivals, key=lambda each: -each.rate(doubling))
-        return trials + [each for each in dropped if each not in rivals]
+        finalists = 1
+        if repeat and len(pool.x) < _FEW_WINDOWS and not self._parts.is_detector:
+            finalists = _FINALISTS
+            seeds = range(pool.seed, pool.seed + _REPEATS)
+            count = len(folds)
+            folds = [x for seed in seeds for x in make_folds(pool.labels, pool.groups, count, seed)]
+        # A dropped design may lead after all, and a leader may fall back in the further folds.
+        trials += dropped
+        while True:
+            trials.sort(key=lambda each: -each.rate(doubling))
+            leaders = trials[: 1 if trials[0].is_flawless else finalists]
+            if not (unfinished := [each for each in leaders if each.folds_done < len(folds)]):
+                return trials
+            self._run_folds(unfinished[0], folds)
+
+    def _drop_needless(self, trials: list[_Trial], folds: Sequence[Fold]) -> list[_Trial]:
+        """Return the `trials` that may fit, without those that are slower than a flawless one."""
+        for each in trials:
+            if needs := self._needs.get((each.design.name, each.design.window)):
+                self._set_needs(each, needs)
+        trials = sorted((each for each in trials if each.fits), key=lambda each: each.cycles)
+        for at, each in enumerate(trials):
+            while each.is_flawless and each.folds_done < len(folds):
+                self._run_folds(each, folds[: each.folds_done + 1])
+            if each.is_flawless and each.fits:
+                return trials[: at + 1]
+        return trials
+
+    def _run_folds(self, trial: _Trial, folds: Sequence[Fold]) -> None:
+        """Run those of the `folds` that `trial` has not had yet."""
+        for fit, held in folds[trial.folds_done :]:
+            self._run_fold(trial, fit, held)
+            trial.folds_done += 1
 
     def _run_fold(self, trial: _Trial, fit: Array, held: Array) -> None:
         design, pool = trial.design, trial.pool
@@ -205,9 +271,14 @@ class _Search:
 
     def _estimate(self, trial: _Trial, file: ModelFile) -> None:
         try:
-            trial.needs = estimate_needs(file, trial.design, self._request)
+            needs = estimate_needs(file, trial.design, self._request)
         except TooBigToAddress:
-            trial.needs = _UNBUILDABLE
+            needs = _UNBUILDABLE
+        self._needs[trial.design.name, trial.design.window] = needs
+        self._set_needs(trial, needs)
+
+    def _set_needs(self, trial: _Trial, needs: Needs) -> None:
+        trial.needs = needs
         # A kept design has been built before, and the compiler has the last word.
         is_kept = self._request.design is not None
         trial.fits = is_kept or not list_excesses(trial.needs, self._request)
@@ -225,7 +296,8 @@ class _Search:
             file = detectors.fit_detector(design, pool, rows).write(limit)
         else:
             file = _FITS[design.family](design, pool, rows, self._request.effort).write()
-        self._estimate(trial, file)  # a forest grows with its samples
+        if self._is_final:
+            self._estimate(trial, file)  # a forest grows with its samples
         return file, pool
 
 
@@ -237,8 +309,10 @@ def train_model(request: Request, progress: Progress = lambda what, share: None)
         DoesNotFit: no model meets the limits.
     """
     parts = split_recordings(request)
+    parts, folds = split_into_folds(parts, request.seed) if parts.pooled else (parts, [])
+    share = _FINAL_SHARE if folds else 1.0
     with threadpool_limits(1):  # the order of sums, and so the result, depends on the threads
-        search = _Search(request, parts, progress)
+        search = _Search(request, parts, lambda what, done: progress(what, share * done))
         for chosen in search.rank_designs():
             file, pool = search.finish(chosen)
             if chosen.fits:
@@ -251,17 +325,24 @@ def train_model(request: Request, progress: Progress = lambda what, share: None)
                 f"{' and '.join(text for _, text in misses[nearest])}; raise them, or give "
                 "shorter windows, fewer axes or a lower rate"
             )
-    progress("testing", 0.95)
-    design, test = chosen.design, cut_windows(parts.test, chosen.design.window)
-    on_board = design.features
-    if on_board is not None and not has_fpu(request.target):
-        on_board = on_board | {"arithmetic": "fixed"}
+        design = chosen.design
+        tests = []
+        for at, fold in enumerate(folds):
+            done = share + (1 - share) * at / len(folds)
+            tell = partial(progress, f"testing on fold {at + 1} of {len(folds)}", done)
+            tests.append(_test_fold(request, fold, search, design, tell))
+    if not folds:
+        progress("testing", 0.95)
+        tests.append(_run_test(request, parts, design, file))
+    outputs, test = join_tests(tests)
+    samples = pool if folds else test
     candidates = (
         TrainingCandidate(
             name=each.design.name,
             window=each.design.window,
             score=round(each.score, 4) if each.fits else None,
             chosen=each is chosen,
+            too_slow=not each.fits and is_only_too_slow(each.needs or _UNBUILDABLE, request),
             **asdict(each.needs or _UNBUILDABLE),
         )
         for each in sorted(search.trials, key=lambda each: each.cycles)
@@ -270,13 +351,10 @@ def train_model(request: Request, progress: Progress = lambda what, share: None)
         candidates=tuple(candidates),
         training_windows=len(pool.x),
         training_groups=len(np.unique(pool.groups)),
-        **measure_model(file.run(compute_inputs(on_board, test.x)), test),
+        folds=len(folds),
+        padding="zeros" if request.data.is_audio else "last",
+        **measure_model(outputs, test),
     )
-    notes = list(parts.notes)
-    if design.features is not None and request.data.rate is None:
-        notes.append(Code.RATE_ASSUMED(rate=ASSUMED_RATE))
-    if (alarms := report.false_alarms) is not None and alarms.low > FALSE_ALARMS:
-        notes.append(Code.MANY_FALSE_ALARMS(share=alarms.value, wanted=FALSE_ALARMS))
     return Result(
         model=file.data,
         format=file.format,
@@ -286,6 +364,44 @@ def train_model(request: Request, progress: Progress = lambda what, share: None)
         threshold=detectors.THRESHOLD if parts.is_detector else None,
         design=design,
         report=report,
-        test=Samples(to_module_input(design.features, test.x), test.labels, test.groups),
-        notes=tuple(notes),
+        test=Samples(to_module_input(design.features, samples.x), samples.labels, samples.groups),
+        notes=tuple(_list_notes(request, parts, design, report)),
     )
+
+
+def _test_fold(
+    request: Request, fold: Parts, final: _Search, fallback: Design, tell: Callable[[], None]
+) -> tuple[Array, Windows]:
+    """Choose and train a model without the test of `fold`, and run it on that test."""
+    search = _Search(request, fold, lambda *_: tell(), final)
+    if not (ranked := search.rank_designs()):  # its windows are longer, and miss a limit
+        return _test_fold(replace(request, design=fallback), fold, final, fallback, tell)
+    return _run_test(request, fold, ranked[0].design, search.finish(ranked[0])[0])
+
+
+def _run_test(
+    request: Request, parts: Parts, design: Design, file: ModelFile
+) -> tuple[Array, Windows]:
+    """Return the outputs of `file` for the test's windows, and those windows."""
+    test = cut_test_windows(parts, design.window)
+    features = design.features
+    if features is not None and not has_fpu(request.target):
+        features = features | {"arithmetic": "fixed"}
+    return file.run(compute_inputs(features, test.x)), test
+
+
+def _list_notes(
+    request: Request, parts: Parts, design: Design, report: TrainingReport
+) -> list[str]:
+    notes = [*parts.notes, *describe_unequal_takes(parts.training, design.window)]
+    if request.data.rate is None:
+        lengths = sorted({each.window for each in report.candidates})
+        if len(lengths) > 1:
+            notes.append(Code.WINDOWS_WITHOUT_RATE(lengths=", ".join(map(str, lengths))))
+        if design.features is not None:
+            notes.append(Code.RATE_ASSUMED(rate=ASSUMED_RATE))
+    if (alarms := report.false_alarms) is not None and alarms.low > FALSE_ALARMS:
+        notes.append(Code.MANY_FALSE_ALARMS(share=alarms.value, wanted=FALSE_ALARMS))
+    if report.auc is None and parts.is_detector and any(map(class_of, parts.test.recordings)):
+        notes.append(Code.ANOMALIES_TOO_SHORT(count=design.window))
+    return notes

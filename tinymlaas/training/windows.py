@@ -2,17 +2,20 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Hashable, Mapping
+from collections.abc import Callable, Hashable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from functools import cached_property
 from typing import Any, TypeVar, cast
 
 import numpy as np
 
+from tinymlaas.contract.codes import Code
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.models.arrays import Array
+from tinymlaas.samples.readers.recording_reader import Recording
 from tinymlaas.samples.readers.whole_data_set import DataSet, Windows
 from tinymlaas.training.data_checks import Parts, class_of
+from tinymlaas.training.folds import Fold, make_folds
 from tinymlaas.training.front_ends import compute_inputs
 from tinymlaas.training.request import Design
 
@@ -21,16 +24,23 @@ _SECONDS, _SOUND_SECONDS = (1, 2, 4), (0.25, 1, 2)
 _MAX_SLOW_RATE, _FAST_READINGS, _UNTIMED_READINGS = 500, (256, 1024, 4096), (32, 128, 512)
 _MIN_WINDOW, _MAX_WHOLE = 8, 4096
 _CLIP = 1.5  # times the longest usual window: shorter recordings are taken whole
-_FOLDS, _SMALL_FOLDS, _SMALL = 4, 8, 300
+_LONG_TAKE = 0.9  # the quantile of a class's lengths that a window holds whole
+_LONG_STRETCH = 0.75
+_OTHER_LENGTH = 1.1  # times the length of the shortest class's takes
+FOLDS = 4
+_SMALL_FOLDS = 8
+_SMALL = 300  # windows
 _T = TypeVar("_T")
 
 
 def propose_lengths(parts: Parts) -> list[int]:
     """Return the lengths of window that are worth comparing, the shortest first."""
     data, are_clips = parts.training, parts.are_clips
-    sizes = np.array([len(each.readings) for each in data.recordings])
-    classes = np.array([class_of(each) for each in data.recordings])
-    whole = int(np.quantile(sizes, 0.95, method="higher"))
+    # A detector can only be tested with takes of anomalies that fill its window.
+    anomalies = [x for x in parts.test.recordings if parts.is_detector and class_of(x)]
+    usual_take = min(_measure_lengths(data.recordings, 0.5).values())
+    anomalies = [each for each in anomalies if 2 * len(each.readings) >= usual_take]
+    whole = min(_measure_lengths([*data.recordings, *anomalies], _LONG_TAKE).values())
     if all(each.is_window for each in data.recordings):
         return [whole]
     if data.rate and (data.is_audio or data.rate <= _MAX_SLOW_RATE):
@@ -41,15 +51,75 @@ def propose_lengths(parts: Parts) -> list[int]:
         usual = list(_FAST_READINGS if data.rate else _UNTIMED_READINGS)
     # Padding would show where a stretch ends, which a device cannot know of a continuous signal.
     if are_clips and whole <= _CLIP * usual[-1]:
-        return [whole]
-    most = int(min(np.quantile(sizes[classes == each], 0.75) for each in np.unique(classes)))
+        # Without a rate, nothing shows whether a recording is one gesture or a minute's walk.
+        return [*(each for each in usual if not data.rate and 2 * each <= whole), whole]
+    most = min(_measure_lengths(data.recordings, _LONG_STRETCH).values())
     lengths = [each for each in usual if each <= most] or [max(most, _MIN_WINDOW)]
     return lengths + ([whole] if are_clips and whole <= min(_MAX_WHOLE, _CLIP * most) else [])
 
 
-def cut_windows(data: DataSet, length: int) -> Windows:
+def _measure_lengths(recordings: Sequence[Recording], quantile: float) -> dict[int, int]:
+    """Return a `quantile` of the lengths of each class's recordings."""
+    sizes = np.array([len(each.readings) for each in recordings])
+    classes = np.array([class_of(each) for each in recordings])
+    return {
+        each: int(np.quantile(sizes[classes == each], quantile, method="higher"))
+        for each in np.unique(classes).tolist()
+    }
+
+
+def describe_unequal_takes(data: DataSet, length: int) -> list[str]:
+    """Return a note if one class's short takes limit what windows of `length` show of others."""
+    lengths = _measure_lengths(data.recordings, _LONG_TAKE)
+    number, shortest = min(lengths.items(), key=lambda each: each[1])
+    if length < shortest or max(lengths.values()) <= _OTHER_LENGTH * shortest:
+        return []
+    return [Code.UNEQUAL_TAKES(name=data.classes[number], count=shortest)]
+
+
+def cut_training_windows(data: DataSet, length: int) -> Windows:
+    """Cut windows whose padding says nothing of their class, since a device never sees padding.
+
+    Each is shortened to the least length that any class has at the same quantile. So all classes
+    have the same distribution of lengths.
+    """
+    # An aborted take would shorten some windows of every other class.
+    least = min(length, *_measure_lengths(data.recordings, 0.5).values()) // 2
+    usable = [each for each in data.recordings if len(each.readings) >= least]
+    cut, sizes = _cut_windows(replace(data, recordings=usable), length)
+    order = np.random.default_rng(0).permutation(len(sizes))
+    order = order[np.argsort(sizes[order], kind="stable")]
+    by_class = [order[cut.labels[order] == each] for each in np.unique(cut.labels)]
+    quantiles = np.zeros(len(sizes))
+    for rows in by_class:
+        quantiles[rows] = (np.arange(len(rows)) + 0.5) / len(rows)
+    matched = [sizes[rows][(quantiles * len(rows)).astype(int)] for rows in by_class]
+    return _pad_windows(cut, np.min(matched, axis=0), data)
+
+
+def cut_test_windows(parts: Parts, length: int) -> Windows:
+    """Cut the test's windows, of which none has more real readings than those for training."""
+    test = parts.test
+    if parts.is_detector:  # padding that no normal window has would seem anomalous
+        least = min(length, *_measure_lengths(parts.training.recordings, 0.1).values())
+        usable = [x for x in test.recordings if not class_of(x) or len(x.readings) >= least]
+        test = replace(test, recordings=usable)
+    cut, sizes = _cut_windows(test, length)
+    longest = min(_measure_lengths(parts.training.recordings, 1).values())
+    return _pad_windows(cut, np.minimum(sizes, longest), test)
+
+
+def _pad_windows(cut: Windows, sizes: Array, data: DataSet) -> Windows:
+    """Fill each window from its size on with rest: silence, or a sensor's last reading."""
+    for at in np.flatnonzero(sizes < cut.x.shape[1]):
+        cut.x[at, sizes[at] :] = 0 if data.is_audio else cut.x[at, sizes[at] - 1]
+    return cut
+
+
+def _cut_windows(data: DataSet, length: int) -> tuple[Windows, Array]:
     """Cut windows that overlap by half, or fewer if they would be too many.
 
+    The second result counts the real readings of each.
     Short recordings are padded if they are usual in some class, and otherwise left out.
     """
     most = max(min(MAX_WINDOWS, _MAX_VALUES // (length * data.recordings[0].readings.shape[1])), 1)
@@ -60,7 +130,8 @@ def cut_windows(data: DataSet, length: int) -> Windows:
     step = max(length // 2, int(sizes.sum()) // most)
     if all(each.is_window for each in kept) or sizes.max() < _CLIP * length:
         step, pad = int(sizes.max()), pad or kept[0].is_window or np.median(sizes) <= length
-    return replace(data, recordings=kept).cut_windows(length, step, pad=pad)
+    cut = replace(data, recordings=kept).cut_windows(length, step, pad=pad)
+    return cut, np.minimum(sizes[cut.recordings], length)
 
 
 def draw_balanced(labels: Array, count: int, seed: int) -> Array:
@@ -106,26 +177,15 @@ class Pool:
         return self.compute_once(str(keys), lambda: compute_inputs(keys, self.x))
 
     @cached_property
-    def folds(self) -> list[tuple[Array, Array]]:
+    def folds(self) -> list[Fold]:
         """The rows to fit on and those to hold out, in whole groups, for each fold.
 
         Raises:
             UsageError: all windows are of one group.
         """
-        names, groups = np.unique(self.groups, return_inverse=True)
-        if len(names) < 2:
+        if len(np.unique(self.groups)) < 2:
             raise UsageError(
                 "too little is left for training beside the test: give more or longer recordings"
             )
-        shares = np.zeros((len(names), self.labels.max() + 1))
-        np.add.at(shares, (groups, self.labels), balance_weights(self.labels))
-        count = min(_SMALL_FOLDS if len(self.x) < _SMALL else _FOLDS, len(names))
-        # The largest group first, each to the fold that has the least of its classes.
-        # scikit-learn's StratifiedGroupKFold does the same, but takes seconds for 2,000 groups.
-        order = np.random.default_rng(self.seed).permutation(len(names))
-        filled, fold_of = np.zeros((count, shares.shape[1])), np.zeros(len(names), int)
-        for group in order[np.argsort(-shares.max(axis=1)[order], kind="stable")]:
-            fold_of[group] = np.argmin((filled + 1e-6 * filled.sum(1)[:, None]) @ shares[group])
-            filled[fold_of[group]] += shares[group]
-        held = (fold_of[groups] == fold for fold in np.unique(fold_of))
-        return [(np.flatnonzero(~each), np.flatnonzero(each)) for each in held]
+        count = _SMALL_FOLDS if len(self.x) < _SMALL else FOLDS
+        return make_folds(self.labels, self.groups, count, self.seed)

@@ -9,8 +9,8 @@ import pytest
 
 from tests.unit.training.recordings import make_recording, make_request, make_windows
 from tinymlaas.contract.errors import UsageError
-from tinymlaas.training.data_checks import class_of, split_recordings
-from tinymlaas.training.windows import Pool, cut_windows, propose_lengths
+from tinymlaas.training.data_checks import class_of, split_into_folds, split_recordings
+from tinymlaas.training.windows import Pool, cut_test_windows, cut_training_windows, propose_lengths
 
 
 def list_codes(recordings, **fields):
@@ -24,7 +24,8 @@ def count_readings(start, steps):
 
 def assert_no_reading_is_shared(request, length):
     parts = split_recordings(request)
-    training, test = (cut_windows(side, length) for side in (parts.training, parts.test))
+    training = cut_training_windows(parts.training, length)
+    test = cut_test_windows(parts, length)
     assert not np.isin(training.x, test.x).any()
     assert set(training.labels) == set(test.labels) == {0, 1}
     for fit, held in Pool(training.x, training.labels, training.groups, 0).folds:
@@ -57,7 +58,7 @@ def test_windows_end_where_the_label_of_a_log_changes():
     log = replace(make_recording(count_readings(0, 4000), 0, "log"), labels=labels)
     parts = split_recordings(make_request([replace(log, classes=("a", "b"))]))
     assert propose_lengths(parts) == [50, 100, 200]
-    cut = cut_windows(parts.training, 100)
+    cut = cut_training_windows(parts.training, 100)
     assert (labels[cut.x[..., 0].astype(int)] == cut.labels[:, None]).all()
 
 
@@ -96,3 +97,38 @@ def test_a_detector_trains_on_no_anomaly():
 def test_hopeless_data_is_refused_with_the_cause(recordings, fields, message):
     with pytest.raises(UsageError, match=message):
         list_codes(recordings, **fields)
+
+
+def test_few_groups_are_each_tested_once_and_all_trained_on():
+    whole, folds = split_into_folds(split_recordings(make_request(make_windows())), 0)
+    assert len(whole.training.recordings) == 48
+    tested = [{each.group for each in fold.test.recordings} for fold in folds]
+    assert sorted(name for each in tested for name in each) == sorted(whole.training.groups)
+    for fold, groups in zip(folds, tested, strict=True):
+        assert groups.isdisjoint(fold.training.groups)
+
+
+def test_the_users_test_is_never_pooled_with_the_training():
+    recordings = make_windows(split="train") + make_windows(seed=1, split="test", group="new")
+    assert not split_recordings(make_request(recordings)).pooled
+
+
+@pytest.mark.parametrize("length", [30, 64])
+def test_all_classes_have_the_same_padding(length):
+    takes = [
+        make_recording(count_readings(100 * at, 20 + at // 2 + 9 * (at % 2)), at % 2, f"{at}")
+        for at in range(24)
+    ]
+    cut = cut_training_windows(make_request(takes).data, length)
+    real = (np.diff(cut.x[..., 0]) != 0).sum(axis=1) + 1
+    wanted = [min(each, length) for each in range(20, 32)]
+    assert sorted(real[cut.labels == 0]) == sorted(real[cut.labels == 1]) == wanted
+
+
+@pytest.mark.parametrize(("rate", "lengths"), [(100, [300]), (None, [32, 128, 300])])
+def test_windows_fit_the_shortest_class_and_are_also_shorter_without_a_rate(rate, lengths):
+    takes = [
+        make_recording(count_readings(500 * at, 300 + 40 * (at % 2)), at % 2, f"{at}")
+        for at in range(12)
+    ]
+    assert propose_lengths(split_recordings(make_request(takes, rate))) == lengths

@@ -85,23 +85,30 @@ def test_the_search_keeps_a_limit_reports_progress_and_repeats_its_bytes():
     candidates = result.report.candidates
     assert {each.score is None for each in candidates} == {True, False}
     assert [each.cycles < 20_000 for each in candidates if each.chosen] == [True]
+    assert all(each.too_slow for each in candidates if each.score is None)
+    assert (result.report.training_windows, result.report.test_windows) == (48, 48)
     assert result.report.learnt
     assert shares == sorted(shares)
     assert len(shares) > len(candidates)
     assert train_model(replace(request, design=result.design)).model == result.model
 
 
-@pytest.mark.parametrize("seed", [0, *(pytest.param(x, marks=pytest.mark.slow) for x in (1, 2, 3))])
-def test_with_shuffled_labels_nothing_is_learnt(seed):
+@pytest.mark.parametrize(
+    ("seed", "design"),
+    [
+        (0, Design(window=12, axes=1, outputs=2, family="linear")),
+        *(pytest.param(x, None, marks=pytest.mark.slow) for x in range(4)),
+    ],
+)
+def test_with_shuffled_labels_nothing_is_learnt(seed, design):
     windows = make_windows(120, steps=12)
     names = np.random.default_rng(seed).permutation([each.classes[0] for each in windows])
     shuffled = [replace(x, classes=(str(name),)) for x, name in zip(windows, names, strict=True)]
-    assert not train_model(make_request(shuffled)).report.learnt
+    assert not train_model(make_request(shuffled, design=design)).report.learnt
 
 
 @pytest.mark.slow
 def test_of_designs_that_make_no_mistake_a_cheap_one_is_chosen():
-    """After the first fold, the doubt about a few windows favours many filters."""
     random, time, logs = np.random.default_rng(0), np.arange(400)[:, None] / 50, []
     for at, hertz in enumerate(np.repeat([2, 3.1, 0.3], 6)):
         tone = np.sin(2 * np.pi * hertz * time + 6 * random.random(3))
@@ -110,7 +117,7 @@ def test_of_designs_that_make_no_mistake_a_cheap_one_is_chosen():
     candidates = train_model(request).report.candidates
     (chosen,) = (each for each in candidates if each.chosen)
     assert chosen.score == 1
-    assert chosen.cycles < 2 * min(each.cycles for each in candidates if each.score == 1)
+    assert chosen.cycles == min(each.cycles for each in candidates if each.score == 1)
 
 
 @pytest.mark.parametrize(
@@ -120,7 +127,8 @@ def test_the_figures_come_from_the_features_that_the_board_computes(board, arith
     seen, run = [], ModelFile.run
     monkeypatch.setattr(ModelFile, "run", lambda file, x: (seen.append(x), run(file, x))[1])
     design = Design(window=32, axes=2, outputs=2, family="linear", features=SPECTRUM)
-    windows = in_odd_units(make_windows(axes=2))
+    windows = make_windows(axes=2) + make_windows(8, axes=2, seed=1, group="new", split="test")
+    windows = in_odd_units(windows)
     result = train_model(make_request(windows, board=board, design=design))
     wanted = tinymlaas.compute_features(SPECTRUM | {"arithmetic": arithmetic}, result.test.x)
     np.testing.assert_array_equal(seen[-1], wanted)

@@ -16,7 +16,7 @@ class TrainingCandidate(Model):
 
     `score` is its balanced accuracy in cross-validation, or for a detector the AUC against
     distorted normal windows. For a stream it is the F1 score of the events.
-    It is None if the candidate does not fit the limits.
+    It is None if the candidate does not fit the limits. With `too_slow`, only its time does not.
     """
 
     name: str
@@ -26,6 +26,7 @@ class TrainingCandidate(Model):
     flash_bytes: int
     ram_bytes: int
     chosen: bool = False
+    too_slow: bool = omittable(False)
 
 
 class EventCounts(Model):
@@ -86,6 +87,10 @@ class TrainingReport(Model):
     and one step of their integers was worth `resolution`. `columns` are their axes' headings,
     and `rms` their root mean squares. The test `held_out` named groups, or files for lack of any,
     or for some class only parts of its single group.
+
+    With `folds`, the model has learnt from all groups. The figures then come from so many other
+    models, each of which was chosen and trained without the groups that tested it.
+    `padding` is what fills a window after a short recording: zeros, or its last reading.
     """
 
     candidates: tuple[TrainingCandidate, ...]
@@ -110,3 +115,5 @@ class TrainingReport(Model):
     rms: tuple[float, ...] = omittable(())
     held_out: Literal["groups", "files", "parts"] = omittable("groups")
     stream: StreamReport | None = omittable(None)
+    folds: int = omittable(0)
+    padding: Literal["zeros", "last"] = omittable("zeros")

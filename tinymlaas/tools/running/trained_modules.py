@@ -57,7 +57,8 @@ def predict_recordings(
         steps = to_steps(each, axes, "x" if is_single else f"x[{at}]")
         unit = training.resolution if steps.dtype.kind in "iu" else None
         steps = steps.astype(np.float32) * np.float32(unit or 1)
-        steps = np.pad(steps, ((0, max(length - len(steps), 0)), (0, 0)))
+        lacking = ((0, max(length - len(steps), 0)), (0, 0))
+        steps = np.pad(steps, lacking, "edge" if training.padding == "last" else "constant")
         parts.append(steps[: len(steps) // length * length].reshape(-1, length, axes))
     found = run(np.concatenate(parts))
     found = found.reshape(len(found), -1)
