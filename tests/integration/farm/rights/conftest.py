@@ -53,7 +53,8 @@ def broker() -> Iterator[Broker]:
 
 @pytest.fixture(scope="package")
 def store() -> Iterator[SeaweedFS]:
-    found = {name: role.bucket for name, role in build_roles(POOLS, TENANTS, Names()).items()}
+    roles = build_roles(POOLS, TENANTS, Names(), board_pools=["lab"])
+    found = {name: role.bucket for name, role in roles.items()}
     with (
         guardian.scratch_folder("powers") as folder,
         SeaweedFS(Path(folder) / "s3", roles=found) as server,

@@ -35,6 +35,7 @@ PLACES = {
     "quantisation": keys.quantisation_outcome(DIGEST).path,
     "cc accuracy": keys.accuracy("cc", DIGEST).path,
     "tvm accuracy": keys.accuracy("tvm", DIGEST).path,
+    "board time": keys.accuracy("lab", DIGEST).path,
     "race": keys.race_record_key(DIGEST, DIGEST).path,
     "cc outcome": keys.action_outcome("cc", DIGEST).path,
     "tvm outcome": keys.action_outcome("tvm", DIGEST).path,
@@ -52,6 +53,7 @@ MAY_READ = {
     "worker-tvm": {"blob", "summary", "tvm reference", "tvm accuracy", "tvm outcome", "module",
                    "envelope", "probe"},
     "worker-prepare": {"blob", "summary", "quantisation", "probe"},
+    "worker-lab": {"board time", "module", "envelope", "probe"},
     "scheduler": set(PLACES),
 }  # fmt: skip
 MAY_WRITE = {
@@ -62,6 +64,7 @@ MAY_WRITE = {
     "worker-tvm": {"blob", "tvm reference", "tvm accuracy", "tvm outcome", "module", "envelope",
                    "probe"},
     "worker-prepare": {"blob", "summary", "quantisation", "probe"},
+    "worker-lab": {"board time", "probe"},
     "scheduler": {"upload", "rival upload", "given", "given provenance", "log", "record",
                   "rival record", "blob", "race", "pool", "probe", "device keys"},
 }  # fmt: skip
