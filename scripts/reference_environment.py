@@ -230,6 +230,12 @@ VARIABLES = (
         "none",
     ),
     Variable(
+        "TINYMLAAS_S3_ACCESS_KEY_ID",
+        "clients, farm",
+        "key for the farm's store, so that AWS's variables stay free for a bucket of your own",
+        "boto3's credentials",
+    ),
+    Variable(
         "TINYMLAAS_S3_ADDRESSING",
         "clients, farm",
         "`virtual` puts the bucket into the host's name, `path` into the path",
@@ -243,9 +249,16 @@ VARIABLES = (
     Variable(
         "TINYMLAAS_S3_ENDPOINT",
         "clients, farm",
-        "S3 server. Region and credentials are boto3's: `AWS_ACCESS_KEY_ID`, "
+        "S3 server. By default, region and credentials are boto3's: `AWS_ACCESS_KEY_ID`, "
         "`AWS_SECRET_ACCESS_KEY`, `AWS_DEFAULT_REGION`, …",
         "`AWS_ENDPOINT_URL`, the AWS profile's, or AWS",
+    ),
+    Variable("TINYMLAAS_S3_REGION", "clients, farm", "region of the farm's store", "boto3's"),
+    Variable(
+        "TINYMLAAS_S3_SECRET_ACCESS_KEY", "clients, farm", "secret of `TINYMLAAS_S3_ACCESS_KEY_ID`"
+    ),
+    Variable(
+        "TINYMLAAS_S3_SESSION_TOKEN", "clients, farm", "token of that key, if it is temporary"
     ),
     Variable(
         "TINYMLAAS_S3_SSE",

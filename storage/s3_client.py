@@ -23,6 +23,7 @@ from tinymlaas.storage import s3_options
 from tinymlaas.storage.port import CredentialsUnavailable, StoreFull, StoreUnavailable
 from tinymlaas.storage.s3_credentials import TemporaryCredentials
 from tinymlaas.system import extras
+from tinymlaas.system.secret_variables import AWS_SECRETS, STORE_SECRETS, is_set
 
 if TYPE_CHECKING:
     from botocore.exceptions import ClientError
@@ -84,6 +85,7 @@ class S3ClientFactory:
             if lent is not None:
                 core.get_component("credential_provider").providers.insert(0, lent)
             self._core, self._session = core, boto3.Session(botocore_session=core)
+            region = region or os.environ.get(s3_options.REGION_VARIABLE, "").strip()
             self.region = str(region or self._session.region_name or DEFAULT_REGION)
             of_profile = (core.get_config_variable("s3") or {}).get("addressing_style")
         except BotoCoreError as error:
@@ -397,5 +399,6 @@ def _error_text(error: ClientError) -> str:
     if code == "RequestTimeTooSkewed":
         text += f"; this machine's clock is wrong: it says {datetime.now(UTC):%Y-%m-%d %H:%M} UTC"
     elif status == 403:
-        text += "; check AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY and their permissions"
+        key, secret, _ = STORE_SECRETS if is_set(STORE_SECRETS[0], os.environ) else AWS_SECRETS
+        text += f"; check {key}, {secret} and their permissions"
     return text

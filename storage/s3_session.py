@@ -12,7 +12,7 @@ from botocore.session import Session
 
 from tinymlaas.system import tls
 from tinymlaas.system.routes import Pools, Route, find_route, format_status
-from tinymlaas.system.secret_variables import AWS_SECRETS, with_secrets
+from tinymlaas.system.secret_variables import AWS_SECRETS, read_store_credentials, with_secrets
 
 _CA_VARIABLE = "AWS_CA_BUNDLE"
 _PUBLIC_CAS = get_cert_path(True)
@@ -35,14 +35,17 @@ class RefusedOnTheWay(exceptions.BotoCoreError):  # type: ignore[misc]
 class RoutedSession(Session):  # type: ignore[misc]
     """A botocore session whose clients connect by `tinymlaas.system.routes`."""
 
-    def load_secrets(self) -> None:
+    def load_secrets(self, *, for_farm: bool = True) -> None:
         """Take the credentials in the environment from their files, and trim them.
+
+        `for_farm`, those of our own name replace all of AWS's, including a session's token.
 
         Raises:
             UsageError: such a file cannot be read.
         """
         provider = self.get_component("credential_provider").get_provider("env")
-        provider.environ = with_secrets(os.environ, AWS_SECRETS)
+        own = read_store_credentials(os.environ) if for_farm else {}
+        provider.environ = own or with_secrets(os.environ, AWS_SECRETS)
 
     def route_to(self, url: str) -> Route:
         """Return the route to an endpoint. Raises UsageError if the proxy's URL is malformed."""

@@ -11,6 +11,8 @@ from pathlib import Path
 from tinymlaas.farm.roles import Role
 from tinymlaas.farm.services.rabbitmq import AMQP_VARIABLE, RabbitMQ
 from tinymlaas.farm.services.seaweedfs import SeaweedFS
+from tinymlaas.storage.s3_options import REGION_VARIABLE
+from tinymlaas.system.secret_variables import FILE_SUFFIX, STORE_SECRETS
 
 # Variables of the user that would point to other servers than the private ones.
 _FOREIGN = ("AWS_PROFILE", "AWS_ENDPOINT_URL", "AWS_ENDPOINT_URL_S3", "AWS_SESSION_TOKEN_FILE")
@@ -88,12 +90,13 @@ def run_private_servers(
 
 
 def strip_aws(environment: MutableMapping[str, str] = os.environ) -> None:
-    """Remove AWS profiles, endpoints and session tokens from the environment, for a private farm.
+    """Remove other stores' profiles, endpoints and logins from a private farm's environment.
 
     They would lead this process or its children to other servers. Any proxy is bypassed for
     127.0.0.1 too.
     """
-    for name in _FOREIGN:
+    of_other_store = (*STORE_SECRETS, *(x + FILE_SUFFIX for x in STORE_SECRETS), REGION_VARIABLE)
+    for name in (*_FOREIGN, *of_other_store):
         environment.pop(name, None)
     environment["AWS_SESSION_TOKEN"] = ""
     reached = next((environment[name] for name in DIRECT if environment.get(name)), "")

@@ -54,7 +54,12 @@ from tinymlaas.signing.own_keyring import KEYRING_NAME, add_folder_keys
 from tinymlaas.storage import s3_options
 from tinymlaas.storage.seaweedfs_compaction import MASTER_VARIABLE
 from tinymlaas.system import extras, files, tls
-from tinymlaas.system.secret_variables import AWS_SECRETS, FILE_SUFFIX, with_secrets
+from tinymlaas.system.secret_variables import (
+    AWS_SECRETS,
+    FILE_SUFFIX,
+    STORE_SECRETS,
+    with_secrets,
+)
 from tinymlaas.web.api import tokens as api
 from tinymlaas.web.status import access as status
 from tinymlaas.web.status.access import TOKEN_VARIABLE
@@ -62,6 +67,7 @@ from tinymlaas.workers.compilers import registry
 
 ENV_FILE = "env"
 OPERATORS_ENV_FILE = "operator.env"
+NO_AWS_SUFFIX = ".no-aws"
 METRICS_PREFIX = "TINYMLAAS_METRICS_"
 _POLL_SECONDS = 0.1
 _PATIENCE_SECONDS = 10.0
@@ -87,7 +93,7 @@ _CLIENTS = (
     "AWS_DEFAULT_REGION",
     *DIRECT,
     # Present only if the user has set them, and then empty, so that the values above count.
-    *(name + FILE_SUFFIX for name in (settings.AMQP_VARIABLE, *AWS_SECRETS)),
+    *(name + FILE_SUFFIX for name in (settings.AMQP_VARIABLE, *AWS_SECRETS, *STORE_SECRETS)),
     tls.CA_VARIABLE,
 )
 
@@ -507,17 +513,34 @@ def _temporary_env_file(
 ) -> Iterator[None]:
     """Write an env file with the farm's client settings, and delete it when the context ends.
 
-    It is written atomically, and only its owner can read it.
+    It is written atomically, and only its owner can read it. Beside it goes one that leaves AWS's
+    variables alone, for a client that also uses a bucket of its own.
     """
     values = {name: environment[name] for name in _CLIENTS if name in environment}
     values.setdefault(settings.PREFIX_VARIABLE, "")
+    for name in (*STORE_SECRETS, s3_options.REGION_VARIABLE):  # empty, they undo an earlier file
+        values[name] = environment.get(name, "")
     values[api.URL_VARIABLE] = members[0].url  # the scheduler's
     for member in members:
         name = re.sub(r"[^A-Z0-9]", "_", member.name.removeprefix("worker ").upper())
         values[f"{METRICS_PREFIX}{name}"] = f"{member.url}/metrics"
-    lines = (f"export {name}={shlex.quote(value)}\n" for name, value in values.items())
-    files.replace(path, "".join(lines).encode(), path.parent)
+    contents = {path: values, path.with_name(path.name + NO_AWS_SUFFIX): _rename_aws(values)}
     try:
+        for file, variables in contents.items():
+            lines = (f"export {name}={shlex.quote(value)}\n" for name, value in variables.items())
+            files.replace(file, "".join(lines).encode(), file.parent)
         yield
     finally:
-        path.unlink(missing_ok=True)
+        for file in contents:
+            file.unlink(missing_ok=True)
+
+
+def _rename_aws(values: Mapping[str, str]) -> dict[str, str]:
+    """Return a client's variables with the store's login and region under our own names."""
+    found = {name: value for name, value in values.items() if not name.startswith("AWS_")}
+    if not found[STORE_SECRETS[0]]:
+        for ours, theirs in zip(STORE_SECRETS, AWS_SECRETS, strict=True):
+            found[ours] = values.get(theirs, "")
+    if not found[s3_options.REGION_VARIABLE]:
+        found[s3_options.REGION_VARIABLE] = values.get("AWS_DEFAULT_REGION", "")
+    return found

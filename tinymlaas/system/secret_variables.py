@@ -13,12 +13,20 @@ _AWS_FILE_VARIABLES = (
     "AWS_SECRET_ACCESS_KEY_FILE",
     "AWS_SESSION_TOKEN_FILE",
 )
+_STORE_FILE_VARIABLES = (
+    "TINYMLAAS_S3_ACCESS_KEY_ID_FILE",
+    "TINYMLAAS_S3_SECRET_ACCESS_KEY_FILE",
+    "TINYMLAAS_S3_SESSION_TOKEN_FILE",
+)
 _OWN_FILE_VARIABLES = (
+    *_STORE_FILE_VARIABLES,
     "TINYMLAAS_AMQP_URL_FILE",
     "TINYMLAAS_API_TOKENS_FILE",
     "TINYMLAAS_STATUS_TOKEN_FILE",
 )
 AWS_SECRETS = tuple(name.removesuffix(FILE_SUFFIX) for name in _AWS_FILE_VARIABLES)
+STORE_SECRETS = tuple(name.removesuffix(FILE_SUFFIX) for name in _STORE_FILE_VARIABLES)
+"""For a farm's store, these replace `AWS_SECRETS`, in the same order."""
 SECRETS = (*(name.removesuffix(FILE_SUFFIX) for name in _OWN_FILE_VARIABLES), *AWS_SECRETS)
 _MAX_SECRET_BYTES = 1 << 20
 
@@ -41,6 +49,18 @@ def with_secrets(environment: Mapping[str, str], names: Iterable[str] = SECRETS)
         if name + FILE_SUFFIX in environment:
             found[name + FILE_SUFFIX] = ""
     return found
+
+
+def read_store_credentials(environment: Mapping[str, str]) -> dict[str, str]:
+    """Return the values of `STORE_SECRETS` under AWS's names; empty if they are not set.
+
+    Raises:
+        UsageError: only one of key and secret is set, or a file cannot be read.
+    """
+    key, secret, token = (read_secret(name, environment) for name in STORE_SECRETS)
+    if bool(key) != bool(secret):
+        raise UsageError(f"set both {STORE_SECRETS[0]} and {STORE_SECRETS[1]}, or neither")
+    return dict(zip(AWS_SECRETS, (key, secret, token), strict=True)) if key else {}
 
 
 def read_secret(name: str, environment: Mapping[str, str]) -> str:

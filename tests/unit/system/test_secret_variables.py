@@ -82,3 +82,17 @@ def test_process_without_a_home_starts(monkeypatch: pytest.MonkeyPatch) -> None:
     )
     assert not environment.from_environment(FARM).own.keys.exists()
     assert settings.cache_folder({}) is None
+
+
+def test_our_own_key_for_the_store_replaces_all_of_aws(monkeypatch: pytest.MonkeyPatch) -> None:
+    for name in ("ACCESS_KEY_ID", "SECRET_ACCESS_KEY", "SESSION_TOKEN", "DEFAULT_REGION"):
+        monkeypatch.setenv(f"AWS_{name}", "pipeline")
+    monkeypatch.setenv("TINYMLAAS_S3_ACCESS_KEY_ID", "tenant")
+    with pytest.raises(UsageError, match="set both"):
+        S3ClientFactory("http://127.0.0.1:9", None)
+    monkeypatch.setenv("TINYMLAAS_S3_SECRET_ACCESS_KEY", "secret")
+    monkeypatch.setenv("TINYMLAAS_S3_REGION", "eu-north-1")
+    factory = S3ClientFactory("http://127.0.0.1:9", None)
+    keys = factory.credentials()
+    assert (keys.access_key, keys.secret_key, keys.token) == ("tenant", "secret", None)
+    assert factory.region == "eu-north-1"

@@ -34,6 +34,8 @@ from tinymlaas.system import guardian
 VARIABLES = ("TINYMLAAS_AMQP_URL", "TINYMLAAS_S3_ENDPOINT", "TINYMLAAS_S3_BUCKET",
              "TINYMLAAS_KEYRING", "TINYMLAAS_TENANT", "TINYMLAAS_QUEUE_PREFIX", "AWS_ACCESS_KEY_ID",
              "AWS_SECRET_ACCESS_KEY", "AWS_SESSION_TOKEN", "AWS_DEFAULT_REGION",
+             "TINYMLAAS_S3_ACCESS_KEY_ID", "TINYMLAAS_S3_SECRET_ACCESS_KEY",
+             "TINYMLAAS_S3_SESSION_TOKEN", "TINYMLAAS_S3_REGION",
              "TINYMLAAS_API_TOKEN", "TINYMLAAS_API_URL",
              "no_proxy", "NO_PROXY", "TINYMLAAS_METRICS_SCHEDULER", "TINYMLAAS_DEVICES_URL",
              "TINYMLAAS_METRICS_DEVICES_ACME", "TINYMLAAS_METRICS_DEVICES_RIVAL",
@@ -113,6 +115,11 @@ def test_each_tenant_has_a_file_and_a_user_of_its_own(up: Up) -> None:
     assert (up.env["TINYMLAAS_TENANT"], rival["TINYMLAAS_TENANT"]) == ("acme", "rival")
     for name in ("TINYMLAAS_AMQP_URL", "AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY"):
         assert len({up.env[name], rival[name], operator[name]}) == 3
+    beside_aws = read("rival.env.no-aws")
+    assert not [name for name in beside_aws if name.startswith("AWS_")]
+    for name in ("ACCESS_KEY_ID", "SECRET_ACCESS_KEY"):
+        assert beside_aws[f"TINYMLAAS_S3_{name}"] == rival[f"AWS_{name}"]
+        assert rival[f"TINYMLAAS_S3_{name}"] == "", "the file that is loaded last counts"
 
 
 def test_status_page_has_its_own_token(up: Up) -> None:
@@ -302,7 +309,7 @@ def test_farm_stops_cleanly_and_a_tenant_removed_at_its_next_start_is_locked_out
     processes = family(up.process.pid)
     assert len(processes) > 5, "guardian, RabbitMQ, S3, scheduler, two workers"
     assert up.drain() == 0
-    assert not list(up.state.glob("*env"))
+    assert not [*up.state.glob("*env"), *up.state.glob("*.no-aws")]
     up.until(lambda: not alive(processes))
 
     arguments = ("--private", "--pool", "native", "--tenant", "acme", "--without", "rival")
