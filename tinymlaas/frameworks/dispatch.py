@@ -18,6 +18,7 @@ from tinymlaas.frameworks.conversion import Conversion, UserSamples
 from tinymlaas.frameworks.pytorch_files import convert_exported_program
 from tinymlaas.models import classical_libraries
 from tinymlaas.models.other_files import is_exported_program
+from tinymlaas.models.zip_formats import is_skops_file
 from tinymlaas.system.host import is_linux
 from tinymlaas.system.sandbox_choice import use_sandbox
 
@@ -163,6 +164,13 @@ _FILE_CONVERTERS = (
         classical_libraries.require_file_libraries,
         files.convert_file,
         parsed_natively=True,
+    ),
+    FileConverter(
+        "a file of skops",
+        (".skops",),
+        is_skops_file,
+        classical_libraries.require_file_libraries,
+        files.convert_file,
     ),
     # Apart from the boosters, since nobody expects a file with their suffixes to be a pickle.
     FileConverter(

@@ -9,6 +9,7 @@ from collections.abc import Iterable
 from typing import Any
 
 from tinymlaas.contract.errors import UsageError
+from tinymlaas.models.zip_formats import is_skops_file
 from tinymlaas.system import extras
 
 SKLEARN, XGBOOST, LIGHTGBM, CATBOOST = "sklearn", "xgboost", "lightgbm", "catboost"
@@ -62,11 +63,13 @@ def pickled_libraries(data: bytes) -> set[str]:
 
 def is_model_file(data: bytes) -> bool:
     """Return whether `data` looks like a saved model of a classical library."""
-    return library_of_file(data) is not None or bool(pickled_libraries(data))
+    return library_of_file(data) is not None or is_skops_file(data) or bool(pickled_libraries(data))
 
 
 def require_file_libraries(data: bytes) -> None:
     """Check that the libraries for the file `data` are installed; see `require_libraries`."""
+    if is_skops_file(data):
+        require_libraries([SKLEARN, "skops"])
     own = library_of_file(data)
     require_libraries([own] if own else sorted(pickled_libraries(data)))
 

@@ -16,6 +16,7 @@ from tinymlaas.contract.errors import InvalidModel, Rejection
 from tinymlaas.frameworks.conversion import Conversion, UserSamples
 from tinymlaas.models import classical_libraries
 from tinymlaas.models.library_output import first_line, suppress_output
+from tinymlaas.models.zip_formats import is_skops_file
 
 # The last line of a whole file; LightGBM's src/boosting/gbdt_model_text.cpp and its Python package.
 _LIGHTGBM_END = re.compile(r"end of (parameters|parser)|pandas_categorical:(null|\[.*\])")
@@ -38,7 +39,7 @@ def convert_file(data: bytes, name: str, samples: UserSamples) -> Conversion:
 
 
 def _load_file(data: bytes) -> Any:
-    """Return the model in a pickle, a joblib file, or a file in a booster's own format.
+    """Return the model in a pickle, a file of joblib or skops, or a file in a booster's own format.
 
     Raises:
         InvalidModel: it cannot be loaded, or holds no model.
@@ -67,6 +68,12 @@ def _load_file(data: bytes) -> Any:
 
 
 def _unpickle(data: bytes) -> Any:
+    if is_skops_file(data):
+        import skops.io
+
+        # Even scikit-learn's own models have types that skops does not trust by default. So all
+        # are allowed, and the file is treated as a pickle.
+        return skops.io.loads(data, trusted=skops.io.get_untrusted_types(data=data))
     if importlib.util.find_spec("joblib") is None:
         return pickle.loads(data)  # noqa: S301 - see the module's docstring
     import joblib
