@@ -7,6 +7,7 @@ from pathlib import Path
 from typing import Any
 
 from tinymlaas.checks.gate import config
+from tinymlaas.client import model_addresses
 from tinymlaas.client.http import tokens
 from tinymlaas.contract import patterns, wire
 from tinymlaas.contract.fleets import device_conditions
@@ -26,6 +27,7 @@ from tinymlaas.module import archive, stored_zip
 from tinymlaas.samples.readers import file_formats, folders, loading, picture_files, table_text
 from tinymlaas.samples.user_files import excerpts, unzipping
 from tinymlaas.signing import dsse, keyring, trust
+from tinymlaas.storage import s3_download
 from tinymlaas.targets import check
 from tinymlaas.tools.features import extraction
 from tinymlaas.web.api import application, bodies, body_limits, export_routes, form_folders
@@ -156,6 +158,10 @@ def _requests() -> Rows:
             f"{unzipping.FARM_LIMITS.members:,} files and folders, nested "
             f"{unzipping.MAX_FOLDER_DEPTH} deep, of {_size(unzipping.FARM_LIMITS.unpacked_bytes)} "
             "together; archives inside it are not unpacked"
+        ),
+        "model that a client fetches from an address": (
+            f"{_size(model_addresses.MAX_DOWNLOAD_BYTES)} in {s3_download.MAX_OBJECTS:,} files, "
+            f"after {model_addresses.MAX_REDIRECTS} redirects"
         ),
         "text of an HTTP body, without its models, samples and images": _size(
             body_limits.MAX_TEXT_CHARS

@@ -2,23 +2,40 @@
 
 from __future__ import annotations
 
+import atexit
+import os
+from contextlib import ExitStack
 from pathlib import Path
 from typing import Annotated
 
 import typer
 
 from tinymlaas.cli import completion
+from tinymlaas.system.addresses import is_address
 
 # A heading for a group of options in `--help`. Options without a heading come first.
 TRUST = "Trusted keys"
+
+
+def model_path(text: str) -> Path:
+    """Return the path of a model. One at an address is downloaded, until the command ends."""
+    if not is_address(text) or "_TINYMLAAS_COMPLETE" in os.environ:
+        return Path(text)
+    from tinymlaas.client.model_addresses import download_model
+
+    download = ExitStack()
+    atexit.register(download.close)
+    return download.enter_context(download_model(text))
+
 
 # With `readable=False` Typer leaves unreadable files to us, and we report them in one line or JSON.
 ModelPath = Annotated[
     Path,
     typer.Argument(
         metavar="MODEL",
-        readable=False,
-        help="An ONNX, TFLite, Keras, PyTorch (.pt2), scikit-learn or booster model.",
+        parser=model_path,
+        help="An ONNX, TFLite, Keras, PyTorch (.pt2), scikit-learn or booster model: its file, "
+        "folder, or https:// or s3:// address.",
     ),
 ]
 ModulePath = Annotated[

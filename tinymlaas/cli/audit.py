@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
-from tinymlaas.cli.arguments import JsonOption, KeyOption, ModulePath
+from tinymlaas.cli.arguments import JsonOption, KeyOption, ModulePath, model_path
 from tinymlaas.cli.modules import GivenCalibration, GivenData, GivenPattern, GivenStudent
 from tinymlaas.cli.output import Output
 from tinymlaas.cli.store import LocalOption, open_store
@@ -26,7 +26,10 @@ def evidence(
         typer.Option("-o", "--output", metavar="FILE", help="Default: MODULE.evidence.zip."),
     ] = None,
     model: Annotated[
-        Path | None, typer.Option(readable=False, help="The model, if your store does not have it.")
+        Path | None,
+        typer.Option(
+            metavar="MODEL", parser=model_path, help="The model, if your store does not have it."
+        ),
     ] = None,
     verify: Annotated[
         bool, typer.Option("--verify", help="Check an evidence file, given in place of MODULE.")

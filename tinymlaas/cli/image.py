@@ -7,7 +7,7 @@ from typing import Annotated
 
 import typer
 
-from tinymlaas.cli.arguments import JsonOption, KeyOption, MeaningOption
+from tinymlaas.cli.arguments import JsonOption, KeyOption, MeaningOption, model_path
 from tinymlaas.cli.fleet_options import SignWithOption
 from tinymlaas.cli.options import job_options, with_class_names
 from tinymlaas.cli.output import Output
@@ -20,7 +20,7 @@ def image(
     module: Annotated[
         Path,
         typer.Argument(
-            metavar="MODULE", readable=False, help="A module; with --for, a newly trained model."
+            metavar="MODULE", parser=model_path, help="A module; with --for, a newly trained model."
         ),
     ],
     code: Annotated[

@@ -7,7 +7,7 @@ from typing import Annotated
 
 import typer
 
-from tinymlaas.cli.arguments import JsonOption
+from tinymlaas.cli.arguments import JsonOption, model_path
 from tinymlaas.cli.options import job_options
 from tinymlaas.cli.output import Output
 from tinymlaas.contract.requests.options import READING, Options, flag
@@ -19,7 +19,7 @@ def inspect(
         Path,
         typer.Argument(
             metavar="MODEL|DATA",
-            readable=False,
+            parser=model_path,
             help="A model as for compile; or a folder, ZIP file, table, WAV or NumPy file.",
         ),
     ],

@@ -112,7 +112,8 @@ def _check_data(data: Path, model: Path, *, need_labels: bool) -> None:
         check_file(content, data.name, need_labels=need_labels)
     except UsageError:
         # A table may hold its categories. The client checks it again when it knows them.
-        if not (model.is_file() and is_model_file(read_input(model, "model", MAX_FILE_BYTES))):
+        is_one_file = model.is_file() and model.suffix.lower() != ".zip"
+        if is_one_file and not is_model_file(read_input(model, "model", MAX_FILE_BYTES)):
             raise
 
 

@@ -18,6 +18,7 @@ from tinymlaas.cli.arguments import (
     RequireSandboxOption,
     RootOption,
     ThresholdOption,
+    model_path,
 )
 from tinymlaas.cli.options import job_options
 from tinymlaas.cli.output import Output
@@ -512,7 +513,9 @@ def rebuild(
     module: ModulePath,
     model: Annotated[
         Path | None,
-        typer.Option(readable=False, help="The model, if your store does not have it."),
+        typer.Option(
+            metavar="MODEL", parser=model_path, help="The model, if your store does not have it."
+        ),
     ] = None,
     key: KeyOption = None,
     builder: BuilderOption = None,

@@ -7,6 +7,7 @@ from typing import Annotated
 
 import typer
 
+from tinymlaas.cli.arguments import model_path
 from tinymlaas.cli.options import job_options, with_class_names
 from tinymlaas.cli.output import Output
 from tinymlaas.contract.errors import Rejection
@@ -33,7 +34,7 @@ def quantize(
         Path,
         typer.Argument(
             metavar="MODEL",
-            readable=False,
+            parser=model_path,
             help="A float model: ONNX, TFLite, .pt2, .keras, .h5 or a SavedModel.",
         ),
     ],

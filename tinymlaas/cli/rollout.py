@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Annotated, Any
 import typer
 
 from tinymlaas.cli import rollout_view as view
-from tinymlaas.cli.arguments import JsonOption, MeaningOption
+from tinymlaas.cli.arguments import JsonOption, MeaningOption, model_path
 from tinymlaas.cli.fleet_options import (
     SignWithOption,
     ToOption,
@@ -52,7 +52,7 @@ def start(
     files: Annotated[
         list[Path] | None,
         typer.Argument(
-            metavar="MODEL", readable=False, help="An ONNX or TFLite file, or images (.tmi)."
+            metavar="MODEL", parser=model_path, help="An ONNX or TFLite file, or images (.tmi)."
         ),
     ] = None,
     modules: Annotated[

@@ -47,6 +47,7 @@ from tinymlaas.samples.user_files.excerpts import UserFile
 from tinymlaas.settings import Settings, api_url, from_environment
 from tinymlaas.settings.sandbox import has_job_runner, is_disabled, require_job_runner
 from tinymlaas.system import sandbox_choice
+from tinymlaas.system.addresses import find_address, is_address
 from tinymlaas.targets import catalog, external_memory
 from tinymlaas.targets.cores import record_of
 from tinymlaas.targets.external_memory import find_lacking_memory
@@ -107,9 +108,9 @@ def compile(
     """Compile `model` for `board`, here or on a farm, and write the module into `directory`.
 
     Args:
-        model: The model's file, its bytes, an ONNX model in memory, a Keras model, a PyTorch
-            `nn.Module` or exported program, or a fitted model of scikit-learn, XGBoost, LightGBM
-            or CatBoost.
+        model: The model's file, folder, ``https://`` or ``s3://`` address, or bytes; an ONNX model
+            in memory, a Keras model, a PyTorch `nn.Module` or exported program, or a fitted model
+            of scikit-learn, XGBoost, LightGBM or CatBoost.
         board: A board's name, a part number, a core, or the path of a profile (.toml), a
             platformio.ini, a Zephyr build's .config or a linker's map file.
         directory: Where the module goes; made if it is missing.
@@ -137,7 +138,8 @@ def compile(
         warn(farm_only_option_warnings(vars(given)), stacklevel=4)
     with open_progress(progress) as shown:
         given, cuts = collect_samples_for(model, given, example)
-        source = model if example is None else load_job_model(model, given, example)
+        is_read_later = example is None and not is_address(model)
+        source = model if is_read_later else load_job_model(model, given, example)
         answer = compile_anywhere(client, source, str(board), Path(directory), given, shown)
         if answer.result.module is None or answer.order is None or answer.board is None:
             raise _make_error(answer, given, str(board))
@@ -436,7 +438,7 @@ def _with_file_names(status: JobStatus, model: Source, options: Options) -> JobS
         file = files.get(what)
         if not isinstance(file, str | Path):
             return reason
-        return with_text(reason, one_line(f"{Path(file).name}{colon}{rest}"))
+        return with_text(reason, one_line(f"{Path(find_address(file) or file).name}{colon}{rest}"))
 
     return status.model_copy(update={"reasons": tuple(map(named, status.reasons))})
 

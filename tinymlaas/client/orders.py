@@ -38,6 +38,7 @@ from tinymlaas.frameworks.conversion import UserSamples
 from tinymlaas.frameworks.dispatch import find_object_converter
 from tinymlaas.frameworks.saved_models import is_keras_or_saved_model
 from tinymlaas.samples.user_files.excerpts import UserFile
+from tinymlaas.system.addresses import is_address
 from tinymlaas.system.inputs import read_input
 from tinymlaas.targets import catalog
 from tinymlaas.targets.overrides import Overrides
@@ -183,6 +184,12 @@ def load_job_model(model: Source, options: Options, example: object = None) -> U
     """
     if isinstance(model, UserFile) and model.training:  # only a farm limits recordings so much
         return model
+    if is_address(model):
+        from tinymlaas.client.model_addresses import download_model
+
+        with download_model(str(model)) as path:
+            loaded = load_job_model(path, options, example)
+        return replace(loaded, origin=None) if isinstance(loaded, ModelFile) else loaded
     if not isinstance(model, UserFile):
         samples = functools.partial(_samples_for_conversion, options)
         model = load_model(model, MAX_FILE_BYTES, example, samples)

@@ -13,6 +13,7 @@ from tinymlaas.contract.errors import ReasonCode, TinymlaasError
 from tinymlaas.contract.requests.options import Options
 from tinymlaas.contract.text import path_text
 from tinymlaas.settings.sandbox import has_job_runner
+from tinymlaas.system.addresses import find_address
 from tinymlaas.system.host import command_line
 
 if TYPE_CHECKING:
@@ -45,7 +46,9 @@ def _exceeds_fpga(reports: Sequence[CandidateReport]) -> bool:
 
 
 def _fit_command_hint(model: Path) -> str:
-    return Code.TRY_OTHER_BOARDS(command=command_line(["tinymlaas", "fit", path_text(model)]))
+    return Code.TRY_OTHER_BOARDS(
+        command=command_line(["tinymlaas", "fit", find_address(model) or path_text(model)])
+    )
 
 
 def next_steps(

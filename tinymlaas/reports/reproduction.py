@@ -18,6 +18,7 @@ from tinymlaas.contract.requests.options import (
     Options,
     to_arguments,
 )
+from tinymlaas.system.addresses import find_address
 from tinymlaas.targets.profile_text import as_toml
 
 _MAX_INLINE_CLASSES_BYTES = 1000
@@ -35,7 +36,7 @@ def find_typed_values(
     # --probe sets an order's `measure` too, but --measure itself needs a farm.
     others = (*(n for n, o in OPTIONS.items() if o.group == BOARD), "measure")
     typed = {
-        name: file if isinstance(file, str | PathLike | None) else ...
+        name: (find_address(file) or file) if isinstance(file, str | PathLike | None) else ...
         for name, file in files.items()
     }
     if typed["features"] is ...:  # the order has them

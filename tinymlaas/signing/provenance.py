@@ -325,8 +325,12 @@ def _dependencies(archive: Archive) -> tuple[ResourceDescriptor, ...]:
         ResourceDescriptor(name="model", digest=DigestSet(sha256=manifest.model_digest)),
         ResourceDescriptor(name="compiler", uri=tool, annotations={"build": compiler.build}),
     ]
-    for name, source in read_record(archive).sources.items():
+    record = read_record(archive)
+    for name, source in record.sources.items():
         found.append(ResourceDescriptor(name=name, digest=DigestSet(sha256=source)))
+    if (origin := record.origin) is not None and origin.address is not None:
+        fetched = DigestSet(sha256=origin.converted_from or origin.model)
+        found.append(ResourceDescriptor(name="fetched-from", uri=origin.address, digest=fetched))
     named = {"toolchain": compiler.toolchain, "kernels": compiler.kernels}
     simulator = manifest.verification.simulator if manifest.verification else ""
     if simulator.startswith(UNICORN_NAME):  # it is in the action digest, unlike the others

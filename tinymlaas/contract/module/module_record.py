@@ -49,7 +49,7 @@ class Origin(Model):
     """The SHA-256 of each file that a job was given, and the `steps` to the model that was built.
 
     If the client has made `model` of another file, such as a pickle, that is `converted_from`. A
-    farm never sees that file, and takes the client's word.
+    farm takes the client's word for it, and for the `address` from which the file was fetched.
     """
 
     model: Sha256
@@ -58,6 +58,7 @@ class Origin(Model):
     data: Sha256 | None = omittable(None)
     student: Sha256 | None = omittable(None)
     steps: tuple[OriginStep, ...] = omittable(())
+    address: str | None = omittable(None)
 
 
 class UpdatableCode(Model):

@@ -15,7 +15,7 @@ from packaging.version import InvalidVersion, Version
 from tinymlaas.contract.base import Model, omittable
 from tinymlaas.contract.compiler_names import NATIVE, PORTABLE, WITH_TVM
 from tinymlaas.contract.digest import sha256
-from tinymlaas.contract.errors import UsageError, VerificationError
+from tinymlaas.contract.errors import Rejection, UsageError, VerificationError
 from tinymlaas.contract.job.order import MAX_FILE_BYTES
 from tinymlaas.module.archive import read_archive
 from tinymlaas.module.makers import Maker, list_build_components
@@ -162,19 +162,21 @@ def _list_digests_of(
 ) -> set[str]:
     """Return the digests that a job may have given to the model or the samples at `path`.
 
-    Nothing is converted or parsed, but a folder is packed, also with each of the `class_lists`.
+    No framework is loaded, but a folder is packed, also with each of the `class_lists`.
 
     Raises:
         UsageError: it cannot be read.
     """
-    from tinymlaas.frameworks.saved_models import pack
+    from tinymlaas.frameworks.model_folders import find_model
+    from tinymlaas.frameworks.plain_models import read_plain_model
     from tinymlaas.samples.readers.zipped_folders import is_folder_or_zipped
     from tinymlaas.tools.inputs.sample_files import read_samples_each_way
 
     found = set() if path.is_dir() else {UserFile.at(path, "file", _MAX_FILE_BYTES).digest}
     if path.is_dir():
-        with contextlib.suppress(UsageError):  # it is no SavedModel
-            found.add(sha256(pack(path, MAX_FILE_BYTES)))
+        with contextlib.suppress(Rejection):  # it holds no model
+            model = find_model(path, str(path), MAX_FILE_BYTES)
+            found.add(sha256(read_plain_model(model, MAX_FILE_BYTES)))
     for is_data in (False, True) if is_folder_or_zipped(path) else ():
         with contextlib.suppress(UsageError):  # it holds no samples
             ways = read_samples_each_way(path, *class_lists, is_data=is_data, pattern=pattern)

@@ -5,11 +5,14 @@ from __future__ import annotations
 from collections.abc import Callable
 from dataclasses import dataclass
 from pathlib import Path
+from urllib.parse import quote
+
+from pydantic import ValidationError
 
 from tinymlaas.contract.digest import sha256
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.job.order import MAX_FILE_BYTES
-from tinymlaas.contract.prepared import Prepared
+from tinymlaas.contract.prepared import MAX_ADDRESS_CHARS, Prepared
 from tinymlaas.frameworks import dispatch as frameworks
 from tinymlaas.frameworks.conversion import Conversion, UserSamples
 from tinymlaas.frameworks.model_folders import find_model
@@ -19,6 +22,7 @@ from tinymlaas.models.zip_formats import is_zipped_folder
 from tinymlaas.samples.user_files.excerpts import UserFile
 from tinymlaas.samples.user_files.unzipping import LOCAL_LIMITS, unzip
 from tinymlaas.system import guardian
+from tinymlaas.system.addresses import find_address
 from tinymlaas.system.broken_imports import report_broken_imports
 from tinymlaas.system.inputs import read_input
 
@@ -60,20 +64,18 @@ def load_model(
     origin = Path(model) if isinstance(model, str | Path) else None
     if example is not None and frameworks.find_object_converter(model) is None:
         raise UsageError("example is only for a framework's model in memory: leave it out")
-    source = None
-    if origin is not None and not origin.is_dir():
-        source = read_input(origin, "model", limit)
     with report_broken_imports():
-        found = (
-            _read(origin, limit, samples, source) if origin else _serialise(model, example, samples)
-        )
+        if origin is None:
+            found, source = _serialise(model, example, samples), None
+        else:
+            found, source = _read(origin, limit, samples)
     name, data = origin.name if origin else "", found.model
     return ModelFile(
         name,
         len(data),
         sha256(data),
         data,
-        prepared=None if source in (None, data) else Prepared(converted_from=sha256(source or b"")),
+        prepared=_describe_origin(origin, None if source == data else source),
         origin=origin,
         compared_samples=found.samples,
         meanings=found.meanings,
@@ -86,7 +88,7 @@ def load_model(
 
 def read_model(path: Path, limit: int) -> bytes:
     """Return the model in `path` as the bytes of one file; see `load_model`."""
-    return _read(path, limit, UserSamples).model
+    return _read(path, limit, UserSamples)[0].model
 
 
 def serialise_model(model: object, example: object = None) -> bytes:
@@ -94,29 +96,38 @@ def serialise_model(model: object, example: object = None) -> bytes:
     return _serialise(model, example, UserSamples).model
 
 
-def _read(path: Path, limit: int, samples: _Samples, data: bytes | None = None) -> Conversion:
+def _describe_origin(path: Path | None, converted_from: bytes | None) -> Prepared | None:
+    address = find_address(path)
+    if address is not None:  # an S3 key is not percent-encoded yet
+        kept = "/:@[]=+," if address.startswith("s3:") else "/:@[]=+,%!$&'()*;"
+        address = quote(address, safe=kept)
+    digest = None if converted_from is None else sha256(converted_from)
+    try:
+        return Prepared(converted_from=digest, address=address) if digest or address else None
+    except ValidationError:
+        raise UsageError(
+            f"the model's address has more than {MAX_ADDRESS_CHARS:,} characters before its query"
+        ) from None
+
+
+def _read(given: Path, limit: int, samples: _Samples, name: str = "") -> tuple[Conversion, bytes]:
+    """Return the model at `given`, and the file that it is made of. `name` is for messages."""
+    is_folder = given.is_dir()
+    name = name or find_address(given) or str(given)
+    path = find_model(given, name, limit) if is_folder else given
     if path.is_dir():
-        return _read_folder(path, str(path), limit, samples)
-    if data is None:
-        data = read_input(path, "model", limit)
-    if is_zipped_folder(data, path.name):
-        return _read_zipped(data, path.name, limit, samples)
-    converted = frameworks.convert_file(data, path.name, samples)
-    return converted or Conversion(read_plain_model(path, limit, data))
+        packed = read_plain_model(path, limit)
+        return Conversion(packed), packed
+    data = read_input(path, "model", limit)
+    if not is_folder and is_zipped_folder(data, path.name):
+        return _read_zipped(data, path.name, limit, samples), data
+    converted = frameworks.convert_file(data, path.name, samples, named_by_user=not is_folder)
+    return converted or Conversion(read_plain_model(path, limit, data)), data
 
 
 def _read_zipped(data: bytes, name: str, limit: int, samples: _Samples) -> Conversion:
     with guardian.scratch_folder("model") as scratch:
-        return _read_folder(unzip(data, name, scratch, LOCAL_LIMITS), name, limit, samples)
-
-
-def _read_folder(folder: Path, name: str, limit: int, samples: _Samples) -> Conversion:
-    path = find_model(folder, name, limit)
-    if path.is_dir():
-        return Conversion(read_plain_model(path, limit))
-    data = read_input(path, "model", limit)
-    converted = frameworks.convert_file(data, path.name, samples, named_by_user=False)
-    return converted or Conversion(read_plain_model(path, limit, data))
+        return _read(unzip(data, name, scratch, LOCAL_LIMITS), limit, samples, name)[0]
 
 
 def _serialise(model: object, example: object, samples: _Samples) -> Conversion:
