@@ -12,11 +12,13 @@ from tinymlaas.contract.codes import register_with_yaml as _register_with_yaml
 
 if TYPE_CHECKING:
     from tinymlaas.broker.errors import BrokerBlocked, BrokerError, BrokerUnavailable
+    from tinymlaas.checks.fit.interface import boards, fit
     from tinymlaas.client.client import Client
     from tinymlaas.client.compilation import compile
     from tinymlaas.client.compiled_model import CompiledModel, load
     from tinymlaas.client.http.client import HttpClient
     from tinymlaas.client.job_client import Job, JobClient
+    from tinymlaas.client.quantisation import quantize
     from tinymlaas.client.training import train
     from tinymlaas.contract.client_errors import (
         FarmBusy,
@@ -60,6 +62,8 @@ if TYPE_CHECKING:
     from tinymlaas.contract.requests.race import Limits, Race
     from tinymlaas.contract.results.data_set_summary import DataSetSummary
     from tinymlaas.contract.results.detection import DetectionReport
+    from tinymlaas.contract.results.fit import BoardFit, FitReport
+    from tinymlaas.contract.results.quantisation import QuantisationReport
     from tinymlaas.contract.results.report import (
         CandidateReport,
         CandidateStatus,
@@ -82,7 +86,7 @@ __version__ = "0.4.0"
 
 __all__ = [
     "compile", "train", "load", "run_samples", "evaluate_detector", "Client", "HttpClient",
-    "JobClient", "Job", "Fleet", "Progress",
+    "JobClient", "Job", "Fleet", "Progress", "fit", "quantize", "boards",
     # What is asked for
     "Options", "Objective", "Activations", "Race", "Limits", "DeviceProfile", "RolloutPlan",
     # Features
@@ -92,7 +96,7 @@ __all__ = [
     # Results
     "CompiledModel", "CompileResult", "ResultStatus", "CandidateReport", "CandidateStatus",
     "RunReport", "DetectionReport", "JobStatus", "JobState", "FetchedModule", "RolloutStatus",
-    "Export", "code_of",
+    "Export", "code_of", "FitReport", "BoardFit", "QuantisationReport",
     # Errors
     "TinymlaasError", "Rejection", "UsageError", "InvalidModel", "UnsupportedModel",
     "UnknownBoard", "InvalidBoard", "DoesNotFit", "VerificationError", "Refused", "NoModule",
@@ -127,6 +131,9 @@ _MODULES = (
     "tinymlaas.tools.modules",
     "tinymlaas.tools.detect.evaluation",
     "tinymlaas.tools.outputs.exporting",
+    "tinymlaas.contract.results.fit",
+    "tinymlaas.checks.fit.interface",
+    "tinymlaas.client.quantisation",
 )
 _OF_FEATURES = (
     *("Features", "ImageFeatures", "read_features", "compute_features", "read_wav"),

@@ -5,7 +5,7 @@ from __future__ import annotations
 import shlex
 import tempfile
 from pathlib import Path
-from typing import TYPE_CHECKING, Annotated
+from typing import Annotated
 
 import typer
 
@@ -17,17 +17,12 @@ from tinymlaas.cli.arguments import (
 from tinymlaas.cli.errors import silence_logs
 from tinymlaas.cli.options import job_options, parse_boards
 from tinymlaas.cli.output import Output
-from tinymlaas.contract.errors import TinymlaasError, UsageError
-from tinymlaas.contract.requests.options import Options, flag
-
-if TYPE_CHECKING:
-    from tinymlaas.contract.device import DeviceProfile
-    from tinymlaas.contract.progress import Progress
-    from tinymlaas.contract.results.fit import BoardFit
-    from tinymlaas.tools.model_tools.this_machine import LocalMachine
+from tinymlaas.contract.errors import UsageError
+from tinymlaas.contract.requests.options import FITTING, Options, flag
+from tinymlaas.system.addresses import find_address
 
 
-@job_options("compiler", "shapes", "options", "signature", "clock", "max_time")
+@job_options(*FITTING)
 def fit(
     model: ModelPath,
     options: Options,
@@ -53,10 +48,10 @@ def fit(
     """
     if model.is_file():
         preload.preload_estimator()
-    from tinymlaas.contract.results.fit import FitReport, Verdict
+    from tinymlaas.checks.fit.estimates import find_board_fits
+    from tinymlaas.contract.results.fit import Verdict
     from tinymlaas.contract.tensors import DType
     from tinymlaas.reports.render.fit import board_fits
-    from tinymlaas.scheduler.rules.fitting import sort_board_fits
     from tinymlaas.targets import catalog
     from tinymlaas.tools.model_tools.this_machine import LocalMachine
 
@@ -70,29 +65,22 @@ def fit(
         return
     with output.progress() as progress:
         machine = LocalMachine(progress)
-        progress.stage("estimates", "asking the compilers for each core")
-        boards = sort_board_fits(estimate_board_fits(machine, model, options))
-        progress.end("estimates", f"of {len(boards)} boards")
-        if options.max_time is not None:
-            from tinymlaas.cli.fit_times import add_times  # loads the whole client
-
-            profiles = _profiles_with_clock(boards, options["clock"])
-            boards = sort_board_fits(add_times(model, options, boards, profiles, progress))
-        boards = sort_board_fits(verify_best_boards(model, options, boards, verify, progress))
+        report = find_board_fits(machine, model, options, verify, progress)
         inspection = machine.inspect(model, options)
     output.notices(inspection.notes)
     quantisable = inspection.summary.dtype is DType.FLOAT32 and not any(
         use.dtype in (DType.INT8, DType.UINT8) for use in inspection.summary.operators
     )
     quantisable &= not inspection.summary.stays_float
-    report = FitReport(model=model.name, boards=tuple(boards))
+    boards = report.boards
     if as_json:
         output.json(report)
     else:
         output.show(*board_fits(report, quantisable=quantisable))
         output.notices(catalog.load_user_boards().remarks)
         if boards and boards[0].verdict is Verdict.FITS:
-            command = ["tinymlaas", "compile", str(model), "--board", boards[0].board]
+            given_model = find_address(model) or str(model)
+            command = ["tinymlaas", "compile", given_model, "--board", boards[0].board]
             command += [] if typed.compiler == "auto" else ["--compiler", typed.compiler]
             command += [] if typed.signature is None else ["--signature", typed.signature]
             for name in ("clock", "max_time"):
@@ -118,70 +106,3 @@ def _compare_boards(model: Path, options: Options, boards: str | None, output: O
         output.json(FitReport(model=model.name, boards=fits))
     else:
         output.show(*render_board_comparison({row.board.name: row.result for row in rows}))
-
-
-def estimate_board_fits(machine: LocalMachine, model: Path, options: Options) -> list[BoardFit]:
-    """Estimate whether the model fits each known board. Compilers are asked once for each core."""
-    from tinymlaas.scheduler.rules.fitting import apply_clock_requirement, core_group_key
-    from tinymlaas.scheduler.rules.fitting import fit as judged
-    from tinymlaas.targets import catalog
-
-    by_core: dict[str, list[DeviceProfile]] = {}
-    for profile in catalog.all_boards():
-        if not profile.memory or profile.accelerator or profile.capability_class().custom_core:
-            continue  # nothing is estimated for these
-        by_core.setdefault(core_group_key(profile), []).append(profile)
-    groups = [*by_core.values()]
-    return [
-        apply_clock_requirement(judged(profile, found), profile, options["clock"])
-        for group, found in zip(groups, machine.estimate_sizes(model, options, groups), strict=True)
-        for profile in group
-    ]
-
-
-def verify_best_boards(
-    model: Path, options: Options, boards: list[BoardFit], count: int, progress: Progress
-) -> list[BoardFit]:
-    """Replace the estimates of the first `count` promising boards by a real compile and run.
-
-    Boards for which this machine has no toolchain are skipped and not counted.
-    """
-    from tinymlaas.cli.errors import explain
-    from tinymlaas.contract.progress import PrefixedProgress
-    from tinymlaas.contract.results.fit import Verdict
-    from tinymlaas.contract.results.report import CompileResult
-    from tinymlaas.scheduler.rules.fitting import update_fit_from_result
-    from tinymlaas.toolchain.cross_compilers import why_cannot_link
-
-    done = []
-    for board in boards:
-        if count == 0 or board.verdict is Verdict.NO:
-            done.append(board)
-            continue
-        unlinkable = why_cannot_link(board.core)
-        if unlinkable:
-            reasons = (*board.reasons, unlinkable)
-            done.append(board.model_copy(update={"reasons": reasons}))
-            continue
-        from tinymlaas.client.compilation import compile_here  # slow, and seldom needed
-
-        count -= 1
-        with tempfile.TemporaryDirectory() as folder:
-            try:
-                board_progress = PrefixedProgress(progress, board.board)
-                result = compile_here(
-                    model, board.board, Path(folder), options, board_progress
-                ).result
-            except TinymlaasError as error:  # keep the results of the other boards
-                failure = explain(error).report
-                result = CompileResult(status=failure.status, reasons=failure.reasons)
-        done.append(update_fit_from_result(board, result))
-    return done
-
-
-def _profiles_with_clock(boards: list[BoardFit], clock: int | None) -> dict[str, DeviceProfile]:
-    """Return each board's profile by name, with its clock set to `clock` Hz if that is given."""
-    from tinymlaas.targets import catalog
-    from tinymlaas.targets.overrides import Overrides
-
-    return {board.board: catalog.get(board.board, Overrides(clock)) for board in boards}

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
 from pathlib import Path
 from typing import Annotated
 
@@ -12,7 +13,7 @@ from tinymlaas.cli.options import job_options, with_class_names
 from tinymlaas.cli.output import Output
 from tinymlaas.contract.errors import Rejection
 from tinymlaas.contract.requests.activations import Activations
-from tinymlaas.contract.requests.options import READING, Options, flag
+from tinymlaas.contract.requests.options import QUANTISING, Options, flag
 
 CalibrationOption = Annotated[
     Path,
@@ -25,10 +26,7 @@ CalibrationOption = Annotated[
 ]
 
 
-@job_options(
-    *("shapes", "signature", "features", "classes", "classes_encoding"),
-    *("data", "meanings", "limits", "accept_loss", *READING),
-)
+@job_options(*QUANTISING)
 def quantize(
     model: Annotated[
         Path,
@@ -54,39 +52,20 @@ def quantize(
     The result is a TFLite model. It is not written if it is measurably worse than the float model,
     on --data or else on the calibration samples, or if it breaks a --limit.
     """
-    from tinymlaas.contract.front_ends.sensor import Sensor
-    from tinymlaas.evaluate.mistakes import warn_of_chance
     from tinymlaas.reports.render import reports as render
     from tinymlaas.tools.model_tools import quantisation
 
     shown = Output(as_json)
     target = output or quantisation.default_output_path(model, activations)
-    quantisation.check_output(target)
     checked = with_class_names(options.checked(flag), shown)
-    criteria = checked.criteria()
+    checked = replace(checked, calibration=calibration, activations=activations)
     with shown.progress() as progress:
-        done = quantisation.quantise_file(
-            model,
-            calibration,
-            activations,
-            checked["shapes"] or {},
-            progress,
-            options.signature,
-            options.features,
-            classes=checked.classes or (),
-            data=options.data,
-            criteria=criteria,
-            sensor=Sensor.of(checked),
-            file_pattern=checked.file_pattern,
-        )
-    found = quantisation.check_quality_limits(done.report, criteria)
-    report = done.report if found.broken else quantisation.write_quantised_model(done, target)
-    warnings = (*report.warnings, *found.doubts, *warn_of_chance(report.evaluation))
-    shown.notices(warnings)
+        report, broken = quantisation.quantise_to_file(model, checked, target, progress)
+    shown.notices(report.warnings)
     if not as_json:
         for line in render.quantisation(report):
             shown.line(line)
-    if found.broken:
-        raise Rejection(*found.broken)
+    if broken:
+        raise Rejection(*broken)
     if as_json:
-        shown.json(report.model_copy(update={"warnings": warnings}))
+        shown.json(report)

@@ -5,15 +5,15 @@ from __future__ import annotations
 import functools
 import inspect
 import warnings
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Collection, Iterable, Mapping
 from dataclasses import replace
 from types import MethodType
 from typing import Any, TypeVar, cast
 
 from pydantic import BaseModel
 
-from tinymlaas.contract.errors import TinymlaasError
-from tinymlaas.contract.requests.options import unalias
+from tinymlaas.contract.errors import TinymlaasError, UsageError
+from tinymlaas.contract.requests.options import Options, unalias
 
 F = TypeVar("F", bound=Callable[..., Any])
 
@@ -54,6 +54,18 @@ def python_interface(function: F) -> F:
         return replace(result, **changed)
 
     return cast(F, call)
+
+
+def read_keywords(keywords: Mapping[str, Any], taken: Collection[str], function: str) -> Options:
+    """Return the checked options in `keywords`, of which `function` accepts only those `taken`.
+
+    Raises:
+        UsageError: one is malformed, or is not taken.
+    """
+    named = unalias(keywords)
+    if others := [name for name in named if name not in taken]:
+        raise UsageError(f"{function} has no option `{others[0]}`: it takes {', '.join(taken)}")
+    return Options(None, None, **named).checked()
 
 
 def with_cli_flags(function: F) -> F:

@@ -8,7 +8,7 @@ import numpy as np
 import pytest
 from onnx import TensorProto, helper
 
-from tinymlaas.cli.fit_times import add_times
+from tinymlaas.checks.fit.times import add_times
 from tinymlaas.contract.progress import Silent
 from tinymlaas.contract.requests.options import Options
 from tinymlaas.contract.results.fit import Verdict

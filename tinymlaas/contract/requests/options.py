@@ -91,6 +91,21 @@ TRAINING = (
     *("updatable", "capacity"),
 )
 """The options that `train` takes; the others are about a given model."""
+FITTING = ("compiler", "shapes", "options", "signature", "clock", "max_time")
+"""The options that `fit` takes."""
+QUANTISING = (
+    "shapes",
+    "signature",
+    "features",
+    "classes",
+    "classes_encoding",
+    "data",
+    "meanings",
+    "limits",
+    "accept_loss",
+    *READING,
+)
+"""The options that `quantize` takes, besides its samples and their type."""
 SAMPLE_LIMITS = ("min_accuracy", "limits")
 COST_LIMITS = ("max_ram", "max_time", "max_instructions")
 WEIGHTS_LIMITS = (*SAMPLE_LIMITS, *COST_LIMITS, "max_error", "accept_loss")

@@ -86,8 +86,10 @@ def load_model(
     )
 
 
-def read_model(path: Path, limit: int) -> bytes:
+def read_model(path: Path | UserFile, limit: int) -> bytes:
     """Return the model in `path` as the bytes of one file; see `load_model`."""
+    if isinstance(path, UserFile):  # it was loaded already
+        return path.data or b""
     return _read(path, limit, UserSamples)[0].model
 
 

@@ -11,17 +11,21 @@ from tinymlaas.contract.front_ends.sensor import Sensor
 from tinymlaas.contract.models.evaluation import Criteria
 from tinymlaas.contract.models.model import ModelSummary
 from tinymlaas.contract.progress import Progress, Silent
-from tinymlaas.contract.requests.options import FeatureKeys
+from tinymlaas.contract.requests.options import FeatureKeys, Options, Samples
 from tinymlaas.contract.results.quantisation import Activations, QuantisationReport, Quantised
 from tinymlaas.contract.text import path_text
 from tinymlaas.evaluate.limits import Findings, check_by_default
+from tinymlaas.evaluate.mistakes import warn_of_chance
 from tinymlaas.models.model_limits import DEFAULT_LIMITS
+from tinymlaas.samples.user_files.excerpts import UserFile
 from tinymlaas.settings import from_environment
 from tinymlaas.settings.sandbox import configure_sandbox
 from tinymlaas.signing.result_keys import open_local_results
 from tinymlaas.storage import keys
 from tinymlaas.system import guardian
+from tinymlaas.tools.inputs.class_files import classes_of
 from tinymlaas.tools.inputs.model_files import read_model
+from tinymlaas.tools.inputs.sample_files import DATA, open_job_samples
 from tinymlaas.tools.outputs.delivery import check_directory
 
 _SILENT = Silent()
@@ -29,8 +33,8 @@ SUFFIX = {Activations.INT8: "int8", Activations.INT16X8: "int16x8"}
 
 
 def quantise_file(
-    model: Path,
-    calibration: Path,
+    model: Path | UserFile,
+    calibration: Samples,
     activations: Activations = Activations.INT8,
     shapes: Mapping[str, tuple[int, ...]] | None = None,
     progress: Progress = _SILENT,
@@ -38,7 +42,7 @@ def quantise_file(
     features: FeatureKeys | None = None,
     classes: Sequence[str] = (),
     *,
-    data: Path | None = None,
+    data: Samples | None = None,
     criteria: Criteria | None = None,
     sensor: Sensor | None = None,
     file_pattern: str | None = None,
@@ -54,40 +58,65 @@ def quantise_file(
         Rejection: the model is not accepted or has no integer form.
         Failure: a step of ours broke.
     """
-    from tinymlaas.quantise.calibration import MAX_SAMPLES
-    from tinymlaas.samples.readers.folders import open_samples
     from tinymlaas.tools.features.extraction import read_features
     from tinymlaas.workers.build.quantised_model import Request, quantise_with_cache
 
     configure_sandbox()
     store = open_local_results(from_environment())
+    content = read_model(model, DEFAULT_LIMITS.file_bytes)
+    reading = Options(classes=tuple(classes) or None, file_pattern=file_pattern)
+    samples = open_job_samples(calibration, "calibration file", False, reading)
+    labelled = None if data is None else open_job_samples(data, DATA, True, reading)
     request = Request(
-        read_model(model, DEFAULT_LIMITS.file_bytes),
-        model.name,
-        open_samples(
-            calibration,
-            "calibration file",
-            MAX_SAMPLES,
-            labelled=False,
-            spread=True,
-            training=True,
-            pattern=file_pattern,
-        ),
-        calibration.name,
+        content,
+        model.name or "model",
+        samples,
+        samples.name,
         activations,
         shapes,
         signature,
         None if features is None else read_features(features),
         classes=tuple(classes),
         criteria=criteria or Criteria(),
-        data=open_samples(data, "data file", classes=classes or None, pattern=file_pattern)
-        if data
-        else None,
-        data_name=data.name if data else "",
+        data=labelled,
+        data_name=labelled.name if labelled else "",
         sensor=sensor,
     )
     outcome = quantise_with_cache(request, store, progress=progress)
     return Quantised(store.get(keys.blob(outcome.model_digest)), outcome.report)
+
+
+def quantise_to_file(
+    model: Path | UserFile, options: Options, target: Path, progress: Progress
+) -> tuple[QuantisationReport, Sequence[str]]:
+    """Quantise `model` by the checked `options`; return its report, and the limits that it breaks.
+
+    It is written to `target` only if it breaks none.
+
+    Raises:
+        TinymlaasError: see `quantise_file`; or `target` cannot be written.
+    """
+    check_output(target)
+    criteria = options.criteria()
+    named = options.classes
+    done = quantise_file(
+        model,
+        options.calibration,
+        options["activations"],
+        options["shapes"] or {},
+        progress,
+        options.signature,
+        options.features,
+        classes=() if named is None else classes_of(named, options.classes_encoding),
+        data=options.data,
+        criteria=criteria,
+        sensor=Sensor.of(options),
+        file_pattern=options.file_pattern,
+    )
+    found = check_quality_limits(done.report, criteria)
+    report = done.report if found.broken else write_quantised_model(done, target)
+    warnings = (*report.warnings, *found.doubts, *warn_of_chance(report.evaluation))
+    return report.model_copy(update={"warnings": warnings}), found.broken
 
 
 def check_quality_limits(report: QuantisationReport, criteria: Criteria) -> Findings:

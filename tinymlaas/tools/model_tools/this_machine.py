@@ -16,6 +16,7 @@ from tinymlaas.contract.progress import Progress, Silent
 from tinymlaas.contract.requests.options import Options
 from tinymlaas.models.model_limits import DEFAULT_LIMITS
 from tinymlaas.module.source_digest import service_digest
+from tinymlaas.samples.user_files.excerpts import UserFile
 from tinymlaas.scheduler.rules.fitting import CandidateEstimate
 from tinymlaas.settings import from_environment
 from tinymlaas.settings.sandbox import configure_sandbox
@@ -95,7 +96,7 @@ class LocalMachine:
         self._progress = progress or Silent()
         self._service = service_digest()
 
-    def inspect(self, model: Path, options: Options) -> Inspection:
+    def inspect(self, model: Path | UserFile, options: Options) -> Inspection:
         """Return a model's inputs, outputs and operators. The `options` must be validated.
 
         Raises:
@@ -103,7 +104,7 @@ class LocalMachine:
             Rejection: the model is not accepted; see `models.summary.inspect`.
         """
         return self.inspect_content(
-            read_model(model, DEFAULT_LIMITS.file_bytes), model.name, options
+            read_model(model, DEFAULT_LIMITS.file_bytes), model.name or "model", options
         )
 
     def inspect_content(
@@ -116,7 +117,7 @@ class LocalMachine:
         return inspect_cached(source, shapes, *stages, signature=options.signature, stream=stream)
 
     def estimate_sizes(
-        self, model: Path, options: Options, groups: Sequence[Sequence[DeviceProfile]]
+        self, model: Path | UserFile, options: Options, groups: Sequence[Sequence[DeviceProfile]]
     ) -> list[list[CandidateEstimate]]:
         """Estimate each candidate's flash and RAM, for each group of boards with the same core.
 
@@ -130,7 +131,7 @@ class LocalMachine:
         described = [each.describe() for each in compilers]
         inspection = self.inspect(model, options)
         data = self._store.get(keys.blob(inspection.static_digest))
-        name = symbol_prefix(module_name(model.stem))
+        name = symbol_prefix(module_name(Path(model.name).stem))
         return Estimator(self._registry, options, inspection, data, name).estimate(
             described, groups
         )

@@ -19,12 +19,13 @@ from tinymlaas.contract.progress import PrefixedProgress, Progress
 from tinymlaas.contract.requests.options import Options
 from tinymlaas.contract.results.fit import BoardFit, Verdict
 from tinymlaas.module.archive import Archive, read_archive
+from tinymlaas.samples.user_files.excerpts import UserFile
 from tinymlaas.scheduler.rules.fitting import apply_time_limit, core_group_key
 from tinymlaas.tools.running.profiles import profile_of
 
 
 def add_times(
-    model: Path,
+    model: Path | UserFile,
     options: Options,
     boards: Sequence[BoardFit],
     profiles: Mapping[str, DeviceProfile],
@@ -50,7 +51,7 @@ def add_times(
 
 
 def _compile(
-    model: Path, options: Options, board: DeviceProfile, progress: Progress
+    model: Path | UserFile, options: Options, board: DeviceProfile, progress: Progress
 ) -> tuple[Archive, float, float] | None:
     """Compile the model for `board`, preferring the native compiler because it is quick.
 

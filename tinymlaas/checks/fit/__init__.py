@@ -1,0 +1,1 @@
+"""Finds the boards that can run a model."""

@@ -1,0 +1,101 @@
+"""Estimates a model's size on every known board, and verifies it on the smallest."""
+
+from __future__ import annotations
+
+import tempfile
+from pathlib import Path
+
+from tinymlaas.contract.device import DeviceProfile
+from tinymlaas.contract.errors import Rejection, TinymlaasError
+from tinymlaas.contract.progress import PrefixedProgress, Progress
+from tinymlaas.contract.requests.options import Options
+from tinymlaas.contract.results.fit import BoardFit, FitReport, Verdict
+from tinymlaas.contract.results.report import CompileResult, ResultStatus
+from tinymlaas.samples.user_files.excerpts import UserFile
+from tinymlaas.scheduler.rules.fitting import (
+    apply_clock_requirement,
+    core_group_key,
+    sort_board_fits,
+    update_fit_from_result,
+)
+from tinymlaas.scheduler.rules.fitting import fit as judged
+from tinymlaas.targets import catalog
+from tinymlaas.targets.overrides import Overrides
+from tinymlaas.toolchain.cross_compilers import why_cannot_link
+from tinymlaas.tools.model_tools.this_machine import LocalMachine
+
+
+def find_board_fits(
+    machine: LocalMachine, model: Path | UserFile, options: Options, verify: int, progress: Progress
+) -> FitReport:
+    """Judge every board for `model`, and `verify` so many. The `options` must be `checked`.
+
+    Raises:
+        Rejection: the model is not accepted.
+    """
+    progress.stage("estimates", "asking the compilers for each core")
+    boards = sort_board_fits(_estimate_board_fits(machine, model, options))
+    progress.end("estimates", f"of {len(boards)} boards")
+    if options.max_time is not None:
+        from tinymlaas.checks.fit.times import add_times  # loads the whole client
+
+        profiles = _profiles_with_clock(boards, options["clock"])
+        boards = sort_board_fits(add_times(model, options, boards, profiles, progress))
+    boards = sort_board_fits(_verify_best_boards(model, options, boards, verify, progress))
+    return FitReport(model=model.name or "model", boards=tuple(boards))
+
+
+def _estimate_board_fits(
+    machine: LocalMachine, model: Path | UserFile, options: Options
+) -> list[BoardFit]:
+    """Estimate whether the model fits each known board. Compilers are asked once for each core."""
+    by_core: dict[str, list[DeviceProfile]] = {}
+    for profile in catalog.all_boards():
+        if not profile.memory or profile.accelerator or profile.capability_class().custom_core:
+            continue  # nothing is estimated for these
+        by_core.setdefault(core_group_key(profile), []).append(profile)
+    groups = [*by_core.values()]
+    return [
+        apply_clock_requirement(judged(profile, found), profile, options["clock"])
+        for group, found in zip(groups, machine.estimate_sizes(model, options, groups), strict=True)
+        for profile in group
+    ]
+
+
+def _verify_best_boards(
+    model: Path | UserFile, options: Options, boards: list[BoardFit], count: int, progress: Progress
+) -> list[BoardFit]:
+    """Replace the estimates of the first `count` promising boards by a real compile and run.
+
+    Boards for which this machine has no toolchain are skipped and not counted.
+    """
+    done = []
+    for board in boards:
+        if count == 0 or board.verdict is Verdict.NO:
+            done.append(board)
+            continue
+        unlinkable = why_cannot_link(board.core)
+        if unlinkable:
+            reasons = (*board.reasons, unlinkable)
+            done.append(board.model_copy(update={"reasons": reasons}))
+            continue
+        from tinymlaas.client.compilation import compile_here  # slow, and seldom needed
+
+        count -= 1
+        with tempfile.TemporaryDirectory() as folder:
+            try:
+                board_progress = PrefixedProgress(progress, board.board)
+                result = compile_here(
+                    model, board.board, Path(folder), options, board_progress
+                ).result
+            except TinymlaasError as error:  # keep the results of the other boards
+                is_rejected = isinstance(error, Rejection)
+                status = ResultStatus.REJECTED if is_rejected else ResultStatus.FAILED
+                result = CompileResult(status=status, reasons=error.reasons)
+        done.append(update_fit_from_result(board, result))
+    return done
+
+
+def _profiles_with_clock(boards: list[BoardFit], clock: int | None) -> dict[str, DeviceProfile]:
+    """Return each board's profile by name, with its clock set to `clock` Hz if that is given."""
+    return {board.board: catalog.get(board.board, Overrides(clock)) for board in boards}

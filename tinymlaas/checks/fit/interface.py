@@ -1,0 +1,60 @@
+"""`tinymlaas.fit` and `tinymlaas.boards`."""
+
+from __future__ import annotations
+
+from typing import Unpack
+
+from tinymlaas.checks.fit.estimates import find_board_fits
+from tinymlaas.client.keywords import Keywords
+from tinymlaas.client.orders import Source, load_job_model
+from tinymlaas.contract.device import DeviceProfile
+from tinymlaas.contract.progress import Progress
+from tinymlaas.contract.quantities import parse, parse_count
+from tinymlaas.contract.requests.options import FITTING
+from tinymlaas.contract.results.fit import FitReport
+from tinymlaas.reports.progress.automatic import open_progress
+from tinymlaas.settings.sandbox import require_job_runner
+from tinymlaas.system import sandbox_choice
+from tinymlaas.targets import catalog
+from tinymlaas.tools.model_tools.this_machine import LocalMachine
+from tinymlaas.tools.python_interface import python_interface, read_keywords, warn
+
+
+@python_interface
+@sandbox_choice.takes_choice
+def fit(
+    model: Source,
+    *,
+    verify: int = 0,
+    example: object = None,
+    progress: Progress | bool | None = None,
+    sandbox: bool | None = None,
+    **keywords: Unpack[Keywords],
+) -> FitReport:
+    """Estimate which boards can run `model`. Those that can come first, the smallest first.
+
+    Args:
+        model: As for `compile`, as are `example`, `progress` and `sandbox`.
+        verify: Compile for and run on so many of the smallest boards.
+        example: See `model`.
+        progress: See `model`.
+        sandbox: See `model`.
+        keywords: `compiler`, `shapes`, `options`, `signature`, `clock` and `max_time`.
+
+    Raises:
+        Rejection: the model or an argument is not acceptable.
+        Failure: something broke on this machine.
+    """
+    options = read_keywords(keywords, FITTING, "fit")
+    count = parse(lambda value: parse_count(value, 1 << 16), verify, "verify")
+    require_job_runner()
+    loaded = load_job_model(model, options, example)
+    with open_progress(progress) as shown:
+        return find_board_fits(LocalMachine(shown), loaded, options, count, shown)
+
+
+def boards() -> tuple[DeviceProfile, ...]:
+    """Return the boards that ``tinymlaas boards`` lists, including your own."""
+    own = catalog.load_user_boards()
+    warn((*own.remarks, *map(str, own.broken.values())), stacklevel=2)
+    return tuple(catalog.all_boards())

@@ -1,0 +1,63 @@
+"""`tinymlaas.quantize`: writes the integer form of a float model, on this machine."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import Any
+
+from tinymlaas.client.orders import Source, collect_samples_for, load_job_model
+from tinymlaas.contract.errors import Rejection, UsageError
+from tinymlaas.contract.progress import Progress
+from tinymlaas.contract.requests.options import QUANTISING, Samples
+from tinymlaas.contract.results.quantisation import QuantisationReport
+from tinymlaas.reports.progress.automatic import open_progress
+from tinymlaas.settings.sandbox import require_job_runner
+from tinymlaas.system import sandbox_choice
+from tinymlaas.tools.model_tools import quantisation
+from tinymlaas.tools.python_interface import python_interface, read_keywords, warn
+
+
+@python_interface
+@sandbox_choice.takes_choice
+def quantize(
+    model: Source,
+    calibration: Samples,
+    output: Path | str | None = None,
+    *,
+    example: object = None,
+    progress: Progress | bool | None = None,
+    sandbox: bool | None = None,
+    **keywords: Any,
+) -> QuantisationReport:
+    """Quantise a float model, and write it as a TFLite file; the report's `model` is its path.
+
+    Args:
+        model: As for `compile`, as are `example`, `progress` and `sandbox`.
+        calibration: The samples to quantise with, in any form that `compile` takes.
+        output: The file to write; by default ``NAME_int8.tflite`` in the current folder.
+        example: See `model`.
+        progress: See `model`.
+        sandbox: See `model`.
+        keywords: The other options of ``tinymlaas quantize``, such as `data` and `activations`.
+
+    Raises:
+        Rejection: an argument is not acceptable, or the result is measurably worse than the model.
+        Failure: something broke on this machine.
+    """
+    keywords["calibration"] = calibration
+    options = read_keywords(
+        keywords, (*QUANTISING, "calibration", "activations", "groups"), "quantize"
+    )
+    if options.calibration is None:
+        raise UsageError("quantising needs samples: give --calibration")
+    require_job_runner()
+    options, cuts = collect_samples_for(model, options, example)
+    loaded = load_job_model(model, options, example)
+    name = Path(loaded.name or "model")
+    target = Path(output or quantisation.default_output_path(name, options["activations"]))
+    with open_progress(progress) as shown:
+        report, broken = quantisation.quantise_to_file(loaded, options, target, shown)
+    if broken:
+        raise Rejection(*broken)
+    warn((*cuts, *report.warnings), stacklevel=4)
+    return report
