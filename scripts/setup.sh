@@ -4,7 +4,7 @@
 #   scripts/setup.sh laptop                     only what compiling for a Cortex-M board takes
 #   scripts/setup.sh quick                      the same, and what the linters and unit tests take
 #   scripts/setup.sh motion                     only what examples/motion takes
-#   scripts/setup.sh torch                      all, and PyTorch, which only slow tests need
+#   scripts/setup.sh torch                      all, PyTorch and MLflow, which only slow tests need
 #   PYTHON=python3.12 scripts/setup.sh          choose the interpreter
 #   SKIP_SYSTEM_PACKAGES=1 scripts/setup.sh     the toolchains and QEMU are there by other means
 set -euo pipefail
@@ -142,9 +142,9 @@ install_python_packages() {
 # pip and not uv, which would overlook a CPU build among the wheels that pip is configured to find.
 install_torch() {
   grep -qx "$(fingerprint) torch" $STAMP && return
-  say "installing PyTorch"
+  say "installing PyTorch and MLflow"
   PIP_DISABLE_PIP_VERSION_CHECK=1 PIP_NO_INPUT=1 $VENV/bin/python -m pip install --quiet \
-    --constraint constraints.txt torch onnxscript >&2 ||
+    --constraint constraints.txt torch onnxscript mlflow-skinny >&2 ||
     die "pip could not install PyTorch; see its message above"
   echo "$(fingerprint) torch" >>$STAMP
 }

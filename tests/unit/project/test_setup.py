@@ -148,7 +148,7 @@ def test_pytorch_is_installed_only_when_asked_for_and_only_once(machine: Machine
     assert not [call for call in machine.calls("python") if "torch" in call]
     assert machine.run("setup.sh", "torch").returncode == 0
     (install,) = [call for call in machine.calls("python") if " pip install " in call]
-    assert install.endswith("--constraint constraints.txt torch onnxscript")
+    assert install.endswith("--constraint constraints.txt torch onnxscript mlflow-skinny")
     assert machine.run("setup.sh", "torch").stderr == ""
     assert "scripts/setup.sh torch" in (ROOT / "Makefile").read_text().partition("test-all: ")[2]
 
