@@ -109,11 +109,11 @@ def make_compress_task(order: CompileOrder, asked: Compressing | None = None) ->
 def _data_for_quantiser(order: CompileOrder) -> ModelFile | None:
     """Return the order's `data`, if the quantised model can be evaluated on it.
 
-    Samples that continue each other can only be played through a module. With a limit on the loss,
-    the module's own loss is measured on them.
+    A ``--sequence`` without a stream can only be played through a module. With a limit on the loss,
+    the module's own loss is measured on the data.
     """
-    played = order.streaming is not None or order.sequence
-    if order.data is None or played or order.race.limits.loss is not None:
+    needs_module = order.sequence and order.streaming is None
+    if order.data is None or needs_module or order.race.limits.loss is not None:
         return None
     return generic_file(order.data, "data")
 

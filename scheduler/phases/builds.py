@@ -275,7 +275,8 @@ def _apply_sample_results(plan: Plan, work: JudgeTask, end: TaskEnd) -> None:
             place.record(
                 report.model_copy(update=failed if lacking else {"accuracy": end.accuracy})
             )
-    if plan.model.quantisation is not None and not plan.model.quantisation.evaluated_on_data:
+    quantisation = plan.model.quantisation
+    if quantisation is not None and (plan.order.streaming or not quantisation.evaluated_on_data):
         _compare_with_float(plan)
     for row in plan.table:
         row.report = row.report and check_own_arithmetic(row.report, plan.order.race.limits)
@@ -284,8 +285,8 @@ def _apply_sample_results(plan: Plan, work: JudgeTask, end: TaskEnd) -> None:
 def _compare_with_float(plan: Plan) -> None:
     """Rate each quantised module against the float module, by their results on the user's data.
 
-    This is for data that only a built module can run on. In a streaming model, errors accumulate in
-    the state, which the quantiser's single samples do not show.
+    This is for data that only a built module can run on, or of which the quantiser may have played
+    only a part.
     """
     plain = (row.evaluation for row in plan.table if row.quantisation is None)
     if (original := next(filter(None, plain), None)) is None:

@@ -30,7 +30,7 @@ from tinymlaas.compression.float_layers import choose_float_layers
 from tinymlaas.compression.hints import build_hint_terms
 from tinymlaas.compression.labelled_pool import KnownSamples, LabelledPool, label_pool
 from tinymlaas.compression.network import Inputs, Network
-from tinymlaas.compression.own_state import run_with_own_state
+from tinymlaas.compression.own_state import play_with_own_state
 from tinymlaas.compression.planning import Plan, Planner, Widths, estimate_weight_bytes
 from tinymlaas.compression.ranking import rank_channels
 from tinymlaas.compression.request import CompressedVariant, Request, Watcher
@@ -52,6 +52,7 @@ from tinymlaas.models.reference import TfliteReference
 from tinymlaas.models.summary import summarise
 from tinymlaas.quantise import deviation
 from tinymlaas.quantise.integer_model import run_integer_model
+from tinymlaas.quantise.playback import estimate_call_work
 
 # Work, as `running.macs_per_sample` counts it, for one pass over samples or for a whole training.
 _QUICK_PASS_WORK, _PROBE_WORK, _FIT_WORK, _TRAINING_WORK = 1e9, 3e9, 1e10, 2.8e12
@@ -513,15 +514,19 @@ class Compressor:
         """Return what the int8 TFLite `model` loses on the held-out samples, in an interpreter."""
         self._watcher.report_stage("measuring the loss")
         checking, summary = self._task.checking, summarise(model, ModelFormat.TFLITE)
+        play: deviation.Play
         if (inspection := self._request.module) is not None:
             module = inspection.with_features(self._request.features).summary
-            got, self.judge = run_with_own_state(model, module, self._request, self._task)
-            return judging.measure_loss(checking, got, self._request.criteria.limits)
-        samples = list_samples(self._task.checked, checking.indices.tolist())
-        if len(samples) * running.macs_per_sample(self.base) <= _EXACT_EVALUATION_WORK:
-            got, self.judge, _ = run_integer_model(model, summary, samples)
+            play = partial(play_with_own_state, module, self._request, self._task)
+            work = (int(checking.indices.max()) + 1) * estimate_call_work(module)
+        else:
+            samples = list_samples(self._task.checked, checking.indices.tolist())
+            play = partial(deviation.run_each, samples)
+            work = len(samples) * running.macs_per_sample(self.base)
+        if work <= _EXACT_EVALUATION_WORK:
+            got, self.judge, _ = run_integer_model(model, summary, play)
         else:
             runner = TfliteReference(model, fast=True)
-            got = deviation.run_quantised(runner, samples, summary.inputs, summary.outputs)
+            got = play(deviation.with_real_values(runner.run, summary.inputs, summary.outputs))
             self.judge = runner.name
         return judging.measure_loss(checking, got, self._request.criteria.limits)

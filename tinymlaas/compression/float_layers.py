@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from dataclasses import replace
+from functools import partial
 
 import numpy as np
 
@@ -26,6 +27,7 @@ from tinymlaas.evaluate.meanings import Context
 from tinymlaas.graph import float_run
 from tinymlaas.graph.operators import traits
 from tinymlaas.quantise import mixed_precision
+from tinymlaas.quantise.deviation import run_each
 from tinymlaas.quantise.evaluator import Evaluator
 
 _WORK, _MIN_SAMPLES, _MAX_SAMPLES = 1e9, 32, 512  # see `running.sample_budget`
@@ -55,7 +57,8 @@ def choose_float_layers(
 
     def measure(floats: frozenset[int]) -> Loss:
         mixed = writer.build_graph(replace(network, floats=floats), ranges)
-        return judging.measure_loss(checking, mixed_precision.run_on_real_values(mixed, samples))
+        got = mixed_precision.run_on_real_values(mixed, partial(run_each, samples))
+        return judging.measure_loss(checking, got)
 
     try:
         chosen, loss = frozenset[int](), measure(frozenset())

@@ -193,6 +193,16 @@ class Code(Enum):
         "the model may be damaged: {change}, which is too much, though chance may explain it; give "
         "samples of more recordings to be sure"
     )
+    TOO_SHORT_FOR_DRIFT = (
+        "the recording is too short to show drift: after half of its {calls:,} calls the model "
+        "still remembers how it began, so the error may go on growing; give a recording that is as "
+        "long as the device runs between resets"
+    )
+    RECORDING_SHORTENED = "{name}: the loss was measured on {played:,} of its {calls:,} calls"
+    STATE_NOT_FED_BACK = (
+        "the loss is that of single calls, but {pairs} looks like state, in which errors add up: "
+        "compile the float model with --state and --calibration to measure that"
+    )
     THRESHOLD_NOT_TESTED = (
         "cannot tell whether the limit on false alarms holds, as the threshold was set on the same "
         "samples: give other normal ones with --data"

@@ -285,6 +285,8 @@ def _check_losses(
         for each in evaluation.all_metrics
         if _exceeds(each.loss, allowed(each), each.samples)
         or _exceeds(each.noise, noise, each.samples)
+        # Drift is one long error, so its interval stays wide however long the recording is.
+        or (evaluation.with_state and each.noise is not None and each.noise.value > noise)
     ]
     broken.sort(key=_certain_loss, reverse=True)
     return Findings(

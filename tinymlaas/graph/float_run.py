@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Sequence
-from contextlib import suppress
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from contextlib import contextmanager, suppress
 
 import numpy as np
 
@@ -26,6 +26,19 @@ def run_samples(
 ) -> Iterator[list[Array]]:
     """Yield the outputs of `graph` for each sample, which holds one array for each input.
 
+    Raises:
+        UnsupportedModel: see `open_graph`.
+    """
+    with open_graph(graph, fast=fast) as run:
+        yield from map(run, samples)
+
+
+@contextmanager
+def open_graph(
+    graph: Graph, *, fast: bool = False
+) -> Iterator[Callable[[Sequence[Array]], list[Array]]]:
+    """Load `graph` into LiteRT, and provide a function that runs it on one sample.
+
     With `fast`, XNNPACK computes what it can: about three times as fast, with other rounding.
 
     Raises:
@@ -38,11 +51,14 @@ def run_samples(
         interpreter = interpreter or litert.open_interpreter(data, litert.FAST_KERNELS)
         inputs = [each["index"] for each in interpreter.get_input_details()]
         outputs = [each["index"] for each in interpreter.get_output_details()]
-        for sample in samples:
+
+        def run(sample: Sequence[Array]) -> list[Array]:
             for index, value in zip(inputs, sample, strict=True):
                 interpreter.set_tensor(index, value)
             interpreter.invoke()
-            yield [np.asarray(interpreter.get_tensor(index)) for index in outputs]
+            return [np.asarray(interpreter.get_tensor(index)) for index in outputs]
+
+        yield run
     except (RuntimeError, ValueError) as error:
         raise UnsupportedModel(
             "the model cannot be quantised, because LiteRT cannot run it: "

@@ -16,6 +16,9 @@ Pairs = tuple[tuple[int, int], ...]
 STARTED = "tinymlaas_started"
 """A declared state that is 0 only in the first call, for a model whose state begins otherwise."""
 
+ONNX_ORDER_MARK = " (inputs and outputs in the order of ONNX)"
+"""In the description of a TFLite file, which must then get the pairs of its ONNX original."""
+
 _DECLARED_INPUT, _DECLARED_OUTPUT = "tinymlaas_state.", "tinymlaas_next_state."
 _LISTED, _MAX_NAME_CHARS = 6, 40
 _BY_HAND = "name each as --state INPUT=OUTPUT"
@@ -44,6 +47,13 @@ def declare_state(name: str) -> tuple[str, str]:
 def may_declare_state(model: bytes) -> bool:
     """Return whether a model's file, also one of Keras, seems to declare state; parses nothing."""
     return _DECLARED_INPUT.encode() in model or b'"stateful": true' in model
+
+
+def as_original_format(summary: ModelSummary, model: bytes) -> ModelSummary:
+    """Return the `summary` by which to pair the state of `model`; see `ONNX_ORDER_MARK`."""
+    if ONNX_ORDER_MARK.encode() not in model:
+        return summary
+    return summary.model_copy(update={"format": ModelFormat.ONNX})
 
 
 def find_declared_pairs(inputs: Sequence[TensorSpec], outputs: Sequence[TensorSpec]) -> Pairs:

@@ -7,9 +7,8 @@ from dataclasses import dataclass, replace
 
 from tinymlaas.contract.front_ends.features import GivenFeatures
 from tinymlaas.contract.front_ends.sensor import Sensor
-from tinymlaas.contract.front_ends.stream import StreamRequest
+from tinymlaas.contract.front_ends.stream import Stream, StreamRequest
 from tinymlaas.contract.models.evaluation import Meaning
-from tinymlaas.contract.models.model import ModelSummary
 from tinymlaas.contract.module.input_columns import InputColumn
 from tinymlaas.contract.tensors import TensorSpec
 from tinymlaas.evaluate.classes import predicted_classes
@@ -19,12 +18,14 @@ from tinymlaas.evaluate.truth import take_truth
 from tinymlaas.models.arrays import Array
 from tinymlaas.quantise.deviation import Outputs
 from tinymlaas.quantise.glitches import find_outlier_samples
-from tinymlaas.samples.readers import LoadResult, ModelTensors, Samples, accuracy
+from tinymlaas.quantise.playback import Playback
+from tinymlaas.samples.readers import LoadResult, ModelTensors, Samples
 from tinymlaas.samples.readers.feature_samples import load_as_features
 from tinymlaas.samples.readers.file_formats import open_arrays
 from tinymlaas.samples.readers.groups import take_groups
+from tinymlaas.samples.readers.loading import MAX_OUT_BYTES
 from tinymlaas.samples.readers.naming import has_array
-from tinymlaas.samples.readers.network_inputs import Run, collect_inputs
+from tinymlaas.samples.readers.network_inputs import Run
 from tinymlaas.samples.readers.subsampling import stratified_rows
 from tinymlaas.samples.user_files.excerpts import Excerpt, ExcerptReader
 
@@ -48,24 +49,6 @@ class CalibrationSet:
     def labels(self) -> Array | None:
         """The class label of each calibration sample, or None if they are unlabelled."""
         return self.samples.labels
-
-    def accuracy(
-        self,
-        outputs: Sequence[Sequence[Array]],
-        specs: Sequence[TensorSpec],
-        *,
-        logit: bool = False,
-    ) -> float | None:
-        """Return the accuracy of a model's real `outputs` against the calibration samples' labels.
-
-        `specs` describe the float model's outputs.
-        """
-        return accuracy(
-            self.samples.labelled_outputs(outputs),
-            self.labels,
-            specs[self.samples.output],
-            logit=logit,
-        )
 
     def without_glitches(
         self, outputs: Outputs, names: Sequence[str]
@@ -140,46 +123,24 @@ def load_calibration(
     )
 
 
-def from_recording(
-    file: Excerpt,
-    name: str,
-    module: ModelSummary,
-    classes: Sequence[str],
-    run: Run,
-    sensor: Sensor | None = None,
-) -> CalibrationSet | None:
-    """Collect calibration samples for a stateful model by running it through a recording.
-
-    Each sample includes the state that `run` computed. Returns None if the module keeps no state,
-    or if the file has arrays of its own for all of it.
-
-    Raises:
-        UsageError: the file does not go with the module's inputs.
-    """
-    if (stream := module.stream) is None or not stream.state:
-        return None
-    states = [stream.inputs[given] for given, _ in stream.state]
+def has_state_arrays(file: Excerpt, name: str, stream: Stream) -> bool:
+    """Return whether a file has an array for each state, so that it is no plain recording."""
     names = open_arrays(ExcerptReader(file), name, 1).names
-    if all(has_array(names, spec) for spec in states):
-        return None
-    played = collect_inputs(file, name, module, classes, run, sensor, every_call=True)
-    found, count = played.loaded, len(played.calls)
-    rows = stratified_rows(count, MAX_SAMPLES, found.labels)
+    return all(has_array(names, stream.inputs[given]) for given, _ in stream.state)
+
+
+def from_recording(playback: Playback, name: str, run: Run) -> CalibrationSet:
+    """Return calibration samples from all over a recording, with the state that `run` computes."""
+    inputs = playback.stream.inputs
+    fitting = max(MAX_OUT_BYTES // sum(spec.nbytes for spec in inputs), 1)
+    rows = stratified_rows(len(playback.calls), min(MAX_SAMPLES, fitting), playback.judged.labels)
+    samples = playback.select(rows).collect_inputs(run)
     remark = (
         f"{name}: was played as one recording with the model's state fed back, and {len(rows):,} "
-        "of its calls were used"
+        "of its calls set the scales"
     )
-    picked = replace(
-        found,
-        inputs=[values[rows] for values in found.inputs],
-        labels=None if found.labels is None else found.labels[rows],
-        truth=take_truth(found.truth, rows),
-        groups=take_groups(found.groups, rows),
-        remarks=[*found.remarks, remark],
-        places=played.calls[rows],
-        overlap=max(played.overlap * len(rows) / count, 1.0),
-    )
-    return _to_calibration(picked, stream.inputs)
+    warnings = (*samples.remarks, remark, *_warnings(samples, inputs))
+    return CalibrationSet(samples, warnings, tuple(playback.calls[rows].tolist()))
 
 
 def _to_calibration(found: LoadResult, inputs: Sequence[TensorSpec]) -> CalibrationSet:

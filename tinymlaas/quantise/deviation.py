@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from math import log10
 
 import numpy as np
@@ -13,9 +13,27 @@ from tinymlaas.models.arrays import Array
 from tinymlaas.models.numerics import value_range
 from tinymlaas.models.quantising import quantised, to_real_values
 from tinymlaas.models.reference import Reference
+from tinymlaas.samples.readers.network_inputs import Run
 
 Outputs = list[list[Array]]
 """A list for each sample, with an array for each output."""
+Play = Callable[[Run], Outputs]
+"""Runs a model on some samples or on a recording, and returns its outputs."""
+
+
+def with_real_values(run: Run, inputs: Sequence[TensorSpec], outputs: Sequence[TensorSpec]) -> Run:
+    """Wrap the `run` of a quantised model, so that it takes and returns real numbers."""
+
+    def run_real(sample: Sequence[Array]) -> list[Array]:
+        answer = run([quantised(x, spec) for x, spec in zip(sample, inputs, strict=True)])
+        return [to_real_values(y, spec) for y, spec in zip(answer, outputs, strict=True)]
+
+    return run_real
+
+
+def run_each(samples: Sequence[Sequence[Array]], run: Run) -> Outputs:
+    """Return the outputs of a model for `samples` that do not depend on each other."""
+    return [list(run(sample)) for sample in samples]
 
 
 def run_quantised(
@@ -25,12 +43,7 @@ def run_quantised(
     outputs: Sequence[TensorSpec],
 ) -> Outputs:
     """Return the real-valued outputs of a quantised model on real-valued samples."""
-    results = []
-    for sample in samples:
-        given = [quantised(v, spec) for v, spec in zip(sample, inputs, strict=True)]
-        answer = reference.run(given)
-        results.append([to_real_values(v, spec) for v, spec in zip(answer, outputs, strict=True)])
-    return results
+    return run_each(samples, with_real_values(reference.run, inputs, outputs))
 
 
 def output_errors(

@@ -30,16 +30,20 @@ from tinymlaas.evaluate.tasks import TASKS
 from tinymlaas.evaluate.truth import take_truth
 from tinymlaas.models.arrays import Array
 from tinymlaas.models.quantising import quantised, to_real_values
+from tinymlaas.quantise.deviation import run_each
+from tinymlaas.quantise.playback import Playback
 from tinymlaas.quantise.source_model import FloatModel, ModelInterface
 from tinymlaas.samples.readers import ModelTensors, Samples
 from tinymlaas.samples.readers.feature_samples import load_as_features
 from tinymlaas.samples.readers.groups import take_groups
 from tinymlaas.samples.readers.loading import MAX_OUT_BYTES
+from tinymlaas.samples.readers.network_inputs import Run
 from tinymlaas.samples.user_files.excerpts import Excerpt, ExcerptReader
 
 MAX_SAMPLES = 100_000
 """With so many, the interval of an accuracy is narrower than a third of a point."""
 _MAX_OUTPUT_VALUES = 1 << 23  # of all samples' outputs; the metrics make several copies in float64
+_MAX_PLAYED_WORK = 1e10  # see `Playback.work`
 _MIN_SAMPLES = 16
 _MIN_LIKELY_LOST = 2  # samples
 
@@ -52,6 +56,7 @@ class Evaluator:
     """Evaluates a quantised model's outputs against the float model's on the same `samples`.
 
     `taken` selects the `samples` among those given, since large outputs do not all fit in memory.
+    For a model with state they are calls of a `playback`, and the state is no output.
     """
 
     samples: Sequence[Sequence[Array]]
@@ -60,6 +65,7 @@ class Evaluator:
     context: Context
     meanings: tuple[OutputMeaning, ...]
     criteria: Criteria
+    playback: Playback | None = None
 
     @staticmethod
     def from_float_model(
@@ -71,12 +77,42 @@ class Evaluator:
         Raises:
             UsageError: a meaning in `criteria` does not suit the model's outputs.
         """
-        boundary = model.boundary
-        size = max(sum(spec.size for spec in boundary.outputs), 1)
-        step = -(-len(given.samples) // max(_MAX_OUTPUT_VALUES // size, _MIN_SAMPLES))
+        step = _choose_step(len(given.samples), model.boundary.outputs)
+        taken = slice(None, None, step)
+        results = run_each(given.samples[taken], model.run) if expected is None else expected[taken]
+        return Evaluator._from_outputs(model.boundary, given, step, results, criteria)
+
+    @staticmethod
+    def from_playback(model: FloatModel, playback: Playback, criteria: Criteria) -> Evaluator:
+        """Build an evaluator by playing a recording, or a part of a long one, to the float `model`.
+
+        Raises:
+            UsageError: a meaning in `criteria` does not suit the model's outputs.
+        """
+        stream = playback.stream
+        whole = model.boundary
+        boundary = replace(
+            whole,
+            inputs=tuple(map(stream.module_input, stream.given)),
+            outputs=tuple(whole.outputs[at] for at in stream.shown),
+        )
+        states = {whole.outputs[computed].name for _, computed in stream.state}
+        meanings = {name: each for name, each in criteria.meanings.items() if name not in states}
+        criteria = criteria.model_copy(update={"meanings": meanings})
+        playback, rows = playback.shorten(min(_MAX_PLAYED_WORK, MAX_SAMPLES * playback.work))
+        step = _choose_step(len(rows), boundary.outputs)
+        playback = playback.select(np.arange(0, len(rows), step))
+        results = playback.play(model.run)
+        evaluator = Evaluator._from_outputs(boundary, playback.judged, 1, results, criteria)
+        return replace(evaluator, playback=playback)
+
+    @staticmethod
+    def _from_outputs(
+        boundary: ModelInterface, given: Samples, step: int, results: Outputs, criteria: Criteria
+    ) -> Evaluator:
+        """Build an evaluator from the float model's `results` for every `step`th sample."""
         taken = slice(None, None, step)
         samples = given.samples[taken]
-        results = [model.run(each) for each in samples] if expected is None else expected[taken]
         original = [np.stack(output) for output in zip(*results, strict=True)]
         may_reconstruct = any(spec.size == boundary.inputs[0].size for spec in boundary.outputs)
         context = Context(
@@ -95,13 +131,18 @@ class Evaluator:
         context = with_estimated_overlap(context, samples)
         return Evaluator(samples, taken, original, context, meanings, criteria)
 
+    def play(self, run: Run) -> list[list[Array]]:
+        """Return the outputs of a model on `samples`, with its own state fed back if it has any."""
+        return run_each(self.samples, run) if self.playback is None else self.playback.play(run)
+
     def __call__(self, outputs: Outputs) -> Evaluation:
         """Return the evaluation of a model with these real-valued `outputs` on `samples`."""
         arrays = [
             np.array(output, want.dtype)
             for output, want in zip(zip(*outputs, strict=True), self.original, strict=True)
         ]
-        return evaluate(self.original, arrays, self.context, self.criteria.limits, self.meanings)
+        found = evaluate(self.original, arrays, self.context, self.criteria.limits, self.meanings)
+        return found.model_copy(update={"with_state": self.playback is not None})
 
     def with_threshold_of(self, calibration: Evaluator) -> Evaluator:
         """Return this evaluator with the anomaly threshold that the `calibration` samples set."""
@@ -124,6 +165,12 @@ class Evaluator:
                 ):
                     return loss.value
         return None
+
+
+def _choose_step(count: int, outputs: Sequence[TensorSpec]) -> int:
+    """Return n, so that the `outputs` of every nth of `count` samples fit in memory."""
+    size = max(sum(spec.size for spec in outputs), 1)
+    return -(-count // max(_MAX_OUTPUT_VALUES // size, _MIN_SAMPLES))
 
 
 def load_data(
@@ -169,12 +216,16 @@ def damage_warnings(
     if not (broken := limits.check_default_limits(evaluation).broken):
         return
 
+    playback = evaluator.playback
+
     def harms(change: Callable[[Array, TensorSpec], Array]) -> bool:
-        changed = (
-            [np.asarray(change(x, spec), x.dtype) for x, spec in zip(sample, inputs, strict=True)]
-            for sample in evaluator.samples
-        )
-        return bool(limits.check_default_limits(evaluator(list(map(model.run, changed)))).broken)
+        def run(sample: Sequence[Array]) -> list[Array]:
+            changed = list(sample)
+            for at in playback.stream.given if playback else range(len(inputs)):
+                changed[at] = np.asarray(change(sample[at], inputs[at]), sample[at].dtype)
+            return model.run(changed)
+
+        return bool(limits.check_default_limits(evaluator(evaluator.play(run))).broken)
 
     step = "Calibrate with more typical samples and no outliers"
     if other_scale:
@@ -189,6 +240,8 @@ def damage_warnings(
             "The cause is the rounding of the inputs, as all values of an input share one scale: "
             "standardise them before they reach the model"
         )
+    elif playback is not None:
+        step = "Rounding errors add up in its state: keep that in float with --int8-weights"
     elif only_on_data:
         step = (
             "The calibration lacks kinds of samples that --data has: add some, including rare "

@@ -93,6 +93,19 @@ def prepare_and_calibrate(
     return graph, ranges
 
 
+def share_state_ranges(
+    graph: Graph, ranges: float_run.Ranges, pairs: Sequence[tuple[int, int]]
+) -> float_run.Ranges:
+    """Give the input and the output of each state one range, so that no call rounds it twice."""
+    shared = dict(ranges)
+    for given, computed in pairs:
+        ends = (graph.inputs[given], graph.outputs[computed])
+        if all(x in ranges for x in ends):
+            lows, highs = zip(*(ranges[x] for x in ends), strict=True)
+            shared |= dict.fromkeys(ends, (min(lows), max(highs)))
+    return shared
+
+
 def simplify(graph: Graph, activations: Activations) -> Graph:
     """Fold constants, fuse operators, and replace those that have no integer kernel."""
     for operator in graph.operators:
@@ -152,10 +165,9 @@ def _narrow_argmax_outputs(graph: Graph) -> None:
 
 
 def run_integer_model(
-    data: bytes, summary: ModelSummary, samples: Samples
+    data: bytes, summary: ModelSummary, play: deviation.Play
 ) -> tuple[deviation.Outputs, str, tuple[str, ...]]:
-    """Run a quantised model on `samples`; return its real outputs, the interpreter's name, and
-    notes.
+    """Have `play` run a quantised model; return its real outputs, the interpreter, and notes.
 
     Raises:
         UnsupportedModel: neither the exact reference nor LiteRT runs it.
@@ -163,9 +175,9 @@ def run_integer_model(
     ends = summary.inputs, summary.outputs
     try:
         exact = open_exact_reference(data)
-        return deviation.run_quantised(exact, samples, *ends), exact.name, ()
+        return play(deviation.with_real_values(exact.run, *ends)), exact.name, ()
     except UnsupportedModel as error:
         doubt = ", and may not compile" if tflm_host.available() else ""
         remarks = (f"the result was run by LiteRT{doubt}: {str(error)[:200]}",)
     reference = open_reference(data, ModelFormat.TFLITE)
-    return deviation.run_quantised(reference, samples, *ends), reference.name, remarks
+    return play(deviation.with_real_values(reference.run, *ends)), reference.name, remarks

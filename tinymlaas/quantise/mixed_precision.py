@@ -24,7 +24,7 @@ from tinymlaas.graph import FLOAT, Graph, Operator, Tensor, float_run
 from tinymlaas.graph.float_run import Ranges
 from tinymlaas.graph.loops import LOOP
 from tinymlaas.graph.operators import WEIGHTED, traits
-from tinymlaas.models.quantising import quantised, to_real_values
+from tinymlaas.quantise.deviation import Play, with_real_values
 from tinymlaas.quantise.evaluator import Evaluator, Outputs
 from tinymlaas.quantise.mixed_graph import Types, build_graph
 from tinymlaas.quantise.scales import reroll_with_ranges
@@ -198,15 +198,14 @@ def _weigh_damage(metric: Metric) -> float:
 
 def _evaluate(graph: Graph, evaluator: Evaluator) -> Evaluation:
     """Run `graph` in LiteRT, whose kernels are much faster than TFLM's, and evaluate it."""
-    return evaluator(run_on_real_values(graph, evaluator.samples))
+    return evaluator(run_on_real_values(graph, evaluator.play))
 
 
-def run_on_real_values(graph: Graph, samples: Outputs) -> Outputs:
-    """Run a graph of any number types in LiteRT, with `samples` and results in real numbers."""
+def run_on_real_values(graph: Graph, play: Play) -> Outputs:
+    """Have `play` run a graph of any number types in LiteRT, on and to real numbers."""
     inputs, outputs = (list(map(_tensor_spec, ends)) for ends in (graph.inputs, graph.outputs))
-    given = (list(map(quantised, sample, inputs)) for sample in samples)
-    results = float_run.run_samples(graph, given)
-    return [list(map(to_real_values, each, outputs)) for each in results]
+    with float_run.open_graph(graph) as run:
+        return play(with_real_values(run, inputs, outputs))
 
 
 def _tensor_spec(x: Tensor) -> TensorSpec:
@@ -219,9 +218,13 @@ def _subsample_if_slow(evaluator: Evaluator, work: int) -> Evaluator:
     run.
     """
     context, most = evaluator.context, max(int(_MACS_PER_RUN / max(work, 1)), _MIN_SAMPLES)
-    rows = stratified_rows(len(evaluator.samples), most, context.labels)
+    if (playback := evaluator.playback) is None:
+        rows = stratified_rows(len(evaluator.samples), most, context.labels)
+    else:
+        playback, rows = playback.shorten(_MACS_PER_RUN)
     return replace(
         evaluator,
+        playback=playback,
         samples=[evaluator.samples[at] for at in rows],
         original=[np.asarray(each[rows]) for each in evaluator.original],
         context=context.select_samples(rows),

@@ -115,23 +115,21 @@ def check_samples(
                     found.truth.values if found.truth else found.labels, name, found.unlabelled
                 )
             return
-        try:
-            load_calibration(
-                file,
-                name,
-                boundary.inputs,
-                *boundary.outputs,
-                classes=classes,
-                features=given.features,
-                stream=given.stream,
-                sensor=given.sensor,
-                columns=boundary.columns,
-            )
-        except UsageError:
-            if not playable or len(boundary.inputs) < 2:
-                raise
-            # It may be a recording without the model's state. The quantiser plays all of it.
+        if playable and len(boundary.inputs) > 1:
+            # The model may have state, and then the quantiser plays the whole file.
             file.read_at_offsets([0], file.size)
+            return
+        load_calibration(
+            file,
+            name,
+            boundary.inputs,
+            *boundary.outputs,
+            classes=classes,
+            features=given.features,
+            stream=given.stream,
+            sensor=given.sensor,
+            columns=boundary.columns,
+        )
 
     return SampleCheckResult(try_read(excerpt, read))
 

@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass, replace
+from functools import partial
 from typing import NamedTuple
 
 from tinymlaas.contract.codes import Code
@@ -15,9 +16,9 @@ from tinymlaas.evaluate import limits
 from tinymlaas.graph import Graph
 from tinymlaas.graph.float_run import Ranges
 from tinymlaas.models.summary import summarise
-from tinymlaas.quantise.deviation import Outputs
+from tinymlaas.quantise.deviation import Outputs, Play
 from tinymlaas.quantise.evaluator import Evaluator
-from tinymlaas.quantise.integer_model import Samples, run_integer_model, write_quantised_tflite
+from tinymlaas.quantise.integer_model import run_integer_model, write_quantised_tflite
 from tinymlaas.quantise.mixed_precision import apply_precisions, search_mixed_precision
 from tinymlaas.quantise.scales import quantise_graph
 from tinymlaas.quantise.source_model import FloatModel
@@ -29,9 +30,12 @@ _CLEARLY_LESS = 0.5  # of a doubtful loss; mixed precision that keeps more is no
 
 
 class Judges(NamedTuple):
-    """The calibration `samples`, and the evaluators for them and for those of ``--data``."""
+    """The evaluators for the `calibration` samples and for those of ``--data``.
 
-    samples: Samples
+    `play` runs a model on all calibration samples, of which their evaluator may take only some.
+    """
+
+    play: Play
     calibration: Evaluator
     data: Evaluator | None
 
@@ -44,7 +48,6 @@ class EvaluatedModel:
     `only_on_data` says that better calibration samples would probably avoid the damage.
     """
 
-    graph: Graph
     model: bytes
     summary: ModelSummary
     outputs: Outputs
@@ -56,6 +59,7 @@ class EvaluatedModel:
     only_on_data: bool
     suspicion: str | None
     layers: tuple[LayerPrecision, ...] | None = None
+    graph: Graph | None = None
 
     @property
     def is_healthy(self) -> bool:
@@ -104,21 +108,35 @@ def quantise_and_repair(
 
 
 def _evaluate(source: FloatModel, graph: Graph, judges: Judges) -> EvaluatedModel:
-    """Run a quantised graph, and evaluate whether it is much worse than the float one.
+    """Write a quantised graph to a file, and evaluate that."""
+    model = write_quantised_tflite(source, graph)
+    summary = summarise(model, ModelFormat.TFLITE)
+    run = partial(run_integer_model, model, summary)
+    return replace(evaluate_model(model, summary, run, judges), graph=graph)
+
+
+def evaluate_model(
+    model: bytes,
+    summary: ModelSummary,
+    run: Callable[[Play], tuple[Outputs, str, tuple[str, ...]]],
+    judges: Judges,
+) -> EvaluatedModel:
+    """Run a quantised model, and evaluate whether it is much worse than the float one.
+
+    `run` returns what `run_integer_model` does.
 
     A large loss on either the calibration or the test samples counts. The evaluation on the test
     samples is reported, unless they are fewer and only the calibration samples show the loss: a
     handful of samples cannot show it, and must not hide it. Test samples with truth overrule what
     calibration samples without truth only suggest.
     """
-    model, (samples, evaluator, on_data) = write_quantised_tflite(source, graph), judges
-    summary = summarise(model, ModelFormat.TFLITE)
-    got, reference, remarks = run_integer_model(model, summary, samples)
+    play, evaluator, on_data = judges
+    got, reference, remarks = run(play)
     evaluation = evaluator(got[evaluator.taken])
     suspicion = _describe_suspicion(evaluator, got[evaluator.taken], evaluation)
     damaged, only_on_data = bool(limits.check_default_limits(evaluation).broken), False
     if on_data is not None:
-        results = run_integer_model(model, summary, on_data.samples)[0]
+        results = run(on_data.play)[0]
         other = on_data(results)
         shows_damage = bool(limits.check_default_limits(other).broken)
         if limits.rules_out_damage(other):
@@ -131,7 +149,6 @@ def _evaluate(source: FloatModel, graph: Graph, judges: Judges) -> EvaluatedMode
         suspicion = _describe_suspicion(on_data, results, other) or suspicion
         damaged, only_on_data = damaged or shows_damage, shows_damage and not damaged
     return EvaluatedModel(
-        graph=graph,
         model=model,
         summary=summary,
         outputs=got,

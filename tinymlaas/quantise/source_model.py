@@ -12,7 +12,7 @@ from tinymlaas.contract.errors import UnsupportedModel, UsageError
 from tinymlaas.contract.front_ends.sensor import Readings
 from tinymlaas.contract.models.classes import check_names_match_scores
 from tinymlaas.contract.models.heads import Head, find_head
-from tinymlaas.contract.models.model import ModelSummary
+from tinymlaas.contract.models.model import ModelFormat, ModelSummary
 from tinymlaas.contract.module.input_columns import InputColumn
 from tinymlaas.contract.tensors import DType, TensorSpec
 from tinymlaas.graph import Graph
@@ -20,6 +20,7 @@ from tinymlaas.models import class_names, input_columns, user_names
 from tinymlaas.models.arrays import Array
 from tinymlaas.models.export_mark import find_mark
 from tinymlaas.models.readings import encode_readings, read_trained_readings
+from tinymlaas.models.state_pairs import ONNX_ORDER_MARK
 from tinymlaas.models.static_shapes import Shapes
 from tinymlaas.models.summary import inspect
 
@@ -31,7 +32,7 @@ class ModelInterface:
     Tensors are in the model's own order and layout. `export_mark` says what the model's export was
     compared with; see `models.export_mark`. For `user_names`, see `models.user_names`, and for
     `columns` `models.input_columns`. With a `decision`, a threshold decides its label. A model
-    of `train` has the `readings` that it was trained on.
+    of `train` has the `readings` that it was trained on. `is_onnx` tells the file's format.
     """
 
     inputs: tuple[TensorSpec, ...]
@@ -44,6 +45,7 @@ class ModelInterface:
     columns: tuple[InputColumn, ...] = ()
     decision: class_names.Decision | None = None
     readings: Readings | None = None
+    is_onnx: bool = False
 
     @property
     def marks(self) -> str:
@@ -51,6 +53,8 @@ class ModelInterface:
         names = class_names.encode_names(self.classes) + user_names.encode_names(self.user_names)
         names += self.decision.encode() if self.decision else ""
         names += encode_readings(self.readings)
+        if self.is_onnx and min(len(self.inputs), len(self.outputs)) > 1:
+            names = ONNX_ORDER_MARK + names
         return names + input_columns.encode_columns(self.columns) + self.export_mark
 
     def with_classes(self, given: Sequence[str]) -> ModelInterface:
@@ -109,6 +113,7 @@ def read_float_model(data: bytes, name: str, shapes: Shapes) -> tuple[bytes, Mod
         input_columns.read_embedded(data),
         class_names.read_decision(data),
         read_trained_readings(data),
+        is_onnx=summary.format is ModelFormat.ONNX,
     )
 
 

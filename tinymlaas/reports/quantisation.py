@@ -92,6 +92,9 @@ def comparison_lines(report: QuantisationReport) -> Iterator[str]:
 
 
 def _describe_samples(report: QuantisationReport, evaluation: Evaluation) -> str:
+    if evaluation.with_state:
+        recording = "--data" if report.evaluated_on_data else "the calibration"
+        return f"{evaluation.samples:,} calls of {recording}, with its own state fed back"
     samples = "sample" if evaluation.samples == 1 else "samples"
     if report.evaluated_on_data:
         return f"{evaluation.samples:,} {samples} of --data"

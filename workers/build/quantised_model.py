@@ -7,11 +7,12 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
+from functools import partial
 from pathlib import Path
 
 from tinymlaas import sandbox
 from tinymlaas.compression.plain import improve_for_int8
-from tinymlaas.contract.codes import with_default_code
+from tinymlaas.contract.codes import Code, with_default_code
 from tinymlaas.contract.digest import sha256
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.front_ends.features import GivenFeatures
@@ -34,22 +35,42 @@ from tinymlaas.evaluate.scales import warn_of_other_scale
 from tinymlaas.frameworks import libraries
 from tinymlaas.frameworks.from_tensorflow import ConvertedModel
 from tinymlaas.models.column_names import check_same_order
-from tinymlaas.models.state_pairs import may_declare_state
+from tinymlaas.models.state_pairs import (
+    as_original_format,
+    format_pairs,
+    may_declare_state,
+    pair_by_name,
+)
 from tinymlaas.models.summary import import_model_readers
 from tinymlaas.module.source_digest import service_sources_digest
 from tinymlaas.quantise import deviation, precheck
-from tinymlaas.quantise.calibration import CalibrationSet, from_recording, load_calibration
+from tinymlaas.quantise.calibration import (
+    CalibrationSet,
+    from_recording,
+    has_state_arrays,
+    load_calibration,
+)
 from tinymlaas.quantise.evaluator import Evaluator, damage_warnings, load_data
 from tinymlaas.quantise.from_onnx import OnnxModel
 from tinymlaas.quantise.from_tflite import TfliteModel
 from tinymlaas.quantise.integer_model import (
+    Samples,
     name_origins,
     prepare_and_calibrate,
+    share_state_ranges,
+)
+from tinymlaas.quantise.playback import (
+    Playback,
+    from_single_calls,
+    read_playback,
+    warn_of_short_recording,
 )
 from tinymlaas.quantise.precheck import ModelInput, choose_signature, detect_format, inspect_samples
-from tinymlaas.quantise.repair import Judges, quantise_and_repair
+from tinymlaas.quantise.repair import EvaluatedModel, Judges, quantise_and_repair
 from tinymlaas.quantise.scales import share_scales_always
 from tinymlaas.quantise.source_model import FloatModel, reject_non_finite_outputs
+from tinymlaas.samples.readers import accuracy
+from tinymlaas.samples.readers.loading import MAX_OUT_BYTES
 from tinymlaas.samples.user_files.excerpts import Excerpt, ExcerptReader, UserFile
 from tinymlaas.storage import keys
 from tinymlaas.storage.finished_work import load_or_compute
@@ -154,42 +175,53 @@ def quantise(request: Request, scratch: Path) -> Quantised:
     data, notes = choose_signature(request.model, source, request.signature)
     model = _SOURCES[source](data, request.model_name, request.shapes or {}, scratch)
     model.boundary = model.boundary.with_classes(request.classes)
+    module = _summarise_module_with_state(model, request, scratch)
+    known, playback = _read_calibration(model, module, request)
     outputs = model.boundary.outputs
-    known = _read_calibration(model, request, scratch)
-    expected = [model.run(sample) for sample in known.samples.samples]
+    expected = deviation.run_each(known.samples.samples, model.run)
     reject_non_finite_outputs(expected, outputs, request.calibration_name, known.places)
     known, expected = known.without_glitches(expected, [spec.name for spec in outputs])
-    samples = known.samples.samples
-    evaluator = Evaluator.from_float_model(model, known.samples, request.criteria, expected)
-    on_data, data_remarks = _data_evaluator(model, request, known.samples.columns)
-    if on_data and on_data.context.truth and known.samples.answers is None:
+    if playback is None:
+        judged = known.samples
+        evaluator = Evaluator.from_float_model(model, judged, request.criteria, expected)
+        play: deviation.Play = partial(deviation.run_each, judged.samples)
+    else:
+        evaluator = Evaluator.from_playback(model, playback, request.criteria)
+        notes += _note_shortened(playback, evaluator, request.calibration_name)
+        judged = (evaluator.playback or playback).judged
+        outputs = tuple(outputs[at] for at in playback.stream.shown)
+        expected = [list(each) for each in zip(*evaluator.original, strict=True)]
+        play = evaluator.play
+    on_data, data_remarks = _data_evaluator(model, module, request, judged.columns)
+    if on_data and on_data.context.truth and judged.answers is None:
         evaluator = replace(evaluator, meanings=on_data.meanings)  # the truth shows the task
-    labelled = evaluator.meanings[known.samples.output]
-    scales = [*warn_of_other_scale(samples, on_data.samples)] if on_data else []
-    graph, ranges = prepare_and_calibrate(model, samples, request.activations, floats=True)
-    if request.activations is Activations.INT8:
-        graph, ranges = improve_for_int8(graph, ranges, samples) or (graph, ranges)
+    scales = [*warn_of_other_scale(judged.samples, on_data.samples)] if on_data else []
     if on_data is not None:
         on_data = on_data.with_threshold_of(evaluator)
-    judges = Judges(samples, evaluator, on_data)
-    tested = quantise_and_repair(
-        model, graph, ranges, request.activations, judges, request.precisions
-    )
+    judges = Judges(play, evaluator, on_data)
+    tested, origins = _quantise_activations(model, request, known.samples.samples, judges)
     summary, got, evaluation = tested.summary, tested.outputs, tested.evaluation
+    labelled = evaluator.meanings[judged.output]
     # An anomaly model's labels mean normal and anomalous, not the class that its output gives.
-    is_anomaly = evaluation.outputs[known.samples.output].task is TaskName.ANOMALY
-    classifies = labelled.task in (TaskName.BINARY, TaskName.MULTI_CLASS) and not is_anomaly
-    logit = labelled.meaning is Meaning.LOGITS
+    is_anomaly = evaluation.outputs[judged.output].task is TaskName.ANOMALY
+
+    def measure_accuracy(results: deviation.Outputs) -> float | None:
+        if is_anomaly or labelled.task not in (TaskName.BINARY, TaskName.MULTI_CLASS):
+            return None
+        scores = judged.labelled_outputs(results)
+        logit = labelled.meaning is Meaning.LOGITS
+        return accuracy(scores, judged.labels, outputs[judged.output], logit=logit)
+
     report = QuantisationReport(
         source=source,
         activations=request.activations,
-        samples=len(samples),
+        samples=len(judged.samples),
         inputs=summary.inputs,
         outputs=summary.outputs,
         float_bytes=len(request.model),
         quantised_bytes=len(tested.model),
-        float_accuracy=known.accuracy(expected, outputs, logit=logit) if classifies else None,
-        quantised_accuracy=known.accuracy(got, outputs, logit=logit) if classifies else None,
+        float_accuracy=measure_accuracy(expected),
+        quantised_accuracy=measure_accuracy(got),
         errors=deviation.output_errors(expected, got, outputs),
         float_reference=model.reference,
         quantised_reference=tested.reference,
@@ -203,6 +235,7 @@ def quantise(request: Request, scratch: Path) -> Quantised:
                 *tested.remarks,
                 *data_remarks,
                 *scales,
+                *_warn_of_unseen_drift(model, tested, judges),
                 *([tested.suspicion] if tested.suspicion else []),
                 *damage_warnings(
                     model,
@@ -219,23 +252,62 @@ def quantise(request: Request, scratch: Path) -> Quantised:
         evaluation=evaluation,
         evaluated_on_data=tested.evaluator is on_data,
         layers=tested.layers,
-        origins=name_origins(graph, tested.graph) or None,
+        origins=origins or None,
     )
     return Quantised(tested.model, report)
 
 
-def _read_calibration(model: FloatModel, request: Request, scratch: Path) -> CalibrationSet:
-    """Read the calibration file.
+def _quantise_activations(
+    model: FloatModel, request: Request, samples: Samples, judges: Judges
+) -> tuple[EvaluatedModel, dict[str, str]]:
+    """Return the integer or mixed form of `model`, and the `QuantisationReport.origins` of that."""
+    graph, ranges = prepare_and_calibrate(model, samples, request.activations, floats=True)
+    if request.activations is Activations.INT8:
+        graph, ranges = improve_for_int8(graph, ranges, samples) or (graph, ranges)
+    if (playback := judges.calibration.playback) is not None:
+        ranges = share_state_ranges(graph, ranges, playback.stream.state)
+    tested = quantise_and_repair(
+        model, graph, ranges, request.activations, judges, request.precisions
+    )
+    return tested, name_origins(graph, tested.graph) if tested.graph else {}
 
-    It usually has samples for every input. For a model with state it may instead be a recording of
-    the signal alone; the state inputs are then computed by running the model over it.
+
+def _warn_of_unseen_drift(
+    model: FloatModel, tested: EvaluatedModel, judges: Judges
+) -> tuple[str, ...]:
+    """Return a warning if errors may build up in a state for longer than the evaluation shows."""
+    if tested.damaged:
+        return ()
+    evaluators = (judges.calibration, judges.data)
+    if playbacks := [each.playback for each in evaluators if each and each.playback]:
+        return warn_of_short_recording(playbacks, model.run)
+    if pairs := pair_by_name(as_original_format(tested.summary, tested.model)):
+        return (Code.STATE_NOT_FED_BACK(pairs=format_pairs(tested.summary, pairs)),)
+    return ()
+
+
+def _note_shortened(whole: Playback, evaluator: Evaluator, name: str) -> tuple[str, ...]:
+    played = (evaluator.playback or whole).length
+    if played == whole.length:
+        return ()
+    return (Code.RECORDING_SHORTENED(name=name, played=played, calls=whole.length),)
+
+
+def _read_calibration(
+    model: FloatModel, module: ModelSummary | None, request: Request
+) -> tuple[CalibrationSet, Playback | None]:
+    """Read the calibration file; for a `module` with state, also as a recording to judge by.
+
+    The file usually has samples for every input. For a model with state it may instead have the
+    signal alone; the state inputs are then computed by running the model over it.
 
     Raises:
         UsageError: the file is neither.
     """
     boundary, file, name = model.boundary, request.excerpt, request.calibration_name
+    is_whole = file.held >= file.size
     try:
-        return load_calibration(
+        known = load_calibration(
             ExcerptReader(file),
             name,
             boundary.inputs,
@@ -247,17 +319,28 @@ def _read_calibration(model: FloatModel, request: Request, scratch: Path) -> Cal
             columns=boundary.columns,
         )
     except UsageError:
-        if request.stream is None or len(boundary.inputs) < 2 or file.held < file.size:
+        if not (module and module.stream and is_whole):
             raise
-        module = _float_module_summary(request, request.stream, scratch)
-        played = from_recording(file, name, module, boundary.classes, model.run, request.sensor)
-        if played is None:
+        if has_state_arrays(file, name, module.stream):
             raise
-        return played
+        playback = read_playback(
+            file, name, module, boundary.classes, request.sensor, every_call=True
+        )
+        return from_recording(playback, name, model.run), playback
+    if module is None:
+        return known, None
+    rows = known.samples
+    if is_whole:
+        rows = load_data(file, name, boundary, request.features, request.sensor)
+    return known, from_single_calls(rows, module, model.run)
 
 
-def _float_module_summary(request: Request, stream: StreamRequest, scratch: Path) -> ModelSummary:
-    """Return the summary of the float model's module, with its window, state and features."""
+def _summarise_module_with_state(
+    model: FloatModel, request: Request, scratch: Path
+) -> ModelSummary | None:
+    """Return the summary of the float model's module, or None if that keeps no state."""
+    if (stream := request.stream) is None or len(model.boundary.inputs) < 2:
+        return None
     # These load the compiler, which only the sandbox may.
     from tinymlaas.compression.source import inspect_as_is
     from tinymlaas.workers.build.stream_inspection import add_stream_summary
@@ -269,19 +352,27 @@ def _float_module_summary(request: Request, stream: StreamRequest, scratch: Path
         static_digest=sha256(found.model),
         summary=add_stream_summary(found, stream).summary,
     )
-    return inspection.with_features(request.features).summary
+    module = inspection.with_features(request.features).summary
+    return module if module.stream and module.stream.state else None
 
 
 def _data_evaluator(
-    model: FloatModel, request: Request, columns: Sequence[str]
+    model: FloatModel, module: ModelSummary | None, request: Request, columns: Sequence[str]
 ) -> tuple[Evaluator | None, Sequence[str]]:
     """Return the evaluator for the request's `data`, if it has any, and remarks on reading it.
 
-    `columns` are those of the calibration's table.
+    `columns` are those of the calibration's table. The data of a stream without state is left to
+    its built module.
     """
-    if request.data is None:
+    if request.data is None or (request.stream is not None and module is None):
         return None, ()
     file = request.data if isinstance(request.data, Excerpt) else request.data.whole()
+    if module is not None:
+        name = request.data_name
+        playback = read_playback(file, name, module, model.boundary.classes, request.sensor)
+        check_same_order(playback.judged.columns, columns, name, request.calibration_name)
+        evaluator = Evaluator.from_playback(model, playback, request.criteria)
+        return evaluator, _note_shortened(playback, evaluator, name)
     samples = load_data(file, request.data_name, model.boundary, request.features, request.sensor)
     check_same_order(samples.columns, columns, request.data_name, request.calibration_name)
     return Evaluator.from_float_model(model, samples, request.criteria), samples.remarks
@@ -305,8 +396,10 @@ def quantise_with_cache(
         Rejection: see `quantise`.
         CompilerCrashed: a library crashed or took longer than `seconds`.
     """
-    if may_declare_state(request.model):  # then only a module can be evaluated on `data`
-        request = replace(request, stream=request.stream or StreamRequest(), data=None)
+    if may_declare_state(request.model):
+        request = replace(request, stream=request.stream or StreamRequest())
+    if request.stream and request.data and request.data.size > MAX_OUT_BYTES:
+        request = replace(request, data=None)  # only a module plays a file in parts
     with guardian.scratch_folder("quantise") as scratch:
         progress.stage(WHO, "reading the model")
         source = sandbox.call(

@@ -23,7 +23,8 @@ def add_stream_summary(found: InspectedModel, asked: StreamRequest) -> Inspected
             streams by itself.
     """
     summary, notes = found.summary, list(found.notes)
-    pairs, remarks = _choose_state_pairs(summary, asked)
+    original = state_pairs.as_original_format(summary, found.model)
+    pairs, remarks = _choose_state_pairs(original, asked)
     notes += remarks
     ends = {"inputs": summary.inputs, "outputs": summary.outputs}
     stream = Stream(asked=asked, state=pairs, macs=summary.macs, **ends)

@@ -203,6 +203,9 @@ class Evaluation(Model):
     classes or values only the worst have their metrics here; `omitted` counts the other metrics.
 
     `task_metrics` are those whose names older versions would refuse among the `metrics`.
+
+    `with_state` says that the quantiser has played the samples in order, each model with its own
+    state fed back.
     """
 
     samples: int
@@ -211,6 +214,7 @@ class Evaluation(Model):
     metrics: tuple[Metric, ...]
     omitted: int = 0
     task_metrics: tuple[Metric, ...] = omittable(())
+    with_state: bool = omittable(False)
 
     @property
     def all_metrics(self) -> tuple[Metric, ...]:

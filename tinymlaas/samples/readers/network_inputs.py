@@ -6,7 +6,7 @@ exactly as `tinymlaas run` cuts it, so the module can later be run on the same c
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 
 import numpy as np
@@ -20,7 +20,7 @@ from tinymlaas.models.arrays import Array
 from tinymlaas.models.quantising import to_real_values
 from tinymlaas.samples.readers.clips import CutSettings
 from tinymlaas.samples.readers.groups import take_groups
-from tinymlaas.samples.readers.loading import MAX_OUT_BYTES, LoadResult, ModelTensors
+from tinymlaas.samples.readers.loading import MAX_OUT_BYTES, LoadResult, ModelTensors, Samples
 from tinymlaas.samples.readers.recordings import Recording, load_recording_part, split_into_calls
 from tinymlaas.samples.user_files.excerpts import Excerpt
 
@@ -68,6 +68,26 @@ class CollectedInputs:
     raw: RawSignals | None = None
 
 
+@dataclass(frozen=True)
+class RecordedCalls:
+    """A file, cut into a module's calls.
+
+    Attributes:
+        given: The inputs of all calls, and the labels of those in `calls`.
+        calls: The numbers of the calls that are samples.
+        overlap: In how many of these samples each stretch of the recording is.
+    """
+
+    given: Samples
+    calls: Array
+    overlap: int
+
+    @property
+    def first(self) -> int:
+        """The first sample to use: the windows before it are still partly empty."""
+        return self.overlap - 1 if len(self.calls) >= 2 * self.overlap else 0
+
+
 def history_in_calls(stream: Stream | None, front_end: AnyFrontEnd | None) -> int | None:
     """Return how many recent calls affect a streaming module's output; None if all do."""
     estimates_noise = front_end and front_end.continuous and front_end.features.kind == "micro"
@@ -80,22 +100,19 @@ def history_in_calls(stream: Stream | None, front_end: AnyFrontEnd | None) -> in
     return window.hops if front_end is None else window.hops + 1
 
 
-def collect_inputs(
+def read_calls(
     file: Excerpt,
     name: str,
     module: ModelSummary,
     classes: Sequence[str],
-    run: Run,
     sensor: Sensor | None = None,
     *,
     every_call: bool = False,
-    keep_raw: bool = False,
-) -> CollectedInputs:
-    """Feed a recording through a module's features and window, and collect the network's inputs.
+) -> RecordedCalls:
+    """Cut a recording into the calls of a module.
 
     Of clips, only the call that ends each is a sample. With `every_call` all are, but without
-    the clips' labels. `run` is only called to feed state back. `keep_raw` also returns the
-    signals from which features were computed.
+    the clips' labels.
 
     Raises:
         UsageError: the file does not go with the module's inputs.
@@ -109,14 +126,35 @@ def collect_inputs(
     clips = given.ends if isinstance(given, Recording) else None
     if clips and every_call:
         of_calls = take_groups(given.groups, np.searchsorted(clips, range(len(given.samples))))
-        clips, given = None, replace(given, labels=None, groups=of_calls)
+        clips, given = None, replace(given, labels=None, truth=None, groups=of_calls)
     calls = np.array(clips or range(len(given.samples)))
-    overlap = 1 if clips or window is None else window.hops
-    # The first windows of a recording are still partly empty.
-    first = overlap - 1 if len(calls) >= 2 * overlap else 0
+    return RecordedCalls(given, calls, 1 if clips or window is None else window.hops)
+
+
+def collect_inputs(
+    file: Excerpt,
+    name: str,
+    module: ModelSummary,
+    classes: Sequence[str],
+    run: Run,
+    sensor: Sensor | None = None,
+    *,
+    keep_raw: bool = False,
+) -> CollectedInputs:
+    """Feed a recording through a module's features and window, and collect the network's inputs.
+
+    `run` is only called to feed state back. `keep_raw` also returns the signals from which
+    features were computed.
+
+    Raises:
+        UsageError: see `read_calls`.
+    """
+    recorded = read_calls(file, name, module, classes, sensor)
+    given = recorded.given
+    calls = recorded.calls
     size = sum(4 * spec.size for spec in module.unstreamed().inputs)
     step = -(-len(calls) // max(min(_MAX_WINDOWS, MAX_OUT_BYTES // max(size, 1)), 1))
-    taken = slice(first, None, step)
+    taken = slice(recorded.first, None, step)
     wanted = set(calls[taken].tolist())
     inputs = (each for file in given.by_file() for each in _network_inputs(file, module, run))
     found = [each for call, each in enumerate(inputs) if call in wanted]
@@ -130,7 +168,7 @@ def collect_inputs(
         group_names=given.group_names,
     )
     raw = _cut_raw_signals(given.samples, calls[taken], module, loaded) if keep_raw else None
-    return CollectedInputs(loaded, calls[taken], -(-overlap // step), raw)
+    return CollectedInputs(loaded, calls[taken], -(-recorded.overlap // step), raw)
 
 
 def _cut_raw_signals(
@@ -163,29 +201,41 @@ def _network_inputs(
     calls: Sequence[Sequence[Array]], module: ModelSummary, run: Run
 ) -> Iterator[list[Array]]:
     """Yield the real inputs of the network at each of the module's `calls`."""
+    hops = compute_hops(calls, module)
+    if module.stream is None:
+        return hops
+    return (inputs for inputs, _ in play_hops(hops, module.stream, run))
+
+
+def compute_hops(calls: Sequence[Sequence[Array]], module: ModelSummary) -> Iterator[list[Array]]:
+    """Yield the real numbers that each of a module's `calls` brings, after its front end."""
     fed: Iterator[Sequence[Array]] = iter(calls)
     if module.front_end is not None:
         from tinymlaas.samples.features.extraction import make_extractor
 
         fed = map(make_extractor(module.front_end), calls)
-    real = (list(map(real_values, each, module.network().inputs)) for each in fed)
-    if (stream := module.stream) is None:
-        yield from real
-        return
+    return (list(map(real_values, each, module.network().inputs)) for each in fed)
+
+
+def play_hops(
+    hops: Iterable[Sequence[Array]], stream: Stream, run: Run
+) -> Iterator[tuple[list[Array], Sequence[Array]]]:
+    """Yield the network's inputs and outputs at each hop; without state it is not run."""
+    given = stream.given
     window = stream.window
     held = [
         np.zeros(spec.shape, np.float32 if spec.quantization else spec.dtype.value)
         for spec in stream.inputs
     ]
-    for new in real:
-        for at, values in zip(stream.given, new, strict=True):
+    for new in hops:
+        for at, values in zip(given, new, strict=True):
             if window is None or at not in window.inputs:
                 held[at] = values
             else:
                 joined = np.concatenate([held[at], values], window.axis)
                 held[at] = joined.take(range(window.hop, joined.shape[window.axis]), window.axis)
-        yield list(held)
         outputs = run(held) if stream.state else ()
+        yield list(held), outputs
         for state, computed in stream.state:
             held[state] = np.reshape(outputs[computed], held[state].shape).astype(held[state].dtype)
 

@@ -8,7 +8,8 @@ from numpy.lib.stride_tricks import sliding_window_view
 from tests.unit.scheduler.facts import summary_of
 from tinymlaas.contract.front_ends.stream import Stream, StreamRequest, Window
 from tinymlaas.contract.tensors import DType, TensorSpec
-from tinymlaas.quantise.calibration import MAX_SAMPLES, from_recording
+from tinymlaas.quantise.calibration import MAX_SAMPLES, from_recording, has_state_arrays
+from tinymlaas.quantise.playback import read_playback
 from tinymlaas.samples.readers.network_inputs import collect_inputs, history_in_calls
 from tinymlaas.samples.user_files.excerpts import Excerpt
 
@@ -62,7 +63,11 @@ def calibrated(stream, run, **arrays):
     file = io.BytesIO()
     np.savez(file, **arrays)
     module = summary_of(inputs=stream.inputs, outputs=stream.outputs).streamed(stream)
-    return from_recording(Excerpt.whole(file.getvalue()), "samples.npz", module, (), run)
+    excerpt = Excerpt.whole(file.getvalue())
+    if has_state_arrays(excerpt, "samples.npz", stream):
+        return None
+    playback = read_playback(excerpt, "samples.npz", module, (), every_call=True)
+    return from_recording(playback, "samples.npz", run)
 
 
 def test_calibration_state_comes_from_the_whole_recording():

@@ -1,0 +1,172 @@
+"""Plays a recording through a model with state as a device does: in order, with its own state."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass, replace
+from itertools import pairwise
+
+import numpy as np
+
+from tinymlaas.contract.codes import Code
+from tinymlaas.contract.front_ends.sensor import Sensor
+from tinymlaas.contract.front_ends.stream import Stream
+from tinymlaas.contract.models.model import ModelSummary
+from tinymlaas.evaluate.evaluation import stack_outputs
+from tinymlaas.evaluate.truth import take_truth
+from tinymlaas.models.arrays import Array
+from tinymlaas.quantise.deviation import Outputs
+from tinymlaas.samples.readers import Samples
+from tinymlaas.samples.readers.groups import take_groups
+from tinymlaas.samples.readers.network_inputs import Run, compute_hops, play_hops, read_calls
+from tinymlaas.samples.user_files.excerpts import Excerpt
+
+MIN_CALLS = 2_000
+"""So many calls of a recording are played, however slow the model is."""
+_MACS_PER_OPERATOR = 5_000  # an interpreter needs about that time to start one
+_FORGOTTEN = 0.02  # of an output's standard deviation
+_CHECKED_ROWS = 16
+
+
+@dataclass(frozen=True)
+class Playback:
+    """A recording, cut into the calls of a module with state.
+
+    Attributes:
+        stream: The module's window and state.
+        files: The real inputs of each call, without state. The state is reset before each file.
+        calls: The ascending numbers of the calls whose outputs are judged, counted over all files.
+        judged: The inputs and labels of those calls.
+        work: The cost of one call, in multiply-accumulates.
+    """
+
+    stream: Stream
+    files: Sequence[Sequence[Sequence[Array]]]
+    calls: Array
+    judged: Samples
+    work: int
+
+    @property
+    def length(self) -> int:
+        """The number of calls that are played."""
+        return sum(map(len, self.files))
+
+    def play(self, run: Run) -> Outputs:
+        """Return the outputs of a model at the judged calls, without its state."""
+        shown = self.stream.shown
+        return [[outputs[at] for at in shown] for _, outputs in self._play_judged_calls(run)]
+
+    def collect_inputs(self, run: Run) -> Samples:
+        """Return the judged calls as samples for the model itself, with the state that it had."""
+        return replace(self.judged, samples=[inputs for inputs, _ in self._play_judged_calls(run)])
+
+    def _play_judged_calls(self, run: Run) -> Iterator[tuple[list[Array], Sequence[Array]]]:
+        wanted = set(self.calls.tolist())
+        played = (each for file in self.files for each in play_hops(file, self.stream, run))
+        return (each for call, each in enumerate(played) if call in wanted)
+
+    def select(self, rows: Array) -> Playback:
+        """Return a playback that judges only these `rows` of `judged`, but plays all calls."""
+        return replace(self, calls=self.calls[rows], judged=_select_samples(self.judged, rows))
+
+    def shorten(self, max_work: float) -> tuple[Playback, Array]:
+        """Return a playback that costs about `max_work`, and the rows of `judged` that it keeps.
+
+        Files are taken from all over a folder, which may be sorted by class. A file that is too
+        long by itself is cut.
+        """
+        max_calls = max(int(max_work / self.work), MIN_CALLS, int(self.calls[0]) + 1)
+        step = -(-self.length // max_calls)
+        edges = np.cumsum([0, *map(len, self.files)])
+        first = int(np.searchsorted(edges, self.calls[0], side="right")) - 1
+        files = [file[:max_calls] for file in self.files[first::step]]
+        starts = edges[first:-1:step]
+        played = np.concatenate(
+            [start + np.arange(len(file)) for start, file in zip(starts, files, strict=True)]
+        )
+        rows = np.flatnonzero(np.isin(self.calls, played))
+        calls = np.searchsorted(played, self.calls[rows])
+        judged = replace(_select_samples(self.judged, rows), overlap=self.judged.overlap)
+        return replace(self, files=files, calls=calls, judged=judged), rows
+
+
+def read_playback(
+    file: Excerpt,
+    name: str,
+    module: ModelSummary,
+    classes: Sequence[str],
+    sensor: Sensor | None = None,
+    *,
+    every_call: bool = False,
+) -> Playback:
+    """Read a recording for a `module` with state; see `network_inputs.read_calls`.
+
+    Raises:
+        UsageError: the file does not go with the module's inputs.
+    """
+    assert module.stream is not None  # noqa: S101 - for the type checker
+    recorded = read_calls(file, name, module, classes, sensor, every_call=every_call)
+    files = [list(compute_hops(each, module)) for each in recorded.given.by_file()]
+    hops = [hop for each in files for hop in each]
+    samples = [hops[call] for call in recorded.calls]
+    judged = replace(recorded.given, samples=samples, overlap=recorded.overlap)
+    playback = Playback(module.stream, files, recorded.calls, judged, estimate_call_work(module))
+    return playback.select(np.arange(recorded.first, len(samples)))
+
+
+def from_single_calls(given: Samples, module: ModelSummary, run: Run) -> Playback:
+    """Return a playback of samples that have whole windows, and arrays of their own for the state.
+
+    A module cannot be given that state, so their other inputs are played in the file's order.
+    Their labels still hold only if each sample has the state that the one before it leaves.
+    """
+    assert module.stream is not None  # noqa: S101 - for the type checker
+    stream = module.stream.model_copy(update={"window": None})
+    hops = [[sample[at] for at in stream.given] for sample in given.samples]
+    is_recording = all(
+        np.allclose(run(before)[computed].ravel(), after[state].ravel(), rtol=1e-3, atol=1e-4)
+        for before, after in pairwise(given.samples[:_CHECKED_ROWS])
+        for state, computed in stream.state
+    )
+    if is_recording and given.output in stream.shown:
+        judged = replace(given, samples=hops, output=stream.shown.index(given.output))
+    else:
+        judged = Samples(hops, None)
+    return Playback(stream, [hops], np.arange(len(hops)), judged, estimate_call_work(module))
+
+
+def warn_of_short_recording(playbacks: Sequence[Playback], run: Run) -> tuple[str, ...]:
+    """Return a warning if the float model, `run`, remembers for longer than any file shows.
+
+    Errors build up for as long as a model remembers. So the longest file is played twice without
+    a reset. If its second half then gets other answers, the model has not forgotten how it began.
+    """
+    files = ((each.stream, file) for each in playbacks for file in each.files)
+    stream, file = max(files, key=lambda each: len(each[1]))
+    count = len(file)
+    late = np.arange(count // 2, count, -(-count // MIN_CALLS))
+    twice = replace(playbacks[0], stream=stream, files=[[*file, *file]])
+    outputs = replace(twice, calls=np.concatenate([late, late + count])).play(run)
+    for values in stack_outputs(outputs):
+        first, second = np.split(values.astype(np.float64), 2)
+        if not np.mean((first - second) ** 2) <= _FORGOTTEN**2 * first.var():
+            return (Code.TOO_SHORT_FOR_DRIFT(calls=count),)
+    return ()
+
+
+def estimate_call_work(module: ModelSummary) -> int:
+    """Return what one call of a model costs in an interpreter, in multiply-accumulates."""
+    return module.macs + _MACS_PER_OPERATOR * sum(len(use.indices) for use in module.operators) + 1
+
+
+def _select_samples(given: Samples, rows: Array) -> Samples:
+    return Samples(
+        samples=[given.samples[row] for row in rows],
+        labels=None if given.labels is None else given.labels[rows],
+        remarks=given.remarks,
+        output=given.output,
+        overlap=max(given.overlap * len(rows) / len(given.samples), 1.0),
+        truth=take_truth(given.truth, rows),
+        columns=given.columns,
+        groups=take_groups(given.groups, rows),
+    )
