@@ -17,8 +17,10 @@ from tinymlaas.compiler.passes.front_end import prepend_feature_extraction
 from tinymlaas.compiler.passes.fusion import drop_unread
 from tinymlaas.compiler.passes.int8_weights import mark_int8_weights
 from tinymlaas.compiler.passes.state_in_place import update_state_in_place
+from tinymlaas.compiler.passes.state_parts import split_states
 from tinymlaas.compiler.passes.summation_order import keep_summation_order
 from tinymlaas.compiler.passes.table import optimise
+from tinymlaas.compiler.passes.used_columns import crop_convolutions
 from tinymlaas.compiler.switches import Switches
 from tinymlaas.compiler.update_limits import WAY_ON
 from tinymlaas.contract.errors import UnsupportedModel
@@ -122,6 +124,10 @@ def to_program(
         )
     program = lower(graph, fold=fold, foreign=foreign, more=lowerings)
     program = drop_unread(program) if placed else optimise(program, switches).with_outputs_copied()
+    # A sliding window is planned on the whole layers, and computes only new columns anyway.
+    may_slide = summary is None or bool(summary.stream and summary.stream.window)
+    if switches.is_on("pad-fusion") and not (placed or may_slide or switches.stepwise):
+        program = crop_convolutions(program)
     program = keep_summation_order(program)
     return add_stream_and_features(program, summary, placed=placed, updatable=switches.updatable)
 
@@ -143,5 +149,5 @@ def add_stream_and_features(
 
         program = make_streaming(program, summary.stream, placed=placed, updatable=updatable)
     if not placed:
-        program = update_state_in_place(program)
+        program = update_state_in_place(split_states(program))
     return prepend_feature_extraction(program, summary.front_end)

@@ -1,0 +1,100 @@
+"""Caches that share one tensor lie in RAM once, and give onnxruntime's results."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import numpy as np
+import pytest
+
+from tests.unit.compiler.onnx_networks import Net
+from tests.unit.compiler.stream.running import Module
+from tinymlaas.models.onnx.ort import ort
+
+LAYERS = 8
+CHANNELS = 8
+PAST = 6
+SIZE = CHANNELS * PAST
+
+
+def filter_with_cache(n: Net, cache: str, x: str) -> tuple[str, str]:
+    """Return one step of a causal filter, and its next cache."""
+    whole = n("Concat", cache, x, axis=2)
+    filtered = n.conv(whole, CHANNELS, 1, PAST + 1, group=CHANNELS)
+    return filtered, n("Slice", whole, [1], [PAST + 1], [2])
+
+
+def stacked(n: Net, reorder=list) -> tuple[str, str]:
+    n.inputs["cache"] = (LAYERS, 1, CHANNELS, PAST)
+    x = "x"
+    parts = []
+    for layer in range(LAYERS):
+        x, following = filter_with_cache(n, n("Gather", "cache", layer), x)
+        parts.append(n("Unsqueeze", following, [0]))
+    return x, n("Concat", *reorder(parts), axis=0)
+
+
+def flattened(n: Net, shared: int = 0) -> tuple[str, str]:
+    n.inputs["cache"] = (1, LAYERS * SIZE)
+    x = "x"
+    parts = []
+    for start in np.arange(LAYERS) * (SIZE - shared):
+        row = n("Slice", "cache", [start], [start + SIZE], [1])
+        x, following = filter_with_cache(n, n("Reshape", row, [1, CHANNELS, PAST]), x)
+        parts.append(n("Flatten", following))
+    return x, n("Concat", *parts, axis=1)
+
+
+def assigned_along_time(n: Net) -> tuple[str, str]:
+    """PyTorch writes ``cache[:, :, a:b] = new`` as a ScatterND, which the next layer reads."""
+    n.inputs["cache"] = (1, CHANNELS, LAYERS * PAST)
+    x = "x"
+    cache = "cache"
+    places = np.moveaxis(np.indices(n.inputs["cache"]), 0, -1)
+    for start in range(0, LAYERS * PAST, PAST):
+        x, following = filter_with_cache(n, n("Slice", cache, [start], [start + PAST], [2]), x)
+        cache = n("ScatterND", cache, places[:, :, start : start + PAST], following)
+    return x, cache
+
+
+def exchanged_between_layers(n: Net) -> tuple[str, str]:
+    return stacked(n, reversed)
+
+
+def overlapping(n: Net) -> tuple[str, str]:
+    return flattened(n, shared=5)
+
+
+def passed_on_unchanged(n: Net) -> tuple[str, str]:
+    """Two caches swap their old contents, one of them with a third added."""
+
+    def swap(parts: list[str]) -> list[str]:
+        first, second, third = (n("Gather", "cache", [layer]) for layer in (5, 6, 7))
+        return [*parts[:5], n("Add", second, parts[5]), n("Identity", first), third]
+
+    return stacked(n, swap)
+
+
+def checked(build, folder: Path) -> Module:
+    n = Net(1, CHANNELS, 1)
+    y, following = build(n)
+    file = n.model(y, following)
+    module = Module(file, folder, state={"cache": following})
+    session = ort.InferenceSession(file)
+    for steps in np.random.default_rng(0).normal(size=(2, 40, 1, CHANNELS, 1)).astype("f4"):
+        cache = np.zeros(n.inputs["cache"], "f4")
+        for x in steps:
+            wanted, cache = session.run(None, {"x": x, "cache": cache})
+            np.testing.assert_allclose(module.run([x])[0], wanted, 1e-4, 1e-4)
+        module.reset()
+    return module
+
+
+@pytest.mark.parametrize("build", [stacked, flattened, assigned_along_time])
+def test_caches_in_one_tensor_lie_in_ram_once(build, tmp_path: Path) -> None:
+    assert checked(build, tmp_path).compiled.arena.size < 1.5 * 4 * LAYERS * SIZE
+
+
+@pytest.mark.parametrize("build", [exchanged_between_layers, overlapping, passed_on_unchanged])
+def test_caches_that_depend_on_each_other_keep_their_results(build, tmp_path: Path) -> None:
+    checked(build, tmp_path)

@@ -1,0 +1,161 @@
+"""Splits a state into the parts that its layers use, each stored in the order that they read.
+
+Exporters stack the caches of all layers in one tensor. The model cuts it up, and assembles the next
+one from the new caches, so that the state lies in RAM three times. Firmware never sees a state, so
+each cache can be a state of its own, which `state_in_place` then updates where it lies.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from dataclasses import dataclass, field, replace
+from math import prod
+
+import numpy as np
+
+from tinymlaas.compiler.layers import Layer, LutLayer, ReshapeLayer
+from tinymlaas.compiler.layers.steps import Program, Step, Value
+from tinymlaas.compiler.passes.copies import CopyTracer, list_positions, make_selection
+from tinymlaas.compiler.passes.fusion import drop_unread
+from tinymlaas.models.arrays import Array
+
+_MIN_MEAN_PART_BYTES = 64  # each part is aligned, and has a step of its own
+
+
+@dataclass
+class _Part:
+    """A part of a state.
+
+    Attributes:
+        value: The new state.
+        source: The value that has its next content.
+        update: The layer that takes the next content from `source`.
+        views: The values that hold its present content, with the layer that takes each from it.
+    """
+
+    value: Value
+    source: int
+    update: Layer
+    views: dict[int, Layer] = field(default_factory=dict)
+
+
+def split_states(program: Program) -> Program:
+    """Return `program` with each state in the parts that it is read in, where that is possible."""
+    # A TFLite variable has a source. It stays whole, to be compared with the reference.
+    states = [n for n, value in program.values.items() if value.persistent and not value.source]
+    for state in states:
+        store = _find_store(program, state)
+        if store is not None and (parts := _find_parts(program, store)):
+            program = _replace_state(program, store, parts)
+    return program
+
+
+def _find_store(program: Program, state: int) -> Step | None:
+    """Return the only step that writes `state`, if it copies a temporary value after all reads."""
+    writers = [at for at, step in enumerate(program.steps) if state in step.outputs]
+    if len(writers) != 1 or any(state in step.inputs for step in program.steps[writers[0] :]):
+        return None
+    store = program.steps[writers[0]]
+    is_plain = isinstance(store.layer, ReshapeLayer | LutLayer)
+    return store if is_plain and not program.values[store.inputs[0]].persistent else None
+
+
+def _find_parts(program: Program, store: Step) -> list[_Part] | None:
+    """Return the parts of the state that `store` writes; None if it is better left as it is."""
+    tracer = CopyTracer(program)
+    whole = program.values[store.outputs[0]]
+    views = _find_views(program, tracer, store)
+    if store.outputs[0] in views:
+        return None
+    parts: list[_Part] = []
+    owners = np.full(prod(whole.shape), -1)  # for each element of the state: its part
+    places = np.zeros_like(owners)  # and its position in that part
+    for number, positions in sorted(views.items(), key=lambda each: (-len(each[1]), each[0])):
+        if (owners[positions] < 0).all():
+            source, taken = _trace_next_content(program, tracer, store, positions)
+            if (update := make_selection(program.values[source], taken)) is None:
+                return None
+            initial = np.asarray(whole.initial).ravel()[positions]
+            value = replace(whole, shape=program.values[number].shape, initial=initial)
+            owners[positions] = len(parts)
+            places[positions] = list_positions(value)
+            parts.append(_Part(value, source, update))
+        part = parts[owners[positions[0]]]
+        view = make_selection(part.value, places[positions])
+        if view is None or np.ptp(owners[positions]):  # it overlaps another part
+            return None
+        part.views[number] = view
+    is_same_order = len(parts) == 1 and (np.diff(places[owners == 0]) > 0).all()
+    return None if is_same_order or whole.nbytes < _MIN_MEAN_PART_BYTES * len(parts) else parts
+
+
+def _find_views(program: Program, tracer: CopyTracer, store: Step) -> dict[int, Array]:
+    """Return the needed values that only hold elements of the state, with their positions in it.
+
+    What only serves to cut the state up or to assemble the next one is not needed.
+    """
+    state = store.outputs[0]
+    copied = {state}
+    for number, step in tracer.copies.items():
+        if not copied.isdisjoint(step.inputs):
+            copied.add(number)
+    sources: dict[int, list[int]] = defaultdict(list)
+    for step in program.steps:
+        for number in step.outputs:
+            sources[number] += step.inputs
+    others = (n for n, value in program.values.items() if value.persistent and n != state)
+    pending = [*program.outputs, *others]
+    seen: set[int] = set()
+    views: dict[int, Array] = {}
+    while pending:
+        if (number := pending.pop()) in seen:
+            continue
+        seen.add(number)
+        if number in copied:
+            *_, (origin, positions) = tracer.trace(number, list_positions(program.values[number]))
+            if origin == state and np.bincount(positions).max() == 1:
+                views[number] = positions
+                pending.append(_trace_next_content(program, tracer, store, positions)[0])
+                continue
+        pending += sources[number]
+    return views
+
+
+def _trace_next_content(
+    program: Program, tracer: CopyTracer, store: Step, positions: Array
+) -> tuple[int, Array]:
+    """Return the earliest temporary value with the state's next elements at `positions`."""
+    found = tracer.trace(store.inputs[0], positions)
+    return [each for each in found if not program.values[each[0]].persistent][-1]
+
+
+def _replace_state(program: Program, store: Step, parts: list[_Part]) -> Program:
+    """Return `program` with a state for each of `parts`, which is updated as early as possible."""
+    values = dict(program.values)
+    steps = [step for step in program.steps if step is not store]
+    for part in parts:
+        state = max(values) + 1
+        following = state + 1
+        values[state] = part.value
+        values[following] = replace(part.value, initial=None, uniform=False)
+        for at, step in enumerate(steps):
+            if (view := part.views.get(step.outputs[0])) is not None:
+                steps[at] = replace(step, layer=view, inputs=(state,))
+        copy: Layer = ReshapeLayer(part.value.nbytes)
+        if isinstance(store.layer, LutLayer):
+            copy = replace(store.layer, size=part.value.nbytes)
+        steps.append(replace(store, layer=part.update, inputs=(part.source,), outputs=(following,)))
+        steps.append(replace(store, layer=copy, inputs=(following,), outputs=(state,)))
+    needed = drop_unread(replace(program, values=values, steps=tuple(steps))).steps
+    steps = list(needed[: -2 * len(parts)])
+    updates = needed[len(steps) :]
+    for number, part in enumerate(parts):
+        uses = [
+            at
+            for at, step in enumerate(steps)
+            if part.source in step.outputs or part.views.keys() & {*step.inputs, *step.outputs}
+        ]
+        after = max(uses, default=-1) + 1
+        steps[after:after] = updates[2 * number : 2 * number + 2]
+    del values[store.outputs[0]]
+    return replace(program, values=values, steps=tuple(steps))
