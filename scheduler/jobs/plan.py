@@ -131,6 +131,7 @@ class PreparedModel:
     given: Inspection | None = None  # dropped once the candidates are listed, like the next
     quantised: Inspection | None = None
     quantisation: QuantisationReport | None = None
+    int8_weights: tuple[Inspection, QuantisationReport] | None = None  # races if int8 does harm
     not_quantised: CandidateReport | None = None  # stands for the quantised candidates
     original_outputs: CompressionOutcome | None = None  # for --max-loss
     compared_samples: int = 0  # on which Keras agreed with the converted model

@@ -59,7 +59,9 @@ def final_state_and_result(plan: Plan) -> tuple[JobState, CompileResult]:
     """
     reports = plan.reports()
     result = make_compile_result(reports, plan.order.objective, plan.order.race)
-    result = result.model_copy(update={"quantisation": plan.model.quantisation})
+    rows = [row for row in plan.table if row.report is not None]
+    of_winner = None if result.chosen is None else rows[result.chosen].quantisation
+    result = result.model_copy(update={"quantisation": of_winner or plan.model.quantisation})
     result = result.with_compared_samples(plan.model.compared_samples)
     if plan.has_loss_limit:
         result = with_loss_or_nearest_miss(plan, result)

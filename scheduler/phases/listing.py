@@ -98,17 +98,21 @@ class ListCandidates(JobPhase):
         if means_native(order.compiler, described):
             plan.notes += (former_name_note(order.compiler, described),)
             if is_integer_only_choice(order.compiler):
-                forms = forms[-1:]
+                forms = [each for each in forms if each[1] is not None][:1] or forms
         for inspection, _ in forms[:1]:
             plan.notes += rate_notes(order, inspection.summary)
         table = []
         for inspection, quantisation in forms:
             pace = hops_per_second(order, inspection.summary)
             quality = QualityChecks.from_limits(
-                order.race.limits, plan.model.quantisation, quantised=quantisation is not None
+                order.race.limits,
+                quantisation or plan.model.quantisation,
+                quantised=quantisation is not None,
             )
             make_row = partial(CandidateRow, inspection.summary, quantisation)
-            for each in self._list_candidates(inspection, board):
+            is_unasked = quantisation is not None and quantisation is not plan.model.quantisation
+            list_form = self._list_builds if is_unasked else self._list_candidates
+            for each in list_form(inspection, board):
                 if isinstance(each, WorkItem):
                     table.append(make_row(each, board=board, hops_per_second=pace, quality=quality))
                 else:
@@ -121,7 +125,7 @@ class ListCandidates(JobPhase):
     def _take_model_forms(
         self, board: DeviceProfile
     ) -> list[tuple[Inspection, QuantisationReport | None]]:
-        """Return the original and the quantised model, and drop their inspections from the plan.
+        """Return the original and its quantised forms, and drop their inspections from the plan.
 
         Raises:
             UsageError: the order's features do not go with the model.
@@ -129,11 +133,23 @@ class ListCandidates(JobPhase):
         model = self.plan.model
         both = ((model.given, None), (model.quantised, model.quantisation))
         forms = [(found, report) for found, report in both if found is not None]
-        model.given = model.quantised = None
+        if model.int8_weights is not None:
+            forms.append(model.int8_weights)
+        model.given = model.quantised = model.int8_weights = None
         if (features := self.plan.order.features) is None:
             return forms
         target = board.capability_class()
         return [(found.with_features(features, target), report) for found, report in forms]
+
+    def _list_builds(
+        self, inspection: Inspection, board: DeviceProfile
+    ) -> list[WorkItem | CandidateReport]:
+        """Return only the builds for a form that nobody has asked for, and none of its refusals."""
+        try:
+            listed = self._list_candidates(inspection, board)
+        except Rejection:  # the job's options are for a compiler that does not take this form
+            return []
+        return [each for each in listed if isinstance(each, WorkItem)]
 
     def _list_candidates(
         self, inspection: Inspection, board: DeviceProfile

@@ -15,12 +15,14 @@ from tinymlaas.contract.job.task_adapter import decode_result
 from tinymlaas.contract.job.task_kinds import TRAIN, UNPACK, TrainTask
 from tinymlaas.contract.job.training import TrainedModel
 from tinymlaas.contract.job.unpacking import FileRole
+from tinymlaas.contract.results.quantisation import QuantisationReport
 from tinymlaas.contract.results.report import CandidateReport, CandidateStatus
 from tinymlaas.scheduler.effects import ReadOrderFacts
 from tinymlaas.scheduler.jobs.plan import PreparedModel
 from tinymlaas.scheduler.phases.base import AwaitedTask, JobPhase
 from tinymlaas.scheduler.phases.compression import failure_reasons
 from tinymlaas.scheduler.ports import OrderFacts
+from tinymlaas.scheduler.rules.int8_weights import explain_int8_weights, should_race_int8_weights
 from tinymlaas.scheduler.rules.training import list_shortfalls, make_training_goal, to_compile_order
 from tinymlaas.scheduler.rules.unpacking import list_unpack_tasks, with_unpacked_file
 from tinymlaas.scheduler.work_items import (
@@ -110,6 +112,7 @@ class PrepareModel(JobPhase):
     """Has the model inspected and quantised side by side, and then its quantised form inspected.
 
     If the model cannot be quantised, it is compiled as given, and one report says why.
+    If int8 harms it, a form with int8 weights and float state is made too.
     """
 
     def start(self) -> None:
@@ -146,6 +149,10 @@ class PrepareModel(JobPhase):
             plan.model.quantisation = end.quantisation.report.model_copy(update=about)
             task = make_inspect_task(plan.order, end.quantisation.model_digest)
             self.wait_for(self.shared.pools.work_item(task), self._on_quantised_inspected)
+            if should_race_int8_weights(plan.order, plan.model.quantisation):
+                rounding = make_quantise_task(plan.order).model_copy(update={"int8_weights": True})
+                on_end = partial(self._on_weights_rounded, plan.model.quantisation)
+                self.wait_for(self.shared.pools.work_item(rounding), on_end)
         elif end.refused and not (end.unsupported or samples_have_other_use):
             _fail_job(self, end)  # the samples are unusable
         else:
@@ -155,6 +162,20 @@ class PrepareModel(JobPhase):
         self.plan.model.quantised = end.inspection
         if end.inspection is None:
             self._continue_unquantised(end)
+
+    def _on_weights_rounded(self, integers: QuantisationReport, _: WorkItem, end: TaskEnd) -> None:
+        if end.quantisation is None:  # nobody asked for this form, and it does not suit all models
+            return
+        about = {"model": self.plan.order.model.filename, "cached": end.cached}
+        report = explain_int8_weights(end.quantisation.report.model_copy(update=about), integers)
+        task = make_inspect_task(self.plan.order, end.quantisation.model_digest)
+        self.wait_for(
+            self.shared.pools.work_item(task), partial(self._on_rounded_inspected, report)
+        )
+
+    def _on_rounded_inspected(self, report: QuantisationReport, _: WorkItem, end: TaskEnd) -> None:
+        if end.inspection is not None:
+            self.plan.model.int8_weights = (end.inspection, report)
 
     def _continue_unquantised(self, end: TaskEnd) -> None:
         """Go on with only the original model, and record why quantisation failed."""

@@ -172,6 +172,15 @@ class Code(Enum):
         "the module keeps the model's state ({names}) from one call to the next: call NAME_reset() "
         "between unrelated samples"
     )
+    MIXES_ROWS = (
+        "the model mixes the rows of a batch, so one sample gets other answers than in training: "
+        "if its input begins with the batch, set batch_first=True in its recurrent and attention "
+        "layers, check each dim=0, and train it again"
+    )
+    TIME_TAKEN_FOR_BATCH = (
+        "the model's {layer} takes a single step on {rows:,} independent rows: if these are steps "
+        "of time, it was trained to mix the rows of a batch; set batch_first=True and train again"
+    )
     # Notes on samples
     AT_CHANCE = (
         "{metric} is {value}, which is no better than chance: check that {check}, and that the "
@@ -197,6 +206,10 @@ class Code(Enum):
         "the recording is too short to show drift: after half of its {calls:,} calls the model "
         "still remembers how it began, so the error may go on growing; give a recording that is as "
         "long as the device runs between resets"
+    )
+    ONLY_WEIGHTS_QUANTISED = (
+        "plain int8 harms this model, so only its weights are int8: inputs, outputs and state are "
+        "float, as with --int8-weights"
     )
     RECORDING_SHORTENED = "{name}: the loss was measured on {played:,} of its {calls:,} calls"
     STATE_NOT_FED_BACK = (

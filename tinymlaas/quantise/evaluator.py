@@ -202,7 +202,7 @@ def damage_warnings(
     evaluator: Evaluator,
     evaluation: Evaluation,
     inputs: Sequence[TensorSpec],
-    activations: Activations,
+    activations: Activations | None,
     *,
     only_on_data: bool,
     other_scale: bool = False,
@@ -212,10 +212,13 @@ def damage_warnings(
     `evaluation` and `inputs` belong to the integer model. `only_on_data` is true if the damage
     shows on ``--data``, while this model or its mixed-precision form passes on the calibration.
     `other_scale` is true if the two sets of samples differ in their scale.
+    `activations` is None if only the weights were quantised.
     """
     if not (broken := limits.check_default_limits(evaluation).broken):
         return
-
+    if activations is None:
+        yield f"int8 weights damage the model: {text.headline(broken)}. Keep it in float"
+        return
     playback = evaluator.playback
 
     def harms(change: Callable[[Array, TensorSpec], Array]) -> bool:

@@ -138,20 +138,26 @@ def from_single_calls(given: Samples, module: ModelSummary, run: Run) -> Playbac
 def warn_of_short_recording(playbacks: Sequence[Playback], run: Run) -> tuple[str, ...]:
     """Return a warning if the float model, `run`, remembers for longer than any file shows.
 
-    Errors build up for as long as a model remembers. So the longest file is played twice without
-    a reset. If its second half then gets other answers, the model has not forgotten how it began.
+    Errors build up for as long as a model remembers.
     """
-    files = ((each.stream, file) for each in playbacks for file in each.files)
-    stream, file = max(files, key=lambda each: len(each[1]))
+    files = ((each, file) for each in playbacks for file in each.files)
+    playback, file = max(files, key=lambda each: len(each[1]))
+    lengths = sorted({min(len(file), MIN_CALLS), len(file)})  # most models forget soon
+    if all(_remembers_beginning(playback, file[:length], run) for length in lengths):
+        return (Code.TOO_SHORT_FOR_DRIFT(calls=len(file)),)
+    return ()
+
+
+def _remembers_beginning(playback: Playback, file: Sequence[Sequence[Array]], run: Run) -> bool:
+    """Play `file` twice without a reset; return whether its second half then gets other answers."""
     count = len(file)
     late = np.arange(count // 2, count, -(-count // MIN_CALLS))
-    twice = replace(playbacks[0], stream=stream, files=[[*file, *file]])
-    outputs = replace(twice, calls=np.concatenate([late, late + count])).play(run)
-    for values in stack_outputs(outputs):
+    twice = replace(playback, files=[[*file, *file]], calls=np.concatenate([late, late + count]))
+    for values in stack_outputs(twice.play(run)):
         first, second = np.split(values.astype(np.float64), 2)
         if not np.mean((first - second) ** 2) <= _FORGOTTEN**2 * first.var():
-            return (Code.TOO_SHORT_FOR_DRIFT(calls=count),)
-    return ()
+            return True
+    return False
 
 
 def estimate_call_work(module: ModelSummary) -> int:

@@ -14,7 +14,7 @@ from tinymlaas import sandbox
 from tinymlaas.compression.plain import improve_for_int8
 from tinymlaas.contract.codes import Code, with_default_code
 from tinymlaas.contract.digest import sha256
-from tinymlaas.contract.errors import UsageError
+from tinymlaas.contract.errors import UnsupportedModel, UsageError
 from tinymlaas.contract.front_ends.features import GivenFeatures
 from tinymlaas.contract.front_ends.sensor import Sensor
 from tinymlaas.contract.front_ends.stream import StreamRequest
@@ -53,6 +53,7 @@ from tinymlaas.quantise.calibration import (
 from tinymlaas.quantise.evaluator import Evaluator, damage_warnings, load_data
 from tinymlaas.quantise.from_onnx import OnnxModel
 from tinymlaas.quantise.from_tflite import TfliteModel
+from tinymlaas.quantise.int8_weights import NO_LAYER, round_weights
 from tinymlaas.quantise.integer_model import (
     Samples,
     name_origins,
@@ -66,7 +67,7 @@ from tinymlaas.quantise.playback import (
     warn_of_short_recording,
 )
 from tinymlaas.quantise.precheck import ModelInput, choose_signature, detect_format, inspect_samples
-from tinymlaas.quantise.repair import EvaluatedModel, Judges, quantise_and_repair
+from tinymlaas.quantise.repair import EvaluatedModel, Judges, evaluate_model, quantise_and_repair
 from tinymlaas.quantise.scales import share_scales_always
 from tinymlaas.quantise.source_model import FloatModel, reject_non_finite_outputs
 from tinymlaas.samples.readers import accuracy
@@ -103,6 +104,7 @@ class Request:
     The result is evaluated on `data` if there is any, and otherwise on the calibration samples.
     `precisions` prescribe the type of each layer, or if empty that all have the plain one.
     For an `updatable` module, see `share_scales_always`.
+    With `int8_weights` only the weights are rounded, and the samples only judge the result.
     """
 
     model: bytes
@@ -121,6 +123,7 @@ class Request:
     sensor: Sensor | None = None
     precisions: tuple[DType, ...] | None = None
     updatable: bool = False
+    int8_weights: bool = False
 
     @property
     def calibration_file(self) -> UserFile:
@@ -157,6 +160,7 @@ class Request:
             data=data,
             sensor=self.sensor,
             updatable=self.updatable,
+            int8_weights=self.int8_weights,
         )
 
 
@@ -180,7 +184,8 @@ def quantise(request: Request, scratch: Path) -> Quantised:
     outputs = model.boundary.outputs
     expected = deviation.run_each(known.samples.samples, model.run)
     reject_non_finite_outputs(expected, outputs, request.calibration_name, known.places)
-    known, expected = known.without_glitches(expected, [spec.name for spec in outputs])
+    if not request.int8_weights:
+        known, expected = known.without_glitches(expected, [spec.name for spec in outputs])
     if playback is None:
         judged = known.samples
         evaluator = Evaluator.from_float_model(model, judged, request.criteria, expected)
@@ -199,7 +204,11 @@ def quantise(request: Request, scratch: Path) -> Quantised:
     if on_data is not None:
         on_data = on_data.with_threshold_of(evaluator)
     judges = Judges(play, evaluator, on_data)
-    tested, origins = _quantise_activations(model, request, known.samples.samples, judges)
+    origins: dict[str, str] = {}
+    if request.int8_weights:
+        tested = _quantise_weights(model, judges)
+    else:
+        tested, origins = _quantise_activations(model, request, known.samples.samples, judges)
     summary, got, evaluation = tested.summary, tested.outputs, tested.evaluation
     labelled = evaluator.meanings[judged.output]
     # An anomaly model's labels mean normal and anomalous, not the class that its output gives.
@@ -230,7 +239,7 @@ def quantise(request: Request, scratch: Path) -> Quantised:
             (
                 *notes,
                 *model.boundary.notes,
-                *known.warnings,
+                *(judged.remarks if request.int8_weights else known.warnings),
                 *model.remarks,
                 *tested.remarks,
                 *data_remarks,
@@ -242,7 +251,7 @@ def quantise(request: Request, scratch: Path) -> Quantised:
                     tested.evaluator,
                     evaluation,
                     summary.inputs,
-                    request.activations,
+                    None if request.int8_weights else request.activations,
                     only_on_data=tested.only_on_data,
                     other_scale=bool(scales),
                 ),
@@ -253,8 +262,21 @@ def quantise(request: Request, scratch: Path) -> Quantised:
         evaluated_on_data=tested.evaluator is on_data,
         layers=tested.layers,
         origins=origins or None,
+        int8_weights=request.int8_weights,
     )
     return Quantised(tested.model, report)
+
+
+def _quantise_weights(model: FloatModel, judges: Judges) -> EvaluatedModel:
+    """Return `model` with int8 weights and float activations."""
+    rounded = round_weights(model)
+    if rounded is None:
+        raise UnsupportedModel(NO_LAYER)
+
+    def run(play: deviation.Play) -> tuple[deviation.Outputs, str, tuple[str, ...]]:
+        return play(rounded.run), rounded.reference, ()
+
+    return evaluate_model(rounded.model, rounded.summary, run, judges)
 
 
 def _quantise_activations(
@@ -445,7 +467,8 @@ def _quantise_in_sandbox(
         )
         excerpt = inspect_samples(given, request.calibration_file, scratch / "log")
         data = request.data.whole() if isinstance(request.data, UserFile) else request.data
-        progress.stage(WHO, f"quantising to {request.activations}")
+        form = "int8 weights" if request.int8_weights else request.activations
+        progress.stage(WHO, f"quantising to {form}")
         done = sandbox.call(
             quantise_in_working_dir,
             replace(request, calibration=excerpt, data=data),

@@ -199,6 +199,7 @@ def quantise_model(
         sensor=work.sensor,
         precisions=precisions,
         updatable=work.updatable,
+        int8_weights=work.int8_weights,
     )
     return quantise_with_cache(request, bench.store, seconds, bench.progress)
 
