@@ -91,6 +91,7 @@ def import_model_readers() -> None:
     import tinymlaas.models.onnx.deprecated
     import tinymlaas.models.onnx.float_types
     import tinymlaas.models.onnx.int4_weights
+    import tinymlaas.models.onnx.qonnx
     import tinymlaas.models.onnx.rewriting
     import tinymlaas.models.onnx.shapes
     import tinymlaas.models.onnx.summary

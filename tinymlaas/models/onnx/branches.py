@@ -2,6 +2,7 @@
 
 TorchScript writes an If wherever the Python code asked for a rank or a size, as in ``squeeze``.
 The two branches have different shapes, so no shape behind them can be inferred.
+Sequences hide shapes too, and either may follow the other, so they are unpacked in the same passes.
 """
 
 from __future__ import annotations
@@ -10,7 +11,9 @@ from collections.abc import Callable
 from itertools import count
 from typing import Any
 
+from tinymlaas.models.onnx import sequences
 from tinymlaas.models.onnx.graph import iter_messages, remove_unused_nodes
+from tinymlaas.models.onnx.nodes import Builder
 from tinymlaas.models.onnx.operator_sets import DEFAULT_DOMAINS, default_opset
 from tinymlaas.models.onnx.shape_folding import fold_shapes
 
@@ -18,25 +21,28 @@ _MAX_PASSES = 200
 """Each pass settles at least one more chain of shapes; Silero's voice detector needs about 20."""
 
 
-def inline_static_branches(
+def inline_branches_and_sequences(
     model: Any, shapes_of: Callable[[Any], dict[str, tuple[int, ...]]]
 ) -> bool:
-    """Inline the branches that `model` always takes; return whether there were any.
+    """Inline the branches that `model` always takes, and its sequences; True if there were any.
 
     `shapes_of` returns the shapes of a model's values, as far as they can be inferred.
     """
     import onnx
 
     opset = default_opset(model)
-    if opset is None or not any(map(_is_if_node, model.graph.node)):
+    if opset is None or not any(map(_hides_shapes, model.graph.node)):
         return False
     trial, numbers, inlined = onnx.ModelProto(), count(), False
     trial.CopyFrom(model)
-    for _ in range(_MAX_PASSES):
-        if not any(map(_is_if_node, trial.graph.node)):
+    for turn in range(_MAX_PASSES):
+        if not any(map(_hides_shapes, trial.graph.node)):
             break
-        folded = fold_shapes(trial.graph, shapes_of(trial), opset)
+        shapes = shapes_of(trial)
+        folded = fold_shapes(trial.graph, shapes, opset)
         taken = _inline_constant_ifs(trial.graph, lambda: f"tinymlaas_branch_{next(numbers)}")
+        nodes = Builder(opset, f"tinymlaas_sequence_{turn}")
+        taken |= sequences.unpack_sequences(trial.graph, shapes, nodes)
         inlined |= taken
         if not (folded or taken):
             break
@@ -44,6 +50,10 @@ def inline_static_branches(
         remove_unused_nodes(trial.graph)
         model.CopyFrom(trial)
     return inlined
+
+
+def _hides_shapes(node: Any) -> bool:
+    return _is_if_node(node) or node.op_type in sequences.OPERATORS
 
 
 def _is_if_node(node: Any) -> bool:

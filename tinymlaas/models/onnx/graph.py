@@ -62,6 +62,10 @@ def remove_unused_nodes(graph: Any) -> None:
             wanted |= names_read_by(node)
             kept.append(node)
     constants = [each for each in graph.initializer if each.name in wanted]
-    del graph.node[:], graph.initializer[:]
+    # Older exporters list constants as inputs too, which would become real ones.
+    dropped = {each.name for each in graph.initializer} - wanted
+    inputs = [each for each in graph.input if each.name not in dropped]
+    del graph.node[:], graph.initializer[:], graph.input[:]
+    graph.input.extend(inputs)
     graph.node.extend(kept[::-1])
     graph.initializer.extend(constants)

@@ -19,6 +19,7 @@ OLDEST_OPSET = 7
 """The oldest version that onnxruntime, our reference, supports (see its Versioning.md)."""
 _OF_ONE_PROCESSOR = ("com.microsoft.nchwc", "com.ms.internal.nhwc")
 """The domains of operators that onnxruntime makes at its highest optimisation level."""
+_QONNX_DOMAINS = ("qonnx.custom_op.general", "finn.custom_op.general", "onnx.brevitas")
 
 Function = tuple[str, str, str]
 """Domain, name and overload, by which a node calls a function."""
@@ -46,6 +47,12 @@ def default_opset(model: Any) -> int | None:
     """Return the version of the default operator set; None if the model does not use it."""
     versions = [each.version for each in model.opset_import if each.domain in DEFAULT_DOMAINS]
     return max(versions, default=None)
+
+
+def is_qonnx_quantiser(node: Any) -> bool:
+    """Return whether `node` is one of those that `qonnx.rewrite_quantisers` replaces."""
+    is_named = node.op_type in ("Quant", "IntQuant", "BipolarQuant")
+    return is_named and node.domain in _QONNX_DOMAINS and len(node.output) == 1
 
 
 def walk_nodes(nodes: Iterable[Any]) -> Iterable[Any]:
@@ -110,7 +117,8 @@ def _check_known_operator(node: Any, functions: Mapping[Function, Any]) -> None:
             "processor that it optimised the model on: give the original model, or save it with "
             "graph_optimization_level ORT_ENABLE_BASIC"
         )
-    if node.domain not in KNOWN_DOMAINS and _function_key(node) not in functions:
+    is_known = node.domain in KNOWN_DOMAINS or is_qonnx_quantiser(node)
+    if not is_known and _function_key(node) not in functions:
         raise InvalidModel(_unknown_message(f"operator {node.op_type!r} of domain {node.domain!r}"))
 
 

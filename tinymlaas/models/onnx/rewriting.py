@@ -40,6 +40,35 @@ _WORKAROUNDS = {
 _MALFORMED = (ValueError, LookupError, TypeError)
 
 
+def inline_functions(model: Any) -> bool:
+    """Replace the calls of a model's own functions by their nodes; return whether it had any.
+
+    Raises:
+        UnsupportedModel: onnx cannot inline them, or one can never be compiled.
+    """
+    if not model.functions:
+        return False
+    from onnx.inliner import inline_local_functions
+
+    if any(each.name.startswith("knn_imputer") for each in model.functions):
+        raise UnsupportedModel(
+            "KNNImputer is not supported, since its shapes depend on which values are missing: "
+            "train with SimpleImputer, or export the steps after it"
+        )
+    versions = {each.domain: each.version for each in model.opset_import}
+    for each in (each for function in model.functions for each in function.opset_import):
+        if each.domain not in versions:
+            model.opset_import.append(each)
+        # The checker has found that the function's operators are the same in both versions.
+        each.version = versions.setdefault(each.domain, each.version)
+    try:
+        model.CopyFrom(inline_local_functions(model))
+    except Exception as error:  # pybind's translation of C++ exceptions
+        reason = first_line(error)
+        raise UnsupportedModel(f"the model's functions cannot be inlined: {reason}") from error
+    return True
+
+
 def rewrite_to_standard(model: Any) -> bool:
     """Rewrite the operators of onnxruntime and of classical learning in `model`; return whether
     there were any. Unknown ones stay, for compilers that know them.
@@ -48,11 +77,6 @@ def rewrite_to_standard(model: Any) -> bool:
         InvalidModel: an operator's attributes are inconsistent.
         UnsupportedModel: an operator cannot be rewritten, and there is a better way; describes it.
     """
-    if any(each.name.startswith("knn_imputer") for each in model.functions):
-        raise UnsupportedModel(
-            "KNNImputer is not supported, since its shapes depend on which values are missing: "
-            "train with SimpleImputer, or export the steps after it"
-        )
     nodes, changed = Builder(default_opset(model) or OPSET), False
     constants = {each.name: each for each in model.graph.initializer}
     with suppress(*_MALFORMED):  # the trees say so themselves

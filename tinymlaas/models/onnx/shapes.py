@@ -6,9 +6,11 @@ import re
 from typing import Any
 
 from tinymlaas.contract.errors import InvalidModel, UnsupportedModel
+from tinymlaas.models.export_mark import find_mark
 from tinymlaas.models.library_output import first_line
-from tinymlaas.models.onnx.branches import inline_static_branches
+from tinymlaas.models.onnx.branches import inline_branches_and_sequences
 from tinymlaas.models.onnx.ceil_mode import drop_window_beyond_input
+from tinymlaas.models.onnx.export_mistakes import refuse_random_outputs, warn_of_swapped_batch
 from tinymlaas.models.onnx.graph import all_value_infos, names_read_by, parse_onnx, runtime_inputs
 from tinymlaas.models.onnx.kernel_sizes import check_kernels
 from tinymlaas.models.onnx.operator_sets import DEFAULT_DOMAINS, default_opset
@@ -26,7 +28,7 @@ _SHAPED_BY_VALUES: dict[str, tuple[int, ...] | None] = {
     **{"Reshape": (1,), "Expand": (1,), "ConstantOfShape": (0,), "Tile": (1,), "Pad": (1,)},
     **{"Resize": (2, 3), "Upsample": (1,), "Slice": (1, 2, 3, 4), "TopK": (1,), "OneHot": (1,)},
     **{"Range": (0, 1, 2), "Squeeze": (1,), "Unsqueeze": (1,), "Split": (1,), "DFT": (1, 2)},
-    **{"CenterCropPad": (1,), "AffineGrid": (1,), "Loop": None, "SequenceAt": (1,)},
+    **{"CenterCropPad": (1,), "AffineGrid": (1,), "Loop": (0, 1), "SequenceAt": (1,)},
     **{"BlackmanWindow": (0,), "HannWindow": (0,), "HammingWindow": (0,), "STFT": (1, 3)},
     **{"MelWeightMatrix": (0, 1), "StringSplit": None, "Col2Im": (1, 2), "MaxUnpool": (2,)},
     **{f"Reduce{name}": (1,) for name in ("Max", "Mean", "Min", "Prod", "Sum", "SumSquare")},
@@ -42,6 +44,7 @@ def fix_onnx_shapes(data: bytes, shapes: Shapes) -> StaticModel:
     """Return the model with static inputs and outputs; see `summary.fix_shapes`."""
     data, notes, right = upgrade_model(data)
     model = parse_onnx(data)
+    refuse_random_outputs(model.graph)
     declared = [_declared_input(value) for value in runtime_inputs(model.graph)]
     resolved, settled = resolve(declared, shapes)
     notes = (*notes, *settled)
@@ -49,7 +52,7 @@ def fix_onnx_shapes(data: bytes, shapes: Shapes) -> StaticModel:
     if not inputs_were_static:
         for value in runtime_inputs(model.graph):
             _set_dims(value, resolved[value.name])
-    if inlined := inline_static_branches(model, _lenient_shapes):
+    if inlined := inline_branches_and_sequences(model, _lenient_shapes):
         right = right or data
     set_pads(model.graph, spread := transposed_pads(model.graph, lambda: _lenient_shapes(model)))
     pooled = _fix_ceil_mode_pools(model)
@@ -59,6 +62,8 @@ def fix_onnx_shapes(data: bytes, shapes: Shapes) -> StaticModel:
     names = [each.name for each in declared]
     known = static_shapes(inferred.graph)
     check_kernels(inferred.graph, known, names)
+    if not find_mark(data):  # a framework's own model has been tried on a batch
+        notes = (*notes, *warn_of_swapped_batch(inferred.graph, known))
     if pads := explicit_pads(inferred.graph, known):
         set_pads(model.graph, pads)
         notes = (*notes, NOTE)
@@ -66,6 +71,8 @@ def fix_onnx_shapes(data: bytes, shapes: Shapes) -> StaticModel:
             set_pads((original := parse_onnx(right)).graph, pads)
             right = original.SerializeToString()
     outputs = {value.name: _static_dims(value) for value in inferred.graph.output}
+    if None in outputs.values() and any(node.op_type == "Loop" for node in model.graph.node):
+        outputs |= _measure_outputs(model, inferred)
     for value in model.graph.output:
         _settle_shape(value, outputs[value.name], inferred, trust=inputs_were_static)
     if selects:
@@ -76,6 +83,28 @@ def fix_onnx_shapes(data: bytes, shapes: Shapes) -> StaticModel:
         return StaticModel(data, notes, right)
     del model.graph.value_info[:]  # may still have the names of dimensions that are fixed now
     return StaticModel(bytes(model.SerializeToString(deterministic=True)), notes, right)
+
+
+def _measure_outputs(model: Any, inferred: Any) -> dict[str, tuple[int, ...]]:
+    """Return the shapes of the outputs for inputs of zeros, unless they depend on the data.
+
+    onnx infers no shape behind a Loop, which is what tf2onnx writes for most recurrent layers.
+    """
+    import numpy as np
+    from onnx.helper import tensor_dtype_to_np_dtype
+
+    from tinymlaas.models.reference import OnnxReference
+
+    names = [value.name for value in model.graph.output]
+    if any(_find_data_dependent_op(name, inferred) for name in names):
+        return {}
+    shapes = static_shapes(inferred.graph)
+    zeros = [
+        np.zeros(shapes[x.name], tensor_dtype_to_np_dtype(x.type.tensor_type.elem_type))
+        for x in runtime_inputs(model.graph)
+    ]
+    results = OnnxReference(model.SerializeToString()).run(zeros)
+    return {name: result.shape for name, result in zip(names, results, strict=True)}
 
 
 def _fix_ceil_mode_pools(model: Any) -> bool:
@@ -113,7 +142,11 @@ def infer(model: Any, *, forget: bool) -> Any:
     """
     copy = _without_declared_shapes(model) if forget else _copy_model(model)
     row = _find_oversized_vector(_run_shape_inference(copy, propagate=False).graph)
-    inferred, settled = _infer_until_stable(copy, propagate=row is None)
+    try:
+        inferred, settled = _infer_until_stable(copy, propagate=row is None)
+    except InvalidModel:
+        # onnx's data propagation takes any integer vector for a shape, and fails if it broadcasts.
+        inferred, settled = _infer_until_stable(copy, propagate=False)
     if row is not None and not settled:
         raise UnsupportedModel(
             f"{row!r} has more than {_MAX_ROW_LENGTH} elements in one dimension, which is too many "

@@ -14,6 +14,7 @@ from tinymlaas.models.onnx.operator_sets import (
     KNOWN_DOMAINS,
     OPSET,
     default_opset,
+    is_qonnx_quantiser,
     walk_nodes,
 )
 from tinymlaas.models.static_shapes import Shapes, StaticModel
@@ -36,13 +37,15 @@ def upgrade_model(data: bytes) -> StaticModel:
     from tinymlaas.models.onnx.categories import allow_unknown_categories
     from tinymlaas.models.onnx.deprecated import replace_deprecated_nodes
     from tinymlaas.models.onnx.int4_weights import widen_int4
-    from tinymlaas.models.onnx.rewriting import rewrite_to_standard
+    from tinymlaas.models.onnx.qonnx import rewrite_quantisers
+    from tinymlaas.models.onnx.rewriting import inline_functions, rewrite_to_standard
     from tinymlaas.models.onnx.suppression import sort_top_k
 
     # Imported only for ONNX models, as they load NumPy, which takes time.
     from tinymlaas.models.onnx.text_outputs import remove_text_outputs
 
     model = onnx.ModelProto.FromString(data)
+    inlined = inline_functions(model)
     notes = (*remove_text_outputs(model), *sort_top_k(model), *allow_unknown_categories(model))
     right = _serialise(model) if notes else data
     if tree_doubles.has_double_trees(model):
@@ -56,8 +59,12 @@ def upgrade_model(data: bytes) -> StaticModel:
     if raised is not model:
         note = f"the model uses ONNX opset {opset}: converted to {OPSET}, with the same results"
         notes = (*notes, note)
+    if rewrite_quantisers(raised):  # onnxruntime cannot run the file as it was
+        lower_version_numbers(raised)
+        right = _serialise(raised)
+        inlined = True
     rewritten = replace_deprecated_nodes(raised) | widen_int4(raised) | rewrite_to_standard(raised)
-    if rewritten or raised is not model:
+    if inlined or rewritten or raised is not model:
         return StaticModel(_serialise(raised), notes, right)
     return StaticModel(_serialise(model) if changed else data, notes)
 
@@ -100,6 +107,10 @@ def lower_version_numbers(model: Any) -> bool:
     for index, each in enumerate(listed):
         if each.domain not in known or each in listed[:index]:
             model.opset_import.remove(each)
+    # QONNX's tools do not list their own domain, which onnx's checker demands.
+    qonnx = {node.domain for node in model.graph.node if is_qonnx_quantiser(node)}
+    for domain in sorted(qonnx - {each.domain for each in listed}):
+        model.opset_import.add(domain=domain, version=1)
     stated = set_default_onesided(walk_nodes(model.graph.node))
     return stated or before != (model.ir_version, len(model.opset_import))
 

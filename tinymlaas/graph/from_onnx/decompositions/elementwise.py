@@ -45,6 +45,14 @@ def mean(node: Node, walk: Rewriter) -> None:
     )
 
 
+def negate_integers(node: Node, walk: Rewriter) -> None:
+    """Rewrite Neg of int32 or int64 as Sub, and Abs as the maximum of both signs."""
+    x = node.input[0]
+    if x in walk.types and walk.dtype(x) in (np.int32, np.int64):
+        negated = walk.add_op("Sub", add_scalar_like(walk, x, 0), x)
+        set_output(node, walk, walk.add_op("Max", x, negated) if node.op_type == "Abs" else negated)
+
+
 def compare_or_equal(node: Node, walk: Rewriter) -> None:
     """Keep GreaterOrEqual or LessOrEqual, giving it the output type that ONNX fails to infer."""
     walk.keep_node(node, like=walk.make_node("Greater", *node.input, outputs=node.output))

@@ -44,7 +44,7 @@ DECOMPOSITIONS: dict[str, Rewrite] = {
     **qlinear.REWRITES,
     **trees.REWRITES,
     **dict.fromkeys(_BY_DEFINITION, expand_by_definition),
-    **dict.fromkeys(("Conv", "ConvTranspose"), windows.convolution),
+    **dict.fromkeys(("Abs", "Neg"), elementwise.negate_integers),
     **dict.fromkeys(("GlobalAveragePool", "GlobalMaxPool"), reductions.global_pool),
     **dict.fromkeys(("GlobalLpPool", "LpPool"), windows.lp_pool),
     **dict.fromkeys(
@@ -60,6 +60,8 @@ DECOMPOSITIONS: dict[str, Rewrite] = {
     "Clip": elementwise.clip,
     "Col2Im": windows.col2im,
     "Compress": indexing.compress,
+    "Conv": windows.convolution,
+    "ConvTranspose": windows.transposed_convolution,
     "CumSum": indexing.cumsum,
     "DeformConv": sampling.deform_conv,
     "DequantizeLinear": quantised.dequantize_linear,
@@ -167,7 +169,9 @@ FOR_KERNELS: dict[str, Rewrite] = {
     **qlinear.REWRITES,
     **_COMPARISONS,
     **dict.fromkeys(_CLASSICAL, _only_if(_is_float)),
-    "ConvTranspose": windows.explicit_transposed_pads,
+    "ConvTranspose": _first_of(
+        windows.explicit_transposed_pads, _only_if(_is_float, windows.is_sparse_without_stride)
+    ),
     "GatherElements": DECOMPOSITIONS["GatherElements"],
     "Gemm": _only_if(_is_float, _is_dense_with_computed_bias),
     "LpNormalization": _only_if(_is_float, lambda node, _: attributes(node).get("p") == 1),

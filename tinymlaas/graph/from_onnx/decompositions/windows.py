@@ -112,6 +112,56 @@ def convolution(node: Node, walk: Rewriter) -> None:
     set_output(node, walk, result)
 
 
+def is_sparse_without_stride(node: Node, walk: Rewriter) -> bool:
+    """Return whether a ConvTranspose has groups or dilations, and a Conv would waste no work."""
+    given = attributes(node)
+    is_sparse = max(given.get("group", 1), *given.get("dilations", [1])) > 1
+    is_known = walk.constant(node.input[1]) is not None and not has_computed_bias(node, walk)
+    return is_sparse and is_known and max(given.get("strides", [1])) == 1
+
+
+def transposed_convolution(node: Node, walk: Rewriter) -> None:
+    """Rewrite a ConvTranspose as a Conv with mirrored weights, which has groups and dilations.
+
+    A stride becomes zeros between the input's elements.
+    """
+    weights = walk.constant(node.input[1])
+    if weights is None or has_computed_bias(node, walk):
+        convolution(node, walk)
+        return
+    given = attributes(node)
+    groups = given.get("group", 1)
+    kernel = weights.shape[2:]
+    dilations = given.get("dilations", [1] * len(kernel))
+    x = node.input[0]
+    pads = np.zeros((2, len(kernel)), np.int64)
+    for axis, taps in enumerate(_window_taps(node, walk, kernel)):
+        # The input position at each place of the padded row that the mirrored window slides over.
+        places = np.full(taps.shape[1] + (len(taps) - 1) * dilations[axis], -1)
+        for tap, row in enumerate(taps[::-1]):
+            places[tap * dilations[axis] :][: len(row)] = row
+        size = walk.shape(x)[2 + axis]
+        if (inside := np.flatnonzero((places >= 0) & (places < size))).size:
+            pads[:, axis] = inside[0], len(places) - 1 - inside[-1]
+            places = places[inside[0] : inside[-1] + 1]
+        # With a large dilation, no window reads some places; they may hold anything.
+        is_read = places >= 0
+        if len(places) != size or (places != np.arange(size))[is_read].any():
+            x = _gather_or_zero(walk, x, 2 + axis, places)
+    by_output = weights.reshape(groups, -1, *weights.shape[1:]).swapaxes(1, 2)
+    mirrored = np.flip(by_output.reshape(-1, *by_output.shape[2:]), tuple(range(2, weights.ndim)))
+    walk.add_op(
+        "Conv",
+        x,
+        walk.const(np.ascontiguousarray(mirrored)),
+        *node.input[2:],
+        outputs=node.output,
+        group=groups,
+        dilations=dilations,
+        pads=pads.ravel().tolist(),
+    )
+
+
 def _convolution_as_matmul(node: Node, walk: Rewriter) -> str:
     """Multiply the weights with a copy of all windows (im2col); return the result without bias."""
     (x, weights), groups = node.input[:2], attributes(node).get("group", 1)

@@ -1,0 +1,130 @@
+"""What exporters write into ONNX files compiles without TVM, or is refused with the way on."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import numpy as np
+import onnx
+import pytest
+from onnx import TensorProto, helper
+
+from tests.unit.compiler.onnx_networks import Net
+from tests.unit.compiler.stream.running import Module
+from tests.unit.graph.from_onnx.test_decompositions import checked
+from tinymlaas.contract.codes import Code
+from tinymlaas.contract.errors import UnsupportedModel
+from tinymlaas.models.summary import inspect
+
+
+def without_shapes(n: Net, *outputs: str, functions=()) -> bytes:
+    """Return the file of a network whose float outputs declare no shapes."""
+    inputs = [helper.make_tensor_value_info(k, TensorProto.FLOAT, v) for k, v in n.inputs.items()]
+    results = [helper.make_tensor_value_info(name, TensorProto.FLOAT, None) for name in outputs]
+    constants = [onnx.numpy_helper.from_array(data, name) for name, data in n.constants.items()]
+    opsets = [helper.make_opsetid("", 17), *(helper.make_opsetid(f.domain, 1) for f in functions)]
+    graph = helper.make_graph(n.nodes, "net", inputs, results, constants)
+    model = helper.make_model(graph, opset_imports=opsets, ir_version=8, functions=functions)
+    return model.SerializeToString()
+
+
+def test_transposed_convolutions_with_groups_and_dilations(tmp_path: Path) -> None:
+    n = Net(1, 8, 3, 5)
+    forms = [
+        {"group": 8},
+        {"group": 8, "dilations": [5, 1], "pads": [6, 1, 5, 3]},
+        {"group": 4, "strides": [1, 2], "pads": [0, 1, 2, 0], "output_padding": [0, 1]},
+        {"group": 8, "strides": [3, 2], "dilations": [2, 2]},
+        {"group": 4, "strides": [2, 2], "auto_pad": "SAME_UPPER"},
+        {"group": 1, "dilations": [2, 3]},
+    ]
+    outputs = [
+        n("ConvTranspose", "x", n.weights(8, 2, 3, 3), n.weights(2 * form["group"]), **form)
+        for form in forms
+    ]
+    checked(without_shapes(n, *outputs), tmp_path)
+
+
+def test_distances_from_an_arg_max(tmp_path: Path) -> None:
+    n = Net(4, 20)
+    peak = n("Unsqueeze", n("ArgMax", "x", axis=1, keepdims=0), [1])
+    distance = n("Neg", n("Abs", n("Sub", np.arange(20), peak)))
+    checked(without_shapes(n, n("Cast", distance, to=TensorProto.FLOAT)), tmp_path)
+
+
+def test_sequences_of_a_fixed_length(tmp_path: Path) -> None:
+    n = Net(4, 11)
+    last_chunk = n("SequenceAt", n("SplitToSequence", "x", 4, axis=-1), -1)
+    rows = n("SequenceErase", n("SplitToSequence", last_chunk, keepdims=0), 1)
+    rows = n("SequenceInsert", rows, n("Tanh", n("SequenceAt", rows, 0)), -1)
+    uneven = n("SplitToSequence", "x", [1, 3])
+    last = n("SequenceAt", uneven, n("Sub", n("SequenceLength", uneven), 1))
+    checked(without_shapes(n, n("ConcatFromSequence", rows, axis=1, new_axis=1), last), tmp_path)
+
+
+def test_functions_are_inlined_before_compilers_are_chosen(tmp_path: Path) -> None:
+    n = Net(2, 5)
+    body = [helper.make_node("MatMul", ["a", "b"], ["c"])]
+    layer = helper.make_function("own", "Layer", "ab", "c", body, [helper.make_opsetid("", 16)])
+    y = n("Layer", n("Layer", "x", n.weights(5, 4), domain="own"), n.weights(4, 3), domain="own")
+    file = without_shapes(n, y, functions=[layer])
+    assert [use.name for use in inspect(file, "m").summary.operators] == ["MatMul"]
+    checked(file, tmp_path)
+
+
+def test_a_loop_with_a_fixed_count_needs_no_declared_shapes(tmp_path: Path) -> None:
+    types = {"i": TensorProto.INT64, "go": TensorProto.BOOL, "on": TensorProto.BOOL}
+
+    def declare(*names: str) -> list:
+        return [
+            helper.make_tensor_value_info(x, types.get(x, 1), [] if x in types else None)
+            for x in names
+        ]
+
+    nodes = [helper.make_node("Identity", ["go"], ["on"]), helper.make_node("Tanh", ["h"], ["g"])]
+    body = helper.make_graph(nodes, "body", declare("i", "go", "h"), declare("on", "g"))
+    n = Net(1, 5)
+    checked(without_shapes(n, n("Loop", 3, True, "x", body=body)), tmp_path)
+
+
+def test_quantisers_of_qonnx(tmp_path: Path) -> None:
+    """The expected values follow `int_quant` in qonnx's custom_op/general/intquant.py."""
+    n = Net(1, 6)
+
+    def quantiser(x, scale, zero: float, bits: float, **more) -> str:
+        return n("Quant", x, scale, zero, bits, domain="qonnx.custom_op.general", **more)
+
+    weights = quantiser([[0.3] * 6, [-9.0] * 6], [[0.25], [0.5]], 0.0, 4.0, signed=1, narrow=1)
+    expected = {
+        quantiser("x", 0.5, 0.0, 3.0, signed=1, narrow=0): [-2, -0.5, 0, 0, 1, 1.5],
+        quantiser("x", 0.5, 0.0, 2.0, signed=0, narrow=1): [0, 0, 0, 0, 1, 1],
+        quantiser("x", 0.5, 1.0, 3.0, rounding_mode="FLOOR"): [-2, -1, 0, 0, 0.5, 1],
+        quantiser("x", 0.5, 0.0, 1.0, signed=1): [-0.5, -0.5, 0.5, 0.5, 0.5, 0.5],
+        n("BipolarQuant", "x", 2.0, domain="onnx.brevitas"): [-2, -2, 2, 2, 2, 2],
+        n("Gemm", "x", weights, transB=1): [0.1, -1.4],
+    }
+    module = Module(without_shapes(n, *expected), tmp_path)
+    results = module.run([np.array([[-5, -0.6, 0, 0.25, 0.75, 5]], "f4")])
+    for got, wanted in zip(results, expected.values(), strict=True):
+        np.testing.assert_allclose(got[0], wanted, 0, 1e-5)
+
+
+def test_a_sampling_policy_is_told_which_outputs_to_keep() -> None:
+    n = Net(1, 3)
+    mean = n("Tanh", "x")
+    file = without_shapes(n, n("Add", mean, n("RandomNormalLike", mean)), mean)
+    with pytest.raises(
+        UnsupportedModel, match=rf"extract_model\(OLD, NEW, \['x'\], \['{mean}'\]\)"
+    ):
+        inspect(file, "m")
+
+
+@pytest.mark.parametrize(
+    ("shape", "state", "warns"),
+    [((1, 9, 2), "", True), ((9, 1, 2), "", False), ((1, 9, 2), "h", False)],
+)
+def test_a_recurrent_layer_that_takes_time_for_the_batch_gets_a_warning(shape, state, warns):
+    n = Net(*shape)
+    n.inputs |= {state: (1, 9, 3)} if state else {}
+    y = n("GRU", "x", n.weights(1, 9, 2), n.weights(1, 9, 3), "", "", state, hidden_size=3)
+    assert any(map(Code.TIME_TAKEN_FOR_BATCH.matches, inspect(n.model(y), "m").notes)) == warns

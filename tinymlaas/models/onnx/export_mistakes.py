@@ -1,0 +1,53 @@
+"""Finds what an ONNX model should not have been exported with, and says how to correct it."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Mapping
+from typing import Any
+
+from tinymlaas.contract.codes import Code
+from tinymlaas.contract.errors import UnsupportedModel
+from tinymlaas.models.onnx.graph import runtime_inputs
+from tinymlaas.models.onnx.node_evaluation import RANDOM
+from tinymlaas.models.onnx.node_fields import attributes, input_at
+
+_INITIAL_STATE = 5  # among the inputs of LSTM, GRU and RNN
+
+
+def refuse_random_outputs(graph: Any) -> None:
+    """Refuse a model that samples its outputs, as a policy for training does.
+
+    Raises:
+        UnsupportedModel: it does; names the outputs that can be compiled.
+    """
+    sampling = [node for node in graph.node if node.op_type in RANDOM]
+    random = _find_dependent(graph, [name for node in sampling for name in node.output])
+    outputs = [each.name for each in graph.output]
+    if random.isdisjoint(outputs):
+        return
+    inputs = [each.name for each in runtime_inputs(graph)]
+    others = _find_dependent(graph, inputs) - random
+    way = "export its deterministic action or its probabilities, and sample in the firmware"
+    if kept := [name for name in outputs if name in others]:
+        way = f"keep its other outputs, with onnx.utils.extract_model(OLD, NEW, {inputs}, {kept})"
+    raise UnsupportedModel(f"{sampling[0].op_type}: random numbers are not supported; {way}")
+
+
+def warn_of_swapped_batch(graph: Any, shapes: Mapping[str, tuple[int, ...]]) -> tuple[str, ...]:
+    """Return a warning if a recurrent layer takes one step on many rows, and is given no state."""
+    computed = _find_dependent(graph, [each.name for each in runtime_inputs(graph)])
+    for node in graph.node:
+        if node.op_type in ("GRU", "LSTM", "RNN") and not attributes(node).get("layout"):
+            steps, rows = (*shapes.get(node.input[0], ()), 0, 0)[:2]
+            if steps == 1 < rows and input_at(node, _INITIAL_STATE) not in computed:
+                return (Code.TIME_TAKEN_FOR_BATCH(layer=node.op_type, rows=rows),)
+    return ()
+
+
+def _find_dependent(graph: Any, names: Collection[str]) -> set[str]:
+    """Return `names`, and the values that are computed from their elements."""
+    found = set(names)
+    for node in graph.node:
+        if node.op_type not in ("Shape", "Size") and not found.isdisjoint(node.input):
+            found.update(filter(None, node.output))
+    return found

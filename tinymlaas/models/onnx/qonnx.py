@@ -1,0 +1,130 @@
+"""Rewrites the quantisers of QONNX, which Brevitas and QKeras export, in standard operators.
+
+Their definitions are in qonnx's ``custom_op/general/intquant.py`` and ``bipolar_quant.py``.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Any, NamedTuple
+
+import numpy as np
+
+from tinymlaas.contract.errors import UnsupportedModel
+from tinymlaas.models.arrays import Array
+from tinymlaas.models.onnx.graph import remove_unused_nodes
+from tinymlaas.models.onnx.node_fields import attributes
+from tinymlaas.models.onnx.nodes import Builder
+from tinymlaas.models.onnx.operator_sets import OPSET, default_opset, is_qonnx_quantiser
+
+_ROUNDING = {"ROUND": "Round", "HALF_EVEN": "Round", "FLOOR": "Floor", "CEIL": "Ceil"}
+_MAX_BITS = 32
+
+
+class _Grid(NamedTuple):
+    """The numbers that a quantiser gives: `scale` × (integers from `low` to `high` − `zero`).
+
+    `rounding` is an ONNX operator, or None if the only integers are −1 and 1.
+    """
+
+    scale: Array
+    zero: Array
+    low: int = -1
+    high: int = 1
+    rounding: str | None = None
+
+
+def rewrite_quantisers(model: Any) -> bool:
+    """Replace the Quant, IntQuant and BipolarQuant nodes of `model`; return whether it had any.
+
+    Raises:
+        UnsupportedModel: one has computed parameters, or an unusual way of rounding.
+    """
+    from onnx import numpy_helper
+
+    graph = model.graph
+    if not any(map(is_qonnx_quantiser, graph.node)):
+        return False
+    constants = {each.name: numpy_helper.to_array(each) for each in graph.initializer}
+    nodes = Builder(default_opset(model) or OPSET, "tinymlaas_qonnx")
+    for node in graph.node:
+        if node.op_type == "Constant" and "value" in attributes(node):
+            constants[node.output[0]] = numpy_helper.to_array(attributes(node)["value"])
+        elif node.op_type == "Identity" and node.input[0] in constants:
+            constants[node.output[0]] = constants[node.input[0]]
+        if not is_qonnx_quantiser(node):
+            nodes.kept.append(node)
+            continue
+        grid = _read_grid(node, constants)
+        if node.input[0] in constants:
+            _write_weights(constants[node.input[0]], grid, node.output[0], nodes)
+        else:
+            _write_activation(node.input[0], grid, node.output[0], nodes)
+    del graph.node[:]
+    graph.node.extend(nodes.kept)
+    remove_unused_nodes(graph)
+    return True
+
+
+def _read_grid(node: Any, constants: Mapping[str, Array]) -> _Grid:
+    given = attributes(node)
+    rounding = _ROUNDING.get(str(given.get("rounding_mode", "ROUND")).upper())
+    parameters = [
+        constants[name].astype(np.float32) for name in node.input[1:] if name in constants
+    ]
+    if node.op_type == "BipolarQuant" and len(parameters) == 1:
+        return _Grid(parameters[0], np.zeros((), np.float32))
+    widths = np.unique(parameters[2]) if len(parameters) == 3 else ()
+    if rounding is None or len(widths) != 1 or widths[0] not in range(1, _MAX_BITS + 1):
+        raise UnsupportedModel(
+            f"{node.op_type} {node.name!r} must have a constant scale, zero point and bit width, "
+            "and round with ROUND, FLOOR or CEIL: fold its constants with qonnx-cleanup"
+        )
+    scale, zero, _ = parameters
+    count = 1 << int(widths[0])
+    narrow = bool(given.get("narrow", 1))
+    if not given.get("signed", 1):
+        return _Grid(scale, zero, 0, count - 1 - narrow, rounding)
+    if count == 2:
+        return _Grid(scale, zero)
+    return _Grid(scale, zero, narrow - count // 2, count // 2 - 1, rounding)
+
+
+def _write_weights(real: Array, grid: _Grid, output: str, nodes: Builder) -> None:
+    """Write a rounded constant, as int8 behind a DequantizeLinear if it is a matrix that fits."""
+    steps = real / grid.scale + grid.zero
+    if grid.rounding is None:
+        whole = np.where(steps >= 0, 1, -1) - grid.zero
+    else:
+        whole = getattr(np, grid.rounding.lower())(steps.clip(grid.low, grid.high)) - grid.zero
+    first = whole.ndim - grid.scale.ndim
+    axes = [axis for axis, size in enumerate(grid.scale.shape, first) if size > 1]
+    if whole.ndim < 2 or len(axes) > 1 or (whole.clip(-128, 127).round() != whole).any():
+        nodes.add("Identity", nodes.constant(whole * grid.scale), output=output)
+        return
+    scale = grid.scale.squeeze()
+    inputs = nodes.constant(whole, np.int8), nodes.constant(scale)
+    zero = nodes.constant(np.zeros(scale.shape), np.int8)
+    nodes.add("DequantizeLinear", *inputs, zero, output=output, axis=axes[0] if axes else 0)
+
+
+def _write_activation(x: str, grid: _Grid, output: str, nodes: Builder) -> None:
+    """Round a computed tensor: as Brevitas's own QCDQ export does if possible, or else in float."""
+    dtype = np.int8 if grid.low < 0 else np.uint8
+    is_plain = grid.rounding == "Round" and grid.scale.size == 1 and not grid.zero.any()
+    if is_plain and grid.high <= np.iinfo(dtype).max:
+        affine = nodes.constant(grid.scale.item()), nodes.constant(0, dtype)
+        whole = nodes.add("QuantizeLinear", x, *affine)
+        if grid.high - grid.low < np.iinfo(np.uint8).max:
+            whole = nodes.add(
+                "Clip", whole, nodes.constant(grid.low, dtype), nodes.constant(grid.high, dtype)
+            )
+        nodes.add("DequantizeLinear", whole, *affine, output=output)
+        return
+    scale, zero, low, high = map(nodes.constant, (grid.scale, grid.zero, grid.low, grid.high))
+    steps = nodes.add("Add", nodes.add("Div", x, scale), zero)
+    if grid.rounding is None:
+        whole = nodes.add("Where", nodes.add("Less", steps, nodes.constant(0)), low, high)
+    else:
+        whole = nodes.add(grid.rounding, nodes.add("Clip", steps, low, high))
+    nodes.add("Mul", nodes.add("Sub", whole, zero), scale, output=output)

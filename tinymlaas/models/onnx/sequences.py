@@ -1,0 +1,107 @@
+"""Replaces ONNX's sequences of a fixed length by the tensors in them.
+
+PyTorch writes a sequence for ``chunk``, ``unbind`` and Python lists.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from itertools import pairwise
+from typing import Any
+
+import numpy as np
+
+from tinymlaas.models.onnx.node_fields import attributes, input_at, operator_name
+from tinymlaas.models.onnx.nodes import Builder
+
+OPERATORS = frozenset(
+    (
+        "ConcatFromSequence",
+        "SequenceAt",
+        "SequenceErase",
+        "SequenceInsert",
+        "SequenceLength",
+        "SplitToSequence",
+    )
+)
+_MAX_LENGTH = 4096
+
+
+def unpack_sequences(graph: Any, shapes: Mapping[str, tuple[int, ...]], nodes: Builder) -> bool:
+    """Rewrite the `OPERATORS` of `graph` whose operands are known; return whether there were any.
+
+    Each sequence becomes a SequenceConstruct, which is unused once all its readers are rewritten.
+    """
+    from onnx import numpy_helper
+
+    constants = {each.name: each for each in graph.initializer}
+    members: dict[str, list[str]] = {}
+    changed = False
+    for node in graph.node:
+        name = operator_name(node)
+        place = input_at(node, 2 if name == "SequenceInsert" else 1)
+        is_rewritten = False
+        if name in OPERATORS and (not place or place in constants):
+            number = numpy_helper.to_array(constants[place]) if place else None
+            if name == "SplitToSequence" and node.input[0] in shapes:
+                is_rewritten = _split(node, shapes[node.input[0]], number, nodes)
+            elif node.input[0] in members and (number is None or number.size == 1):
+                position = None if number is None else int(number.item())
+                is_rewritten = _use(node, list(members[node.input[0]]), position, nodes)
+        if not is_rewritten:
+            nodes.kept.append(node)
+        changed |= is_rewritten
+        if (last := nodes.kept[-1]).op_type in ("SequenceConstruct", "SequenceEmpty"):
+            members[last.output[0]] = list(last.input)
+    if changed:
+        del graph.node[:]
+        graph.node.extend(nodes.kept)
+    return changed
+
+
+def _split(node: Any, shape: tuple[int, ...], split: Any, nodes: Builder) -> bool:
+    """Rewrite a SplitToSequence as slices; `split` is its second input's value, or None."""
+    axis = attributes(node).get("axis", 0)
+    if not -len(shape) <= axis < len(shape):
+        return False
+    if split is not None and split.ndim:
+        edges = [0, *np.cumsum(split).tolist()]
+    else:
+        size = 1 if split is None else int(split)
+        edges = [*range(0, shape[axis], max(size, 1))[: _MAX_LENGTH + 1], shape[axis]]
+    if not 0 < len(edges) - 1 <= _MAX_LENGTH:
+        return False
+    axes = nodes.constant([axis], np.int64)
+    bounds = [nodes.constant([edge], np.int64) for edge in edges]
+    parts = [nodes.add("Slice", node.input[0], start, end, axes) for start, end in pairwise(bounds)]
+    if split is None and not attributes(node).get("keepdims", 1):
+        parts = [nodes.add("Squeeze", part, axes) for part in parts]
+    nodes.add("SequenceConstruct", *parts, output=node.output[0])
+    return True
+
+
+def _use(node: Any, tensors: list[str], position: int | None, nodes: Builder) -> bool:
+    """Rewrite a node that reads or changes the sequence of `tensors`."""
+    output = node.output[0]
+    at = -1 if position is None else position
+    exists = -len(tensors) <= at < len(tensors)
+    match node.op_type:
+        case "SequenceAt" if exists:
+            nodes.add("Identity", tensors[at], output=output)
+        case "SequenceLength":
+            nodes.add("Identity", nodes.constant(len(tensors), np.int64), output=output)
+        case "SequenceInsert":
+            tensors.insert(len(tensors) if position is None else position, node.input[1])
+            nodes.add("SequenceConstruct", *tensors, output=output)
+        case "SequenceErase" if exists and len(tensors) > 1:
+            del tensors[at]
+            nodes.add("SequenceConstruct", *tensors, output=output)
+        case "ConcatFromSequence" if tensors:
+            axis = attributes(node)["axis"]
+            if attributes(node).get("new_axis"):
+                axes = nodes.constant([axis], np.int64)
+                tensors = [nodes.add("Unsqueeze", each, axes) for each in tensors]
+            nodes.add("Concat", *tensors, axis=axis, output=output)
+        case _:
+            return False
+    return True
