@@ -107,7 +107,21 @@ def _condition_and_body(operator: Operator) -> tuple[Graph, Graph]:
         raise Unconvertible("its tensors must keep their shapes and types from turn to turn")
     if any(each.element_type is None for each in sides[0]):
         raise Unconvertible("its tensors must hold numbers")
-    return condition, body
+    return condition, _without_idle_operators(body)
+
+
+def _without_idle_operators(body: Graph) -> Graph:
+    """Remove what a converter writes for an open batch: SHAPE, and CAST to the same type."""
+    operators: list[Operator] = []
+    aliases: dict[Tensor, Tensor] = {}
+    for op in body.operators:
+        if op.name == "SHAPE":
+            aliases[op.outputs[0]] = indices(op.inputs[0].shape)
+        elif op.name == "CAST" and op.inputs[0].dtype == op.outputs[0].dtype:
+            aliases[op.outputs[0]] = aliases.get(op.inputs[0], op.inputs[0])
+        else:
+            operators.append(op)
+    return Graph.of(body.inputs, operators, body.outputs).with_tensors(aliases) if aliases else body
 
 
 def _counter_values(initial: list[Tensor], body: Graph) -> dict[int, Array]:

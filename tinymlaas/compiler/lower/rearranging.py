@@ -1,4 +1,4 @@
-"""MIRROR_PAD, BROADCAST_TO, SPACE_TO_DEPTH and DEPTH_TO_SPACE of integers, as strided copies."""
+"""MIRROR_PAD, BROADCAST_TO, FILL, SPACE_TO_DEPTH and DEPTH_TO_SPACE, as strided copies."""
 
 from __future__ import annotations
 
@@ -61,6 +61,13 @@ def broadcast_to(context: Context) -> None:
         add_copy(context, shape, broadcast_strides(context.input().shape, shape))
     except ValueError as error:
         raise CannotLower(str(error)) from None
+
+
+def fill(context: Context) -> None:
+    """Lower FILL, which repeats its second input; only the output's static shape matters."""
+    context.check_arity(2)
+    context.check_shapes(prod(context.input(1).shape) == 1)
+    add_copy(context, (prod(context.output().shape),), (0,), data=1)
 
 
 def lower_space_depth_operator(context: Context) -> None:

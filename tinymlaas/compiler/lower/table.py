@@ -76,6 +76,7 @@ _COMMON: dict[str, Lowering] = {
 _FURTHER: dict[str, Lowering] = {
     "BROADCAST_TO": rearranging.broadcast_to,
     "CAST": plain.cast,
+    "FILL": rearranging.fill,
     "GATHER": indexing.gather,
     "GATHER_ND": indexing.gather_nd,
     "L2_NORMALIZATION": normalisation.l2_normalization,
@@ -100,7 +101,7 @@ BY_TYPE: dict[DType, Mapping[str, Lowering]] = {
 }
 """What takes the place of `LOWERINGS` where an operator computes this type from this type."""
 
-_OF_ANY = ("BROADCAST_TO", "CAST", "GATHER_ND")
+_OF_ANY = ("BROADCAST_TO", "CAST", "FILL", "GATHER_ND")
 _OF_NUMBERS = (*_OF_ANY, *BATCHING, "TOPK_V2")
 _OF_INTEGERS = (*_OF_NUMBERS, *_BLOCKS, "GATHER", "MIRROR_PAD", *plain.CHOICES)
 _OF_SIGNED = (*_OF_INTEGERS, *indexing.EXTREMES)

@@ -16,6 +16,7 @@ from tinymlaas.models.tflite.batch_padding import split_batch_padding
 from tinymlaas.models.tflite.declared_shapes import match_declared_shapes
 from tinymlaas.models.tflite.dilation import fuse_dilated_convs
 from tinymlaas.models.tflite.int4_weights import widen_int4_weights
+from tinymlaas.models.tflite.loop_shapes import has_open_loop, set_shapes_by_running
 from tinymlaas.models.tflite.model import TfliteGraph, TfliteTensor, read_tflite
 from tinymlaas.models.tflite.shape_folding import (
     SHAPED_BY_VALUES,
@@ -35,13 +36,21 @@ def fix_tflite_shapes(data: bytes, shapes: Shapes) -> StaticModel:
     data = match_declared_shapes(densify_weights(widen_int4_weights(data)))
     model = read_tflite(data)
     graph = model.graphs[0]
+    _refuse_tensor_lists(graph)
     _refuse_data_dependence(graph)
     inputs = [graph.tensors[index] for index in graph.inputs]
     resolved, notes = resolve([_declared_input(tensor, shapes) for tensor in inputs], shapes)
     resized = any(resolved[tensor.name] != tensor.shape for tensor in inputs)
-    if resized and len(model.graphs) > 1:
-        raise UnsupportedModel("a TFLite model with several subgraphs cannot be resized")
-    if resized or find_foldable(graph) or _has_stale_shape(data, graph, resolved):
+    if resized and any(each.name == "IF" for each in graph.operators):
+        raise UnsupportedModel(
+            "a TFLite model with branches cannot be resized: convert it with fixed shapes"
+        )
+    if (resized and len(model.graphs) > 1) or has_open_loop(graph):
+        given = {index: resolved[graph.tensors[index].name] for index in graph.inputs}
+        data = set_shapes_by_running(data, given)
+        graph = read_tflite(data).graphs[0]
+        data = _fold_or_reject(data, [each.shape for each in graph.tensors], find_foldable(graph))
+    elif resized or find_foldable(graph) or _has_stale_shape(data, graph, resolved):
         data = _propagate_and_fold(data, graph, resolved, resized=resized)
     return StaticModel(split_batch_padding(fuse_dilated_convs(data)), notes)
 
@@ -115,6 +124,15 @@ def _propagate_shapes(
             f"the model cannot take these shapes: {first_line(error)}"
         ) from error
     return [tuple(map(int, details.get(n, each.shape))) for n, each in enumerate(graph.tensors)]
+
+
+def _refuse_tensor_lists(graph: TfliteGraph) -> None:
+    if any(tensor.type == "VARIANT" for tensor in graph.tensors):
+        raise UnsupportedModel(
+            "the model has TensorFlow's tensor lists (Flex operators), as a recurrent layer with "
+            "an open batch does: compile the Keras model itself, or convert it again with "
+            "unroll=True in its recurrent layers, or with keras.Input(shape, batch_size=1)"
+        )
 
 
 def _refuse_data_dependence(graph: TfliteGraph) -> None:

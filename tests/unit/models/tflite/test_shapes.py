@@ -91,13 +91,13 @@ def test_reshape_with_a_hard_coded_batch_is_refused():
         fixed(data, x=(2, 6, 6, 1))
 
 
-def test_several_subgraphs_are_not_resized():
+def test_tensor_lists_are_refused_with_the_switch_of_keras():
     build, inputs, outputs = tflite_builder()
     tree = build.tree(inputs, outputs)
-    tree.subgraphs *= 2
+    tree.subgraphs[0].tensors[outputs[0]].type = 14  # VARIANT in schema.fbs
     from tests.unit.models.builders import pack
 
-    with pytest.raises(UnsupportedModel, match="several subgraphs"):
+    with pytest.raises(UnsupportedModel, match="unroll=True"):
         fixed(pack(tree), x=(2, 6, 6, 1))
 
 
