@@ -19,6 +19,7 @@ from typing import Any
 from tinymlaas.contract.errors import InvalidModel, UnsupportedModel, UsageError
 from tinymlaas.frameworks import pytorch_names, pytorch_state
 from tinymlaas.frameworks.conversion import NO_SAMPLES, Conversion, UserSamples
+from tinymlaas.frameworks.pytorch_batches import warn_of_mixed_rows
 from tinymlaas.frameworks.pytorch_calls import (
     Arguments,
     call_module,
@@ -106,7 +107,7 @@ def convert_to_onnx(
     require_libraries()
     import torch
 
-    with _suppress_warnings(), torch.no_grad():
+    with _suppress_warnings(), _unchecked_distributions(), torch.no_grad():
         if isinstance(model, torch.nn.Module):
             _reject_fused_observers(model)
             with _evaluation_mode(model):
@@ -153,6 +154,7 @@ def _convert(model: Any, module: Any, example: Arguments, samples: UserSamples) 
     _remove_source_references(proto)
     data = bytes(proto.SerializeToString(deterministic=True))
     generated, own, notes = compare_with_pytorch(data, module, example, states, samples)
+    notes += () if states else warn_of_mixed_rows(module, example)
     marked = add_mark(data, f"PyTorch {torch.__version__}", generated)
     return Conversion(marked, own, layer_names=layers, notes=notes)
 
@@ -276,6 +278,19 @@ def _evaluation_mode(module: Any) -> Iterator[None]:
     finally:
         for each, training in modes:  # parents come first, so each child has the last word
             each.train(training)
+
+
+@contextlib.contextmanager
+def _unchecked_distributions() -> Iterator[None]:
+    """Keep a policy's distributions from checking their arguments, which cannot be exported."""
+    from torch.distributions import Distribution
+
+    before = Distribution._validate_args
+    Distribution.set_default_validate_args(False)
+    try:
+        yield
+    finally:
+        Distribution.set_default_validate_args(before)
 
 
 @contextlib.contextmanager

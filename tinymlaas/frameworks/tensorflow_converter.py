@@ -9,19 +9,22 @@ from typing import Any
 from tinymlaas.contract.errors import UnsupportedModel
 from tinymlaas.models.library_output import first_line
 from tinymlaas.models.tflite.editing import pack, unpack
+from tinymlaas.models.tflite.shapes import fix_tflite_shapes
 from tinymlaas.quantise.source_model import ModelInterface
 
 
-def _freeze(tf: Any, function: Callable[..., Any], boundary: ModelInterface) -> Any:
+def _freeze(
+    tf: Any, function: Callable[..., Any], boundary: ModelInterface, *, open_batch: bool = False
+) -> Any:
     """Return the graph of a `function` with the inputs of `boundary`, with constant variables."""
     from tensorflow.python.framework.convert_to_constants import (
         convert_variables_to_constants_v2,
     )
 
-    signature = [
-        tf.TensorSpec(spec.shape, spec.dtype.value, name=f"in_{number}")
-        for number, spec in enumerate(boundary.inputs)
-    ]
+    signature = []
+    for number, spec in enumerate(boundary.inputs):
+        shape = (None, *spec.shape[1:]) if open_batch and spec.shape[:1] == (1,) else spec.shape
+        signature.append(tf.TensorSpec(shape, spec.dtype.value, name=f"in_{number}"))
     concrete = tf.function(function).get_concrete_function(*signature)
     return convert_variables_to_constants_v2(concrete, lower_control_flow=False)
 
@@ -42,12 +45,15 @@ def convert(tf: Any, function: Callable[..., Any], boundary: ModelInterface) -> 
     """
     try:
         frozen = _freeze(tf, function, boundary)
-        converter = tf.lite.TFLiteConverter.from_concrete_functions([frozen])
-        if is_quantisation_aware(frozen):  # this turns the learnt ranges into integer operators
-            converter.optimizations = [tf.lite.Optimize.DEFAULT]
-        # The loops of a SavedModel keep its open batch, although its inputs have a fixed one now.
-        converter._experimental_default_to_single_batch_in_tensor_list_ops = True
-        model = unpack(bytes(converter.convert()))
+        try:
+            model = unpack(_run_converter(tf, frozen))
+        except Exception as error:
+            if "should be of the same rank" not in str(error):
+                raise
+            # An optimisation of the converter confuses axes of size 1, as in attention over one
+            # channel. It leaves an open batch alone, which is fixed afterwards.
+            opened = _run_converter(tf, _freeze(tf, function, boundary, open_batch=True))
+            model = unpack(fix_tflite_shapes(opened, {})[0])
     except Exception as error:  # ConverterError is not public, and a layer may raise anything
         raise UnsupportedModel(f"TensorFlow cannot convert the model: {_reason(error)}") from error
     graph = model.subgraphs[0]
@@ -57,6 +63,15 @@ def convert(tf: Any, function: Callable[..., Any], boundary: ModelInterface) -> 
     model.description += boundary.marks.encode()
     model.metadata = model.metadataBuffer = model.signatureDefs = None
     return pack(model), frozen
+
+
+def _run_converter(tf: Any, frozen: Any) -> bytes:
+    converter = tf.lite.TFLiteConverter.from_concrete_functions([frozen])
+    if is_quantisation_aware(frozen):  # this turns the learnt ranges into integer operators
+        converter.optimizations = [tf.lite.Optimize.DEFAULT]
+    # The loops of a SavedModel keep its open batch, although its inputs have a fixed one now.
+    converter._experimental_default_to_single_batch_in_tensor_list_ops = True
+    return bytes(converter.convert())
 
 
 def _reason(error: Exception) -> str:

@@ -1,0 +1,52 @@
+"""Finds out whether a PyTorch model's answer for one row of a batch depends on the other rows."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from tinymlaas.contract.codes import Code
+from tinymlaas.frameworks.pytorch_calls import (
+    Arguments,
+    call_module,
+    list_tensors,
+    replace_tensors,
+    vary_example,
+)
+from tinymlaas.frameworks.pytorch_state import preserve_state
+
+_TOLERANCE = 1e-4  # of an output's largest value
+
+
+def warn_of_mixed_rows(module: Any, example: Arguments) -> tuple[str, ...]:
+    """Return a warning if `module` mixes rows, so that one sample gets other answers than a batch.
+
+    The example is run twice as the second half of a batch, behind different rows.
+    """
+    import torch
+
+    own = list_tensors(example)
+    if not own or not all(_begins_with_batch(x.shape) for x in own):
+        return ()
+    results = []
+    for other in vary_example(example, 2):
+        batch = map(torch.cat, zip(list_tensors(other), own, strict=True))
+        try:
+            with preserve_state(module):
+                results.append(list_tensors(call_module(module, replace_tensors(example, batch))))
+        except Exception:  # the user's code takes only the example's shape
+            return ()
+    rows = len(own[0])
+    for one, other in zip(*results, strict=False):
+        is_batch = one.is_floating_point() and one.numel() and one.shape[:1] == (2 * rows,)
+        if is_batch and one.shape == other.shape:
+            difference = (one - other)[rows:].abs().max()
+            if difference > _TOLERANCE * one.abs().max():
+                return (Code.MIXES_ROWS(),)
+    return ()
+
+
+def _begins_with_batch(shape: tuple[int, ...]) -> bool:
+    """Return False for shapes that may begin with time: (steps, 1, …) and (steps, features)."""
+    if len(shape) == 3:
+        return shape[1] > 1
+    return len(shape) > 1 and shape[0] == 1
