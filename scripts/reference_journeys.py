@@ -115,6 +115,7 @@ WORKING = (
     Journey(Source.RECORDINGS, Numbers.FLOAT, Input.FEATURES, Delivery.NEW_WEIGHTS),
     Journey(Source.ONNX, Numbers.FLOAT, Input.PLAIN, Delivery.NEW_WEIGHTS, through_tflm=True),
     Journey(Source.ONNX, Numbers.INT8, Input.STREAM, Delivery.NEW_WEIGHTS, through_tflm=True),
+    Journey(Source.ONNX, Numbers.INT8, Input.STATE, Delivery.CMAKE, long_memory=True),
 )
 REFUSED = (
     Gap(
@@ -139,16 +140,11 @@ REFUSED = (
     ),
 )
 # The tests expect these to fail. When one passes, move its journey to WORKING.
-NOT_YET = (
+NOT_YET: tuple[Gap, ...] = (
     Gap(
         (Source.RECORDINGS, Input.STREAM),
         Journey(Source.RECORDINGS, Numbers.FLOAT, Input.STREAM, Delivery.CMAKE),
         "`train` has no `--stream`. Compile the model that it writes with `--stream`.",
-    ),
-    Gap(
-        (Numbers.INT8, Input.STATE),
-        Journey(Source.ONNX, Numbers.INT8, Input.STATE, Delivery.CMAKE, long_memory=True),
-        "Quantising is judged on single calls, so a state with a long memory can drift unnoticed. Check the module with `run --original`, or keep the model in float.",
     ),
 )
 

@@ -59,6 +59,8 @@ def check_kind_of_module(journey: Journey, result: dict[str, Any]) -> None:
         # A trained int8 model scales its channels in float.
         assert design["int8"] == (journey.numbers is Numbers.MIXED), design
         assert bool(design["features"]) == (journey.input is Input.FEATURES), design
+    elif journey.long_memory:  # its state must not be int8
+        assert chosen.get("mixed") or chosen.get("int8_weights")
     elif journey.numbers is Numbers.COMPRESSED:
         assert chosen.get("compression")
     else:

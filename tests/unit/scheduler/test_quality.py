@@ -81,6 +81,26 @@ def test_damaged_quantised_only_model_is_rejected_without_accept_loss(first: boo
     assert end.state is JobState.DONE
 
 
+@pytest.mark.parametrize(
+    ("missed", "layers", "with_state", "races"),
+    [
+        (60, None, False, True),
+        (0, WIDER, True, True),
+        (0, WIDER, False, False),
+        (0, None, True, False),
+    ],
+)
+def test_int8_weights_race_if_int8_does_harm(missed, layers, with_state, races) -> None:
+    facts = {"evaluation": compared(0, 0), "int8_weights": True}
+    report = quantisation(0.01).model_copy(update=facts)
+    rounded = QuantisationOutcome(model_digest=sha256(b"rounded"), report=report)
+    evaluation = compared(0, missed).model_copy(update={"with_state": with_state})
+    end, chosen, candidates = raced(world_with(evaluation, layers, rounded=rounded), only=True)
+    assert [each.int8_weights for each in candidates] == ([False, True] if races else [False])
+    assert chosen.int8_weights or not missed
+    assert end.result.quantisation.int8_weights == chosen.int8_weights
+
+
 def test_stored_damaged_candidate_does_not_end_a_first_mode_race() -> None:
     world = world_with(compared(0, 60))
     raced(world, {"accept_loss": True}, only=True)

@@ -98,6 +98,7 @@ class World:
     stage: str = "compiling"
     inspected: bool = True
     quantised: dict[str, Any] = field(default_factory=dict)
+    rounded: QuantisationOutcome | None = None
     judged: dict[str, Any] = field(default_factory=lambda: {"accuracy": 0.95})
     compared: dict[str, Any] = field(default_factory=lambda: {"compared_samples": 7})
     described: Callable[[str], CompilerDescription] = compiler
@@ -375,6 +376,11 @@ class World:
             self.end(worker, TaskStatus.DONE, outcome=outcome, seconds=self.seconds_of(task))
         elif isinstance(task.work, JudgeTask):
             self.end(worker, TaskStatus.DONE, **self.judged)
+        elif isinstance(task.work, QuantiseTask) and task.work.int8_weights:
+            if self.rounded is None:  # as for a model without a large layer
+                self.end(worker, TaskStatus.FAILED, refused=True, reasons=("no layer suits",))
+            else:
+                self.end(worker, TaskStatus.DONE, quantisation=self.rounded)
         elif isinstance(task.work, QuantiseTask):
             digest = sha256(task.work.model.digest.encode())
             done = QuantisationOutcome(model_digest=digest, report=quantisation(0.03))
