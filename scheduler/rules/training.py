@@ -57,7 +57,7 @@ def to_compile_order(order: CompileOrder, trained: TrainedModel) -> CompileOrder
         "model": refer_to(trained.model, trained.filename),
         "data": refer_to(trained.samples, "test-windows.npz"),
         "features": trained.features,
-        "classes": trained.report.classes,
+        "classes": trained.report.classes or None,
         "meanings": {EVERY_OUTPUT: trained.meaning},
         "prepared": (order.prepared or Prepared()).model_copy(update=origin),
     }
@@ -73,7 +73,7 @@ def list_shortfalls(report: TrainingReport, least: float | None) -> tuple[str, .
     """Return why a trained model is not good enough; `least` is the minimum accuracy."""
     reasons = []
     if not report.learnt:
-        score = report.balanced_accuracy or report.auc
+        score = report.balanced_accuracy or report.auc or report.r2
         if report.stream and not any(each.false_alarms for each in report.stream.classes):
             score = report.stream.found
         seems_good = score is not None and score.value >= _PROMISING_SCORE

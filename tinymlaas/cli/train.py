@@ -65,6 +65,12 @@ def train(
         list[str] | None,
         typer.Option(metavar="CLASS,…", help="With --stream: classes that are no events."),
     ] = None,
+    is_table: Annotated[
+        bool, typer.Option("--table", help="Each row is a sample, and not a reading of a signal.")
+    ] = False,
+    regression: Annotated[
+        str | None, typer.Option(metavar="COLUMN", help="Predict this column's values.")
+    ] = None,
     effort: Annotated[float, typer.Option(metavar="N", help="Search N times as long.")] = 1.0,
     seed: Annotated[int, typer.Option(metavar="N", help="Gives another split and model.")] = 0,
     earlier: Annotated[
@@ -107,6 +113,7 @@ def train(
     check_report_file(report_file)
     asked = {"window": window, "normal": normal, "effort": effort, "seed": seed}
     asked |= {"stream": stream, "background": ",".join(background) if background else None}
+    asked |= {"table": is_table, "regression": regression}
     job = prepare_training(data, board, options, asked, axes, earlier, directory, told.extend)
     device = catalog.get(job.board, Overrides.of(job.options))
     systems = resolve_build_systems(export or (), device.core)
@@ -170,7 +177,7 @@ def _make_figure(report: TrainingReport, board: DeviceProfile) -> Any:
     for each, point in zip(tried, points, strict=True):
         axes.scatter(*point, marker="*" if each.chosen else "o", s=200 if each.chosen else 30)
         axes.annotate(each.name, point, xytext=(5, 4), textcoords="offset points", fontsize=7)
-    score = "balanced accuracy" if report.false_alarms is None else "AUC"
+    score = "R²" if report.mae else "AUC" if report.false_alarms else "balanced accuracy"
     axes.set(xscale="log", title=f"Candidates for {board.name}; ★ was chosen")
     axes.set_xlabel(f"{'milliseconds' if board.clock_hz else 'cycles'} (estimated)")
     score = "F1 of the events in validation" if report.stream else f"{score} in cross-validation"

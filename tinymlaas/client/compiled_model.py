@@ -183,13 +183,19 @@ class CompiledModel:
         """
         training, manifest = self.result.training, self._require_content().archive.manifest
         if training is not None and training.stream is None:
-            from tinymlaas.tools.running.trained_modules import holds_readings, predict_recordings
+            from tinymlaas.tools.running.trained_modules import (
+                holds_readings,
+                predict_recordings,
+                to_answers,
+            )
 
             def run(windows: Any) -> Any:
                 shaped = windows.reshape(-1, *manifest.inputs[0].spec.shape)
                 return self._predict({"x": shaped}, output or 0, sequence)
 
-            if holds_readings(samples):
+            if training.is_table and output is None:
+                return to_answers(self._predict(samples, 0, sequence), training)
+            if holds_readings(samples) and not training.is_table:
                 return predict_recordings(samples, training, run, scores=output is not None)
         return self._predict(samples, output, sequence)
 

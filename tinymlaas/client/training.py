@@ -18,7 +18,7 @@ from tinymlaas.client.keywords import Keywords
 from tinymlaas.contract.codes import Code
 from tinymlaas.contract.errors import Failure, Rejection, UsageError
 from tinymlaas.contract.job.order import MAX_FILE_BYTES
-from tinymlaas.contract.job.training import Training
+from tinymlaas.contract.job.training import Training, TrainingGoal
 from tinymlaas.contract.module.training_report import TrainingReport
 from tinymlaas.contract.names import module_name
 from tinymlaas.contract.prepared import Prepared
@@ -56,6 +56,7 @@ from tinymlaas.tools.python_interface import python_interface, warn
 if TYPE_CHECKING:
     from tinymlaas.client.http.client import HttpClient
     from tinymlaas.module.exports.systems import BuildSystem
+    from tinymlaas.samples.readers.whole_data_set import DataSet
     from tinymlaas.tools.modules import CheckedModule
 
 # The search goes by estimates. If its module misses a limit, it aims lower.
@@ -88,6 +89,8 @@ def train(
     window: int | None = None,
     normal: str | int | None = None,
     background: Sequence[str | int] | str | int | None = None,
+    table: bool = False,
+    regression: str | int | bool | None = None,
     effort: float = 1.0,
     seed: int = 0,
     for_module: CompiledModel | Path | str | None = None,
@@ -111,6 +114,8 @@ def train(
         window: The readings that one inference takes; by default it is chosen.
         normal: The normal class of an anomaly detector; the others only test it.
         background: With `stream`, the classes that are no events.
+        table: Each row is a sample, and not a reading of a signal.
+        regression: The column whose values the model predicts; True for those of `y`.
         effort: Multiplies the work of the search.
         seed: Another one gives another split and model.
         for_module: A trained module whose architecture is kept. If it is updatable,
@@ -133,6 +138,7 @@ def train(
     earlier = for_module.path if isinstance(for_module, CompiledModel) else for_module
     asked: dict[str, Any] = {"window": window, "normal": normal, "effort": effort, "seed": seed}
     asked |= {"stream": given.stream, "background": background}
+    asked |= {"table": table, "regression": regression}
     given = replace(given, stream=None)
     problems = list[str]()
 
@@ -179,10 +185,7 @@ def prepare_training(
         name_classes,
         read_recordings,
     )
-    from tinymlaas.training.data_checks import split_recordings
     from tinymlaas.training.packing import pack_data_set
-    from tinymlaas.training.sandboxed import make_request
-    from tinymlaas.training.streams.recordings import split_for_stream
     from tinymlaas.training.units import check_units
 
     for name, option in OPTIONS.items():
@@ -210,20 +213,17 @@ def prepare_training(
     except ValidationError as error:
         raise UsageError(format_error(error)) from None
     goal = make_training_goal(training, Limits(seconds=options["max_time"]), profile)
-    data = read_recordings(source, options.groups, to_read_options(options, axes))
+    reading = to_read_options(options, axes)
+    reading = replace(reading, table=training.table, regression=training.regression)
+    data = read_recordings(source, options.groups, reading)
     if options.classes is not None:
         data = name_classes(data, classes_of(options.classes, options.classes_encoding))
     check_window(data, training.window)
-    if training.background and not training.stream:
-        raise UsageError("--background is for a detector of events: add --stream")
-    split = split_for_stream if training.stream else split_recordings
-    parts = split(make_request(data, goal))
-    if parts.is_detector and least is not None:
-        raise UsageError("these recordings give a detector, which has no --min-accuracy to meet")
+    problems = _check_split(data, goal, least)
     first = read_record(kept.archive).training if kept else None
     if first is not None:
         check_same_order(data.axes, first.columns, "the data set", "the module")
-    tell((*data.notes, *parts.notes, *(check_units(data, first) if first else ())))
+    tell((*data.notes, *problems, *(check_units(data, first) if first else ())))
     path = Path(source).absolute() if isinstance(source, str | PathLike) else Path("recordings")
     prepared = None if least is None else Prepared(min_accuracy=least)
     file = replace(
@@ -236,12 +236,36 @@ def prepare_training(
         classes=None,
         classes_encoding=None,
         file_pattern=None,
+        label_column=reading.truth_column,
         groups=None,
     )
     module = directory / f"{options.name}-{profile.name}.zip"
     if earlier is not None and module.exists() and module.samefile(earlier):
         directory /= "retrained"  # devices have its code, so later weights need it
     return TrainingJob(file, str(board), options, directory, least, kept)
+
+
+def _check_split(data: DataSet, goal: TrainingGoal, least: float | None) -> tuple[str, ...]:
+    """Split `data` as the job will, and return the notes. `least` is the minimum accuracy."""
+    from tinymlaas.training.data_checks import split_recordings
+    from tinymlaas.training.sandboxed import make_request
+    from tinymlaas.training.streams.recordings import split_for_stream
+
+    training = goal.asked
+    if training.background and not training.stream:
+        raise UsageError("--background is for a detector of events: add --stream")
+    split = split_for_stream if training.stream else split_recordings
+    try:
+        parts = split(make_request(data, goal))
+    except UsageError as error:
+        codes = (Code.LOOKS_LIKE_TABLE, Code.LOOKS_LIKE_VALUES)
+        hints = [note for note in data.notes if any(each.matches(note) for each in codes)]
+        raise UsageError(*error.reasons, *hints) from None
+    if data.has_values and least is not None:
+        raise UsageError("a regression has no --min-accuracy to meet: leave it out")
+    if parts.is_detector and least is not None:
+        raise UsageError("these recordings give a detector, which has no --min-accuracy to meet")
+    return parts.notes
 
 
 def _follow_module(
@@ -264,6 +288,12 @@ def _follow_module(
     for name in ("stream", "time_axis", "detector"):  # the training sets these
         own.pop(name, None)
     own["columns"] = record.sensor and record.sensor.columns
+    if report.is_table:
+        own["columns"] = report.columns or own["columns"]
+    for name, had in (("table", report.is_table), ("regression", report.regression)):
+        if asked.get(name) and not had:
+            raise UsageError(f"{path} was trained without --{name}: leave out --for or --{name}")
+        asked[name] = asked.get(name) or had
     limits = record.limits or Limits()
     own["min_accuracy"] = limits.accuracy
     profile = board_of(module.archive, path) if board is None or record.limits else None
@@ -360,7 +390,9 @@ def _with_training(done: CompileOutcome, job: TrainingJob) -> CompileOutcome:
     elif job.earlier is not None and read_record(job.earlier.archive).code_id is not None:
         from tinymlaas.client.new_weights import write_weights_image
 
-        named = Options(classes=report.classes, features=features_path(model) if keys else None)
+        named = Options(
+            classes=report.classes or None, features=features_path(model) if keys else None
+        )
         named = replace(named, **{name: job.options[name] for name in (*COST_LIMITS, "race")})
         if report.stream is not None:
             named = replace(named, detector=report.stream.detector.model_dump())

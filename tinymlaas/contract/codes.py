@@ -287,6 +287,13 @@ class Code(Enum):
         "else that the sensor will meet, as a class 'background'; or name such classes with "
         "--background"
     )
+    LOOKS_LIKE_TABLE = (
+        "the rows were read as a signal, but successive ones are unrelated: if each row is a "
+        "sample of its own, give --table"
+    )
+    LOOKS_LIKE_VALUES = (
+        "the {count:,} classes are numbers: to predict a quantity, give --regression its column"
+    )
     UNEQUAL_TAKES = (
         "the takes of {name} have up to about {count:,} readings, so longer ones were cut, or "
         "their length would give the class away; for a longer window, record longer takes of it"

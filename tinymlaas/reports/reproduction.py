@@ -76,7 +76,8 @@ def reproduce_order(order: CompileOrder, typed: Mapping[str, Any]) -> tuple[str,
     model, board = str(values.pop("model")), values.pop("board")
     model = f"./{model}" if model.startswith("-") else model
     words = ["tinymlaas", verb, model, "--board", board, *to_arguments(values)]
-    words += (word for name, value in own.items() for word in (f"--{name}", str(value)))
+    for name, value in own.items():
+        words += [f"--{name}"] if value is True else [f"--{name}", str(value)]
     return shlex.join(words), files
 
 

@@ -39,15 +39,21 @@ def list_training_facts(report: TrainingReport) -> Iterator[tuple[str, str]]:
     span = (
         f" ({format_3_digits(window / report.rate)} s at {report.rate:g} Hz)" if report.rate else ""
     )
-    yield "trained", f"{name}, on windows of {window:,} readings × {axes}{span}"
+    samples = "rows" if report.is_table else "windows"
+    shape = _format_count(axes, "column") if report.is_table else f"{window:,} readings × {axes}"
+    yield "trained", f"{name}, on {samples} of {shape}{span}"
     yield "input", _describe_input(report)
     unit = report.held_out.removesuffix("s")
-    tested = f"{report.test_windows:,} windows of {_format_count(report.test_groups, unit)}"
+    tested = f"{report.test_windows:,} {samples} of {_format_count(report.test_groups, unit)}"
     trained = f"{report.training_windows:,} of {_format_count(report.training_groups, unit)}"
+    if report.is_table and report.test_groups == report.test_windows:
+        tested = _format_count(report.test_windows, "row")
+        trained = f"{report.training_windows:,}"
     if report.stream is None:
         turns = f" in {report.folds} turns, each with a search of its own" if report.folds else ""
         yield "tested on", f"{tested} that were held out{turns}; it learnt from {trained}"
-        yield "figures", "are for cut windows; to detect events in a live signal, use --stream"
+        if not report.is_table and report.mae is None:
+            yield "figures", "are for cut windows; to detect events in a live signal, use --stream"
     else:
         yield from _list_stream_facts(report.stream, _format_count(report.test_groups, unit))
     if report.held_out in _CAVEATS:
@@ -59,6 +65,10 @@ def list_training_facts(report: TrainingReport) -> Iterator[tuple[str, str]]:
     if report.balanced_accuracy is not None:
         chance = 1 / max(sum(each is not None for each in report.recalls), 1)
         yield "balanced", f"{_describe(report.balanced_accuracy)}; any guess: {chance:.1%}"
+    if report.mae is not None:
+        yield "MAE", f"{_describe(report.mae, '.4g')}; always the median: {report.median_mae:.4g}"
+    if report.r2 is not None:
+        yield "R²", _describe(report.r2, ".3f")
     if report.false_alarms is not None:
         yield "alarms", f"for {_describe(report.false_alarms)} of the normal windows"
         found = "nothing shows what it catches: add faults, and name the good class with --normal"
@@ -99,7 +109,7 @@ def _make_event_table(stream: StreamReport) -> Table:
 def list_training_tables(report: TrainingReport, board: DeviceProfile | None) -> list[Table]:
     """Return the candidates' scores against their times, and the confusion matrix."""
     hertz = board.clock_hz if board else None
-    score = "balanced" if report.false_alarms is None else "AUC"
+    score = "R²" if report.mae else "AUC" if report.false_alarms else "balanced"
     rows = [
         (
             f"{'*' if each.chosen else ' '} {each.name}",

@@ -1,14 +1,16 @@
-"""Fits scikit-learn's logistic regression and forests to a window's features."""
+"""Fits scikit-learn's linear models and forests to a window's features, or to a table's rows."""
 
 from __future__ import annotations
 
 import warnings
+from functools import partial
+from typing import Any
 
 import numpy as np
 from onnx import TensorProto, helper
-from sklearn.ensemble import ExtraTreesClassifier
+from sklearn.ensemble import ExtraTreesClassifier, ExtraTreesRegressor
 from sklearn.exceptions import ConvergenceWarning
-from sklearn.linear_model import LogisticRegression
+from sklearn.linear_model import LogisticRegression, RidgeCV
 
 from tinymlaas.contract.models.model import ModelFormat
 from tinymlaas.frameworks.classical.from_sklearn import read_trees
@@ -31,10 +33,15 @@ from tinymlaas.training.windows import Pool
 _NEVER = -100.0  # the logit of a class that a fold lacks
 _LEAVES_PER_TREE = 4  # times the number of trees
 _IR_VERSION = 8
+_VALUE = "value"
+_PENALTIES = np.geomspace(1e-3, 1e4, 15)
+_FEW_COLUMNS = 10  # of a table; a split tries at least so many
 
 
 def fit_linear(design: Design, pool: Pool, rows: Array, effort: float) -> Fitted:
-    """Fit a logistic regression to the `rows` of `pool`."""
+    """Fit a logistic regression to the `rows` of `pool`, or a ridge regression to its values."""
+    if pool.values is not None:
+        return _fit_ridge(pool.inputs(design), pool.values, rows)
     inputs, labels = pool.inputs(design), pool.labels[rows]
     scaler, known = Scaler.fit(inputs[rows]), np.unique(labels)
     x = scaler.apply(inputs).reshape(len(inputs), -1)
@@ -55,31 +62,54 @@ def fit_linear(design: Design, pool: Pool, rows: Array, effort: float) -> Fitted
     return Fitted(lambda held: x[held] @ weights.T + bias, write)
 
 
+def _fit_ridge(inputs: Array, values: Array, rows: Array) -> Fitted:
+    scaler = Scaler.fit(inputs[rows])
+    x = scaler.apply(inputs).reshape(len(inputs), -1).astype(np.float64)
+    model = RidgeCV(_PENALTIES).fit(x[rows], values[rows])
+
+    def write() -> ModelFile:
+        graph = Graph([Tensor((1, *inputs.shape[1:]))])
+        bias = np.array([model.intercept_])
+        graph.outputs = [add_dense(graph, graph.inputs[0], model.coef_[None], bias)]
+        return write_graph(graph, scaler, output=_VALUE)
+
+    return Fitted(lambda held: model.predict(x[held])[:, None], write)
+
+
 def fit_forest(design: Design, pool: Pool, rows: Array, effort: float) -> Fitted:
     """Fit extremely randomised trees, whose leaves are limited, to the `rows` of `pool`."""
     x = pool.inputs(design).reshape(len(pool.x), -1)
-    model = ExtraTreesClassifier(
-        design.size,
-        max_leaf_nodes=max(_LEAVES_PER_TREE * design.size, 2 * design.outputs),
-        max_features=min(0.3, 3 / x.shape[1] ** 0.5),
-        class_weight="balanced",
-        random_state=pool.seed,
-    ).fit(x[rows], pool.labels[rows])
-
-    def write() -> ModelFile:
-        nodes, shape = Builder(OPSETS[""]), (1, x.shape[1])
-        votes = read_trees(model).write(nodes, INPUT)
-        if len(model.classes_) == 2:  # the trees vote only for the second
-            votes = nodes.add("Concat", nodes.add("Sub", nodes.constant(1.0), votes), votes, axis=1)
-        nodes.add("Identity", votes, output=PROBABILITIES)
-        ends = (INPUT, shape), (PROBABILITIES, (1, len(model.classes_)))
-        given, made = ([helper.make_tensor_value_info(n, TensorProto.FLOAT, s)] for n, s in ends)
-        file = helper.make_model(
-            helper.make_graph(nodes.kept, "forest", given, made),
-            opset_imports=[helper.make_opsetid(*each) for each in OPSETS.items()],
-            ir_version=_IR_VERSION,
-        )
-        return ModelFile(file.SerializeToString(deterministic=True), shape, ModelFormat.ONNX)
-
+    share = min(0.3, 3 / x.shape[1] ** 0.5)
+    if design.features is None or pool.values is not None:
+        share = min(max(share, _FEW_COLUMNS / x.shape[1]), 1.0)
+    settings = {
+        "max_leaf_nodes": max(_LEAVES_PER_TREE * design.size, 2 * design.outputs),
+        "max_features": share,
+        "random_state": pool.seed,
+    }
+    if pool.values is not None:
+        model = ExtraTreesRegressor(design.size, **settings).fit(x[rows], pool.values[rows])
+        return Fitted(lambda held: model.predict(x[held])[:, None], partial(_write_forest, model))
+    model = ExtraTreesClassifier(design.size, class_weight="balanced", **settings)
+    model.fit(x[rows], pool.labels[rows])
     places = np.eye(design.outputs)[model.classes_]
-    return Fitted(lambda held: model.predict_proba(x[held]) @ places, write)
+    return Fitted(lambda held: model.predict_proba(x[held]) @ places, partial(_write_forest, model))
+
+
+def _write_forest(model: Any) -> ModelFile:
+    nodes = Builder(OPSETS[""])
+    shape = (1, model.n_features_in_)
+    classes = len(getattr(model, "classes_", ()))
+    output = PROBABILITIES if classes else _VALUE
+    votes = read_trees(model).write(nodes, INPUT)
+    if classes == 2:  # the trees vote only for the second
+        votes = nodes.add("Concat", nodes.add("Sub", nodes.constant(1.0), votes), votes, axis=1)
+    nodes.add("Identity", votes, output=output)
+    ends = (INPUT, shape), (output, (1, classes or 1))
+    given, made = ([helper.make_tensor_value_info(n, TensorProto.FLOAT, s)] for n, s in ends)
+    file = helper.make_model(
+        helper.make_graph(nodes.kept, "forest", given, made),
+        opset_imports=[helper.make_opsetid(*each) for each in OPSETS.items()],
+        ir_version=_IR_VERSION,
+    )
+    return ModelFile(file.SerializeToString(deterministic=True), shape, ModelFormat.ONNX)

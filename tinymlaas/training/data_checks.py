@@ -16,6 +16,7 @@ import numpy as np
 from tinymlaas.compression.splitting import SampleFile, hash_samples, hold_out_groups
 from tinymlaas.contract.codes import Code
 from tinymlaas.contract.errors import UsageError
+from tinymlaas.contract.front_ends.sensor import MAX_COLUMNS
 from tinymlaas.evaluate.runs import count_overlapping_windows, find_correlated_runs
 from tinymlaas.evaluate.text import name_list
 from tinymlaas.samples.readers.recording_reader import Recording
@@ -29,6 +30,9 @@ _FEW = 5  # recordings of a class
 _PIECES, _MIN_PIECE_READINGS, _MIN_PIECE_SECONDS = 4, 64, 1.0
 _TEST_SHARE, _MOSTLY = 0.25, 0.8
 _MANY_GROUPS = 40  # of a class; a quarter of fewer is too small a test
+_MANY_ROWS = 1000  # the same for a table
+_MIN_DISTINCT_ROWS = 100  # with fewer, rows are equal by chance
+_TABLE_PIECES = 16
 _TEST_FOLDS = 4
 _WEIGHT = 64  # samples that stand for each class when groups are drawn
 _LOOKED_AT = 1000  # windows, to see whether neighbours are alike
@@ -65,13 +69,16 @@ def split_recordings(request: Request) -> Parts:
         UsageError: nothing can be learnt from the recordings.
     """
     data, notes = request.data, list[str]()
+    _check_task(request)
     stretches = [part for each in data.recordings for part in _split_by_label(each, data)]
-    stretches = _drop_duplicates(stretches, notes)
+    if not data.is_table or len({x.readings.tobytes() for x in stretches}) >= _MIN_DISTINCT_ROWS:
+        stretches = _drop_duplicates(stretches, notes)
     training, test = ([x for x in stretches if is_for_testing(x.split) == t] for t in (False, True))
     if not training:
         raise UsageError(
             f"there is nothing to train on: give recordings with {MIN_READINGS} or more "
-            "successive readings of one class, outside the test split"
+            "successive readings of one class, outside the test split; if each row is a sample, "
+            "give --table"
         )
     numbers, classes, is_detector = _choose_classes(request, training, notes)
     training, test = (
@@ -94,7 +101,8 @@ def split_recordings(request: Request) -> Parts:
             )
         if len(divided) > 1 and _has_file_per_class(training):
             notes.append(Code.CLASS_PER_FILE())
-        if not request.stream and np.median([*_count_groups(training).values()]) < _MANY_GROUPS:
+        many = _MANY_ROWS if data.is_table else _MANY_GROUPS
+        if not request.stream and np.median([*_count_groups(training).values()]) < many:
             pooled = training
         training, test = _hold_out(training, request.seed)
     elif shared := sorted({str(x.group) for x in training} & {str(x.group) for x in test}):
@@ -114,6 +122,21 @@ def split_recordings(request: Request) -> Parts:
         notes=tuple(notes),
         pooled=pooled,
     )
+
+
+def _check_task(request: Request) -> None:
+    data = request.data
+    if (data.is_table or data.has_values) and request.normal is not None:
+        raise UsageError("--normal does not go with --table or --regression: leave it out")
+    if data.is_table and not data.has_values and len(data.classes) < 2:
+        raise UsageError(
+            "the table has no two classes to tell apart: name their column with --label-column, "
+            "or a column of values to predict with --regression"
+        )
+    if data.has_values:
+        values = np.concatenate([x.values for x in data.recordings if x.values is not None])
+        if not np.fmin.reduce(values) < np.fmax.reduce(values):
+            raise UsageError("the values to predict are all the same: check --regression's column")
 
 
 def split_into_folds(parts: Parts, seed: int) -> tuple[Parts, list[Parts]]:
@@ -151,12 +174,13 @@ def _split_by_label(recording: Recording, data: DataSet) -> Iterator[Recording]:
     labels, count = recording.labels, len(recording.readings)
     if not np.isfinite(recording.readings).all():
         raise UsageError(f"{recording.file}: holds NaN or infinity: fill in its missing values")
+    least = 1 if data.is_table else MIN_READINGS
     if labels is None:
-        yield from [recording] if count >= MIN_READINGS and not data.classes else []
+        yield from [recording] if count >= least and not data.classes else []
         return
     changes = [] if recording.is_window else (np.flatnonzero(np.diff(labels)) + 1).tolist()
     for start, end in pairwise((0, *changes, count)):
-        if end - start >= MIN_READINGS and labels[end - 1] != UNLABELLED:
+        if end - start >= least and labels[end - 1] != UNLABELLED:
             own = (
                 replace(recording, readings=recording.readings[start:end]) if changes else recording
             )
@@ -200,11 +224,15 @@ def _choose_classes(
     request: Request, training: Sequence[Recording], notes: list[str]
 ) -> tuple[dict[int, int], tuple[str, ...], bool]:
     """Return each class's new number, the new names, and whether the model is a detector."""
+    if request.data.has_values:  # a regression is split like a single class
+        return {0: 0}, ("the data",), False
     names, trained = request.data.classes or ("normal",), sorted(set(map(class_of, training)))
     if request.normal is None and len(trained) > 1:
         if missing := [name for at, name in enumerate(names) if at not in trained]:
             notes.append(Code.CLASS_NOT_TRAINED(classes=name_list(missing)))
         return {old: new for new, old in enumerate(trained)}, (*(names[x] for x in trained),), False
+    if request.data.is_table:
+        raise UsageError("the rows for training are all of one class: add those of the others")
     normal = next((at for at in trained if request.normal in (None, names[at])), None)
     if normal is None:
         known = name_list([names[at] for at in trained])
@@ -213,12 +241,15 @@ def _choose_classes(
 
 
 def _check_shapes(request: Request, axes: int, outputs: int) -> None:
-    if axes > MAX_AXES:
-        raise UsageError(f"a reading has {axes:,} values: choose up to {MAX_AXES} with --columns")
+    most = MAX_COLUMNS if request.data.is_table else MAX_AXES
+    if axes > most:
+        raise UsageError(f"a reading has {axes:,} values: choose up to {most:,} with --columns")
     if outputs > MAX_CLASSES:
         raise UsageError(f"there are {outputs:,} classes: training takes up to {MAX_CLASSES}")
-    if request.window is not None and request.window < MIN_READINGS:
-        raise UsageError(f"a window has at least {MIN_READINGS} readings")
+    if request.window is not None and request.window < MIN_READINGS and not request.data.is_table:
+        raise UsageError(
+            f"a window has at least {MIN_READINGS} readings; for single rows, give --table"
+        )
     if (kept := request.design) and (kept.axes, kept.outputs) != (axes, outputs):
         raise UsageError(
             f"the architecture to keep has {kept.axes} axes and {kept.outputs} outputs, but these "
@@ -245,7 +276,7 @@ def _divide_single_groups(
         own = by_class[at]
         overlap = _count_dependent_windows(own)
         if overlap:
-            pieces = _group_neighbours(own, overlap)
+            pieces = _group_neighbours(own, overlap, _TABLE_PIECES if data.is_table else _PIECES)
         elif len(own) == 1 and not own[0].is_window:
             pieces = _cut_into_pieces(own[0], data)
         else:
@@ -262,21 +293,26 @@ def _count_dependent_windows(windows: Sequence[Recording]) -> int:
     if not first[0].is_window or len({x.readings.shape for x in first}) > 1:
         return 0
     x = np.stack([each.readings for each in first])
-    if (overlap := count_overlapping_windows(x)) > 1:
+    if x.shape[1] > 1 and (overlap := count_overlapping_windows(x)) > 1:
         return overlap
     return int(find_correlated_runs([x], np.zeros(len(x), int)) is not None)
 
 
-def _group_neighbours(windows: Sequence[Recording], overlap: int) -> list[Sequence[Recording]]:
-    """Return stretches of successive windows, without those that reach into the next stretch."""
-    edges = np.linspace(0, len(windows) + overlap - 1, _PIECES + 1).astype(int).tolist()
+def _group_neighbours(
+    windows: Sequence[Recording], overlap: int, count: int
+) -> list[Sequence[Recording]]:
+    """Return `count` stretches of successive windows, without those that reach into the next."""
+    edges = np.linspace(0, len(windows) + overlap - 1, count + 1).astype(int).tolist()
     return [windows[start : max(end - overlap + 1, 0)] for start, end in pairwise(edges)]
 
 
 def _cut_into_pieces(recording: Recording, data: DataSet) -> list[Sequence[Recording]]:
     least = _MIN_PIECE_SECONDS * (data.rate or 0) if data.is_audio else _MIN_PIECE_READINGS
     count = int(np.clip(len(recording.readings) // max(least, MIN_READINGS), 1, _PIECES))
-    pieces = (replace(recording, readings=x) for x in np.array_split(recording.readings, count))
+    pieces = [replace(recording, readings=x) for x in np.array_split(recording.readings, count)]
+    if recording.values is not None:
+        values = np.array_split(recording.values, count)
+        pieces = [replace(x, values=own) for x, own in zip(pieces, values, strict=True)]
     return [[_with_class(each, class_of(recording))] for each in pieces]
 
 

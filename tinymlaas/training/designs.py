@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 
 import numpy as np
 
@@ -16,6 +16,8 @@ from tinymlaas.training.request import Design
 _FILTERS = (32, 64, 384, MAX_FILTERS)
 _NETWORKS = (("separable", 8), ("plain", 12), ("separable", 20))
 _MIN_NETWORK_WINDOWS, _MIN_NETWORK_STEPS = 150, 8
+_FORESTS = (8, 32)
+_MAX_PLAIN_VALUES = 1024  # of a window that a regression takes without features
 _MIN_SHARED_VARIANCE = 0.3
 _MIN_INT8_STEPS = 2  # from one reading to the next, in a usual window
 
@@ -31,11 +33,13 @@ def list_designs(data: DataSet, x: Array, outputs: int, *, probing: bool = False
         shape = {"window": x.shape[1], "axes": x.shape[2], "outputs": outputs}
         return Design(**shape, features=features, family=family, size=size, int8=int8)
 
-    def iter_classifiers() -> Iterator[Design]:
-        keys: Keys | None
-        for keys in spectra:
+    def iter_classical(views: Sequence[Keys | None]) -> Iterator[Design]:
+        for keys in views:
             yield make(keys, "linear")
-            yield from (make(keys, "forest", trees) for trees in (() if probing else (8, 32)))
+            yield from (make(keys, "forest", trees) for trees in (() if probing else _FORESTS))
+
+    def iter_classifiers() -> Iterator[Design]:
+        yield from iter_classical(spectra)
         for keys in sequences:
             sizes = _FILTERS[1:2] if probing else _FILTERS
             yield from (make(keys, "filters", size, int8=True) for size in sizes)
@@ -46,6 +50,10 @@ def list_designs(data: DataSet, x: Array, outputs: int, *, probing: bool = False
                 keys = sequences[0] if at == 0 else sequences[min(len(mel), len(sequences)) - 1]
                 yield make(keys, family, width, int8=True)
 
+    if data.is_table or data.has_values:
+        featured = [*spectra, *mel[:1]]
+        is_plain = x[0].size <= _MAX_PLAIN_VALUES or not featured
+        return list(iter_classical([*featured, *[None] * is_plain]))
     if outputs > 1:
         return list(iter_classifiers())
     # Generated faults are easier to see in a spectrum than real ones, so they cannot decide this.

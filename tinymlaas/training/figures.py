@@ -12,6 +12,7 @@ from tinymlaas.evaluate import intervals
 from tinymlaas.evaluate.anomalies import auc_metric
 from tinymlaas.evaluate.classes import paired_metric
 from tinymlaas.evaluate.dependence import Dependence
+from tinymlaas.evaluate.regression import regression_figures
 from tinymlaas.models.arrays import Array
 from tinymlaas.samples.readers.whole_data_set import Windows
 from tinymlaas.training.detectors import THRESHOLD
@@ -52,23 +53,42 @@ def join_tests(tests: Sequence[tuple[Array, Windows]]) -> tuple[Array, Windows]:
         return tests[0]
     outputs, windows = zip(*tests, strict=True)
     order = np.argsort(np.concatenate([each.groups for each in windows]), kind="stable")
-    names = ("labels", "groups", "recordings", "is_test", "is_mixed")
+    names = ["labels", "groups", "recordings", "is_test", "is_mixed"]
+    names += [] if windows[0].values is None else ["values"]
     joined = {name: np.concatenate([getattr(x, name) for x in windows])[order] for name in names}
     overlap = max(each.overlap for each in windows)
     empty = np.zeros((len(order), 0, 0))
     return np.concatenate(outputs)[order], Windows(x=empty, overlap=overlap, **joined)
 
 
+def _measure_regression(outputs: Array, values: Array, test: Windows) -> dict[str, Any]:
+    folds = Dependence(test.groups, test.overlap).assign_folds(len(values))
+    found = {
+        metric.name: metric.module
+        for figures in regression_figures(values[:, None], None, outputs, folds)
+        for metric in figures.metrics("", len(values), test.overlap)
+    }
+    r2 = found.get(MetricName.R2)  # there is none if the test's values are all the same
+    return {
+        "r2": r2,
+        "mae": found[MetricName.MAE],
+        "median_mae": float(np.abs(values - np.median(values)).mean()),
+        "learnt": r2 is not None and r2.low > 0,
+    }
+
+
 def measure_model(outputs: Array, test: Windows) -> dict[str, Any]:
     """Return the fields of a `TrainingReport` for a model's `outputs` on the `test` windows."""
+    sizes = {"test_windows": len(outputs), "test_groups": len(np.unique(test.groups))}
+    if test.values is not None:
+        return sizes | _measure_regression(outputs, test.values, test)
     labels, is_detector = test.labels, outputs.shape[1] == 1
     answers = (outputs[:, 0] >= THRESHOLD).astype(int) if is_detector else outputs.argmax(axis=1)
     count, right = max(outputs.shape[1], 2), answers == labels
     dependence = Dependence.of(test.groups, test.overlap, labels)
     confusion = np.bincount(labels * count + answers, minlength=count**2).reshape(count, count)
     found: dict[str, Any] = {
-        "test_windows": len(labels),
-        "test_groups": len(np.unique(test.groups)),
+        **sizes,
         "recalls": tuple(_share(right, labels == each, dependence) for each in range(count)),
         "confusion": tuple(map(tuple, confusion.tolist())),
     }

@@ -3,7 +3,8 @@
     a line that names the format | a line of JSON | three arrays in NumPy's format
 
 The arrays are a row for each recording, all readings, and the labels of those recordings in which
-they change. The same data set always gives the same bytes.
+they change. A regression has a fourth, with the value of each reading.
+The same data set always gives the same bytes.
 """
 
 from __future__ import annotations
@@ -39,11 +40,14 @@ def pack_data_set(data: DataSet) -> bytes:
     counts = _to_counts(readings, data.resolution) if data.resolution else None
     facts = ("classes", "groups", "rate", "axes", "is_audio", "resolution")
     header = {name: getattr(data, name) for name in facts} | {"names": [*names]}
+    header |= {name: True for name in ("is_table", "has_values") if getattr(data, name)}
     file = io.BytesIO()
     file.write(_MAGIC + json.dumps(header).encode() + b"\n")
     stored = readings if counts is None else counts
     for array in (np.array(rows, np.int32), stored, np.concatenate(changing)):
         np.save(file, array)
+    if values := [each.values for each in data.recordings if each.values is not None]:
+        np.save(file, np.concatenate(values, dtype=np.float32))
     return file.getvalue()
 
 
@@ -77,6 +81,7 @@ def _read(file: io.BytesIO) -> DataSet:
     header = json.loads(file.readline())
     rows, readings, changing = (np.lib.format.read_array(file) for _ in range(3))  # type: ignore[no-untyped-call, unused-ignore]
     names = header.pop("names")
+    values = np.load(file).reshape(len(readings)) if header.pop("has_values", False) else None
     if readings.dtype == np.int16:
         readings = readings * np.float32(header["resolution"])
     if readings.ndim != 2 or rows[:, 0].min() < 1 or rows[:, 0].sum() != len(readings):
@@ -90,9 +95,12 @@ def _read(file: io.BytesIO) -> DataSet:
         if label == _LABEL_PER_STEP:
             labels, labelled = changing[labelled : labelled + length], labelled + length
         name, group, split = (names[at] for at in texts)
+        truth = None if values is None else values[first : first + length]
         own, first = readings[first : first + length], first + length
         labels = None if label == _NO_LABEL else labels
         recordings.append(
-            Recording(name, own, labels, facts["classes"], group, bool(is_window), split)
+            Recording(
+                name, own, labels, facts["classes"], group, bool(is_window), split, values=truth
+            )
         )
     return DataSet(recordings, **facts)

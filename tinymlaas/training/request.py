@@ -25,9 +25,9 @@ class Design(Model):
     """All that decides a trained module's code, so that another training changes only constants.
 
     Attributes:
-        window: The readings that one inference takes.
+        window: The readings that one inference takes; 1 for a row of a table.
         axes: The values of a reading.
-        outputs: The number of classes; 1 for an anomaly detector.
+        outputs: The number of classes; 1 for an anomaly detector or a regression.
         features: The keys of the front end; None if the model takes the readings themselves.
         family: The kind of model, such as ``linear`` or ``separable``.
         size: Its width, or the number of its filters, trees or prototypes.

@@ -16,6 +16,7 @@ from tinymlaas.contract.job.training import TrainedModel, TrainingGoal
 from tinymlaas.contract.models.model import ModelFormat
 from tinymlaas.contract.progress import Progress
 from tinymlaas.models import class_names
+from tinymlaas.models.column_names import join_names
 from tinymlaas.models.readings import encode_readings
 from tinymlaas.samples.readers.python_objects import encode_npz
 from tinymlaas.samples.readers.whole_data_set import DataSet
@@ -71,9 +72,11 @@ def make_request(data: DataSet, goal: TrainingGoal) -> Request:
     """Return what the search is asked for.
 
     Raises:
-        UsageError: the design that is to be kept is unknown to this version.
+        UsageError: the design that is to be kept is unknown to this version, or options conflict.
     """
     asked = goal.asked
+    if asked.stream and (data.is_table or data.has_values):
+        raise UsageError("--stream detects events, so it does not go with --table or --regression")
     try:
         design = None if asked.design is None else Design.model_validate(asked.design)
     except ValidationError:
@@ -119,7 +122,7 @@ def train_in_process(packed: bytes, goal: TrainingGoal) -> TrainedFiles:
     about: dict[str, object]
     about = {"rate": data.rate, "resolution": data.resolution, "classes": result.classes}
     about |= {"columns": data.axes, "rms": measure_rms(data)}
-    about |= {"held_out": _find_held_out(data, result)}
+    about |= {"held_out": _find_held_out(data, result), "regression": goal.asked.regression}
     about |= {"normal": goal.asked.normal, "design": result.design.model_dump(mode="json")}
     facts = {
         "model": sha256(model),
@@ -149,14 +152,24 @@ def _with_names(result: Result, data: DataSet) -> bytes:
         rate=data.rate,
     )
     names = class_names.encode_names(result.classes) + encode_readings(readings)
+    # With the headings as the name of its input, a module finds its columns in any table.
+    columns = join_names(data.axes) if data.is_table else ""
     if result.format is ModelFormat.ONNX:
         import onnx
 
         graph = onnx.load_from_string(result.model)
         graph.doc_string = names
+        if columns:
+            (given,) = graph.graph.input
+            for node in graph.graph.node:
+                node.input[:] = [columns if each == given.name else each for each in node.input]
+            given.name = columns
         return bytes(graph.SerializeToString(deterministic=True))
     from tinymlaas.models.tflite import editing
 
     model = editing.unpack(result.model)
     model.description = names
+    if columns:
+        main = model.subgraphs[0]
+        main.tensors[main.inputs[0]].name = columns
     return editing.pack(model)

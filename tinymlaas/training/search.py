@@ -68,6 +68,7 @@ class _Trial:
 
     For each window that has been held out, `results` has 1 if its class was right; for a detector,
     the share of the distorted windows that seem less normal, by their `distances`.
+    For a regression it has 1 less the squared error over the variance, whose mean is R².
     """
 
     design: Design
@@ -136,7 +137,7 @@ class _Search:
     def cut_pool(self, length: int, most: int | None = None) -> Pool:
         """Return the training windows of `length`; for a trial, about `most` of them."""
         cut = cut_training_windows(self._parts.training, length)
-        pool = Pool(cut.x, cut.labels, cut.groups, self._request.seed)
+        pool = Pool(cut.x, cut.labels, cut.groups, self._request.seed, cut.values)
         if most is None:
             return pool
         return pool.subsample(
@@ -207,6 +208,8 @@ class _Search:
             errors = {each: each.estimate_errors(leader) for each in trials}
             excess = [sqrt(max(whole**2 - alone**2, 0)) for alone, whole in errors.values()]
             doubling = _DOUBLING + float(np.median(excess)) / 3
+            if pool.values is not None:  # near an R² of 1, a point is most of the error
+                doubling = _DOUBLING * float(np.clip(10 * (1 - leader.score), 0.01, 1))
             trials.sort(key=lambda each: -each.rate(doubling))
             best, share = trials[0], (number + 1) / len(folds)
             behind = [
@@ -263,7 +266,12 @@ class _Search:
             write: Callable[[], ModelFile] = partial(detector.write, 1.0)
         else:
             fitted = _FITS[design.family](design, pool, fit, _TRIAL_EFFORT * self._request.effort)
-            results, write = fitted.score(held).argmax(axis=1) == pool.labels[held], fitted.write
+            write = fitted.write
+            if pool.values is None:
+                results = fitted.score(held).argmax(axis=1) == pool.labels[held]
+            else:
+                errors = fitted.score(held)[:, 0] - pool.values[held]
+                results = 1 - errors**2 / (pool.values.var(dtype=np.float64) or 1)
         trial.rows = np.concatenate([trial.rows, held])
         trial.results = np.concatenate([trial.results, results])
         if trial.needs is None:
@@ -355,12 +363,13 @@ def train_model(request: Request, progress: Progress = lambda what, share: None)
         padding="zeros" if request.data.is_audio else "last",
         **measure_model(outputs, test),
     )
+    meaning = Meaning.SCORE if parts.is_detector else Meaning.PROBABILITIES
     return Result(
         model=file.data,
         format=file.format,
         features=design.features,
-        classes=parts.training.classes,
-        meaning=Meaning.SCORE if parts.is_detector else Meaning.PROBABILITIES,
+        classes=() if request.data.has_values else parts.training.classes,
+        meaning=Meaning.VALUES if request.data.has_values else meaning,
         threshold=detectors.THRESHOLD if parts.is_detector else None,
         design=design,
         report=report,

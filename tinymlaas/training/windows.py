@@ -127,7 +127,7 @@ def _cut_windows(data: DataSet, length: int) -> tuple[Windows, Array]:
     kept = [data.recordings[at] for at in draw_balanced(classes, most, 0)]
     sizes, classes = np.array([len(x.readings) for x in kept]), np.array([*map(class_of, kept)])
     pad = any(np.quantile(sizes[classes == each], 0.75) < length for each in np.unique(classes))
-    step = max(length // 2, int(sizes.sum()) // most)
+    step = max(length // 2, int(sizes.sum()) // most, 1)
     if all(each.is_window for each in kept) or sizes.max() < _CLIP * length:
         step, pad = int(sizes.max()), pad or kept[0].is_window or np.median(sizes) <= length
     cut = replace(data, recordings=kept).cut_windows(length, step, pad=pad)
@@ -150,12 +150,13 @@ def balance_weights(labels: Array) -> Array:
 
 @dataclass(frozen=True, eq=False)
 class Pool:
-    """Windows `x` to learn from, with their `labels` and `groups`."""
+    """Windows `x` to learn from, with their `labels` and `groups`; for a regression, `values`."""
 
     x: Array
     labels: Array
     groups: Array
     seed: int
+    values: Array | None = None
     _results: dict[Hashable, Any] = field(default_factory=dict, init=False)
 
     def subsample(self, count: int) -> Pool:
@@ -163,7 +164,8 @@ class Pool:
         if count >= len(self.x):
             return self
         rows = draw_balanced(self.labels, count, self.seed)
-        return Pool(self.x[rows], self.labels[rows], self.groups[rows], self.seed)
+        values = None if self.values is None else self.values[rows]
+        return Pool(self.x[rows], self.labels[rows], self.groups[rows], self.seed, values)
 
     def compute_once(self, key: Hashable, compute: Callable[[], _T]) -> _T:
         """Return the result of `compute`, which is called only the first time for each `key`."""

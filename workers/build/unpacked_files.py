@@ -143,6 +143,8 @@ def _read_recordings(path: Path, task: UnpackTask) -> _Content:
         file_pattern=task.file_pattern,
         rate=sensor.rate,
         axes=training.axes,
+        table=training.table,
+        regression=training.regression,
     )
     data = given_recordings.read_recordings(path, None, options)
     if task.classes is not None:

@@ -172,3 +172,26 @@ def test_arrays_of_normal_windows_give_a_detector(
     others = make_tones(300, seed=1)["x"][::3].transpose(0, 2, 1)
     assert np.mean(module.predict(others) == normal) > 0.9
     assert np.mean(module.predict(others * 3) == anomaly) > 0.9
+
+
+@pytest.mark.slow
+def test_a_tables_regression_finds_its_columns_by_name_and_gets_new_weights(
+    cli: Cli, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    volts, celsius = np.random.default_rng(0).uniform(0, 3, (2, 80))
+    rows = np.stack([volts, 400 + 90 * volts - 7 * celsius, celsius], axis=1)
+    np.savetxt(cli.home / "gas.csv", rows, "%.4f", ",", header="volts,ppm,celsius", comments="")
+    done = cli("train", "gas.csv", *QUICK, "--table", "--regression", "ppm", "--updatable")
+    assert done.status == 0, done.err
+    assert all(word in done.out for word in ("linear, on rows of 2 columns", "MAE", "R²"))
+
+    for name, value in cli.environment.items():
+        monkeypatch.setenv(name, value)
+    (cli.home / "new.csv").write_text("celsius,ppm,volts\n1,573,2\n2,386,0\n")
+    module = tinymlaas.load(cli.home / f"gas-{BOARD}.zip")
+    assert module.predict(cli.home / "new.csv") == pytest.approx([573, 386], abs=0.1)
+    assert "MAE" in cli("run", f"gas-{BOARD}.zip", "gas.csv").out
+
+    again = cli("train", "gas.csv", "--for", f"gas-{BOARD}.zip", "--json")
+    assert again.status == 0, again.err
+    assert (cli.home / again.json["image"]).is_file()

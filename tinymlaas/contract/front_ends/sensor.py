@@ -9,6 +9,8 @@ from pydantic import Field
 from tinymlaas.contract.base import Model, omittable
 from tinymlaas.contract.front_ends.stream import Rate
 
+USUAL_LABELS = "label"
+"""As the column of a regression: whatever would be the labels otherwise."""
 MAX_COLUMNS = 1024
 MAX_HEADING_CHARS = 200
 RATE_TOLERANCE = 0.02  # a sensor's clock may be off by this share

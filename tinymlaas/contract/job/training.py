@@ -11,6 +11,7 @@ from tinymlaas.contract.coded_model import CodedModel, Sentences
 from tinymlaas.contract.device import CapabilityClass, Timing
 from tinymlaas.contract.digest import Sha256
 from tinymlaas.contract.front_ends.features import GivenFeatures
+from tinymlaas.contract.front_ends.sensor import USUAL_LABELS, Column
 from tinymlaas.contract.front_ends.stream import Hop
 from tinymlaas.contract.models.evaluation import Meaning
 from tinymlaas.contract.module.training_report import TrainingReport
@@ -28,6 +29,12 @@ def _read_stream(value: object) -> object:
     if not str(value).isdecimal() or not 0 < int(str(value)) < 1 << 20:
         raise ValueError("give --stream alone, or with the steps of time in a hop, such as 8")
     return int(str(value))
+
+
+def _read_column(value: object) -> object:
+    if isinstance(value, bool):
+        return USUAL_LABELS if value else None
+    return str(value) if isinstance(value, int) else value
 
 
 def _read_class_names(value: object) -> object:
@@ -48,6 +55,8 @@ class Training(Model):
     With `stream`, a hop or ``auto``, the module detects events in a stream.
     `background` names the classes that are no events.
     `axes` is the number of values in a reading, for recordings whose rows are whole windows.
+    With `table`, each row is a sample. `regression` is the column of the values to predict;
+    true or ``label`` takes the labels for them.
     """
 
     window: Annotated[int, Field(ge=1, le=1 << 20), WHOLE] | None = None
@@ -61,6 +70,8 @@ class Training(Model):
         tuple[_ClassName, ...], Field(max_length=256), BeforeValidator(_read_class_names)
     ] = omittable(())
     axes: Annotated[int, Field(ge=1, le=1 << 16), WHOLE] | None = omittable(None)
+    table: bool = omittable(False)
+    regression: Annotated[Column | None, BeforeValidator(_read_column)] = omittable(None)
 
 
 class TrainingGoal(Model):

@@ -15,7 +15,7 @@ class TrainingCandidate(Model):
     """A model that the search tried, with its estimated needs on the board.
 
     `score` is its balanced accuracy in cross-validation, or for a detector the AUC against
-    distorted normal windows. For a stream it is the F1 score of the events.
+    distorted normal windows. For a stream it is the F1 score of the events, for a regression R².
     It is None if the candidate does not fit the limits. With `too_slow`, only its time does not.
     """
 
@@ -88,6 +88,9 @@ class TrainingReport(Model):
     and `rms` their root mean squares. The test `held_out` named groups, or files for lack of any,
     or for some class only parts of its single group.
 
+    A `regression`, of the column of that name, has `r2` and the mean absolute error `mae`.
+    `median_mae` is the error of always answering the median.
+
     With `folds`, the model has learnt from all groups. The figures then come from so many other
     models, each of which was chosen and trained without the groups that tested it.
     `padding` is what fills a window after a short recording: zeros, or its last reading.
@@ -117,3 +120,12 @@ class TrainingReport(Model):
     stream: StreamReport | None = omittable(None)
     folds: int = omittable(0)
     padding: Literal["zeros", "last"] = omittable("zeros")
+    regression: str | None = omittable(None)
+    r2: Interval | None = omittable(None)
+    mae: Interval | None = omittable(None)
+    median_mae: float | None = omittable(None)
+
+    @property
+    def is_table(self) -> bool:
+        """Whether the model takes one row of a table, and not a window."""
+        return self.design.get("window") == 1

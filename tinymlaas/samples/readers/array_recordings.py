@@ -7,6 +7,7 @@ from dataclasses import dataclass, replace
 import numpy as np
 
 from tinymlaas.contract.errors import UsageError
+from tinymlaas.contract.front_ends.sensor import USUAL_LABELS
 from tinymlaas.contract.tensors import DType, TensorSpec
 from tinymlaas.models.arrays import Array
 from tinymlaas.samples.readers import naming
@@ -43,24 +44,24 @@ def read_array_recordings(file: UserFile, options: ReadOptions, most: int) -> Ar
     """
     name, arrays = file.name, open_arrays(ExcerptReader(file.whole()), file.name)
     names = [each for each in arrays.names if each not in (*_RATES, naming.RESOLUTION, _TEST)]
+    names = [x for x in names if x != options.regression or naming.is_label(x)]
     chosen = naming.assign_roles(names, [_ANY_INPUT], lambda x: len(arrays.head(x).shape) > 1, name)
     x, axes = _read_rows(arrays, chosen.inputs[0], options.axes, most, name)
     resolution = None if x.dtype.kind == "f" else read_number(arrays, (naming.RESOLUTION,))
     if resolution:
         x = x * np.float32(resolution)
-    any_model = ModelTensors([_ANY_INPUT], any_labels=True)
-    labels, why = read_class_labels(arrays, chosen, any_model, name)
-    if labels is not None and len(labels.classes) != len(x):
-        raise UsageError(f"{name}: has {len(x):,} rows, but {len(labels.classes):,} labels")
+    labels, why = _read_truth(arrays, chosen, options, name)
+    if labels is not None and len(labels) != len(x):
+        raise UsageError(f"{name}: has {len(x):,} rows, but {len(labels):,} labels")
     groups = read_groups(arrays, chosen.groups, len(x), len(x)) if chosen.groups else None
     log = Log(
         name,
         x,
-        None if labels is None else np.array(labels.words)[labels.classes],
+        labels,
         None if groups is None else np.array(groups.names)[groups.numbers],
         has_row_labels=True,
     )
-    recordings = list(split_log(log, axes))
+    recordings = list(split_log(log, axes, options))
     rest = [each for each in chosen.rest if each not in (naming.CLASS_NAMES, naming.FILES)]
     rest += [naming.GROUPS] if chosen.groups and groups is None else []
     tested = arrays.get(_TEST) if _TEST in arrays.names else None
@@ -72,6 +73,22 @@ def read_array_recordings(file: UserFile, options: ReadOptions, most: int) -> Ar
     notes = [*arrays.remarks, *([f"no labels were read: {why}"] if why else [])]
     notes += [f"left out the arrays {naming.name_list(rest)}"] if rest else []
     return ArrayRecordings(recordings, _read_rate(arrays, options.rate, name), notes, resolution)
+
+
+def _read_truth(
+    arrays: Arrays, chosen: naming.ArrayRoles, options: ReadOptions, name: str
+) -> tuple[Array | None, str]:
+    """Return the name of each row's class, or its value; or else None, and why there are none."""
+    if options.regression is None:
+        any_model = ModelTensors([_ANY_INPUT], any_labels=True)
+        labels, why = read_class_labels(arrays, chosen, any_model, name)
+        why += "; to predict values, give train --regression" if why else ""
+        return None if labels is None else np.array(labels.words)[labels.classes], why
+    array = chosen.labels if options.regression == USUAL_LABELS else options.regression
+    values = arrays.get(array) if array and array in arrays.names else None
+    if values is not None and values.shape[:1] != (values.size,):
+        raise UsageError(f"{name}: '{array}' has the shape {values.shape}: give one value a row")
+    return None if values is None else values.ravel(), ""
 
 
 def _read_rows(

@@ -519,11 +519,39 @@ def drop_counters_and_marks(
         signal = replace(signal, label=column)
         notes.append(f"column {column} has the labels")
         marks.remove(changing[-1])
-    for columns, why in ((rising, "only rise, as times do"), (marks, "seldom change")):
-        if columns:
-            shown = name_list([first.name_column(at)[:40] for at in columns])
-            notes.append(f"left out columns that {why}: {shown}; --columns takes them in")
+    notes += _describe_left_out(first, {"only rise, as times do": rising, "seldom change": marks})
     return replace(found, data=kept), signal
+
+
+def choose_feature_columns(table: Table, notes: list[str]) -> list[int]:
+    """Return the inputs of a table of samples, without serial numbers and mostly empty columns."""
+    found = find_reading_columns(table)
+    data = found.data
+    if table.words is not None and found.label is not None:
+        is_coordinate = table.columns[found.label].casefold() == "y"
+        data = sorted([*data, found.label]) if is_coordinate else data
+    empty = [at for at in data if np.isnan(table.values[:, at]).mean() > 0.5]
+    serial = [at for at in data if _is_serial_number(table, at)]
+    kept = [at for at in data if at not in (*empty, *serial)]
+    if not kept:
+        return data
+    notes += _describe_left_out(table, {"number the rows": serial, "are mostly empty": empty})
+    return kept
+
+
+def _is_serial_number(table: Table, at: int) -> bool:
+    steps = np.diff(table.values[:, at])
+    counts = len(steps) >= _MIN_ROWS and np.mean(steps == 1) >= _RISING
+    return bool(counts) or to_key(table.name_column(at)).split("_")[-1] == "id"
+
+
+def _describe_left_out(table: Table, by_reason: dict[str, list[int]]) -> list[str]:
+    names = {why: [table.name_column(at)[:40] for at in own] for why, own in by_reason.items()}
+    return [
+        f"left out columns that {why}: {name_list(own)}; --columns takes them in"
+        for why, own in names.items()
+        if own
+    ]
 
 
 def _is_rising(values: Array) -> bool:

@@ -11,15 +11,25 @@ from typing import Any
 
 import numpy as np
 
+from tinymlaas.contract.codes import Code
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.models.arrays import Array
 from tinymlaas.samples.readers import python_objects as objects
 from tinymlaas.samples.readers import whole_data_set as whole
 from tinymlaas.samples.readers.log_reading import Log
-from tinymlaas.samples.readers.recording_reader import ReadOptions, Recording, split_log
+from tinymlaas.samples.readers.number_notation import is_number
+from tinymlaas.samples.readers.recording_reader import (
+    MAX_MAGNITUDE,
+    ReadOptions,
+    Recording,
+    split_log,
+)
 from tinymlaas.samples.readers.whole_data_set import DataSet
 
-_MAX_READING = 1e15  # whose square float32 still holds
+_MANY_NUMBERED_CLASSES = 20
+_MAX_TABLE_FILES = 3  # for training, validation and testing
+_ROWS_LOOKED_AT = 2000
+_MIN_CORRELATION = 0.3  # of a signal's successive readings
 _MIN_SOUND_RATE = 8000
 _PCM_STEP = 2.0**-15
 
@@ -32,19 +42,50 @@ def read_recordings(source: Any, groups: Any, options: ReadOptions) -> DataSet:
     """
     if not isinstance(source, str | PathLike):
         data = _read_objects(source, groups, options)
-        if objects.split_pair(source)[1] is not None and not data.classes:
-            raise UsageError("y must have a class for each row: a whole number or a name")
+        if objects.split_pair(source)[1] is not None and not (data.classes or data.has_values):
+            raise UsageError(
+                "y must have a class for each row: a whole number or a name; to predict "
+                "values, give `regression=True`"
+            )
     elif groups is None:
         data = whole.read_data_set(Path(source), options)
     else:
         raise UsageError("`groups` is for arrays: files take --group-column or --file-pattern")
     for each in data.recordings:
-        if not len(each.readings) or not float(np.abs(each.readings).max()) < _MAX_READING:
+        if not len(each.readings) or not float(np.abs(each.readings).max()) < MAX_MAGNITUDE:
             raise UsageError(
-                f"{each.file}: has no readings, NaN, or values beyond ±{_MAX_READING:g}: fill in "
+                f"{each.file}: has no readings, NaN, or values beyond ±{MAX_MAGNITUDE:g}: fill in "
                 "missing values, or leave the recording out"
             )
+    data = replace(data, is_table=options.table, notes=(*data.notes, *_list_hints(data)))
+    if options.table:
+        return replace(data, rate=None)
     return data if data.resolution else _find_resolution(data)
+
+
+def _list_hints(data: DataSet) -> list[str]:
+    """Return notes on data that seems meant for --table or --regression."""
+    hints: list[str] = [Code.LOOKS_LIKE_TABLE()] if _has_unrelated_rows(data) else []
+    are_numbers = all(is_number(each) for each in data.classes)
+    are_whole = all(each.removeprefix("-").isdecimal() for each in data.classes)
+    if are_numbers and (len(data.classes) > _MANY_NUMBERED_CLASSES or not are_whole):
+        hints.append(Code.LOOKS_LIKE_VALUES(count=len(data.classes)))
+    return hints
+
+
+def _has_unrelated_rows(data: DataSet) -> bool:
+    """Return whether a table without a rate has rows that are unlike the next of their class."""
+    longest = max(data.recordings, key=lambda each: len(each.readings))
+    rows = longest.readings[:_ROWS_LOOKED_AT].astype(np.float64)
+    if data.rate or longest.is_window or min(rows.shape) < 2:
+        return False
+    if len({each.file for each in data.recordings}) > _MAX_TABLE_FILES:
+        return False
+    labels = np.zeros(len(rows)) if longest.labels is None else longest.labels[: len(rows)]
+    for each in np.unique(labels):
+        rows[labels == each] -= rows[labels == each].mean(axis=0)
+    correlations = (rows[1:] * rows[:-1]).sum(axis=0) / np.maximum((rows**2).sum(axis=0), 1e-30)
+    return bool(np.median(np.abs(correlations)) < _MIN_CORRELATION)
 
 
 def _find_resolution(data: DataSet) -> DataSet:
@@ -133,7 +174,9 @@ def _read_list(x: Any, y: Any, groups: Array | None, options: ReadOptions) -> Da
             raise UsageError(f"{name} has {len(readings):,} steps, and y[{at}] {len(labels):,}")
         labels = None if labels is None else np.broadcast_to(labels, len(readings))
         group = np.broadcast_to(name if groups is None else groups[at], len(readings))
-        recordings += split_log(Log(name, readings, labels, group, has_row_labels=True), axes)
+        recordings += split_log(
+            Log(name, readings, labels, group, has_row_labels=True), axes, options
+        )
     return replace(whole.number_classes_and_groups(recordings), rate=options.rate)
 
 

@@ -15,6 +15,7 @@ from tinymlaas.samples.readers.column_roles import (
     ColumnRoles,
     assign_column_roles,
     check_label_words,
+    choose_feature_columns,
     drop_counters_and_marks,
     find_reading_columns,
     find_unusual_times,
@@ -37,14 +38,18 @@ class Survey:
     is_sound: bool = False
 
 
-def survey_logs(files: Sequence[LogFile], signal: ColumnSelection) -> Survey:
+def survey_logs(
+    files: Sequence[LogFile], signal: ColumnSelection, *, has_samples: bool = False
+) -> Survey:
     """Complete the user's `signal` with the columns and the rate that most of the `files` have.
+
+    With `has_samples` each row is a sample of its own, and not a reading.
 
     Raises:
         UsageError: a column may hold labels or not.
     """
     peeked = (
-        (x.name, peek_table(x.data, replace(signal, guesses_labels=True), gaps=False))
+        (x.name, peek_table(x.data, replace(signal, guesses_labels=True), gaps=has_samples))
         for x in files
     )
     tables = {name: table for name, table in peeked if table is not None}
@@ -56,6 +61,8 @@ def survey_logs(files: Sequence[LogFile], signal: ColumnSelection) -> Survey:
     taken = [take_role_columns(table, None, bare, name) for table in tables.values()]
     check_label_words(taken, signal, name)
     first = taken[0]
+    if has_samples:
+        return _survey_samples(first, signal, name)
     found = find_reading_columns(first)
     if signal.columns:
         found = assign_column_roles(first, None, signal, name)
@@ -75,6 +82,20 @@ def survey_logs(files: Sequence[LogFile], signal: ColumnSelection) -> Survey:
         read = take_role_columns(read or first, len(axes), signal, name)
         signal = replace(signal, layout=(read.columns, read.values.shape[1]))
     return Survey(signal, axes if first.columns else (), tuple(notes), first.is_sound)
+
+
+def _survey_samples(table: Table, signal: ColumnSelection, name: str) -> Survey:
+    notes = list[str]()
+    if signal.columns:
+        data = assign_column_roles(table, None, signal, name).data
+    else:
+        data = choose_feature_columns(table, notes)
+    if table.words is not None and not table.columns and signal.label is None:
+        spare = min(set(range(len(table.places) + 1)) - set(table.places))
+        signal = replace(signal, label=str(spare + 1)) if table.are_labels_settled else signal
+    columns = tuple(map(table.name_column, data))
+    signal = replace(signal, width=None, rate=None, columns=columns)
+    return Survey(signal, columns if table.columns else (), tuple(notes))
 
 
 def _has_row_windows(table: Table, found: ColumnRoles) -> bool:

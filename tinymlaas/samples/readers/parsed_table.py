@@ -69,6 +69,7 @@ class ColumnSelection:
     columns for these. With `guesses_labels`, a table without headings may have a spare column of
     labels. With `takes_row_windows`, a row may be a window of any length. `layout` has the
     headings and the number of columns that a table must have for `columns` to mean the same.
+    With `label_is_value`, the column `label` has measured values, of which some may be missing.
     """
 
     width: int | None = None
@@ -84,3 +85,4 @@ class ColumnSelection:
     guesses_labels: bool = True
     takes_row_windows: bool = False
     layout: tuple[tuple[str, ...], int] | None = None
+    label_is_value: bool = False

@@ -14,6 +14,7 @@ from pathlib import Path
 import numpy as np
 
 from tinymlaas.contract.errors import UsageError
+from tinymlaas.contract.front_ends.sensor import USUAL_LABELS
 from tinymlaas.contract.text import path_text
 from tinymlaas.models.arrays import Array
 from tinymlaas.samples.readers.data_sets import FileNotes, Split
@@ -30,6 +31,8 @@ from tinymlaas.samples.readers.log_survey import SURVEYED_FILES, survey_logs
 from tinymlaas.samples.readers.parsed_table import ColumnSelection, UnfitLog
 from tinymlaas.samples.readers.wav import open_wav, resampled_note
 
+MAX_MAGNITUDE = 1e15  # whose square float32 still holds
+MAX_TABLE_ROWS = 200_000
 _PCM_STEP = 2.0**-15
 _SENSOR = re.compile(r"(?<![a-z])(acc|acel|gyr|giros|mag(?!ic))", re.IGNORECASE)
 
@@ -39,6 +42,7 @@ class ReadOptions:
     """What the user says about a data set; all else is found in it.
 
     Recordings with another `rate` are resampled. `axes` is the number of values in a reading.
+    With `table`, each row is a sample. `regression` is the column of the values to predict.
     """
 
     columns: tuple[str, ...] | None = None
@@ -47,6 +51,13 @@ class ReadOptions:
     file_pattern: str | None = None
     rate: float | None = None
     axes: int | None = None
+    table: bool = False
+    regression: str | None = None
+
+    @property
+    def truth_column(self) -> str | None:
+        """The column of the labels or of a regression's values, if the user has named it."""
+        return self.label_column if self.regression in (None, USUAL_LABELS) else self.regression
 
     @property
     def folder_choice(self) -> FolderChoice:
@@ -61,6 +72,7 @@ class Recording:
     `labels` has the class of each step, as an index into `classes`; None if they have none. The
     `group` is None unless it is stated. `is_window` says that the user has cut it already.
     With `has_row_labels` the labels are from a column, and not from the file's path.
+    A regression has `values` in place of labels: one for each step, or NaN if it is unknown.
     """
 
     file: str
@@ -71,6 +83,7 @@ class Recording:
     is_window: bool = False
     split: str = ""
     has_row_labels: bool = False
+    values: Array | None = None
 
 
 class RecordingReader:
@@ -84,6 +97,7 @@ class RecordingReader:
     ) -> None:
         """Look at a few files, to find the axes and the rate; raise `UsageError` if in doubt."""
         self._root, self._splits, self._file_notes = root, splits, FileNotes()
+        self._options = options
         self._notes = [note for _, folder in splits for note in folder.notes]
         self._void_notes = {
             note for _, x in splits if isinstance(x, LogFolder) for note in x.name_notes
@@ -95,6 +109,8 @@ class RecordingReader:
         self._signal = ColumnSelection(
             options.axes, options.rate, options.columns, takes_row_windows=True
         )
+        if self.is_audio and options.table:
+            raise UsageError(f"{root} has sounds, which are no table: leave out --table")
         if isinstance(first, Folder):
             self.rate = self.rate or statistics.mode(file.rate for file in first.files)
         else:
@@ -134,16 +150,20 @@ class RecordingReader:
                     continue
                 if log is not None and not log.has_row_labels:
                     self._void_notes.clear()
-                for each in () if log is None else split_log(log, self._signal.width or 1):
+                for each in (
+                    () if log is None else split_log(log, self._signal.width or 1, self._options)
+                ):
                     yield replace(each, split=split.name)
 
     def _survey(self, folder: LogFolder, options: ReadOptions) -> None:
         if options.file_pattern is None:
             _check_one_sensor(folder)
         places = np.unique(np.linspace(0, len(folder.paths) - 1, SURVEYED_FILES).astype(int))
-        signal = replace(self._signal, label=options.label_column, group=options.group_column)
+        signal = replace(self._signal, label=options.truth_column, group=options.group_column)
         signal = replace(signal, guesses_labels=folder.labels is None)
-        found = survey_logs([self._open_log(folder, at) for at in places.tolist()], signal)
+        signal = replace(signal, label_is_value=options.regression is not None)
+        files = [self._open_log(folder, at) for at in places.tolist()]
+        found = survey_logs(files, signal, has_samples=options.table)
         self._signal, self.rate, self.axes = found.signal, found.signal.rate, found.axes
         self._notes += found.notes
         self.is_audio = found.is_sound
@@ -161,12 +181,26 @@ class RecordingReader:
 
     def _read_log(self, folder: LogFolder, at: int) -> Log | None:
         file = self._open_log(folder, at)
+        if self._options.table:
+            return self._read_samples(file)
         log = read_log_file(file, self._signal, None, self._file_notes, gaps=False)
         if log is None:
             return None
         if log.takes is not None and log.rows.shape[1] == self._signal.width:
             self.add_note(log.name, "was divided into takes, at empty lines or rows of dashes")
         return replace(log, rows=log.rows * _PCM_STEP) if self.is_audio else log
+
+    def _read_samples(self, file: LogFile) -> Log | None:
+        size = len(self._signal.columns or ()) or None
+        log = read_log_file(file, self._signal, size, self._file_notes, gaps=True)
+        if log is None:
+            return None
+        is_whole = np.isfinite(log.rows).all(axis=1)
+        if log.labels is not None and log.labels.dtype.kind == "f":
+            is_whole &= np.isfinite(log.labels)
+        if lacking := np.count_nonzero(~is_whole):
+            self.add_note(log.name, f"left out {lacking:,} rows with missing values")
+        return log.select(log.rows[is_whole], is_whole) if is_whole.any() else None
 
     def _read_wav(self, folder: Folder, at: int, path: Path, most: int | None) -> Log:
         with open_wav(path) as wav:
@@ -180,23 +214,47 @@ class RecordingReader:
         return Log(self._name(path), samples[:, None], labels, groups, has_row_labels=False)
 
 
-def split_log(log: Log, axes: int) -> Iterator[Recording]:
+def split_log(log: Log, axes: int, options: ReadOptions) -> Iterator[Recording]:
     """Yield a recording for each group and take of a log, or for each row if that is a window.
 
     Raises:
-        UsageError: its labels are measured values.
+        UsageError: its labels are not of the kind that the `options` ask for, or it is too long.
     """
-    count, is_window = len(log.rows), log.rows.shape[1] != axes
+    count = len(log.rows)
+    if options.table and count > MAX_TABLE_ROWS:
+        raise UsageError(f"{log.name}: has {count:,} rows: give --table up to {MAX_TABLE_ROWS:,}")
+    axes = log.rows.shape[1] if options.table else axes
+    is_window = options.table or log.rows.shape[1] != axes
+    values = _read_values(log) if options.regression else None
     groups = number_recordings(None if _is_constant(log.groups) else log.groups, log.takes)
     for first, end in find_stretches(np.arange(count) if is_window else groups, count):
         readings = log.rows[first:end].reshape(-1, axes)
         readings = readings[~np.isnan(readings[:, 0])] if is_window else readings
         group = None if log.groups is None else str(to_names(log.groups[first : first + 1])[0])
         recording = Recording(log.name, readings, group=group, is_window=is_window)
-        if log.labels is not None:
+        if values is not None:
+            recording = replace(recording, values=np.broadcast_to(values[first:end], len(readings)))
+        elif log.labels is not None:
             recording = _with_labels(recording, log.labels[first:end])
             recording = replace(recording, has_row_labels=log.has_row_labels)
         yield recording
+
+
+def _read_values(log: Log) -> Array:
+    """Return the labels of a log as the true values of a regression."""
+    if log.labels is None:
+        raise UsageError(f"{log.name}: has no values to predict: give --regression their column")
+    labels = log.labels[:1] if _is_constant(log.labels) else log.labels
+    try:
+        values = labels.astype(np.float64)
+    except ValueError:
+        raise UsageError(
+            f"{log.name}: --regression needs numbers to predict, but found text: name a column "
+            "of classes with --label-column instead"
+        ) from None
+    if (np.abs(values) > MAX_MAGNITUDE).any():
+        raise UsageError(f"{log.name}: has values to predict beyond ±{MAX_MAGNITUDE:g}: scale them")
+    return np.broadcast_to(values.astype(np.float32), len(log.rows))
 
 
 def _is_constant(values: Array | None) -> bool:
@@ -209,7 +267,8 @@ def _with_labels(recording: Recording, labels: Array) -> Recording:
     if labels.dtype.kind == "f" and (wrong := labels[labels != np.rint(labels)]).size:
         raise UsageError(
             f"{recording.file}: the label {wrong[0]:g} is no class: name the column of classes "
-            "with --label-column, or the readings with --columns"
+            "with --label-column, or the readings with --columns; to predict such values, give "
+            "train --regression their column"
         )
     numbers, classes = number_groups(labels)
     of_steps = np.broadcast_to(numbers.astype(np.int32), len(recording.readings))

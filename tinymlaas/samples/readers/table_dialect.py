@@ -34,7 +34,8 @@ from tinymlaas.samples.readers.table_text import (
 
 SEPARATORS = ("\t", ";", "|", ",")
 SPACE = " "  # any number of spaces, as written by numpy.savetxt and in tables for people
-_MISSING = ("", "na", "n/a", "#n/a", "null")  # as pandas, R, spreadsheets and databases write them
+# As pandas, R, spreadsheets, databases and Weka write them.
+_MISSING = ("", "na", "n/a", "#n/a", "null", "?")
 # Values of a column that are neither numbers nor unusual spellings of them: words, names such as
 # 0_NoGas and 12.png, and times.
 _NO_NUMBER = re.compile(

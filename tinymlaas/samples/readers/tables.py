@@ -110,6 +110,7 @@ def read_table(
         remarks += (f"columns without numbers were not read: {name_list(unread)}",)
     takes = number_takes(lines, numbers, marks) if log else None
     table = Table(names, values, numbers, remarks, places=form.used, clock=clock, takes=takes)
+    form = replace(form, gaps=signal.label_is_value)
     return _sort_numbered_columns(_drop_index_column(_with_text_roles(table, body, form)))
 
 

@@ -48,7 +48,7 @@ class Windows:
     `labels` are those of their last steps, as indices into the data set's `classes`; `is_mixed`
     marks those in which the label changes. `groups` are indices into its `groups`, and `recordings`
     into its `recordings`. `is_test` marks those of a split that is not for training. Each step is
-    in up to `overlap` windows.
+    in up to `overlap` windows. For a regression, `values` are those of their last steps.
     """
 
     x: Array
@@ -58,6 +58,7 @@ class Windows:
     is_test: Array
     is_mixed: Array
     overlap: float
+    values: Array | None = None
 
 
 @dataclass(frozen=True)
@@ -67,6 +68,7 @@ class DataSet:
     Sounds go from −1 to 1. `rate` is in hertz, if it is known, and `axes` are the names of a
     reading's values, if they have any. `notes` say how it was read and what was left out.
     If the readings were integers, one step of them may have been stated to be worth `resolution`.
+    With `is_table`, each recording is one row of a table of samples.
     """
 
     recordings: Sequence[Recording]
@@ -77,6 +79,12 @@ class DataSet:
     is_audio: bool = False
     notes: tuple[str, ...] = ()
     resolution: float | None = None
+    is_table: bool = False
+
+    @property
+    def has_values(self) -> bool:
+        """Whether it is for a regression."""
+        return self.recordings[0].values is not None
 
     @property
     def window(self) -> int | None:
@@ -112,21 +120,28 @@ class DataSet:
             raise UsageError(f"no recording has the {length:,} labelled readings of a window")
         x = np.zeros((len(owners), length, width), np.float32)
         labels, is_mixed = np.full(len(x), UNLABELLED), np.zeros(len(x), bool)
+        values = np.zeros(len(x), np.float32) if self.has_values else None
         edges = np.searchsorted(owners, range(len(starts) + 1))
         for at, (recording, own) in enumerate(zip(self.recordings, starts, strict=True)):
             rows = slice(edges[at], edges[at + 1])
             _copy_windows(recording, own, x[rows], labels[rows], is_mixed[rows])
+            if values is not None and recording.values is not None:
+                values[rows] = recording.values[np.minimum(own + length, sizes[at]) - 1]
         numbers = {name: at for at, name in enumerate(self.groups)}
         groups = np.array([numbers[each.group or ""] for each in self.recordings])
         is_test = np.array([is_for_testing(each.split) for each in self.recordings])
         overlap = max(length / step, 1.0) if counts.max() > 1 else 1.0
-        return Windows(x, labels, groups[owners], owners, is_test[owners], is_mixed, overlap)
+        return Windows(
+            x, labels, groups[owners], owners, is_test[owners], is_mixed, overlap, values
+        )
 
     def _list_starts(self, recording: Recording, count: int, length: int, step: int) -> Array:
         starts = np.arange(count) * step
+        ends = np.minimum(starts + length, len(recording.readings))
+        if recording.values is not None:
+            return np.asarray(starts[~np.isnan(recording.values[ends - 1])])
         if recording.labels is None:
             return starts[:0] if self.classes else starts
-        ends = np.minimum(starts + length, len(recording.labels))
         return np.asarray(starts[recording.labels[ends - 1] != UNLABELLED])
 
 

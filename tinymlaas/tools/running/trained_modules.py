@@ -65,11 +65,17 @@ def predict_recordings(
     if not is_single:
         counts = np.array([len(each) for each in parts])
         found = np.add.reduceat(found, counts.cumsum() - counts) / counts[:, None].astype("f4")
-    if not scores:
-        is_detector = found.shape[1] == 1
-        places = found[:, 0] >= _DETECTOR_THRESHOLD if is_detector else found.argmax(axis=1)
-        found = _to_labels(training.classes)[places.astype(int)]
+    found = found if scores else to_answers(found, training)
     return found[0] if is_single and len(found) == 1 else found
+
+
+def to_answers(outputs: Array, training: TrainingReport) -> Array:
+    """Return the label, or a regression's value, for each of a trained module's `outputs`."""
+    rows = outputs.reshape(-1, outputs.shape[-1] if training.mae is None else 1)
+    if training.mae is not None:
+        return rows[:, 0]
+    places = rows[:, 0] >= _DETECTOR_THRESHOLD if rows.shape[1] == 1 else rows.argmax(axis=1)
+    return np.asarray(_to_labels(training.classes)[places.astype(int)])
 
 
 def _to_labels(classes: tuple[str, ...]) -> Array:
