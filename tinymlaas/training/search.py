@@ -8,6 +8,7 @@ from functools import partial
 from math import log2, sqrt
 
 import numpy as np
+from scipy.special import ndtr
 from threadpoolctl import threadpool_limits
 
 from tinymlaas.contract.codes import Code
@@ -58,6 +59,8 @@ _HOPELESS = 0.03  # of the score behind the leader, beside chance
 _FEW_WINDOWS = 150  # with fewer, one cross-validation is too much a matter of luck
 _REPEATS = 3  # of the cross-validation, for the finalists
 _FINALISTS = 3
+_MAX_MARGIN_COST = 4  # times the cycles, for answers that are only clearer
+_NARROW_MARGIN = 0.5  # standard deviations of a classifier's margins
 _FINAL_SHARE = 0.4  # of the work, if further searches test it
 _UNBUILDABLE = Needs(*(1 << 31,) * 3)
 
@@ -69,6 +72,7 @@ class _Trial:
     For each window that has been held out, `results` has 1 if its class was right; for a detector,
     the share of the distorted windows that seem less normal, by their `distances`.
     For a regression it has 1 less the squared error over the variance, whose mean is R².
+    A classifier's `margins` say how far the true class's output was above the highest other one.
     """
 
     design: Design
@@ -79,6 +83,7 @@ class _Trial:
     rows: Array = field(default_factory=lambda: np.zeros(0, int))
     results: Array = field(default_factory=lambda: np.zeros(0))
     distances: Array = field(default_factory=lambda: np.zeros(0))
+    margins: Array = field(default_factory=lambda: np.zeros(0))
 
     @property
     def weights(self) -> Array:
@@ -100,7 +105,12 @@ class _Trial:
         """Return the score, less the price `doubling` for each doubling of the cycles."""
         return self.score - doubling * log2(max(self.cycles, 1))
 
-    def estimate_margin(self) -> float:
+    def rate_by_margins(self, doubling: float) -> float:
+        """Return the `rate` if an answer that was narrowly right or wrong counts about half."""
+        shares = ndtr(self.margins / (_NARROW_MARGIN * self.margins.std() + 1e-12))
+        return self.rate(doubling) - self.score + float(self.weights @ shares)
+
+    def estimate_doubt(self) -> float:
         """Return how much lower the score may be, given the number of windows."""
         count = 1 / float(self.weights @ self.weights)
         score = max(self.score, 0)
@@ -175,7 +185,7 @@ class _Search:
             )
         # Long windows are few, so their score is less certain.
         best = max(
-            probes, key=lambda x: x.rate(2 * _DOUBLING) - x.estimate_margin() / 2, default=None
+            probes, key=lambda x: x.rate(2 * _DOUBLING) - x.estimate_doubt() / 2, default=None
         )
         length = best.design.window if best else lengths[0]
         self.trials = [each for each in self.trials if each.design.window != length]
@@ -231,7 +241,7 @@ class _Search:
             trials.sort(key=lambda each: -each.rate(doubling))
             leaders = trials[: 1 if trials[0].is_flawless else finalists]
             if not (unfinished := [each for each in leaders if each.folds_done < len(folds)]):
-                return trials
+                return _break_tie(trials, doubling) if finalists > 1 else trials
             self._run_folds(unfinished[0], folds)
 
     def _drop_needless(self, trials: list[_Trial], folds: Sequence[Fold]) -> list[_Trial]:
@@ -268,7 +278,11 @@ class _Search:
             fitted = _FITS[design.family](design, pool, fit, _TRIAL_EFFORT * self._request.effort)
             write = fitted.write
             if pool.values is None:
-                results = fitted.score(held).argmax(axis=1) == pool.labels[held]
+                outputs = fitted.score(held)
+                results = outputs.argmax(axis=1) == pool.labels[held]
+                is_true = np.eye(design.outputs, dtype=bool)[pool.labels[held]]
+                margins = outputs[is_true] - np.where(is_true, -np.inf, outputs).max(axis=1)
+                trial.margins = np.concatenate([trial.margins, margins])
             else:
                 errors = fitted.score(held)[:, 0] - pool.values[held]
                 results = 1 - errors**2 / (pool.values.var(dtype=np.float64) or 1)
@@ -307,6 +321,20 @@ class _Search:
         if self._is_final:
             self._estimate(trial, file)  # a forest grows with its samples
         return file, pool
+
+
+def _break_tie(ranked: list[_Trial], doubling: float) -> list[_Trial]:
+    """Put the finalist with the clearest answers first, since a few windows often tie by luck."""
+    leader = ranked[0]
+    rivals = [
+        each
+        for each in ranked[:_FINALISTS]
+        if len(each.margins) >= len(each.pool.x)
+        and each.cycles <= _MAX_MARGIN_COST * leader.cycles
+        and each.score >= leader.score - 1 / len(each.pool.x)
+    ]
+    best = max(rivals, key=lambda each: each.rate_by_margins(doubling), default=leader)
+    return [best, *(each for each in ranked if each is not best)]
 
 
 def train_model(request: Request, progress: Progress = lambda what, share: None) -> Result:
