@@ -27,6 +27,7 @@ from tinymlaas.compiler.layers.features import FrontEndLayer
 from tinymlaas.compiler.layers.float32 import (
     BinaryF32Layer,
     ConvF32Layer,
+    FloatLayer,
     PoolF32Layer,
     ReduceF32Layer,
 )
@@ -46,7 +47,8 @@ SMALL_CACHE_BYTES = 256
 """The data cache behind which the prices count the bytes that a layer reads from flash."""
 
 _SIMILAR = {Family.PLAIN: CortexM3, Family.DSP: CortexM33}  # for a core without prices
-_ON_SMALL_CORES = 4.0  # times the cycles of 32-bit arithmetic
+_FLOAT_ON_SMALL_CORES = 4.0  # times the cycles of 32-bit arithmetic
+_INTEGERS_ON_SMALL_CORES = 9.0  # the same; int8 convolutional networks take 7 to 11 on an AVR
 _FEATURES_ON_SMALL_CORES = 8.0  # the same for a front end; measured with motion features on an AVR
 _PIXELS, _SOUND = 3, 6  # cycles for a multiplication of a front end
 _CEPSTRUM = 15  # cycles for each band of each coefficient
@@ -101,7 +103,9 @@ def estimate_cycles(built: BuiltModule, target: CapabilityClass, timing: Timing 
             cycles += _BRANCH * each.layer.rows * sum(log2(2 + x) for x in sizes_of_trees)
         if prices is None:
             guess = _guess_cycles(each.layer, counts, target)
-            own = guess * (_ON_SMALL_CORES if record_of(target.core).small else 1)
+            is_float = isinstance(each.layer, FloatLayer | TreesLayer)
+            factor = _FLOAT_ON_SMALL_CORES if is_float else _INTEGERS_ON_SMALL_CORES
+            own = guess * (factor if record_of(target.core).small else 1)
             read = counts.weights
         else:
             own, read = _dot(prices[0], counts), _dot(prices[1], counts)

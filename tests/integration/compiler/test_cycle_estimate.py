@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import importlib
 
+import numpy as np
 import pytest
 
 import tinymlaas
@@ -13,6 +14,9 @@ from tinymlaas.compiler.cycle_estimate import estimate_cycles, estimate_front_en
 from tinymlaas.contract.front_ends.features import front_end
 from tinymlaas.contract.tensors import DType, TensorSpec
 from tinymlaas.targets import catalog, speed
+from tinymlaas.training.networks import fit_network
+from tinymlaas.training.request import Design
+from tinymlaas.training.windows import Pool
 
 
 @pytest.mark.wide("wake_word-flash-nucleo-l4r5zi")
@@ -63,6 +67,20 @@ def test_estimated_cycles_of_motion_features_are_within_a_third_on_an_avr():
     keys = features.FRONT_ENDS["motion, 3 axes"] | {"window": 48, "fft": 16}
     traced = features.ours(keys, "arduino-mega2560").cycles
     assert estimate_front_end(keys, "arduino-mega2560") == pytest.approx(traced, rel=0.33)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("family", ["plain", "separable"])
+def test_estimated_cycles_of_int8_networks_are_within_a_third_on_an_avr(family, cache, monkeypatch):
+    """The factor was measured on other sizes."""
+    monkeypatch.syspath_prepend(ROOT / "benchmarks")
+    rows = np.arange(8)
+    pool = Pool(np.random.default_rng(0).normal(size=(8, 48, 6)).astype("f4"), rows % 4, rows, 0)
+    design = Design(window=48, axes=6, outputs=4, family=family, size=8, int8=True)
+    model = fit_network(design, pool, rows, 0.01).write().data
+    target = catalog.get("arduino-mega2560").capability_class()
+    built, work = importlib.import_module("kernel_prices").trace_model(model, target, {}, cache)
+    assert estimate_cycles(built, target, None) == pytest.approx(work.total.cycles, rel=0.33)
 
 
 def estimate_front_end(keys, board):
