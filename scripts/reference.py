@@ -18,6 +18,8 @@ from scripts import (
     reference_operators,
     reference_python,
 )
+from tinymlaas.module.exports.tflm_layout import MICRO_SPEECH_KERNEL
+from tinymlaas.tools.outputs.tflm_front_end import MICRO_SPEECH, generate_front_end_kernel
 
 FOLDER = Path(__file__).parents[1] / "docs" / "reference"
 PAGES: dict[str, Callable[[], str]] = {
@@ -41,6 +43,7 @@ def main(arguments: list[str]) -> int:
     pages = {FOLDER / name: NOTE + render() for name, render in PAGES.items()}
     pages[KEYWORDS] = reference_python.keywords()
     pages[reference_limits.PAGE] = reference_limits.page()
+    pages[MICRO_SPEECH_KERNEL] = generate_front_end_kernel(MICRO_SPEECH)
     if arguments == ["--check"]:
         stale = [
             path.name

@@ -40,6 +40,13 @@ def export(
         Path | None,
         typer.Option(metavar="FILE", help="For tflm: the source file with the model's array."),
     ] = None,
+    features: Annotated[
+        Path | None,
+        typer.Option(
+            metavar="FILE.toml",
+            help="For tflm: the settings of its C front end. Default: micro_speech's.",
+        ),
+    ] = None,
     key: KeyOption = None,
     as_json: JsonOption = False,
 ) -> None:
@@ -54,15 +61,18 @@ def export(
 
     output = Output(as_json)
     wanted, release = find_build_systems(systems), Metadata(version.removeprefix("v"), license)
-    if array is not None and TFLM not in wanted:
-        raise UsageError("--array is for the export that replaces TFLM: add --as tflm")
+    for flag, file in (("--array", array), ("--features", features)):
+        if file is not None and TFLM not in wanted:
+            raise UsageError(f"{flag} is for the export that replaces TFLM: add --as tflm")
     checked = modules.verify(module, key)
     output.notices(checked.remarks)
     for system in wanted:
         system.check_core_supported(checked.archive.manifest.target.core)
     output.notices(writing.find_export_notes(checked.archive, wanted))
     folder = directory or module.parent
-    made = tuple(writing.export(checked.archive, each, folder, release, array) for each in wanted)
+    made = tuple(
+        writing.export(checked.archive, each, folder, release, array, features) for each in wanted
+    )
     for each in made:
         _report_memory(output, each)
     if as_json:

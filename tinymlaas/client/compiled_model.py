@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from dataclasses import dataclass, field
 from functools import partial
 from os import PathLike
@@ -27,6 +28,7 @@ from tinymlaas.tools.outputs.delivery import check_report_path, write_file
 from tinymlaas.tools.python_interface import python_interface, warn
 
 if TYPE_CHECKING:
+    from tinymlaas.contract.front_ends.feature_keys import Features
     from tinymlaas.reports.module_display import ModuleDisplay
     from tinymlaas.tools.outputs.exporting import Export
 
@@ -230,24 +232,28 @@ class CompiledModel:
         version: str = "1.0.0",
         license: str | None = None,
         array: Path | str | None = None,
+        features: Features | Mapping[str, Any] | Path | str | None = None,
     ) -> Export:
         """Write the module's sources as a library for a build `system`, as `tinymlaas export` does.
 
         It goes into `directory`, by default beside the module. `version` is the library's, and
         `license` the SPDX id of the model's licence. For ``tflm``, `array` is the application's
-        source file with the model's array, of which the library gets a replacement.
+        source file with the model's array, of which the library gets a replacement, and `features`
+        are the settings of its C front end.
 
         Raises:
             UsageError: there is no such system, it cannot build the module, or a file that would be
                 replaced was edited.
         """
         from tinymlaas.module.exports.package import Metadata
-        from tinymlaas.module.exports.systems import find_build_systems
+        from tinymlaas.module.exports.systems import TFLM, find_build_systems
         from tinymlaas.tools.outputs import exporting
 
         if "," in system:
             raise UsageError("give one build system, and call `export` again for another")
         content, (found,) = self._require_content(), find_build_systems([system])
+        if features is not None and found is not TFLM:
+            raise UsageError("`features` is for the export that replaces TFLM: give 'tflm'")
         found.check_core_supported(content.archive.manifest.target.core)
         has_moved = self.path.parent.absolute() != content.folder  # the working directory has
         beside = content.folder if has_moved else self.path.parent
@@ -256,7 +262,7 @@ class CompiledModel:
         warn(exporting.find_export_notes(content.archive, [found]), stacklevel=3)
         with use_sandbox(content.sandbox):
             source = None if array is None else Path(array)
-            made = exporting.export(content.archive, found, folder, release, source)
+            made = exporting.export(content.archive, found, folder, release, source, features)
         warn([] if made.fits else [made.note], stacklevel=3)
         return made
 

@@ -28,7 +28,11 @@ from tinymlaas.module.exports.sources import (
     non_code_files,
 )
 from tinymlaas.module.exports.systems import MICROPYTHON, SYSTEMS, TFLM, BuildSystem
-from tinymlaas.module.exports.tflm_layout import interface_facts, skip_if_agent_has_unit
+from tinymlaas.module.exports.tflm_layout import (
+    interface_facts,
+    make_common_files,
+    skip_if_agent_has_unit,
+)
 from tinymlaas.module.notice import NOTICE_PATH, notice
 from tinymlaas.module.record import read_record
 from tinymlaas.module.sbom import SBOM_PATH
@@ -146,6 +150,8 @@ def make_files(
     templates = {"README.md": "README.md", **system.files}
     files = {path.format(**names): rendered(template) for path, template in templates.items()}
     files |= legal_files(archive, facts)
+    if system is TFLM:
+        files |= make_common_files()
     tests = {f"{manifest.name}_{file}": rendered(file) for file in ("self_test.h", "golden.h")}
     headers = files_under(archive, "include/") | tests
     files |= {f"{system.headers}/{file}": content for file, content in headers.items()}

@@ -6,6 +6,7 @@ import io
 import zipfile
 from collections.abc import Mapping, Sequence
 from pathlib import Path
+from typing import TYPE_CHECKING
 
 from tinymlaas.contract.base import Model, omittable
 from tinymlaas.contract.codes import Code
@@ -19,10 +20,14 @@ from tinymlaas.module.exports.package import Metadata, make_files, path_placehol
 from tinymlaas.module.exports.requirements import MemoryCheck
 from tinymlaas.module.exports.sources import has_vector_kernels
 from tinymlaas.module.exports.systems import MICROPYTHON, TFLM, BuildSystem
+from tinymlaas.module.exports.tflm_layout import FRONT_END_KERNEL_PATH
 from tinymlaas.module.record import read_record
 from tinymlaas.system.host import command_line
 from tinymlaas.system.inputs import read_input
 from tinymlaas.tools.outputs.delivery import check_directory, write_file
+
+if TYPE_CHECKING:
+    from tinymlaas.tools.outputs.tflm_front_end import FeatureSource
 
 _SUMS = "SHA256SUMS"
 _INSTALL_WITH_ARRAY = (
@@ -56,10 +61,12 @@ def export(
     directory: Path,
     release: Metadata,
     array: Path | None = None,
+    features: FeatureSource | None = None,
 ) -> Export:
     """Write the package of a verified module into `directory`.
 
     The package for TFLM gets a replacement for `array`, the application's file with its model.
+    Its C front end gets the settings of `features`, by default those of micro_speech.
 
     Raises:
         UsageError: the system cannot build the module, or the package cannot be written.
@@ -73,6 +80,10 @@ def export(
     if system is TFLM and array is not None:
         files[f"replacement/{array.name}"] = _make_replacement(archive, array)
         install = _INSTALL_WITH_ARRAY
+    if system is TFLM and features is not None:
+        from tinymlaas.tools.outputs.tflm_front_end import generate_front_end_kernel
+
+        files[FRONT_END_KERNEL_PATH] = generate_front_end_kernel(features).encode()
     path = directory / system.result.format(**names)
     if system.zipped_below is None:
         _write_folder(path, files)

@@ -208,10 +208,10 @@ def test_unsupported_calls_stop_the_build_by_name(project: Path, tmp_path: Path)
         "subgraphs": "tflite::GetModel(nullptr)->subgraphs()",
         "AddCustom": 'resolver.AddCustom("mine", nullptr)',
         "AddRfft": "resolver.AddRfft()",
-        "MicroProfiler": "tflite::MicroProfiler profiler",
+        "GreedyMemoryPlanner": "tflite::GreedyMemoryPlanner planner",
     }
     (tmp_path / "main.cpp").write_text(
-        "#include <tinymlaas/tflm/interpreter.h>\n"
+        "#include <tensorflow/lite/micro/memory_planner/greedy_memory_planner.h>\n"
         "void f(tflite::MicroInterpreter &interpreter, tflite::AllOpsResolver &resolver) {\n"
         + "".join(f"{call};\n" for call in calls.values())
         + "}\n"
