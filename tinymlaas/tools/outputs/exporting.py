@@ -33,6 +33,9 @@ _SUMS = "SHA256SUMS"
 _INSTALL_WITH_ARRAY = (
     "build with it instead of TensorFlow Lite Micro, and use the file in its replacement/"
 )
+_INSTALL_WITH_AGENT = (
+    "; with the agent, read the scales at each inference, or call {name}_tflm_keep_scales()"
+)
 
 
 class Export(Model):
@@ -80,6 +83,8 @@ def export(
     if system is TFLM and array is not None:
         files[f"replacement/{array.name}"] = _make_replacement(archive, array)
         install = _INSTALL_WITH_ARRAY
+    if system is TFLM and _has_changing_scales(archive):
+        install += _INSTALL_WITH_AGENT
     if system is TFLM and features is not None:
         from tinymlaas.tools.outputs.tflm_front_end import generate_front_end_kernel
 
@@ -123,6 +128,12 @@ def export_as_file(archive: Archive, system: BuildSystem, release: Metadata) -> 
     if system.zipped_below is None:
         return f"{name}.zip", _zip_files(files, f"{name}/")
     return name, _zip_files(files, system.zipped_below.format(**names))
+
+
+def _has_changing_scales(archive: Archive) -> bool:
+    tensors = (*archive.manifest.inputs, *archive.manifest.outputs)
+    is_quantised = any(tensor.spec.quantization for tensor in tensors)
+    return is_quantised and read_record(archive).updatable is not None
 
 
 def _make_replacement(archive: Archive, array: Path) -> bytes:

@@ -78,6 +78,12 @@ def test_all_headers_go_together_with_eloquents_runtime(library: Path, tmp_path:
     assert run_application(library, tmp_path, head, body, "-std=c++11 -Wpedantic") == "status 0"
 
 
+def test_timers_of_espressifs_kernels_link_and_stay_zero(library: Path, tmp_path: Path) -> None:
+    head = "#include <TensorFlowLite.h>\nextern long long fc_total_time, softmax_total_time;"
+    body = 'printf("%d", int(fc_total_time + softmax_total_time));'
+    assert run_application(library, tmp_path, head, body) == "0"
+
+
 def test_profiler_logs_each_inference_in_the_formats_of_tflm(library: Path, tmp_path: Path) -> None:
     """The formats are those of tensorflow/lite/micro/micro_profiler.cc."""
     head = """#include "tensorflow/lite/micro/recording_micro_interpreter.h"
