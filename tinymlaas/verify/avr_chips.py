@@ -6,7 +6,7 @@ from __future__ import annotations
 
 import functools
 import re
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 
 from tinymlaas import sandbox
@@ -19,25 +19,39 @@ from tinymlaas.toolchain.cross_compilers import toolchain_for
 SIMAVR = "simavr"
 _HARNESS_DIR = Path(__file__).parent / "harness"
 _PROBE_TIMEOUT = 30.0
-# Each of gcc's architectures includes those before it, but avr6 has longer return addresses.
+# By gcc's architecture. Code for at most 8 KiB jumps across the end of the flash to its start, so
+# it needs a chip with exactly 8 KiB. avr6 has longer return addresses than the others.
 _LARGEST_COMPATIBLE = {
-    **dict.fromkeys(("2", "25", "3", "31", "35", "4", "5", "51"), "atmega1280"),
+    **dict.fromkeys(("2", "25", "4"), "atmega88"),
+    **dict.fromkeys(("3", "31", "35", "5", "51"), "atmega1280"),
     "6": "atmega2560",
 }
+_LINKS_WITH_STAND_IN = ("5", "51", "6")  # the linker refuses to mix the others
+_MIN_RAM_BYTES = 1024  # the harness alone nearly fills 512
 _FACTS = re.compile(r"^\s*facts (\d+) (\d+) (\d+) (\d+) ([01])$", re.MULTILINE)
 
 
 @dataclass(frozen=True)
 class Chip:
-    """One chip: its name for gcc and simavr, gcc's architecture, bytes of flash and RAM, and
-    whether it has the register that the harness prints to.
+    """A simulated chip.
+
+    Attributes:
+        cpu: Its name for gcc and simavr.
+        architecture: gcc's number for its instruction set.
+        flash: Its bytes of flash.
+        ram: Its bytes of RAM.
+        ram_start: The address of its RAM.
+        prints: Whether it has the register that the harness prints to.
+        built_for: The chip whose instructions and libraries the program uses.
     """
 
     cpu: str
     architecture: str
     flash: int
     ram: int
+    ram_start: int
     prints: bool
+    built_for: str
 
     @property
     def name(self) -> str:
@@ -78,7 +92,10 @@ def find_compatible_chips(cpu: str) -> tuple[Chip, ...]:
     listed = tools.run([simavr_path(), "--list-cores"], Path(), _PROBE_TIMEOUT).stdout.split()
     names = dict.fromkeys((cpu, _LARGEST_COMPATIBLE.get(own.architecture, "")))
     found = (_read_chip_specs(name) for name in names if name in listed)
-    return tuple(chip for chip in found if chip is not None and chip.prints)
+    usable = (chip for chip in found if chip and chip.prints and chip.ram >= _MIN_RAM_BYTES)
+    if own.architecture in _LINKS_WITH_STAND_IN:
+        return tuple(usable)
+    return tuple(replace(chip, built_for=cpu) for chip in usable)
 
 
 def _read_chip_specs(cpu: str) -> Chip | None:
@@ -92,4 +109,4 @@ def _read_chip_specs(cpu: str) -> Chip | None:
     architecture = facts.group(1)
     flash_end, ram_start, ram_end = (int(number) for number in facts.groups()[1:4])
     prints = facts.group(5) == "1"
-    return Chip(cpu, architecture, flash_end + 1, ram_end + 1 - ram_start, prints)
+    return Chip(cpu, architecture, flash_end + 1, ram_end + 1 - ram_start, ram_start, prints, cpu)

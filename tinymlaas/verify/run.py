@@ -263,8 +263,9 @@ def _run_targets(target: CapabilityClass, cache: Path | None) -> Iterator[RunTar
         )
     for machine in machines:
         if isinstance(machine, Chip):
-            own = target.model_copy(update={"cpu": machine.cpu})
-            yield RunTarget(machine, own, _build_harness(own, simavr.SOURCES, (), cache))
+            own = target.model_copy(update={"cpu": machine.built_for})
+            defines = () if machine.built_for == machine.cpu else simavr.STAND_IN_REGISTERS
+            yield RunTarget(machine, own, _build_harness(own, simavr.SOURCES, defines, cache))
         else:
             parts = _build_harness(
                 target, bare_metal.sources(machine), machine.clock.defines, cache

@@ -22,6 +22,8 @@ from tests.unit.toolchain.handmade import (
 from tinymlaas.contract.device import Core
 from tinymlaas.contract.module.manifest import Level
 from tinymlaas.contract.tensors import DType
+from tinymlaas.targets import catalog
+from tinymlaas.targets.families import load_family_table
 from tinymlaas.verify.machines import CannotSimulate
 from tinymlaas.verify.run import RunFailed, link_and_run, run_module
 
@@ -312,6 +314,44 @@ def test_msp430_reports_why_it_cannot_be_simulated(monkeypatch):
     monkeypatch.setenv("PATH", "")
     with pytest.raises(CannotSimulate, match="cannot be linked"):
         run_module(library, NAME, MSP430, DENSE.compiled, [])
+
+
+def _list_avr_chips():
+    """Return every listed AVR. One of each small architecture and memory map is always tested."""
+    usual = ("atmega8", "atmega48", "attiny88", "attiny1634", "atmega16u2")
+    rows = (
+        row for each in load_family_table().family if each.core is Core.AVR for row in each.parts
+    )
+    marks = {"attiny85": []} | {name: [pytest.mark.slow] for name in usual}
+    rare = [pytest.mark.slow, pytest.mark.exhaustive]
+    names = (name for row in rows for name in row.lines.lower().split())
+    return [pytest.param(name, marks=marks.get(name, rare)) for name in names]
+
+
+@pytest.mark.parametrize("chip", _list_avr_chips())
+def test_code_for_each_listed_avr_is_simulated(chip, run):
+    module = body("y[0] = (int32_t)((float)x[0] * 2.5f) * 1001;")
+    result = run(module, catalog.get(chip).capability_class(), [number(-42), number(1000)])
+    assert [int(each[0][0]) for each in result.outputs] == [-105_105, 2_502_500]
+    assert result.work.total.cycles > 100
+
+
+@pytest.mark.slow
+def test_avr_without_a_multiplier_is_timed_without_one(run):
+    tiny, mega = (
+        run(body("y[0] = x[0] * x[0];"), catalog.get(chip).capability_class(), [number(-3)])
+        for chip in ("attiny85", "atmega88")
+    )
+    assert tiny.machine == mega.machine
+    assert tiny.work.total.cycles > 2 * mega.work.total.cycles
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("arena", "stack"), [(800, 1), (64, 700)])
+def test_small_avr_whose_ram_cannot_hold_the_harness_too_is_not_simulated(arena, stack, run):
+    text = f"volatile uint8_t s[{stack}]; for (int i = 0; i < {stack}; i++) s[i] = 1; y[0] = s[0];"
+    with pytest.raises(CannotSimulate, match="too large for atmega88"):
+        run(body(text, arena=arena), catalog.get("atmega8").capability_class(), [number(1)])
 
 
 def test_avr_without_a_simulated_machine_is_reported(run):

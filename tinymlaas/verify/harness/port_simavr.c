@@ -6,6 +6,10 @@
 #include <avr/io.h>
 #include <avr/pgmspace.h>
 
+#ifndef CONSOLE
+#define CONSOLE GPIOR0
+#endif
+
 /* What tells simavr the register: a record of tag, length, address in section .mmcu. */
 enum { MMCU_CONSOLE = 11 };
 struct mmcu_address {
@@ -14,7 +18,7 @@ struct mmcu_address {
   const volatile void *address;
 } __attribute__((packed));
 const struct mmcu_address _mmcu __attribute__((used, section(".mmcu"))) = {
-    MMCU_CONSOLE, sizeof(void *), &GPIOR0};
+    MMCU_CONSOLE, sizeof(void *), &CONSOLE};
 
 extern const uint8_t tinymlaas_inputs[], tinymlaas_inputs_end[];
 static uint_farptr_t input_at, input_end;
@@ -25,7 +29,7 @@ enum { STARTED = 0x5A17, BYTES_A_LINE = 64 };
 
 static uint8_t on_this_line;
 
-static void put(char c) { GPIOR0 = (uint8_t)c; }
+static void put(char c) { CONSOLE = (uint8_t)c; }
 
 static void put_digit(uint8_t digit) { put(digit < 10 ? '0' + digit : 'a' + digit - 10); }
 

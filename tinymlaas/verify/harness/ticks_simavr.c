@@ -4,6 +4,10 @@
 
 #include <avr/io.h>
 
+#ifndef MARK
+#define MARK GPIOR1
+#endif
+
 /* Records of section .mmcu, as in simavr's avr_mcu_section.h. */
 enum { MMCU_VCD_FILENAME = 12, MMCU_VCD_TRACE = 14 };
 const struct {
@@ -13,14 +17,14 @@ const struct {
   const volatile void *address;
   char name[32];
 } __attribute__((packed)) tinymlaas_marks __attribute__((used, section(".mmcu"))) = {
-    MMCU_VCD_FILENAME, 64, "marks.vcd", MMCU_VCD_TRACE, 35, 0, &GPIOR1, "mark"};
+    MMCU_VCD_FILENAME, 64, "marks.vcd", MMCU_VCD_TRACE, 35, 0, &MARK, "mark"};
 
 void ticks_start(void) {}
 
 struct ticks ticks_now(void) {
   const struct ticks none = {0, 0};
   static uint8_t readings;
-  GPIOR1 = ++readings;
+  MARK = ++readings;
   return none;
 }
 

@@ -32,11 +32,18 @@ from tinymlaas.verify.run_job import (
 )
 
 SOURCES = ("harness_streams.c", "measure.c", "port_simavr.c", "ticks_simavr.c")
+STAND_IN_REGISTERS = ("CONSOLE=_SFR_MEM8(0x3e)", "MARK=_SFR_MEM8(0x4a)")
+"""GPIOR0 and GPIOR1 of the ATmega88 and 1280, for a harness that is built for another chip."""
 _FREQUENCY = "1000000"  # a cycle is a microsecond, which every version's trace resolves
 _MARKS = "marks.vcd"  # as in harness/ticks_simavr.c
 _TIMESCALE = re.compile(r"\$timescale (\d+)([nu])s")
 _MARK = re.compile(r"^#(\d+)\nb([01]{8}) ", re.MULTILINE)
-_MIN_STACK = 128  # bytes that the linker keeps free; the run measures whether that is enough
+# The bytes that the linker keeps free; the run measures whether they are enough. That can miss a
+# frame which leaves bytes unwritten, so only the largest chips are tried with so little.
+_MIN_STACK = 128
+_SAFE_STACK = 256
+_LARGE_RAM = 8 << 10
+_DATA_SPACE = 0x80_0000  # where the linker puts address 0 of the RAM
 _CRASHED = "avr_gdb_init"  # printed after a crash, before it waits for a debugger forever
 _LINE = re.compile(r"O:([DE])([^\x1b\n]*)")
 
@@ -58,13 +65,15 @@ def run_in_simavr(job: RunJob) -> JobResult:
         except LinkOverflow:
             continue
         except StackTooDeep:
-            if chip is chips[-1]:
+            # On a small chip, the harness may have taken the RAM that the stack lacks.
+            if chip is chips[-1] and chip.ram >= _LARGE_RAM:
                 raise
             continue
         cycles = tuple(each for _, counted in runs for each in counted)
         work = ModuleWork(total=Work(cycles=cycles[0])) if runs[0][1] else None
         return JobResult(number, tuple(part for part, _ in runs), work, cycles=cycles)
-    raise CannotSimulate(f"the module is too large for {' and '.join(c.cpu for c in chips)}")
+    names = " and ".join(chip.cpu for chip in chips)
+    raise CannotSimulate(f"with the test harness, the module is too large for {names}")
 
 
 def _run_in_batches(bench: RunFolder, chip: Chip) -> Iterator[HarnessRun]:
@@ -120,11 +129,16 @@ def _link(bench: RunFolder, chip: Chip, samples: Sequence[Sample], script: Comma
     inputs, source = "inputs.o", HARNESS_DIR / "inputs_avr.S"
     flags = (*toolchain.cflags(target), "-Wa,-I.")
     compile_source(toolchain, flags, str(source), inputs, bench.folder)
+    stack = _MIN_STACK if chip.ram >= _LARGE_RAM else _SAFE_STACK
     extra = (
         "-Wl,--undefined=_mmcu,--undefined=tinymlaas_marks,--section-start=.mmcu=0x910000",
         "-Wl,--defsym=tinymlaas_stack_limit=__heap_start",
         f"-Wl,--defsym=__TEXT_REGION_LENGTH__={chip.flash}",
-        f"-Wl,--defsym=__DATA_REGION_LENGTH__={chip.ram - _MIN_STACK}",
+        f"-Wl,--defsym=__DATA_REGION_LENGTH__={chip.ram - stack}",
+        # The start-up code may be that of a chip with another RAM.
+        f"-Wl,--defsym=__DATA_REGION_ORIGIN__={_DATA_SPACE + chip.ram_start:#x}",
+        f"-Wl,--section-start=.data={_DATA_SPACE + chip.ram_start:#x}",
+        f"-Wl,--defsym=__stack={chip.ram_start + chip.ram - 1:#x}",
     )
     return bench.link(extra=extra, objects=[inputs])
 
