@@ -368,6 +368,8 @@ def make_job(
         "target": target.model_dump(mode="json"),
         "service": service,
     }
+    if compiler.can.lacks_xtensa_tools and target.core in (Core.XTENSA_LX6, Core.XTENSA_LX7):
+        action["lacks_xtensa_tools"] = True
     calibration = calibration if compiler.can.calibration_samples else None
     if calibration is not None:
         action["calibration"] = calibration

@@ -7,6 +7,12 @@ from functools import cache
 from pathlib import Path
 
 from tinymlaas.contract.device import CapabilityClass, Core, Fpu
+from tinymlaas.contract.module.stand_in import (
+    AS_SOURCE,
+    REJECTED_BY_CLANG,
+    WITHOUT_MAC16_KERNELS,
+    WITHOUT_VECTOR_KERNELS,
+)
 from tinymlaas.system import tool_paths
 from tinymlaas.targets.core_record import CoreFamily
 from tinymlaas.targets.cores import RECORDS, XTENSA_LIBC, family_of, record_of
@@ -35,6 +41,20 @@ def runs_on_xtensa(target: CapabilityClass) -> bool:
     """
     whole = family_of(target.core) is CoreFamily.XTENSA and target.fpu is not Fpu.NONE
     return whole and tools_installed()
+
+
+def explain_stand_in(target: CapabilityClass) -> str:
+    """Return the note for a module that was checked on RV32, with what the Xtensa tools add."""
+    if runs_on_xtensa(target):
+        return REJECTED_BY_CLANG
+    if target.fpu is Fpu.NONE:  # the tools would not help an ESP32-S2
+        return AS_SOURCE
+    record = record_of(target.core)
+    kernels = WITHOUT_VECTOR_KERNELS if record.without_pie else WITHOUT_MAC16_KERNELS
+    return (
+        f"{AS_SOURCE}. {kernels}. To get them and a time, run this on the machine that compiles, "
+        f"and compile again: apt-get install {record.tools.packages}"
+    )
 
 
 def rv32_stand_in_target(target: CapabilityClass) -> CapabilityClass:

@@ -28,10 +28,8 @@ from tinymlaas.contract.module.manifest import (
 )
 from tinymlaas.contract.module.own_arithmetic import OwnArithmetic
 from tinymlaas.contract.module.stand_in import (
-    AS_SOURCE,
     ON_XTENSA,
     OTHER_CORE,
-    REJECTED_BY_CLANG,
     XTENSA_MACHINE,
 )
 from tinymlaas.contract.module.timing import ModuleWork, SampleWork
@@ -47,7 +45,7 @@ from tinymlaas.sandbox import WorkKind
 from tinymlaas.storage.port import ObjectStore
 from tinymlaas.targets.core_record import CoreFamily
 from tinymlaas.targets.cores import family_of
-from tinymlaas.targets.xtensa import runs_on_xtensa
+from tinymlaas.targets.xtensa import explain_stand_in
 from tinymlaas.toolchain.board_fit import link, object_footprint
 from tinymlaas.toolchain.firmware import CannotLink
 from tinymlaas.toolchain.footprint import with_stack
@@ -252,8 +250,10 @@ class VerificationStages:
                 footprint, golden=reference.golden, remark=f"linked but not run: {error}"
             )
         remark = _NO_GPU if target.accelerator == GPU else ""
-        stood_in = REJECTED_BY_CLANG if runs_on_xtensa(target) else AS_SOURCE
-        remark = {OTHER_CORE: stood_in, XTENSA_MACHINE: ON_XTENSA}.get(ran.machine, remark)
+        if ran.machine == OTHER_CORE:
+            remark = explain_stand_in(target)
+        elif ran.machine == XTENSA_MACHINE:
+            remark = ON_XTENSA
         work = add_accelerator_cycles(ran.work, compiled.accelerator)
 
         def trace(samples: Sequence[Sample]) -> SampleWork | None:

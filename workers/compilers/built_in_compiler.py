@@ -20,6 +20,7 @@ from tinymlaas.sandbox import WorkKind
 from tinymlaas.sandbox.job_files import Files
 from tinymlaas.sandbox.shared_calls import PartialKey, call_shared
 from tinymlaas.system.startup import module_names
+from tinymlaas.targets import xtensa
 from tinymlaas.workers.compilers.built_in_table import BUILT_IN, FOR_ACCELERATORS
 from tinymlaas.workers.compilers.interface import UNSUPPORTED_FILE, Output
 from tinymlaas.workers.compilers.output_check import read_compiled, read_unsupported, trim_reasons
@@ -105,6 +106,9 @@ class BuiltInCompiler:
         build = _digest_sources(self._module)
         if self.trees():
             build = digest_of([build, described.build])
+        if not xtensa.tools_installed():  # not in `build`, which all cores' modules record
+            abilities = described.can.model_copy(update={"lacks_xtensa_tools": True})
+            described = described.model_copy(update={"abilities": abilities})
         return described.model_copy(update={"build": build[:16]})
 
     def trees(self) -> tuple[TreeUse, ...]:
@@ -193,6 +197,7 @@ class BuiltInCompiler:
         again = heavy in _IMPORTED or ours.folder is not None or ours.plain
         _IMPORTED.add(heavy)
         job = CompileJob(self._module, task, model, self._job_environment(), heavy, variants)
+        xtensa_tools = ["xtensa"] if xtensa.runs_on_xtensa(task.target) else []  # other kernels
         for_any_board = task.model_copy(update={"target": task.target.without_memory()})
 
         def applies(made: GeneratedCode) -> bool:
@@ -203,7 +208,7 @@ class BuiltInCompiler:
         return call_shared(
             compile_built_in,
             job,
-            tools=(description.version, description.build),
+            tools=(description.version, description.build, *xtensa_tools),
             key=PartialKey([replace(job, task=for_any_board)], applies),
             step=WorkKind.COMPILE,
             what=f"{description.name} compile",

@@ -16,6 +16,7 @@ from tinymlaas.contract.module.compiler import CompilerDescription
 from tinymlaas.contract.wire import parse_stored
 from tinymlaas.storage import keys
 from tinymlaas.storage.port import ObjectStore
+from tinymlaas.targets import xtensa
 from tinymlaas.workers.compilers.built_in_table import BUILT_IN
 from tinymlaas.workers.compilers.interface import Compiler
 
@@ -36,7 +37,8 @@ def describe(
         return compiler.describe()
     key = keys.pool_description(name)
     libraries = filter(None, (BUILT_IN[name].requires, BUILT_IN[name].may_use))
-    version = digest_of([service, *map(_library_path_and_mtime, libraries)])
+    installed = [xtensa.tools_installed(), *map(_library_path_and_mtime, libraries)]
+    version = digest_of([service, *installed])
     with contextlib.suppress(StoreError, ValidationError):
         known = parse_stored(store.get(key), PoolDescription)
         if known.service == version and known.description is not None:

@@ -43,6 +43,9 @@ class Abilities(Model):
     are then judged by their loss in the model's task, and are never ``verified``. That also holds
     for a compiler that quantises for itself: it gets the float model, and up to
     `calibration_samples` of the user's samples.
+
+    `lacks_xtensa_tools` says that its machine cannot run Xtensa code. Its modules for those cores
+    are built again once it can.
     """
 
     features: bool = omittable(False)
@@ -64,6 +67,7 @@ class Abilities(Model):
     own_arithmetic: bool = omittable(False)
     calibration_samples: Annotated[int, Field(ge=0, le=10_000)] = omittable(0)
     int8_weights: bool = omittable(False)
+    lacks_xtensa_tools: bool = omittable(False)
 
     @model_validator(mode="after")
     def _check_calibration(self) -> Abilities:

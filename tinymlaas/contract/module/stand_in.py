@@ -11,6 +11,13 @@ AS_SOURCE = (
     "checked on an RV32 core, so sizes and instructions are estimates, and there is no time"
 )
 """The note for the user of a module that was verified on the RV32 stand-in."""
+WITHOUT_VECTOR_KERNELS = (
+    "It has no kernels for the ESP32-S3's vector unit, which make our int8 convolutional "
+    "benchmarks at least 3.5 times as fast (modelled)"
+)
+"""What an ESP32-S3 loses without the Xtensa tools; docs/figures.md has the figure, under ESP32."""
+WITHOUT_MAC16_KERNELS = "It has no kernels for the ESP32's MAC16 unit, which speed up int8 layers"
+"""What the first ESP32 loses without them."""
 REJECTED_BY_CLANG = (
     "clang's experimental back end for Xtensa could not compile this module, which says nothing "
     f"of Espressif's gcc; {AS_SOURCE}"

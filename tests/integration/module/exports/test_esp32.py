@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import zipfile
 from pathlib import Path
 
@@ -112,6 +113,25 @@ def test_a_compile_for_a_system_other_than_esp_idf_keeps_the_scalar_kernels(
         sources = [module.read(name) for name in module.namelist() if name.startswith("src/")]
     assert any(b"tk_pie_dot" in each for each in sources) == vectors
     assert ("was compiled with --option vector-unit=off" in ran.err) != vectors
+
+
+@needs_xtensa
+@pytest.mark.slow
+def test_result_names_the_tools_for_vector_kernels_and_is_not_reused_once_they_are_there(
+    tmp_path: Path, caches: Path
+) -> None:
+    (programs := tmp_path / "bin").mkdir()
+    for path in Path("/usr/bin").iterdir():
+        if path.name != "clang-22":
+            (programs / path.name).symlink_to(path)
+    cli = Cli(tmp_path, caches)
+    asked = ("compile", DIGITS / "digits_int8.tflite", *ASKED)
+    said = " ".join(cli(*asked, PATH=os.fspath(programs)).out.split())
+    assert "no kernels for the ESP32-S3's vector unit" in said
+    assert "times as fast" in said
+    assert "apt-get install clang-22 gcc-xtensa-lx106" in said
+    again = cli(*asked).out
+    assert ("apt-get" in again, " ms at 240 MHz" in again) == (False, True)
 
 
 def test_esp_nn_is_left_to_the_users_build(user: Cli, tmp_path: Path) -> None:
