@@ -3,12 +3,15 @@
 from __future__ import annotations
 
 from pathlib import Path
-from typing import Annotated
+from typing import TYPE_CHECKING, Annotated
 
 import typer
 
 from tinymlaas.cli.output import Output
 from tinymlaas.contract.errors import UsageError
+
+if TYPE_CHECKING:
+    from tinymlaas.devices.esp32_component import Component
 
 
 def agent(
@@ -46,11 +49,26 @@ def agent(
             "--esp32", help="With --for: a finished component for ESP-IDF and Arduino-ESP32."
         ),
     ] = False,
+    partitions: Annotated[
+        Path | None,
+        typer.Option(
+            metavar="FILE.csv",
+            readable=False,
+            help="With --esp32: the partition table that your devices have, which is kept.",
+        ),
+    ] = None,
+    flash_size: Annotated[
+        str | None,
+        typer.Option(metavar="8M", help="With --esp32: the flash, if it is not the board's."),
+    ] = None,
 ) -> None:
     """Write the C sources that let firmware install modules over the air."""
     if esp32:
-        _write_esp32_component(folder, module, board, key or [], root)
+        component = _make_esp32_component(folder, module, board, partitions, flash_size)
+        _write_esp32_component(component, folder, key or [], root)
         return
+    if partitions or flash_size:
+        raise UsageError("--partitions and --flash-size are for an ESP32: add --esp32")
     from tinymlaas.devices.export import (
         check_agent_board,
         export_agent_sources,
@@ -78,13 +96,14 @@ def agent(
     output.line(f"fill in {folder / 'port.c'} for your board")
 
 
-def _write_esp32_component(
-    folder: Path, module: Path | None, board: str | None, keys: list[str], root: Path | None
-) -> None:
-    from tinymlaas.devices.esp32_component import make_component
-    from tinymlaas.devices.export import check_agent_board, trusted_keys_header
+def _make_esp32_component(
+    folder: Path, module: Path | None, board: str | None, partitions: Path | None, flash: str | None
+) -> Component:
+    from tinymlaas.devices.esp32_component import Hardware, find_project_partitions, make_component
+    from tinymlaas.devices.export import check_agent_board
     from tinymlaas.devices.linked_code import read_updatable_module
-    from tinymlaas.devices.management.fleet_keys import keys_for_firmware
+    from tinymlaas.targets import catalog
+    from tinymlaas.targets.esp32_chips import parse_flash_size
 
     if module is None:
         raise UsageError(
@@ -94,12 +113,30 @@ def _write_esp32_component(
     archive = read_updatable_module(module)
     if board:
         check_agent_board(board, archive)
-    component = make_component(archive)  # before keys are made
+    hardware = Hardware(
+        board=catalog.get(board) if board else None,
+        flash_bytes=parse_flash_size(flash) if flash else None,
+        partitions=partitions,
+        project_partitions=find_project_partitions(folder),
+    )
+    return make_component(archive, hardware)
+
+
+def _write_esp32_component(
+    component: Component, folder: Path, keys: list[str], root: Path | None
+) -> None:
+    from tinymlaas.devices.export import trusted_keys_header
+    from tinymlaas.devices.management.fleet_keys import keys_for_firmware
+
     output = Output()
     remarks: list[str] = []
     keys_header = trusted_keys_header(*keys_for_firmware(keys, root, remarks))
     output.notices(remarks)
     component.write(folder, keys_header)
+    output.reasons("warning", component.warnings)
     output.line(f"wrote {folder}, for ESP-IDF's components/ or Arduino's libraries/")
-    output.line(f"add this line to the partition table (see {folder / 'README.md'}):")
+    if component.table_source:
+        output.line(f"the partitions stay as in {component.table_source}:")
+    else:
+        output.line(f"add this line to the partition table (see {folder / 'README.md'}):")
     output.line(component.table.line)

@@ -100,15 +100,19 @@ def resolve_build_systems(names: Sequence[str], core: Core) -> list[BuildSystem]
 
 @dataclass(frozen=True)
 class CompiledExports:
-    """The exports that ``compile --export`` has `made`, and the `error` that ended them, if any."""
+    """The exports that ``compile --export`` has `made`, and the `error` that ended them, if any.
+
+    `too_large` has the system that was refused for want of memory, if that is the error.
+    """
 
     made: tuple[Export, ...] = ()
     error: TinymlaasError | None = None
+    too_large: tuple[str, ...] = ()
 
     @property
     def misfits(self) -> list[str]:
         """The systems for whose use of memory the board is too small."""
-        return [each.system for each in self.made if not each.fits]
+        return [*(each.system for each in self.made if not each.fits), *self.too_large]
 
     def show(self, output: Output) -> None:
         """Print the exports with their notes, and raise the `error`."""
@@ -127,6 +131,7 @@ def export_compiled(
     if result.module is None or not systems:
         return CompiledExports()
     from tinymlaas.module.archive import read_archive
+    from tinymlaas.module.exports.esp32_memory import ExportTooLarge
     from tinymlaas.module.exports.package import Metadata
     from tinymlaas.tools.outputs import exporting as writing
 
@@ -137,6 +142,8 @@ def export_compiled(
         archive = read_archive(module.read_bytes())
         for system in systems:
             made.append(writing.export(archive, system, module.parent, Metadata(), array))
+    except ExportTooLarge as error:
+        return CompiledExports(tuple(made), error, too_large=(systems[len(made)].name,))
     except TinymlaasError as error:  # the module's summary is still shown
         return CompiledExports(tuple(made), error)
     return CompiledExports(tuple(made))

@@ -236,7 +236,7 @@ def _find_scalar_system(board: DeviceProfile | None, systems: Sequence[BuildSyst
     if board is None or not record_of(board.core).without_pie:
         return None
     rtoses = () if "freertos" in board.rtoses else board.rtoses
-    return next(iter([*rtoses, *(s.name for s in systems if not s.saves_vector_unit)]), None)
+    return next(iter([*rtoses, *(s.name for s in systems if not s.uses_esp_idf)]), None)
 
 
 def _compile_for_chip(

@@ -6,30 +6,41 @@ the exports, in esp32-agent/.
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 
-from tinymlaas.contract.device import Core
+from tinymlaas.contract.compiler_names import EXTERNAL_RAM
+from tinymlaas.contract.device import Core, DeviceProfile
 from tinymlaas.contract.errors import UsageError
+from tinymlaas.contract.module.manifest import ModuleManifest
+from tinymlaas.devices.esp32_partitions import (
+    FlashNeeds,
+    PartitionTable,
+    plan_partitions,
+    read_partitions,
+)
 from tinymlaas.devices.export import agent_sources
 from tinymlaas.devices.linked_code import code_sources
+from tinymlaas.devices.management.fleet_room import measure_room
 from tinymlaas.devices.simulation import WEIGHTS_ONLY
 from tinymlaas.module.archive import Archive
 from tinymlaas.module.archive_layout import write_to_new_folder
+from tinymlaas.module.exports.esp32_memory import ExportTooLarge, RamUse, find_board
 from tinymlaas.module.exports.package import Metadata, make_files
 from tinymlaas.module.exports.systems import BuildSystem
 from tinymlaas.module.image_sequence import count_sequence_bytes
 from tinymlaas.module.updatable import linked_weights, require_updatable
 from tinymlaas.targets.cores import non_custom_cores, record_of
+from tinymlaas.targets.esp32_chips import Esp32Board, find_esp32_board
 
 PORT = Path(__file__).parent / "esp32"
 _AGENT_MACROS = ("TINYMLAAS_WITHOUT_LWM2M", WEIGHTS_ONLY, "TINYMLAAS_ENCRYPTED_FLASH")
+_ALLOCATED_ARENA = "TINYMLAAS_ALLOCATED_ARENA"
 _AGENT_UNITS = ("module.c", "slots.c", "updater.c")  # Arduino compiles every C file that it finds
 
-_SECTOR_BYTES, _JOURNAL_BYTES, _MAPPED_PAGE_BYTES = 0x1000, 0x2000, 0x10000
-_FIRST_APP_OFFSET = _CORE_DUMP_BYTES = 0x10000
-_BASE_APP_BYTES = 0x140000  # as in Arduino's default table: enough for Wi-Fi, TLS and MQTT
-_FLASH_MEGABYTES = (4, 8, 16)
+_TABLES = ("examples/idf_mqtt/partitions.csv", "examples/ArduinoMqtt/partitions.csv")
+_OWN_RAM_BYTES = 13 << 10  # the agent, its task's stack and its messages
+_HOST_FLASH_BYTES = 16 << 20  # for ESP-IDF's linux target, and chips that we do not know
 _MIN_ARENA_ALIGNMENT = 16
 
 _COMPONENT = BuildSystem(
@@ -40,8 +51,6 @@ _COMPONENT = BuildSystem(
         "library.properties": "esp32-agent/library.properties",
         "src/tinymlaas/esp_model.h": "esp32-agent/esp_model.h",
         "examples/idf_mqtt/sdkconfig.defaults": "esp32-agent/sdkconfig.defaults",
-        "examples/idf_mqtt/partitions.csv": "esp32-agent/partitions.csv",
-        "examples/ArduinoMqtt/partitions.csv": "esp32-agent/partitions.csv",
     },
     install="",
     headers="src",
@@ -49,81 +58,83 @@ _COMPONENT = BuildSystem(
     cores=frozenset(core for core in non_custom_cores() if record_of(core).idf_target)
     | {Core.HOST},
     board="esp32-s3-devkitc-1 or esp32-c3-devkitm-1",
-    saves_vector_unit=True,
+    uses_esp_idf=True,
 )
 
 
 @dataclass(frozen=True)
-class PartitionTable:
-    """A table with two app partitions, then the agent's at `offset`, then one for core dumps."""
+class Hardware:
+    """What the user says of the devices, beyond what the module knows.
 
-    flash_megabytes: int
-    app_bytes: int
-    offset: int
-    size: int
-    min_slot_bytes: int
+    Attributes:
+        board: Their board, if it is not the module's.
+        flash_bytes: The size of their flash, if it is not the board's.
+        partitions: Their partition table, which must be kept.
+        project_partitions: The table of the project that gets the component. It is kept if it can.
+    """
 
-    @property
-    def line(self) -> str:
-        """The agent's line of the table."""
-        return f"tinymlaas, data, undefined, {self.offset:#x}, {self.size:#x}, encrypted"
+    board: DeviceProfile | None = None
+    flash_bytes: int | None = None
+    partitions: Path | None = None
+    project_partitions: Path | None = None
 
 
 @dataclass(frozen=True)
 class Component:
-    """The component's files by path, all but the trusted keys, and the examples' partitions."""
+    """The component's files by path, all but the trusted keys, and the examples' partitions.
+
+    `table_source` is the user's file that has the table, if it is not a new one.
+    """
 
     files: dict[str, bytes]
     table: PartitionTable
+    table_source: Path | None
+    warnings: tuple[str, ...]
 
     def write(self, folder: Path, keys_header: str) -> None:
         """Write it into a new `folder`. Raises Failure if that holds something."""
         write_to_new_folder(self.files | {"src/tinymlaas/keys.h": keys_header.encode()}, folder)
 
 
-def plan_partitions(image_bytes: int, module_flash_bytes: int) -> PartitionTable:
-    """Return the table for the smallest flash that holds two firmwares and two images.
-
-    A table cannot be changed over the air, so the slots get half as much again as they need, for a
-    later firmware's larger model.
-
-    Raises:
-        UsageError: no usual flash is large enough.
-    """
-    slot = _round_up(image_bytes * 3 // 2, _SECTOR_BYTES)
-    size = _round_up(_JOURNAL_BYTES + 2 * slot, _MAPPED_PAGE_BYTES)
-    for megabytes in _FLASH_MEGABYTES:
-        free = (megabytes << 20) - _FIRST_APP_OFFSET - size - _CORE_DUMP_BYTES
-        app = free // 2 // _MAPPED_PAGE_BYTES * _MAPPED_PAGE_BYTES
-        if app >= _BASE_APP_BYTES + module_flash_bytes:
-            least = _round_up(image_bytes, _SECTOR_BYTES)
-            return PartitionTable(megabytes, app, _FIRST_APP_OFFSET + 2 * app, size, least)
-    raise UsageError(
-        f"two firmwares and two images of {image_bytes:,} bytes do not fit "
-        f"{_FLASH_MEGABYTES[-1]} MB of flash: make the model smaller"
-    )
+def find_project_partitions(folder: Path) -> Path | None:
+    """Return the partition table of the project that has `folder` among its components."""
+    parent = folder.resolve().parent
+    project = parent.parent if parent.name in ("components", "lib") else parent
+    table = project / "partitions.csv"
+    return table if table.is_file() else None
 
 
-def make_component(archive: Archive) -> Component:
+def make_component(archive: Archive, hardware: Hardware) -> Component:
     """Return the component for an updatable module.
 
     Raises:
-        UsageError: the module is not updatable, is for another chip, or is too large.
+        UsageError: the module is not updatable, is for another chip, or does not fit.
     """
-    footprint, linked = archive.manifest.footprint, linked_weights(archive)
-    # The rest of an image is its header and its self-test, which holds one set of outputs.
-    outputs = sum(tensor.spec.nbytes for tensor in archive.manifest.outputs)
-    image_bytes = footprint.weight_bytes + len(linked.content) + outputs + 1024
-    if require_updatable(archive).has_test_sequence:
-        image_bytes += count_sequence_bytes(archive.manifest)
-    table = plan_partitions(image_bytes, footprint.flash_bytes)
+    manifest = archive.manifest
+    _COMPONENT.check_core_supported(manifest.target.core)
+    linked = linked_weights(archive)
+    board = _find_board(archive, hardware.board)
+    warnings: list[str] = []
+    comparison = _plan_arena(board, manifest, measure_room(linked, linked.arena_bytes), warnings)
+    needs = FlashNeeds(
+        image_bytes=_estimate_image_bytes(archive),
+        module_bytes=manifest.footprint.flash_bytes,
+        flash_bytes=hardware.flash_bytes or (board.flash_bytes if board else _HOST_FLASH_BYTES),
+        mapped_bytes=board.mapped_bytes if board else None,
+    )
+    table, table_source = _choose_table(needs, hardware, warnings)
     facts = {
+        **comparison,
+        **({"idf_target": board.idf_target} if board else {}),
         "table": table,
-        "stack_bytes": footprint.stack_bytes or 0,
+        "min_slot_bytes": needs.min_slot_bytes,
+        "stack_bytes": manifest.footprint.stack_bytes or 0,
         "arena_alignment": max(linked.arena_alignment, _MIN_ARENA_ALIGNMENT),
     }
     files = make_files(archive, _COMPONENT, Metadata(), facts)
-    agent = agent_sources(_AGENT_MACROS)
+    files |= dict.fromkeys(_TABLES, table.text.encode())
+    has_psram = any(region.name == EXTERNAL_RAM for region in manifest.target.memory)
+    agent = agent_sources((*_AGENT_MACROS, _ALLOCATED_ARENA) if has_psram else _AGENT_MACROS)
     needed = {name: agent[name] for name in agent if name.endswith(".h") or name in _AGENT_UNITS}
     # In a folder of their own, so that names such as module.h stay off the include path.
     files |= {
@@ -131,8 +142,89 @@ def make_component(archive: Archive) -> Component:
     }
     port = (path for path in PORT.rglob("*") if path.is_file())
     files |= {path.relative_to(PORT).as_posix(): path.read_bytes() for path in port}
-    return Component(files, table)
+    return Component(files, table, table_source, tuple(warnings))
 
 
-def _round_up(number: int, unit: int) -> int:
-    return -(-number // unit) * unit
+def _find_board(archive: Archive, profile: DeviceProfile | None) -> Esp32Board | None:
+    own = find_board(archive)
+    given = find_esp32_board(profile.capability_class(), profile) if profile else None
+    # Only the module says whether its arena is in PSRAM.
+    return replace(given, psram_bytes=own.psram_bytes if own else 0) if given else own
+
+
+def _estimate_image_bytes(archive: Archive) -> int:
+    manifest = archive.manifest
+    # The rest of an image is its header and its self-test, which holds one set of outputs.
+    outputs = sum(tensor.spec.nbytes for tensor in manifest.outputs)
+    size = manifest.footprint.weight_bytes + len(linked_weights(archive).content) + outputs + 1024
+    if require_updatable(archive).has_test_sequence:
+        size += count_sequence_bytes(manifest)
+    return size
+
+
+def _plan_arena(
+    board: Esp32Board | None, manifest: ModuleManifest, comparing_bytes: int, warnings: list[str]
+) -> dict[str, bool]:
+    """Tell the templates when the arena has the `comparing_bytes` for two sets of weights.
+
+    Raises:
+        ExportTooLarge: there is no room even for one.
+    """
+    if board is None:
+        return {"compares": True, "compares_with_bluetooth": True}
+    least = RamUse(board, manifest.arena.size, manifest.footprint.static_bytes + _OWN_RAM_BYTES)
+    least.require_room("the component", manifest)
+    if shortage := least.describe_shortage("the component", manifest, arduino=True):
+        warnings.append(shortage)
+    full = replace(least, arena_bytes=comparing_bytes)
+    compares = with_bluetooth = full.fits_psram
+    if not board.psram_bytes:
+        compares = full.count_free_bytes(wifi=True) >= 0
+        with_bluetooth = full.count_free_bytes(wifi=True, arduino=True) >= 0
+    if not with_bluetooth:
+        warnings.append(
+            f"{'with Arduino or Bluetooth, ' if compares else ''}the RAM has no room for the "
+            f"{comparing_bytes - least.arena_bytes:,} B in which a device compares new weights "
+            "with the former ones. Self-test, trial and rollback still work; give rollouts --soak "
+            "and labelled --data"
+        )
+    return {"compares": compares, "compares_with_bluetooth": with_bluetooth}
+
+
+def _choose_table(
+    needs: FlashNeeds, hardware: Hardware, warnings: list[str]
+) -> tuple[PartitionTable, Path | None]:
+    """Return the devices' table and its file if the module can use that, and else a new table."""
+    path = hardware.partitions or hardware.project_partitions
+    try:
+        former = read_partitions(path) if path else None
+    except UsageError:
+        if hardware.partitions:
+            raise
+        former = None  # ESP-IDF reads more than we do, such as environment variables
+    obstacle = needs.find_obstacle(former) if former else "it has no partition tinymlaas"
+    if former and not obstacle:
+        return former, path
+    if hardware.partitions:
+        raise ExportTooLarge(
+            f"the module cannot use {path}: {obstacle}. Without --partitions you get a new table, "
+            "which devices in the field can take only by cable"
+        )
+    table = plan_partitions(needs)
+    if former:
+        warnings.append(
+            f"the partitions move, because the module cannot use {path}: {obstacle}. Devices in "
+            "the field can take the new table only by cable"
+        )
+    else:
+        warnings.append(
+            "this partition table is new, and may move the partitions of devices in the field. If "
+            "you have any, give their table as --partitions FILE.csv"
+        )
+    if len(table.app_sizes) == 1:
+        warnings.append(
+            f"{table.flash_megabytes} MB of flash have room for only one app partition, so weights "
+            "can be updated over the air, but not the firmware. If the board has more flash, give "
+            "--flash-size"
+        )
+    return table, None

@@ -2,6 +2,9 @@
 #include <stdint.h>
 #include <stdio.h>
 
+#include "esp_heap_caps.h"
+#include "net.h"
+
 enum { SIM_EXIT = 1, SIM_WRITE = 4 };
 int32_t tinymlaas_simcall(uint32_t call, uintptr_t first, uintptr_t second, uintptr_t third);
 void ticks_start(void), app_main(void);
@@ -13,6 +16,12 @@ static int put(char character, FILE *file) {
 
 static FILE console = FDEV_SETUP_STREAM(put, NULL, NULL, _FDEV_SETUP_WRITE);
 FILE *const stdout = &console;
+
+/* A heap in PSRAM that has room for one arena. */
+void *heap_caps_aligned_alloc(size_t alignment, size_t size, uint32_t caps) {
+  static _Alignas(64) uint8_t heap[NET_ARENA_BYTES] __attribute__((section(".ext_ram.bss")));
+  return caps == MALLOC_CAP_SPIRAM && alignment <= 64 && size == sizeof heap ? heap : NULL;
+}
 
 void on_trap(void) { tinymlaas_simcall(SIM_EXIT, 1, 0, 0); }
 

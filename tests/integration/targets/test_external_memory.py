@@ -79,7 +79,7 @@ def test_psram_of_a_part_number_is_used_only_if_the_model_needs_it(
     ran = cli(*ORDER, "--board", "ESP32-S3-WROOM-1-N16R8", "--export", "esp-idf")
     assert ran.status == 0, ran.err
     assert ("N16R8+psram" in ran.err) == uses_psram
-    assert (".ext_ram.bss" in next(cli.home.rglob("main.c")).read_text()) == uses_psram
+    assert ("MALLOC_CAP_SPIRAM" in next(cli.home.rglob("main.c")).read_text()) == uses_psram
 
 
 @pytest.mark.slow
@@ -115,6 +115,10 @@ def run_export_with_psram(cli: Cli, board: str) -> int:
     target = catalog.get(board).capability_class()
     toolchain = toolchain_for(target.core)
     clang = (toolchain.path("clang-22"), *toolchain.cflags(target), f"-I{folder}/include")
+    (folder / "include/esp_heap_caps.h").write_text(
+        "#define MALLOC_CAP_SPIRAM (1 << 10)\n"
+        "void *heap_caps_aligned_alloc(size_t alignment, size_t size, uint32_t caps);\n"
+    )
     sources = (main, *folder.glob("src/*.c"), here / "esp32s3_main.c")
     for source in sources:
         done = xtensa.compile_object(clang, str(source), f"{source.stem}.o", cli.home, 600)

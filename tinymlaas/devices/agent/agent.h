@@ -222,6 +222,10 @@ struct tinymlaas_port {
      * its slots. The linked weights run whenever no slot holds good ones. */
     const struct tinymlaas_code *code;
 #endif
+#ifdef TINYMLAAS_ALLOCATED_ARENA
+    /* Gives an inference that has no arena one, at its first tinymlaas_begin; or returns null. It is never freed. */
+    uint8_t *(*allocate)(void *context, uint32_t bytes);
+#endif
 };
 
 /* How an exchange with the server stands that the agent has begun. */

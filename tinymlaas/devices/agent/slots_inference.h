@@ -31,6 +31,14 @@ bool tinymlaas_begin(struct tinymlaas_inference *inference)
     bool due;
     uint8_t slot;
 
+#ifdef TINYMLAAS_ALLOCATED_ARENA
+    if (inference->arena == 0) {
+        inference->arena = agent->port->allocate(agent->port->context, inference->arena_bytes);
+    }
+    if (inference->arena == 0) {
+        return false;
+    }
+#endif
     lock(agent);
     due = agent->trial && agent->verdict == UNTESTED;
     if (due) {

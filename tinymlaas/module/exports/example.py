@@ -104,6 +104,12 @@ def build_example(archive: Archive) -> SelfTestExample:
     return SelfTestExample(len(kept), tuple(map(kept.index, tested)), tuple(inputs), tuple(outputs))
 
 
+def count_sample_bytes(manifest: ModuleManifest) -> int:
+    """Return the most flash that the samples of a module's example take."""
+    size = sum(tensor.spec.nbytes for tensor in (*manifest.inputs, *manifest.outputs))
+    return max(size, _find_room(manifest))
+
+
 def _select_samples(
     manifest: ModuleManifest, golden: GoldenFiles, *, in_order: bool
 ) -> tuple[list[int], list[int]]:

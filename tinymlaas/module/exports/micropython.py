@@ -21,6 +21,7 @@ from tinymlaas.contract.module.manifest import ModuleManifest
 from tinymlaas.contract.tensors import DType, TensorSpec
 from tinymlaas.module import graph_scales, image
 from tinymlaas.module.archive import Archive
+from tinymlaas.module.exports import esp32_memory
 from tinymlaas.module.exports.example import ExampleTensor, build_example
 from tinymlaas.module.exports.package import Metadata, legal_files, path_placeholders, render
 from tinymlaas.module.exports.requirements import MemoryCheck
@@ -51,6 +52,7 @@ _RESERVED_NAMES = frozenset(
 _VERSION, _SUB_VERSION, _SMALL_INT_BITS = 6, 3, 31
 _HAS_CHILDREN, _MACHINE_CODE = 4, 2
 _FUNCTION_TABLE_OBJECT = b"\0"  # MP_PERSISTENT_OBJ_FUN_TABLE
+_ESP32_WITHOUT_PSRAM = ("esp32c2", "esp32c3", "esp32c6", "esp32h2")
 _PYTHON_HEAP_BYTES = 3 << 10  # the bytecode and objects of NAME.py, rounded up
 # A prelude; MAKE_FUNCTION 0; STORE_NAME call; LOAD_CONST_NONE; RETURN_VALUE (py/bc0.h)
 _DEFINE_CALL = bytes.fromhex("000200 3200 1601 51 63")
@@ -136,6 +138,11 @@ def make_files(
         _to_array_bytes(each, at) for at in range(example.samples) for each in tensors
     )
     files |= {f"lib/{name}_code.mpy": code, f"lib/{name}_golden.bin": golden}
+    board = esp32_memory.find_board(archive)
+    if board and board.idf_target in _ESP32_WITHOUT_PSRAM:  # elsewhere the heap may be larger
+        memory = check_memory(archive, files)
+        if not memory.fits:
+            raise esp32_memory.ExportTooLarge(memory.note)
     return dict(sorted((files | legal_files(archive, facts)).items()))
 
 

@@ -17,7 +17,7 @@ from tinymlaas.contract.front_ends.features import differing_steps
 from tinymlaas.contract.module.manifest import Level, ModuleManifest
 from tinymlaas.contract.module.stand_in import ESP_NN_MACRO
 from tinymlaas.module.archive import Archive
-from tinymlaas.module.exports import teensy
+from tinymlaas.module.exports import esp32_memory, teensy
 from tinymlaas.module.exports.example import build_example
 from tinymlaas.module.exports.external_memory import describe_external_memory
 from tinymlaas.module.exports.requirements import describe_unit, find_requirements
@@ -85,7 +85,7 @@ def make_files(
     `more_facts` are further variables for the system's templates.
 
     Raises:
-        UsageError: this system cannot build this module.
+        UsageError: this system cannot build this module, or it would not fit an ESP32.
     """
     manifest, names = archive.manifest, path_placeholders(archive, system, release)
     if manifest.target.accelerator == GPU:  # its library is only the stand-in for the CPU
@@ -110,9 +110,10 @@ def make_files(
     symbols = symbols_header(manifest.name)
     calls_esp_nn = any(ESP_NN_MACRO.encode() in content for content in sources.values())
     needs = find_requirements(manifest, sources)
+    esp32 = esp32_memory.find_board(archive)
+    on_esp_idf = system.uses_esp_idf and (esp32 is not None or core.source_only)
     facts: dict[str, object] = {
         **names,
-        **(more_facts or {}),
         "NAME": manifest.name.upper(),
         "license": release.license,
         "manifest": manifest,
@@ -127,11 +128,14 @@ def make_files(
         "extras": [f"extras/{path}" for path in extras],
         "symbols": next((file for file in sources if file.endswith(symbols)), None),
         "form": "plain C" if sources else "a compiled library",
-        "external": describe_external_memory(manifest.target),
+        "external": describe_external_memory(manifest, on_esp_idf=on_esp_idf),
+        "esp32": esp32,
+        "idf_target": esp32.idf_target if esp32 else core.idf_target,
+        "app_partition": esp32_memory.plan_app_partition(esp32, manifest, system),
         "ethos_u": manifest.target.accelerator in ETHOS_U,
         "esp_nn": ESP_NN_MACRO if calls_esp_nn and system.name in ("esp-idf", "tflm") else None,
         "vector_unit": has_vector_kernels(archive),
-        "saves_vector_unit": system.saves_vector_unit,
+        "uses_esp_idf": system.uses_esp_idf,
         "other_abi": next((path.partition("/")[0] for path in libraries if "/" in path), None),
         "level": level,
         "options": " ".join((f"-{level}", *["-fno-fast-math"] * needs.floats, *needed)),
@@ -143,11 +147,17 @@ def make_files(
         "optimisations": [found[1] for found in map(_OPTIMISATION.fullmatch, flags) if found],
         "needed": needed,
         "definitions": [found.groups("1") for found in map(_DEFINITION.fullmatch, flags) if found],
+        **(more_facts or {}),
     }
     if system is TFLM:
         facts |= interface_facts(archive, sources)
     rendered = functools.partial(render, facts=facts)
     templates = {"README.md": "README.md", **system.files}
+    if esp32 is not None and system in (*SYSTEMS, TFLM):  # the agent's component counts for itself
+        copies_inputs = bool(facts.get("keeps_arena"))  # otherwise TFLM's interface can do without
+        esp32_memory.require_room(esp32, manifest, system, copies_inputs=copies_inputs)
+    if facts["app_partition"] and system.partitions:
+        templates[system.partitions] = "esp-idf/partitions.csv"
     files = {path.format(**names): rendered(template) for path, template in templates.items()}
     files |= legal_files(archive, facts)
     if system is TFLM:

@@ -31,8 +31,9 @@ class BuildSystem:
     ``{version}``. `result` is the folder that is written or, with `zipped_below`, the ZIP file.
     `cores` are the cores that the system builds for, and `board` is an example board for messages.
     For the cores in `links`, the system can use a module's compiled library in place of sources;
-    with `takes_library` it gets both. With `saves_vector_unit`, its firmware for an ESP32-S3 runs
-    on ESP-IDF, which saves that unit's registers at a task switch.
+    with `takes_library` it gets both. With `uses_esp_idf`, its firmware for an ESP32 runs on
+    ESP-IDF, which takes a share of the memory, and saves the S3's vector unit at a task switch.
+    `partitions` is the path of its example's partition table, if that needs one.
     """
 
     name: str
@@ -46,7 +47,8 @@ class BuildSystem:
     board: str = "nucleo-l4r5zi"
     links: frozenset[Core] = frozenset()
     takes_library: bool = False
-    saves_vector_unit: bool = False
+    uses_esp_idf: bool = False
+    partitions: str = ""
 
     def check_core_supported(self, core: Core) -> None:
         """Raise a UsageError unless this firmware build system supports the CPU `core`."""
@@ -75,7 +77,8 @@ SYSTEMS = (
         headers="src",
         result="{package}-arduino.zip",
         zipped_below="{package}/",
-        saves_vector_unit=True,
+        partitions="examples/Golden/partitions.csv",
+        uses_esp_idf=True,
     ),
     # Zephyr's "Modules (External projects)", and the schema in its scripts/zephyr_module.py
     BuildSystem(
@@ -118,8 +121,9 @@ SYSTEMS = (
         "move it into your project's components/, or: idf.py -C {path}/examples/golden build",
         cores=_RISC_V | _SOURCE | {Core.HOST},
         links=_RISC_V,
+        partitions="examples/golden/partitions.csv",
         board="esp32-s3-devkitc-1 or esp32-c3-devkitm-1",
-        saves_vector_unit=True,
+        uses_esp_idf=True,
     ),
     # PlatformIO's "library.json"
     BuildSystem(
@@ -131,7 +135,8 @@ SYSTEMS = (
         },
         "move it into your project's lib/",
         links=_ALL,
-        saves_vector_unit=True,
+        partitions="examples/Golden/partitions.csv",
+        uses_esp_idf=True,
     ),
     BuildSystem(
         "cmake",
@@ -169,7 +174,7 @@ TFLM = BuildSystem(
     "build with it instead of TensorFlow Lite Micro, and replace the model's array: see README.md",
     headers="src/module",  # not on the include path: applications have a model.h of their own
     sources="src/module",
-    saves_vector_unit=True,  # under ESP-IDF and Arduino; its README warns of the others
+    uses_esp_idf=True,  # under ESP-IDF and Arduino; its README warns of the others
 )
 
 

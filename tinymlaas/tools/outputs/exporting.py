@@ -15,7 +15,7 @@ from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.front_ends.features import differing_steps
 from tinymlaas.contract.job.order import MAX_FILE_BYTES
 from tinymlaas.module.archive import Archive
-from tinymlaas.module.exports import teensy
+from tinymlaas.module.exports import esp32_memory, teensy
 from tinymlaas.module.exports.package import Metadata, make_files, path_placeholders
 from tinymlaas.module.exports.requirements import MemoryCheck
 from tinymlaas.module.exports.sources import has_vector_kernels
@@ -103,7 +103,7 @@ def export(
 
 def find_export_notes(archive: Archive, systems: Sequence[BuildSystem]) -> list[str]:
     """Return notes on `systems` that slow the module down, and on axes with their own steps."""
-    others = [system.name for system in systems if not system.saves_vector_unit]
+    others = [system.name for system in systems if not system.uses_esp_idf]
     notes: list[str] = [
         Code.VECTOR_UNIT_UNUSED(system=name) for name in others if has_vector_kernels(archive)
     ]
@@ -147,6 +147,8 @@ def _check_memory(archive: Archive, system: BuildSystem, files: Mapping[str, byt
         from tinymlaas.module.exports import micropython
 
         return micropython.check_memory(archive, files)
+    if board := esp32_memory.find_board(archive):
+        return MemoryCheck(esp32_memory.describe_export(board, archive.manifest, system))
     if system.name in teensy.SYSTEMS:
         found = teensy.check_memory(archive.manifest, files)
         # The others also build with frameworks that divide the chip's RAM otherwise.

@@ -5,13 +5,17 @@ from __future__ import annotations
 import re
 import shlex
 from collections.abc import Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
+from tinymlaas.contract.compiler_names import EXTERNAL_RAM_SECTION
 from tinymlaas.contract.device import Counter, DeviceProfile
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.module.archive import Archive
+from tinymlaas.module.exports import esp32_memory
 from tinymlaas.module.exports.package import Metadata, make_files, path_placeholders, render
 from tinymlaas.module.exports.systems import BuildSystem, find_build_systems
+from tinymlaas.targets.esp32_chips import Esp32Board
+from tinymlaas.toolchain.firmware import ARENA_SYMBOL
 from tinymlaas.verify.board.harness_export import Transport, harness_sources
 from tinymlaas.verify.board.platformio_boards import PLATFORMIO_BOARDS
 
@@ -125,6 +129,9 @@ def project_files(
             f"both the harness and the module have a file {min(clash)}: compile the model with "
             "another --name"
         )
+    esp32 = esp32_memory.find_board(archive)
+    if esp32 is not None and esp32.psram_bytes:
+        harness = _place_arena_in_psram(harness, archive, system, esp32)
     files |= {f"{sources}/{name}": content for name, content in harness.items()}
     largest_input = max((tensor.spec.nbytes for tensor in manifest.inputs), default=0)
     facts = {
@@ -140,11 +147,36 @@ def project_files(
         "stack_bytes": ((manifest.footprint.stack_bytes or 1024) // 512 + 2) * 1024,
         "platformio": PLATFORMIO_BOARDS.get(board.name) if board else None,
         "idf_target": _idf_target(board),
+        "esp32": esp32,
+        "app_partition": esp32_memory.plan_app_partition(esp32, manifest, system),
         "usb_only": board is not None and board.name in _USB_ONLY_BOARDS,
     }
     for path, template in {**layout.files, "README.md": "README.md"}.items():
         files[path.format(**names)] = render(f"harness/{template}", facts)
+    if facts["app_partition"]:
+        folder = f"{library}/" if system.name == "arduino" else ""
+        files[f"{folder}partitions.csv"] = render("esp-idf/partitions.csv", facts)
     return dict(sorted(files.items()))
+
+
+def _place_arena_in_psram(
+    harness: dict[str, bytes], archive: Archive, system: BuildSystem, board: Esp32Board
+) -> dict[str, bytes]:
+    """Return the harness with its arena in PSRAM, where only ESP-IDF's project can have it.
+
+    Raises:
+        UsageError: it stays in the chip, and does not fit there.
+    """
+    if system.name == "esp-idf":
+        section = f".bss.{ARENA_SYMBOL}".encode()
+        external = EXTERNAL_RAM_SECTION.encode()
+        return {name: text.replace(section, external) for name, text in harness.items()}
+    footprint = archive.manifest.footprint
+    inside = replace(board, psram_bytes=0)
+    use = esp32_memory.RamUse(inside, footprint.arena_bytes, footprint.static_bytes)
+    if use.count_free_bytes(arduino=system.uses_esp_idf) < 0:
+        raise UsageError(f"--as {system.name} cannot put the arena into PSRAM: use --as esp-idf")
+    return harness
 
 
 def _idf_target(board: DeviceProfile | None) -> str:

@@ -20,14 +20,19 @@ _WARNINGS = ("-Wall", "-Wextra", "-Werror", "-Wno-unused-parameter", "-Wno-sign-
 _IDF_HEADER = re.compile(r'#include "((?:esp_|freertos/|nvs|sdkconfig|mqtt_)[\w/]*\.h)"')
 
 
-def build_firmware(component: Path, folder: Path, flags: Sequence[str] = ()) -> Path:
-    """Compile every C file in src/, with no macro and one include path, as Arduino does."""
+def write_idf_headers(component: Path, folder: Path) -> None:
+    """Write a stand-in into `folder` for each header of ESP-IDF that `component` includes."""
     sources = sorted((component / "src").rglob("*.[ch]"))
     included = {name for path in sources for name in _IDF_HEADER.findall(path.read_text())}
     (folder / "freertos").mkdir(parents=True)
     for name in included - {path.name for path in sources}:
         (folder / name).write_text(f'#include "{HERE / "idf.h"}"\n')
-    units = [*(path for path in sources if path.suffix == ".c"), HERE / "idf.c"]
+
+
+def build_firmware(component: Path, folder: Path, flags: Sequence[str] = ()) -> Path:
+    """Compile every C file in src/, with no macro and one include path, as Arduino does."""
+    write_idf_headers(component, folder)
+    units = [*sorted(component.glob("src/**/*.c")), HERE / "idf.c"]
     command = ["gcc", *_WARNINGS, *flags, "-no-pie", f"-I{component / 'src'}", "-I."]
     command += [*map(str, units), str(HERE / "firmware.cpp"), "-lmbedcrypto", "-lm", "-o", "app"]
     subprocess.run(command, cwd=folder, check=True)

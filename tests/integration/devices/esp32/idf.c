@@ -6,7 +6,8 @@
  * - esp_partition/partition_linux.c: a write can only clear bits, and a loss of power leaves a part of it done.
  * - esp-mqtt's mqtt_client.c, deliver_publish: a message comes in parts of the buffer's size; the first has the topic.
  *
- * The environment sets the scene: PARTITION_BYTES, ENCRYPTION, FLAG, RESET_REASON, SECONDS, CUT_AT, NVS_name, NVS_key. */
+ * The environment sets the scene: PARTITION_BYTES, ENCRYPTION, FLAG, RESET_REASON, SECONDS, CUT_AT, NO_PSRAM,
+ * NVS_name, NVS_key. */
 #include <assert.h>
 #include <fcntl.h>
 #include <stdlib.h>
@@ -233,6 +234,10 @@ const esp_app_desc_t *esp_app_get_description(void)
 
 void *heap_caps_aligned_alloc(size_t alignment, size_t size, uint32_t capabilities)
 {
+    printf("allocate %zu\n", size);
+    if (setting("NO_PSRAM")) {
+        return NULL;
+    }
     return mmap((void *)0x3d000000, size, PROT_READ | PROT_WRITE, MAP_PRIVATE | MAP_ANONYMOUS, -1, 0);
 }
 

@@ -28,9 +28,18 @@ esp_err_t tinymlaas_esp_start(const struct tinymlaas_esp_config *config);
 extern struct tinymlaas_agent tinymlaas_esp_agent;
 
 /* Defines a struct tinymlaas_inference with its arena. Each task that runs the model needs its own. */
+#ifdef TINYMLAAS_ALLOCATED_ARENA /* in PSRAM, by the first tinymlaas_begin: Arduino has none for static arrays */
+#ifdef __cplusplus
+#define TINYMLAAS_INFERENCE_DEFINE(name) static struct tinymlaas_inference name = TINYMLAAS_ESP_INFERENCE(nullptr)
+#else
 #define TINYMLAAS_INFERENCE_DEFINE(name)                                                                               \
-    static uint8_t name##_arena[TINYMLAAS_CODE_ARENA_BYTES] TINYMLAAS_ESP_ARENA_ATTRIBUTES;                            \
+    static struct tinymlaas_inference name = {.agent = &tinymlaas_esp_agent, .arena_bytes = TINYMLAAS_ESP_ARENA_BYTES}
+#endif
+#else
+#define TINYMLAAS_INFERENCE_DEFINE(name)                                                                               \
+    static uint8_t name##_arena[TINYMLAAS_ESP_ARENA_BYTES] TINYMLAAS_ESP_ARENA_ATTRIBUTES;                             \
     static struct tinymlaas_inference name = TINYMLAAS_ESP_INFERENCE(name##_arena)
+#endif
 
 #ifdef __cplusplus /* where -Wextra objects to the fields that an initialiser leaves out */
 static inline tinymlaas_inference TINYMLAAS_ESP_INFERENCE(uint8_t *arena)
@@ -39,7 +48,7 @@ static inline tinymlaas_inference TINYMLAAS_ESP_INFERENCE(uint8_t *arena)
 
     inference.agent = &tinymlaas_esp_agent;
     inference.arena = arena;
-    inference.arena_bytes = TINYMLAAS_CODE_ARENA_BYTES;
+    inference.arena_bytes = TINYMLAAS_ESP_ARENA_BYTES;
     return inference;
 }
 #else

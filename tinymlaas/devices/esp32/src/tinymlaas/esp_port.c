@@ -5,6 +5,7 @@
 #include "esp_parts.h"
 
 #include "esp_app_desc.h"
+#include "esp_heap_caps.h"
 #include "esp_random.h"
 #include "esp_system.h"
 #include "esp_timer.h"
@@ -91,6 +92,19 @@ static bool woke(void *context)
     return esp_reset_reason() == ESP_RST_DEEPSLEEP;
 }
 
+#ifdef TINYMLAAS_ALLOCATED_ARENA
+static uint8_t *allocate_in_psram(void *context, uint32_t bytes)
+{
+    uint8_t *arena = heap_caps_aligned_alloc(TINYMLAAS_ESP_ARENA_ALIGNMENT, bytes, MALLOC_CAP_SPIRAM);
+
+    (void)context;
+    if (arena == NULL) {
+        ESP_LOGE(TAG, "no %u bytes of PSRAM for the arena: set CONFIG_SPIRAM, or Tools > PSRAM", (unsigned)bytes);
+    }
+    return arena;
+}
+#endif
+
 void tinymlaas_esp_fill_port(struct tinymlaas_port *port)
 {
     static char system[48];
@@ -99,7 +113,10 @@ void tinymlaas_esp_fill_port(struct tinymlaas_port *port)
     snprintf(system, sizeof system, "ESP-IDF %.31s", esp_app_get_description()->idf_ver);
     *port = (struct tinymlaas_port){
         .code = &TINYMLAAS_CODE,
-        .arena_bytes = TINYMLAAS_CODE_ARENA_BYTES,
+        .arena_bytes = TINYMLAAS_ESP_ARENA_BYTES,
+#ifdef TINYMLAAS_ALLOCATED_ARENA
+        .allocate = allocate_in_psram,
+#endif
         .core = linked->core,
         .fpu = linked->fpu,
         .model = CONFIG_IDF_TARGET,

@@ -1,0 +1,172 @@
+"""Plans, reads and checks the partition table of an ESP32 that takes weights over the air.
+
+The format is that of ESP-IDF's guide "Partition Tables".
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator
+from dataclasses import dataclass
+from pathlib import Path
+
+from tinymlaas.contract.errors import UsageError
+from tinymlaas.module.exports.esp32_memory import MIN_SYSTEM_FLASH_BYTES, ExportTooLarge
+from tinymlaas.module.exports.package import render
+from tinymlaas.system.inputs import read_input
+from tinymlaas.targets.esp32_chips import BOOT_BYTES, FLASH_MEGABYTES
+
+_SECTOR_BYTES = 0x1000
+_JOURNAL_BYTES = 0x2000
+_PAGE_BYTES = 0x10000  # of the flash's mapping
+_CORE_DUMP_BYTES = 0x10000
+_FIRST_OFFSET = 0x9000  # behind the table itself
+_BASE_APP_BYTES = 0x140000  # as in Arduino's default table: enough for Wi-Fi, TLS and MQTT
+_BASE_CONSTANT_BYTES = 0x40000  # assumed: the part of that which is mapped as data
+_MAX_MEGABYTES = 16  # mapping flash beyond that is an experimental option of ESP-IDF's
+_MAX_FILE_BYTES = 1 << 16
+_NUMBER = re.compile(r"(0x[0-9a-f]{1,8}|0|[1-9][0-9]{0,9})([km]?)")
+
+
+@dataclass(frozen=True)
+class PartitionTable:
+    """A table that has the agent's partition.
+
+    Attributes:
+        text: The whole CSV file.
+        line: The agent's line of it.
+        size: The bytes of the agent's partition.
+        app_sizes: The bytes of each app partition.
+        end: Where the last partition ends.
+    """
+
+    text: str
+    line: str
+    size: int
+    app_sizes: tuple[int, ...]
+    end: int
+
+    @property
+    def flash_megabytes(self) -> int:
+        """The smallest flash that holds it."""
+        return max(FLASH_MEGABYTES[0], 1 << (self.end - 1 >> 20).bit_length())
+
+
+@dataclass(frozen=True)
+class FlashNeeds:
+    """What a table must hold, and the flash that it must fit, in bytes.
+
+    Attributes:
+        image_bytes: An image of the module's weights.
+        module_bytes: The module in a firmware, with its linked weights.
+        flash_bytes: The board's flash.
+        mapped_bytes: How much flash the core can address as data, if that is limited.
+    """
+
+    image_bytes: int
+    module_bytes: int
+    flash_bytes: int
+    mapped_bytes: int | None = None
+
+    @property
+    def min_slot_bytes(self) -> int:
+        """The smallest slot that holds an image."""
+        return _round_up(self.image_bytes, _SECTOR_BYTES)
+
+    def can_map(self, size: int) -> bool:
+        """Return whether a partition of `size` can be mapped beside the firmware's constants."""
+        needed = size + self.module_bytes + _BASE_CONSTANT_BYTES
+        return self.mapped_bytes is None or needed <= self.mapped_bytes
+
+    def find_obstacle(self, table: PartitionTable) -> str:
+        """Return why the module cannot use `table`, or "" if it can."""
+        if table.end > self.flash_bytes:
+            return (
+                f"it is for {table.flash_megabytes} MB of flash, and the board has "
+                f"{self.flash_bytes >> 20} MB (--flash-size gives another size)"
+            )
+        if table.size < (needed := _JOURNAL_BYTES + 2 * self.min_slot_bytes):
+            return f"its partition tinymlaas has {table.size:,} B, and needs {needed:,} B"
+        if max(table.app_sizes, default=0) < self.module_bytes + MIN_SYSTEM_FLASH_BYTES:
+            return f"no app partition has room for ESP-IDF and the module's {self.module_bytes:,} B"
+        if not self.can_map(table.size):
+            return "the chip cannot map its partition tinymlaas beside the firmware's constants"
+        return ""
+
+
+def plan_partitions(needs: FlashNeeds) -> PartitionTable:
+    """Return the best table that fits the board. Raises ExportTooLarge if there is none."""
+    for apps, slot_bytes, megabytes in _list_layouts(needs):
+        size = _round_up(_JOURNAL_BYTES + 2 * slot_bytes, _PAGE_BYTES)
+        free = (megabytes << 20) - BOOT_BYTES - size - _CORE_DUMP_BYTES
+        app_bytes = free // apps // _PAGE_BYTES * _PAGE_BYTES
+        if app_bytes >= _BASE_APP_BYTES + needs.module_bytes and needs.can_map(size):
+            offset = BOOT_BYTES + apps * app_bytes
+            line = f"tinymlaas, data, undefined, {offset:#x}, {size:#x}, encrypted"
+            facts = {
+                "megabytes": megabytes,
+                "apps": apps,
+                "app_bytes": app_bytes,
+                "line": line,
+                "core_dump": offset + size,
+            }
+            text = render("esp32-agent/partitions.csv", facts).decode()
+            end = offset + size + _CORE_DUMP_BYTES
+            return PartitionTable(text, line, size, (app_bytes,) * apps, end)
+    lack = f"a firmware and two images of {needs.image_bytes:,} bytes do not fit"
+    way_on = "quantise the model or make it smaller"
+    is_mappable = needs.can_map(_round_up(_JOURNAL_BYTES + 2 * needs.min_slot_bytes, _PAGE_BYTES))
+    if not is_mappable or needs.flash_bytes >> 20 >= _MAX_MEGABYTES:
+        raise ExportTooLarge(f"{lack} the flash that the chip can map: {way_on}")
+    raise ExportTooLarge(
+        f"{lack} the board's {needs.flash_bytes >> 20} MB of flash: {way_on}, or give --flash-size "
+        "if the board has more"
+    )
+
+
+def _list_layouts(needs: FlashNeeds) -> Iterator[tuple[int, int, int]]:
+    """Yield the number of app partitions, a slot's bytes and the flash's MB, the best first.
+
+    A table cannot be changed over the air, so slots have room for a model half as large again if
+    they can. Devices in the field have the first of these layouts that fits: keep their order.
+    """
+    most = min(needs.flash_bytes >> 20, _MAX_MEGABYTES)
+    roomy = _round_up(needs.image_bytes * 3 // 2, _SECTOR_BYTES)
+    yield from ((2, roomy, each) for each in FLASH_MEGABYTES if each <= most)
+    yield 2, needs.min_slot_bytes, most
+    yield 1, roomy, most
+    yield 1, needs.min_slot_bytes, most
+
+
+def read_partitions(path: Path) -> PartitionTable | None:
+    """Read a table; None if it lacks the agent's partition. Raises UsageError if malformed."""
+    text = read_input(path, "partition table", _MAX_FILE_BYTES).decode("utf-8-sig", "replace")
+    end = _FIRST_OFFSET
+    app_sizes = []
+    own = None
+    for number, line in enumerate(map(str.strip, text.splitlines()), 1):
+        if not line or line.startswith("#"):
+            continue
+        name, kind, _, offset, size = map(str.strip, f"{line},,,,".split(",")[:5])
+        if kind in ("bootloader", "partition_table") and size == "N/A":
+            continue
+        where = f"{path}, line {number}"
+        length = _parse_number(size, where)
+        is_app = kind in ("app", "0", "0x00")
+        start = _round_up(end, _PAGE_BYTES if is_app else _SECTOR_BYTES)
+        end = max(end, (_parse_number(offset, where) if offset else start) + length)
+        if name == "tinymlaas":
+            own = (line, length)
+        elif is_app:
+            app_sizes.append(length)
+    return PartitionTable(text, own[0], own[1], tuple(app_sizes), end) if own else None
+
+
+def _parse_number(text: str, where: str) -> int:
+    if (found := _NUMBER.fullmatch(text.lower())) is None:
+        raise UsageError(f"{where}: write offset and size as in 'nvs, data, nvs, 0x9000, 20K'")
+    return int(found[1], 0) << {"": 0, "k": 10, "m": 20}[found[2]]
+
+
+def _round_up(number: int, unit: int) -> int:
+    return -(-number // unit) * unit

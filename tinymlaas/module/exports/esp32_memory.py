@@ -1,0 +1,185 @@
+"""Checks that an export, or the agent's component, fits an ESP32 beside ESP-IDF itself.
+
+We cannot link ESP-IDF, so its share is known only roughly. A package is refused if it does not fit
+beside the least that ESP-IDF takes, and gets a note if it does not fit beside a usual firmware.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+
+from tinymlaas.contract.errors import UsageError
+from tinymlaas.contract.module.manifest import ModuleManifest
+from tinymlaas.module.archive import Archive
+from tinymlaas.module.exports.example import count_sample_bytes
+from tinymlaas.module.exports.systems import TFLM, BuildSystem
+from tinymlaas.module.record import read_record
+from tinymlaas.targets.esp32_chips import BOOT_BYTES, FLASH_MEGABYTES, Esp32Board, find_esp32_board
+
+# ESP-IDF's guide "Minimizing Binary Size" shows a small program with 10,608 B of static RAM on the
+# ESP32, 53,743 B on a chip whose code shares that RAM, and 170,638 B of flash. With Wi-Fi and TLS
+# it shows 30,764 B of data, and 83,918 B of code in RAM.
+_MIN_DATA_BYTES = 8 << 10
+_MIN_RAM_CODE_BYTES = 24 << 10
+_WIFI_DATA_BYTES = 32 << 10
+_WIFI_RAM_CODE_BYTES = 82 << 10
+MIN_SYSTEM_FLASH_BYTES = 160 << 10
+_USUAL_SYSTEM_FLASH_BYTES = 320 << 10  # assumed, for a sketch without a network
+BLUETOOTH_BYTES = 0xDB5C
+"""``CONFIG_BTDM_RESERVE_DRAM``, which Arduino's core always takes of the first ESP32's RAM."""
+_DEFAULT_APP_BYTES = 1 << 20  # ESP-IDF's partitions_singleapp.csv
+_TFLM_TENSOR_BYTES = 64  # a TfLiteTensor, and the padding of its copy
+_TFLM_INTERPRETER_BYTES = 256
+_WITH_PSRAM = ("esp32", "esp32s3")  # those that take +psram
+
+
+class ExportTooLarge(UsageError):
+    """The board has too little memory for the module as this package lays it out."""
+
+
+@dataclass(frozen=True)
+class RamUse:
+    """What a package with a module takes of an ESP32's RAM.
+
+    Attributes:
+        board: Where it runs.
+        arena_bytes: The module's arena, with the package's copies of inputs and outputs.
+        static_bytes: All other variables. They are in the chip even if the arena is in PSRAM.
+    """
+
+    board: Esp32Board
+    arena_bytes: int
+    static_bytes: int
+
+    def count_free_bytes(self, *, wifi: bool = False, arduino: bool = False) -> int:
+        """Return the static RAM that is left in the chip; negative if there is too little."""
+        board = self.board
+        system = _WIFI_DATA_BYTES if wifi else _MIN_DATA_BYTES
+        if board.idf_target != "esp32":
+            system += _WIFI_RAM_CODE_BYTES if wifi else _MIN_RAM_CODE_BYTES
+        elif arduino:
+            system += BLUETOOTH_BYTES
+        return min(board.ram_bytes - system, board.allowed_ram_bytes) - self._internal_bytes
+
+    @property
+    def fits_psram(self) -> bool:
+        """Whether the heap can give the arena, if that is in PSRAM.
+
+        ESP-IDF's allocator (TLSF) rounds a request up, and a free block down, to a size class.
+        """
+        return not self.board.psram_bytes or self.arena_bytes <= self.board.psram_bytes * 31 // 32
+
+    @property
+    def _internal_bytes(self) -> int:
+        return self.static_bytes + (0 if self.board.psram_bytes else self.arena_bytes)
+
+    def require_room(self, what: str, manifest: ModuleManifest, *, arduino: bool = False) -> None:
+        """Raise ExportTooLarge if no firmware can have this package, which messages call `what`."""
+        if not self.fits_psram:
+            raise ExportTooLarge(
+                f"{what} needs an arena of {self.arena_bytes:,} B, which a heap in "
+                f"{self.board.psram_bytes:,} B of PSRAM cannot give: compile with --objective ram, "
+                "or make the model smaller"
+            )
+        if (free := self.count_free_bytes(arduino=arduino)) < 0:
+            raise ExportTooLarge(
+                f"{what} needs {self._internal_bytes:,} B of static RAM, but "
+                f"{'Arduino' if arduino else 'ESP-IDF'} leaves it at most "
+                f"{self._internal_bytes + free:,} B: {self._advise(manifest, arduino=arduino)}"
+            )
+
+    def describe_shortage(self, what: str, manifest: ModuleManifest, *, arduino: bool) -> str:
+        """Return a note if the package leaves too little for a usual firmware, and else ""."""
+        if self.count_free_bytes(wifi=True, arduino=arduino) >= 0:
+            return ""
+        firmware = "a firmware" if self.count_free_bytes(wifi=True) < 0 else "an Arduino sketch"
+        return (
+            f"{what} takes {self._internal_bytes:,} B of static RAM, so {firmware} may not link, "
+            f"above all with Wi-Fi. If so, {self._advise(manifest, arduino=arduino)}"
+        )
+
+    def _advise(self, manifest: ModuleManifest, *, arduino: bool) -> str:
+        if self.board.psram_bytes:
+            return "compile with a smaller --option fast-ram"
+        kibibytes = (manifest.arena.size + self.count_free_bytes(wifi=True, arduino=arduino)) >> 10
+        ways = [f"compile with --max-ram {kibibytes}k"] if kibibytes > 0 else []
+        if self.board.idf_target in _WITH_PSRAM:
+            ways.append("compile for a board with PSRAM, as in --board NAME+psram=4M")
+        return ", or ".join([*ways, "make the model smaller"])
+
+
+@dataclass(frozen=True)
+class AppPartition:
+    """The one app partition of an example that is too large for ESP-IDF's default table."""
+
+    flash_megabytes: int
+    size: int
+
+
+def find_board(archive: Archive) -> Esp32Board | None:
+    """Describe a module's board; None unless its chip is one of Espressif's."""
+    return find_esp32_board(archive.manifest.target, read_record(archive).board)
+
+
+def require_room(
+    board: Esp32Board, manifest: ModuleManifest, system: BuildSystem, *, copies_inputs: bool
+) -> None:
+    """Raise ExportTooLarge if the export for `system` cannot be built into any firmware."""
+    what = f"the export for {system.name}"
+    room = min(board.flash_bytes - BOOT_BYTES, board.mapped_bytes or board.flash_bytes)
+    if system.uses_esp_idf:
+        room -= MIN_SYSTEM_FLASH_BYTES
+        use = _count_ram(board, manifest, system, copies_inputs=copies_inputs)
+        use.require_room(what, manifest, arduino=system.name == "arduino")
+    if (needed := _count_flash_bytes(manifest, system)) > room:
+        samples = " with its golden samples" if system is not TFLM else ""
+        raise ExportTooLarge(
+            f"{what} needs {needed:,} B of flash{samples}, but the board has at most {room:,} B "
+            "for it: quantise the model or make it smaller, or take a board with more flash"
+        )
+
+
+def describe_export(board: Esp32Board, manifest: ModuleManifest, system: BuildSystem) -> str:
+    """Return what the user must know of an export's memory, or "" if nothing."""
+    if not system.uses_esp_idf:
+        return ""
+    what = f"the export for {system.name}"
+    use = _count_ram(board, manifest, system, copies_inputs=system is TFLM)
+    notes = [use.describe_shortage(what, manifest, arduino=system.name != "esp-idf")]
+    if notes[0] and system is TFLM:
+        notes.append("that counts copies of the inputs, and README.md says if they can be saved")
+    if board.psram_bytes and system is TFLM:
+        notes.append("allocate the tensor arena in PSRAM at run time, as README.md shows")
+    if plan_app_partition(board, manifest, system):
+        notes.append("the model may not fit the default app partition, so README.md has a table")
+    return "; ".join(filter(None, notes))
+
+
+def plan_app_partition(
+    board: Esp32Board | None, manifest: ModuleManifest, system: BuildSystem
+) -> AppPartition | None:
+    """Return the partition that an export's example needs, or None if the default will do."""
+    needed = _count_flash_bytes(manifest, system) + _USUAL_SYSTEM_FLASH_BYTES
+    if board is None or not system.uses_esp_idf or needed <= _DEFAULT_APP_BYTES:
+        return None
+    most = board.flash_bytes >> 20
+    enough = (each for each in FLASH_MEGABYTES if each << 20 >= BOOT_BYTES + needed)
+    megabytes = min(next(enough, most), most)
+    return AppPartition(megabytes, (megabytes << 20) - BOOT_BYTES)
+
+
+def _count_flash_bytes(manifest: ModuleManifest, system: BuildSystem) -> int:
+    samples = 0 if system is TFLM else count_sample_bytes(manifest)  # it has no example
+    return manifest.footprint.flash_bytes + samples
+
+
+def _count_ram(
+    board: Esp32Board, manifest: ModuleManifest, system: BuildSystem, *, copies_inputs: bool
+) -> RamUse:
+    arena = manifest.arena.size + manifest.arena.alignment
+    if system is TFLM:
+        tensors = len(manifest.inputs) + len(manifest.outputs)
+        arena += _TFLM_INTERPRETER_BYTES + tensors * _TFLM_TENSOR_BYTES
+    if copies_inputs:
+        arena += sum(tensor.spec.nbytes for tensor in manifest.inputs)
+    return RamUse(board, arena, manifest.footprint.static_bytes)

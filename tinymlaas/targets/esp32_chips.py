@@ -1,0 +1,97 @@
+"""Finds out which of Espressif's chips a module is for, and how much memory its board has."""
+
+from __future__ import annotations
+
+import contextlib
+from dataclasses import dataclass
+
+from tinymlaas.contract.compiler_names import EXTERNAL_RAM
+from tinymlaas.contract.device import CapabilityClass, DeviceProfile, MemoryKind
+from tinymlaas.contract.errors import UsageError
+from tinymlaas.contract.quantities import parse_size
+from tinymlaas.targets import board_table, families
+from tinymlaas.targets.cores import record_of
+
+BOOT_BYTES = 0x10000
+"""The flash before the first app: boot loader, partition table and NVS."""
+FLASH_MEGABYTES = (2, 4, 8, 16, 32, 64, 128)
+"""The sizes that ESP-IDF's ``CONFIG_ESPTOOLPY_FLASHSIZE`` offers, from its default on."""
+
+
+@dataclass(frozen=True)
+class Esp32Board:
+    """The memory of a board with one of Espressif's chips, in bytes.
+
+    Attributes:
+        idf_target: ESP-IDF's name for the chip, such as ``esp32c3``.
+        flash_bytes: The whole flash chip.
+        mapped_bytes: How much flash the core can address as data, if that is limited.
+        ram_bytes: The chip's segment for static data, which ESP-IDF uses too.
+        allowed_ram_bytes: What the profile allows of that, which ``--ram-size`` may have lowered.
+        psram_bytes: The PSRAM for the module's arena, or 0 if that is in the chip.
+    """
+
+    idf_target: str
+    flash_bytes: int
+    mapped_bytes: int | None
+    ram_bytes: int
+    allowed_ram_bytes: int
+    psram_bytes: int
+
+
+def parse_flash_size(text: str) -> int:
+    """Return the bytes of a whole flash chip, such as ``8M``. Raises UsageError for others."""
+    with contextlib.suppress(ValueError):
+        if (size := parse_size(text)) in (each << 20 for each in FLASH_MEGABYTES):
+            return size
+    raise UsageError(f"--flash-size {text[:40]!r}: give the whole flash, such as 4M, 8M or 16M")
+
+
+def find_esp32_board(target: CapabilityClass, profile: DeviceProfile | None) -> Esp32Board | None:
+    """Describe the board of `target`; None unless its chip is one of Espressif's.
+
+    A module does not always record its board's `profile`. Its addresses then tell the chip.
+    """
+    flash = next((each for each in target.memory if each.kind is MemoryKind.FLASH), None)
+    rams = {each.name: each for each in target.memory if each.kind is MemoryKind.RAM}
+    psram = rams.pop(EXTERNAL_RAM, None)
+    if flash is None or not rams or not record_of(target.core).idf_target:
+        return None
+    ram = max(rams.values(), key=lambda each: each.length)
+    part = families.find_supported(profile.mcu) if profile and profile.is_esp32 else None
+    part = part or _find_part_by_addresses(target, flash.origin, ram.origin)
+    if part is None:
+        return None
+    return Esp32Board(
+        idf_target=f"esp{part.line}",
+        flash_bytes=_find_flash_bytes(part, flash.length, profile),
+        mapped_bytes=part.family.mapped_flash and part.family.mapped_flash << 10,
+        ram_bytes=max(int(part.row.ram[0] * 1024), ram.length),
+        allowed_ram_bytes=ram.length,
+        psram_bytes=psram.length if psram else 0,
+    )
+
+
+def _find_part_by_addresses(target: CapabilityClass, flash: int, ram: int) -> families.Part | None:
+    sizes = {each.length / 1024 for each in target.memory}
+    rows = [
+        row
+        for family in families.load_family_table().family
+        if (family.numbering, family.core) == ("esp32", target.core)
+        and (family.flash_origin, family.ram["ram"]) == (flash, ram)
+        for row in family.parts
+    ]
+    # The C5, C6, C61 and H2 share their addresses. The C6 is the usual one, and has the most RAM.
+    row = max(rows, key=lambda each: (each.ram[0] in sizes, each.ram), default=None)
+    return families.find(f"esp{row.lines}") if row else None
+
+
+def _find_flash_bytes(part: families.Part, length: int, profile: DeviceProfile | None) -> int:
+    """Return the size of the flash chip, of which a module may use `length` bytes."""
+    whole = 1 << (length - 1).bit_length()
+    if length < max(whole, FLASH_MEGABYTES[0] << 20) - BOOT_BYTES:  # a partition, or what is free
+        return max(whole, part.flash_kib << 10)
+    listed = board_table.find_boards(profile.name) if profile else []
+    stated = min(filter(None, (each.stated.flash for each in listed)), default=part.flash_kib << 10)
+    # A profile leaves out the flash that the core cannot address.
+    return max(whole, stated) if part.family.usable_flash_bytes(stated) == length else whole
