@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import ctypes
 import itertools
+import re
 import subprocess
 import xml.etree.ElementTree as ET
 from pathlib import Path
@@ -96,6 +97,16 @@ def test_each_part_of_the_agent_includes_what_it_uses(folder: Path) -> None:
     parts = [each for each in folder.glob("*.h") if each.name != "scales.h"]  # the end of agent.h
     command = ["gcc", "-std=c11", "-Werror", "-fsyntax-only", "-xc", *parts]
     subprocess.run(command, check=True)
+
+
+def test_parts_of_the_slots_include_only_the_layers_below_them(folder: Path) -> None:
+    """The test above then fails for a call upwards, since nothing declares that function."""
+    layers = re.findall(r"(?m)^ \* {5}((?:\w+\.h )+)", (folder / "slots.c").read_text())
+    below = {"agent.h"}
+    for layer in [*reversed(layers), "slots.h", "slots.c"]:
+        for name in layer.split():
+            assert {*re.findall('#include "(.*)"', (folder / name).read_text())} <= below, name
+        below.update(layer.split())
 
 
 def test_exported_port_names_its_board(folder: Path) -> None:

@@ -270,7 +270,7 @@ struct tinymlaas_agent {
     uint8_t receiving, source; /* the slot that a package goes to, and how it comes */
     uint8_t active;            /* a slot, or none */
     uint8_t trial, tries;      /* the self-test of the receiving slot is due */
-    uint8_t flags, fault;      /* see slots.h */
+    uint8_t flags, fault;      /* see slots_types.h */
     volatile uint8_t verdict, decision;
 #ifdef TINYMLAAS_WEIGHTS_ONLY
     volatile uint8_t holders[3]; /* the last: of the linked weights */

@@ -6,7 +6,7 @@
 #include <stddef.h>
 #include <string.h>
 
-#include "slots.h"
+#include "slots_types.h"
 
 _Static_assert(sizeof(struct tinymlaas_counters) == 84, "no compiler pads the counters");
 

@@ -1,7 +1,20 @@
 /* Starts the slots, does what is due at a tick, and reports their state.
  *
  * The other jobs are in headers that only this file includes. A firmware's list of sources so stays the same from
- * version to version, and an IDE may build every C file of the folder. */
+ * version to version, and an IDE may build every C file of the folder.
+ *
+ * They form layers. Each header includes and calls only those of the lines below its own:
+ *
+ *     slots_keys.h                                        takes key lists
+ *     slots_trial.h slots_download.h slots_inference.h    an image's way from its first byte to its answers
+ *     slots_state.h comparing.h                           which module is active, and how it differs from the former
+ *     slots_verify.h                                      whether an image may run
+ *     trust.h                                             which keys count
+ *     journal.h                                           records in flash
+ *     slots_sleep.h                                       the agent's copy in retained RAM
+ *     counters.h slots_run.h slots_lock.h                 counts, calls of a module, and the lock
+ *     slots_types.h                                       constants and accessors
+ */
 #include "slots.h"
 
 #include "slots_download.h"

@@ -6,7 +6,7 @@
 
 #include <string.h>
 
-#include "slots.h"
+#include "slots_types.h"
 
 static inline int32_t setup_module(const struct tinymlaas_agent *agent, const struct tinymlaas_image *image,
                                    uint8_t *arena)

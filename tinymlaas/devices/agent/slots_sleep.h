@@ -9,8 +9,8 @@
 #include <string.h>
 
 #include "counters.h"
-#include "slots.h"
 #include "slots_lock.h"
+#include "slots_types.h"
 
 /* Leaves out spaces. `text` may be null. */
 static uint32_t digest_text(uint32_t digest, const char *text)

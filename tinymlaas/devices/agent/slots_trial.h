@@ -39,6 +39,14 @@ bool slots_install(struct tinymlaas_agent *agent, bool changing)
     return save(agent) || blame(agent, TINYMLAAS_FLASH_ERROR, image->version);
 }
 
+bool slots_stop(struct tinymlaas_agent *agent)
+{
+    use(agent, SLOT_NONE, false);
+    agent->former = agent->fault = 0;
+    agent->wanted = slots_code(agent->port) != 0 ? TINYMLAAS_LINKED : 0;
+    return save(agent) || blame(agent, TINYMLAAS_FLASH_ERROR, 0);
+}
+
 bool slots_try(struct tinymlaas_agent *agent, uint8_t slot)
 {
     if (slots_is_linked(agent, slot)) {
@@ -56,14 +64,6 @@ bool slots_try(struct tinymlaas_agent *agent, uint8_t slot)
     }
     agent->verdict = UNTESTED;
     return true;
-}
-
-bool slots_stop(struct tinymlaas_agent *agent)
-{
-    use(agent, SLOT_NONE, false);
-    agent->former = agent->fault = 0;
-    agent->wanted = slots_code(agent->port) != 0 ? TINYMLAAS_LINKED : 0;
-    return save(agent) || blame(agent, TINYMLAAS_FLASH_ERROR, 0);
 }
 
 /* Makes the module that has passed its test the active one: in the journal first, or a reset would undo it. */

@@ -3,8 +3,8 @@
 #ifndef TINYMLAAS_SLOTS_VERIFY_H
 #define TINYMLAAS_SLOTS_VERIFY_H
 
-#include "slots.h"
 #include "slots_run.h"
+#include "slots_types.h"
 #include "trust.h"
 
 enum { HEADER_BYTES = 240 };
