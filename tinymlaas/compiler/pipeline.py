@@ -126,19 +126,32 @@ def to_program(
     program = drop_unread(program) if placed else optimise(program, switches).with_outputs_copied()
     # A sliding window is planned on the whole layers, and computes only new columns anyway.
     may_slide = summary is None or bool(summary.stream and summary.stream.window)
-    if switches.is_on("pad-fusion") and not (placed or may_slide or switches.stepwise):
+    stays_whole = placed or may_slide or switches.stepwise or switches.whole_tensors
+    if switches.is_on("pad-fusion") and not stays_whole:
         program = crop_convolutions(program)
     program = keep_summation_order(program)
-    return add_stream_and_features(program, summary, placed=placed, updatable=switches.updatable)
+    return add_stream_and_features(
+        program,
+        summary,
+        placed=placed,
+        updatable=switches.updatable,
+        split=not switches.whole_tensors,
+    )
 
 
 def add_stream_and_features(
-    program: Program, summary: ModelSummary | None, *, placed: bool = False, updatable: bool = False
+    program: Program,
+    summary: ModelSummary | None,
+    *,
+    placed: bool = False,
+    updatable: bool = False,
+    split: bool = True,
 ) -> Program:
     """Add the streaming, state and feature extraction of `summary` to a network's program.
 
     This is the last stage of `to_program`. Call it directly only for a program that another
     compiler has made or completed. It also marks the layers with int8 weights.
+    With `split`, a state may be split into its parts.
     """
     if summary is None:
         return program
@@ -149,5 +162,5 @@ def add_stream_and_features(
 
         program = make_streaming(program, summary.stream, placed=placed, updatable=updatable)
     if not placed:
-        program = update_state_in_place(split_states(program))
+        program = update_state_in_place(split_states(program) if split else program)
     return prepend_feature_extraction(program, summary.front_end)

@@ -58,6 +58,7 @@ class Switches:
     has no kernel is computed by simpler ones. `flash_cache` is the bytes of a serial flash's
     cache; None if the flash is fast. The C of an `updatable` module depends only on the model's
     architecture, and on the `capacity`: the bytes for each tree ensemble or SVM.
+    With `whole_tensors` no state is split and no convolution cropped, as in earlier releases.
     """
 
     objective: Literal["latency", "flash"] = "latency"
@@ -80,6 +81,7 @@ class Switches:
     flash_cache: int | None = None
     updatable: bool = False
     capacity: int | None = None
+    whole_tensors: bool = False
 
     @property
     def overlap(self) -> bool:

@@ -243,3 +243,6 @@ def traits(name: str) -> Traits:
 
 WEIGHTED = {name: each.weights for name, each in OPERATORS.items() if each.weights}
 """The operand layout of each operator that has weights."""
+
+MIN_NONZERO_WEIGHTS = 0.3
+"""A float TRANSPOSE_CONV is too slow if a smaller share of its weights is not zero."""

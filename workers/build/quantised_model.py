@@ -286,7 +286,8 @@ def _quantise_activations(
     graph, ranges = prepare_and_calibrate(model, samples, request.activations, floats=True)
     if request.activations is Activations.INT8:
         graph, ranges = improve_for_int8(graph, ranges, samples) or (graph, ranges)
-    if (playback := judges.calibration.playback) is not None:
+    # Equal scales save a step, which the code of an earlier updatable module may have.
+    if (playback := judges.calibration.playback) is not None and not request.updatable:
         ranges = share_state_ranges(graph, ranges, playback.stream.state)
     tested = quantise_and_repair(
         model, graph, ranges, request.activations, judges, request.precisions
@@ -391,7 +392,10 @@ def _data_evaluator(
     file = request.data if isinstance(request.data, Excerpt) else request.data.whole()
     if module is not None:
         name = request.data_name
-        playback = read_playback(file, name, module, model.boundary.classes, request.sensor)
+        try:
+            playback = read_playback(file, name, module, model.boundary.classes, request.sensor)
+        except UsageError:  # a built module reads longer recordings, or else says what is wrong
+            return None, ()
         check_same_order(playback.judged.columns, columns, name, request.calibration_name)
         evaluator = Evaluator.from_playback(model, playback, request.criteria)
         return evaluator, _note_shortened(playback, evaluator, name)

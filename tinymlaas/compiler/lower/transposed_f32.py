@@ -20,10 +20,8 @@ from tinymlaas.compiler.lower.convolution_and_dense import read_transposed_conv
 from tinymlaas.compiler.lower.tensor_checks import CannotLower, require_type
 from tinymlaas.contract.tensors import DType
 from tinymlaas.graph import Tensor
+from tinymlaas.graph.operators import MIN_NONZERO_WEIGHTS
 from tinymlaas.models.arrays import Array
-
-# Groups and dilations arrive as blocks of zero weights. With fewer others, TVM's code is faster.
-_MIN_NONZERO = 0.3
 
 
 @dataclass(frozen=True)
@@ -72,7 +70,7 @@ def transpose_conv(context: Context) -> None:
     require_type(context.input(1), DType.FLOAT32)
     if min(padding[:2]) < 0:
         raise CannotLower("negative padding is not supported in a float32 transposed convolution")
-    if weights.any(axis=(1, 2)).mean() * weights.any(axis=(0, 3)).mean() < _MIN_NONZERO:
+    if weights.any(axis=(1, 2)).mean() * weights.any(axis=(0, 3)).mean() < MIN_NONZERO_WEIGHTS:
         raise CannotLower(
             "most taps or pairs of channels have only zero weights, as with groups or dilations; "
             "that is not supported in a float32 transposed convolution"

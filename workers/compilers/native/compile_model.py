@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from contextvars import ContextVar
+from dataclasses import replace
 
 from tinymlaas.compiler.built_module import BuiltModule
 from tinymlaas.compiler.estimate import sizes
@@ -79,7 +80,14 @@ def encode_model(
         InvalidModel: the file is damaged.
         UnsupportedModel: the model does not suit the code; the reason names the first such layer.
     """
-    return encode_constants(layout, _make_program(data, fmt, parse(layout.options), summary))
+    switches = parse(layout.options)
+    try:
+        return encode_constants(layout, _make_program(data, fmt, switches, summary))
+    except UnsupportedModel:
+        with suppress(UnsupportedModel):  # the module may be of an earlier release
+            earlier = replace(switches, whole_tensors=True)
+            return encode_constants(layout, _make_program(data, fmt, earlier, summary))
+        raise
 
 
 def _make_program(
@@ -94,7 +102,9 @@ def _make_program(
             return to_program(to_decomposed_graph(data, switches), switches, summary)
         # The model still compiles if nothing reads the results of the operators that we lack.
         if needed := lower_if_fully_native(data, fmt, switches):
-            return add_stream_and_features(needed, summary, updatable=switches.updatable)
+            return add_stream_and_features(
+                needed, summary, updatable=switches.updatable, split=not switches.whole_tensors
+            )
         raise
 
 

@@ -7,9 +7,16 @@ from pathlib import Path
 import numpy as np
 import pytest
 
+from tests.support.updatable import stored_layout
 from tests.unit.compiler.onnx_networks import Net
-from tests.unit.compiler.stream.running import Module
+from tests.unit.compiler.stream.running import M4, Module
+from tinymlaas.compiler import pipeline
+from tinymlaas.compiler.switches import Switches
+from tinymlaas.contract.front_ends.stream import StreamRequest
 from tinymlaas.models.onnx.ort import ort
+from tinymlaas.models.summary import inspect
+from tinymlaas.workers.build.stream_inspection import add_stream_summary
+from tinymlaas.workers.compilers.native.compile_model import encode_model
 
 LAYERS = 8
 CHANNELS = 8
@@ -98,3 +105,16 @@ def test_caches_in_one_tensor_lie_in_ram_once(build, tmp_path: Path) -> None:
 @pytest.mark.parametrize("build", [exchanged_between_layers, overlapping, passed_on_unchanged])
 def test_caches_that_depend_on_each_other_keep_their_results(build, tmp_path: Path) -> None:
     checked(build, tmp_path)
+
+
+@pytest.mark.parametrize("earlier_release", [False, True])
+def test_an_updatable_module_takes_new_weights(earlier_release: bool) -> None:
+    n = Net(1, CHANNELS, 1)
+    found = add_stream_summary(inspect(n.model(*stacked(n)), "m"), StreamRequest(state={}))
+    switches = Switches(updatable=True, whole_tensors=earlier_release)
+    graph = pipeline.to_graph(found.model, found.format, switches)
+    program = pipeline.to_program(graph, switches, found.summary)
+    states = sum(value.persistent for value in program.values.values())
+    assert states == (1 if earlier_release else LAYERS)
+    layout = stored_layout(pipeline.to_c(program, "net", M4, switches))
+    assert len(encode_model(layout, found.model, found.format, found.summary)) == layout.size

@@ -17,6 +17,7 @@ from tinymlaas.graph.from_onnx.decompositions.graph_pieces import (
     reshape,
     set_output,
 )
+from tinymlaas.graph.operators import MIN_NONZERO_WEIGHTS
 from tinymlaas.models.arrays import Array
 from tinymlaas.models.onnx.graph_walk import Rewriter
 from tinymlaas.models.onnx.node_fields import Node, attributes, count_used_outputs, input_at
@@ -113,11 +114,17 @@ def convolution(node: Node, walk: Rewriter) -> None:
 
 
 def is_sparse_without_stride(node: Node, walk: Rewriter) -> bool:
-    """Return whether a ConvTranspose has groups or dilations, and a Conv would waste no work."""
+    """Return whether a ConvTranspose would mostly multiply zeros, and a Conv would not.
+
+    TFLite's transposed convolution has no groups or dilations, so zero weights stand for them.
+    """
     given = attributes(node)
-    is_sparse = max(given.get("group", 1), *given.get("dilations", [1])) > 1
-    is_known = walk.constant(node.input[1]) is not None and not has_computed_bias(node, walk)
-    return is_sparse and is_known and max(given.get("strides", [1])) == 1
+    weights = walk.constant(node.input[1])
+    if weights is None or has_computed_bias(node, walk) or max(given.get("strides", [1])) > 1:
+        return False
+    kernel = np.array(weights.shape[2:])
+    spans = (kernel - 1) * given.get("dilations", 1) + 1
+    return bool(kernel.prod() < MIN_NONZERO_WEIGHTS * given.get("group", 1) * spans.prod())
 
 
 def transposed_convolution(node: Node, walk: Rewriter) -> None:
