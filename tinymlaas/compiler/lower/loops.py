@@ -10,14 +10,17 @@ from tinymlaas.compiler.layers.steps import Program
 from tinymlaas.compiler.lower.context import Context
 from tinymlaas.compiler.lower.tensor_checks import CannotLower
 from tinymlaas.contract.errors import UnsupportedModel
-from tinymlaas.graph import Graph
+from tinymlaas.graph import Graph, Tensor
 from tinymlaas.graph.while_loops import Unconvertible, while_to_loop
 
 
 def loop(context: Context, lower: Callable[[Graph], Program]) -> None:
-    """Lower WHILE. `lower` makes the program of its body."""
+    """Lower WHILE or LOOP. `lower` makes the program of its body."""
+    operator = context.operator
+    copies: dict[Tensor, Tensor] = {}
     try:
-        operator, copies = while_to_loop(context.operator)
+        if operator.name == "WHILE":
+            operator, copies = while_to_loop(operator)
         program = lower(operator.subgraphs[0])
     except Unconvertible as error:
         raise CannotLower(str(error)) from None

@@ -97,7 +97,7 @@ def _lower_operator(context: Context, more: Mapping[str, Lowering]) -> str | Non
         lowering = _add_prebuilt_layer
     try:
         lowering = _lowerings_for_dtype(context).get(name, lowering)
-        if name == "WHILE":
+        if name in ("LOOP", "WHILE"):
             lowering = partial(loops.loop, lower=lower)
         if lowering is None:
             return "not supported"

@@ -7,21 +7,24 @@ then report all such nodes at once, or hand them to another compiler.
 from __future__ import annotations
 
 from collections.abc import Collection, Mapping
+from dataclasses import replace
 
 from tinymlaas.contract.errors import UnsupportedModel
 from tinymlaas.graph import Graph, Origin, TensorSource, indices
+from tinymlaas.graph.from_onnx.decompositions.counted_loops import ROLLED_BODY, serialise_body
 from tinymlaas.graph.from_onnx.decompositions.table import (
     FOR_KERNELS,
     FOR_TFLITE,
     for_missing_kernels,
 )
-from tinymlaas.graph.from_onnx.table import NOT_IN_TFLITE, NOT_QUANTISED, READERS
+from tinymlaas.graph.from_onnx.table import NOT_IN_TFLITE, NOT_QUANTISED, READERS, Row
 from tinymlaas.graph.from_onnx.values import Refusal, StoredValue, Values, identity_order
+from tinymlaas.graph.loops import LOOP, make_loop
 from tinymlaas.graph.operators import traits
 from tinymlaas.models.library_output import first_line
 from tinymlaas.models.onnx.graph_walk import Rewriter, outer_refs
 from tinymlaas.models.onnx.node_evaluation import NOT_FOLDED, evaluate
-from tinymlaas.models.onnx.node_fields import Node, operator_name
+from tinymlaas.models.onnx.node_fields import Node, attributes, operator_name
 
 _OLDEST_OPSET = 13  # model inspection upgrades older models before they get here
 _RECURRENT = ("GRU", "LSTM")
@@ -212,6 +215,8 @@ def _translate_node(values: Values, node: Node, reason: str | None) -> None:
     if not written or any(name not in values.held for name in names):
         return  # the node was absorbed into constant weights or into an earlier operator
     row = READERS.get(operator_name(node))
+    if node.op_type == "Loop" and ROLLED_BODY in attributes(node):
+        row = Row(LOOP, _read_rolled_loop)
     if reason is None and row is not None:
         try:
             row.read(values, node)
@@ -225,6 +230,19 @@ def _translate_node(values: Values, node: Node, reason: str | None) -> None:
     inputs, outputs = list(map(values.as_declared, read)), list(map(values.declare_tensor, written))
     why = reason or "not supported"
     values.append_operator("FOREIGN", inputs, outputs, reason=why, reads=read, writes=written)
+
+
+def _read_rolled_loop(values: Values, node: Node) -> None:
+    """Read a Loop that `roll_loop` has made."""
+    given = attributes(node)
+    model = OnnxModel(serialise_body(given[ROLLED_BODY], values.walk), refused=())
+    body = model.read(integers=values.integers, updatable=values.updatable)
+    for x in body.tensors():
+        x.source = None  # it would refer to a node of the main graph
+    inputs = list(map(values.as_declared, node.input))
+    outputs = list(map(values.declare_tensor, node.output))
+    loop = make_loop(body, inputs, outputs, given["turns"], (given["states"], given["rows"]))
+    values.graph.append(replace(loop, origin=values.graph.origin))
 
 
 def _copy_if_aliased(values: Values, name: str) -> None:

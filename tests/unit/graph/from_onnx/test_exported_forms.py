@@ -12,6 +12,7 @@ from onnx import TensorProto, helper
 from tests.unit.compiler.onnx_networks import Net
 from tests.unit.compiler.stream.running import Module
 from tests.unit.graph.from_onnx.test_decompositions import checked
+from tinymlaas.compiler.layers.loop import LoopLayer
 from tinymlaas.contract.codes import Code
 from tinymlaas.contract.errors import UnsupportedModel
 from tinymlaas.models.summary import inspect
@@ -72,8 +73,9 @@ def test_functions_are_inlined_before_compilers_are_chosen(tmp_path: Path) -> No
     checked(file, tmp_path)
 
 
-def test_a_loop_with_a_fixed_count_needs_no_declared_shapes(tmp_path: Path) -> None:
-    types = {"i": TensorProto.INT64, "go": TensorProto.BOOL, "on": TensorProto.BOOL}
+@pytest.mark.parametrize(("row", "stays_loop"), [("t", True), ("back", False)])
+def test_a_loop_that_a_counter_ends(row: str, stays_loop: bool, tmp_path: Path) -> None:
+    types = dict.fromkeys("itu", TensorProto.INT64) | dict.fromkeys(("go", "on"), TensorProto.BOOL)
 
     def declare(*names: str) -> list:
         return [
@@ -81,10 +83,22 @@ def test_a_loop_with_a_fixed_count_needs_no_declared_shapes(tmp_path: Path) -> N
             for x in names
         ]
 
-    nodes = [helper.make_node("Identity", ["go"], ["on"]), helper.make_node("Tanh", ["h"], ["g"])]
-    body = helper.make_graph(nodes, "body", declare("i", "go", "h"), declare("on", "g"))
-    n = Net(1, 5)
-    checked(without_shapes(n, n("Loop", 3, True, "x", body=body)), tmp_path)
+    n = Net(9, 5)
+    n.constants |= {"one": np.array(1), "nine": np.array(9)}
+    nodes = [
+        helper.make_node("Add", ["t", "one"], ["u"]),
+        helper.make_node("Less", ["u", "nine"], ["on"]),
+        helper.make_node("Sub", ["nine", "u"], ["back"]),
+        helper.make_node("Gather", ["x", row], ["step"]),
+        helper.make_node("Sum", ["step", "h", n("Gather", "x", 2)], ["sum"]),
+        helper.make_node("Tanh", ["sum"], ["g"]),
+        helper.make_node("Identity", ["g"], ["kept"]),
+    ]
+    inputs = declare("i", "go", "t", "h")
+    body = helper.make_graph(nodes, "body", inputs, declare("on", "u", "g", "kept"))
+    _, last, every = n("Loop", 1000, True, 0, np.zeros(5), results=3, body=body)
+    steps = checked(without_shapes(n, last, every), tmp_path).module.program.steps
+    assert any(isinstance(step.layer, LoopLayer) for step in steps) == stays_loop
 
 
 def test_quantisers_of_qonnx(tmp_path: Path) -> None:

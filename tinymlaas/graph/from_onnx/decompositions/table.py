@@ -6,6 +6,7 @@ TVM's selection is in `workers.compilers.tvm.onnx_rewrites`.
 from __future__ import annotations
 
 from collections.abc import Callable, Collection
+from contextlib import suppress
 
 import numpy as np
 
@@ -13,6 +14,7 @@ from tinymlaas.contract.errors import UnsupportedModel
 from tinymlaas.graph.expand_windows import match_resize
 from tinymlaas.graph.from_onnx.decompositions import (
     control_flow,
+    counted_loops,
     elementwise,
     fourier,
     indexing,
@@ -210,7 +212,13 @@ def for_missing_kernels(
             del walk.nodes[count:]
             walk.keep_node(node)
 
+    def roll(node: Node, walk: Rewriter) -> None:
+        if (walk.index, "Loop") not in refused:
+            with suppress(UnsupportedModel):  # unrolling says what is wrong
+                counted_loops.roll_loop(node, walk, for_missing_kernels(readable, (), {}))
+
+    preferred = FOR_KERNELS | {"Loop": roll}
     return FOR_KERNELS | {
-        name: _first_of(FOR_KERNELS[name], decompose) if name in FOR_KERNELS else decompose
+        name: _first_of(preferred[name], decompose) if name in preferred else decompose
         for name in DECOMPOSITIONS
     }

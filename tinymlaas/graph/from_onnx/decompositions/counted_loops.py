@@ -1,0 +1,144 @@
+"""Keeps an ONNX Loop over the rows of a sequence as a loop, since unrolling multiplies its code.
+
+tf2onnx writes most recurrent layers so: integer counters end the loop, and select a row in each
+turn. They are evaluated here, and the rest of the body becomes a model of its own.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from typing import Any
+
+import numpy as np
+
+from tinymlaas.models.arrays import Array
+from tinymlaas.models.onnx.graph import names_read_by, remove_unused_nodes
+from tinymlaas.models.onnx.graph_walk import Rewrite, Rewriter
+from tinymlaas.models.onnx.node_evaluation import NOT_FOLDED, evaluate
+from tinymlaas.models.onnx.node_fields import Node, attributes, input_at
+
+ROLLED_BODY = "rolled_body"
+"""The attribute with the body's graph. Such a Loop has the operands and options of a LOOP."""
+_MIN_TURNS = 8
+_MAX_TURNS = 1 << 15
+
+_Known = dict[str, Array]
+
+
+def roll_loop(node: Node, walk: Rewriter, rewrites: Mapping[str, Rewrite]) -> None:
+    """Replace a Loop by one with a `ROLLED_BODY`, if its counters only select rows in order."""
+    from onnx import helper, numpy_helper
+
+    body = attributes(node)["body"]
+    carried = [each.name for each in body.input[2:]]
+    results = [each.name for each in body.output[1:]]
+    copies = {each.output[0]: each.input[0] for each in body.node if each.op_type == "Identity"}
+    following = dict(zip(carried, results, strict=False))
+    initial = dict(zip(carried, node.input[2:], strict=True))
+    # What is the same in all turns, by its names inside and outside of the body.
+    fixed = {name: name for name in sorted(names_read_by(node)) if name in walk.types}
+    fixed |= {x: initial[x] for x, y in following.items() if x in (y, copies.get(y))}
+    constants = {x: data for x, y in fixed.items() if (data := walk.constant(y)) is not None}
+    constants |= {each.name: numpy_helper.to_array(each) for each in body.initializer}
+    changing = [x for x in carried if x not in fixed]
+    states = [x for x in changing if walk.dtype(initial[x]).kind == "f"]
+    counters = [x for x in changing if x not in states]
+    turns = _evaluate_counters(node, walk, constants, counters)
+    if len(turns) < _MIN_TURNS:
+        return
+    rows = {
+        each.output[0]: each
+        for each in body.node
+        if _selects_current_row(each, turns)
+        and each.input[0] in fixed
+        and walk.shape(fixed[each.input[0]])[0] == len(turns)
+    }
+    wanted = [*(following[x] for x in states), *results[len(carried) :]]
+    graph = helper.make_graph(
+        [each for each in body.node if each.output[0] not in rows],
+        "body",
+        [],
+        [helper.make_empty_tensor_value_info(name) for name in wanted],
+        [numpy_helper.from_array(data, name) for name, data in constants.items()],
+    )
+    remove_unused_nodes(graph)
+    read = {name for each in graph.node for name in names_read_by(each)}.union(wanted)
+    if not wanted or read.intersection([*counters, *(each.name for each in body.input[:2])]):
+        return
+    invariants = {x: y for x, y in fixed.items() if x in read and x not in constants}
+    sequences = {x: fixed[gather.input[0]] for x, gather in rows.items()}
+    operands = {x: initial[x] for x in states} | sequences | invariants
+    for inner, outer in operands.items():
+        shape = walk.shape(outer)
+        if inner in rows:
+            shape = (*turns[0][rows[inner].input[1]].shape, *shape[1:])
+        graph.input.append(helper.make_value_info(inner, _type_like(walk, outer, shape)))
+    inside = Rewriter(serialise_body(graph, walk), rewrites)
+    if any(inside.shape(x) != inside.shape(following[x]) for x in states):
+        return
+    names = [name or walk.fresh_name() for name in node.output]
+    finals = dict(zip(carried, names, strict=False))
+    outputs = [*(finals[x] for x in states), *names[len(carried) :]]
+    for at, (inner, outer) in enumerate(zip(wanted, outputs, strict=True)):
+        shape = inside.shape(inner) if at < len(states) else (len(turns), *inside.shape(inner))
+        walk.types[outer] = _type_like(inside, inner, shape)
+    options = {ROLLED_BODY: graph, "turns": len(turns), "states": len(states), "rows": len(rows)}
+    walk.nodes.append(walk.make_node("Loop", *operands.values(), outputs=outputs, **options))
+    for x in carried:
+        if x in counters:
+            walk.const(turns[-1][following[x]], finals[x])
+        elif x in fixed:
+            walk.add_op("Identity", initial[x], outputs=[finals[x]])
+
+
+def serialise_body(graph: Any, walk: Rewriter) -> bytes:
+    """Return a `ROLLED_BODY` of the model in `walk` as an ONNX file."""
+    from onnx.helper import make_model
+
+    return bytes(make_model(graph, opset_imports=walk.opsets).SerializeToString())
+
+
+def _type_like(walk: Rewriter, name: str, shape: Sequence[int]) -> Any:
+    from onnx.helper import make_tensor_type_proto
+
+    return make_tensor_type_proto(walk.types[name].tensor_type.elem_type, shape)
+
+
+def _evaluate_counters(
+    node: Node, walk: Rewriter, constants: _Known, counters: Sequence[str]
+) -> list[_Known]:
+    """Return what follows from the `counters` in each turn; nothing if they depend on the data."""
+    body = attributes(node)["body"]
+    number, going = (each.name for each in body.input[:2])
+    limit = walk.constant(node.input[0]) if node.input[0] else np.array(_MAX_TURNS + 1)
+    first = (input_at(node, 1) or walk.const(np.array(True)), *node.input[2:])
+    ends = zip(body.input[1:], first, body.output, strict=False)
+    links = [(x.name, start, y.name) for x, start, y in ends if x.name in (going, *counters)]
+    present = {x: data for x, start, _ in links if (data := walk.constant(start)) is not None}
+    unchanging = _fold_known_nodes(body, dict(constants), walk)
+    turns: list[_Known] = []
+    while limit is not None and len(present) == len(links) and len(turns) <= _MAX_TURNS:
+        if len(turns) >= limit.item() or not present[going].item():
+            return turns
+        known = unchanging | present | {number: np.array(len(turns), np.int64)}
+        turns.append(_fold_known_nodes(body, known, walk))
+        present = {x: turns[-1][y] for x, _, y in links if y in turns[-1]}
+    return []
+
+
+def _fold_known_nodes(body: Any, known: _Known, walk: Rewriter) -> _Known:
+    """Add to `known` the results of the nodes that read only known values, and return it."""
+    for node in body.node:
+        is_new = node.op_type not in NOT_FOLDED and node.output[0] not in known
+        if is_new and all(name in known for name in node.input if name):
+            results = evaluate(node, [known.get(name) for name in node.input], walk.opsets)
+            known.update(zip(filter(None, node.output), results or (), strict=False))
+    return known
+
+
+def _selects_current_row(node: Node, turns: Sequence[_Known]) -> bool:
+    """Return whether `node` is a Gather of row t in each turn t."""
+    if node.op_type != "Gather" or attributes(node).get("axis"):
+        return False
+    places = (known.get(node.input[1]) for known in turns)
+    return all(at is not None and at.size == 1 and at.item() == t for t, at in enumerate(places))
