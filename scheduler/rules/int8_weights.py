@@ -24,6 +24,8 @@ def should_race_int8_weights(order: CompileOrder, report: QuantisationReport) ->
         return False
     if check_default_limits(report.evaluation).broken:
         return True
+    if order.first:  # which the integer model satisfies
+        return False
     if report.evaluation.with_state:
         is_suspect = any(code.matches(each) for code in _SUSPICIONS for each in report.warnings)
         return report.mixed or is_suspect
