@@ -56,7 +56,7 @@ def open_user_bucket(name: str) -> Iterator[UserBucket]:
 
         from tinymlaas.storage.s3_session import RoutedSession
     except ImportError:
-        raise UsageError(f"S3 needs boto3: {extras.install_command('farm')}") from None
+        raise UsageError(f"S3 needs boto3: {extras.install_command('client')}") from None
     config = Config(connect_timeout=_TIMEOUT_SECONDS, retries={"mode": "standard"})
     try:
         session = RoutedSession()

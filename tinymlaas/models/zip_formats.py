@@ -1,7 +1,7 @@
 """Tells a zipped folder from the file formats that are ZIP files too, by its members' names.
 
 Nothing is unpacked, and no library sees the file, so this may run outside the sandbox.
-The offsets are those of PKWARE's APPNOTE 6.3.9, sections 4.3.7, 4.3.12 and 4.3.16.
+The offsets are those of PKWARE's APPNOTE 6.3.9, sections 4.3.7, 4.3.12, 4.3.14 and 4.3.16.
 """
 
 from __future__ import annotations
@@ -13,6 +13,7 @@ from mmap import mmap
 _LOCAL_HEADER = b"PK\x03\x04"
 _DIRECTORY_ENTRY = b"PK\x01\x02"
 _DIRECTORY_END = b"PK\x05\x06"
+_ZIP64_END = b"PK\x06\x06"
 _ENTRY_LENGTHS = struct.Struct("<28x3H12x")  # of name, extra field and comment
 _MAX_END_BYTES = 22 + 0xFFFF
 _MAX_LISTED_MEMBERS = 10_000
@@ -62,6 +63,9 @@ def _list_members(data: bytes | mmap) -> list[bytes]:
     if end < 0:
         return []
     offset = int.from_bytes(data[end + 16 : end + 20], "little")
+    if offset == 0xFFFFFFFF:  # some programs use ZIP64 for small files too
+        end = data.rfind(_ZIP64_END, max(end - _MAX_END_BYTES, 0))
+        offset = int.from_bytes(data[end + 48 : end + 56], "little")
     names = list[bytes]()
     while offset + _ENTRY_LENGTHS.size <= end and len(names) < _MAX_LISTED_MEMBERS:
         if data[offset : offset + 4] != _DIRECTORY_ENTRY:

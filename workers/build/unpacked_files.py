@@ -52,7 +52,8 @@ def unpack_upload(task: UnpackTask, bench: BuildTools) -> UnpackedFile:
     data = bench.store.get(keys.blob(task.file.digest))
     if not needs_unpacking(data, task.role, task.file.filename):
         return UnpackedFile()
-    bench.progress.stage(task.role, "unpacking")
+    step = "model" if task.role in _MODEL_ROLES else "samples"
+    bench.progress.stage(step, "unpacking")
     found = sandbox.call(
         read_upload,
         data,
@@ -62,7 +63,7 @@ def unpack_upload(task: UnpackTask, bench: BuildTools) -> UnpackedFile:
         files=_SCRATCH_BYTES,
     )
     bench.store.put(keys.blob_of(found.data), found.data)
-    bench.progress.end(task.role, "unpacked")
+    bench.progress.end(step, "unpacked")
     is_keras = task.role in _MODEL_ROLES and is_tensorflow_model(found.data)
     return UnpackedFile(
         digest=sha256(found.data), is_keras=is_keras, notes=found.notes[:_MAX_NOTES]

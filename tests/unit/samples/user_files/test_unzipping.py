@@ -89,3 +89,10 @@ def test_formats_are_told_from_folders_that_hold_them() -> None:
         assert not is_zipped_folder(data)
         assert is_zipped_folder(zip_files({"config.json": b"", "file": data}, zipfile.ZIP_STORED))
     assert is_zipped_folder(zip_files({"walk/1.npy": b""}), "logs.zip")
+
+
+def test_small_zip64_file_is_a_folder(monkeypatch, tmp_path) -> None:
+    monkeypatch.setattr(zipfile, "ZIP_FILECOUNT_LIMIT", 0)
+    data = zip_files({"net.onnx": b""})[:-6] + b"\xff\xff\xff\xff\0\0"  # APPNOTE, 4.4.24
+    assert is_zipped_folder(data)
+    assert list_unzipped(data, tmp_path) == ["net.onnx"]
