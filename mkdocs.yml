@@ -87,6 +87,7 @@ nav:
   - Guides:
       - Compile:
           - compile-a-model.md
+          - model-sources.md
           - choose-a-compiler.md
           - accuracy.md
           - compression.md
