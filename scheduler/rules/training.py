@@ -5,6 +5,7 @@ from __future__ import annotations
 from tinymlaas.contract.codes import Code
 from tinymlaas.contract.device import DeviceProfile, MemoryKind
 from tinymlaas.contract.errors import UsageError
+from tinymlaas.contract.front_ends.sensor import USUAL_LABELS
 from tinymlaas.contract.job.order import CompileOrder, Payload, upload_key
 from tinymlaas.contract.job.training import TrainedModel, Training, TrainingGoal
 from tinymlaas.contract.models.evaluation import EVERY_OUTPUT
@@ -61,6 +62,8 @@ def to_compile_order(order: CompileOrder, trained: TrainedModel) -> CompileOrder
         "meanings": {EVERY_OUTPUT: trained.meaning},
         "prepared": (order.prepared or Prepared()).model_copy(update=origin),
     }
+    if trained.report.regression not in (None, USUAL_LABELS):
+        changes["label_column"] = trained.report.regression  # so that `run` finds the true values
     if (stream := trained.report.stream) is not None:
         changes["stream"] = stream.hop
         changes["time_axis"] = 1

@@ -236,7 +236,6 @@ def prepare_training(
         classes=None,
         classes_encoding=None,
         file_pattern=None,
-        label_column=reading.truth_column,
         groups=None,
     )
     module = directory / f"{options.name}-{profile.name}.zip"
