@@ -59,6 +59,7 @@ _HOPELESS = 0.03  # of the score behind the leader, beside chance
 _FEW_WINDOWS = 150  # with fewer, one cross-validation is too much a matter of luck
 _REPEATS = 3  # of the cross-validation, for the finalists
 _FINALISTS = 3
+_MIN_SHARE = 0.25  # of the folds, for a design without a mistake
 _MAX_MARGIN_COST = 4  # times the cycles, for answers that are only clearer
 _NARROW_MARGIN = 0.5  # standard deviations of a classifier's margins
 _FINAL_SHARE = 0.4  # of the work, if further searches test it
@@ -228,6 +229,8 @@ class _Search:
                 if best.rate(doubling) - each.rate(doubling)
                 > _HOPELESS + 3 * sqrt(1 - share) * max(*each.estimate_errors(best), 0.01)
             ]
+            if best.is_flawless and share >= _MIN_SHARE:  # slower equals wait until it errs
+                behind += [each for each in trials[1:] if each.is_flawless and each not in behind]
             trials, dropped = [each for each in trials if each not in behind], behind + dropped
         finalists = 1
         if repeat and len(pool.x) < _FEW_WINDOWS and not self._parts.is_detector:
@@ -241,8 +244,28 @@ class _Search:
             trials.sort(key=lambda each: -each.rate(doubling))
             leaders = trials[: 1 if trials[0].is_flawless else finalists]
             if not (unfinished := [each for each in leaders if each.folds_done < len(folds)]):
-                return _break_tie(trials, doubling) if finalists > 1 else trials
+                return self._break_tie(trials, folds, doubling) if len(leaders) > 1 else trials
             self._run_folds(unfinished[0], folds)
+
+    def _break_tie(
+        self, ranked: list[_Trial], folds: Sequence[Fold], doubling: float
+    ) -> list[_Trial]:
+        """Prefer a rival of the leader whose answers are clearer: few windows often tie by luck."""
+        leader, *others = ranked
+        rivals = [
+            each
+            for each in others
+            if len(each.margins) >= len(each.pool.x)
+            and each.cycles <= _MAX_MARGIN_COST * leader.cycles
+        ]
+        if not rivals:
+            return ranked
+        rival = max(rivals, key=lambda each: each.rate_by_margins(doubling))
+        self._run_folds(rival, folds)
+        is_tied = rival.score >= leader.score - 1 / len(leader.pool.x)
+        if is_tied and rival.rate_by_margins(doubling) > leader.rate_by_margins(doubling):
+            return [rival, *(each for each in ranked if each is not rival)]
+        return ranked
 
     def _drop_needless(self, trials: list[_Trial], folds: Sequence[Fold]) -> list[_Trial]:
         """Return the `trials` that may fit, without those that are slower than a flawless one."""
@@ -321,20 +344,6 @@ class _Search:
         if self._is_final:
             self._estimate(trial, file)  # a forest grows with its samples
         return file, pool
-
-
-def _break_tie(ranked: list[_Trial], doubling: float) -> list[_Trial]:
-    """Put the finalist with the clearest answers first, since a few windows often tie by luck."""
-    leader = ranked[0]
-    rivals = [
-        each
-        for each in ranked[:_FINALISTS]
-        if len(each.margins) >= len(each.pool.x)
-        and each.cycles <= _MAX_MARGIN_COST * leader.cycles
-        and each.score >= leader.score - 1 / len(each.pool.x)
-    ]
-    best = max(rivals, key=lambda each: each.rate_by_margins(doubling), default=leader)
-    return [best, *(each for each in ranked if each is not best)]
 
 
 def train_model(request: Request, progress: Progress = lambda what, share: None) -> Result:
