@@ -21,7 +21,7 @@ from tinymlaas.training.streams.splicing import LASTING_WINDOWS, Event
 FAMILY = "stream"
 LOG_OFFSET = 1e-5
 """Is added to the energy of a mel band before its logarithm is taken."""
-_WIDTHS = (8, 16, 32, 48)
+_WIDTHS = (8, 20, 48)
 _LATER_LAYERS = 3
 _HOPS_PER_WINDOW = 24
 _ROOM = 1.4  # a window's length over that of a long event

@@ -10,6 +10,8 @@ from collections.abc import Sequence
 import numpy as np
 
 from tinymlaas.compression.divergence import Term
+from tinymlaas.compression.network import Network
+from tinymlaas.compression.running import run_in_batches
 from tinymlaas.graph import FLOAT
 from tinymlaas.models.arrays import Array
 from tinymlaas.training.front_ends import compute_inputs
@@ -22,7 +24,7 @@ from tinymlaas.training.streams.splicing import LASTING_WINDOWS, Stream
 UNCLEAR = -1
 """The label of a window for which either answer is acceptable."""
 _WHOLE_SHARE = 0.95  # of an event: a window with so much of it must report it
-_PART_SHARE = 0.55  # a window with less must not
+_PART_SHARE = 0.5  # a window with less must not
 _BACKGROUND_SHARE = 0.6  # of the drawn windows
 _REST_SHARE = 0.03
 _LABEL_SMOOTHING = 0.02
@@ -31,9 +33,11 @@ _NOISE_WINDOWS = 32
 _MAX_LOG_SPEED = 0.18
 _MAX_BAND_SHIFT = 1.5
 _SOUND_GAIN_DB = (-15, 8)
-_NOISE_DB = (-40, -3)  # relative to a window's mean energy
+_NOISE_DB = (-30, 0)  # relative to a window's mean energy
 _OTHER_SOUND_DB = (-35, -10)
-_MASKED_BANDS = 5
+_MAX_MASKED_BANDS = 6
+_MINED_BATCHES = 64
+_HARD_SHARE = 0.08  # of the background windows, which then make half of the drawn ones
 
 
 def label_windows(stream: Stream, design: Design) -> Array:
@@ -87,6 +91,7 @@ class Examples:
         self._values = np.concatenate([each.values for each in streams])
         labels = np.concatenate([label_windows(each, design) for each in streams])
         self._starts = [np.flatnonzero(labels == each) for each in range(design.outputs)]
+        self._background = self._starts[BACKGROUND]
         shares = np.full(design.outputs, (1 - _BACKGROUND_SHARE) / (design.outputs - 1))
         shares[BACKGROUND] = _BACKGROUND_SHARE
         shares *= [len(each) > 0 for each in self._starts]
@@ -113,6 +118,26 @@ class Examples:
         x, labels = self._draw_windows(count)
         return [self.scaler.apply(x, int8=True)[:, None], self._answers[labels, None]]
 
+    def emphasise_false_alarms(self, model: Network) -> None:
+        """Draw those background windows more often that `model` nearly takes for events.
+
+        Most background is easy, and teaches nothing.
+        """
+        starts = self._background
+        if not len(starts):
+            return
+        batches = min(_MINED_BATCHES, -(-len(starts) // _TYPICAL_WINDOWS))
+        tried = self._random.choice(starts, (batches, _TYPICAL_WINDOWS))
+        margins = []
+        for batch in tried:
+            x = self._vary(self._cut_windows(batch), np.zeros(len(batch), bool))
+            x = self.scaler.apply(x, int8=True)[:, None]
+            logits = run_in_batches(model, [x], [model.heads[0].value])[0][:, 0]
+            margins.append(logits[:, BACKGROUND] - logits[:, BACKGROUND + 1 :].max(axis=1))
+        order = np.argsort(np.concatenate(margins), kind="stable")
+        hard = tried.ravel()[order[: int(_HARD_SHARE * tried.size)]]
+        self._starts[BACKGROUND] = np.concatenate([starts, np.resize(hard, len(starts))])
+
     def _draw_starts(self, count: int) -> tuple[Array, Array]:
         labels = self._random.choice(len(self._shares), count, p=self._shares)
         starts = np.zeros(count, int)
@@ -125,8 +150,10 @@ class Examples:
         starts, labels = self._draw_starts(count)
         at_rest = self._are_brief & (self._random.random(count) < _REST_SHARE)
         labels[at_rest] = BACKGROUND
-        vary = self._vary_sound if self._is_sound else self._vary_motion
-        return vary(self._cut_windows(starts), at_rest), labels
+        return self._vary(self._cut_windows(starts), at_rest), labels
+
+    def _vary(self, x: Array, at_rest: Array) -> Array:
+        return self._vary_sound(x, at_rest) if self._is_sound else self._vary_motion(x, at_rest)
 
     def _cut_windows(self, starts: Array) -> Array:
         """Return the windows at `starts`, each half of which is played at a speed of its own."""
@@ -164,14 +191,18 @@ class Examples:
         x[at_rest] = 0
         if self._are_brief:
             shifts = self._uniform(-_MAX_BAND_SHIFT, _MAX_BAND_SHIFT, count, 1, 1)
+            shifts = shifts + np.log(self._draw_curves(count, bands, _MAX_BAND_SHIFT / 2))
             places = np.arange(bands, dtype=FLOAT)
             sources = (places + shifts).clip(0, bands - 1)
             x = x @ np.maximum(1 - np.abs(places[:, None] - sources), 0)
+            distances = np.abs(places - self._uniform(0, bands, count, 1, 1))
+            is_masked = distances < self._uniform(-0.25, 0.5, count, 1, 1) * _MAX_MASKED_BANDS
+            x *= np.where(is_masked, 0.02, 1).astype(FLOAT)
         colours = self._draw_curves(count, bands, 3.0)
         colours *= level / colours.mean(axis=2, keepdims=True)
         x += self._draw_noise(count) * (colours * self._draw_gains(_NOISE_DB, count, chance=0.7))
-        if len(self._starts[BACKGROUND]):
-            other = self._cut_windows(self._random.choice(self._starts[BACKGROUND], count))
+        if len(self._background):
+            other = self._cut_windows(self._random.choice(self._background, count))
             factors = level / (other.mean(axis=(1, 2), keepdims=True) + LOG_OFFSET)
             x += other * (factors * self._draw_gains(_OTHER_SOUND_DB, count, chance=0.3))
         x *= self._draw_curves(count, bands, 1.2) * self._draw_gains(_SOUND_GAIN_DB, count)

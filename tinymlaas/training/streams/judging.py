@@ -23,7 +23,6 @@ from tinymlaas.training.streams.recordings import BACKGROUND, BACKGROUND_NAME
 from tinymlaas.training.streams.splicing import LASTING_WINDOWS, Stream
 
 _MIN_TOLERANCE_SECONDS = 1.0
-_FALSE_ALARM_COST = 2  # misses
 _THRESHOLDS = np.arange(30, 98, 2) / 100
 _USUAL_THRESHOLD = 0.8
 _NEIGHBOURS = np.array([1, 2, 3, 4, 3, 2, 1]) / 16
@@ -42,8 +41,8 @@ class Tally:
 
     @property
     def cost(self) -> int:
-        """The misses, and the false alarms by their weight."""
-        return int((~self.is_found).sum()) + _FALSE_ALARM_COST * len(self.false_alarms)
+        """The number of misses and false alarms."""
+        return int((~self.is_found).sum()) + len(self.false_alarms)
 
     @property
     def f1(self) -> float:

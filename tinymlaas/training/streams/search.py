@@ -43,9 +43,11 @@ from tinymlaas.training.streams.recordings import (
 )
 from tinymlaas.training.streams.splicing import Stream, find_events, make_streams
 
-_TRIAL_STEPS = 400
-_FINAL_STEPS = 1600
-_MIN_STEPS = 100
+_TRIAL_STEPS = 300
+_ROUND_STEPS = 800
+_ROUNDS = 3
+_RATE_DECAY = 0.7  # from one round to the next
+_MIN_STEPS = 60
 _MIN_SPLICED_WINDOWS = 600  # a smaller data set is spliced in several orders
 _MAX_ORDERS = 10
 _VERIFIED_WINDOWS = 3
@@ -110,7 +112,7 @@ class _Search:
         """
         trials: list[_Trial] = []
         for at, design in enumerate(self._designs):
-            self._progress(f"trying {design.name}", 0.15 + 0.35 * at / len(self._designs))
+            self._progress(f"trying {design.name}", 0.15 + 0.25 * at / len(self._designs))
             model = self._initialise(design)
             needs = estimate_needs(self._write(model), design, self._request)
             excesses = self._list_excesses(design, needs)
@@ -121,7 +123,8 @@ class _Search:
                 )
             score = None
             if not excesses:
-                trials.append(self._validate(design, self._fit(model, _TRIAL_STEPS)))
+                model = self._fit(model, _TRIAL_STEPS, distillation.NEW_RATE)
+                trials.append(self._validate(design, model))
                 score = round(trials[-1].tally.f1, 4)
             self.candidates.append(
                 TrainingCandidate(
@@ -133,17 +136,25 @@ class _Search:
         lowest = min(each.tally.cost for each in trials)
         return next(each for each in trials if each.tally.cost <= lowest + sqrt(lowest))
 
-    def finish(self, trial: _Trial) -> ModelFile:
-        """Train the network of `trial` further, on the validation streams too."""
-        self._examples = Examples(
-            self.streams,
-            trial.design,
-            self._random,
-            are_brief=self.are_brief,
-            scaler=self._examples.scaler,
-        )
-        steps = _FINAL_STEPS if trial.tally.cost else 2 * _TRIAL_STEPS
-        return self._write(self._fit(trial.model, steps, stage=f"training {trial.design.name}"))
+    def finish(self, trial: _Trial) -> tuple[ModelFile, HeaderDetector]:
+        """Train the network of `trial` further; return its file, and its detector's settings.
+
+        The settings are chosen before the last round, which learns from the validation too.
+        """
+        design = trial.design
+        model = trial.model
+        steps = _ROUND_STEPS if trial.tally.cost else _TRIAL_STEPS
+        for number in range(_ROUNDS):
+            self._progress(f"training {design.name}", 0.4 + 0.5 * number / _ROUNDS)
+            if number == _ROUNDS - 1:
+                trial = self._validate(design, model)
+                scaler = self._examples.scaler
+                self._examples = Examples(
+                    self.streams, design, self._random, are_brief=self.are_brief, scaler=scaler
+                )
+            self._examples.emphasise_false_alarms(model)
+            model = self._fit(model, steps, distillation.NEW_RATE * _RATE_DECAY**number)
+        return self._write(model), trial.detector
 
     def _list_excesses(self, design: Design, needs: Needs) -> list[str]:
         request = self._request
@@ -160,22 +171,16 @@ class _Search:
         model = network.from_graph(designs.build_graph(design, channels, self._random))
         return initialisation.standardise(model, self._examples.inputs, [np.zeros(0)])
 
-    def _fit(self, model: network.Network, usual_steps: int, stage: str = "") -> network.Network:
-        steps = max(round(self._request.effort * usual_steps), _MIN_STEPS)
-
-        def report(step: int) -> None:
-            if stage:
-                self._progress(stage, 0.5 + 0.4 * step / steps)
-
+    def _fit(self, model: network.Network, usual_steps: int, rate: float) -> network.Network:
         # Labels need no softening, so the head undoes that of distillation.
         term = Term(replace(model.heads[0], beta=DISTILLATION_TEMPERATURE))
         return distillation.distil_student(
             self._examples,
             model,
             [(term, term)],
-            steps,
-            report,
-            rate=distillation.NEW_RATE,
+            steps=max(round(self._request.effort * usual_steps), _MIN_STEPS),
+            report=lambda _: None,
+            rate=rate,
             batch_size=distillation.NEW_BATCH,
         )
 
@@ -220,7 +225,7 @@ def train_detector(request: Request, progress: Progress = lambda what, share: No
     with threadpool_limits(1):  # the order of sums, and so the result, depends on the threads
         search = _Search(request, parts.training, progress)
         chosen = search.choose()
-        file = search.finish(chosen)
+        file, detector = search.finish(chosen)
     progress("testing", 0.9)
     design = on_board = chosen.design
     if design.features is not None and not has_fpu(request.target):
@@ -231,7 +236,7 @@ def train_detector(request: Request, progress: Progress = lambda what, share: No
     )
     rate = request.data.rate or 1.0
     played = Playback(file.run, _compute_features(streams, on_board), design, rate)
-    figures = played.report(chosen.detector, parts.training.classes)
+    figures = played.report(detector, parts.training.classes)
     report = TrainingReport(
         candidates=tuple(
             each.model_copy(update={"chosen": each.name == design.name})
@@ -256,7 +261,7 @@ def train_detector(request: Request, progress: Progress = lambda what, share: No
         features=design.features,
         classes=parts.training.classes,
         meaning=Meaning.PROBABILITIES,
-        threshold=chosen.detector.threshold,
+        threshold=detector.threshold,
         design=design,
         report=report,
         test=Samples(hops, labels=unlabelled, groups=unlabelled),
