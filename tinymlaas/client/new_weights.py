@@ -8,7 +8,6 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, replace
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 from tinymlaas.client.orders import (
     Source,
@@ -60,6 +59,7 @@ from tinymlaas.signing.signer_process import UserSigner
 from tinymlaas.tools.inputs.model_files import ModelFile
 from tinymlaas.tools.inputs.sample_files import DATA, open_job_samples
 from tinymlaas.tools.module_tools import images
+from tinymlaas.tools.modules import CheckedModule, list_training_shortfalls
 from tinymlaas.tools.outputs.delivery import check_directory
 from tinymlaas.tools.outputs.side_files import find_headings
 from tinymlaas.verify.replay.other_weights import with_image
@@ -68,9 +68,6 @@ from tinymlaas.workers.build.new_weights import NewWeights, make_new_weights
 from tinymlaas.workers.build.reference_outputs import fetch_model_files
 from tinymlaas.workers.compilers.registry import Registry, get_pool_compiler
 from tinymlaas.workers.tasks import handlers
-
-if TYPE_CHECKING:
-    from tinymlaas.tools.modules import CheckedModule
 
 _TENANT, _ANY_BOARD = "default", "host"
 _NO_OPTIONS = Options()
@@ -102,7 +99,8 @@ def write_weights_image(
     check_directory(target.parent)
     stated = images.parse_stated_meaning(meaning)
     new = make_weights(model, module.archive, options, progress=progress, is_tested=is_tested)
-    notes = (*module.remarks, *new.notes)
+    of_old_weights = list_training_shortfalls(module.archive)
+    notes = (*(x for x in module.remarks if x not in of_old_weights), *new.notes)
     report = images.sign_and_write(new.image, new.ran, target, version, stated, sign_with, notes)
     return report.model_copy(update={"accuracy": new.accuracy})
 

@@ -39,18 +39,19 @@ from tinymlaas.models.column_names import check_same_order
 from tinymlaas.module.archive import read_archive
 from tinymlaas.module.archive_layout import TRAINED_MODEL_PATH
 from tinymlaas.module.record import read_record
+from tinymlaas.module.updatable import read_capacity
 from tinymlaas.reports.progress.automatic import open_progress
 from tinymlaas.reports.reproduction import find_typed_values
 from tinymlaas.samples.user_files.excerpts import UserFile
 from tinymlaas.scheduler.race.nearest_miss import needs_smaller_model
 from tinymlaas.scheduler.rules.training import list_shortfalls, make_training_goal
 from tinymlaas.settings.sandbox import is_disabled
-from tinymlaas.system import sandbox_choice
+from tinymlaas.system import guardian, sandbox_choice
 from tinymlaas.targets import catalog
 from tinymlaas.targets.overrides import Overrides
 from tinymlaas.tools.inputs.class_files import classes_of
 from tinymlaas.tools.inputs.data_set_summary import to_read_options
-from tinymlaas.tools.outputs.delivery import check_directory, write_file
+from tinymlaas.tools.outputs.delivery import check_directory, move_module, write_file
 from tinymlaas.tools.python_interface import python_interface, warn
 
 if TYPE_CHECKING:
@@ -67,7 +68,8 @@ _HEADROOMS = (0.75, 0.5)
 class TrainingJob:
     """The packed `recordings` of a job for `board`, and the `options` with which it is sent.
 
-    Its files go into `directory`. It keeps the design of the `earlier` module.
+    Its files go into `directory`, where they may replace a module: `has_predecessor`.
+    It keeps the design of the `earlier` module.
     """
 
     recordings: UserFile
@@ -76,6 +78,7 @@ class TrainingJob:
     directory: Path
     min_accuracy: float | None
     earlier: CheckedModule | None
+    has_predecessor: bool = False
 
 
 @python_interface
@@ -241,7 +244,8 @@ def prepare_training(
     module = directory / f"{options.name}-{profile.name}.zip"
     if earlier is not None and module.exists() and module.samefile(earlier):
         directory /= "retrained"  # devices have its code, so later weights need it
-    return TrainingJob(file, str(board), options, directory, least, kept)
+    has_predecessor = (directory / module.name).exists()
+    return TrainingJob(file, str(board), options, directory, least, kept, has_predecessor)
 
 
 def _check_split(data: DataSet, goal: TrainingGoal, least: float | None) -> tuple[str, ...]:
@@ -286,6 +290,8 @@ def _follow_module(
     asked = asked | _follow_stream(report, path, asked)
     for name in ("stream", "time_axis", "detector"):  # the training sets these
         own.pop(name, None)
+    if record.updatable is not None:  # by default it would follow the size of the new model
+        own["capacity"] = read_capacity(module.archive)
     own["columns"] = record.sensor and record.sensor.columns
     if report.is_table:
         own["columns"] = report.columns or own["columns"]
@@ -330,10 +336,29 @@ def train_anywhere(
     """Run a training on `farm` or here, and write the module and its model.
 
     A module that has learnt nothing, or too little, is written too, but its result is rejected.
+    It never replaces another module, but then goes into the folder ``rejected`` beside that.
 
     Raises:
         TinymlaasError: see `compile_anywhere`.
     """
+    if not job.has_predecessor:
+        return _train_and_write(farm, job, progress, systems)
+    with guardian.scratch_folder("train", job.directory) as scratch:
+        done = _train_and_write(farm, replace(job, directory=scratch), progress, systems)
+        result = done.result
+        if result.module is None:
+            return done
+        is_rejected = result.status is ResultStatus.REJECTED
+        directory = job.directory / "rejected" if is_rejected else job.directory
+        move_module(Path(result.module), directory)
+    paths = {"module": result.module, "model": result.model, "image": result.image}
+    moved = {name: str(directory / Path(path).name) for name, path in paths.items() if path}
+    return replace(done, result=result.model_copy(update=moved))
+
+
+def _train_and_write(
+    farm: HttpClient | None, job: TrainingJob, progress: Progress, systems: Sequence[BuildSystem]
+) -> CompileOutcome:
     file, asked = job.recordings, job.recordings.training or Training()
     if farm is not None and file.size > MAX_FILE_BYTES:
         raise UsageError(

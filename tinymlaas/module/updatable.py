@@ -61,6 +61,12 @@ def read_layout(archive: Archive) -> WeightsLayout:
     return strict_json.parse(_read_member(archive, LAYOUT_PATH), WeightsLayout, LAYOUT_PATH)
 
 
+def read_capacity(archive: Archive) -> int | None:
+    """Return an updatable module's bytes for trees or support vectors; None if it has neither."""
+    stated = (each.parameters.get("capacity") for each in read_layout(archive).packed)
+    return max((each for each in stated if isinstance(each, int)), default=None)
+
+
 def read_constants(archive: Archive) -> bytes:
     """Return the constants of an updatable module. Raises VerificationError if it has none."""
     return _read_member(archive, CONSTANTS_PATH)

@@ -185,10 +185,25 @@ def verify(
         provenance.build_definition.external_parameters,
         provenance.run_details.builder.id,
         tuple(zip(verified.keys, verified.envelopes, strict=True)),
-        (*trust.remarks, *verified.remarks, *_weak_verification_notes(verified.archive)),
+        (
+            *trust.remarks,
+            *verified.remarks,
+            *_weak_verification_notes(verified.archive),
+            *list_training_shortfalls(verified.archive),
+        ),
         verified.statement.image_digest,
         verified.statement.image_layers,
     )
+
+
+def list_training_shortfalls(archive: Archive) -> tuple[str, ...]:
+    """Return the reasons for which `train` has rejected the module, if it has."""
+    record = read_record(archive)
+    if record.training is None:
+        return ()
+    from tinymlaas.scheduler.rules.training import list_shortfalls
+
+    return list_shortfalls(record.training, record.limits.accuracy if record.limits else None)
 
 
 def _weak_verification_notes(archive: Archive) -> tuple[str, ...]:

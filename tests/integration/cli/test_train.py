@@ -142,6 +142,12 @@ def test_training_again_is_held_to_the_modules_accuracy(cli: Cli) -> None:
     kept = read_record(read_archive((cli.home / again.json["module"]).read_bytes())).limits
     assert (kept.accuracy, kept.ram_bytes, kept.seconds) == (0.5, 32 * 1024, 0.002)
 
+    good = {each: each.read_bytes() for each in (cli.home / "retrained").iterdir()}
+    refused = cli(*command, "--json")
+    assert (refused.status, refused.json["module"]) == (2, f"retrained/rejected/{MODULE}")
+    assert {each: each.read_bytes() for each in good} == good
+    assert "asks for 80.0%" in cli("image", refused.json["module"]).err
+
 
 @pytest.mark.slow
 def test_a_board_that_is_too_small_is_refused(cli: Cli) -> None:
@@ -157,6 +163,7 @@ def test_with_shuffled_labels_it_says_that_it_has_learnt_nothing(cli: Cli) -> No
     assert (done.status, "has learnt nothing" in done.lines[0]) == (2, True)
     assert "recall" in done.out
     assert not (cli.home / "tones-cmake").exists()
+    assert "has learnt nothing" in cli("image", MODULE).err
 
 
 @pytest.mark.slow

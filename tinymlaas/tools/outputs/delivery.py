@@ -101,5 +101,19 @@ def write_module(archive: bytes, envelope: bytes, path: Path) -> None:
         raise Failure(f"cannot write {path}: {error.strerror or error}") from None
 
 
+def move_module(path: Path, directory: Path) -> None:
+    """Move the module at `path`, and all other files of its folder, into `directory`.
+
+    Raises:
+        TinymlaasError: they cannot be written there.
+    """
+    envelope = path.with_name(envelope_name(path.name))
+    write_module(path.read_bytes(), envelope.read_bytes(), directory / path.name)
+    for each in sorted(path.parent.iterdir()):
+        if each not in (path, envelope):
+            write_file(directory / each.name, each.read_bytes())
+        each.unlink()
+
+
 def _move(source: Path, target: Path) -> None:
     files.retry_while_open(lambda: os.replace(source, target))
