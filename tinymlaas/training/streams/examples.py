@@ -21,11 +21,10 @@ from tinymlaas.training.streams.designs import LOG_OFFSET, readings_per_step, st
 from tinymlaas.training.streams.recordings import BACKGROUND
 from tinymlaas.training.streams.splicing import LASTING_WINDOWS, Stream
 
-UNCLEAR = -1
-"""The label of a window for which either answer is acceptable."""
+_UNUSED = -1
 _WHOLE_SHARE = 0.95  # of an event: a window with so much of it must report it
 _PART_SHARE = 0.5  # a window with less must not
-_BACKGROUND_SHARE = 0.6  # of the drawn windows
+_DRAWN_SHARES = (0.55, 0.39, 0.06)  # of background, whole events and partial ones
 _REST_SHARE = 0.03
 _LABEL_SMOOTHING = 0.02
 _TYPICAL_WINDOWS = 256
@@ -36,12 +35,14 @@ _SOUND_GAIN_DB = (-15, 8)
 _NOISE_DB = (-30, 0)  # relative to a window's mean energy
 _OTHER_SOUND_DB = (-35, -10)
 _MAX_MASKED_BANDS = 6
-_MINED_BATCHES = 64
 _HARD_SHARE = 0.08  # of the background windows, which then make half of the drawn ones
 
 
 def label_windows(stream: Stream, design: Design) -> Array:
-    """Return the class of the window that starts at each step of `stream`, or `UNCLEAR`."""
+    """Return the class of the window that starts at each step of `stream`.
+
+    A window with most of an event, but not all, gets the class plus the number of event classes.
+    """
     steps = steps_per_window(design)
     step = readings_per_step(design)
     labels = np.full(len(stream.values), BACKGROUND, np.int16)
@@ -53,11 +54,12 @@ def label_windows(stream: Stream, design: Design) -> Array:
         share = seen / min(end - start, steps)
         is_lasting = end - start > LASTING_WINDOWS * steps
         part, whole = (0.25, 0.6) if is_lasting else (_PART_SHARE, _WHOLE_SHARE)
-        labels[firsts[(share > part) & (labels[firsts] == BACKGROUND)]] = UNCLEAR
+        partial = event.label + design.outputs - 1
+        labels[firsts[(share > part) & (labels[firsts] == BACKGROUND)]] = partial
         labels[firsts[share >= whole]] = event.label
     # A window that lies mostly in a margin shows what nobody has recorded.
-    labels[: steps // 2] = UNCLEAR
-    labels[-(steps * 3 // 2) :] = UNCLEAR
+    labels[: steps // 2] = _UNUSED
+    labels[-(steps * 3 // 2) :] = _UNUSED
     return labels
 
 
@@ -90,13 +92,16 @@ class Examples:
         self._steps = steps_per_window(design)
         self._values = np.concatenate([each.values for each in streams])
         labels = np.concatenate([label_windows(each, design) for each in streams])
-        self._starts = [np.flatnonzero(labels == each) for each in range(design.outputs)]
+        counts = np.array([1, design.outputs - 1, design.outputs - 1])
+        self._starts = [np.flatnonzero(labels == each) for each in range(counts.sum())]
         self._background = self._starts[BACKGROUND]
-        shares = np.full(design.outputs, (1 - _BACKGROUND_SHARE) / (design.outputs - 1))
-        shares[BACKGROUND] = _BACKGROUND_SHARE
+        shares = np.repeat(_DRAWN_SHARES / counts, counts)
         shares *= [len(each) > 0 for each in self._starts]
         self._shares = shares / shares.sum()
-        self._answers = np.eye(design.outputs, dtype=FLOAT) * (1 - _LABEL_SMOOTHING)
+        certain = np.eye(design.outputs, dtype=FLOAT)
+        # A partial event may count as background, but never as another class.
+        doubtful = (certain[1:] + certain[BACKGROUND]) / 2
+        self._answers = np.concatenate([certain, doubtful]) * (1 - _LABEL_SMOOTHING)
         self._answers += _LABEL_SMOOTHING / design.outputs
         noise = random.standard_normal((_NOISE_WINDOWS, design.window, design.axes), FLOAT)
         if self._is_sound:
@@ -105,8 +110,8 @@ class Examples:
             self._noise = noise / noise.mean(axis=(0, 1))
         else:
             windows = self._cut_windows(self._draw_starts(_TYPICAL_WINDOWS)[0])
-            self._spread = windows.std(axis=1).mean(axis=0)
-            self._noise = noise
+            self._spread = (windows - windows[:, :1]).std(axis=1).mean(axis=0)
+            self._noise = noise * self._spread
         self.typical = self._draw_windows(_TYPICAL_WINDOWS)[0]
         self.scaler = scaler or Scaler.fit(self.typical)
         self.inputs = [self.scaler.apply(self.typical)[:, None]]
@@ -116,22 +121,22 @@ class Examples:
     ) -> list[Array]:
         """Return `count` scaled windows, and the probabilities that the network should give."""
         x, labels = self._draw_windows(count)
-        return [self.scaler.apply(x, int8=True)[:, None], self._answers[labels, None]]
+        return [self.scaler.apply(x)[:, None], self._answers[labels, None]]
 
-    def emphasise_false_alarms(self, model: Network) -> None:
+    def emphasise_false_alarms(self, model: Network, count: int) -> None:
         """Draw those background windows more often that `model` nearly takes for events.
 
-        Most background is easy, and teaches nothing.
+        Most background is easy, and teaches nothing. About `count` windows are looked at.
         """
         starts = self._background
         if not len(starts):
             return
-        batches = min(_MINED_BATCHES, -(-len(starts) // _TYPICAL_WINDOWS))
+        batches = -(-min(count, len(starts)) // _TYPICAL_WINDOWS)
         tried = self._random.choice(starts, (batches, _TYPICAL_WINDOWS))
         margins = []
         for batch in tried:
             x = self._vary(self._cut_windows(batch), np.zeros(len(batch), bool))
-            x = self.scaler.apply(x, int8=True)[:, None]
+            x = self.scaler.apply(x)[:, None]
             logits = run_in_batches(model, [x], [model.heads[0].value])[0][:, 0]
             margins.append(logits[:, BACKGROUND] - logits[:, BACKGROUND + 1 :].max(axis=1))
         order = np.argsort(np.concatenate(margins), kind="stable")
@@ -174,15 +179,20 @@ class Examples:
         """Vary the strength of the movements, the sensor's attitude, its offset and its noise."""
         count, _, axes = x.shape
         x[at_rest] = x[at_rest, :1]
-        mean = x.mean(axis=1, keepdims=True)
+        mean = x[:, :: self._steps // 16].mean(axis=1, keepdims=True)  # a sample is enough
         strength = 1.0 if self._are_brief else 0.3
         gains = np.exp(strength * self._uniform(-0.35, 0.35, count, 1, 1))
         leaks = strength * self._uniform(-0.4, 0.4, count, axes, axes) / axes**0.5
-        varied = (x - mean) / np.maximum(self._spread, 1e-30)
-        varied = varied @ (gains * (np.eye(axes, dtype=FLOAT) + leaks))
-        varied += strength * self._uniform(-0.7, 0.7, count, 1, axes)
-        varied += strength * self._uniform(0, 0.5, count, 1, 1) ** 2 * self._draw_noise(count)
-        return np.asarray(mean + varied * self._spread)
+        spread = self._spread
+        units = spread / np.where(spread > 0, spread, np.inf)[:, None]
+        mixing = gains * (np.eye(axes, dtype=FLOAT) + leaks * units)
+        x -= mean
+        x = x @ mixing
+        x += mean + strength * spread * self._uniform(-0.7, 0.7, count, 1, axes)
+        noise = self._draw_noise(count)
+        noise *= strength * self._uniform(0, 0.5, count, 1, 1) ** 2
+        x += noise
+        return x
 
     def _vary_sound(self, x: Array, at_rest: Array) -> Array:
         """Vary the voice, microphone, loudness and noise of mel energies; return the logarithms."""

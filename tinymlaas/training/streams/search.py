@@ -25,6 +25,7 @@ from tinymlaas.training.model_files import (
     complete_graph,
     estimate_needs,
     has_fpu,
+    is_only_too_slow,
     list_excesses,
     run_graph,
     write_graph,
@@ -44,11 +45,12 @@ from tinymlaas.training.streams.recordings import (
 from tinymlaas.training.streams.splicing import Stream, find_events, make_streams
 
 _TRIAL_STEPS = 300
-_ROUND_STEPS = 800
-_ROUNDS = 3
+_ROUND_STEPS = (800, 800, 800)
+_SHORT_ROUND_STEPS = (300, 300)  # after a trial without a mistake
+_MINED_WINDOWS_PER_STEP = 20
 _RATE_DECAY = 0.7  # from one round to the next
 _MIN_STEPS = 60
-_MIN_SPLICED_WINDOWS = 600  # a smaller data set is spliced in several orders
+_MIN_SPLICED_WINDOWS = 1200  # a smaller data set is spliced in several orders
 _MAX_ORDERS = 10
 _VERIFIED_WINDOWS = 3
 _SILENT_AT_REST = (
@@ -116,6 +118,7 @@ class _Search:
             model = self._initialise(design)
             needs = estimate_needs(self._write(model), design, self._request)
             excesses = self._list_excesses(design, needs)
+            too_slow = bool(excesses) and is_only_too_slow(needs, self._request)
             if excesses and not trials:
                 raise DoesNotFit(
                     f"no detector meets the limits: the smallest, {design.name}, needs "
@@ -128,7 +131,11 @@ class _Search:
                 score = round(trials[-1].tally.f1, 4)
             self.candidates.append(
                 TrainingCandidate(
-                    name=design.name, window=design.window, score=score, **asdict(needs)
+                    name=design.name,
+                    window=design.window,
+                    score=score,
+                    too_slow=too_slow,
+                    **asdict(needs),
                 )
             )
             if excesses or not trials[-1].tally.cost:  # no wider network can win
@@ -143,16 +150,16 @@ class _Search:
         """
         design = trial.design
         model = trial.model
-        steps = _ROUND_STEPS if trial.tally.cost else _TRIAL_STEPS
-        for number in range(_ROUNDS):
-            self._progress(f"training {design.name}", 0.4 + 0.5 * number / _ROUNDS)
-            if number == _ROUNDS - 1:
+        rounds = _ROUND_STEPS if trial.tally.cost else _SHORT_ROUND_STEPS
+        for number, steps in enumerate(rounds):
+            self._progress(f"training {design.name}", 0.4 + 0.5 * number / len(rounds))
+            if number == len(rounds) - 1:
                 trial = self._validate(design, model)
                 scaler = self._examples.scaler
                 self._examples = Examples(
                     self.streams, design, self._random, are_brief=self.are_brief, scaler=scaler
                 )
-            self._examples.emphasise_false_alarms(model)
+            self._examples.emphasise_false_alarms(model, _MINED_WINDOWS_PER_STEP * steps)
             model = self._fit(model, steps, distillation.NEW_RATE * _RATE_DECAY**number)
         return self._write(model), trial.detector
 

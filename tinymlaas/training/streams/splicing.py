@@ -24,6 +24,7 @@ LASTING_WINDOWS = 1.5
 _ENVELOPE_BLOCKS = 50
 _MIN_BLOCK_READINGS = 4
 _MIN_CONTRAST = 2.5  # of a take's most active block over its quiet ones, if it has a pause at all
+_EDGE_READINGS = 9
 _TAKES_PER_STREAM = 100
 _MAX_BACKGROUND_WINDOWS = 3  # in one piece, so that a joint is no sign of an event
 
@@ -137,19 +138,21 @@ def _join(
     """Return the stream of `takes`, each after its gap."""
 
     def make_rest(before: Array, after: Array, count: int) -> Array:
-        if is_audio:
-            return np.zeros((count, len(before)), np.float32)
-        return np.linspace(before, after, count, dtype=np.float32)
+        if is_audio or not count:
+            return np.zeros((count, before.shape[1]), np.float32)
+        # A single reading would turn its noise into a lasting offset.
+        ends = np.median(before, axis=0), np.median(after, axis=0)
+        return np.linspace(ends[0], ends[1], count, dtype=np.float32)
 
-    last = takes[0].readings[0]
+    last = takes[0].readings[:_EDGE_READINGS]
     pieces = [make_rest(last, last, margin)]
     events = []
     position = margin
     for take, gap in zip(takes, gaps, strict=True):
-        pieces += [make_rest(last, take.readings[0], gap), take.readings]
+        pieces += [make_rest(last, take.readings[:_EDGE_READINGS], gap), take.readings]
         events += [each.shift(position + gap) for each in find_events(take)]
         position += gap + len(take.readings)
-        last = take.readings[-1]
+        last = take.readings[-_EDGE_READINGS:]
     pieces.append(make_rest(last, last, margin))
     return Stream(
         values=np.concatenate(pieces),
