@@ -166,7 +166,7 @@ def draw_inputs(
     return inputs
 
 
-def _build_with_arms_kernels(
+def build_with_arms_kernels(
     cases: Sequence[Case], target: CapabilityClass, tree: CmsisNnTree
 ) -> Iterator[tuple[Case, BuiltModule]]:
     """Build as the compiler `cmsis-nn` does, but ask for the sizes of all buffers at once."""
@@ -198,7 +198,7 @@ def measure_arms(
 ) -> dict[Case, int]:
     """Return the cycles of the layers that CMSIS-NN or CMSIS-DSP computes, and computes right."""
     target = catalog.get(BOARDS[core]).capability_class()
-    built = dict(_build_with_arms_kernels(cases, target, tree)) if tree else {}
+    built = dict(build_with_arms_kernels(cases, target, tree)) if tree else {}
     if dsp and (floats := dict(_build_with_cmsis_dsp(cases, target))):
         includes = f"-I{dsp}/Include", f"-I{dsp}/PrivateInclude"
         batches.add_library(cmsis_dsp_layers.list_sources(dsp), cmsis_dsp_layers.FLAGS + includes)

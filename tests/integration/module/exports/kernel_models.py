@@ -10,7 +10,7 @@ import numpy as np
 from tflite import TensorType
 
 from tests.integration.compiler.operators.test_sequences import lstm
-from tests.unit.compiler import onnx_networks
+from tests.unit.compiler import onnx_networks, rounded_networks
 from tests.unit.compiler.operators import networks
 from tests.unit.compiler.operators.options import (
     AddOptions,
@@ -181,6 +181,14 @@ def gated() -> bytes:
     return n.model(n("GRU", "x", n.weights(1, 21, 3), n.weights(1, 21, 7), hidden_size=7))
 
 
+def rounded() -> bytes:
+    """An LSTM and a long dense layer with int8 weights."""
+    n = onnx_networks.Net(2, 1, 101)
+    x = n("LSTM", "x", n.weights(80, 101)[None], n.weights(80, 20)[None], hidden_size=20)
+    x = n.dense(n("Tile", n("Reshape", x, [1, 40]), [1, 13]), 4, 520)
+    return rounded_networks.with_int8_weights(n.model(x))
+
+
 def classical() -> bytes:
     """A vote of a forest, an SVM and nearest neighbours."""
     from skl2onnx import to_onnx
@@ -241,13 +249,14 @@ RECIPES = {
     "hybrid": Recipe(hybrid, "tflite"),
     "sequences": Recipe(sequences, "tflite"),
     "gated": Recipe(gated, "onnx"),
+    "rounded": Recipe(rounded, "onnx"),
     "classical": Recipe(classical, "onnx"),
     "small": Recipe(qdq, "onnx", objective="flash"),
     "digits": Recipe(digits, "tflite"),
     "tiny": Recipe(tiny, "onnx", objective="flash"),
 }
 _USUAL = ("mixed", "real", "hybrid")
-_ALL = (*_USUAL, "wide", "decoder", "small", "sequences", "gated")
+_ALL = (*_USUAL, "wide", "decoder", "small", "sequences", "gated", "rounded")
 # A board for each family of cores, and the models whose kernels differ there.
 FAMILIES = {
     "rpi-pico": (*_ALL, "classical"),

@@ -24,6 +24,7 @@ import numpy as np
 from tests.fuzz.graphs.tflite_graph import TfliteGrower
 from tests.integration.compiler import test_front_ends, test_image_front_ends
 from tests.support.random_trees import Ensembles
+from tests.unit.compiler import rounded_networks
 from tests.unit.compiler.kernels.test_trees import fit_forest
 from tests.unit.compiler.operators.schema import Model, T
 from tests.unit.compiler.stream.networks import keywords
@@ -75,6 +76,10 @@ def _list_files(only: str) -> Iterator[bytes]:
     if only in "CONV_2D":
         sizes = (4, 3, 16, 8, 60), (2, 1, 1024, 8, 60), (4, 3, 56, 32, 0)
         yield from (_write_convolution(*each) for each in sizes)
+    if only in "int8 weights":
+        layers = [("LSTM", 3, 17), ("GRU", 17, 17), ("LSTM", 17, 5)]
+        files = [rounded_networks.dense(515, 2), *(rounded_networks.recurrent(*x) for x in layers)]
+        yield from map(rounded_networks.with_int8_weights, files)
     if only:
         return
     yield from (make() for make in ALL.values())
@@ -111,6 +116,8 @@ def _list_variants(layout: WeightsLayout) -> set[str]:
     for each in layout.packed:
         chosen = {k: v for k, v in each.parameters.items() if isinstance(v, str | bool)}
         chosen.pop("path", None)
+        if each.packer == "dense-int8-weights/1":
+            chosen["tile"] = each.parameters["tile"]
         found.add(json.dumps([each.packer, chosen, [a.dtype for a in each.arrays.values()]]))
     return found
 

@@ -28,7 +28,7 @@ _TILES = {
     "mve": Tile(3, 16),
 }
 _LARGE_MACS = 16_000  # from here on, a few percent of speed are worth more code
-_MAX_UNROLLED_VECTORS = 20
+_UNROLLED_VECTORS = range(7, 32)  # fewer have no room for its scalar work; more are out of reach
 
 
 @dataclass(frozen=True)
@@ -68,7 +68,7 @@ def write_product(machine: CoreTraits, shape: tuple[int, ...], calls: int) -> Pr
         unroll = min(tiles, 8 if is_large else 2)
         leading = tiles % unroll
     elif family == "mve":
-        is_unrolled = tiles <= 2 or (is_large and tiles <= _MAX_UNROLLED_VECTORS)
+        is_unrolled = is_large and tiles in _UNROLLED_VECTORS
         unroll = 0 if is_unrolled else 1
         leading = tiles if is_unrolled else 1
     shift = count_dropped_bits(taps)
@@ -86,7 +86,8 @@ def write_product(machine: CoreTraits, shape: tuple[int, ...], calls: int) -> Pr
     return Product(
         function=product.name,
         snippets=(types_snippet(), conversions, product),
-        scratch_bytes=2 * tiles * tile.taps + 4 * round_up(rows, tile.rows),
+        # The assembly loads up to 16 bytes beyond the inputs.
+        scratch_bytes=2 * tiles * tile.taps + max(4 * round_up(rows, tile.rows), 16),
         library=("nn_functions_mve.h",) if machine.helium else ("nn_f32.h",),
     )
 

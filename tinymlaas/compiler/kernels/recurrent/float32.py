@@ -72,6 +72,8 @@ def recurrent_f32(layer: RecurrentF32Layer, prefix: str, machine: CoreTraits) ->
             # The input and forget gates are written `lanes` floats at a time. The second scratch
             # buffer, which starts `back_at` floats in, must lie beyond the last of these writes.
             back_at = max(rows, size + round_up(2 * size, lanes))
+    elif machine.helium and rounded and _suits_vector_cell(layer):
+        functions = {"whole_cell": render_shared("recurrent/lstm_cell_mve_f32", "nn_lstm_cell4")}
     else:
         functions = {each: curves.curve_snippet(each, helium=machine.helium) for each in _CURVES}
     if product is not None:
@@ -99,6 +101,10 @@ def recurrent_f32(layer: RecurrentF32Layer, prefix: str, machine: CoreTraits) ->
         snippets=snippets,
         library=(*library, compact.HALF_LIBRARY) if half else library,
     )
+
+
+def _suits_vector_cell(layer: RecurrentF32Layer) -> bool:
+    return layer.kind == "lstm" and layer.peepholes is None and layer.weights[1].shape[1] % 4 == 0
 
 
 def _choose_matvec(
