@@ -267,7 +267,8 @@ class Verifier:
         """
         got = outputs[: golden.samples]
         expected = split_samples(golden.outputs, golden.samples)
-        if is_within(compare(expected, got, bounds)):
+        # Before int8 weights, another C compiler may round an input to the next of its steps.
+        if is_within(compare(expected, got, bounds)) and not self._summary.int8_weights:
             return golden, got, bounds
         measured = measure_golden_tolerance(self.files, reference.name, golden)
         wider = widen_tolerances(self._summary.outputs, bounds, measured)

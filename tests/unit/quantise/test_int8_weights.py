@@ -1,0 +1,68 @@
+"""Which weights ``--int8-weights`` rounds, and how."""
+
+from __future__ import annotations
+
+import numpy as np
+import pytest
+
+from tests.unit.compiler import rounded_networks
+from tests.unit.compiler.onnx_networks import Net
+from tests.unit.compiler.operators.options import FullyConnectedOptions
+from tests.unit.compiler.operators.schema import Model, T
+from tinymlaas.compiler.switches import Switches
+from tinymlaas.contract.models.model import ModelFormat
+from tinymlaas.models.int8_weights import change_matrices, round_rows
+from tinymlaas.models.reference import open_reference
+from tinymlaas.models.summary import inspect
+from tinymlaas.targets import catalog
+from tinymlaas.workers.compilers.native.compile_model import build
+
+
+def count_weight_bytes(model: bytes) -> int:
+    found = inspect(model, "model")
+    target = catalog.get("rpi-pico2").capability_class()
+    built = build(found.model, "m", target, Switches(), fmt=found.format, summary=found.summary)
+    return built.weight_bytes
+
+
+def test_rounding_keeps_zeros_and_the_sum_of_each_row():
+    rows = np.random.default_rng(0).normal(size=(50, 300)).astype(np.float32)
+    rows[:, ::3] = 0
+    scales = np.abs(rows).max(axis=1, keepdims=True) / 127
+    steps = round_rows(rows) / scales
+    assert np.abs(steps - np.rint(steps).clip(-127, 127)).max() < 1e-4
+    assert np.abs(steps - rows / scales).max() < 0.7
+    assert np.abs((steps - rows / scales).sum(axis=1)).max() < 0.501
+    assert not steps[:, ::3].any()
+
+
+def test_narrow_layers_and_filter_banks_stay_float():
+    n = Net(1, 8)
+    model = n.model(n("MatMul", n.dense("x", 64, 8), np.abs(n.weights(64, 20))))
+    assert change_matrices(model, ModelFormat.ONNX, round_rows) is None
+
+
+def test_only_a_marked_model_is_stored_as_int8():
+    model = rounded_networks.cell()
+    unmarked = change_matrices(model, ModelFormat.ONNX, round_rows)
+    assert count_weight_bytes(unmarked) == count_weight_bytes(model)
+    marked = rounded_networks.with_int8_weights(model)
+    assert count_weight_bytes(marked) < 0.35 * count_weight_bytes(model)
+
+
+@pytest.mark.parametrize("dtype", ["float32", "float16"])
+def test_tflite_layers_that_share_weights_are_rounded_and_stored_once(dtype):
+    m = Model()
+    data = np.random.default_rng(0).normal(0, 0.1, (64, 64)).astype(dtype)
+    weights = m.add(T(data.shape, dtype, data=data))
+    if dtype == "float16":
+        weights = m.op("DEQUANTIZE", (weights,), T(data.shape, "float32"))
+    x = m.input(T((1, 64), "float32"))
+    for _ in range(2):
+        x = m.op("FULLY_CONNECTED", (x, weights, -1), m.tensors[x], FullyConnectedOptions(0))
+    m.outputs.append(x)
+    rounded = rounded_networks.with_int8_weights(m.to_bytes())
+    given = np.linspace(-1, 1, 64, dtype=np.float32)[None]
+    (got,) = open_reference(rounded, ModelFormat.TFLITE).run([given])
+    assert 1e-4 < np.abs(got - given @ data.T @ data.T).max() < 0.02
+    assert count_weight_bytes(rounded) < 1.3 * data.size
