@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from pathlib import Path
 
+from tinymlaas.contract.errors import UnsupportedModel
 from tinymlaas.graph import Graph, from_tflite, to_tflite
 from tinymlaas.graph.dequantise import to_float
 from tinymlaas.models.arrays import Array
@@ -18,15 +19,26 @@ _HYBRID = "{} weight tensors were already int8: the float results include their 
 class TfliteModel:
     """A float TFLite file, run by LiteRT's reference kernels."""
 
-    def __init__(self, data: bytes, name: str, shapes: Shapes, scratch: Path) -> None:
+    def __init__(
+        self, data: bytes, name: str, shapes: Shapes, scratch: Path, *, needs_graph: bool = True
+    ) -> None:
         """Validate the float TFLite file `data`, dequantise any int8 weights, and load it into
         LiteRT.
+
+        Unless it `needs_graph`, the model may have branches, or state in variables. Successive
+        calls of `run` then continue each other.
 
         Raises:
             Rejection: see `read_float_model` and `to_float`.
         """
         model, self.boundary = read_float_model(data, name, shapes)
-        self._graph, hybrids = to_float(from_tflite.read(model))
+        self._graph = from_tflite.read(model)
+        try:
+            self._graph, hybrids = to_float(self._graph)
+        except UnsupportedModel:
+            if needs_graph:
+                raise
+            hybrids = 0
         self.remarks: tuple[str, ...] = (_HYBRID.format(hybrids),) if hybrids else ()
         names = [spec.name for spec in (*self.boundary.inputs, *self.boundary.outputs)]
         self.file = to_tflite.write(self._graph, names) if hybrids else model

@@ -177,7 +177,10 @@ def quantise(request: Request, scratch: Path) -> Quantised:
     source = detect_format(request.model, request.model_name)
     converter = libraries.require_libraries(source)
     data, notes = choose_signature(request.model, source, request.signature)
-    model = _SOURCES[source](data, request.model_name, request.shapes or {}, scratch)
+    load = _SOURCES[source]
+    if request.int8_weights and source is FloatFormat.TFLITE:
+        load = partial(TfliteModel, needs_graph=False)
+    model = load(data, request.model_name, request.shapes or {}, scratch)
     model.boundary = model.boundary.with_classes(request.classes)
     module = _summarise_module_with_state(model, request, scratch)
     known, playback = _read_calibration(model, module, request)

@@ -46,7 +46,8 @@ def test_a_model_with_state_needs_no_samples_and_says_that_its_loss_is_unknown(c
     for x in recording:
         y, state = session.run(None, {"x": x[None], "h": state})
         expected.append(y)
-    errors = np.ravel(tinymlaas.load(module).predict(recording, sequence=True)) - np.ravel(expected)
+    loaded = tinymlaas.load(module, key=cli.home / ".config/tinymlaas/development.pub")
+    errors = np.ravel(loaded.predict(recording, sequence=True)) - np.ravel(expected)
     assert 0.001 < errors.std() / np.std(expected) < 0.02
     rebuilt = cli("rebuild", module, "--model", "cell.onnx")
     assert rebuilt.status == 0, rebuilt.err
@@ -91,7 +92,7 @@ def test_an_updatable_module_takes_another_float_training(cli):
 
 @pytest.mark.parametrize(
     ("inputs", "arguments", "reason"),
-    [(8, (), "leave out --int8-weights"), (32, ("--compiler=tvm",), "needs --compiler native")],
+    [(8, (), "leave out --int8-weights"), (32, ("--compiler=tflm",), "needs --compiler native")],
 )
 def test_a_job_that_would_store_floats_is_refused(cli, inputs, arguments, reason):
     (cli.home / "net.onnx").write_bytes(networks.dense(inputs, 32))

@@ -7,7 +7,11 @@ import pytest
 
 from tests.unit.compiler import rounded_networks
 from tests.unit.compiler.onnx_networks import Net
-from tests.unit.compiler.operators.options import FullyConnectedOptions
+from tests.unit.compiler.operators.options import (
+    FullyConnectedOptions,
+    UnidirectionalSequenceLSTMOptions,
+)
+from tests.unit.compiler.operators.running import Oracle
 from tests.unit.compiler.operators.schema import Model, T
 from tinymlaas.compiler.switches import Switches
 from tinymlaas.contract.models.model import ModelFormat
@@ -15,6 +19,7 @@ from tinymlaas.models.int8_weights import change_matrices, round_rows
 from tinymlaas.models.reference import open_reference
 from tinymlaas.models.summary import inspect
 from tinymlaas.targets import catalog
+from tinymlaas.workers.build.quantised_model import Request, quantise
 from tinymlaas.workers.compilers.native.compile_model import build
 
 
@@ -66,3 +71,25 @@ def test_tflite_layers_that_share_weights_are_rounded_and_stored_once(dtype):
     (got,) = open_reference(rounded, ModelFormat.TFLITE).run([given])
     assert 1e-4 < np.abs(got - given @ data.T @ data.T).max() < 0.02
     assert count_weight_bytes(rounded) < 1.3 * data.size
+
+
+@pytest.mark.slow
+def test_a_fused_lstm_is_judged_with_the_state_in_its_variables(tmp_path):
+    m = Model()
+    rng = np.random.default_rng(0)
+    shapes = [(16, 16)] * 8 + [None] * 3 + [(16,)] * 4 + [None] * 2
+    inputs = [m.input(T((1, 1, 16), "float32"))]
+    inputs += [m.add(T(s, "float32", data=rng.normal(0, 0.3, s))) if s else -1 for s in shapes]
+    inputs += [m.add(T((1, 16), "float32", variable=True)) for _ in range(2)] + [-1] * 4
+    options = UnidirectionalSequenceLSTMOptions(4, 0.8)
+    m.outputs.append(m.op("UNIDIRECTIONAL_SEQUENCE_LSTM", inputs, m.tensors[inputs[0]], options))
+    recording = rng.normal(size=(100, 1, 16)).astype(np.float32)
+    np.savez(tmp_path / "x.npz", x=recording)
+    samples = (tmp_path / "x.npz").read_bytes()
+    made = quantise(Request(m.to_bytes(), "model", samples, "x.npz", int8_weights=True), tmp_path)
+    original = Oracle(m.to_bytes())
+    rounded = Oracle(made.model)
+    errors = [original.run([x[None]], 1)[0] - rounded.run([x[None]], 1)[0] for x in recording]
+    (stated,) = made.report.errors
+    assert stated.max_error * stated.range == pytest.approx(np.abs(errors).max(), rel=0.01)
+    assert count_weight_bytes(made.model) < 0.4 * count_weight_bytes(m.to_bytes())
