@@ -187,9 +187,17 @@ class Statement(_InTotoModel):
 
         See `module.image_layers`.
         """
+        return self._image_annotation("layers")
+
+    @property
+    def micropython_glue(self) -> str:
+        """The encoded function through which MicroPython calls the image; empty if none."""
+        return self._image_annotation("micropython")
+
+    def _image_annotation(self, name: str) -> str:
         made = self.predicate.run_details.byproducts or ()
         notes = next((b.annotations for b in made if b.name == _IMAGE), None)
-        return (notes or {}).get("layers", "")
+        return (notes or {}).get(name, "")
 
     def _subject_digest(self, *, manifest: bool) -> str:
         found = [s.digest.sha256 for s in self.subject if (s.name == MANIFEST_PATH) is manifest]
@@ -229,6 +237,7 @@ def build_statement(
     sandbox: str | None = None,
     image: str | None = None,
     image_layers: str = "",
+    micropython_glue: str = "",
 ) -> Statement:
     """Return the statement to sign for `archive`.
 
@@ -248,7 +257,8 @@ def build_statement(
     )
     made = None
     if image:
-        notes = {"layers": image_layers} if image_layers else None
+        given = {"layers": image_layers, "micropython": micropython_glue}
+        notes = {name: text for name, text in given.items() if text} or None
         made = (ResourceDescriptor(name=_IMAGE, digest=DigestSet(sha256=image), annotations=notes),)
     details = RunDetails(builder=builder, metadata=metadata, byproducts=made)
     return Statement(
@@ -266,6 +276,7 @@ def sign_module(
     sandbox: str | None = None,
     image: str | None = None,
     image_layers: str = "",
+    micropython_glue: str = "",
 ) -> bytes:
     """Return the DSSE envelope of the archive's provenance, one line of JSON.
 
@@ -281,6 +292,7 @@ def sign_module(
         sandbox=sandbox,
         image=image,
         image_layers=image_layers,
+        micropython_glue=micropython_glue,
     )
     return dsse.sign(PAYLOAD_TYPE, encode_statement(statement), signer)
 

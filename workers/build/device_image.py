@@ -5,7 +5,6 @@ from __future__ import annotations
 from dataclasses import dataclass, replace
 from pathlib import Path
 
-from tinymlaas import sandbox
 from tinymlaas.contract.device import CapabilityClass, Core, FloatAbi, Fpu, MemoryKind
 from tinymlaas.contract.errors import Rejection, ToolchainError, UsageError
 from tinymlaas.contract.module.compiler import ArenaPlan, ArenaTensor, Compiled
@@ -15,6 +14,7 @@ from tinymlaas.module.archive import Archive
 from tinymlaas.module.golden_vectors import decode_golden, split_samples
 from tinymlaas.module.image import Image
 from tinymlaas.module.image_layers import LayerEntries, layer_entries
+from tinymlaas.module.micropython_glue import GLUE_SYMBOLS, Glue, generate_glue
 from tinymlaas.sandbox import WorkKind
 from tinymlaas.sandbox.shared_calls import call_shared
 from tinymlaas.targets.core_record import CoreFamily
@@ -137,14 +137,21 @@ def link_image(
     return call_shared(link, recipe, tools=tools, step=WorkKind.COMPILE, what="linking the image")
 
 
-def link_source(
-    archive: Archive, source: bytes, entries: tuple[str, ...], cache: Path | None = None
-) -> LinkedImage:
-    """Link one C `source` as position-independent code, with the flags of the module."""
-    manifest, files = archive.manifest, {"source.c": source}
-    recipe = ImageRecipe(manifest.target.core, files, (*files,), manifest.compiler.cflags, entries)
-    recipe = _add_runtime(recipe, archive, cache)
-    return sandbox.call(link, recipe, step=WorkKind.COMPILE, what="linking the image's caller")
+def link_glue(archive: Archive, made: Image, cache: Path) -> Glue:
+    """Link the function through which MicroPython calls the image `made`."""
+    manifest = archive.manifest
+    files = {"source.c": generate_glue(archive, made)}
+    recipe = ImageRecipe(
+        manifest.target.core, files, (*files,), manifest.compiler.cflags, GLUE_SYMBOLS
+    )
+    linked = call_shared(
+        link,
+        _add_runtime(recipe, archive, cache),
+        tools=(toolchain_for(recipe.core).version(),),
+        step=WorkKind.COMPILE,
+        what="linking the image's caller",
+    )
+    return Glue(linked.content, linked.entries)
 
 
 def _add_runtime(recipe: ImageRecipe, archive: Archive, cache: Path | None) -> ImageRecipe:

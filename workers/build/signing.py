@@ -76,4 +76,5 @@ def _sign(
         sandbox=contained,
         image=image.digest,
         image_layers=image.layers,
+        micropython_glue=image.micropython_glue,
     )

@@ -15,13 +15,14 @@ from tinymlaas.contract.errors import (
 )
 from tinymlaas.contract.job.jobs import CandidateJob
 from tinymlaas.module import image
-from tinymlaas.module.archive import read_archive
+from tinymlaas.module.archive import Archive, read_archive
 from tinymlaas.signing.keys import SignerUnavailable
 from tinymlaas.storage import keys
 from tinymlaas.targets.core_record import CoreFamily
 from tinymlaas.targets.cores import family_of, record_of
 from tinymlaas.workers.build.build_tools import BuildTools
 
+_MAX_GLUE_BYTES = 4096  # it goes into the provenance, whose size is limited
 _NEEDS_ADDRESS = "runs at a fixed address; make one with `tinymlaas image --address`"
 
 
@@ -30,12 +31,14 @@ class StoredImage:
     """An image's digest and the encoded offsets of its layers, or `notes` on why there is none.
 
     `failed` is set if the cause may pass, as a time limit that was exceeded.
+    `micropython_glue` is the encoded function through which MicroPython calls the image.
     """
 
     digest: str | None = None
     layers: str = ""
     notes: tuple[str, ...] = ()
     failed: bool = False
+    micropython_glue: str = ""
 
 
 def store_device_image(module: bytes, job: CandidateJob, bench: BuildTools) -> StoredImage:
@@ -56,6 +59,7 @@ def store_device_image(module: bytes, job: CandidateJob, bench: BuildTools) -> S
             raise Rejection(f"an image for {target.core} {_NEEDS_ADDRESS}")
         with share_steps(bench.store, bench.pool, job.static_digest, target):
             unsigned = make_image(archive, bench.toolchain_cache)
+            glue = _link_micropython_glue(archive, unsigned.image, bench)
     except (StoreError, MachineFault, SignerUnavailable):
         raise
     except (Rejection, Failure) as error:
@@ -69,4 +73,15 @@ def store_device_image(module: bytes, job: CandidateJob, bench: BuildTools) -> S
         )
     made = image.encode(unsigned.image)
     bench.store.put(keys.module_image(archive.digest, sha256(made)), made)
-    return StoredImage(sha256(made), encode_entries(unsigned.layers))
+    return StoredImage(sha256(made), encode_entries(unsigned.layers), micropython_glue=glue)
+
+
+def _link_micropython_glue(archive: Archive, made: image.Image, bench: BuildTools) -> str:
+    """Return the encoded glue, or nothing if there can be none; the image is good without it."""
+    from tinymlaas.workers.build.device_image import link_glue
+
+    try:
+        glue = link_glue(archive, made, bench.toolchain_cache)
+    except Rejection:
+        return ""
+    return glue.encode() if len(glue.content) <= _MAX_GLUE_BYTES else ""

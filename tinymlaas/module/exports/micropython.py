@@ -11,14 +11,13 @@ from __future__ import annotations
 import keyword
 import platform
 import struct
-from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
+from collections.abc import Mapping
 from enum import IntEnum
 
 from tinymlaas.contract.device import CapabilityClass, Core, Fpu, MemoryKind
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.module.manifest import ModuleManifest
-from tinymlaas.contract.tensors import DType, TensorSpec
+from tinymlaas.contract.tensors import DType
 from tinymlaas.module import graph_scales, image
 from tinymlaas.module.archive import Archive
 from tinymlaas.module.exports import esp32_memory
@@ -26,22 +25,10 @@ from tinymlaas.module.exports.example import ExampleTensor, build_example
 from tinymlaas.module.exports.package import Metadata, legal_files, path_placeholders, render
 from tinymlaas.module.exports.requirements import MemoryCheck
 from tinymlaas.module.exports.systems import MICROPYTHON
+from tinymlaas.module.micropython_glue import TYPECODES, Glue, count_array_bytes
 from tinymlaas.module.record import read_record
 from tinymlaas.targets.cores import record_of
 
-GLUE_SYMBOLS = ("tinymlaas_call", "tinymlaas_image_distance")
-"""The function that MicroPython calls, and the word that leads it to the image."""
-
-_TYPECODES = {
-    DType.FLOAT32: "f",
-    DType.FLOAT16: "f",  # MicroPython has no arrays of them, so the glue converts them
-    DType.INT8: "b",
-    DType.UINT8: "B",
-    DType.INT16: "h",
-    DType.INT32: "i",
-    DType.INT64: "q",
-    DType.BOOL: "B",
-}
 # MicroPython imports its own module instead of the model, or the model instead of a module that
 # programs need (docs/library/index.rst). A board's boot.py and main.py are found before lib/.
 _RESERVED_NAMES = frozenset(
@@ -70,14 +57,6 @@ class _Architecture(IntEnum):
     RV32IMC = 11
 
 
-@dataclass(frozen=True)
-class Glue:
-    """The linked code of `generate_glue`, and the offsets of `GLUE_SYMBOLS` in it."""
-
-    content: bytes
-    offsets: Sequence[int]
-
-
 def check_exportable(archive: Archive) -> None:
     """Raise a UsageError if MicroPython could not import this module."""
     manifest = archive.manifest
@@ -89,20 +68,6 @@ def check_exportable(archive: Archive) -> None:
             f"MicroPython cannot import a model called {manifest.name}: compile it with another "
             "--name"
         )
-
-
-def generate_glue(archive: Archive, made: image.Image) -> bytes:
-    """Return the C source of the function through which MicroPython calls the image `made`."""
-    manifest = archive.manifest
-    facts = {
-        "manifest": manifest,
-        "tensors": [*manifest.inputs, *manifest.outputs],
-        "typecodes": _TYPECODES,
-        "count_bytes": _count_array_bytes,
-        "setup": made.setup - image.HEADER_BYTES,
-        "run": made.run - image.HEADER_BYTES,
-    }
-    return render("micropython/glue.c", facts)
 
 
 def make_files(
@@ -123,8 +88,8 @@ def make_files(
         "extras": [],
         "inputs": specs[: len(manifest.inputs)],
         "outputs": specs[len(manifest.inputs) :],
-        "typecodes": _TYPECODES,
-        "count_bytes": _count_array_bytes,
+        "typecodes": TYPECODES,
+        "count_bytes": count_array_bytes,
         "literal": ascii,  # names come from the model, and must stay text
         "classes": read_record(archive).classes,
         "features": front_end.features.model_dump(mode="json") if front_end else None,
@@ -173,13 +138,8 @@ def check_memory(archive: Archive, files: Mapping[str, bytes]) -> MemoryCheck:
 
 
 def _count_heap_bytes(manifest: ModuleManifest, code_bytes: int) -> int:
-    outputs = sum(_count_array_bytes(each.spec) for each in manifest.outputs)
+    outputs = sum(count_array_bytes(each.spec) for each in manifest.outputs)
     return code_bytes + manifest.arena.size + outputs + _PYTHON_HEAP_BYTES
-
-
-def _count_array_bytes(spec: TensorSpec) -> int:
-    """Return the size of the array that stands for a tensor in MicroPython."""
-    return spec.size * struct.calcsize(f"<{_TYPECODES[spec.dtype]}")
 
 
 def _to_array_bytes(tensor: ExampleTensor, sample: int) -> bytes:

@@ -176,6 +176,7 @@ TFLM = BuildSystem(
     sources="src/module",
     uses_esp_idf=True,  # under ESP-IDF and Arduino; its README warns of the others
 )
+EXPORT_FORMATS = (*SYSTEMS, MICROPYTHON, TFLM)
 
 
 def find_build_systems(names: Iterable[str]) -> list[BuildSystem]:
@@ -184,7 +185,7 @@ def find_build_systems(names: Iterable[str]) -> list[BuildSystem]:
     Raises:
         UsageError: one is unknown.
     """
-    known = {_normalise_name(system.name): system for system in (*SYSTEMS, MICROPYTHON, TFLM)}
+    known = {_normalise_name(system.name): system for system in EXPORT_FORMATS}
     wanted = {_normalise_name(name): name for text in names for name in text.split(",")}
     for plain, name in wanted.items():
         if plain not in known:

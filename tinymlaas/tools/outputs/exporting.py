@@ -117,13 +117,11 @@ def find_export_notes(archive: Archive, systems: Sequence[BuildSystem]) -> list[
     return notes
 
 
-def export_as_file(archive: Archive, system: BuildSystem, release: Metadata) -> tuple[str, bytes]:
-    """Return the name and content of a package as one file: a folder is zipped.
-
-    Raises:
-        UsageError: the system cannot build the module.
-    """
-    files, names = make_files(archive, system, release), path_placeholders(archive, system, release)
+def pack_as_file(
+    archive: Archive, system: BuildSystem, release: Metadata, files: Mapping[str, bytes]
+) -> tuple[str, bytes]:
+    """Return the name and content of one file that holds a package's `files`."""
+    names = path_placeholders(archive, system, release)
     name = system.result.format(**names)
     if system.zipped_below is None:
         return f"{name}.zip", _zip_files(files, f"{name}/")
@@ -164,15 +162,11 @@ def _make_micropython_files(archive: Archive, release: Metadata) -> dict[str, by
 
     micropython.check_exportable(archive)
     configure_sandbox()
-    from tinymlaas.workers.build.device_image import link_source, make_image
+    from tinymlaas.workers.build.device_image import link_glue, make_image
 
     cache = from_environment().toolchain_cache
     made = make_image(archive, cache).image
-    source = micropython.generate_glue(archive, made)
-    glue = link_source(archive, source, micropython.GLUE_SYMBOLS, cache)
-    return micropython.make_files(
-        archive, release, made, micropython.Glue(glue.content, glue.entries)
-    )
+    return micropython.make_files(archive, release, made, link_glue(archive, made, cache))
 
 
 def _zip_files(files: Mapping[str, bytes], below: str) -> bytes:

@@ -13,7 +13,7 @@ from tinymlaas.contract.device import Core, DeviceProfile
 from tinymlaas.contract.errors import InvalidBoard, UnknownBoard
 from tinymlaas.contract.job.queue_messages import FarmCompilers
 from tinymlaas.contract.requests.options import Options
-from tinymlaas.module.exports.systems import SYSTEMS
+from tinymlaas.module.exports.systems import EXPORT_FORMATS
 from tinymlaas.settings import KEYRING_VARIABLE
 from tinymlaas.targets import catalog
 from tinymlaas.targets.catalog import BoardList
@@ -95,7 +95,9 @@ def list_compilers(call: Call) -> Response:
 @router.get("/v1/exports", response_model=ExportFormats)
 def list_exports() -> Response:
     """List the build systems that a job's module can be exported for."""
-    found = (ExportFormat(system=each.name, cores=tuple(sorted(each.cores))) for each in SYSTEMS)
+    found = (
+        ExportFormat(system=each.name, cores=tuple(sorted(each.cores))) for each in EXPORT_FORMATS
+    )
     return as_json(ExportFormats(exports=tuple(found)))
 
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import threading
 from http import HTTPStatus
 from typing import Annotated
@@ -11,14 +12,19 @@ from pydantic import Field
 
 from tinymlaas.client.jobs import module_download
 from tinymlaas.contract.base import Model
+from tinymlaas.contract.digest import sha256
 from tinymlaas.contract.errors import Rejection, UsageError, VerificationError
-from tinymlaas.module.archive import Archive
-from tinymlaas.module.exports.package import Metadata
-from tinymlaas.module.exports.systems import SYSTEMS, find_build_systems
+from tinymlaas.module import image
+from tinymlaas.module.exports import micropython
+from tinymlaas.module.exports.package import Metadata, make_files
+from tinymlaas.module.exports.systems import EXPORT_FORMATS, MICROPYTHON, find_build_systems
+from tinymlaas.module.micropython_glue import Glue
 from tinymlaas.settings import KEYRING_VARIABLE, from_environment
 from tinymlaas.signing.trust import default_trust
+from tinymlaas.signing.verify import VerifiedModule
 from tinymlaas.storage import keys
-from tinymlaas.tools.outputs.exporting import export_as_file
+from tinymlaas.storage.port import ObjectNotFound
+from tinymlaas.tools.outputs.exporting import pack_as_file
 from tinymlaas.web.api.job_routes import ZIP, Id
 from tinymlaas.web.api.routing import Call, make_router, media_type_arguments, respond
 from tinymlaas.web.status.http import Busy, HttpResponse
@@ -41,7 +47,9 @@ class _Release(Model):
 def get_export(
     call: Call,
     id: Id,
-    system: Annotated[str, Path(json_schema_extra={"enum": [each.name for each in SYSTEMS]})],
+    system: Annotated[
+        str, Path(json_schema_extra={"enum": [each.name for each in EXPORT_FORMATS]})
+    ],
     query: Annotated[_Release, Query()],
 ) -> Response:
     """Download a job's module as a library for a build system, as `tinymlaas export` writes it.
@@ -56,7 +64,12 @@ def get_export(
     if not _packing.acquire(timeout=_WAIT_SECONDS):
         raise Busy
     try:
-        name, data = export_as_file(_load_verified_archive(call, id), wanted, release)
+        module = _load_verified_module(call, id)
+        if wanted is MICROPYTHON:
+            files = _make_micropython_files(call, module, release)
+        else:
+            files = make_files(module.archive, wanted, release)
+        name, data = pack_as_file(module.archive, wanted, release, files)
     except (UsageError, VerificationError) as error:  # of the module, not of the request
         raise Rejection(*error.reasons) from None
     finally:
@@ -65,7 +78,27 @@ def get_export(
     return respond(HttpResponse(HTTPStatus.OK, ZIP, data, headers))
 
 
-def _load_verified_archive(call: Call, job_id: str) -> Archive:
+def _make_micropython_files(
+    call: Call, module: VerifiedModule, release: Metadata
+) -> dict[str, bytes]:
+    """Pack the machine code that a worker has linked and signed; a scheduler has no compiler."""
+    micropython.check_exportable(module.archive)
+    digest = module.statement.image_digest
+    glue = module.statement.micropython_glue
+    data = None
+    if digest and glue:
+        key = keys.tenant_copy(call.grant.tenant, keys.module_image(module.archive.digest, digest))
+        with contextlib.suppress(ObjectNotFound):
+            data = call.records.read(key, MAX_BYTES)
+    if data is None or sha256(data) != digest:
+        raise Rejection(
+            "the farm has no machine code for MicroPython of this module: repeat the job with "
+            f"--compiler native, or {_ON_YOUR_MACHINE}"
+        )
+    return micropython.make_files(module.archive, release, image.decode(data), Glue.decode(glue))
+
+
+def _load_verified_module(call: Call, job_id: str) -> VerifiedModule:
     def read(key: keys.Key) -> bytes:
         data = call.records.read(key, MAX_BYTES)
         if data is None:
@@ -79,4 +112,4 @@ def _load_verified_archive(call: Call, job_id: str) -> Archive:
         raise Rejection(
             f"the scheduler cannot verify modules without {KEYRING_VARIABLE}: {_ON_YOUR_MACHINE}"
         ) from None
-    return module_download.load(read, job, trust).verified.archive
+    return module_download.load(read, job, trust).verified

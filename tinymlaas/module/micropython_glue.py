@@ -1,0 +1,70 @@
+"""Generates the small C function through which MicroPython calls a module's image."""
+
+from __future__ import annotations
+
+import base64
+import struct
+from collections.abc import Sequence
+from dataclasses import dataclass
+from pathlib import Path
+
+from jinja2 import StrictUndefined, Template
+
+from tinymlaas.contract.tensors import DType, TensorSpec
+from tinymlaas.module import image
+from tinymlaas.module.archive import Archive
+
+GLUE_SYMBOLS = ("tinymlaas_call", "tinymlaas_image_distance")
+"""The function that MicroPython calls, and the word that leads it to the image."""
+
+TYPECODES = {
+    DType.FLOAT32: "f",
+    DType.FLOAT16: "f",  # MicroPython has no arrays of them, so the glue converts them
+    DType.INT8: "b",
+    DType.UINT8: "B",
+    DType.INT16: "h",
+    DType.INT32: "i",
+    DType.INT64: "q",
+    DType.BOOL: "B",
+}
+
+
+@dataclass(frozen=True)
+class Glue:
+    """The linked code of `generate_glue`, and the offsets of `GLUE_SYMBOLS` in it."""
+
+    content: bytes
+    offsets: Sequence[int]
+
+    def encode(self) -> str:
+        """Return the offsets and the code in base64, separated by spaces, for a provenance."""
+        return " ".join([*map(str, self.offsets), base64.b64encode(self.content).decode()])
+
+    @staticmethod
+    def decode(text: str) -> Glue:
+        """Read what `encode` has written."""
+        *offsets, content = text.split()
+        return Glue(base64.b64decode(content), [int(each) for each in offsets])
+
+
+def generate_glue(archive: Archive, made: image.Image) -> bytes:
+    """Return the C source of the function through which MicroPython calls the image `made`."""
+    manifest = archive.manifest
+    facts = {
+        "manifest": manifest,
+        "tensors": [*manifest.inputs, *manifest.outputs],
+        "typecodes": TYPECODES,
+        "count_bytes": count_array_bytes,
+        "setup": made.setup - image.HEADER_BYTES,
+        "run": made.run - image.HEADER_BYTES,
+    }
+    source = Path(__file__).with_suffix(".c.j2").read_text("utf-8")
+    template = Template(
+        source, undefined=StrictUndefined, trim_blocks=True, keep_trailing_newline=True
+    )
+    return template.render(facts).encode()
+
+
+def count_array_bytes(spec: TensorSpec) -> int:
+    """Return the size of the array that stands for a tensor in MicroPython."""
+    return spec.size * struct.calcsize(f"<{TYPECODES[spec.dtype]}")
