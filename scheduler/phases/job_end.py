@@ -41,6 +41,7 @@ from tinymlaas.scheduler.race.skipped_compilers import skipped_compilers_note
 from tinymlaas.scheduler.race.slow_flash import slow_flash_notes
 from tinymlaas.scheduler.rules.race_rules import make_compile_result
 from tinymlaas.scheduler.rules.smaller_modules import smaller_module_notes
+from tinymlaas.scheduler.rules.training import list_shortfalls
 from tinymlaas.system.recent_values import RecentValues
 
 _RESULT_BYTES, _RESULT_SECONDS = 8 << 20, 60.0
@@ -65,13 +66,18 @@ def final_state_and_result(plan: Plan) -> tuple[JobState, CompileResult]:
     result = result.with_compared_samples(plan.model.compared_samples)
     if plan.has_loss_limit:
         result = with_loss_or_nearest_miss(plan, result)
-    elif result.chosen is None:
+    elif result.chosen is None and not plan.model.trained:  # a training has no such limit
         plan.notes += suggest_max_loss(plan, result)
     if result.chosen is not None:
         module = reports[result.chosen].module_digest
         path = module_key(plan.order.tenant, module) if module else None
         candidates = _with_evaluation(plan, result.candidates, result.chosen)
-        return JobState.DONE, result.model_copy(update={"module": path, "candidates": candidates})
+        changes: dict[str, object] = {"module": path, "candidates": candidates}
+        if trained := plan.model.trained:
+            least = plan.order.prepared.min_accuracy if plan.order.prepared else None
+            changes["training"] = trained.report
+            changes["reasons"] = (*result.reasons, *list_shortfalls(trained.report, least))
+        return JobState.DONE, result.model_copy(update=changes)
     return JobState.QUARANTINED if plan.failures.quarantined else _STATES[result.status], result
 
 

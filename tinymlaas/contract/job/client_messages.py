@@ -252,6 +252,7 @@ class JobEnded(ExtendedEvent):
         "result": {
             "candidates": {EACH: {**_NEWER_IN_REPORT, "compression": True, "loss": True}},
             "quantisation": NEWER_IN_QUANTISATION,
+            "training": True,
             "codes": True,
         },
         "codes": True,

@@ -7,6 +7,7 @@ from tinymlaas.contract.coded_model import CodedModel, Sentences
 from tinymlaas.contract.digest import Sha256
 from tinymlaas.contract.job.client_messages import JobEnd, JobId, JobStanding, JobState
 from tinymlaas.contract.job.order import TenantName
+from tinymlaas.contract.module.training_report import TrainingReport
 from tinymlaas.contract.results.quantisation import QuantisationReport
 from tinymlaas.contract.results.report import CandidateReport
 
@@ -30,6 +31,8 @@ class JobStatus(CodedModel):
 
     Finished: `reasons`, and if it was compiled, the fields of ``compile --json``. `module` is the
     archive's key in the store, `location` its address, `log` the digest of a failed task's log.
+    `training` says how well a model does that the job has trained. If such a job is `done` and has
+    `reasons`, its model has learnt nothing or is below the minimum accuracy.
 
     `labels` are those that the job was given, in any state.
     """
@@ -58,6 +61,7 @@ class JobStatus(CodedModel):
     log: Sha256 | None = None
     notes: Sentences = omittable(())
     labels: dict[str, str] = omittable({})
+    training: TrainingReport | None = omittable(None)
 
     @property
     def final(self) -> bool:
@@ -115,4 +119,5 @@ def finished_job_status(end: JobEnd, store: str, notes: tuple[str, ...] = ()) ->
         log=end.log,
         notes=notes,
         labels=end.labels,
+        training=result.training if result else None,
     )

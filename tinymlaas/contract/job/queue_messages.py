@@ -14,7 +14,9 @@ from tinymlaas.contract.job.client_messages import JobEnded, JobId, JobState
 from tinymlaas.contract.job.order import ReplyQueue, TenantName
 from tinymlaas.contract.job.pool_messages import PoolName
 from tinymlaas.contract.module.compiler import CompilerDescription
-from tinymlaas.contract.results.report import name_of
+from tinymlaas.contract.module.manifest import Level
+from tinymlaas.contract.module.training_report import TrainingReport
+from tinymlaas.contract.results.report import CandidateReport, name_of
 
 MAX_LISTED = 200  # jobs in one answer, and as many that have ended
 _REASON = 200  # characters of a reason
@@ -98,10 +100,24 @@ class JobLine(Model):
     labels: dict[str, str] = omittable({})
 
 
+class ModuleFigures(Model):
+    """The main figures of a job's module.
+
+    `milliseconds` is the time of one inference, and `cycle_level` says how that is known.
+    `accuracy` is that on the job's test samples, or on the recordings that a training held out.
+    """
+
+    milliseconds: float | None = omittable(None)
+    cycle_level: Level | None = omittable(None)
+    flash_bytes: int | None = omittable(None)
+    ram_bytes: int | None = omittable(None)
+    accuracy: float | None = omittable(None)
+
+
 class EndLine(Model):
     """A job that has ended at `time`, `seconds` after its request came; `candidate` was chosen.
 
-    `seconds` is 0 in the records of earlier versions.
+    In the records of earlier versions, `seconds` may be 0 and there are no `figures`.
     """
 
     tenant: TenantName
@@ -114,6 +130,7 @@ class EndLine(Model):
     candidate: str | None = None
     reason: str = ""
     labels: dict[str, str] = omittable({})
+    figures: ModuleFigures | None = omittable(None)
 
 
 def summarise(record: JobEnded, otherwise: datetime) -> EndLine:
@@ -132,6 +149,17 @@ def summarise(record: JobEnded, otherwise: datetime) -> EndLine:
         candidate=name_of(chosen) if chosen else None,
         reason=reasons[0][:_REASON] if reasons else "",
         labels=end.labels,
+        figures=_collect_figures(chosen, result.training) if result and chosen else None,
+    )
+
+
+def _collect_figures(chosen: CandidateReport, training: TrainingReport | None) -> ModuleFigures:
+    return ModuleFigures(
+        milliseconds=chosen.milliseconds,
+        cycle_level=chosen.cycle_level,
+        flash_bytes=chosen.flash_bytes,
+        ram_bytes=chosen.ram_bytes,
+        accuracy=training.accuracy.value if training and training.accuracy else chosen.accuracy,
     )
 
 
@@ -152,7 +180,10 @@ class QueueStatusReply(ExtendedEvent):
 
     model_config = ConfigDict(title="QueueTold")  # generated clients are named after the title
     TYPE: ClassVar[str] = "tinymlaas.queue.state.v1"
-    NEWER: ClassVar[Fields] = {"pools": {EACH: {"missing_kernels": True, "paused": True}}}
+    NEWER: ClassVar[Fields] = {
+        "pools": {EACH: {"missing_kernels": True, "paused": True}},
+        "ended": {EACH: {"figures": True}},
+    }
     type: Literal["tinymlaas.queue.state.v1"] = "tinymlaas.queue.state.v1"
     data: FarmView
 
