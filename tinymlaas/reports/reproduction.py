@@ -1,4 +1,4 @@
-"""Writes the command, or the call in Python, that repeats an order, from the table of options."""
+"""Writes the command, Python call or form that repeats an order, from the table of options."""
 
 from __future__ import annotations
 
@@ -79,6 +79,31 @@ def reproduce_order(order: CompileOrder, typed: Mapping[str, Any]) -> tuple[str,
     for name, value in own.items():
         words += [f"--{name}"] if value is True else [f"--{name}", str(value)]
     return shlex.join(words), files
+
+
+def write_form_fields(order: CompileOrder) -> dict[str, list[str]]:
+    """Return the fields of the HTTP API's form that give `order`, without files and deadline."""
+    values = _option_values(order) | {"priority": order.priority, "labels": order.labels}
+    if order.prepared and order.prepared.min_accuracy is not None:
+        values["min_accuracy"] = order.prepared.min_accuracy
+    fields = {}
+    for name, option in OPTIONS.items():
+        value = values.get(name)
+        if value is None or value == option.default or option.written in FILES:
+            continue
+        if name == "features":
+            fields[name] = [value.model_dump_json(exclude_none=True)]
+        elif name == "classes":
+            fields[name] = [as_json(value)]
+        else:
+            fields[name] = ["true"] if value is True else option.write(value)
+    if order.board:
+        fields["board"] = [order.board]
+    if order.device:
+        fields["device"] = [order.device.model_dump_json()]
+    if order.training:
+        fields["training"] = [order.training.model_dump_json(exclude_defaults=True)]
+    return {name: texts for name, texts in fields.items() if texts}
 
 
 def _write_call(verb: str, values: Mapping[str, Any], own: Mapping[str, Any]) -> str:

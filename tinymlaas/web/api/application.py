@@ -25,6 +25,7 @@ from tinymlaas.web.api import (
     fleet_routes,
     job_routes,
     pin_routes,
+    repeat_routes,
     webhook_routes,
 )
 from tinymlaas.web.api.access_log import Entry
@@ -44,6 +45,7 @@ from tinymlaas.webhooks.registry import Registry
 ROUTERS = (
     job_routes.router,
     export_routes.router,
+    repeat_routes.router,
     pin_routes.router,
     catalog_routes.router,
     fleet_routes.devices,

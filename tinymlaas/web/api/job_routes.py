@@ -214,6 +214,11 @@ def submit_job(call: Call, order: NewJob, query: Annotated[_Waiting, Query()]) -
     return answered(_queued(call, job.id), HTTPStatus.ACCEPTED)
 
 
+def submit_without_waiting(call: Call, order: NewJob) -> Response:
+    """Send a job for another route, and answer 202 once it cannot be lost any more."""
+    return submit_job(call, order, _Waiting())
+
+
 def _queued(call: Call, job_id: str) -> JobStatus:
     return JobStatus(job_id=job_id, tenant=call.client.tenant, status=JobState.QUEUED)
 

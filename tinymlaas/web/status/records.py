@@ -10,6 +10,7 @@ from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from http import HTTPStatus
 from itertools import islice
+from typing import BinaryIO
 
 from pydantic import ValidationError
 
@@ -158,6 +159,19 @@ class Records:
         with self._acquire_read_slot():
             found = self._store.head(key)
             return None if found is not None and found.size > most else self._store.get(key)
+
+    def copy_to(self, stream: BinaryIO, key: keys.Key, digest: str, max_bytes: int) -> bool:
+        """Write an object to `stream`; return False if it is missing, damaged or too large.
+
+        Raises:
+            Busy, StoreError: see `end`.
+        """
+        with self._acquire_read_slot(), contextlib.suppress(ObjectNotFound, ObjectDamaged):
+            length, pieces = self._store.pieces(key)
+            if length <= max_bytes:
+                stream.writelines(_verify_chunks(pieces, digest))
+                return True
+        return False
 
     def read_provenance(self, end: JobEnd) -> Download | None:
         """Return the module's provenance with all its signatures, None if there is none.

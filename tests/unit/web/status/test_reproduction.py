@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import shlex
 from dataclasses import replace
 from pathlib import Path
@@ -14,7 +15,9 @@ from tinymlaas.cli.options import job_options
 from tinymlaas.client.orders import make_farm_order
 from tinymlaas.contract.job.order import CompileOrder
 from tinymlaas.contract.requests.options import OPTIONS, Options
-from tinymlaas.reports.reproduction import reproduce_order
+from tinymlaas.reports.reproduction import reproduce_order, write_form_fields
+from tinymlaas.web.api.bodies import collect_fields
+from tinymlaas.web.api.job_routes import NewJob
 
 SIGNAL = {"kind": "mfcc", "like": "librosa", "sample_rate": 16000, "log_floor": 1e-9}
 IMAGE = {
@@ -64,6 +67,23 @@ def order_from_command(command: str) -> CompileOrder:
     return orders[0]
 
 
+def order_from_form(order: CompileOrder) -> CompileOrder:
+    """Return the order that the HTTP API makes of the form for `order`, with the same files."""
+    form = write_form_fields(order)
+    fields = collect_fields(NewJob, ((name, text) for name in form for text in form[name]))
+    fields |= {name: json.loads(fields[name]) for name in ("device", "features") if name in fields}
+    sent = NewJob.model_validate(fields | {"model": {"content": ""}})
+    options = replace(
+        sent.to_job_options(str),
+        board=sent.board,
+        device=sent.device,
+        calibration=order.calibration and order.calibration.samples.filename,
+        data=order.data and order.data.filename,
+        student=order.student and order.student.filename,
+    )
+    return make_farm_order("acme", order.model.filename, options)[0]
+
+
 # An order holds the names of the classes, and not the encoding of their file.
 @pytest.mark.parametrize(
     "name", [n for n, o in OPTIONS.items() if o.affects != "job" and n != "classes_encoding"]
@@ -86,3 +106,4 @@ def test_an_option_survives_the_way_from_an_order_to_a_command_and_back(
         for file, text in files.items():
             Path(file).write_text(text)
         assert order_from_command(command) == order, command
+        assert order_from_form(order) == order

@@ -1,0 +1,112 @@
+"""The routes that repeat a job with other options. Its files stay on the farm."""
+
+from __future__ import annotations
+
+import contextlib
+import tempfile
+import threading
+from http import HTTPStatus
+from typing import Literal
+
+from fastapi import Response
+
+from tinymlaas.contract.base import Model
+from tinymlaas.contract.errors import UsageError
+from tinymlaas.contract.job.job_status import JobStatus
+from tinymlaas.contract.job.order import MAX_FILE_BYTES, CompileOrder, Payload
+from tinymlaas.reports.reproduction import write_form_fields
+from tinymlaas.storage import keys
+from tinymlaas.web.api.bodies import File
+from tinymlaas.web.api.errors import HttpError
+from tinymlaas.web.api.job_routes import Id, NewJob, submit_without_waiting
+from tinymlaas.web.api.routing import Call, as_json, make_router
+from tinymlaas.web.status.http import Busy
+
+FileField = Literal["model", "calibration", "data", "student"]
+_WAIT_SECONDS = 10.0
+_copying = threading.Lock()  # so that TMPDIR holds the files of only one repeated job
+router = make_router("jobs")
+
+
+class JobForm(Model):
+    """The form that gives a job's order.
+
+    `fields` has a text for each use of a field, and leaves out defaults and the deadline.
+    `files` has the name of each file.
+    """
+
+    fields: dict[str, list[str]]
+    files: dict[FileField, str]
+
+
+class RepeatedJob(NewJob):
+    """A new order, which takes the files that are named in `keep` from an earlier job."""
+
+    model: File | None = None  # type: ignore[assignment]
+    keep: tuple[FileField, ...] = ()
+
+
+@router.get("/v1/jobs/{id}/form", response_model=JobForm)
+def get_form(call: Call, id: Id) -> Response:
+    """Show the fields with which a job can be sent again."""
+    order = _find_order(call, id)
+    files = {field: payload.filename for field, payload in _list_files(order).items()}
+    return as_json(JobForm(fields=write_form_fields(order), files=files))
+
+
+@router.post("/v1/jobs/{id}/repeat", response_model=JobStatus, status_code=HTTPStatus.ACCEPTED)
+def repeat_job(call: Call, id: Id, order: RepeatedJob) -> Response:
+    """Send a new job with files of this one.
+
+    No option is taken from the earlier job: send the fields of its `form`, with your changes.
+    """
+    earlier = _find_order(call, id)
+    files = _list_files(earlier)
+    for field in order.keep:
+        if field not in files:
+            raise UsageError(f"keep: job {id} had no file in the field {field}")
+        if getattr(order, field):
+            raise UsageError(f"{field}: send a file or name it in keep, but not both")
+    if not order.model and "model" not in order.keep:
+        raise UsageError("model: send a file, or add keep=model")
+    if not _copying.acquire(timeout=_WAIT_SECONDS):
+        raise Busy
+    with contextlib.ExitStack() as stack:
+        stack.callback(_copying.release)
+        changes: dict[str, object] = {
+            field: _copy_file(call, field, files[field], stack) for field in set(order.keep)
+        }
+        if earlier.prepared and not order.prepared and "model" in order.keep:
+            # The form has the minimum accuracy, and the headings describe the earlier samples.
+            headings = earlier.prepared.headings if files.keys() == set(order.keep) else ()
+            changes["prepared"] = earlier.prepared.model_copy(
+                update={"min_accuracy": None, "headings": headings}
+            )
+        return submit_without_waiting(call, order.model_copy(update=changes))
+
+
+def _find_order(call: Call, job_id: str) -> CompileOrder:
+    order, _ = call.client.order_and_candidates(job_id)
+    if order is None:
+        raise HttpError(HTTPStatus.NOT_FOUND, f"the order of job {job_id} is not known")
+    return order
+
+
+def _list_files(order: CompileOrder) -> dict[FileField, Payload]:
+    files: dict[FileField, Payload | None] = {
+        "model": order.model,
+        "calibration": order.calibration.samples if order.calibration else None,
+        "data": order.data,
+        "student": order.student,
+    }
+    return {field: payload for field, payload in files.items() if payload}
+
+
+def _copy_file(call: Call, field: str, payload: Payload, stack: contextlib.ExitStack) -> File:
+    """Return one of the tenant's stored files as if it had just been uploaded."""
+    stream = stack.enter_context(tempfile.TemporaryFile())  # noqa: SIM115
+    key = keys.tenant_blob(call.grant.tenant, payload.digest)
+    if not call.records.copy_to(stream, key, payload.digest, MAX_FILE_BYTES):
+        reason = f"{field}: the farm no longer has {payload.filename}, so send the file again"
+        raise HttpError(HTTPStatus.NOT_FOUND, reason)
+    return File(filename=payload.filename, content=b"").with_stream(stream)
