@@ -4,7 +4,7 @@
 PYTHON_IN_VENV := .venv/bin/python
 
 .DEFAULT_GOAL := help
-.PHONY: help setup laptop demo motion words quick test test-all durations coverage soak fuzz lint tested-versions format schemas dashboards docs-node-tests docs-reference docs docs-site screenshots deploy-check wheel clean
+.PHONY: help setup laptop demo demo-farm motion words quick test test-all durations coverage soak fuzz lint tested-versions format schemas dashboards docs-node-tests docs-reference docs docs-site screenshots deploy-check wheel clean
 
 help:  ## show this list
 	@sed -n 's/^\([a-z-]*\):.*## \(.*\)/  make \1\t\2/p' $(MAKEFILE_LIST) | expand -t 24
@@ -17,6 +17,10 @@ laptop:  ## install what compiling for a Cortex-M board takes, and no more
 
 demo: laptop  ## compile the digits model for a Cortex-M4 board, run it there, show the result
 	@$(PYTHON_IN_VENV) scripts/allow_sandbox.py && $(PYTHON_IN_VENV) examples/digits/demo.py
+
+demo-farm:  ## start a whole farm, race its compilers, kill a worker, check a signature, stop it
+	@scripts/setup.sh farm
+	@$(PYTHON_IN_VENV) scripts/allow_sandbox.py && $(PYTHON_IN_VENV) -m examples.farm
 
 motion:  ## from sensor recordings to a sketch that classifies them on a simulated Arduino
 	@scripts/setup.sh motion && $(PYTHON_IN_VENV) -m examples.motion

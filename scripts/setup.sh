@@ -3,6 +3,7 @@
 # Safe to repeat; a run that finds everything in place ends within a second and needs no network.
 #   scripts/setup.sh laptop                     only what compiling for a Cortex-M board takes
 #   scripts/setup.sh quick                      the same, and what the linters and unit tests take
+#   scripts/setup.sh farm                       what a laptop takes, and a farm's servers
 #   scripts/setup.sh motion                     only what examples/motion takes
 #   scripts/setup.sh torch                      all, PyTorch and MLflow, which only slow tests need
 #   PYTHON=python3.12 scripts/setup.sh          choose the interpreter
@@ -17,9 +18,10 @@ readonly WANTED=${ASKED/#torch/all}
 case $WANTED in
   laptop) EXTRAS=laptop ;;
   quick) EXTRAS=laptop,devices,plot,examples,docs,deploy,dev ;;
+  farm) EXTRAS=laptop,farm ;;
   motion) EXTRAS=sklearn ;;
   all) EXTRAS=laptop,iree,emx,ethos-u,gpu,fpga,quantize,farm,devices,probe,standalone,plot,examples,docs,deploy,dev ;;
-  *) echo "setup.sh: unknown argument $ASKED (laptop, quick, motion, all, torch)" >&2 && exit 2 ;;
+  *) echo "setup.sh: unknown argument $ASKED (laptop, quick, farm, motion, all, torch)" >&2 && exit 2 ;;
 esac
 
 say() { printf 'setup: %s\n' "$*" >&2; }
@@ -62,8 +64,13 @@ install_system_packages() {
   elif [ -z "${PYTHON:-}" ] && ! command -v python3 >/dev/null; then
     extra=(python3 python3-venv)
   fi
-  [ "$WANTED" != quick ] || extra+=(git g++)
-  scripts/system-packages.sh "${WANTED/quick/laptop}" ${extra[@]+"${extra[@]}"}
+  local section=laptop
+  case $WANTED in
+    quick) extra+=(git g++) ;;
+    farm) extra+=(rabbitmq-server ${TINYMLAAS_TFLM_ROOT:+libstdc++-arm-none-eabi-newlib}) ;;
+    *) section=$WANTED ;;
+  esac
+  scripts/system-packages.sh "$section" ${extra[@]+"${extra[@]}"}
 }
 
 # Whatever decides what is in .venv. The folder's own path is in it because a virtual environment

@@ -27,7 +27,7 @@ def test_every_script_the_makefile_names_is_there(script: str) -> None:
 
 
 @pytest.mark.parametrize(
-    "target", ["setup", "demo", "quick", "test", "test-all", "lint", "schemas"]
+    "target", ["setup", "demo", "demo-farm", "quick", "test", "test-all", "lint", "schemas"]
 )
 def test_makefile_has_the_documented_target(target: str) -> None:
     result = subprocess.run(

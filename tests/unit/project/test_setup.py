@@ -153,6 +153,12 @@ def test_pytorch_is_installed_only_when_asked_for_and_only_once(machine: Machine
     assert "scripts/setup.sh torch" in (ROOT / "Makefile").read_text().partition("test-all: ")[2]
 
 
+def test_farm_setup_adds_the_servers_to_the_laptop_setup(machine: Machine) -> None:
+    assert machine.run("setup.sh", "farm", MISSING="rabbitmq-server chromium").returncode == 0
+    assert machine.calls("apt-get")[-1].endswith("--no-install-recommends rabbitmq-server")
+    assert any(call.endswith("--editable .[laptop,farm]") for call in machine.calls("python"))
+
+
 def test_motion_setup_adds_to_the_laptop_setup(machine: Machine) -> None:
     machine.run("setup.sh", "laptop")
     assert machine.run("setup.sh", "motion", MISSING="simavr chromium").returncode == 0
@@ -173,7 +179,7 @@ def test_quick_test_setup_installs_no_server_or_extra_toolchain(machine: Machine
 def test_unknown_setup_part_is_refused(machine: Machine) -> None:
     ran = machine.run("setup.sh", "desktop")
     assert ran.returncode == 2
-    assert "unknown argument desktop (laptop, quick, motion, all, torch)" in ran.stderr
+    assert "unknown argument desktop (laptop, quick, farm, motion, all, torch)" in ran.stderr
 
 
 def test_apt_is_not_asked_if_nothing_is_missing(machine: Machine) -> None:
