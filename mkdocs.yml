@@ -125,6 +125,7 @@ nav:
           - device-keys.md
           - lwm2m-clients.md
       - Use a farm:
+          - browser.md
           - http.md
           - client.md
           - webhooks.md

@@ -1,10 +1,12 @@
 """Take the pictures in docs/screenshots/ of a real farm with jobs of the digits model.
 
 make screenshots          # two minutes; needs Chromium, RabbitMQ, SeaweedFS as the tests do
+python scripts/screenshots.py --only-page    # only compile.png, with the pools native and tvm
 """
 
 from __future__ import annotations
 
+import argparse
 import io
 import os
 import sys
@@ -41,13 +43,18 @@ DIGITS_JOB: dict[str, Any] = {
 TOKEN = "a-token-for-the-pictures"  # noqa: S105 - of a farm that lives for minutes
 MAX_PICTURE_BYTES = 150_000
 WIDTH, HEIGHT = 1200, 860
-PATIENCE = 240.0
+PAGE_SIZE = (1360, 1000)
+COMPARED_BOARDS = ("rpi-pico", "nucleo-f746zg")  # besides the example's own
+PATIENCE = 1200.0
 
 
 def main() -> int:
     """Take all pictures; return the process's status."""
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("--only-page", action="store_true", help="take only compile.png")
+    only_page = parser.parse_args().only_page
     with guardian.scratch_folder("pictures") as folder:
-        pools = ["cmsis-nn", "native", "tflm", "tvm", "iree", "emx"]
+        pools = ["native", "tvm"] + ([] if only_page else ["cmsis-nn", "tflm", "iree", "emx"])
         tokens: dict[str, Any] = {
             "TINYMLAAS_STATUS_TOKEN": TOKEN,
             "TINYMLAAS_API_TOKENS": f"acme={TOKEN[::-1]}",
@@ -63,7 +70,8 @@ def main() -> int:
             browser.get(f"{url}/login")
             emulate(browser, WIDTH, HEIGHT)
             browser.find_element("id", "token").send_keys(TOKEN, "\n")
-            take(browser, url)
+            if not only_page:
+                take(browser, url)
             take_compiling(browser, url)
     return 0
 
@@ -88,16 +96,22 @@ def take(browser: Any, url: str) -> None:
 
 
 def take_compiling(browser: Any, url: str) -> None:
-    """Compile the example on the page for compiling, and take a picture of the result."""
+    """Compile the example for three boards on the page, and take a picture of the result."""
+    emulate(browser, *PAGE_SIZE)
     browser.get(f"{url}/app/")
     until(lambda: browser.find_element("id", "token").is_displayed())
     browser.find_element("id", "token").send_keys(TOKEN[::-1], "\n")
     until(lambda: browser.find_elements("css selector", "#compiler [value=all] + option"))
     browser.find_element("id", "example").click()
     until(lambda: browser.find_element("id", "example-about").is_displayed())
-    browser.execute_script("document.getElementById('compiler').value = 'all'")
+    for board in COMPARED_BOARDS:
+        browser.find_element("id", "add-board").click()
+        until(lambda: not browser.find_element("id", "board-search").get_attribute("value"))
+        browser.find_element("id", "board-search").send_keys(board)
     browser.find_element("id", "send").click()
-    until(lambda: browser.find_element("id", "export").is_displayed())
+    until(lambda: len(browser.find_elements("css selector", "#compared .done")) == 3)
+    until(lambda: browser.find_elements("id", "layers"))
+    browser.execute_script("scrollTo(0, 0)")
     picture(browser, "compile")
     if said := console(browser):
         raise SystemExit("\n".join(said))

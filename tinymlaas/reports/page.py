@@ -15,6 +15,7 @@ from tinymlaas.contract.compiler_names import pools_of
 from tinymlaas.contract.device import DeviceProfile
 from tinymlaas.contract.errors import UnknownBoard
 from tinymlaas.contract.job.order import CompileOrder
+from tinymlaas.contract.module.training_report import TrainingReport
 from tinymlaas.contract.results.report import CompileResult
 from tinymlaas.contract.tensors import TensorSpec
 from tinymlaas.models import class_names
@@ -35,6 +36,7 @@ from tinymlaas.tools.running.profiles import profile_of
 
 POLICY = "default-src 'none'; style-src 'unsafe-inline'; base-uri 'none'; form-action 'none'"
 _MAX_CLASSES = 20  # in a matrix; with more, this many of the most frequent mistakes are listed
+_MAX_HORIZONTAL_CHARS = 3  # longer names stand upright above their columns
 _TEMPLATES = Templates()
 
 
@@ -77,6 +79,8 @@ def render_report(
                     "facts": list_training_facts(record.training),
                     "tables": tables,
                 }
+                if record.training.confusion:
+                    facts["matrix"] = _training_matrix(record.training)
             outputs = [each.spec for each in archive.manifest.outputs]
         envelopes = islice(store.list(keys.envelopes_prefix(digest)), dsse.MAX_ENVELOPES)
         facts["signers"] = [info.key.path.rpartition("/")[2].split(".")[0] for info in envelopes]
@@ -95,7 +99,7 @@ def render_report(
                 for each in whose
             )
             found = next(filter(None, known), None)
-            facts["matrix"] = found and _matrix(found, names, outputs)
+            facts["matrix"] = found and _sample_matrix(found, names, outputs)
     sheets = (FOLDER / "static" / name for name in ("style.css", "report.css"))
     command, files = reproduce_order(order, typed or {})
     return _TEMPLATES.render_page(
@@ -123,14 +127,33 @@ def _find_board_profile(order: CompileOrder) -> DeviceProfile | None:
         return None
 
 
-def _matrix(found: Accuracy, names: Sequence[str], outputs: Sequence[TensorSpec]) -> dict[str, Any]:
+def _sample_matrix(
+    found: Accuracy, names: Sequence[str], outputs: Sequence[TensorSpec]
+) -> dict[str, Any]:
     counts = Counter({(label, predicted): count for label, predicted, count in found.confusion})
     classes = sorted({each for pair in counts for each in pair})
-    shown = classes if len(classes) <= _MAX_CLASSES else []
+    return _lay_out_matrix(
+        counts, class_names.display_names(names, outputs, classes), found.samples
+    )
+
+
+def _training_matrix(report: TrainingReport) -> dict[str, Any]:
+    counts = Counter[tuple[int, int]]()
+    for label, row in enumerate(report.confusion):
+        counts.update({(label, predicted): count for predicted, count in enumerate(row) if count})
+    return _lay_out_matrix(counts, dict(enumerate(report.classes)), counts.total())
+
+
+def _lay_out_matrix(
+    counts: Counter[tuple[int, int]], names: Mapping[int, str], samples: int
+) -> dict[str, Any]:
+    """Return the template's values for `counts` by true and predicted class."""
+    shown = sorted(names) if len(names) <= _MAX_CLASSES else []
     mistakes = [(*pair, count) for pair, count in counts.most_common() if pair[0] != pair[1]]
     return {
-        "samples": found.samples,
-        "names": class_names.display_names(names, outputs, classes),
+        "samples": samples,
+        "names": names,
+        "has_long_names": any(len(name) > _MAX_HORIZONTAL_CHARS for name in names.values()),
         "rows": {label: [counts[label, predicted] for predicted in shown] for label in shown},
         "mistakes": mistakes[:_MAX_CLASSES],
     }

@@ -13,6 +13,7 @@ from tinymlaas.reports import report_text
 from tinymlaas.reports.trade_chart import lay_out_chart
 
 _ROWS, _WHY = 200, 100
+_MAX_UNFOLDED_ROWS = 4  # of single classes or values; more get a table that can be closed
 
 
 @dataclass(frozen=True)
@@ -78,9 +79,12 @@ def evaluation_values(result: CompileResult) -> dict[str, Any] | None:
     if found is None or not rows:
         return None
     assumed = text.describe_assumed_meanings(found)
+    measured = (each for each in found.all_metrics if each.samples)
+    part_rows = [row for row, each in zip(rows, measured, strict=True) if each.part is not None]
     return {
         "subject": subject,
         "rows": rows,
+        "part_rows": part_rows if _MAX_UNFOLDED_ROWS < len(part_rows) < len(rows) else [],
         "compared": any(row.original for row in rows),
         "footnotes": [*([f"Assumed: {assumed}."] if assumed else []), *text.footnotes(found)],
     }

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from dataclasses import dataclass
+from pathlib import Path
 
 import pytest
 from selenium.webdriver.remote.webdriver import WebDriver
@@ -53,6 +54,19 @@ def place() -> Iterator[Place]:
             TINYMLAAS_API_TOKENS=",".join(map("=".join, API_TOKENS.items())),
         ) as running:
             yield Place(running)
+
+
+@pytest.fixture(scope="module")
+def real_farm() -> Iterator[str]:
+    """The URL of a farm that has our own compiler, the stub, and a keyring."""
+    tokens = f"acme={API_TOKENS['acme']}"
+    with guardian.scratch_folder("test-page") as folder:
+        stub, pools = install(folder / "stub").folder, ["native", "stub"]
+        with farm(folder / "farm", pools, compilers=[stub], TINYMLAAS_API_TOKENS=tokens) as running:
+            keyring = Path(running.environment["TINYMLAAS_KEYS"], "keyring.json")
+            scheduler = running.scheduler(TINYMLAAS_KEYRING=str(keyring))
+            running.await_ready()
+            yield scheduler.url
 
 
 @pytest.fixture

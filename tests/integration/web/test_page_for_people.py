@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 import base64
+import io
+import random
 import zipfile
-from collections.abc import Iterator
 from datetime import datetime, timedelta
 from pathlib import Path
 from typing import Any
@@ -18,9 +19,7 @@ from tests.integration.cli.runner import Cli
 from tests.integration.web.conftest import API_TOKENS, Place
 from tests.integration.web.test_status_page import overflow, press, tab_to, text, until
 from tests.support.browser import chromium, console, emulate, requests_of, tree
-from tests.support.farm import farm
-from tests.support.stub_compiler import FAST, install, model
-from tests.unit.project.project import DIGITS
+from tests.support.stub_compiler import FAST, model
 from tests.unit.web.status.evaluations import EVALUATED
 from tests.unit.web.status.facts import order
 from tinymlaas import Client
@@ -28,13 +27,12 @@ from tinymlaas.contract.job.order import CompileOrder
 from tinymlaas.module.archive import read_archive
 from tinymlaas.reports.page import render_report
 from tinymlaas.storage.memory import MemoryStore
-from tinymlaas.system import guardian
 from tinymlaas.targets import catalog
 from tinymlaas.targets.overrides import Overrides
 
 MARKUP = "<img src=x id=planted><b>"
 COMPILE_SECONDS = 400.0  # for a farm whose toolchain cache is empty
-SAVED = (".zip", ".jsonl", ".json")  # a download has another suffix until it is whole
+SAVED = (".zip", ".jsonl", ".json", ".pack")  # a download has another suffix until it is whole
 DROP = """
 const data = new DataTransfer();
 data.items.add(new File([Uint8Array.from(atob(arguments[0]), c => c.charCodeAt(0))], arguments[1]));
@@ -69,11 +67,12 @@ def shown(page: Any, id: str) -> str:
     return str(page.find_element(By.ID, id).text)
 
 
-def rows(page: Any) -> list[dict[str, str]]:
-    """Return the rows of the race, each as its texts by the names of their columns."""
+def rows(page: Any, table: str = "candidates") -> list[dict[str, str]]:
+    """Return the rows of a table, each as its texts by the names of their columns."""
     return page.execute_script(
-        "return [...document.querySelectorAll('#candidates tr')].map(row => Object.fromEntries("
-        "[...row.cells].map(cell => [cell.dataset.name ?? 'name', cell.textContent])))"
+        "return [...document.getElementById(arguments[0]).rows].map(row => Object.fromEntries("
+        "[...row.cells].map(cell => [cell.dataset.name ?? 'name', cell.textContent])))",
+        table,
     )
 
 
@@ -117,8 +116,9 @@ def test_web_app_compiles_and_exports_a_dropped_model_by_keyboard(page, place, t
     archive = read_archive(downloaded(page, "Download the module", tmp_path).read_bytes())
     flash = archive.manifest.footprint.flash_bytes
     assert f"{flash:,} B\nflash, linked\n0.1% of the board" in text(page)
+    press(page, Keys.TAB, Keys.ENTER)
     assert b"payloadType" in downloaded(page, "Download its provenance", tmp_path).read_bytes()
-    press(page, Keys.TAB, Keys.TAB, "cmake")
+    page.find_element(By.ID, "system").send_keys("cmake")
     with zipfile.ZipFile(downloaded(page, "Download the export", tmp_path)) as export:
         assert any(name.endswith("CMakeLists.txt") for name in export.namelist())
 
@@ -175,7 +175,7 @@ def test_web_app_escapes_user_text(page):
     page.find_element(By.ID, "max_ram").clear()
     drop(page, model(operator="Relu").replace(b"Relu", b"<hr>"), "m.onnx")
     page.find_element(By.ID, "send").click()
-    assert "<hr>" in until(lambda: page.find_element(By.ID, "notes").text)
+    assert "<hr>" in until(lambda: page.find_element(By.ID, "reasons").text)
     assert "rejected" in page.find_element(By.ID, "standing").text
     assert page.find_elements(By.CSS_SELECTOR, "#planted, b, hr") == []
 
@@ -259,7 +259,7 @@ def listed_jobs(page: Any) -> list[list[str]]:
     """Return id, state, time of the end and duration of each job in the list."""
     return page.execute_script(
         "return [...jobs.rows].map(row => [row.querySelector('a').hash.slice(1),"
-        " row.cells[1].textContent, row.querySelector('time')?.dateTime, row.cells[3].textContent])"
+        " row.cells[1].textContent, row.querySelector('time')?.dateTime, row.cells[6].textContent])"
     )
 
 
@@ -287,8 +287,13 @@ def test_the_job_list_has_times_a_filter_and_pages(page, client: Client):
     await_jobs(page, ids[10:])
     assert shown(page, "page-number") == "Page 2"
     assert page.switch_to.active_element.get_attribute("aria-disabled") == "true"
+    page.find_element(By.CSS_SELECTOR, "#jobs input").click()
     page.find_element(By.ID, "newer").click()
     await_jobs(page, ids[:10])
+    page.find_element(By.CSS_SELECTOR, "#jobs input").click()
+    page.find_element(By.ID, "compare").click()
+    until(lambda: len(rows(page, "compared")) == 2)
+    assert f"#{ids[10]},{ids[0]}/" in page.current_url
 
     page.find_element(By.ID, "filter-board").send_keys("rpi-pico", Keys.ENTER)
     await_jobs(page, [refused.id])
@@ -330,7 +335,7 @@ def test_a_hint_links_to_the_field_that_it_names(page):
     said = until(lambda: shown(page, "problem"))
     assert said == "Minimum accuracy needs labelled samples: give Test samples"
     page.find_element(By.XPATH, "//*[@id='problem']//button[.='Test samples']").click()
-    assert page.execute_script("return document.activeElement.id") == "data"
+    assert page.execute_script("return document.activeElement.id") == "data-choose-files"
 
 
 HINTS = {
@@ -340,7 +345,7 @@ HINTS = {
     "--max-error or --min-accuracy keep": "Error limit or Minimum accuracy keep",
     "fix it with --shape x=D,D,…": "fix it with Input shape x=D,D,…",
     "damaged; --accept-loss allows that": "damaged; Accept the loss allows that",
-    "(--meaning says otherwise), or --limit": "(Output meaning says otherwise), or Metric limits",
+    "(--meaning says otherwise) --limit": "(to change that, use Output meaning) Metric limits",
     "--labels has 3 names": "Class names has 3 names",
     "'tinymlaas verify MODULE --ssh HOST' checks": "'tinymlaas verify MODULE --ssh HOST' checks",
     "data: the state of the model": "data: the state of the model",
@@ -374,48 +379,86 @@ def test_a_warning_about_an_option_is_shown_with_the_job(page):
     until(lambda: "Error limit 2 is read as 200%" in page.find_element(By.ID, "notes").text)
 
 
-TABLE = """
-const [job, report, done] = arguments;
-const cells = (root) => [...root.querySelectorAll("#evaluation tr")].map(
-  (row) => [...row.cells].map((cell) => cell.textContent));
-import("./evaluation.js").then((m) => {
-  m.drawEvaluation(job);
-  done([cells(document), cells(new DOMParser().parseFromString(report, "text/html"))]);
-});
-"""
-
-
-@pytest.mark.parametrize("case", EVALUATED)
-def test_the_page_shows_the_same_evaluation_as_the_report(page, case):
-    result = EVALUATED[case][0]
-    html = render_report(result, order(), MemoryStore()).decode()
-    drawn, reported = page.execute_async_script(TABLE, result.model_dump(mode="json"), html)
-    assert len(drawn) > 2
-    assert drawn == reported
+def test_charts_from_a_report_keep_class_names_as_text(page):
+    html = render_report(EVALUATED["quantised"][0], order(), MemoryStore()).decode()
+    script = "import('./charts.js').then(m => arguments[1](m.drawCharts(arguments[0])))"
+    page.execute_async_script(script, html)
+    drawn = page.find_element(By.ID, "evaluation").get_attribute("textContent")
+    assert "recall of class '<img src=x id=planted>'" in drawn
+    assert "to change that, use Output meaning" in drawn
     assert not page.find_elements(By.ID, "planted")
 
 
 def test_example_samples_are_cleared_when_another_model_is_chosen(page):
-    chosen = "return ['model', 'calibration', 'data'].map(id => window[id].files[0]?.size ?? 0)"
+    chosen = "return ['model', 'calibration', 'data'].map(id => window[`${id}-chosen`].textContent)"
     page.find_element(By.ID, "example").click()
     until(lambda: "handwritten digits" in text(page))
-    names = ("digits.onnx", "calibration_digits.npz", "test_digits.npz")
-    assert page.execute_script(chosen) == [(DIGITS / name).stat().st_size for name in names]
+    names = [each.partition(",")[0] for each in page.execute_script(chosen)]
+    assert names == ["digits.onnx", "calibration_digits.npz", "test_digits.npz"]
     drop(page, model(), "m.onnx")
-    assert page.execute_script(chosen) == [len(model()), 0, 0]
+    assert page.execute_script(chosen) == ["m.onnx, 1 KiB", "", ""]
 
 
-@pytest.fixture(scope="module")
-def real_farm() -> Iterator[str]:
-    """The URL of a farm that has our own compiler, the stub, and a keyring."""
-    tokens = f"acme={API_TOKENS['acme']}"
-    with guardian.scratch_folder("test-page") as folder:
-        stub, pools = install(folder / "stub").folder, ["native", "stub"]
-        with farm(folder / "farm", pools, compilers=[stub], TINYMLAAS_API_TOKENS=tokens) as running:
-            keyring = Path(running.environment["TINYMLAAS_KEYS"], "keyring.json")
-            scheduler = running.scheduler(TINYMLAAS_KEYRING=str(keyring))
-            running.await_ready()
-            yield scheduler.url
+PACKED = """
+import("./pickers.js").then((m) => m.packChoice("model")).then((file) => {
+  const reader = Object.assign(new FileReader(), {onload: () => arguments[0](reader.result)});
+  reader.readAsDataURL(file);
+});
+"""
+
+
+def test_a_dropped_folder_is_packed_as_a_zip_without_hidden_files(page, tmp_path):
+    files = {f"logs/walk/{n}.csv": b"1,2\n" * n for n in range(120)}  # a listing has only 100
+    files[f"logs/бег {MARKUP}/é.wav"] = random.Random(0).randbytes(200_000)
+    for name, content in {**files, "logs/.git/HEAD": b"x"}.items():
+        (tmp_path / name).parent.mkdir(parents=True, exist_ok=True)
+        (tmp_path / name).write_bytes(content)
+    data = {"items": [], "files": [str(tmp_path / "logs")], "dragOperationsMask": 1}
+    for step in ("dragEnter", "dragOver", "drop"):
+        event = {"type": step, "x": 200, "y": 20, "data": data}
+        page.execute_cdp_cmd("Input.dispatchDragEvent", event)
+    assert until(lambda: shown(page, "model-chosen")).startswith("logs, 121 files")
+    packed = base64.b64decode(page.execute_async_script(PACKED).partition(",")[2])
+    with zipfile.ZipFile(io.BytesIO(packed)) as archive:
+        assert {name: archive.read(name) for name in archive.namelist()} == files
+
+
+def test_a_repeated_job_differs_only_in_the_changed_option(page, client: Client):
+    job = client.submit(
+        model(),
+        board="STM32G474RET6",
+        name="again",
+        objective="latency=2,ram=1",
+        max_time="20ms",
+        classes=["a, b", MARKUP],
+        labels={"branch": "main", "by": "ci"},
+        priority=7,
+        first=True,
+    )
+    page.execute_script("location.hash = arguments[0]", job.id)
+    earlier = submitted_order(page, client)
+    until(lambda: shown(page, "repeat"))
+    page.find_element(By.ID, "repeat").click()
+    until(lambda: "from the earlier job" in text(page))
+    page.find_element(By.ID, "budget").send_keys("90s", Keys.ENTER)
+    until(lambda: "Time budget: 90" in shown(page, "compared"))
+    assert submitted_order(page, client) == earlier.model_copy(update={"budget": 90})
+
+
+def test_repeating_refuses_other_tenants_and_absent_files(place: Place, client: Client):
+    job = client.submit(model(), board=FAST)
+    job.result(COMPILE_SECONDS)
+
+    def repeat(tenant: str, *keep: str) -> int:
+        with requests.Session() as session:
+            session.trust_env = False
+            session.headers["Authorization"] = f"Bearer {API_TOKENS[tenant]}"
+            url = f"{place.active}/v1/jobs/{job.id}/repeat"
+            return session.post(url, json={"board": FAST, "keep": keep}, timeout=60).status_code
+
+    assert repeat("lab", "model") == 404
+    assert repeat("acme") == repeat("acme", "model", "data") == 400
+    assert repeat("acme", "model") == 202
 
 
 @pytest.fixture
@@ -435,11 +478,12 @@ def test_example_builds_a_module_that_a_third_party_can_verify(real_page, tmp_pa
     assert shown(page, "job-title") == "digits on nucleo-l4r5zi"
     best = rows(page)[0]
     assert float(best["accuracy"].removesuffix("%")) > 97
-    assert "recall of class '7'" in shown(page, "evaluation")
+    assert "360 samples of test_digits.npz" in until(lambda: shown(page, "accuracy"))
     size, share = best["RAM"].replace(",", "").removesuffix("%").split(" B ")
     assert 0 <= float(share) - 100 * int(size) / (640 * 1024) < 0.1
 
     module = downloaded(page, "Download the module", tmp_path)
+    press(page, Keys.TAB, Keys.ENTER)
     downloaded(page, "Download its provenance", tmp_path)
     downloaded(page, "Download the keyring", tmp_path)
     command = page.find_element(By.CSS_SELECTOR, "#verify code").text

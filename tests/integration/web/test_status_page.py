@@ -71,7 +71,7 @@ def unfinished(browser: WebDriver) -> list[str]:
 
 def tab_to(browser: WebDriver, wanted: str) -> None:
     """Press Tab until `wanted` has the focus, and see that one can see it there."""
-    for _ in range(60):
+    for _ in range(120):
         press(browser, Keys.TAB)
         if focused(browser) == wanted:
             script = "return getComputedStyle(document.activeElement).outlineStyle"

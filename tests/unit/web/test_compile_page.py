@@ -6,6 +6,7 @@ import re
 from pathlib import Path
 
 from tests.unit.project.project import DIGITS
+from tinymlaas.contract.job.training import Training
 from tinymlaas.contract.requests.options import OPTIONS, flag
 from tinymlaas.web.api.job_routes import NewJob
 from tinymlaas.web.app import files
@@ -24,7 +25,9 @@ def test_compile_page_example_matches_the_examples_folder() -> None:
 def test_each_form_field_maps_to_an_option_and_its_flag() -> None:
     page = render_page().decode()
     form = page.partition('id="order"')[2].partition("</form>")[0]
-    fields = re.findall(r'<(?:input|select|textarea) [^>]*name="(\w+)"([^>]*)>', form)
+    fields = re.findall(
+        r'<(?:input|select|textarea|fieldset) [^>]*name="(?!task")(\w+)"([^>]*)>', form
+    )
     assert set(OPTIONS) - {name for name, _ in fields} == {"race"}
     ids = re.findall(r' id="([^"]*)"', page)
     assert len(ids) == len(set(ids))
@@ -32,3 +35,13 @@ def test_each_form_field_maps_to_an_option_and_its_flag() -> None:
         assert name in NewJob.model_fields
         if name in OPTIONS and (word := flag(name).removeprefix("--")) != name.replace("_", "-"):
             assert f'data-flags="{word}"' in attributes
+
+
+def test_the_form_has_a_field_for_each_setting_of_a_training() -> None:
+    fields = set(re.findall(r'name="training\.(\w+)"', render_page().decode()))
+    assert fields >= set(Training.model_fields) - {"design", "headroom"}  # the client sets these
+
+
+def test_the_help_of_the_form_names_no_flags() -> None:
+    form = render_page().decode().partition('id="order"')[2].partition("</form>")[0]
+    assert not re.findall(r"--[a-z]+|[Rr]epeatable", form)

@@ -18,6 +18,8 @@ export const token = {
   forget: () => sessionStorage.removeItem(TOKEN),
 };
 
+export const jobPath = (id) => `jobs/${encodeURIComponent(id)}`;
+
 const unreachable = () => new ApiError(0, ["the farm cannot be reached"], true);
 
 function proxyReason({ status }) {

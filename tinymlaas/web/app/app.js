@@ -1,37 +1,30 @@
-// Signs in, sends an order, and follows the job that the address names after "#".
+// Signs in, and follows the jobs that the address names.
 
-import { call, download, get, token } from "./api.js";
-import { awaitBoard, chooseBoard, listBoards } from "./boards.js";
-import { $, fill } from "./dom.js";
-import { hint } from "./hints.js";
+import { addressOf, MAX_COMPARED, readAddress } from "./address.js";
+import { call, download, get, jobPath, token } from "./api.js";
+import { addBoard, listBoards } from "./boards.js";
+import { drawCharts } from "./charts.js";
+import { drawComparison } from "./comparison.js";
+import { $ } from "./dom.js";
 import { boardOf, draw, isFinal } from "./job.js";
-import { listJobs, listLatestJobs } from "./job_list.js";
+import { compareMarkedJobs, listJobs, listLatestJobs } from "./job_list.js";
+import { clearForm, fillInExample, fillInJob, readForm, send } from "./order.js";
+import { guarded, say } from "./problems.js";
 
 const POLL_MS = 700;
-const EXAMPLE = { model: "digits.onnx", calibration: "calibration_digits.npz", data: "test_digits.npz" };
-const EXAMPLE_BOARD = "nucleo-l4r5zi";
-const exampleFiles = new WeakSet();
+const TITLE = document.title;
+const EXPORT_TITLES = {
+  arduino: "Arduino library", zephyr: "Zephyr module", "cmsis-pack": "CMSIS pack", "esp-idf": "ESP-IDF component",
+  platformio: "PlatformIO library", cmake: "CMake library", stm32cubeide: "STM32CubeIDE sources",
+  micropython: "MicroPython package", tflm: "TFLite Micro replacement",
+};
 let formats = [];
-let turn = 0; // rises when another job is to be shown, which ends the loop of the former
+let turn = 0; // rises when other jobs are to be shown, which ends the loop of the former
 
-const shown = () => `jobs/${encodeURIComponent(location.hash.slice(1))}`;
+const shown = () => jobPath(readAddress().selected);
 const pause = (ms) => new Promise((resolve) => setTimeout(resolve, ms));
 // Only the answer to a new job has the warnings about its options. They are kept by its id.
 const warnings = new Map();
-
-const say = (words) => fill($("problem"), ...(words ? [hint(words, true)] : []));
-
-const guarded = (action) => async (event) => {
-  if (event?.type === "submit") event.preventDefault();
-  say("");
-  try {
-    await action(event);
-  } catch (error) {
-    if (error.status === 401) signOut();
-    say(error.message);
-    $("problem").scrollIntoView({ block: "nearest" });
-  }
-};
 
 function signOut() {
   turn++;
@@ -48,7 +41,7 @@ async function signIn() {
   $("tenant").textContent = who.tenant;
   $("desk").hidden = $("who").hidden = false;
   $("sign-in").hidden = true;
-  $("model").focus();
+  $("order-title").focus();
   await Promise.all([follow(), listLatestJobs(), listCompilers()]);
 }
 
@@ -60,74 +53,60 @@ async function listCompilers() {
   $("compiler").replaceChildren(...[...$("compiler").options].slice(0, 2), ...names);
 }
 
-async function fillInExample() {
-  const files = await Promise.all(Object.values(EXAMPLE).map(async (name) => {
-    const answer = await fetch(`example/${name}`);
-    if (!answer.ok) throw new Error(`the example cannot be loaded: the server answered ${answer.status}`);
-    return new File([await answer.blob()], name);
-  }));
-  const board = $("board").value;
-  const chip = [...$("chip").querySelectorAll("input:not([type=file])")].map((field) => [field, field.value]);
-  $("order").reset();
-  for (const [field, value] of chip) field.value = value;
-  Object.keys(EXAMPLE).forEach((id, index) => {
-    const transfer = new DataTransfer();
-    transfer.items.add(files[index]);
-    $(id).files = transfer.files;
-    exampleFiles.add(files[index]);
-  });
-  chooseBoard(board || EXAMPLE_BOARD);
-  $("example-about").hidden = false;
-  $("send").focus();
+// A repeated job is shown beside the `earlier` one, and those that this was being compared with.
+function showNewJobs(accepted, earlier) {
+  for (const job of accepted) warnings.set(job.job_id, job.notes ?? []);
+  const { ids } = readAddress();
+  const before = ids.includes(earlier) ? ids : [earlier].filter(Boolean);
+  const added = accepted.map((job) => job.job_id);
+  // Unlike a change of `location`, this fires no event that would later erase an error of the form.
+  history.pushState(null, "", addressOf([...before, ...added].slice(-MAX_COMPARED), added[0]));
+  guarded(follow)();
+  listLatestJobs();
 }
 
-// The example's samples would not fit the user's own model.
-function forgetExample() {
-  for (const id of Object.keys(EXAMPLE)) if (exampleFiles.has($(id).files[0])) $(id).value = "";
-  $("example-about").hidden = true;
-}
-
-async function send() {
-  await awaitBoard();
-  if ($("send").ariaDisabled === "true" || !$("order").reportValidity()) return;
-  const body = new FormData();
-  for (const [name, value] of new FormData($("order"))) {
-    // Each line of a text area is one use of a repeatable option.
-    for (const each of value instanceof File ? [value] : value.split(/\r?\n/)) {
-      if (each instanceof File ? each.name : each.trim()) body.append(name, each);
-    }
-  }
-  // Not `disabled`, which would lose the keyboard's focus.
-  Object.assign($("send"), { ariaDisabled: "true", textContent: "Sending…" });
-  try {
-    const accepted = await (await call("jobs", { method: "POST", body })).json();
-    warnings.set(accepted.job_id, accepted.notes ?? []);
-    location.hash = accepted.job_id;
-    listLatestJobs();
-  } finally {
-    Object.assign($("send"), { ariaDisabled: "false", textContent: "Compile" });
-  }
+async function loadView(id, known, withForm) {
+  if (known && isFinal(known.job)) return known;
+  const job = await get(jobPath(id));
+  const race = await get(`${jobPath(id)}/candidates`);
+  job.notes = [...(warnings.get(id) ?? []), ...(job.notes ?? [])];
+  return { job, race, form: known?.form ?? (withForm && race.name ? await readForm(id) : undefined) };
 }
 
 async function follow() {
   const mine = ++turn;
-  const path = shown();
+  const { ids, selected } = readAddress();
+  const isSameComparison = $("comparison").dataset.ids === ids.join();
+  $("comparison").dataset.ids = ids.join();
+  $("comparison").hidden ||= !isSameComparison;
   $("job").hidden = true;
   $("report").open = $("log").open = false;
-  document.title = "Compile a model · tinymlaas";
+  $("charts").replaceChildren();
+  document.title = TITLE;
+  let views = [];
   let interrupted = false;
-  while (location.hash.length > 1) {
+  let hasResult = false;
+  while (ids.length) {
     try {
-      const job = await get(path);
-      const race = await get(`${path}/candidates`);
+      views = await Promise.all(ids.map((id, index) => loadView(id, views[index], ids.length > 1)));
       if (mine !== turn) return;
       if (interrupted) say(""); // any other message is about the form, and stays
       interrupted = false;
-      draw({ ...job, notes: [...(warnings.get(job.job_id) ?? []), ...(job.notes ?? [])] }, race);
+      const { job, race } = views[ids.indexOf(selected)];
+      draw(job, race);
+      drawComparison(views, selected);
       const isNew = $("job").hidden;
       $("job").hidden = false;
-      if (isNew) $("job-title").focus();
-      if (isFinal(job)) return await offer(race);
+      $("comparison").hidden = ids.length === 1;
+      if (isNew) $(ids.length > 1 && !isSameComparison ? "comparison-title" : "job-title").focus();
+      if (isFinal(job) && !hasResult) {
+        offerExports(race);
+        const report = job.candidates.length ? await (await call(`${shown()}/report`)).text() : "";
+        if (mine !== turn) return;
+        drawCharts(report);
+        hasResult = true;
+      }
+      if (views.every((each) => isFinal(each.job))) return await listJobs();
     } catch (error) {
       if (mine !== turn) return;
       if (!error.retryable) throw error;
@@ -139,18 +118,18 @@ async function follow() {
   }
 }
 
-async function offer(race) {
+function offerExports(race) {
   const core = boardOf(race)?.core;
-  const fitting = formats.filter((each) => !core || each.cores.includes(core));
-  $("system").replaceChildren(...fitting.map((each) => new Option(each.system)));
-  $("export").hidden = !fitting.length;
-  await listJobs();
+  const before = $("system").value;
+  const systems = formats.filter((each) => !core || each.cores.includes(core)).map((each) => each.system);
+  $("system").replaceChildren(...systems.map((each) => new Option(EXPORT_TITLES[each] ?? each, each, false, each === before)));
+  $("export").hidden = !systems.length;
 }
 
 const whenOpened = (id, show) =>
-  $(id).addEventListener("toggle", guarded(async () => {
-    if ($(id).open) show($(id).lastElementChild, await (await call(`${shown()}/${id}`)).text());
-  }));
+  $(id).addEventListener("toggle", () => {
+    if ($(id).open) guarded(async () => show($(id).lastElementChild, await (await call(`${shown()}/${id}`)).text()))();
+  });
 
 $("sign-in").onsubmit = guarded(() => {
   token.set($("token").value.trim());
@@ -162,8 +141,11 @@ $("sign-out").onclick = () => {
   location.replace(location.pathname); // so that nothing of this tenant stays in the page
 };
 $("example").onclick = guarded(fillInExample);
-$("model").onchange = forgetExample;
-$("order").onsubmit = guarded(send);
+$("clear").onclick = guarded(clearForm);
+$("add-board").onclick = guarded(addBoard);
+$("order").onsubmit = guarded(() => send(showNewJobs));
+$("repeat").onclick = guarded(() => fillInJob(readAddress().selected));
+$("compare").onclick = guarded(compareMarkedJobs);
 $("cancel").onclick = guarded(async () => {
   await call(shown(), { method: "DELETE" });
   $("job-title").focus();
@@ -175,26 +157,7 @@ $("export").onsubmit = guarded(() => download(`${shown()}/exports/${$("system").
 whenOpened("report", (frame, page) => (frame.srcdoc = page));
 whenOpened("log", (block, lines) => (block.textContent = lines));
 addEventListener("hashchange", guarded(follow));
-
-// A file may be dropped anywhere, except on the fields for samples.
-const isForModel = (event) => event.target.type !== "file" || event.target === $("model");
-addEventListener("dragover", (event) => {
-  if (!event.dataTransfer.types.includes("Files") || !isForModel(event)) return;
-  event.preventDefault();
-  $("drop").classList.add("over");
-});
-addEventListener("dragleave", () => $("drop").classList.remove("over"));
-addEventListener("drop", (event) => {
-  $("drop").classList.remove("over");
-  const { files } = event.dataTransfer;
-  if (!files.length || !isForModel(event)) return;
-  event.preventDefault();
-  say(files.length > 1 ? "Drop one model at a time." : "");
-  if (files.length > 1) return;
-  $("model").files = files;
-  forgetExample();
-  $("board-search").focus();
-});
+addEventListener("unauthorised", signOut);
 
 if (token.get()) guarded(signIn)();
 else signOut();

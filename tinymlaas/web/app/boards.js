@@ -1,12 +1,15 @@
-// The choice of a board: a search in the list, and what the farm takes the same words as.
+// The choice of boards: a search in the list, and what the farm takes the same words as.
 
+import { MAX_COMPARED } from "./address.js";
 import { get } from "./api.js";
-import { $, element, fill } from "./dom.js";
+import { $, element, fill, setFile, text } from "./dom.js";
 import { hint } from "./hints.js";
 
 const TYPING_MS = 150;
 const OVERRIDES = ["clock", "flash_size", "ram_size"];
+export const BOARD_FIELDS = ["board", "device", ...OVERRIDES];
 let boards = [];
+let added = []; // the boards to compare, besides the one that is chosen in the list
 let picked = false; // the user has chosen from the list since the search changed
 let turn = 0; // rises with each change, so that a late answer of the farm is dropped
 let updated = Promise.resolve();
@@ -58,8 +61,10 @@ function list(query, meant) {
   $("board").replaceChildren(...groups);
 }
 
+const readOverrides = () => OVERRIDES.map((id) => [id, $(id).value.trim()]).filter(([, value]) => value);
+
 async function askFarm(query, mine) {
-  const overrides = OVERRIDES.map((id) => [id, $(id).value.trim()]).filter(([, value]) => value);
+  const overrides = readOverrides();
   const lookUp = async (board) => {
     if (!board || (boardNamed(board) && !overrides.length)) return { boards: [] };
     await new Promise((resolve) => setTimeout(resolve, TYPING_MS));
@@ -86,9 +91,9 @@ function update() {
   updated = askFarm(query, mine).catch((error) => mine === turn && say(hint(error.message, true)));
 }
 
-function search() {
+function search(profile) {
   picked = false;
-  $("device").value = "";
+  setFile($("device"), profile);
   update();
 }
 
@@ -107,14 +112,49 @@ export function listBoards(all) {
   update();
 }
 
-export function chooseBoard(name) {
+// `profile` is a file that takes the place of a board's name.
+export function chooseBoard(name, profile) {
   $("board-search").value = name;
-  search();
+  $("board").selectedIndex = -1;
+  search(profile);
+}
+
+// Returns a title and the API's fields for each board that gets a job.
+export function chosenBoards() {
+  const [profile] = $("device").files;
+  if (!profile && !$("board").value) return added;
+  const fields = [profile ? ["device", profile] : ["board", $("board").value], ...readOverrides()];
+  const title = fields.map(([, value]) => value.name ?? value).join(" ");
+  return [...added.filter((each) => each.title !== title), { title, fields }];
+}
+
+function setAdded(all) {
+  added = all;
+  $("added-boards").replaceChildren(...added.map((board) => {
+    const remove = Object.assign(element("button", "plain", "Remove"), { type: "button", ariaLabel: `Remove ${board.title}` });
+    remove.onclick = () => {
+      setAdded(added.filter((each) => each !== board));
+      $("board-search").focus();
+    };
+    return element("li", "", text(board.title), remove);
+  }));
+}
+
+export const clearAddedBoards = () => setAdded([]);
+
+// Keeps the chosen board with its clock and memory, and empties the fields for the next one.
+export async function addBoard() {
+  await awaitBoard();
+  if (chosenBoards().length >= MAX_COMPARED) throw new Error(`board: at most ${MAX_COMPARED} can be compared at a time`);
+  setAdded(chosenBoards());
+  for (const id of OVERRIDES) $(id).value = "";
+  chooseBoard("");
+  $("board-search").focus();
 }
 
 $("board").onchange = pick;
 $("chip").oninput = update;
-$("board-search").oninput = search;
+$("board-search").oninput = () => search();
 $("board-search").onkeydown = (event) => {
   if (event.key !== "ArrowDown" || !$("board").length || $("board").disabled) return;
   event.preventDefault();

@@ -25,3 +25,17 @@ export function fill(target, ...children) {
   next.append(...children);
   if (!next.isEqualNode(target)) target.replaceChildren(...next.childNodes);
 }
+
+// Only cells that change are written, so that a link keeps the keyboard's focus.
+export function fillRows(body, rows) {
+  const before = [...body.rows];
+  if (before.length !== rows.length) body.replaceChildren(...rows);
+  else rows.forEach((each, n) => [...each.cells].forEach((made, m) => fill(before[n].cells[m], ...made.childNodes)));
+}
+
+// Without a `file`, the input is emptied.
+export function setFile(input, file) {
+  const transfer = new DataTransfer();
+  if (file) transfer.items.add(file);
+  input.files = transfer.files;
+}

@@ -17,6 +17,7 @@ _BYTES = "application/octet-stream"
 _FILES = {
     "icon.svg": (_SHARED / "icon.svg", "image/svg+xml"),
     "style.css": (STYLE_SHEET, _CSS),
+    "report.css": (STYLE_SHEET.with_name("report.css"), _CSS),
     "app.css": (_HERE / "app.css", _CSS),
     **{path.name: (path, _SCRIPT) for path in _HERE.glob("*.js")},
     # Copies of files in examples/digits/, which is not part of the installed package.

@@ -1,20 +1,24 @@
-"""Renders the page for compiling, with a field for each option of a job."""
+"""Renders the page for compiling and training, with a field for each option of a job."""
 
 from __future__ import annotations
 
+import re
 from collections import defaultdict
+from dataclasses import dataclass
 from enum import Enum
 from functools import cache
 from pathlib import Path
 
 from jinja2 import Environment
 
+from tinymlaas.contract.job.order import MAX_FILE_BYTES
 from tinymlaas.contract.requests import options
 from tinymlaas.contract.requests.options import OPTIONS, Option, flag
 
 _SECTION_OF_GROUP: dict[str | None, str] = {
     options.BOARD: "Board",
     options.INTEGERS: "Samples",
+    options.SAMPLE_FILES: "Layout of the data",
     options.CHOICE: "Limits",
     options.JOB: "The job",
 }
@@ -25,8 +29,83 @@ _SECTION_OF_OPTION = {
     # The page has lists of its own for the first two, and other fields set `race`.
     **dict.fromkeys(("compiler", "objective", "race"), ""),
 }
-_FILES = (*options.FILES, options.FEATURES, options.CLASSES)
+# Where the command line's help would not say what to put into the field.
+_HELP = {
+    "calibration": "Inputs to quantise the model with: NumPy, CSV or WAV files, or pictures.",
+    "data": "Samples to verify the module on. With labels, they give its accuracy.",
+    "classes": "A text or JSON file with the name of each class.",
+    "features": "A TOML file with the features to compute from a sensor or a camera.",
+    "file_pattern": "Where paths have the class and the person or machine: {group}/{label}_*",
+}
+_REPEATABLE = re.compile(r"[;.] [Rr]epeatable")
+_FLAG = re.compile(r"--[a-z][a-z0-9-]*")
 _MAX_BOARD_VALUE_LENGTH = 64  # as `GET /v1/boards` takes
+
+
+@dataclass(frozen=True)
+class FormField:
+    """A field of the form.
+
+    Attributes:
+        id: that of its element.
+        name: its name in the API; ``training.window`` is a member of the field `training`.
+        control: the type of an input, ``select`` or ``textarea``; ``files`` also takes a folder.
+        flag: what messages call it, without the dashes.
+        task: ``compile`` or ``train``, if only one of them has the field.
+    """
+
+    id: str
+    name: str
+    control: str
+    label: str
+    help: str
+    flag: str
+    task: str | None = None
+    choices: tuple[Enum, ...] = ()
+    max_length: int | None = None
+
+
+def _training_field(key: str, control: str, label: str, text: str) -> FormField:
+    name = key if key in options.TRAINING else f"training.{key}"
+    return FormField(f"training-{key}", name, control, label, text, key, "train")
+
+
+_TRAINING_FIELDS = {
+    "Recordings": (
+        _training_field(
+            "rate", "text", "Rate", "Readings a second. Give it if the files have no times."
+        ),
+    ),
+    "Layout of the data": (
+        _training_field("axes", "number", "Axes", "The values in a reading, if a row is a window."),
+        _training_field("table", "checkbox", "Table", "Each row is a sample, and not a reading."),
+    ),
+    "Training": (
+        _training_field(
+            "window", "number", "Window", "The readings of one inference; default: chosen."
+        ),
+        _training_field(
+            "normal", "text", "Normal class", "Detect whatever differs from this class."
+        ),
+        _training_field(
+            "stream",
+            "text",
+            "Stream",
+            "To detect events in a stream, write auto or a hop such as 8.",
+        ),
+        _training_field(
+            "background", "text", "Background", "A stream's classes that are no events: idle,walk"
+        ),
+        _training_field(
+            "regression",
+            "text",
+            "Regression",
+            "The column with a value to predict, instead of a class.",
+        ),
+        _training_field("effort", "number", "Effort", "2 searches twice as long; default: 1."),
+        _training_field("seed", "number", "Seed", "Another number gives another split and model."),
+    ),
+}
 
 
 @cache
@@ -36,28 +115,49 @@ def render_page() -> bytes:
     for name, option in OPTIONS.items():
         usual = _SECTION_OF_GROUP.get(option.group, "Details of the model")
         sections[_SECTION_OF_OPTION.get(name, usual)].append(_describe_field(name, option))
+    for title, fields in _TRAINING_FIELDS.items():
+        sections[title] += fields
     source = Path(__file__).with_name("index.html").read_text("utf-8")
     template = Environment(autoescape=True, trim_blocks=True).from_string(source)
-    return template.render(sections=sections).encode()
+    return template.render(sections=sections, max_file_bytes=MAX_FILE_BYTES).encode()
 
 
-def _describe_field(name: str, option: Option) -> tuple[object, ...]:
-    """Return a field's name, control, label, help, HTML attributes and choices."""
-    control, text, choices = "text", option.help, list[Enum]()
+def _describe_field(name: str, option: Option) -> FormField:
+    # A training's rate means something else, and has a field of its own.
+    is_shared = name in options.TRAINING and name != "rate"
+    return FormField(
+        id=name,
+        name=name,
+        control=_choose_control(option),
+        label=_label(name),
+        help=_HELP.get(name) or _reword_help(option),
+        flag=flag(name).removeprefix("--"),
+        task=None if is_shared else "compile",
+        choices=tuple(type(option.default)) if isinstance(option.default, Enum) else (),
+        max_length=_MAX_BOARD_VALUE_LENGTH if option.group == options.BOARD else None,
+    )
+
+
+def _choose_control(option: Option) -> str:
     if isinstance(option.default, bool):
-        control = "checkbox"
-    elif isinstance(option.default, Enum):
-        control, choices = "select", list(type(option.default))
-    elif option.written in _FILES:
-        control = "file"
-    elif option.written in options.REPEATABLE:
-        control, text = "textarea", f"{text} One {option.written} on each line."
-    elif "," in option.written:
-        text = f"{text} Write {option.written}"
-    attributes = {
-        **{"id": name, "name": name, "aria-describedby": f"{name}-help"},
-        "data-flags": flag(name).removeprefix("--"),
-        "maxlength": _MAX_BOARD_VALUE_LENGTH if option.group == options.BOARD else None,
-    }
-    label = option.label or name.replace("_", " ").capitalize()
-    return name, control, label, text, attributes, choices
+        return "checkbox"
+    if isinstance(option.default, Enum):
+        return "select"
+    if option.written in options.FILES:
+        return "files"
+    if option.written in (options.FEATURES, options.CLASSES):
+        return "file"
+    return "textarea" if option.written in options.REPEATABLE else "text"
+
+
+def _label(name: str) -> str:
+    return OPTIONS[name].label or name.replace("_", " ").capitalize()
+
+
+def _reword_help(option: Option) -> str:
+    """Return the command line's help for an option, with fields in place of flags."""
+    labels = {flag(name): f"“{_label(name)}”" for name in OPTIONS}
+    text = _FLAG.sub(lambda found: labels.get(found[0], found[0]), option.help)
+    if option.written in options.REPEATABLE:
+        return f"{_REPEATABLE.sub('', text)} Write one {option.written} on each line."
+    return f"{text} Write {option.written}" if "," in option.written else text

@@ -1,5 +1,5 @@
 // The farm's messages name options as the command line or the API does. Here they name the fields
-// of the form, as links to them. A field's `data-flags` are the flags that are not spelt like it.
+// of the form, as links to them. A field's `data-flags` is its flag, without the dashes.
 
 import { $, element, text } from "./dom.js";
 
@@ -8,24 +8,37 @@ const FLAG = /(?<![\w-])--([a-z][a-z0-9-]*)(?: (?:FILE|SAMPLES|OTHERS)(?:\.[a-z]
 // A name in the API that cannot be a word of the sentence, such as `max_ram`.
 const NAME = /\b([a-z]+(?:_[a-z]+)+)\b/;
 // The API begins a refusal with the field that it is about.
-const SUBJECT = /^([a-z]+(?=: )|classes\b)/;
+const SUBJECT = /^((?:training\.)?[a-z]+(?=: )|classes\b)/;
 // What lies between flags in a row, as in `--max-loss 1% --data FILE`: at most a value.
 const IN_A_ROW = /^( \S*[\d=][\w%]*)? $/;
+// Advice that would not read as a sentence with a field in it, or that names a command.
+const REWORDINGS = [
+  [/--compiler all tries all that are installed/, "to try every installed compiler, set --compiler to “all”"],
+  [/(--[a-z-]+) says otherwise/, "to change that, use $1"],
+  [/--meaning (\S+) or --meaning (\S+) settles it/, "to settle it, set --meaning to “$1” or “$2”"],
+  [/(?<=with )--compiler ([a-z][a-z/-]*)/, "--compiler set to “$1”"],
+  [/ \('tinymlaas inspect'\)/, ""],
+];
 
+export const labelOf = (field) => (field.labels?.[0] ?? field.querySelector("legend")).textContent;
+
+// Both tasks may have a field for one flag; that of the chosen task is preferred.
 function fieldFor(word) {
-  const fields = [...$("order").elements].filter((each) => each.name);
-  return fields.find((each) => each.name === word.replaceAll("-", "_") || each.dataset.flags?.split(" ").includes(word));
+  const named = [...$("order").elements].filter((each) => each.name && each.type !== "radio");
+  const fields = named.filter((each) => each.name === word.replaceAll("-", "_") || each.dataset.flags === word);
+  return fields.find((each) => !each.disabled) ?? fields[0];
 }
 
 function link(field) {
-  const made = element("button", "plain field", field.labels[0].textContent);
+  const made = element("button", "plain field", labelOf(field));
   made.type = "button";
   made.dataset.field = field.id;
   return made;
 }
 
-// Returns `message` as an element. With `refusal` it is the API's answer to the form.
-export function hint(message, refusal = false) {
+// Returns a message as an element. With `refusal` it is the API's answer to the form.
+export function hint(original, refusal = false) {
+  const message = REWORDINGS.reduce((words, [pattern, better]) => words.replace(pattern, better), original);
   const patterns = refusal ? [FLAG, NAME, SUBJECT] : [FLAG, NAME];
   const parts = [];
   let end = 0;
@@ -42,6 +55,8 @@ export function hint(message, refusal = false) {
 addEventListener("click", (event) => {
   const field = event.target.dataset?.field && $(event.target.dataset.field);
   if (!field) return;
+  const task = field.closest("[data-task]")?.dataset.task;
+  if (task) $(`task-${task}`).click();
   field.closest("details")?.setAttribute("open", "");
-  field.focus();
+  (field.querySelector("button") ?? field).focus();
 });

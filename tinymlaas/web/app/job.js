@@ -1,8 +1,8 @@
 // Draws a job.
 
-import { boardNamed, capacity } from "./boards.js";
+import { boardNamed } from "./boards.js";
 import { $, badge, cell, element, fill, text } from "./dom.js";
-import { drawEvaluation } from "./evaluation.js";
+import { bytes, costCells, percent, shareOfBoard, time } from "./figures.js";
 import { hint } from "./hints.js";
 
 const ROUNDING = 1e-4; // as in tinymlaas/contract/results/report.py
@@ -10,18 +10,8 @@ const NOT_APPLICABLE = ["other-format", "needs-int8"];
 
 export const isFinal = (job) => !["queued", "planning", "compiling"].includes(job.status);
 export const boardOf = (race) => race.device ?? boardNamed(race.board);
+export const accuracyOf = (job) => job.training?.accuracy?.value ?? job.candidates[job.chosen]?.accuracy;
 export const title = (name, board) => [text(name), " on ", text(board ?? "its own board")];
-
-const bytes = (count) => (count == null ? "–" : `${count.toLocaleString("en")} B`);
-const time = (ms) => (ms == null ? "–" : `${Number(ms.toPrecision(3)).toLocaleString("en", { maximumFractionDigits: 6 })} ms`);
-const percent = (part) => (part == null ? "–" : `${(100 * part).toFixed(1)}%`);
-
-// Rounded up, so that a module which is a byte too large does not show as 100%.
-function share(report, board, kind) {
-  const used = report?.[`${kind}_bytes`];
-  const total = capacity(board, kind);
-  return used == null || !total ? null : Math.ceil((1000 * used) / total) / 1000;
-}
 
 function verdict(report) {
   if (NOT_APPLICABLE.includes(report.reason_code)) return "n/a";
@@ -31,38 +21,39 @@ function verdict(report) {
   return report.status === "verified" && !equal ? "near" : report.status;
 }
 
-function memoryCell(column, report, board, kind) {
-  const part = share(report, board, kind);
-  const below = part == null ? [] : [" ", element("small", part > 1 ? "over" : "", percent(part))];
-  return cell(column, "number", element("span", "", bytes(report?.[`${kind}_bytes`]), ...below));
-}
-
-function row({ name, status, running, report }, board, chosen, withAccuracy) {
+function row({ name, status, running, report }, board, chosen, withAccuracy, reports) {
   const head = element("th", "", text(name));
   head.scope = "row";
   if (chosen) head.append(" ", element("span", "tag", "chosen"));
+  const why = report && (report.won || report.lost || report.reasons.join("; "));
+  if (why) head.append(element("small", report.flash_bytes && report.status === "verified" ? "ranking" : "", hint(why)));
   const state = report ? verdict(report) : (status ?? (running ? "running" : "waiting"));
   const cells = [
     cell("result", "", badge(state)),
-    cell("time", "number", time(report?.milliseconds)),
-    memoryCell("flash", report, board, "flash"),
-    memoryCell("RAM", report, board, "ram"),
+    ...costCells(report, board, reports),
     ...(withAccuracy ? [cell("accuracy", "number", percent(report?.accuracy))] : []),
-    cell("why", "why", hint(report ? report.won || report.lost || report.reasons.join("; ") : "")),
   ];
   return element("tr", chosen ? "chosen" : "", head, ...cells);
 }
 
-function figures(report, board) {
+function figures(report, board, training) {
   const tile = (figure, what, level, ...more) =>
     element("li", "", element("span", "figure", figure), ` ${what}${level ? `, ${level}` : ""}`, ...more);
   const memory = (kind, name) => {
-    const part = share(report, board, kind);
+    const part = shareOfBoard(report, board, kind);
     const more = part == null ? [] : [element("small", "", `${percent(part)} of the board`)];
     return tile(bytes(report[`${kind}_bytes`]), name, report.size_level, ...more);
   };
   const tiles = [tile(time(report.milliseconds), "per inference", report.cycle_level), memory("flash", "flash"), memory("ram", "RAM")];
-  if (report.accuracy != null) tiles.push(tile(percent(report.accuracy), "accuracy", report.level));
+  const heldOut = ({ value, low, high }, what) => tile(percent(value), what, "held out", element("small", "", `${percent(low)} to ${percent(high)}`));
+  if (training?.stream) {
+    const alarms = training.stream.false_alarms_per_hour;
+    tiles.push(heldOut(training.stream.found, "events found"));
+    if (alarms) tiles.push(tile(alarms.value.toFixed(1), "false alarms an hour", "", element("small", "", `at most ${alarms.high.toFixed(1)}`)));
+  } else if (training?.r2) tiles.push(heldOut(training.r2, "R²"));
+  else if (training?.accuracy) tiles.push(heldOut(training.accuracy, "accuracy"));
+  else if (training?.false_alarms) tiles.push(heldOut(training.false_alarms, "false alarms"));
+  else if (report.accuracy != null) tiles.push(tile(percent(report.accuracy), "accuracy", report.level));
   return tiles;
 }
 
@@ -72,6 +63,7 @@ function progress(job, standings) {
   const parts = [...job.waits_for];
   if (job.position) parts.push(`${job.position} before it`);
   if (job.candidates_total) parts.push(`${job.candidates_done} of ${job.candidates_total} candidates are finished`);
+  else if (job.stage) parts.push([job.stage, job.line].filter(Boolean).join(": "));
   return parts.join("; ");
 }
 
@@ -87,14 +79,16 @@ export function draw(job, race) {
   $("progress").hidden = $("cancel").hidden = isFinal(job);
   if (job.candidates_total) Object.assign($("progress"), { max: job.candidates_total, value: job.candidates_done });
   else $("progress").removeAttribute("value");
-  fill($("figures"), ...(chosen ? figures(chosen, board) : []));
-  fill($("notes"), ...[...job.reasons, ...(job.notes ?? [])].map((line) => element("li", "", hint(line))));
-  const withAccuracy = standings.some((each) => each.report?.accuracy != null);
-  const rows = standings.map((each, index) => row(each, board, index === job.chosen, withAccuracy));
+  fill($("figures"), ...(chosen ? figures(chosen, board, job.training) : []));
+  fill($("reasons"), ...job.reasons.map((line) => element("p", "", hint(line))));
+  fill($("notes"), ...job.notes.map((line) => element("li", "", hint(line))));
+  const reports = standings.map((each) => each.report);
+  const withAccuracy = reports.some((each) => each?.accuracy != null);
+  const rows = standings.map((each, index) => row(each, board, index === job.chosen, withAccuracy, reports));
   if (chosen) rows.unshift(...rows.splice(job.chosen, 1));
   fill($("candidates"), ...rows);
   $("accuracy-column").hidden = !withAccuracy;
-  drawEvaluation(job);
+  $("repeat").hidden = !isFinal(job) || !race.name;
   $("race").hidden = !standings.length;
   $("downloads").hidden = $("verify").hidden = !job.module;
   $("report").hidden = !job.candidates.length;

@@ -1,13 +1,17 @@
 // The list of the tenant's jobs, with its filter and its pages.
 
+import { addressOf, MAX_COMPARED } from "./address.js";
 import { get } from "./api.js";
-import { $, badge, cell, element, fill, text } from "./dom.js";
+import { $, badge, cell, element, fill, fillRows, text } from "./dom.js";
+import { costCells, percent } from "./figures.js";
+import { hint } from "./hints.js";
 import { title } from "./job.js";
 
 const PAGE = 10;
 const UNFINISHED = "queued,planning,compiling";
 const MAX_LISTED = 200; // the API's limit; it has no pages of unfinished jobs
 const REFRESH_MS = 3000;
+const marked = new Set(); // the ids of the jobs to compare, from any page
 let filter = [];
 let cursors = []; // of the pages from the second to the one that is shown
 let next = null;
@@ -22,25 +26,38 @@ function duration(seconds) {
   return `${Math.floor(whole / 3600)} h ${Math.floor((whole % 3600) / 60)} min`;
 }
 
-function row(job) {
-  const link = element("a", "", ...title(job.name, job.board));
-  link.href = `#${job.job_id}`;
-  const labels = Object.entries(job.labels ?? {}).map((pair) => pair.join("="));
-  const head = element("th", "", link, ...(labels.length ? [element("small", "", text(labels.join(", ")))] : []));
-  head.scope = "row";
-  const time = job.time && new Date(job.time).toLocaleString(undefined, { dateStyle: "medium", timeStyle: "medium" });
-  const ended = time ? Object.assign(element("time", "", time), { dateTime: job.time }) : "–";
-  // Earlier versions recorded no duration.
-  const took = !time ? `${duration(job.seconds)} so far` : job.seconds ? duration(job.seconds) : "–";
-  return element("tr", "", head, cell("state", "", badge(job.state)), cell("ended", "", ended), cell("took", "number", took));
+function markBox(job) {
+  const box = Object.assign(element("input"), { type: "checkbox", value: job.job_id, checked: marked.has(job.job_id) });
+  box.ariaLabel = `Compare ${job.name} on ${job.board}`;
+  return box;
 }
 
-// Only cells that change are written, so that a link keeps the keyboard's focus.
+export function compareMarkedJobs() {
+  if (marked.size < 2 || marked.size > MAX_COMPARED) throw new Error(`Mark 2 to ${MAX_COMPARED} jobs in the list to compare them.`);
+  location.hash = addressOf([...marked]);
+  marked.clear();
+  for (const box of $("jobs").querySelectorAll("input")) box.checked = false;
+}
+
+function row(job) {
+  const link = element("a", "", ...title(job.name, job.board));
+  link.href = addressOf([job.job_id]);
+  const labels = Object.entries(job.labels ?? {}).map((pair) => pair.join("="));
+  const head = element("th", "", markBox(job), link);
+  if (labels.length) head.append(element("small", "", text(labels.join(", "))));
+  if (job.state === "done" && job.reason) head.append(element("small", "over", hint(job.reason)));
+  head.scope = "row";
+  const time = job.time && new Date(job.time).toLocaleString(undefined, { dateStyle: "short", timeStyle: "short" });
+  const ended = time ? Object.assign(element("time", "", time), { dateTime: job.time }) : "–";
+  // Earlier versions recorded no duration.
+  const took = !time ? `${duration(job.seconds)} so far` : job.seconds ? `took ${duration(job.seconds)}` : "";
+  const figures = [...costCells(job.figures), cell("accuracy", "number", percent(job.figures?.accuracy))];
+  return element("tr", "", head, cell("state", "", badge(job.state)), ...figures, cell("ended", "ended", ended, element("small", "", took)));
+}
+
 function drawRows(rows) {
-  const before = [...$("jobs").rows];
-  if (before.length !== rows.length) $("jobs").replaceChildren(...rows);
-  else rows.forEach((each, n) => [...each.cells].forEach((made, m) => fill(before[n].cells[m], ...made.childNodes)));
-  $("job-table").hidden = !rows.length;
+  fillRows($("jobs"), rows);
+  $("job-table").hidden = $("job-actions").hidden = !rows.length;
 }
 
 function draw(page, limit) {
@@ -98,6 +115,7 @@ function applyFilter(event) {
   listLatestJobs();
 }
 
+$("jobs").onchange = ({ target }) => (target.checked ? marked.add(target.value) : marked.delete(target.value));
 $("filter").onsubmit = applyFilter;
 $("filter-state").onchange = () => $("filter").requestSubmit();
 $("newer").onclick = () => cursors.length && listJobs(cursors.slice(0, -1));

@@ -1,0 +1,223 @@
+"""Whole jobs on the page at /app/: a real farm, only the keyboard, and a screen of 360 pixels.
+
+Each test leaves a screenshot in its temporary folder.
+"""
+
+from __future__ import annotations
+
+import base64
+import json
+import re
+import zipfile
+from pathlib import Path
+from typing import Any
+
+import numpy as np
+import onnx
+import pytest
+from selenium.webdriver.common.by import By
+from selenium.webdriver.common.keys import Keys
+
+from examples.motion.recordings import write_logs
+from tests.integration.cli.runner import Cli
+from tests.integration.web.test_page_for_people import (
+    COMPILE_SECONDS,
+    downloaded,
+    rows,
+    shown,
+    sign_in,
+)
+from tests.integration.web.test_status_page import focused, press, tab_to, text, until
+from tests.support.browser import chromium, console, emulate
+from tests.unit.project.project import DIGITS
+from tinymlaas.module.archive import read_archive
+from tinymlaas.module.record import read_record
+
+pytestmark = pytest.mark.slow
+WIDTH = 360
+
+
+@pytest.fixture
+def page(real_farm: str, tmp_path: Path):
+    with chromium() as driver:
+        emulate(driver, WIDTH, 740)
+        sign_in(driver, real_farm, tmp_path)
+        driver.execute_cdp_cmd("Page.setInterceptFileChooserDialog", {"enabled": True})
+        yield driver
+        picture = driver.execute_cdp_cmd("Page.captureScreenshot", {"captureBeyondViewport": True})
+        (tmp_path / "page.png").write_bytes(base64.b64decode(picture["data"]))
+
+
+def activate(page: Any, element: str) -> None:
+    tab_to(page, element)
+    press(page, Keys.ENTER)
+
+
+def type_into(page: Any, id: str, *keys: str) -> None:
+    def has_reached() -> bool:
+        press(page, Keys.TAB)
+        return page.execute_script("return document.activeElement.id") == id
+
+    until(has_reached, f"{id} is not reached by Tab")
+    press(page, *keys)
+
+
+def choose(page: Any, button: str, *paths: Path) -> None:
+    """Open the system's dialog by keyboard, and answer it with `paths`."""
+
+    def find_dialogs() -> list[dict[str, Any]]:
+        events = (json.loads(each["message"])["message"] for each in page.get_log("performance"))
+        return [each["params"] for each in events if each["method"] == "Page.fileChooserOpened"]
+
+    activate(page, f"button {button}")
+    (dialog,) = until(find_dialogs)
+    answer = {"backendNodeId": dialog["backendNodeId"], "files": [*map(str, paths)]}
+    page.execute_cdp_cmd("DOM.setFileInputFiles", answer)
+    until(lambda: paths[0].stem in shown(page, "order"))
+
+
+def await_result(page: Any) -> None:
+    def has_ended() -> bool:
+        return bool(shown(page, "problem") or shown(page, "reasons") or shown(page, "charts"))
+
+    until(has_ended, seconds=COMPILE_SECONDS)
+    assert "was chosen" in shown(page, "standing"), text(page)
+
+
+def await_comparison(page: Any, jobs: int) -> list[dict[str, str]]:
+    def are_done() -> bool:
+        assert not shown(page, "problem")
+        return [each["state"] for each in rows(page, "compared")] == ["done"] * jobs
+
+    until(are_done, seconds=COMPILE_SECONDS)
+    await_result(page)
+    return rows(page, "compared")
+
+
+def read_matrix(page: Any) -> list[list[int]]:
+    return page.execute_script(
+        "return [...document.querySelectorAll('.confusion tr')].slice(1).map(row =>"
+        " [...row.querySelectorAll('td[class]')].map(cell => Number(cell.textContent)))"
+    )
+
+
+def assert_presentable(page: Any) -> None:
+    assert page.execute_script("return document.documentElement.scrollWidth") <= WIDTH
+    assert not re.findall(r"--[a-z].*", text(page))
+    assert console(page) == []
+
+
+def read_members(path: Path) -> dict[str, bytes]:
+    """Return the files of a zipped export, by their paths below its one folder."""
+    with zipfile.ZipFile(path) as archive:
+        names = (name for name in archive.namelist() if not name.endswith("/"))
+        return {name.partition("/")[2]: archive.read(name) for name in names}
+
+
+def test_a_folder_of_recordings_becomes_an_arduino_library(page, tmp_path):
+    write_logs(tmp_path / "logs")
+    folder = (tmp_path / "logs/train").rename(tmp_path / "exercises")
+    type_into(page, "task-compile", Keys.ARROW_RIGHT)
+    choose(page, "Choose a folder", folder)
+    type_into(page, "training-rate", "12.5")
+    type_into(page, "board-search", "nano 33 ble")
+    activate(page, "summary Training")
+    type_into(page, "training-effort", "0.2")
+    activate(page, "summary Layout of the data")
+    type_into(page, "file_pattern", "{group}/{label}_*")
+    activate(page, "button Train")
+    await_result(page)
+
+    library = read_members(downloaded(page, "Download the export", tmp_path))
+    assert {"library.properties", "examples/Golden/Golden.ino", "src/exercises.h"} <= set(library)
+    module = read_archive(downloaded(page, "Download the module", tmp_path).read_bytes())
+    report = read_record(module).training
+    assert (report.rate, report.held_out, len(report.classes)) == (12.5, "groups", 7)
+    assert read_matrix(page) == [list(row) for row in report.confusion]
+    accuracy = f"{report.accuracy.value:.1%}"
+    assert f"{accuracy}\naccuracy, held out" in shown(page, "figures")
+    until(lambda: rows(page, "jobs")[0]["accuracy"] == accuracy)
+    assert not shown(page, "reasons")
+
+    activate(page, "button Change and repeat")
+    until(lambda: focused(page) == "h2 New job")
+    activate(page, "summary Limits")
+    type_into(page, "min_accuracy", "99.9%", Keys.ENTER)
+    missed = f"the accuracy is {accuracy}, and Minimum accuracy asks for 99.9%"
+    assert until(lambda: shown(page, "reasons"), seconds=COMPILE_SECONDS) == missed
+    assert_presentable(page)
+
+
+def test_one_model_is_compared_on_three_boards_and_repeated(page, tmp_path):
+    boards = ("nucleo-l4r5zi", "rpi-pico", "nucleo-f746zg")
+    files = (tmp_path / "net.onnx", tmp_path / "net.onnx.data")
+    model = onnx.load(DIGITS / "digits.onnx")
+    onnx.save(model, files[0], save_as_external_data=True, location=files[1].name)
+    samples = {name: each[:60] for name, each in np.load(DIGITS / "test_digits.npz").items()}
+    np.savez(tmp_path / "sixty.npz", **samples)
+
+    choose(page, "Choose files", *files)
+    type_into(page, "board-search", boards[0])
+    for board in boards[1:]:
+        activate(page, "button Compare with another board")
+        until(lambda: focused(page) == "input")
+        press(page, board)
+    activate(page, "summary Samples")
+    tab_to(page, "button Choose files")  # of the calibration samples
+    choose(page, "Choose files", tmp_path / "sixty.npz")
+    activate(page, "button Compile")
+    compared = await_comparison(page, 3)
+
+    for board, row in zip(boards, compared, strict=True):
+        activate(page, f"a net on {board}")
+        until(lambda board=board: shown(page, "job-title") == f"net on {board}")
+        await_result(page)
+        module = read_archive(downloaded(page, "Download the module", tmp_path).read_bytes())
+        assert row["flash"].startswith(f"{module.manifest.footprint.flash_bytes:,} B")
+        listed = next(each for each in rows(page, "jobs") if each["name"] == f"net on {board}")
+        assert all(row[key].startswith(listed[key]) for key in ("time", "flash", "RAM", "accuracy"))
+    assert [*map(sum, read_matrix(page))] == np.bincount(samples["labels"]).tolist()
+    assert "recall of class" not in text(page)
+    assert "Conv" in shown(page, "layers")
+
+    page.refresh()  # the browser no longer has the files
+    await_result(page)
+    activate(page, "button Change and repeat")
+    until(lambda: focused(page) == "h2 New job")
+    type_into(page, "objective", "flash")
+    activate(page, "button Compile")
+    *_, before, after = await_comparison(page, 4)
+    assert after["name"].endswith("Optimise for: flash")
+    assert after["accuracy"] == before["accuracy"]
+    sizes = [int(each["flash"].split()[0].replace(",", "")) for each in (before, after)]
+    assert sizes[1] < sizes[0]
+    assert_presentable(page)
+
+
+def test_every_export_equals_that_of_the_command_line(page, tmp_path):
+    choose(page, "Choose files", DIGITS / "digits_int8.tflite")
+    type_into(page, "board-search", "nucleo-l4r5zi", Keys.ENTER)
+    await_result(page)
+    module = downloaded(page, "Download the module", tmp_path)
+    activate(page, "summary Check the module's signature")
+    downloaded(page, "Download its provenance", tmp_path)
+    keyring = downloaded(page, "Download the keyring", tmp_path)
+    systems = page.execute_script("return [...system.options].map(each => each.value)")
+    assert {"arduino", "micropython", "tflm"} < set(systems)
+
+    home = tmp_path / "home"
+    home.mkdir()
+    user = Cli(home, home / "cache")
+    ran = user(
+        "export", module, "--as", ",".join(systems), "--keyring", keyring, "--json", cwd=home
+    )
+    assert ran.status == 0, ran.err
+    for written in ran.json["exports"]:
+        file = downloaded(page, "Download the export", tmp_path)
+        path = home / written["path"]
+        if path.is_file():
+            assert file.read_bytes() == path.read_bytes()
+        else:
+            own = (each for each in path.rglob("*") if each.is_file() and each.name != "SHA256SUMS")
+            assert read_members(file) == {str(x.relative_to(path)): x.read_bytes() for x in own}
+        page.find_element(By.ID, "system").send_keys(Keys.ARROW_DOWN)

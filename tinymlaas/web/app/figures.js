@@ -1,0 +1,33 @@
+// Writes a module's time, memory and accuracy, as text and as bars.
+
+import { capacity } from "./boards.js";
+import { cell, element } from "./dom.js";
+
+export const bytes = (count) => (count == null ? "–" : `${count.toLocaleString("en")} B`);
+export const time = (ms) => (ms == null ? "–" : `${Number(ms.toPrecision(3)).toLocaleString("en", { maximumFractionDigits: 6 })} ms`);
+export const percent = (part) => (part == null ? "–" : `${(100 * part).toFixed(1)}%`);
+
+// Rounded up, so that a module which is a byte too large does not show as 100%.
+export function shareOfBoard(report, board, kind) {
+  const used = report?.[`${kind}_bytes`];
+  const total = capacity(board, kind);
+  return used == null || !total ? null : Math.ceil((1000 * used) / total) / 1000;
+}
+
+// Returns the cells of time, flash and RAM. Their bars are scaled to the largest among `all`.
+export function costCells(report, board, all = []) {
+  const costCell = (column, key, figure, remark, isOver) => {
+    const parts = [figure];
+    if (remark) parts.push(" ", element("small", isOver ? "over" : "", remark));
+    const bar = element("span", "bar");
+    bar.style.setProperty("--share", report?.[key] / Math.max(...all.map((each) => each?.[key] ?? 0)));
+    return cell(column, "cost", element("span", "", ...parts), ...(report?.[key] && all.length > 1 ? [bar] : []));
+  };
+  const memoryCell = (column, kind) => {
+    const key = `${kind}_bytes`;
+    const part = shareOfBoard(report, board, kind);
+    return costCell(column, key, bytes(report?.[key]), part != null && percent(part), part > 1);
+  };
+  const level = report?.cycle_level !== "modelled" && report?.cycle_level;
+  return [costCell("time", "milliseconds", time(report?.milliseconds), level), memoryCell("flash", "flash"), memoryCell("RAM", "ram")];
+}

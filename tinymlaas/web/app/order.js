@@ -1,0 +1,156 @@
+// The form of a new job: switches its task, fills it in, and sends a job for each board.
+
+import { call, get, jobPath } from "./api.js";
+import { awaitBoard, BOARD_FIELDS, chooseBoard, chosenBoards, clearAddedBoards } from "./boards.js";
+import { $, setFile } from "./dom.js";
+import { choiceOf, packChoice, pickers, setChoice, singleFile } from "./pickers.js";
+
+const EXAMPLE = { model: "digits.onnx", calibration: "calibration_digits.npz", data: "test_digits.npz" };
+const EXAMPLE_BOARD = "nucleo-l4r5zi";
+const TRAINING = "training.";
+
+const task = () => $("order").elements.task.value;
+const controls = () => [...$("order").querySelectorAll(":is(input, select, textarea)[name]:not([name=task])")];
+
+function showTask() {
+  for (const part of $("order").querySelectorAll("[data-task]")) {
+    part.hidden = part.dataset.task !== task();
+    for (const each of part.querySelectorAll("[name]")) each.disabled = part.hidden;
+  }
+  $("model").querySelector("legend").textContent = task() === "train" ? "Recordings" : "Model";
+  $("send").textContent = task() === "train" ? "Train" : "Compile";
+}
+
+function reset(newTask) {
+  $("order").reset();
+  $("order").elements.task.value = newTask;
+  $("example-about").hidden = true;
+  for (const { name } of pickers) setChoice(name);
+  showTask();
+}
+
+export function clearForm() {
+  reset(task());
+  clearAddedBoards();
+  chooseBoard("");
+}
+
+export async function fillInExample() {
+  const files = await Promise.all(Object.values(EXAMPLE).map(async (name) => {
+    const answer = await fetch(`example/${name}`);
+    if (!answer.ok) throw new Error(`the example cannot be loaded: the server answered ${answer.status}`);
+    return new File([await answer.blob()], name);
+  }));
+  const board = $("board").value || (chosenBoards().length ? "" : EXAMPLE_BOARD);
+  const chip = [...$("chip").querySelectorAll("input:not([type=file])")].map((field) => [field, field.value]);
+  reset("compile");
+  for (const [field, value] of chip) field.value = value;
+  Object.keys(EXAMPLE).forEach((field, index) => setChoice(field, { ...singleFile(files[index]), isExample: true }));
+  chooseBoard(board);
+  $("example-about").hidden = false;
+  $("send").focus();
+}
+
+// The example's samples would not fit the user's own model.
+function forgetExample() {
+  for (const field of Object.keys(EXAMPLE)) if (choiceOf(field)?.isExample) setChoice(field);
+  $("example-about").hidden = true;
+}
+
+// Returns a job's task, the names of its files, and its other values by the names of the controls.
+export async function readForm(id) {
+  const { fields: { training, ...fields }, files } = await get(`${jobPath(id)}/form`);
+  const values = Object.fromEntries(Object.entries(fields).map(([name, texts]) => [name, texts.join("\n")]));
+  for (const [name, value] of Object.entries(JSON.parse(training?.[0] ?? "{}"))) values[TRAINING + name] = String(value);
+  return { task: training ? "train" : "compile", files, values };
+}
+
+function setControl(control, value) {
+  if (control.type === "checkbox") control.checked = true;
+  else if (control.type === "file") setFile(control, new File([value], `${control.name}.json`));
+  else {
+    if (control.options && ![...control.options].some((each) => each.value === value)) control.add(new Option(value));
+    control.value = value;
+  }
+  control.closest("details")?.setAttribute("open", "");
+}
+
+export async function fillInJob(id) {
+  const form = await readForm(id);
+  const { board, device, name: moduleName, ...values } = form.values;
+  reset(form.task);
+  clearAddedBoards();
+  for (const [field, name] of Object.entries(form.files)) {
+    setChoice(field, { name, job: id });
+    $(field).closest("details")?.setAttribute("open", "");
+  }
+  for (const each of controls()) if (!each.disabled && each.name in values) setControl(each, values[each.name]);
+  $("name").value = moduleName; // every job has one, so its section stays closed
+  chooseBoard(board ?? "", device && new File([device], `${JSON.parse(device).name}.json`));
+  $("order-title").focus();
+}
+
+// Returns the fields that all boards share as pairs, and the job whose files are kept, if any.
+async function collectFields() {
+  const fields = [];
+  const training = {};
+  for (const control of controls()) {
+    const { name, type, value } = control;
+    if (control.disabled || BOARD_FIELDS.includes(name) || !(type === "checkbox" ? control.checked : value.trim())) continue;
+    if (name.startsWith(TRAINING)) training[name.slice(TRAINING.length)] = { checkbox: true, number: Number(value) }[type] ?? value.trim();
+    else if (type === "file") fields.push([name, control.files[0]]);
+    // Each line of a text area is one use of a repeatable option.
+    else fields.push(...value.split("\n").filter((line) => line.trim()).map((line) => [name, line]));
+  }
+  if (task() === "train") fields.push(["training", JSON.stringify(training)]);
+  let earlier;
+  for (const { name } of pickers.filter((each) => !each.disabled && choiceOf(each.name))) {
+    const { job } = choiceOf(name);
+    fields.push(job ? ["keep", name] : [name, await packChoice(name)]);
+    earlier ??= job;
+  }
+  return { fields, earlier };
+}
+
+function checkForm() {
+  if (!choiceOf("model")) throw new Error("model: choose a file or a folder first");
+  if (!chosenBoards().length) throw new Error("board: choose one from the list");
+  // A browser cannot point at a field in a closed section.
+  $("order").querySelector("input:invalid")?.closest("details")?.setAttribute("open", "");
+  return $("order").reportValidity();
+}
+
+// Sends a job for each board. `show` gets those that were accepted, even if a later one was not,
+// and the id of the job that they repeat.
+export async function send(show) {
+  await awaitBoard();
+  if ($("send").ariaDisabled === "true" || !checkForm()) return;
+  // Not `disabled`, which would lose the keyboard's focus.
+  Object.assign($("send"), { ariaDisabled: "true", textContent: "Sending…" });
+  const boards = chosenBoards();
+  const accepted = [];
+  let shared;
+  try {
+    shared = await collectFields();
+    const path = shared.earlier ? `${jobPath(shared.earlier)}/repeat` : "jobs";
+    for (const board of boards) {
+      const body = new FormData();
+      for (const [name, value] of [...shared.fields, ...board.fields]) body.append(name, value);
+      accepted.push(await (await call(path, { method: "POST", body })).json());
+    }
+  } catch (error) {
+    if (accepted.length) error.message += `. No job was sent for ${boards.slice(accepted.length).map((each) => each.title).join(", ")}.`;
+    throw error;
+  } finally {
+    $("send").ariaDisabled = "false";
+    showTask();
+    if (accepted.length) show(accepted, shared.earlier);
+  }
+}
+
+$("tasks").onchange = () => {
+  forgetExample();
+  showTask();
+};
+$("model").addEventListener("choice", forgetExample);
+showTask();

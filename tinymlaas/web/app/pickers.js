@@ -1,0 +1,125 @@
+// The fields that take a file, several files or a folder, from a dialog or by dropping.
+
+import { $, fill, text } from "./dom.js";
+import { guarded } from "./problems.js";
+import { MAX_FILES, zip } from "./zip.js";
+
+const MAX_BYTES = Number($("order").dataset.maxFileBytes);
+const MODEL_FILE = /\.(onnx|tflite|keras|h5|cc|cpp|c)$/i;
+// By the field's name: { name, entries } of the user's files, or { name, job } of a file on the farm.
+const choices = new Map();
+
+export const pickers = [...document.querySelectorAll(".picker")];
+export const choiceOf = (field) => choices.get(field);
+
+function describe({ name, entries, job }) {
+  if (job) return [text(name), ", from the earlier job"];
+  const bytes = entries.reduce((sum, each) => sum + each.file.size, 0);
+  const size = bytes < 1 << 20 ? `${Math.ceil(bytes / 1024)} KiB` : `${(bytes / (1 << 20)).toFixed(1)} MiB`;
+  return [text(name), entries.length > 1 ? `, ${entries.length.toLocaleString("en")} files` : "", `, ${size}`];
+}
+
+// Without a `choice`, the field is emptied.
+export function setChoice(field, choice) {
+  choices.set(field, choice);
+  fill($(`${field}-chosen`), ...(choice ? describe(choice) : []));
+  $(`${field}-remove`).hidden = !choice;
+}
+
+export const singleFile = (file) => ({ name: file.name, entries: [{ path: file.name, file }] });
+
+// The name also becomes that of the module.
+function nameOf(field, entries) {
+  const tops = new Set(entries.map((each) => each.path.split("/")[0]));
+  if (tops.size === 1) return [...tops][0];
+  return [...tops].find((each) => MODEL_FILE.test(each))?.replace(MODEL_FILE, "") ?? field;
+}
+
+function choose(field, found) {
+  const entries = found.filter((each) => !each.path.includes("/.")); // such as .git and .DS_Store
+  if (!entries.length) throw new Error(`${field}: the folder has no files`);
+  if (entries.length > MAX_FILES) throw new Error(`${field}: choose at most ${MAX_FILES.toLocaleString("en")} files`);
+  setChoice(field, { name: nameOf(field, entries), entries });
+  $(field).dispatchEvent(new Event("choice"));
+}
+
+// Returns the field's one file, or a ZIP archive of its files.
+export async function packChoice(field) {
+  const { name, entries } = choices.get(field);
+  const [{ path, file }] = entries;
+  const isSingle = entries.length === 1 && !path.includes("/");
+  let content;
+  try {
+    await file.slice(0, 1).arrayBuffer(); // an upload of a changed file would fail without a cause
+    content = isSingle ? file : await zip(entries, MAX_BYTES);
+  } catch {
+    throw new Error(`${field}: ${name} has changed or cannot be read, so choose it again`);
+  }
+  if (!content || content.size > MAX_BYTES) {
+    throw new Error(`${field}: a farm takes at most ${MAX_BYTES >> 20} MiB, and ${name} has more${isSingle ? "" : " even when it is compressed"}`);
+  }
+  return isSingle ? file : new File([content], `${name}.zip`);
+}
+
+async function collect(entry, found) {
+  if (found.length > MAX_FILES) return;
+  if (entry.isFile) {
+    const file = await new Promise((resolve, reject) => entry.file(resolve, reject));
+    found.push({ path: entry.fullPath.slice(1), file });
+    return;
+  }
+  const reader = entry.createReader();
+  // Chromium lists 100 entries at a time.
+  for (let batch; (batch = await new Promise((resolve, reject) => reader.readEntries(resolve, reject))).length; ) {
+    for (const each of batch) if (!each.name.startsWith(".")) await collect(each, found);
+  }
+}
+
+async function readDropped(transfer) {
+  // The items can be read only until the event's handler first waits.
+  const items = [...transfer.items].filter((each) => each.kind === "file").map((each) => [each.webkitGetAsEntry(), each.getAsFile()]);
+  const found = [];
+  for (const [entry, file] of items) {
+    if (entry?.isDirectory) await collect(entry, found);
+    else found.push({ path: file.name, file });
+  }
+  return found;
+}
+
+for (const { name } of pickers) {
+  for (const kind of ["files", "folder"]) {
+    const input = $(`${name}-${kind}`);
+    $(`${name}-choose-${kind}`).onclick = () => input.click();
+    input.onchange = guarded(() => {
+      const found = [...input.files].map((file) => ({ path: file.webkitRelativePath || file.name, file }));
+      input.value = ""; // so that the same files can be chosen again
+      choose(name, found);
+    });
+  }
+  $(`${name}-remove`).onclick = () => {
+    setChoice(name);
+    $(`${name}-choose-files`).focus();
+  };
+}
+
+// Files that are dropped beside all fields are the model or the recordings.
+function dropTarget({ target, dataTransfer }) {
+  if (!dataTransfer.types.includes("Files") || target.type === "file") return null;
+  return target.closest?.(".picker") ?? $("model");
+}
+
+const highlight = (target) => pickers.forEach((each) => each.classList.toggle("dropping", each === target));
+
+addEventListener("dragover", (event) => {
+  highlight(dropTarget(event));
+  if (dropTarget(event)) event.preventDefault();
+});
+addEventListener("dragleave", () => highlight(null));
+addEventListener("drop", guarded(async (event) => {
+  const target = dropTarget(event);
+  highlight(null);
+  if (!target) return;
+  event.preventDefault();
+  choose(target.name, await readDropped(event.dataTransfer));
+  if (target === $("model")) $("board-search").focus();
+}));
