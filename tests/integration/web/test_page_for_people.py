@@ -396,7 +396,7 @@ def test_example_samples_are_cleared_when_another_model_is_chosen(page):
     names = [each.partition(",")[0] for each in page.execute_script(chosen)]
     assert names == ["digits.onnx", "calibration_digits.npz", "test_digits.npz"]
     drop(page, model(), "m.onnx")
-    assert page.execute_script(chosen) == ["m.onnx, 1 KiB", "", ""]
+    assert page.execute_script(chosen) == ["m.onnx, 1\xa0KiB", "", ""]
 
 
 PACKED = """

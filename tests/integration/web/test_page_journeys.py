@@ -15,6 +15,7 @@ from typing import Any
 import numpy as np
 import onnx
 import pytest
+from selenium.webdriver import ActionChains
 from selenium.webdriver.common.by import By
 from selenium.webdriver.common.keys import Keys
 
@@ -53,13 +54,21 @@ def activate(page: Any, element: str) -> None:
     press(page, Keys.ENTER)
 
 
-def type_into(page: Any, id: str, *keys: str) -> None:
-    def has_reached() -> bool:
-        press(page, Keys.TAB)
-        return page.execute_script("return document.activeElement.id") == id
+def go_back_to(page: Any, element: str) -> None:
+    """Press Shift and Tab until `element` has the focus, and then Enter."""
+    for _ in range(20):
+        ActionChains(page).key_down(Keys.SHIFT).send_keys(Keys.TAB).key_up(Keys.SHIFT).perform()
+        if focused(page) == element:
+            return press(page, Keys.ENTER)
+    raise AssertionError(f"{element} is not reached by Shift and Tab")
 
-    until(has_reached, f"{id} is not reached by Tab")
-    press(page, *keys)
+
+def type_into(page: Any, id: str, *keys: str) -> None:
+    for _ in range(120):
+        press(page, Keys.TAB)
+        if page.execute_script("return document.activeElement.id") == id:
+            return press(page, *keys)
+    raise AssertionError(f"{id} is not reached by Tab")
 
 
 def choose(page: Any, button: str, *paths: Path) -> None:
@@ -122,7 +131,8 @@ def test_a_folder_of_recordings_becomes_an_arduino_library(page, tmp_path):
     type_into(page, "training-rate", "12.5")
     type_into(page, "board-search", "nano 33 ble")
     activate(page, "summary Training")
-    type_into(page, "training-effort", "0.2")
+    type_into(page, "training-window", "32")  # the search for a window would take minutes
+    type_into(page, "training-effort", "0.05")
     activate(page, "summary Layout of the data")
     type_into(page, "file_pattern", "{group}/{label}_*")
     activate(page, "button Train")
@@ -133,13 +143,14 @@ def test_a_folder_of_recordings_becomes_an_arduino_library(page, tmp_path):
     module = read_archive(downloaded(page, "Download the module", tmp_path).read_bytes())
     report = read_record(module).training
     assert (report.rate, report.held_out, len(report.classes)) == (12.5, "groups", 7)
+    assert report.design["window"] == 32
     assert read_matrix(page) == [list(row) for row in report.confusion]
     accuracy = f"{report.accuracy.value:.1%}"
     assert f"{accuracy}\naccuracy, held out" in shown(page, "figures")
     until(lambda: rows(page, "jobs")[0]["accuracy"] == accuracy)
     assert not shown(page, "reasons")
 
-    activate(page, "button Change and repeat")
+    go_back_to(page, "button Change and repeat")
     until(lambda: focused(page) == "h2 New job")
     activate(page, "summary Limits")
     type_into(page, "min_accuracy", "99.9%", Keys.ENTER)
@@ -168,8 +179,9 @@ def test_one_model_is_compared_on_three_boards_and_repeated(page, tmp_path):
     activate(page, "button Compile")
     compared = await_comparison(page, 3)
 
+    tab_to(page, "button Change and repeat")
     for board, row in zip(boards, compared, strict=True):
-        activate(page, f"a net on {board}")
+        go_back_to(page, f"a net on {board}")
         until(lambda board=board: shown(page, "job-title") == f"net on {board}")
         await_result(page)
         module = read_archive(downloaded(page, "Download the module", tmp_path).read_bytes())
@@ -178,7 +190,7 @@ def test_one_model_is_compared_on_three_boards_and_repeated(page, tmp_path):
         assert all(row[key].startswith(listed[key]) for key in ("time", "flash", "RAM", "accuracy"))
     assert [*map(sum, read_matrix(page))] == np.bincount(samples["labels"]).tolist()
     assert "recall of class" not in text(page)
-    assert "Conv" in shown(page, "layers")
+    assert "conv" in shown(page, "layers").lower()
 
     page.refresh()  # the browser no longer has the files
     await_result(page)
@@ -212,7 +224,8 @@ def test_every_export_equals_that_of_the_command_line(page, tmp_path):
         "export", module, "--as", ",".join(systems), "--keyring", keyring, "--json", cwd=home
     )
     assert ran.status == 0, ran.err
-    for written in ran.json["exports"]:
+    for number, written in enumerate(ran.json["exports"]):
+        page.find_element(By.ID, "system").send_keys(Keys.ARROW_DOWN if number else Keys.HOME)
         file = downloaded(page, "Download the export", tmp_path)
         path = home / written["path"]
         if path.is_file():
@@ -220,4 +233,3 @@ def test_every_export_equals_that_of_the_command_line(page, tmp_path):
         else:
             own = (each for each in path.rglob("*") if each.is_file() and each.name != "SHA256SUMS")
             assert read_members(file) == {str(x.relative_to(path)): x.read_bytes() for x in own}
-        page.find_element(By.ID, "system").send_keys(Keys.ARROW_DOWN)

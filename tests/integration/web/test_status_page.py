@@ -33,13 +33,14 @@ def until(
     holds: Callable[[], Any], said: str = "it did not come about", seconds: float = SECONDS
 ) -> Any:
     """Return what `holds` does as soon as it is anything; a page may go away while it looks."""
-    deadline = time.monotonic() + seconds
+    start = time.monotonic()
     while True:
         with contextlib.suppress(StaleElementReferenceException, NoSuchElementException):
             if found := holds():
                 return found
-        assert time.monotonic() < deadline, said
-        time.sleep(0.05)
+        waited = time.monotonic() - start
+        assert waited < seconds, said
+        time.sleep(min(0.05 + waited / 20, 2))  # asking a browser takes the farm's processor time
 
 
 def submit(client: Client, name: str, does: str = "work", milliseconds: int = 0) -> Job:

@@ -39,7 +39,7 @@ def test_each_form_field_maps_to_an_option_and_its_flag() -> None:
 
 def test_the_form_has_a_field_for_each_setting_of_a_training() -> None:
     fields = set(re.findall(r'name="training\.(\w+)"', render_page().decode()))
-    assert fields >= set(Training.model_fields) - {"design", "headroom"}  # the client sets these
+    assert fields == set(Training.model_fields) - {"design", "headroom"}  # the client sets these
 
 
 def test_the_help_of_the_form_names_no_flags() -> None:

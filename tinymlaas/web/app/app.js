@@ -12,6 +12,7 @@ import { clearForm, fillInExample, fillInJob, readForm, send } from "./order.js"
 import { guarded, say } from "./problems.js";
 
 const POLL_MS = 700;
+const MAX_POLL_MS = 4000; // a training takes minutes, so the pauses grow
 const TITLE = document.title;
 const EXPORT_TITLES = {
   arduino: "Arduino library", zephyr: "Zephyr module", "cmsis-pack": "CMSIS pack", "esp-idf": "ESP-IDF component",
@@ -83,6 +84,7 @@ async function follow() {
   $("report").open = $("log").open = false;
   $("charts").replaceChildren();
   document.title = TITLE;
+  const start = performance.now();
   let views = [];
   let interrupted = false;
   let hasResult = false;
@@ -114,7 +116,7 @@ async function follow() {
       say(`${error.message}. The job is not lost; this page keeps trying.`);
       await pause(4 * POLL_MS);
     }
-    await pause(POLL_MS);
+    await pause(Math.min(POLL_MS + (performance.now() - start) / 30, MAX_POLL_MS));
   }
 }
 

@@ -94,7 +94,7 @@ _TRAINING_FIELDS = {
             "To detect events in a stream, write auto or a hop such as 8.",
         ),
         _training_field(
-            "background", "text", "Background", "A stream's classes that are no events: idle,walk"
+            "background", "text", "Background", "A stream's classes that are not events, as in idle,walk."
         ),
         _training_field(
             "regression",
@@ -102,7 +102,7 @@ _TRAINING_FIELDS = {
             "Regression",
             "The column with a value to predict, instead of a class.",
         ),
-        _training_field("effort", "number", "Effort", "2 searches twice as long; default: 1."),
+        _training_field("effort", "number", "Effort", "With 2, the search takes twice as long."),
         _training_field("seed", "number", "Seed", "Another number gives another split and model."),
     ),
 }

@@ -6,6 +6,7 @@ import { bytes, costCells, percent, shareOfBoard, time } from "./figures.js";
 import { hint } from "./hints.js";
 
 const ROUNDING = 1e-4; // as in tinymlaas/contract/results/report.py
+const WORKING = "which is working on it";
 const NOT_APPLICABLE = ["other-format", "needs-int8"];
 
 export const isFinal = (job) => !["queued", "planning", "compiling"].includes(job.status);
@@ -60,10 +61,11 @@ function figures(report, board, training) {
 function progress(job, standings) {
   if (job.chosen != null) return `${standings[job.chosen]?.name} was chosen: ${verdict(job.candidates[job.chosen])}`;
   if (isFinal(job)) return "there is no module";
-  const parts = [...job.waits_for];
+  const causes = job.waits_for.filter((each) => !each.endsWith(WORKING));
+  const parts = causes.map((each) => `waiting for ${each}`);
   if (job.position) parts.push(`${job.position} before it`);
   if (job.candidates_total) parts.push(`${job.candidates_done} of ${job.candidates_total} candidates are finished`);
-  else if (job.stage) parts.push([job.stage, job.line].filter(Boolean).join(": "));
+  else if (job.stage) parts.push(job.line?.endsWith(job.stage) ? job.line : job.stage);
   return parts.join("; ");
 }
 
@@ -77,7 +79,9 @@ export function draw(job, race) {
   fill($("job-id"), job.job_id);
   fill($("standing"), badge(job.status), " ", text(progress(job, standings)));
   $("progress").hidden = $("cancel").hidden = isFinal(job);
+  const percentDone = job.percent ?? /^(\d+)%/.exec(job.stage)?.[1]; // a training has it in its stage
   if (job.candidates_total) Object.assign($("progress"), { max: job.candidates_total, value: job.candidates_done });
+  else if (percentDone != null) Object.assign($("progress"), { max: 100, value: percentDone });
   else $("progress").removeAttribute("value");
   fill($("figures"), ...(chosen ? figures(chosen, board, job.training) : []));
   fill($("reasons"), ...job.reasons.map((line) => element("p", "", hint(line))));

@@ -15,7 +15,7 @@ export const choiceOf = (field) => choices.get(field);
 function describe({ name, entries, job }) {
   if (job) return [text(name), ", from the earlier job"];
   const bytes = entries.reduce((sum, each) => sum + each.file.size, 0);
-  const size = bytes < 1 << 20 ? `${Math.ceil(bytes / 1024)} KiB` : `${(bytes / (1 << 20)).toFixed(1)} MiB`;
+  const size = bytes < 1 << 20 ? `${Math.ceil(bytes / 1024)}\u00a0KiB` : `${(bytes / (1 << 20)).toFixed(1)}\u00a0MiB`;
   return [text(name), entries.length > 1 ? `, ${entries.length.toLocaleString("en")} files` : "", `, ${size}`];
 }
 
