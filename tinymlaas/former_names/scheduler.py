@@ -1,10 +1,7 @@
 """Keeps ``python -m scheduler`` and ``import scheduler.core`` working; see pyproject.toml."""
 
-import runpy
+import sys
 
-from tinymlaas import scheduler
+from tinymlaas.former_names import stand_in_for
 
-__path__ = scheduler.__path__
-
-if __name__ == "__main__":
-    runpy.run_module("tinymlaas.scheduler", run_name="__main__", alter_sys=True)
+stand_in_for("scheduler", sys.modules[__name__])

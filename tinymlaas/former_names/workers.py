@@ -1,10 +1,7 @@
 """Keeps ``python -m workers`` and ``import workers.compilers`` working; see pyproject.toml."""
 
-import runpy
+import sys
 
-from tinymlaas import workers
+from tinymlaas.former_names import stand_in_for
 
-__path__ = workers.__path__
-
-if __name__ == "__main__":
-    runpy.run_module("tinymlaas.workers", run_name="__main__", alter_sys=True)
+stand_in_for("workers", sys.modules[__name__])

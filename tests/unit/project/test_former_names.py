@@ -1,4 +1,4 @@
-"""Programs written against the packages' former names keep working."""
+"""Our top-level `workers.py` and `scheduler.py` hide no package of a user's."""
 
 from __future__ import annotations
 
@@ -11,26 +11,39 @@ import pytest
 
 from tests.unit.project.project import ROOT
 
-# What the digits example has imported, by either name of the package.
-IMPORTS = """
-from {package}.models.reference import open_reference
-from {package}.samples import accuracy
-from {package}.verify import tflm_host
-from {package}.verify.quantising import quantised
-from tinymlaas.cli.stopping import heeded
-assert callable(open_reference) and callable(accuracy) and callable(quantised)
-assert callable(tflm_host.run) and callable(heeded)
-"""
 
-
-@pytest.mark.parametrize("package", ["workers", "tinymlaas.workers"])
-def test_worker_modules_import_under_old_and_new_names(package: str, tmp_path: Path) -> None:
-    shutil.copy(ROOT / "tinymlaas/former_names/workers.py", tmp_path)  # as in the wheel
-    run = subprocess.run(
-        [sys.executable, "-c", IMPORTS.format(package=package)],
-        cwd=tmp_path,
-        capture_output=True,
+def run_python(folder: Path, *arguments: str) -> str:
+    """Run Python in ``folder/project``, with the shims before ``folder/later`` on its path."""
+    shutil.copytree(ROOT / "tinymlaas/former_names", folder / "site", dirs_exist_ok=True)
+    (folder / "project").mkdir(exist_ok=True)
+    return subprocess.check_output(
+        [sys.executable, *arguments],
+        cwd=folder / "project",
+        env={"PYTHONPATH": f"{folder}/site:{folder}/later"},
         text=True,
-        check=False,
-    )
-    assert run.returncode == 0, run.stderr
+    ).strip()
+
+
+@pytest.mark.parametrize(
+    ("place", "has_init"), [("project", False), ("site", False), ("later", False), ("later", True)]
+)
+@pytest.mark.parametrize("module", ["workers.tasks", "scheduler.core"])
+def test_a_users_package_is_imported_and_run(
+    tmp_path: Path, module: str, place: str, has_init: bool
+) -> None:
+    package, name = module.split(".")
+    folder = tmp_path / place / package
+    folder.mkdir(parents=True)
+    (folder / f"{name}.py").write_text("print('imported')")
+    (folder / "__main__.py").write_text("print('run')")
+    if has_init:
+        (folder / "__init__.py").touch()
+    assert run_python(tmp_path, "-c", f"import {module}") == "imported"
+    assert run_python(tmp_path, "-m", package) == "run"
+
+
+def test_a_folder_without_code_does_not_hide_our_former_name(tmp_path: Path) -> None:
+    (tmp_path / "project/workers").mkdir(parents=True)
+    (tmp_path / "project/workers/tvm.log").touch()
+    found = run_python(tmp_path, "-c", "import workers.tasks; print(workers.tasks.__file__)")
+    assert Path(found).samefile(ROOT / "workers/tasks/__init__.py")

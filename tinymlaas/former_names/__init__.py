@@ -1,0 +1,43 @@
+"""Serves the top-level names `scheduler` and `workers`, unless a user's own package has them."""
+
+from __future__ import annotations
+
+import runpy
+import sys
+from importlib import import_module, util
+from importlib.machinery import ModuleSpec, PathFinder
+from pathlib import Path
+from types import ModuleType
+
+
+def stand_in_for(name: str, shim: ModuleType) -> None:
+    """Make the module `shim` behave as the user's package `name`, or else as ours of that name."""
+    own = _find_users_package(name, Path(shim.__file__ or "").parent)
+    if own is None:
+        name = f"tinymlaas.{name}"
+        shim.__path__ = import_module(name).__path__
+    else:
+        sys.modules[name] = util.module_from_spec(own)
+        if own.loader is not None:
+            own.loader.exec_module(sys.modules[name])
+    if shim.__name__ == "__main__":
+        runpy.run_module(name, run_name="__main__", alter_sys=True)
+
+
+def _find_users_package(name: str, site_packages: Path) -> ModuleSpec | None:
+    """Return what Python would import without our shim, unless that is ours or has no code.
+
+    The shim hides a folder without ``__init__.py`` (PEP 420), and all that follows it on the path.
+    """
+    clone = Path(__file__).parents[2]
+    others = [each for each in sys.path if Path(each).absolute() not in (site_packages, clone)]
+    found = PathFinder.find_spec(name, others)
+    if found is not None and found.origin is not None:
+        return found
+    candidates = (Path(each, name).absolute() for each in (*others, site_packages))
+    folders = [str(each) for each in candidates if any(each.glob("**/*.py"))]
+    if not folders:
+        return None
+    namespace = ModuleSpec(name, None, is_package=True)
+    namespace.submodule_search_locations = folders
+    return namespace
