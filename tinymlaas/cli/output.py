@@ -72,7 +72,7 @@ class Output:
         """Print tables and other parts that `rich` lays out, one below the other."""
         console = terminal.console()
         for part in parts:
-            console.print(part)
+            console.print(part, crop=False)
 
     def notices(self, notices: Iterable[str]) -> None:
         """Print notes for the user on stderr."""

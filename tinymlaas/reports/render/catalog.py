@@ -6,13 +6,13 @@ from collections.abc import Iterable
 
 from rich import box
 from rich.console import Group, RenderableType
-from rich.table import Table
 from rich.text import Text
 
 from tinymlaas.contract.device import DeviceProfile, MemoryKind
 from tinymlaas.contract.errors import one_line
 from tinymlaas.contract.module.compiler import CompilerDescription
 from tinymlaas.contract.module.stand_in import OTHER_CORE, XTENSA_MACHINE
+from tinymlaas.reports.render.table import Table
 from tinymlaas.reports.terminal import label_value_table
 from tinymlaas.targets.cores import record_of
 from tinymlaas.targets.unused_npus import find_unused_npu
@@ -22,11 +22,12 @@ from tinymlaas.targets.xtensa import runs_on_xtensa
 def boards_table(profiles: Iterable[DeviceProfile]) -> Table:
     """Return the table of known boards for `tinymlaas boards`, at most 80 columns wide."""
     table = Table(box=box.SIMPLE_HEAD, show_edge=False, pad_edge=False, padding=(0, 0))
-    for heading in ("name", "MCU", "core"):
-        table.add_column(heading, no_wrap=True)
+    table.add_column("name")
+    table.add_column("MCU", overflow="fold")
+    table.add_column("core")
     for heading in ("MHz", "flash KiB", "RAM KiB"):
         table.add_column(heading, justify="right")
-    table.add_column("simulator", no_wrap=True)
+    table.add_column("simulator", overflow="fold")
     for profile in profiles:
         capability = profile.capability_class()
         sizes = [capability.capacity(kind) for kind in (MemoryKind.FLASH, MemoryKind.RAM)]

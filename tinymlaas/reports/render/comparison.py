@@ -6,11 +6,11 @@ from collections.abc import Iterator, Sequence
 
 from rich import box
 from rich.console import RenderableType
-from rich.table import Table
 from rich.text import Text
 
 from tinymlaas.contract.module.manifest import Level
 from tinymlaas.contract.results.report import CompileResult
+from tinymlaas.reports.render.table import Table
 from tinymlaas.reports.report_text import format_3_digits, number, unused_accelerator
 
 

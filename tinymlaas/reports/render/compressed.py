@@ -6,12 +6,12 @@ from collections.abc import Iterable, Iterator
 
 from rich import box
 from rich.console import RenderableType
-from rich.table import Table
 from rich.text import Text
 
 from tinymlaas.contract.module.compression import LayerChange
 from tinymlaas.contract.results.report import CompileResult, name_of
 from tinymlaas.reports import report_text
+from tinymlaas.reports.render.table import Table
 
 
 def best_variant_layer_table(result: CompileResult) -> Iterator[RenderableType]:

@@ -8,7 +8,6 @@ from pathlib import Path
 
 from rich import box
 from rich.console import RenderableType
-from rich.table import Table
 from rich.text import Text
 
 from tinymlaas.contract.compiler_names import NATIVE, PACKED
@@ -18,6 +17,7 @@ from tinymlaas.evaluate.text import describe_assumed_meanings
 from tinymlaas.reports.quantisation import lead_with_error, worst_class_rows
 from tinymlaas.reports.render.compressed import layer_changes_table
 from tinymlaas.reports.render.evaluation import evaluation_table
+from tinymlaas.reports.render.table import Table
 from tinymlaas.reports.report_text import format_in_millions
 
 

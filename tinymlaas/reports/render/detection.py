@@ -7,7 +7,6 @@ from collections.abc import Iterator, Sequence
 
 from rich import box
 from rich.console import RenderableType
-from rich.table import Table
 from rich.text import Text
 
 from tinymlaas.contract.results.detection import (
@@ -19,6 +18,7 @@ from tinymlaas.contract.results.detection import (
 )
 from tinymlaas.evaluate.text import format_number, percent, time_text
 from tinymlaas.reports.render.evaluation import evaluation_table
+from tinymlaas.reports.render.table import Table
 from tinymlaas.reports.terminal import printable
 
 _ROWS = 10

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from rich import box
 from rich.console import RenderableType
-from rich.table import Table
 from rich.text import Text
 
 from tinymlaas.contract.models.evaluation import Evaluation
 from tinymlaas.evaluate import text
+from tinymlaas.reports.render.table import Table
 
 
 def evaluation_table(evaluation: Evaluation, name: str = "module") -> RenderableType:

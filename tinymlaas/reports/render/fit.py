@@ -7,11 +7,11 @@ from collections.abc import Iterator
 
 from rich import box
 from rich.console import RenderableType
-from rich.table import Table
 from rich.text import Text
 
 from tinymlaas.contract.module.manifest import Level
 from tinymlaas.contract.results.fit import BoardFit, FitReport, Verdict
+from tinymlaas.reports.render.table import Table
 from tinymlaas.reports.report_text import format_3_digits, format_in_millions, number
 
 _STYLES = {Verdict.FITS: "green", Verdict.TIGHT: "yellow"}

@@ -7,7 +7,6 @@ from datetime import date
 
 from rich import box
 from rich.console import Group, RenderableType
-from rich.table import Table
 from rich.text import Text
 
 from tinymlaas.contract.errors import one_line
@@ -18,6 +17,7 @@ from tinymlaas.contract.job.usage import Usage
 from tinymlaas.contract.results.report import CompileResult, ResultStatus
 from tinymlaas.contract.results.store_report import StoreReport
 from tinymlaas.reports import report_text
+from tinymlaas.reports.render.table import Table
 
 _UNFINISHED = (JobState.QUEUED, JobState.PLANNING, JobState.COMPILING)
 

@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 from rich import box
-from rich.table import Table
 
 from tinymlaas.contract.results.key_report import KeysReport
+from tinymlaas.reports.render.table import Table
 
 _BUILDER = "urn:tinymlaas:builder:"
 

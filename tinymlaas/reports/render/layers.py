@@ -6,10 +6,10 @@ from collections.abc import Iterable
 
 from rich import box
 from rich.console import Group, RenderableType
-from rich.table import Table
 from rich.text import Text
 
 from tinymlaas.contract.module.manifest import LayerNumerics, Layers
+from tinymlaas.reports.render.table import Table
 from tinymlaas.reports.report_text import format_error
 
 

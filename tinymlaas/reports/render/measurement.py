@@ -6,10 +6,10 @@ from collections.abc import Iterator
 
 from rich import box
 from rich.console import RenderableType
-from rich.table import Table
 from rich.text import Text
 
 from tinymlaas.contract.module.measurement import CodePlace, Measurement
+from tinymlaas.reports.render.table import Table
 
 _PLACES = {
     CodePlace.RAM: "RAM at {:#x}, so without the flash's wait states (--flash includes them)",

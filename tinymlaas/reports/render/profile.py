@@ -6,10 +6,10 @@ from collections.abc import Iterator
 
 from rich import box
 from rich.console import RenderableType
-from rich.table import Table
 from rich.text import Text
 
 from tinymlaas.contract.module.timing import ModuleProfile
+from tinymlaas.reports.render.table import Table
 from tinymlaas.reports.report_text import LAYER_PROFILE_COLUMNS, layer_profile_cells
 
 

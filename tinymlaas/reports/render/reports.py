@@ -8,7 +8,6 @@ from math import isnan
 
 from rich import box
 from rich.console import Group, RenderableType
-from rich.table import Table
 from rich.text import Text
 
 from tinymlaas.contract.front_ends.stream import Hit
@@ -49,6 +48,7 @@ from tinymlaas.reports.quantisation import (
 from tinymlaas.reports.render import measurement
 from tinymlaas.reports.render.compressed import best_variant_layer_table
 from tinymlaas.reports.render.evaluation import evaluation_table
+from tinymlaas.reports.render.table import Table
 from tinymlaas.reports.report_text import format_in_millions, number
 from tinymlaas.reports.terminal import label_value_table, printable
 

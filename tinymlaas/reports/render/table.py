@@ -1,0 +1,56 @@
+"""A table for the terminal that never cuts a cell short."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+import rich.table
+from rich.console import Console, ConsoleOptions, RenderResult
+from rich.measure import Measurement
+
+_UNLIMITED = 100_000
+_MIN_FOLDED_WIDTH = 7
+
+
+class Table(rich.table.Table):
+    """A table that grows wider than the terminal where `rich` would end cells with "…".
+
+    To fit, cells first wrap between words. Then the words of columns with ``overflow="fold"`` are
+    broken too. If that is not enough, each row is one long line, so print it with ``crop=False``.
+    """
+
+    def __rich_console__(self, console: Console, options: ConsoleOptions) -> RenderResult:
+        unlimited = options.update_width(_UNLIMITED)
+        for column in self.columns:
+            column.max_width = None
+        excess = Measurement.get(console, unlimited, self).maximum - options.max_width
+        if excess > 0:
+            self._narrow_columns(console, unlimited, excess)
+        return super().__rich_console__(console, unlimited)
+
+    def _narrow_columns(self, console: Console, unlimited: ConsoleOptions, excess: int) -> None:
+        full = []
+        wrapped = []
+        folded = []
+        for column in self.columns:
+            cells = [Measurement.get(console, unlimited, x) for x in (column.header, *column.cells)]
+            full.append(max(cell.maximum for cell in cells))
+            wrapped.append(full[-1] if column.no_wrap else max(cell.minimum for cell in cells))
+            can_fold = column.overflow == "fold" and not column.no_wrap
+            folded.append(min(wrapped[-1], _MIN_FOLDED_WIDTH) if can_fold else wrapped[-1])
+        room = sum(full) - excess
+        if sum(folded) <= room:
+            widths = _shrink(_shrink(full, wrapped, room), folded, room)
+            for column, width in zip(self.columns, widths, strict=True):
+                column.max_width = width
+
+
+def _shrink(widths: Sequence[int], minimums: Sequence[int], room: int) -> list[int]:
+    """Narrow the widest columns until all fit into `room`, or each has its minimum."""
+    result = list(widths)
+    while sum(result) > room:
+        spare = [place for place, least in enumerate(minimums) if result[place] > least]
+        if not spare:
+            break
+        result[max(spare, key=result.__getitem__)] -= 1
+    return result
