@@ -10,6 +10,7 @@ import typer
 from tinymlaas.cli.arguments import JsonOption, model_path
 from tinymlaas.cli.options import job_options
 from tinymlaas.cli.output import Output
+from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.requests.options import READING, Options, flag
 
 
@@ -20,7 +21,7 @@ def inspect(
         typer.Argument(
             metavar="MODEL|DATA",
             parser=model_path,
-            help="A model as for compile; or a folder, ZIP file, table, WAV or NumPy file.",
+            help="A model, module or image; or a folder, ZIP file, table, WAV or NumPy file.",
         ),
     ],
     options: Options,
@@ -39,6 +40,8 @@ def inspect(
     from tinymlaas.tools.python_interface import with_cli_flags
 
     output, options = Output(as_json), options.checked(flag)
+    if _inspect_own_file(model, output):
+        return
     reading = {name: options[name] for name in READING} | {"rate": rate, "axes": axes}
     if not any(reading.values()) and not is_data_set(model):
         _inspect_model(model, options, output)
@@ -53,6 +56,30 @@ def inspect(
         output.line("")
         output.columns(list_class_rows(found))
     output.notices(found.notes)
+
+
+def _inspect_own_file(path: Path, output: Output) -> bool:
+    """Describe a module or an image, and return whether `path` is one.
+
+    Raises:
+        UsageError: it is another file that tinymlaas has written.
+    """
+    from tinymlaas.tools.inputs.own_files import IMAGE, MODULE, identify_own_file
+
+    kind = identify_own_file(path)
+    if kind is None:
+        return False
+    if kind not in (MODULE, IMAGE):
+        raise UsageError(f"{path.name} is {kind}")
+    from tinymlaas.reports.own_files import describe_image_file, describe_module_file
+
+    summary, facts = describe_module_file(path) if kind == MODULE else describe_image_file(path)
+    if output.as_json:
+        output.json(summary)
+    else:
+        output.facts(facts)
+    output.notices(["inspect does not check signatures"])
+    return True
 
 
 def _inspect_model(model: Path, options: Options, output: Output) -> None:

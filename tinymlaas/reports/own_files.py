@@ -1,0 +1,71 @@
+"""Describes a module's archive or a device's image, for `tinymlaas inspect`."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from pathlib import Path
+
+from tinymlaas.contract.base import Model
+from tinymlaas.contract.module.compiler import ArenaTensor
+from tinymlaas.module import image
+from tinymlaas.module.archive import read_archive
+from tinymlaas.module.stored_zip import MAX_ARCHIVE_BYTES
+from tinymlaas.reports.render.reports import describe_tensor
+from tinymlaas.system.inputs import read_input
+
+_Facts = list[tuple[str, str]]
+
+
+class ImageSummary(Model):
+    """The header of an image. Only an image of weights has the `code_id` of its module."""
+
+    name: str
+    version: int
+    core: str
+    code_id: str | None
+    model_digest: str
+    inputs: tuple[ArenaTensor, ...]
+    outputs: tuple[ArenaTensor, ...]
+    arena_bytes: int
+
+
+def describe_module_file(path: Path) -> tuple[Model, _Facts]:
+    """Return a module's manifest, and its main facts with their labels."""
+    manifest = read_archive(read_input(path, "a module", MAX_ARCHIVE_BYTES)).manifest
+    compiler = manifest.compiler
+    return manifest, [
+        ("module", f"{manifest.name}, for {manifest.target.core}"),
+        ("compiler", f"{compiler.name}/{compiler.kernels} {compiler.version}"),
+        *_list_tensors(manifest.inputs, manifest.outputs),
+        ("flash", f"{manifest.footprint.flash_bytes:,} bytes"),
+        ("RAM", f"{manifest.footprint.ram_bytes:,} bytes"),
+        ("model", manifest.model_digest),
+    ]
+
+
+def describe_image_file(path: Path) -> tuple[Model, _Facts]:
+    """Return an image's header, and its main facts with their labels."""
+    found = image.decode(read_input(path, "an image", MAX_ARCHIVE_BYTES))
+    tensors = tuple(image.decode_tensors(found))
+    summary = ImageSummary(
+        name=found.name,
+        version=found.version,
+        core=str(found.target.core),
+        code_id=found.code_id,
+        model_digest=found.model_digest,
+        inputs=tensors[: found.inputs],
+        outputs=tensors[found.inputs :],
+        arena_bytes=found.arena_bytes,
+    )
+    return summary, [
+        ("image", f"{found.name}, version {found.version}, for {summary.core}"),
+        ("holds", f"weights for the code {found.code_id}" if found.code_id else "code and weights"),
+        *_list_tensors(summary.inputs, summary.outputs),
+        ("arena", f"{found.arena_bytes:,} bytes"),
+        ("model", found.model_digest),
+    ]
+
+
+def _list_tensors(inputs: Sequence[ArenaTensor], outputs: Sequence[ArenaTensor]) -> _Facts:
+    sides = {"input": inputs, "output": outputs}
+    return [(side, describe_tensor(each.spec).strip()) for side in sides for each in sides[side]]
