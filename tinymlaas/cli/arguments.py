@@ -123,8 +123,13 @@ FarmOption = Annotated[
     str | None,
     typer.Option("--farm", metavar="URL", help="A farm's HTTP API; token: $TINYMLAAS_API_TOKEN."),
 ]
+MORE_OUTPUT = "More output"
 DetailsOption = Annotated[
     bool,
-    typer.Option("--details", help="Show every candidate, the memory map and the provenance."),
+    typer.Option(
+        "--details",
+        rich_help_panel=MORE_OUTPUT,
+        help="Show every candidate, the memory map and the provenance.",
+    ),
 ]
 JsonOption = Annotated[bool, typer.Option("--json", help="One JSON object on stdout.")]

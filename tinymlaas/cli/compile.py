@@ -10,6 +10,7 @@ import typer
 
 from tinymlaas.cli import preload
 from tinymlaas.cli.arguments import (
+    MORE_OUTPUT,
     BoardsOption,
     DetailsOption,
     JsonOption,
@@ -76,7 +77,12 @@ def compile(
     options: Options,
     plot: Annotated[
         Path | None,
-        typer.Option(metavar="FILE.png", readable=False, help="Plot flash against cycles."),
+        typer.Option(
+            metavar="FILE.png",
+            readable=False,
+            rich_help_panel=MORE_OUTPUT,
+            help="Plot flash against cycles.",
+        ),
     ] = None,
     report_file: ReportOption = None,
     export: ExportOption = None,
@@ -84,7 +90,12 @@ def compile(
     farm_url: FarmOption = None,
     details: DetailsOption = False,
     profile: Annotated[
-        bool, typer.Option("--profile", help="List cycles, flash and RAM of each layer.")
+        bool,
+        typer.Option(
+            "--profile",
+            rich_help_panel=MORE_OUTPUT,
+            help="List cycles, flash and RAM of each layer.",
+        ),
     ] = False,
     probe: ProbeOption = False,
     gdb: GdbOption = None,

@@ -32,6 +32,8 @@ _TYPES = {
     **dict.fromkeys((*FILES, FEATURES), Path),
     **dict.fromkeys((*REPEATABLE, CLASSES), list[str]),
 }
+# The help shows these first, beside the command's own options.
+_COMMON = ("name", "objective", "calibration", "quantised_only", "data", "classes")
 _TAKEN = {f"--{each.flag}": name for name, each in OPTIONS.items() if each.flag}
 
 
@@ -107,7 +109,7 @@ def _make_cli_parameter(name: str, *, grouped: bool) -> inspect.Parameter:
         *(each for each in flags if _TAKEN.get(each, name) == name),
         metavar=option.written or None,
         help=option.help,
-        rich_help_panel=option.group if grouped else None,
+        rich_help_panel=option.group if grouped and name not in _COMMON else None,
         autocompletion=_COMPLETED.get(name),
         readable=False,  # we report unreadable files ourselves
     )
