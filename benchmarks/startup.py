@@ -2,9 +2,8 @@
 
     python benchmarks/startup.py [--repeat N]
 
-`--help` should take at most 18 times as long as `python -c pass`, and a compile that is answered
-from the store at most 35 times. All commands run in turn, and the least processor time and elapsed
-time of N runs of each is taken: other work on the machine only ever adds time.
+All commands run in turn. The least processor time and elapsed time of N runs of each is taken,
+because other work on the machine only ever adds time.
 `compile.py fit --against COMMIT` compares a cold `fit` with that of another commit.
 """
 

@@ -8,8 +8,6 @@ from __future__ import annotations
 import sys
 from typing import TYPE_CHECKING
 
-from tinymlaas.contract.codes import register_with_yaml as _register_with_yaml
-
 if TYPE_CHECKING:
     from tinymlaas.broker.errors import BrokerBlocked, BrokerError, BrokerUnavailable
     from tinymlaas.checks.fit.interface import boards, fit
@@ -184,20 +182,4 @@ class _FallbackFinder:
         return import_module("tinymlaas.retired").find_spec(name)
 
 
-class _YamlImportHook:
-    """Registers messages with PyYAML when somebody imports it: few do, and it is slow.
-
-    Python calls it under the global import lock, so it must load no module itself.
-    """
-
-    @staticmethod
-    def find_spec(name: str, *_: object) -> None:
-        if name == "yaml.cyaml":  # the last that PyYAML imports, with or without libyaml
-            _register_with_yaml()
-
-
 sys.meta_path.append(_FallbackFinder)  # type: ignore[arg-type]
-if sys.modules.get("yaml"):
-    _register_with_yaml()
-else:
-    sys.meta_path.insert(0, _YamlImportHook)

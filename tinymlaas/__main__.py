@@ -8,9 +8,6 @@ def main() -> None:
     """Run the command line; see `tinymlaas.cli`."""
     startup.reduce_garbage_collection()
     with handle_signals():
-        from tinymlaas.system import generated_bytecode
-
-        generated_bytecode.enable()
         from tinymlaas.cli import app
 
         app.main()

@@ -9,6 +9,8 @@ from collections.abc import Iterable, Mapping
 from enum import Enum, unique
 from typing import Self
 
+from yaml.representer import Representer, SafeRepresenter
+
 FieldValue = str | int | float
 
 
@@ -27,12 +29,9 @@ class Message(str):
         return message
 
 
-def register_with_yaml() -> None:
-    """Have PyYAML write a message as a plain string; it refuses unknown subclasses."""
-    from yaml import representer
-
-    for each in (representer.SafeRepresenter, representer.Representer):
-        each.add_representer(Message, lambda dumper, text: dumper.represent_str(str(text)))
+# PyYAML refuses a subclass of str, unless it is told how to write it.
+for _representer in (SafeRepresenter, Representer):
+    _representer.add_representer(Message, lambda dumper, text: dumper.represent_str(str(text)))
 
 
 @unique

@@ -25,7 +25,7 @@ from pathlib import Path
 
 from tinymlaas.sandbox import linux, supervise
 from tinymlaas.sandbox.frames import END, NO_NESTING, ConnectionLost, encode_frame, receive_modules
-from tinymlaas.system import generated_bytecode, startup
+from tinymlaas.system import startup
 
 _RECEIVE_TIMEOUT_SECONDS = 5.0
 _LIFELINE = 0  # a pipe from our parent, which closes when the parent ends
@@ -45,7 +45,6 @@ def main(arguments: list[str]) -> None:
     descriptor, bare, *modules = arguments
     if not bare and not supervise.can_nest_namespaces():
         sys.exit(NO_NESTING)
-    generated_bytecode.enable(save=False)
     with startup.pause_gc_for_imports():
         for module in modules:
             with contextlib.suppress(Exception):  # the job itself reports a missing module

@@ -8,7 +8,6 @@ import atexit
 import contextlib
 import gc
 import os
-import sys
 from collections.abc import Callable, Iterator
 
 _OBJECTS_BETWEEN_COLLECTIONS = 50_000
@@ -20,15 +19,7 @@ def reduce_garbage_collection() -> None:
     _configure_libraries()
     gc.set_threshold(_OBJECTS_OF_IMPORTS)
     gc.callbacks.append(lambda *_: gc.set_threshold(_OBJECTS_BETWEEN_COLLECTIONS))
-    atexit.register(_keep_modules_alive)
-
-
-def _keep_modules_alive() -> None:
-    """Leave it to the system to free what modules hold; Python would free one object at a time."""
-    modules = [each for each in list(sys.modules.values()) if type(each) is type(sys)]
-    kept: list[object] = [vars(each).copy() for each in modules]
-    kept.append(kept)  # only a collection could free it now
-    gc.freeze()
+    atexit.register(gc.freeze)
 
 
 @contextlib.contextmanager

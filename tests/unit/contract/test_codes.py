@@ -172,11 +172,9 @@ def test_reasons_and_notes_are_written_as_plain_strings_in_yaml(dumper: str) -> 
 @pytest.mark.parametrize("before", ["", "import yaml"])
 def test_yaml_knows_messages_whenever_it_is_imported(before: str) -> None:
     code = f"""{before}
-import sys
 from tinymlaas.contract.codes import Message
 text = Message("yes")
-print("yaml" in sys.modules)
 import yaml
 print(yaml.safe_dump([text]))"""
     done = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, check=True)
-    assert done.stdout.split() == [str(bool(before)), "-", "'yes'"]
+    assert done.stdout.split() == ["-", "'yes'"]

@@ -73,7 +73,6 @@ HARMLESS = (
     *("system.host", "system.inputs"),  # for reading a user's samples, whose digest counts
     "system.sandbox_choice",  # a module is the same without the sandbox
     *("system.extras", "system.files", "system.recent_values", "system.startup"),
-    "system.generated_bytecode",  # the same code, compiled earlier
     *("system.fork_server", "system.guardian"),  # start and end processes
     "system.socket_address",  # reaches them
 )
