@@ -98,7 +98,7 @@ class TrainModel(JobPhase):
         plan = self.plan
         least = plan.order.race.limits.accuracy
         shortfalls = list_shortfalls(trained.report, least)
-        if least is not None and trained.report.accuracy is None:
+        if least is not None and not (trained.report.accuracy or trained.report.stream):
             reason = "these recordings give no classifier, so there is no --min-accuracy to meet"
             self.end_job(JobState.REJECTED, (reason,))
         elif any(map(Code.BELOW_MIN_ACCURACY.matches, shortfalls)):

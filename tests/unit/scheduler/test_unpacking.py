@@ -71,9 +71,14 @@ def test_samples_named_zip_are_unpacked_before_any_build(name: str, first: str) 
 
 
 @pytest.mark.parametrize(("least", "state"), [(0.7, JobState.DONE), (0.9, JobState.REJECTED)])
-def test_a_training_is_held_to_the_orders_minimum_accuracy(least: float, state: JobState) -> None:
+@pytest.mark.parametrize("kind", ["accuracy", "stream"])
+def test_a_training_is_held_to_its_minimum_accuracy(least: float, state: JobState, kind) -> None:
     accuracy = {"value": 0.8, "low": 0.7, "high": 0.9}
-    report = TrainingReport.model_validate(dict(TRAINED.report) | {"accuracy": accuracy})
+    stream = {f"{x}_seconds": 1 for x in ("hop", "recorded", "spliced", "simulated", "background")}
+    stream |= {"hop": 8, "detector": {"threshold": 0.5}, "classes": (), "repeats": 0}
+    stream |= {"found": accuracy, "false_alarms_per_hour": None}
+    figures = {kind: stream if kind == "stream" else accuracy}
+    report = TrainingReport.model_validate(dict(TRAINED.report) | figures)
     trained = TRAINED.model_copy(update={"report": report})
     farm = TrainingFarm(answer={"training": TrainingOutcome(trained=trained)})
     farm.submit(request("a", "1", training={}, race={"limits": {"accuracy": least}}))
