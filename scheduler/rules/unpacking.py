@@ -10,16 +10,18 @@ from tinymlaas.contract.prepared import Prepared
 
 
 def has_zipped_samples(order: CompileOrder) -> bool:
-    """Return whether a name shows that samples are zipped, which a worker would notice late.
+    """Return whether the order's test or calibration samples have a name that ends in ``.zip``.
 
-    A model's name says nothing: clients keep the name of a file that they have unpacked.
+    Such samples are unpacked first, because a worker would notice them only after a build. The
+    model's name is no such sign: a client keeps the name ``net.zip`` after it has unpacked the
+    model.
     """
     samples = (order.data, order.calibration.samples if order.calibration else None)
     return any(each and each.filename.lower().endswith(".zip") for each in samples)
 
 
 def list_unpack_tasks(order: CompileOrder) -> list[UnpackTask]:
-    """Return a task for each of the order's files."""
+    """Return an unpacking task for each of the order's files."""
     tasks = []
     for role, payload in _files_by_role(order).items():
         fields: dict[str, object] = {"role": role}
@@ -35,7 +37,7 @@ def list_unpack_tasks(order: CompileOrder) -> list[UnpackTask]:
 
 
 def with_unpacked_file(order: CompileOrder, role: FileRole, file: UnpackedFile) -> CompileOrder:
-    """Return the order that our client would have sent, had it unpacked the file itself."""
+    """Return `order` with the unpacked `file` in place of the upload that has this `role`."""
     if file.digest is None:
         return order
     upload = _files_by_role(order)[role]

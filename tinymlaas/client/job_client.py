@@ -26,9 +26,10 @@ PATIENCE_SECONDS = 30.0
 
 @runtime_checkable
 class JobClient(Protocol):
-    """What `Client`, `Client.local()` and `HttpClient` all offer; annotate with it to take any.
+    """The interface that `Client`, `Client.local()` and `HttpClient` share.
 
-    Their `fleet` and `pins` are alike too.
+    Use it as the type of an argument that may be any of them. They also all have `fleet` and
+    `pins`.
     """
 
     def __enter__(self) -> Self:

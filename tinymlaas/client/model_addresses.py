@@ -1,6 +1,7 @@
 """Downloads a model from ``https://`` or ``s3://`` with the user's own credentials.
 
-Only clients do this: a farm never follows an address. No message has a login or a query.
+Only clients do this: a farm never follows an address. Error messages leave out the address's login
+and query, which may be secret.
 """
 
 from __future__ import annotations
@@ -37,7 +38,7 @@ def download_model(address: str) -> Iterator[Path]:
     """Yield a temporary copy of the file or folder at `address`, with any external weights.
 
     Raises:
-        UsageError: the address is malformed, is refused, or has too much.
+        UsageError: the address is malformed, the server refuses it, or the model is too large.
         RetryableFailure: its server does not answer.
     """
     parts = _parse_address(address)
@@ -191,7 +192,7 @@ def _explain_status(status: int) -> TinymlaasError:
 
 
 def _find_login_headers(url: SplitResult) -> dict[str, str]:
-    """Return the header for the login in `url`, or else for that of its host in ``.netrc``."""
+    """Return the Authorization header for `url`, from its own login or else from ``.netrc``."""
     login = None
     if url.username is not None:
         login = f"{unquote(url.username)}:{unquote(url.password or '')}"

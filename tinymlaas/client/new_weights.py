@@ -116,10 +116,10 @@ def make_weights(
 ) -> NewWeights:
     """Return the unsigned image of the weights of `model`, verified with the code of `module`.
 
-    `model` is of any kind that `compile` takes. Of the `options`, these count: `calibration`,
-    `data`, `classes`, `detector`, `features` (for their normalisation), those that say how samples
-    are read, and the `WEIGHTS_LIMITS`, which replace the module's. A model that `is_tested` has met
-    its limit on the accuracy in training.
+    `model` is of any kind that `compile` takes. Only some `options` are used: the samples and how
+    to read them, `classes`, `detector`, the normalisation in `features`, and the `WEIGHTS_LIMITS`.
+    A limit that is given replaces the module's. `is_tested` skips the limit on accuracy, because
+    the training has checked it already.
 
     Raises:
         Rejection: the module is not updatable, samples are missing, or the model does not suit
@@ -176,9 +176,10 @@ def make_weights(
 def check_ready_weights(
     made: Image, code: Archive, options: Options
 ) -> tuple[Archive, tuple[str, ...]]:
-    """Judge an image for the module `code` on the options' `data`; return that module, and notes.
+    """Check an existing image of weights against its module's limits, on the samples in `data`.
 
-    The limits that need no labels were checked when the image was made.
+    Return the module `code` with these weights, and notes. Only limits that need labels are
+    checked; the others were checked when the image was made.
 
     Raises:
         Rejection: it breaks a limit, or the samples do not suit the module.
@@ -197,7 +198,7 @@ def check_ready_weights(
 
 
 def _as_first_job(module: Archive, record: ModuleRecord, given: Options) -> Options:
-    """Return the options of the module's own job, with those that a new model may change."""
+    """Return the options that `module` was compiled with, plus the `given` samples and classes."""
     manifest = module.manifest
     code = require_updatable(module)
     if record.anomaly_threshold is not None and given.calibration is None:
@@ -240,7 +241,7 @@ def _as_first_job(module: Archive, record: ModuleRecord, given: Options) -> Opti
 
 
 def _has_new_names(own: Sequence[str], first: ModuleRecord) -> bool:
-    """Return whether a model's `own` classes are not those that the first ``--labels`` named."""
+    """Return whether a new model's `own` class names differ from those of the first model."""
     are_numbers = all(each.lstrip("+-").isdecimal() for each in own)
     return not are_numbers and tuple(own) != (first.own_classes or first.classes)
 
@@ -298,7 +299,7 @@ def _prepare(
 def _quantise(
     order: CompileOrder, record: ModuleRecord, bench: BuildTools, inspect: Callable[[], Inspection]
 ) -> QuantisationOutcome | None:
-    """Quantise each layer to the type that it has in the module; None if that is done already."""
+    """Quantise each layer to its type in the module; None if the model is quantised already."""
     from tinymlaas.workers.build.quantised_model import SECONDS
 
     work = make_quantise_task(order)

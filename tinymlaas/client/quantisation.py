@@ -32,12 +32,12 @@ def quantize(
     """Quantise a float model, and write it as a TFLite file; the report's `model` is its path.
 
     Args:
-        model: As for `compile`, as are `example`, `progress` and `sandbox`.
+        model: A path, an address or a model in memory, as for `compile`.
         calibration: The samples to quantise with, in any form that `compile` takes.
         output: The file to write; by default ``NAME_int8.tflite`` in the current folder.
-        example: See `model`.
-        progress: See `model`.
-        sandbox: See `model`.
+        example: An example input, for a framework's model in memory.
+        progress: False hides the progress.
+        sandbox: False turns the sandbox off.
         keywords: The other options of ``tinymlaas quantize``, such as `data` and `activations`.
 
     Raises:

@@ -36,13 +36,13 @@ _NO_FIGURE = "nothing here measures it"
 
 @dataclass(frozen=True)
 class Figures:
-    """What is known of new weights; None is not known.
+    """The measurements of new weights. A field is None if it was not measured.
 
     Attributes:
-        evaluation: That of the module with these weights, on the user's samples.
-        quantisation: The report of quantising their model here.
+        evaluation: How the module with these weights does on the user's samples.
+        quantisation: The quantiser's report, if the new model had to be quantised.
         error: The module's largest error against its model, as a share of the output's range.
-        instructions: Those of one inference.
+        instructions: The number of instructions in one inference.
     """
 
     evaluation: Evaluation | None
@@ -64,7 +64,7 @@ class Figures:
 
 
 def merge_limits(record: ModuleRecord, options: Options) -> ModuleLimits:
-    """Return a module's limits, of which each that the checked `options` state is replaced."""
+    """Return a module's recorded limits, overridden by any limits in `options`."""
     kept = record.limits or ModuleLimits()
     stated = limits_of(options)
     metrics = {each.subject: each for each in (*(kept.metrics or ()), *(stated.metrics or ()))}
@@ -76,7 +76,7 @@ def merge_limits(record: ModuleRecord, options: Options) -> ModuleLimits:
 def evaluate_weights(
     module: Archive, samples: UserFile, limits: ModuleLimits, *, is_test_data: bool
 ) -> Evaluation | None:
-    """Return the figures of a `module` that has new weights; None if `samples` show none.
+    """Evaluate a `module` with new weights on `samples`; None if nothing can be measured.
 
     Raises:
         UsageError: a limit needs this test data, which does not suit the module.
@@ -179,7 +179,7 @@ def _check_metric(
 
 
 def _is_never_answered(limit: MetricLimit, labelled: Evaluation | None) -> bool:
-    """Return whether a class has no precision although there are samples of it."""
+    """Return whether `limit` is on the precision of a class that occurs but is never predicted."""
     if limit.name is not MetricName.PRECISION or labelled is None:
         return False
     return is_measured(limit.model_copy(update={"name": MetricName.RECALL}), labelled)
@@ -190,7 +190,7 @@ def _broken(limit: str, reasons: Sequence[str]) -> Findings:
 
 
 def _unchecked(limit: str, why: str, *, is_stated: bool) -> Findings:
-    """Name a limit that cannot be judged. It refuses weights only if it was stated for them."""
+    """Report a limit that cannot be checked: an error if it was just given, else a warning."""
     note = Code.LIMIT_UNCHECKED(limit=limit, why=why)
     return Findings(broken=(note,)) if is_stated else Findings(doubts=(note,))
 

@@ -25,9 +25,9 @@ class ModelKind:
 
     Attributes:
         name: What messages call it.
-        endings: Those of its file's path, in small letters.
-        rank: Of several kinds in one folder, that with the lowest rank is the model.
-        on_farm: Whether a farm reads it. Loading the others can run code.
+        endings: How the path of such a model's file ends, in lower case.
+        rank: If a folder holds several kinds, the kind with the lowest rank is chosen.
+        on_farm: Whether a farm reads this kind. It does not if loading the file can run code.
     """
 
     name: str
@@ -60,7 +60,7 @@ def find_kind(path: str) -> ModelKind | None:
 def find_model(folder: Path, name: str, limit: int) -> Path:
     """Return the model's file in `folder`, or the folder of a SavedModel.
 
-    `name` is the folder's in messages. No file of more than `limit` bytes is read.
+    Messages call the folder `name`. No file of more than `limit` bytes is read.
 
     Raises:
         Rejection: it holds no model, or several.

@@ -1,4 +1,7 @@
-"""Makes one file of a model that is plain data, for the command line and for a farm's workers."""
+"""Turns a SavedModel, a C array, or ONNX with external weights into a single model file.
+
+None of these can run code, so the command line and a farm's workers both read them here.
+"""
 
 from __future__ import annotations
 
@@ -18,11 +21,11 @@ _ONE_FILE = "save the model as one file (onnx.save(onnx.load('model.onnx'), 'one
 
 
 def read_plain_model(path: Path, limit: int, data: bytes | None = None) -> bytes:
-    """Return the model at `path` as one file of at most `limit` bytes. No code of it is run.
+    """Return the model at `path` as one file of at most `limit` bytes.
 
-    Most files stay as they are; `data` is the content of one that was read already. A SavedModel
-    is packed, and a C array decoded. An ONNX file may have its weights in others (external data).
-    Those are taken only from its own folder, as the model may come from anybody.
+    A SavedModel is packed, a C array is decoded, and an ONNX model gets its external weights.
+    Weights are read only from the model's own folder, because the model is not trusted. Any other
+    file is returned unchanged. Pass `data` if the file was read already.
 
     Raises:
         Rejection: a file is missing, unreadable, too large, or not what the model says.

@@ -33,8 +33,8 @@ def is_zip(data: bytes | mmap) -> bool:
 def is_zipped_folder(data: bytes | mmap, name: str = "") -> bool:
     """Return whether `data` is a ZIP file of a user's files, and not a format such as ``.npz``.
 
-    An array's name may have a slash. So only the file's `name` tells folders that hold nothing but
-    ``.npy`` files from an ``.npz`` file. It also decides about a truncated file.
+    The content does not decide two cases: a truncated file, and folders with only ``.npy`` files.
+    These count as zipped folders if `name` ends in ``.zip``.
     """
     if not is_zip(data):
         return False

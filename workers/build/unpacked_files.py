@@ -1,7 +1,7 @@
 """Reads an uploaded ZIP file, C array or recording with the command line's readers.
 
-That happens in the sandbox, which imports the readers. The result is the file that our client would
-have uploaded.
+The readers are imported and run only in the sandbox. They produce the same single file that our
+Python client uploads for such an input.
 """
 
 from __future__ import annotations
@@ -93,7 +93,10 @@ def read_upload(data: bytes, task: UnpackTask) -> _Content:
 
 
 def _name_by_content(data: bytes, name: str) -> Path:
-    """Return a path whose suffix leads the readers to the file's format. A name is optional."""
+    """Return a file name whose suffix matches the format of `data`.
+
+    The readers choose by suffix, but an upload may have come without a name.
+    """
     path = Path(Path(name).name)
     if is_zip(data):
         return path.with_suffix(".npz")

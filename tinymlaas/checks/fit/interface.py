@@ -1,4 +1,4 @@
-"""`tinymlaas.fit` and `tinymlaas.boards`."""
+"""The Python functions that help to choose a board: `tinymlaas.fit` and `tinymlaas.boards`."""
 
 from __future__ import annotations
 
@@ -34,11 +34,11 @@ def fit(
     """Estimate which boards can run `model`. Those that can come first, the smallest first.
 
     Args:
-        model: As for `compile`, as are `example`, `progress` and `sandbox`.
-        verify: Compile for and run on so many of the smallest boards.
-        example: See `model`.
-        progress: See `model`.
-        sandbox: See `model`.
+        model: A path, an address or a model in memory, as for `compile`.
+        verify: For how many of the smallest boards to compile and simulate the model.
+        example: An example input, for a framework's model in memory.
+        progress: False hides the progress.
+        sandbox: False turns the sandbox off.
         keywords: `compiler`, `shapes`, `options`, `signature`, `clock` and `max_time`.
 
     Raises:

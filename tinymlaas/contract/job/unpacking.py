@@ -18,13 +18,13 @@ class UnpackTask(Model):
     """Read an uploaded file as the command line reads it.
 
     Attributes:
-        file: The upload, with its own name, which may be the class of its files.
-        role: What the file is to its job.
+        file: The upload. Its name matters: the files in ``walk.zip`` may get the class ``walk``.
+        role: What the job uses the file for.
         whole: Whether all calibration samples are needed, and not only enough to quantise with.
         classes: The names of the classes.
         file_pattern: As ``--file-pattern``.
         sensor: The columns and the rate of recordings.
-        training: What else the order says about recordings.
+        training: The training's settings, some of which say how to read recordings.
     """
 
     file: ModelFile
@@ -40,7 +40,7 @@ class UnpackedFile(CodedModel):
     """The stored file that replaces an upload.
 
     Attributes:
-        digest: That of the new file; None if the upload is used as it is.
+        digest: The SHA-256 of the new file; None if the upload is used as it is.
         is_keras: Whether it is a model of Keras or TensorFlow.
         notes: How recordings were read, and what was left out.
     """

@@ -1,8 +1,8 @@
-"""Reads only the needed parts of a large file into the sandbox.
+"""Passes only the needed parts of a large file into the sandbox.
 
-The outside passes an `Excerpt`: both ends of the file, or all of a small one. The reader inside
-reports the first bytes that are missing, and is called again with these too. Outside, the file is
-only copied, never interpreted.
+The caller starts with an `Excerpt` that has both ends of the file, or all of a small file. If the
+reader in the sandbox needs other bytes, it reports their range, and is called again with them.
+Outside the sandbox, the file is only copied, never parsed.
 """
 
 from __future__ import annotations
@@ -157,9 +157,11 @@ def try_read(excerpt: Excerpt, work: Callable[[ExcerptReader], _T]) -> _T | Miss
 class UserFile:
     """A user's file, which is read in parts as needed.
 
-    `digest` is the SHA-256 of the whole file. `data` is None if the file stays on disk.
-    `prepared` is set if the file was made of something that said more, and `training` if it holds
-    recordings to train a model on.
+    Attributes:
+        digest: The SHA-256 of the whole file.
+        data: The content; None if the file stays on disk.
+        prepared: Facts about the file's origin, such as the model that it was converted from.
+        training: The settings of a training, if the file holds recordings to train on.
     """
 
     name: str

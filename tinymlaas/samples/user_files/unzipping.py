@@ -24,8 +24,9 @@ _UTF8_FLAG = 1 << 11
 def unzip(data: bytes, name: str, parent: Path, limits: ZipLimits) -> Path:
     """Unpack the ZIP file `data`, called `name`, below `parent`; return the folder of its files.
 
-    That is the one folder around all its files, or else one with the ZIP file's stem: a folder's
-    name may be the class of its files. Nothing is written before all limits are checked.
+    If all files lie in one folder, that folder is returned. Otherwise ``walk.zip`` becomes the
+    folder ``walk``, because a folder's name may be the class of its files. Nothing is written
+    before all limits are checked.
 
     Raises:
         UsageError: it is damaged, unsafe or too large, or there is no room for its files.
@@ -58,7 +59,7 @@ def unzip(data: bytes, name: str, parent: Path, limits: ZipLimits) -> Path:
 def _list_paths(
     archive: zipfile.ZipFile, limits: ZipLimits
 ) -> list[tuple[zipfile.ZipInfo, tuple[str, ...]]]:
-    """Return the user's own members, each with the parts of its path."""
+    """Return each member with the parts of its path, without system files such as ``.DS_Store``."""
     found = []
     entries = set[tuple[str, ...]]()  # a path's folders count, even if they are no members
     for member in archive.infolist():
@@ -85,9 +86,10 @@ def _is_folder(member: zipfile.ZipInfo) -> bool:
 
 
 def _decode_name(member: zipfile.ZipInfo) -> str:
-    """Return a member's path. macOS writes UTF-8 without saying so, and with accents apart.
+    """Return a ZIP member's path as normalised Unicode.
 
-    It starts from the name that `open_zip` has checked, not from one in an extra field.
+    macOS writes UTF-8 without setting the flag for it, and stores accents as separate characters. A
+    second name in an extra field is ignored, because `open_zip` has not checked it.
     """
     name = member.orig_filename
     if not member.flag_bits & _UTF8_FLAG:

@@ -26,8 +26,12 @@ class BadZip(Exception):
 
 @dataclass(frozen=True)
 class ZipLimits:
-    """At most `members` in an archive, `unpacked_bytes` declared for all together, and `ratio`
-    between a member's declared and packed size (deflate reaches 1032 for zeros).
+    """The limits within which a user's ZIP file is opened.
+
+    Attributes:
+        members: The most files and folders.
+        unpacked_bytes: The largest total size of the unpacked members.
+        ratio: The highest compression ratio of a member. Deflate reaches 1032 for zeros.
     """
 
     members: int = 256

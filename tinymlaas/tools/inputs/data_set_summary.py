@@ -77,7 +77,7 @@ def _is_only_a_model(names: Iterable[str]) -> bool:
 
 
 def to_read_options(options: Options, axes: int | str | None = None) -> ReadOptions:
-    """Return what a user's `options`, and the number of `axes`, say about a data set.
+    """Return the settings for reading a data set, from a job's `options` and its `axes`.
 
     Raises:
         UsageError: one is malformed.
@@ -216,7 +216,7 @@ def _sum_shares(shares: Iterable[_Share], classes: Sequence[str]) -> tuple[DataS
 
 
 def _list_doubts(shares: Sequence[_Share], *, has_labels: bool) -> Iterator[str]:
-    """Yield notes on what keeps a data set from giving an honest accuracy."""
+    """Yield a warning for each property of a data set that would make its accuracy misleading."""
     if not has_labels:
         yield (
             "no labels were found: name their column with --label-column, or their place in the "

@@ -113,7 +113,7 @@ def _describe_origin(path: Path | None, converted_from: bytes | None) -> Prepare
 
 
 def _read(given: Path, limit: int, samples: _Samples, name: str = "") -> tuple[Conversion, bytes]:
-    """Return the model at `given`, and the file that it is made of. `name` is for messages."""
+    """Return the model at `given`, and the bytes of its original file. `name` is for messages."""
     is_folder = given.is_dir()
     name = name or find_address(given) or str(given)
     path = find_model(given, name, limit) if is_folder else given

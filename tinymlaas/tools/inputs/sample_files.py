@@ -22,10 +22,11 @@ DATA = "data"
 def read_samples_each_way(
     path: Path, *class_lists: Sequence[str], is_data: bool, pattern: str | None = None
 ) -> Iterator[UserFile]:
-    """Yield the samples at `path` in each way in which a job may have packed them.
+    """Yield each file that an earlier job may have made of the samples at `path`.
 
-    What is packed of a folder depends on the job's options, and on its classes: none, or one of
-    the `class_lists`. `pattern` is the job's ``--file-pattern``.
+    How a folder is packed depends on the job's options and class names, so every combination is
+    tried. `class_lists` has the possible class names, and `pattern` is the job's
+    ``--file-pattern``.
 
     Raises:
         UsageError: they cannot be read in any way.
@@ -51,9 +52,9 @@ def read_samples_each_way(
 
 
 def collect_job_samples(options: Options, inputs: InputShapes) -> tuple[Options, tuple[str, ...]]:
-    """Return `options` with arrays in place of generators and data sets, and notes on those.
+    """Read the generators and data sets in `options` into arrays; return new options and notes.
 
-    A job reads its samples several times, and these may yield others each time, or none.
+    A job reads its samples several times, but a generator may yield them only once.
 
     Raises:
         UsageError: see `collect_samples`.
@@ -76,7 +77,7 @@ def collect_job_samples(options: Options, inputs: InputShapes) -> tuple[Options,
 
 
 def _attach_groups(options: Options) -> Options:
-    """Return `options` with their `groups` moved into the samples that are as many."""
+    """Attach the option `groups` to the set of samples that has the same number of rows."""
     from tinymlaas.samples.readers.python_objects import add_groups, count_samples, to_array
 
     groups = to_array(options.groups, "groups")

@@ -26,7 +26,7 @@ class FormFolder:
     """The files of the form field `field`, in a temporary ZIP file."""
 
     def __init__(self, field: str, first: UploadFile, opened: contextlib.AsyncExitStack) -> None:
-        """Begin after the field's `first` file. The ZIP file lasts as long as `opened`."""
+        """Start a ZIP file for a field whose `first` file has arrived. `opened` will delete it."""
         self._field = field
         self._first = first
         self._file: BinaryIO = opened.enter_context(tempfile.TemporaryFile())  # noqa: SIM115
@@ -56,7 +56,7 @@ class FormFolder:
         return self._member.enter_context(self._archive.open(entry, "w"))
 
     def finish(self) -> UploadFile:
-        """Add the first file, which came before the field was known to repeat; return the whole."""
+        """Add the field's first file, close the ZIP file, and return it as one upload."""
         shutil.copyfileobj(self._first.file, self.add(self._first.filename))
         self._member.close()
         self._archive.close()

@@ -37,14 +37,14 @@ def decode_base64(text: str) -> bytes:
 
 
 class JsonFiles:
-    """Splits JSON in UTF-8 into `text` and `files`.
+    """Splits a JSON body in UTF-8 into its large `files` and the remaining `text`.
 
-    Each long value of a member `content` is decoded into a temporary file, which is open as long as
-    `opened`. In `text`, its key in `files` takes its place.
+    A long base64 string under the key ``content`` is decoded into a temporary file. In `text`, the
+    string is replaced by that file's key in `files`. Closing `opened` deletes the files.
     """
 
     def __init__(self, opened: contextlib.AsyncExitStack, keep_bytes: int) -> None:
-        """Start with no text. One of up to `keep_bytes` is left as it is."""
+        """Start with an empty body. A body of up to `keep_bytes` is not split."""
         self.text = bytearray()
         self.files: dict[str, BinaryIO] = {}
         self._opened = opened

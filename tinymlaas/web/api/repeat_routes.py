@@ -29,10 +29,10 @@ router = make_router("jobs")
 
 
 class JobForm(Model):
-    """The form that gives a job's order.
+    """The form fields with which a job can be sent again.
 
-    `fields` has a text for each use of a field, and leaves out defaults and the deadline.
-    `files` has the name of each file.
+    `fields` lists the values of each field; defaults and the deadline are left out. `files` has the
+    name of each uploaded file.
     """
 
     fields: dict[str, list[str]]

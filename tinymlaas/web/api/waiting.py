@@ -1,8 +1,8 @@
-"""Waits for a job's end for longer than a proxy waits for an answer.
+"""Keeps a long ``?wait=`` alive behind a proxy.
 
-nginx and most load balancers give up after 60 seconds of silence. So the answer to a long
-``?wait=`` can begin before that, with white space before its JSON, which parsers skip. Its HTTP
-status is then only a guess, so the client or the operator has to ask for this.
+nginx and most load balancers give up after 60 seconds of silence. To prevent that, the answer
+begins early with white space, which JSON parsers skip. The HTTP status is then sent before the job
+has ended, so this happens only if the client or the operator asks for it.
 """
 
 from __future__ import annotations
@@ -29,9 +29,12 @@ _AGAIN_SECONDS = 1.0
 
 @dataclass(frozen=True)
 class LongWait:
-    """The rest of a wait, up to `deadline` on the monotonic clock; `last` is the job's status.
+    """A request that goes on waiting for a job after its answer has begun.
 
-    `is_new` says that this request has sent the job, so that a refusal concerns it.
+    Attributes:
+        last: The job's latest known status.
+        deadline: When the wait ends, on the monotonic clock.
+        is_new: Whether this request submitted the job, and so must report if it is refused.
     """
 
     call: RequestContext

@@ -35,7 +35,8 @@ _HELP = {
     "data": "Samples to verify the module on. With labels, they give its accuracy.",
     "classes": "A text or JSON file with the name of each class.",
     "features": "A TOML file with the features to compute from a sensor or a camera.",
-    "file_pattern": "Where paths have the class and the person or machine: {group}/{label}_*",
+    "file_pattern": "How a file's path names its group and class. For anna/walk_1.csv, "
+    "write {group}/{label}_*",
 }
 _REPEATABLE = re.compile(r"[;.] [Rr]epeatable")
 _FLAG = re.compile(r"--[a-z][a-z0-9-]*")
@@ -73,28 +74,38 @@ def _training_field(key: str, control: str, label: str, text: str) -> FormField:
 _TRAINING_FIELDS = {
     "Recordings": (
         _training_field(
-            "rate", "text", "Rate", "Readings a second. Give it if the files have no times."
+            "rate", "text", "Rate", "Readings per second. Give it if the files have no time column."
         ),
     ),
     "Layout of the data": (
-        _training_field("axes", "number", "Axes", "The values in a reading, if a row is a window."),
-        _training_field("table", "checkbox", "Table", "Each row is a sample, and not a reading."),
+        _training_field(
+            "axes", "number", "Axes", "The number of sensor axes, if each row holds a whole window."
+        ),
+        _training_field(
+            "table", "checkbox", "Table", "Each row is a separate sample, not part of a signal."
+        ),
     ),
     "Training": (
         _training_field(
-            "window", "number", "Window", "The readings of one inference; default: chosen."
+            "window",
+            "number",
+            "Window",
+            "How many readings the model sees at once. Leave it empty to have it chosen.",
         ),
         _training_field(
-            "normal", "text", "Normal class", "Detect whatever differs from this class."
+            "normal", "text", "Normal class", "For an anomaly detector: the class that is normal."
         ),
         _training_field(
             "stream",
             "text",
             "Stream",
-            "To detect events in a stream, write auto or a hop such as 8.",
+            "To detect events in a live signal, write auto, or the steps between two calls.",
         ),
         _training_field(
-            "background", "text", "Background", "A stream's classes that are not events, as in idle,walk."
+            "background",
+            "text",
+            "Background",
+            "A stream's classes that are not events, as in idle,walk.",
         ),
         _training_field(
             "regression",
