@@ -67,9 +67,10 @@ class FinisherQueue(Reconnector):
         self._take_from = 0.0
 
     def delegate(self, encode: Callable[[], bytes]) -> bytes | None:
-        """Have a standby perform the work that `encode` returns, and wait for its answer.
+        """Send work to a standby scheduler, and wait for its answer.
 
-        None means that the caller must do the work. A standby may have done it too.
+        `encode` returns the work as bytes. A result of None means that the caller must do the work
+        itself, although a standby may have done it too.
         """
         if not self.finishers or self.alarm is not None or time.monotonic() < self._send_from:
             return None
@@ -86,7 +87,10 @@ class FinisherQueue(Reconnector):
             del self._waiting[name]
 
     def _await_answer(self, answers: queue.SimpleQueue[bytes]) -> bytes:
-        """Wait for an answer. Finishers that answer other work are only busy, and get more time."""
+        """Wait for a finisher's answer, for about `FINISHER_SECONDS` at most.
+
+        The wait ends sooner if no finisher has recently answered any work.
+        """
         deadline = time.monotonic() + FINISHER_SECONDS
         while time.monotonic() < deadline:
             with contextlib.suppress(queue.Empty):

@@ -1,4 +1,4 @@
-"""Says why a RabbitMQ node did not let us in."""
+"""Explains why a connection to a RabbitMQ node has failed."""
 
 from __future__ import annotations
 
@@ -17,8 +17,11 @@ _CHECK_URL = "check TINYMLAAS_AMQP_URL"
 class NodeFailure(Exception):
     """A failed attempt to connect to one node.
 
-    It `is_lasting` if the node has refused us and will do so again, and `is_reachable` if anything
-    has accepted the connection.
+    Attributes:
+        reason: What went wrong, in words for the user.
+        is_lasting: Whether the node refused the connection and would refuse a retry too.
+        is_reachable: Whether anything accepted the TCP connection.
+        timed_out: Whether the attempt ran out of time.
     """
 
     reason: str
@@ -34,7 +37,7 @@ class NodeFailure(Exception):
 
 
 def explain_node_failure(error: BaseException, node: Node) -> NodeFailure:
-    """Return what `error`, from pika or from looking up the name, says about `node`."""
+    """Convert an exception from pika or from a DNS lookup into a `NodeFailure` of `node`."""
     from pika import exceptions
     from pika.adapters.utils import connection_workflow as workflow
 

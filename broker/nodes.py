@@ -40,10 +40,11 @@ class Nodes:
     """
 
     def __init__(self, url: str, name: str, *, quick: bool = False) -> None:
-        """Check the URLs, and connect to nothing yet. RabbitMQ shows `name` for a connection.
+        """Check the URLs without connecting.
 
-        A `quick` connection leaves a node that hangs sooner. That is for clients, for which
-        somebody waits. A server would lose its lock or its task with the connection.
+        `name` is the connection name that RabbitMQ shows. `quick` shortens the time-outs after
+        which a hanging node is abandoned. Clients use it, because a user is waiting. Servers do
+        not, because they lose their lock or their task when a connection ends.
 
         Raises:
             BrokerError: a URL is malformed.
@@ -62,7 +63,7 @@ class Nodes:
 
     @property
     def failover_seconds(self) -> float:
-        """The time that it may take to leave all nodes but one, if each hangs at a request."""
+        """The longest time that it takes to fail over to the last node, if all others hang."""
         return self._limits.request * (len(self._nodes) - 1)
 
     def avoid_last_node(self) -> None:
@@ -107,7 +108,7 @@ class Nodes:
         raise error
 
     def open_blocking(self) -> Any:
-        """Return what `open` does as a `pika.BlockingConnection`, for one thread."""
+        """Connect like `open`, but return a `pika.BlockingConnection` for use by one thread."""
         import pika
 
         opened = self.open()
@@ -182,7 +183,7 @@ def _log_in(parameters: Any, limits: Limits) -> Any:
 
 
 def _resolve(host: str, port: int, seconds: float) -> list[str]:
-    """Return the addresses of `host`. Raises TimeoutError after `seconds`, and as getaddrinfo."""
+    """Look up the addresses of `host` like getaddrinfo, but raise TimeoutError after `seconds`."""
     answer: queue.SimpleQueue[list[Any] | Exception] = queue.SimpleQueue()
 
     def look_up() -> None:

@@ -17,10 +17,15 @@ _SMALL_FRAMES = 3  # method, header, and a body of at most 128 KiB
 
 
 class LoginFailed(Exception):
-    """A connection has ended for `reason` before it was open; `greeted`, if it had spoken AMQP."""
+    """A connection ended before the login was complete.
+
+    Attributes:
+        reason: The exception that ended it.
+        greeted: Whether the server had already answered in AMQP.
+    """
 
     def __init__(self, reason: BaseException, *, greeted: bool = False) -> None:
-        """Keep both facts."""
+        """Store `reason` and `greeted`."""
         super().__init__(reason)
         self.reason, self.greeted = reason, greeted
 

@@ -23,7 +23,7 @@ _log = logging.getLogger(__name__)
 
 
 def decode_properties(encoded: bytes) -> Any:
-    """Return pika's properties for their flags and values, without the undecodable headers."""
+    """Decode a message's AMQP properties, leaving out the headers that pika cannot decode."""
     from pika.spec import BasicProperties
 
     flags, start = int.from_bytes(encoded[:_FLAGS_BYTES]), _FLAGS_BYTES
@@ -51,7 +51,10 @@ def _decode_headers(table: bytes) -> dict[Any, Any]:
 
 
 def _split_fields(table: bytes) -> Iterator[bytes]:
-    """Yield each name with its value. One of an unknown type takes up the rest of the table."""
+    """Split an AMQP field table into its entries, each a name with its value.
+
+    The length of an unknown type is unknown, so such an entry takes the rest of the table.
+    """
     start = 0
     while start < len(table):
         value = start + table[start] + 2

@@ -30,10 +30,13 @@ _VARIABLE_FOR_PARAMETER = {
 
 @dataclass(frozen=True)
 class Node:
-    """A RabbitMQ node, with pika's `parameters` for a connection to it.
+    """A RabbitMQ node, as read from one URL.
 
-    `label` names it in messages. If `is_ambiguous`, what was read as its host or virtual host may
-    be a part of a password with an unescaped slash, so neither may be shown.
+    Attributes:
+        label: The node's name in error messages.
+        parameters: Pika's connection parameters.
+        is_ambiguous: Whether the host or virtual host may really be part of a password that has an
+            unescaped slash. If so, neither may be shown.
     """
 
     label: str
@@ -65,7 +68,7 @@ def split_node_urls(text: str) -> list[str]:
 
 
 def strip_secrets(url: str) -> str:
-    """Return one URL without user and password, and without its query, which may hold a key's."""
+    """Return a URL without its login and its query, which may hold a TLS key's password."""
     return re.sub(r"//.*@", "//", re.sub(r"[?&]ssl_options=.*", "", url)).partition("?")[0]
 
 

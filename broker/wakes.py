@@ -1,6 +1,7 @@
 """Tells a tenant's device server that the store has something new for it.
 
-The store stays the only source of orders. A wake may be lost, since the server also polls.
+Such a notification is called a wake. It carries no order: the server reads orders from the store. A
+lost wake does no harm, because the server also polls the store.
 """
 
 from __future__ import annotations

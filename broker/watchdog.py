@@ -14,11 +14,14 @@ from typing import Any
 
 @dataclass(frozen=True)
 class Limits:
-    """The seconds that a node may take, counted in steps of `tick`.
+    """The watchdog's time-outs for a RabbitMQ node, in seconds.
 
-    A node is pinged when it has sent nothing but heartbeats for `quiet`; never, if that is None. It
-    can answer by itself, so `ping` may be short. A `request` may have to wait for other nodes, as
-    while a queue elects its leader.
+    Attributes:
+        tick: The interval of the watchdog's timer.
+        quiet: How long a node may send only heartbeats before it is pinged. None means no pings.
+        ping: The time-out of a ping. It can be short, as a node answers without asking others.
+        request: The time-out of other requests. These may wait for other nodes, for example while a
+            queue elects its leader.
     """
 
     tick: float
