@@ -1,7 +1,8 @@
 """Keeps the compiler descriptions that workers have sent, so that heartbeats need not repeat them.
 
-A roll call names the descriptions that this scheduler has. Their workers then send short
-heartbeats for `SHORT_HEARTBEAT_SECONDS`, and all others send full ones.
+The scheduler's request for heartbeats (a roll call) lists the digests of the descriptions that it
+has. A worker whose description is listed leaves it out of its heartbeats for
+`SHORT_HEARTBEAT_SECONDS`. All other workers send full heartbeats.
 """
 
 from __future__ import annotations
@@ -29,7 +30,10 @@ class Descriptions:
         self._called: dict[str, float] = {}
 
     def complete(self, standing: WorkerStanding, now: float) -> WorkerStanding | None:
-        """Return a heartbeat with its description; None if its worker has to send that first."""
+        """Return a worker's heartbeat with the cached compiler description filled in.
+
+        The result is None if the heartbeat names a description that is not cached.
+        """
         digest, pool = standing.description_digest, standing.pool
         if digest is None:  # the worker has no compiler, or is of an earlier version
             return standing
@@ -49,5 +53,8 @@ class Descriptions:
         return standing.model_copy(update={"description": description}) if was_short else standing
 
     def closing_roll_calls(self, now: float) -> list[PollWorkers]:
-        """Return the roll calls that end short heartbeats, which older schedulers cannot read."""
+        """Return the requests that make workers send full heartbeats again.
+
+        The next scheduler may be of an older version, which cannot read short ones.
+        """
         return [PollWorkers(pool, heartbeat_request_message(pool, now)) for pool in self._called]

@@ -32,7 +32,7 @@ def estimate_seconds(job: FarmJob, actions: Actions, now: float) -> float | None
 
 
 class _Unknown(Exception):
-    """The time of a task cannot be told."""
+    """A task's duration cannot be estimated."""
 
 
 def _end_in_lane(

@@ -1,8 +1,8 @@
 """Keeps long tasks from holding up short ones in the same pool.
 
-A pool has two lanes, each with a fair queue of its own. Compression and training take the long
-lane, which never gets the last of several workers. All workers read the same queue of the broker
-and can do either, so a lane needs no setting, credential or version of its own.
+A pool has a short and a long lane, each with its own fair queue. Compression and training use the
+long lane. If a pool has several workers, one is always kept for short tasks. Lanes exist only in
+the scheduler: all workers read the same broker queue, and need no setting for them.
 """
 
 from __future__ import annotations
@@ -25,9 +25,13 @@ def moving_average(before: float | None, seconds: float) -> float:
 
 
 class Lane:
-    """The actions that wait for a pool's workers, grouped by job.
+    """The queue of either the short or the long tasks of one pool.
 
-    `ready` is the rest of a group of which some were sent. `average` is the time of a task.
+    Attributes:
+        queue: The jobs that have waiting tasks, in fair order.
+        groups: The digests of each job's waiting tasks (actions).
+        ready: The digests of the tasks that have left the fair queue and are sent next.
+        average: The moving average of a task's duration, in seconds.
     """
 
     def __init__(self, policy: Policy) -> None:

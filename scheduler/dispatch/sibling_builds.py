@@ -1,7 +1,7 @@
-"""Holds back a build while the same one runs for another board, so that it finds the shared steps.
+"""Delays a build while the same build runs for another board, so that it can reuse cached steps.
 
-This only saves work: a worker decides by a step's own inputs whether a stored result applies. A
-build waits for one task at most, and all that waited for it are then sent side by side.
+This only saves work. The worker still checks each step's inputs before it uses a stored result. A
+build waits for at most one task. When that task ends, all builds that waited for it are sent.
 """
 
 from __future__ import annotations
@@ -14,17 +14,20 @@ from tinymlaas.scheduler.work_items import WorkItem
 
 
 class SiblingBuilds:
-    """The tasks of one pool that wait for one which differs from them only in the memory map."""
+    """Tracks one pool's builds that wait for a sibling: the same build for another memory map."""
 
     def __init__(self, out: Set[str]) -> None:
-        """Start with none. `out` is the pool's own set of the actions that were sent to it."""
+        """Start with no waiting build. `out` is the pool's live set of the tasks sent to it."""
         self._out = out
         self._first: dict[Hashable, tuple[str, CapabilityClass]] = {}  # action, target; by family
         self._families: dict[str, Hashable] = {}  # of the first ones, by action
         self._held: dict[str, list[str]] = {}  # by the action that they wait for
 
     def hold(self, need: WorkItem) -> bool:
-        """Return whether `need` has to wait; if not, the caller must send it now."""
+        """Hold the task `need` back if a sibling build is running, and return whether it is held.
+
+        If it is not held, the caller must send it now.
+        """
         job = need.kind.candidate(need.work)
         if job is None or not job.task.target.memory:
             return False
@@ -41,7 +44,7 @@ class SiblingBuilds:
         return True
 
     def release(self) -> Iterator[str]:
-        """Yield the actions whose sibling's task has ended, in whatever way."""
+        """Yield the digests of the held builds whose sibling has ended, successfully or not."""
         for first in [each for each in self._held if each not in self._out]:
             yield from self._held.pop(first)
 

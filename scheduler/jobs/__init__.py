@@ -1,1 +1,1 @@
-"""A job's state, and its way from a request to its turn."""
+"""A job's state, and its handling from the request until it is planned."""

@@ -21,13 +21,19 @@ _REPLIES = 8  # queues that get one job's result; a client that reconnects has a
 class FarmJob:
     """The scheduler's state for one compile job.
 
-    `order` is the order as JSON, with references to its files and without the reply queue, so that
-    the same order from several senders is equal. `mark` is the start of its digest. `deadline` is
-    in seconds of the scheduler's clock. So is `until`, the end of the build budget, which is None
-    until the first build begins. `since` is the time at which the present stage began. `plan` is
-    None while the job waits for its turn. `end` is the record that is being stored as the job's
-    end, and `saved` says that it is. `sendings` name its requests, and `redelivered` says that the
-    broker had delivered the first of them before. `held_up` is a service that is away for it.
+    Attributes:
+        order: The order as JSON, with references to its files. It lacks the reply queue, so the
+            same order from two senders compares equal.
+        mark: The first bytes of the order's digest.
+        deadline: When the job expires, in seconds on the scheduler's clock.
+        until: When the build budget ends, on the same clock. None until the first build begins.
+        since: When the current stage began.
+        plan: The state shared by the job's phases. None while the job is queued.
+        end: The final record that is being stored.
+        saved: Whether `end` has been stored.
+        sendings: The ids of the submissions of the job's request.
+        redelivered: Whether the broker had delivered the first submission before.
+        held_up: The unavailable service that the job waits for, if any.
     """
 
     tenant: str

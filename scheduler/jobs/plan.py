@@ -60,7 +60,7 @@ class Phase(Enum):
 class CandidateRow:
     """One row of a job's table of candidates: the task that builds it, then its report.
 
-    A row without a `summary` is no candidate, but says why some are missing.
+    A row without a `summary` is not a candidate. Its report explains why candidates are missing.
     """
 
     summary: ModelSummary | None = None  # of the form of the model that it is built from
@@ -85,17 +85,17 @@ class CandidateRow:
 
     @property
     def work(self) -> Work | None:
-        """The trace of this row's module, if it has one."""
+        """The execution trace from simulating this row's module, if there is one."""
         work = (self._traced or {}).get("work")
         return work if isinstance(work, Work) else None
 
     @property
     def wait_cycles(self) -> int | None:
-        """The cycles of this row's report that are waits for memory; None if it was not traced."""
+        """The cycles that this row's module waits for memory; None if it was not traced."""
         return wait_cycles(self.work, self.board) if self.board and self.work else None
 
     def add_samples(self, report: CandidateReport, check: SampleCheck) -> CandidateReport:
-        """Return this row's `report` with a later `check`, and the time of that check's samples."""
+        """Add a `check` on the user's samples to `report`, and update its estimated time."""
         report = report.with_samples(check)
         if self.board is None or not check.samples or self.work is None:
             return report

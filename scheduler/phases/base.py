@@ -36,7 +36,10 @@ AwaitedTask = tuple[WorkItem, OnTaskEnd]
 
 
 class ListedCandidates(NamedTuple):
-    """The builds and rejections for one form of a model, with what they were listed for."""
+    """A cached list of the builds and rejections for one variant of a model.
+
+    The list is valid only for the same `inspection`, `board` and `compilers`.
+    """
 
     inspection: Inspection
     board: DeviceProfile
@@ -46,7 +49,7 @@ class ListedCandidates(NamedTuple):
 
 @dataclass(frozen=True)
 class SharedState:
-    """The scheduler's state. New `effects` are appended to the list."""
+    """The scheduler's state that all phases share. Phases request I/O by appending to `effects`."""
 
     jobs: dict[JobKey, FarmJob]
     effects: list[Effect]
@@ -122,11 +125,11 @@ class JobPhase:
         self.shared.effects.append(request)
 
     def wait_for(self, need: WorkItem, on_end: OnTaskEnd) -> None:
-        """Have a worker do `need`, and then call `on_end`."""
+        """Request the task `need` from a worker, and call `on_end` when it has ended."""
         self.wait_for_all([(need, on_end)])
 
     def wait_for_all(self, tasks: Sequence[AwaitedTask]) -> None:
-        """Have workers do `tasks`, if there are any, and call each one's function at its end."""
+        """Request `tasks` from workers. Each has a callback, which is called when it has ended."""
         if not tasks:
             return
         self.update_public_state()

@@ -105,7 +105,7 @@ class TimeOnBoard(JobPhase):
             self._sign_and_time(self.attempt)
 
     def _sign_and_time(self, attempt: _Attempt) -> None:
-        """Have the modules signed if their builds have not done so, and then timed."""
+        """Request the modules' timing on the board. Unsigned modules are signed first."""
 
         def time_if_signed(*_: object) -> None:
             if not self.plan.wants:  # the board skips a module whose signing has failed
@@ -231,7 +231,10 @@ def _was_fetched_slowly(found: BoardTime, board: DeviceProfile | None) -> bool:
 
 
 def _is_doubtful_gain(rival: BoardTime, leader: BoardTime | None, plan: Plan) -> bool:
-    """Return whether `rival` beats the model's `leader` by no more than running in RAM explains."""
+    """Return whether `rival` beats `leader` by so little that running from RAM may explain it.
+
+    `leader` is the measured time of the candidate that was best by estimate.
+    """
     if leader is None or not _was_fetched_slowly(rival, _board_of_plan(plan)):
         return False
     return rival.cycles < leader.cycles < rival.cycles * _MIN_GAIN_FROM_RAM

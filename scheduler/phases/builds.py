@@ -45,7 +45,7 @@ class BudgetedPhase(JobPhase):
     state = JobState.COMPILING
 
     def on_task_begun(self) -> None:
-        """Start the budget, unless it runs already."""
+        """Start the clock of ``--budget``, unless it is running already."""
         if (budget := self.plan.order.budget) is not None and self.job.until is None:
             self.job.until = self.shared.clock.seconds() + budget
 
@@ -56,14 +56,17 @@ class BudgetedPhase(JobPhase):
             self.end_early()
 
     def detect_begun_task(self) -> None:
-        """Notice a task that began before this job joined it, or whose report was lost."""
+        """Start the budget's clock if a worker is already running one of the job's tasks.
+
+        The task may have begun for another job, or the worker's report may have been lost.
+        """
         if self.plan.order.budget is None:
             return
         if any(action.begun for action in self.shared.actions.wanted_by(self.job)):
             self.on_task_begun()
 
     def record_task_end(self, end: TaskEnd) -> None:
-        """Keep the reasons and the log of a failed task, and start the budget at the latest."""
+        """Record a failed task's reasons and log, and start the budget's clock if necessary."""
         self.on_task_begun()
         if end.status is TaskStatus.QUARANTINED:
             self.plan.failures.quarantined += end.reasons
@@ -90,15 +93,16 @@ class BuildCandidates(BudgetedPhase):
     announced: bool = False  # whether the job's observer has heard of the candidates
 
     def start(self) -> None:
-        """Ask the store first."""
+        """Ask the store for cached builds before any build is requested."""
         # With --first, stored variants race although they are held back.
         self._read_stored_builds(held_back=self.plan.order.first)
 
     def _read_stored_builds(self, *, held_back: bool = False) -> None:
-        """Ask the store for the builds that are needed now, and with `held_back` for all others.
+        """Ask the store for cached results of the builds that are needed now.
 
-        Most of those are never built, so every job would ask for them in vain. The scheduler's
-        cache does not remember that something is missing, as a worker may store it at any time.
+        `held_back` also asks for the held-back variants. That is not the default, because most of
+        them are never built and the scheduler does not cache misses. Every job would repeat the
+        lookups.
         """
         plan = self.plan
         pending = plan.pending_builds()
@@ -226,7 +230,7 @@ class TimeOnWorker(JobPhase):
             self.wait_for(need, lambda _, end: apply_measured_times(self.plan, end))
 
     def tick(self) -> None:
-        """Do without the times if the budget is spent."""
+        """Skip the timing if the job's ``--budget`` is spent."""
         if self.is_budget_spent:
             self.abandon_tasks()
 
@@ -285,8 +289,8 @@ def _apply_sample_results(plan: Plan, work: JudgeTask, end: TaskEnd) -> None:
 def _compare_with_float(plan: Plan) -> None:
     """Rate each quantised module against the float module, by their results on the user's data.
 
-    This is for data that only a built module can run on, or of which the quantiser may have played
-    only a part.
+    This covers two cases that the quantiser's own check misses: data that only a built module can
+    run on, and data of which the quantiser has run only a part.
     """
     plain = (row.evaluation for row in plan.table if row.quantisation is None)
     if (original := next(filter(None, plain), None)) is None:

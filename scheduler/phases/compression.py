@@ -60,7 +60,11 @@ def failure_reasons(end: TaskEnd) -> tuple[str, ...]:
 
 @dataclass(eq=False)
 class Compress(BudgetedPhase):
-    """Measures the winner's loss, or compresses the model and builds its forms until one wins."""
+    """The ``--max-loss`` phase, which measures the winner's loss of accuracy.
+
+    If no candidate meets the limits, it compresses the model and builds the compressed variants
+    (forms) until one wins.
+    """
 
     rounds: int = 0  # of compressing that were requested
     round_ended: bool = False
@@ -108,7 +112,11 @@ class Compress(BudgetedPhase):
         return None if ends else self._continue_without_forms()
 
     def _continue_without_forms(self) -> list[AwaitedTask] | None:
-        """Compress, or turn to the outclassed forms, or else measure the nearest miss."""
+        """Return the next tasks when no compressed variant is left to build; None to stop.
+
+        The first choice is another round of compression. The second is to build the postponed
+        variants. The last is to measure the loss of the candidate that came nearest to the limits.
+        """
         order = self.plan.order
         pools = self.shared.pools
         if (goal := next_goal(self.plan, self.board, pools, self.rounds, self.last)) is not None:
@@ -240,10 +248,11 @@ class Compress(BudgetedPhase):
         self.variants = tuple({each.name: each for each in figures}.values())
 
     def _postpone_outclassed_forms(self, max_loss: float) -> None:
-        """Set aside pruned forms that will likely lose far more than the limit and than a student.
+        """Postpone pruned variants that are expected to lose far too much accuracy.
 
-        If all students are larger than estimated, such a form would fit and end the job, where
-        smaller students from another round would meet it.
+        Their loss is compared with both `max_loss` and that of the best distilled student. If all
+        students turned out too large, such a variant would fit and end the job. Another round with
+        smaller students could still meet the limit.
         """
         taught = (e.form.expected_loss for e in self.forms if e.form.student and e.form.fits)
         most = _OUTCLASSED * max(max_loss, min(taught, default=float("inf")))
@@ -252,7 +261,11 @@ class Compress(BudgetedPhase):
         self.forms = kept
 
     def _may_try_more_forms(self) -> bool:
-        """Return whether the job goes on; drop the forms that may not follow a failed one."""
+        """Return whether to build more compressed variants.
+
+        Once a variant has failed the loss limit, only some others may be tried. The rest is removed
+        from `forms`.
+        """
         plan = self.plan
         judged = {
             e.compression.name: e.compression for e in plan.reports() if e.compression and e.loss
@@ -289,7 +302,7 @@ def _is_generated(student: Student | None) -> bool:
 
 
 def _was_understood(order: CompileOrder, outcome: CompressionOutcome) -> bool:
-    """Return whether the worker knew all that the order asks for; older ones ignore the rest."""
+    """Return whether the worker supported all of the order's options; old workers ignore some."""
     taught = order.student is None or all(each.form.student for each in outcome.forms)
     return taught and (outcome.played or not _has_front_end_or_state(order))
 

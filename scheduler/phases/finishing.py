@@ -1,8 +1,8 @@
 """Runs a job's last step: the winner's pool adds the job's facts to the module, and signs it.
 
-Builds are shared by all jobs that need them, so what only one job knows cannot be in a build. A
-farm also makes the image for devices here, which no loser needs. Where builds sign their modules,
-the step is left out if the job knows no more than the build.
+Jobs share builds, so a build cannot hold facts that belong to one job, such as its limits. On a
+farm this step also makes the device image, which only the winner needs. The step is skipped if the
+build has signed its module and the job has no facts to add.
 """
 
 from __future__ import annotations
@@ -42,7 +42,7 @@ from tinymlaas.scheduler.work_items import (
 
 
 class FinishWinner(JobPhase):
-    """Chooses the winner, and ends the job once its module has its whole record."""
+    """The last phase: chooses the winner, has its record completed and signed, and ends the job."""
 
     state = JobState.COMPILING
 
@@ -50,7 +50,7 @@ class FinishWinner(JobPhase):
     need: WorkItem  # the task that finishes the winner
 
     def start(self) -> None:
-        """Choose the winner, and have it finished or else end the job now."""
+        """Choose the winner and request its finishing task. End the job if it needs none."""
         self._record_race()
         state, self.result = self.shared.ending.choose_result(self.job)
         always = self.shared.policy.signs_winners_only
@@ -103,10 +103,13 @@ class FinishWinner(JobPhase):
 
 
 def finishing_work_item(plan: Plan, result: CompileResult, *, always: bool) -> WorkItem | None:
-    """Return the task that finishes the winner; None if there is none, or it needs no such task.
+    """Return the task that adds the job's facts to the winning module and signs it.
 
-    Unless it is to be finished `always`, it needs one only if there are facts to add.
-    A worker that reports no `built_digest` is of a version that does not know the task.
+    The result is None in three cases:
+
+    - There is no winner.
+    - There are no facts to add, and `always` is false.
+    - The worker is too old for this task, which shows in a missing `built_digest`.
     """
     if result.chosen is None:
         return None
@@ -143,7 +146,7 @@ def _make_work_item(build: WorkItem, module: str, facts: JobFacts) -> WorkItem:
 
 
 def _collect_facts(plan: Plan, row: CandidateRow, winner: CandidateReport) -> JobFacts:
-    """Return what the job knows of its winner. The worker adds the headings of its samples."""
+    """Return the job's facts for the winner's record. The worker adds the samples' headings."""
     order, meanings = plan.order, plan.order.criteria.meanings
     prepared = order.prepared or Prepared()
     origin = Origin(
@@ -172,7 +175,10 @@ def _collect_facts(plan: Plan, row: CandidateRow, winner: CandidateReport) -> Jo
 
 
 def _collect_limits(plan: Plan, row: CandidateRow, winner: CandidateReport) -> ModuleLimits:
-    """Return the job's limits. A loss that was accepted for this model is not for later ones."""
+    """Return the job's limits, to be stored in the module and applied to later weights.
+
+    ``--accept-loss`` is not stored, because it applies only to this model.
+    """
     order = plan.order
     limits = dict(order.race.limits) | {"accept_loss": False}
     if plan.model.trained and order.prepared:

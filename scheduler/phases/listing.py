@@ -49,7 +49,7 @@ class WaitForPools(JobPhase):
             self.shared.status.publish_change(self.job)
 
     def is_waiting(self) -> bool:
-        """Return whether a pool is missing that is worth the wait."""
+        """Return whether the job should still wait for a pool that has had no worker yet."""
         shared = self.shared
         if not shared.pools.missing_pools_for(self.plan.order.compiler):
             return False

@@ -39,7 +39,7 @@ class CheckOrder(JobPhase):
     """Asks the store whether it has the order's files, and an inspection of its model."""
 
     def start(self) -> None:
-        """Ask the store."""
+        """Ask the store for the order's files and for a cached inspection."""
         self.shared.turns.on_store_read_started(self.job.key)
         self.read_store(ReadOrderFacts(self.job.key, self.plan.order, repair=self.job.repairs > 0))
 
@@ -52,7 +52,7 @@ class CheckOrder(JobPhase):
 
 
 class UnpackFiles(JobPhase):
-    """Has the job's files unpacked. The job goes on as if it had been given the results."""
+    """The phase in which workers unpack uploads, such as ZIP files. The results replace them."""
 
     def start(self) -> None:
         """Request a task for each file."""
@@ -109,10 +109,10 @@ class TrainModel(JobPhase):
 
 
 class PrepareModel(JobPhase):
-    """Has the model inspected and quantised side by side, and then its quantised form inspected.
+    """The phase in which workers inspect the model and quantise it, in parallel.
 
-    If the model cannot be quantised, it is compiled as given, and one report says why.
-    If int8 harms it, a form with int8 weights and float state is made too.
+    The quantised model is then inspected too. If quantisation fails, the original is compiled and a
+    report says why. If int8 harms the model, a variant with int8 weights and float state is added.
     """
 
     def start(self) -> None:

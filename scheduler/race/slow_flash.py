@@ -1,4 +1,4 @@
-"""Names the option ``weights=ram`` if a module would gain much from it.
+"""Suggests the option ``weights=ram`` if it would make a module much faster.
 
 It is never chosen for the user, since firmware may have a fixed or shared arena.
 """

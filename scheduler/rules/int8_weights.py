@@ -1,4 +1,4 @@
-"""Decides whether a model also races with int8 weights and float state, unasked."""
+"""Decides whether a job automatically adds a candidate with int8 weights and float activations."""
 
 from __future__ import annotations
 
@@ -13,10 +13,11 @@ _WITH_MATRICES = ("FULLY_CONNECTED", "CONV_2D", "LOOP")
 
 
 def should_race_int8_weights(order: CompileOrder, report: QuantisationReport) -> bool:
-    """Return whether the `report` on a job's integer model calls for int8 weights beside it.
+    """Return whether to also build a variant in which only the weights are int8.
 
-    That is so if plain int8 damages the model. Without state, a mixed model that repairs the damage
-    and has int8 weights throughout leaves nothing to gain.
+    `report` describes the fully quantised model. The variant is worth building if plain int8
+    damages the model. It is not needed for a stateless model if mixed precision has repaired the
+    damage and all weights are still int8.
     """
     limits = order.race.limits
     has_chosen = report.int8_weights or report.activations is not Activations.INT8
@@ -36,9 +37,10 @@ def should_race_int8_weights(order: CompileOrder, report: QuantisationReport) ->
 def explain_int8_weights(
     own: QuantisationReport, integers: QuantisationReport
 ) -> QuantisationReport:
-    """Return the `own` report of the form with int8 weights, with the reason why it races.
+    """Add a warning to the weights-only variant's report (`own`) that says why it was built.
 
-    Without state, the warnings on the model in `integers` say how its calibration could be better.
+    `integers` is the report of the fully quantised model. For a stateless model its warnings are
+    copied too, because they say how to improve the calibration.
     """
     has_state = integers.evaluation is not None and integers.evaluation.with_state
     advice = () if has_state else integers.warnings

@@ -18,7 +18,9 @@ _OPPOSED = {WEIGHTS_BLOCK: "none", **PACKED, "weights": "ram", "library": "esp-n
 def choose_for_updatable(
     order: CompileOrder, chosen: Sequence[CompilerDescription], device: DeviceProfile
 ) -> tuple[list[CompilerDescription], dict[str, str]]:
-    """Return the compiler that makes updatable modules, with its first kernels, and its options.
+    """Return the compilers and the compiler options for an ``--updatable`` job.
+
+    Only one compiler is kept, with only its first set of kernels.
 
     Raises:
         UsageError: the order asks for something that an updatable module cannot have.

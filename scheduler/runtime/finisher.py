@@ -247,9 +247,9 @@ class Finisher:
 
 
 def _is_one_request(work: Work) -> bool:
-    """Return whether `work` only writes a record, as for a job that is repeated.
+    """Return whether `work` only writes a job record, which takes one request to the store.
 
-    To pass that on would cost the sender about as much, and would delay the job.
+    Delegating such work would cost about as much as doing it, and would delay the job.
     """
     return isinstance(work, StoreResult) and work.module is None and work.log is None
 

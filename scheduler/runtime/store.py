@@ -184,7 +184,7 @@ class FarmStore:
         )
 
     def _restore_uploads(self, tenant: str, digests: Sequence[str]) -> bool:
-        """Store lost files again if a request has just brought them; return whether any had."""
+        """Store lost uploads again from copies still in memory; return whether there were any."""
         paths = [keys.tenant_blob(tenant, digest).path for digest in digests]
         files = tuple(data for path in paths if (data := self._skipped.get(path)) is not None)
         if files:
