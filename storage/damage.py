@@ -28,7 +28,7 @@ def on_unusable(listener: Listener) -> None:
 
 
 def count_unusable(count: Callable[[str], None]) -> Listener:
-    """Log this process's reports, and pass their reasons to `count`. Return that listener."""
+    """Install and return a listener that logs each unusable object and calls `count(reason)`."""
 
     def listener(reason: str, message: str) -> None:
         _log_unusable(reason, message)

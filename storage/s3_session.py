@@ -36,9 +36,10 @@ class RoutedSession(Session):  # type: ignore[misc]
     """A botocore session whose clients connect by `tinymlaas.system.routes`."""
 
     def load_secrets(self, *, for_farm: bool = True) -> None:
-        """Take the credentials in the environment from their files, and trim them.
+        """Load the S3 credentials from environment variables, or from the files that these name.
 
-        `for_farm`, those of our own name replace all of AWS's, including a session's token.
+        With `for_farm`, tinymlaas's own variables take precedence. If they are set, all of AWS's
+        variables are ignored, including the session token.
 
         Raises:
             UsageError: such a file cannot be read.
@@ -81,7 +82,7 @@ class _RoutedConnections(URLLib3Session):  # type: ignore[misc]
         return self._pools.current()
 
     def _setup_ssl_cert(self, *_: object) -> None:
-        """Leave the route's context as it is."""
+        """Do nothing, so that botocore does not change the route's TLS context."""
 
     def send(self, request: Any) -> Any:
         try:
@@ -100,7 +101,7 @@ class _RoutedConnections(URLLib3Session):  # type: ignore[misc]
         raise kind(why=f"{self._route.origin}: {why}")
 
     def _is_foreign(self, method: str, status: int, headers: Mapping[str, str]) -> bool:
-        """Return whether the head of a response shows an error that is not the server's own."""
+        """Return whether an error response comes from a proxy or an ingress, and not from S3."""
         # An ingress may put its own page on "not found", "exists already" and "full".
         if status < 400 or status in (409, 412, 507) or (status == 404 and method != "PUT"):
             return False

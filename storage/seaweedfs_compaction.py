@@ -31,15 +31,16 @@ class _Volume:
     compactions: int
 
     def is_purged_since(self, earlier: _Volume) -> bool:
-        """Return whether all that was deleted `earlier` is gone. More may be deleted at any time.
+        """Return whether the objects that were deleted at the snapshot `earlier` are off the disk.
 
-        Of two compactions, the second has begun after that.
+        That is certain if no deleted bytes are left, or after two more compactions. One is not
+        enough, because it may have begun before the snapshot.
         """
         return not self.deleted_bytes or self.compactions >= earlier.compactions + 2
 
 
 def compact(master: str, bucket: str) -> None:
-    """Return when the volumes of `bucket` have nothing left of what has been deleted until now.
+    """Compact the volumes of `bucket`, and wait until all deleted objects are off the disk.
 
     Raises:
         StoreError: `master` is not the URL of this bucket's master, or it does not compact.
