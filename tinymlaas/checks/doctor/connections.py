@@ -1,6 +1,6 @@
 """Says how each configured service is reached: by which proxy, and with which CAs.
 
-Nothing is sent; the farm's own test shows whether the way works.
+This module only reads settings. The farm check tests whether the connections work.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ from tinymlaas.system.secret_variables import read_secret
 
 
 class Connection(Model):
-    """The way to one service. If its settings are not `ok`, `detail` says what is wrong."""
+    """How one service is reached. If its settings are not `ok`, `detail` says what is wrong."""
 
     service: str
     ok: bool
@@ -38,7 +38,10 @@ def list_connections() -> Iterator[Connection]:
 def describe_service(
     service: str, find: Callable[[], Iterator[Route | str]], needs: str | None = None
 ) -> Iterator[Connection]:
-    """Yield the ways that `find` yields, or its error; nothing without the library `needs`."""
+    """Yield a `Connection` for each route that `find` yields, or a failed one if `find` raises.
+
+    Nothing is yielded if the Python package `needs` is not installed.
+    """
     if needs is not None and importlib.util.find_spec(needs) is None:
         return
     try:

@@ -28,7 +28,9 @@ from tinymlaas.tools.model_tools.this_machine import LocalMachine
 def find_board_fits(
     machine: LocalMachine, model: Path | UserFile, options: Options, verify: int, progress: Progress
 ) -> FitReport:
-    """Judge every board for `model`, and `verify` so many. The `options` must be `checked`.
+    """Estimate which boards can run `model`, and compile it for the best `verify` of them.
+
+    The caller must have validated `options` with `checked`.
 
     Raises:
         Rejection: the model is not accepted.
