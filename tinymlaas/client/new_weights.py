@@ -256,7 +256,7 @@ def _describe_classes(new: ModuleRecord, first: ModuleRecord, *, is_named: bool)
 
 
 def _warn_of_kept_normalisation(module: Archive) -> tuple[str, ...]:
-    """Return a note if the module's features have numbers that are fitted to the samples."""
+    """Return a note if the module's features keep a normalisation fitted to earlier samples."""
     features = module.manifest.front_end.features if module.manifest.front_end else None
     is_fitted = isinstance(features, Features) and (features.mean or features.std)
     return (Code.KEEPS_NORMALISATION(),) if is_fitted else ()
@@ -272,7 +272,7 @@ def _open_workbench(progress: Progress) -> BuildTools:
 def _prepare(
     order: CompileOrder, record: ModuleRecord, bench: BuildTools, *, is_quantised: bool
 ) -> _Prepared:
-    """Inspect the order's model; quantise it first if it is float, and the module's was."""
+    """Inspect the new model. If it is float and the module is quantised, quantise it first."""
     service = service_digest()
 
     def inspect(quantised: str | None = None) -> Inspection:

@@ -66,10 +66,16 @@ _HEADROOMS = (0.75, 0.5)
 
 @dataclass(frozen=True)
 class TrainingJob:
-    """The packed `recordings` of a job for `board`, and the `options` with which it is sent.
+    """A training job that is ready to be submitted.
 
-    Its files go into `directory`, where they may replace a module: `has_predecessor`.
-    It keeps the design of the `earlier` module.
+    Attributes:
+        recordings: The packed recordings.
+        board: The board to compile for.
+        options: The job's options.
+        directory: Where the module and the model are written.
+        min_accuracy: The accuracy below which the result is rejected.
+        earlier: The module whose architecture is kept (``--for``), if any.
+        has_predecessor: Whether `directory` has a module that the new one would replace.
     """
 
     recordings: UserFile
@@ -278,7 +284,10 @@ def _follow_module(
     asked: dict[str, Any],
     board: str | Path | None,
 ) -> tuple[Options, dict[str, Any], str | Path | None]:
-    """Return options, training and board with the design of `module`, and its other defaults."""
+    """Return `options`, `asked` and `board`, adjusted to retrain `module` (``--for``).
+
+    The module's architecture is kept. Its options fill in those that the user has not given.
+    """
     from tinymlaas.tools.running.profiles import board_of
 
     record = read_record(module.archive)
@@ -396,7 +405,11 @@ def _train_and_write(
 
 
 def _with_training(done: CompileOutcome, job: TrainingJob) -> CompileOutcome:
-    """Write the model that the module holds beside it, judge it, and make any image of it."""
+    """Write the trained model beside its module, and add the training report to the outcome.
+
+    A model that is not good enough makes the result rejected. Otherwise, if the job retrained an
+    updatable module, a weights image is written too.
+    """
     path = Path(done.result.module or "")
     archive = read_archive(path.read_bytes())
     report = read_record(archive).training

@@ -1,4 +1,4 @@
-"""Holds new weights to the limits of their module, by the rules that judge a job's candidates."""
+"""Checks new weights against their module's limits, with the same rules as a compile job."""
 
 from __future__ import annotations
 
@@ -100,9 +100,10 @@ def evaluate_weights(
 def judge_weights(
     module: Archive, figures: Figures, limits: Limits, options: Options
 ) -> tuple[str, ...]:
-    """Return notes with the figures of a module's new weights, and on limits that stay unchecked.
+    """Check a module's new weights against `limits`, and return notes for the user.
 
-    The time is judged where it is measured, in `weights_cost`.
+    The notes give the measured figures, and name the limits that could not be checked. Time limits
+    are checked separately, in `weights_cost`.
 
     Raises:
         Rejection: they break one of the `limits`, or nothing measures one that `options` state.
