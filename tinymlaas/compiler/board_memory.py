@@ -1,8 +1,9 @@
 """Answers the compiler's questions about a board's memory, and records what its code depends on.
 
-Most models leave a board's memory far from full. All such boards of a core get the same code, which
-is then generated once. Code that looks at a memory map in any other way than by `available_bytes`
-is still right, but its result counts for that board alone.
+Most models use only a small part of a board's memory. All boards with the same core and enough
+memory then get the same code, which is generated once. For that, the compiler must ask through
+`available_bytes`. Reading the memory map directly is correct too, but the result is then cached for
+that board only.
 """
 
 from __future__ import annotations
@@ -15,7 +16,7 @@ from tinymlaas.contract.device import MemoryKind, MemoryRegion
 
 
 def available_bytes(memory: Sequence[MemoryRegion], kind: MemoryKind, wanted: int) -> int:
-    """Return `wanted`, or less if that is all of the flash, or of the largest RAM region."""
+    """Return `wanted` bytes, capped at the board's total flash or at its largest RAM region."""
     if isinstance(memory, WatchedMemory):
         return memory.available_bytes(kind, wanted)
     lengths = [region.length for region in memory if region.kind is kind]
@@ -25,23 +26,26 @@ def available_bytes(memory: Sequence[MemoryRegion], kind: MemoryKind, wanted: in
 
 
 def has_room(memory: Sequence[MemoryRegion], *, flash: int = 0, ram: int = 0) -> bool:
-    """Return whether `memory` has so many bytes of flash, and of RAM in one region."""
+    """Return whether a board has `flash` bytes of flash, and `ram` bytes in one RAM region."""
     wanted = ((MemoryKind.FLASH, flash), (MemoryKind.RAM, ram))
     return all(available_bytes(memory, kind, size) == size for kind, size in wanted)
 
 
 @dataclass(frozen=True)
 class MemoryNeeds:
-    """The most bytes that a compiler has asked for; boards that have them got the same answers."""
+    """The largest flash and RAM sizes that the compiler asked for, in bytes.
+
+    Every board with at least that much memory gets the same code.
+    """
 
     flash: int
     ram: int
 
 
 class WatchedMemory(Sequence[MemoryRegion]):
-    """A memory map with at least one region, which notices every use.
+    """A non-empty memory map that records how the compiler uses it.
 
-    It is no tuple, since libraries could read one without calling its methods.
+    It does not subclass tuple, because libraries can read a tuple without calling its methods.
     """
 
     def __init__(self, regions: tuple[MemoryRegion, ...]) -> None:
@@ -51,13 +55,13 @@ class WatchedMemory(Sequence[MemoryRegion]):
 
     @property
     def needs(self) -> MemoryNeeds | None:
-        """What was asked for so far; None if the regions themselves were read."""
+        """The largest sizes asked for so far; None if the regions were read directly."""
         if self._was_read:
             return None
         return MemoryNeeds(flash=self._wanted[MemoryKind.FLASH], ram=self._wanted[MemoryKind.RAM])
 
     def available_bytes(self, kind: MemoryKind, wanted: int) -> int:
-        """Answer as the function of this name does, and record the question."""
+        """Return `wanted`, capped at the memory's size, and record the request."""
         self._wanted[kind] = max(self._wanted[kind], wanted)
         return available_bytes(self._regions, kind, wanted)
 

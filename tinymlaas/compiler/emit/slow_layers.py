@@ -53,7 +53,11 @@ def explain_slow_layers(
 
 
 def _list_kernels(module: Module) -> Iterator[tuple[str, Layer, Layer, Tier | None, bool]]:
-    """Yield function, layer, what one call computes of it, tier, and whether it has vectors."""
+    """Yield a tuple for each kernel of the module.
+
+    It holds the C function's name, the layer, the part of the layer that one call computes (a strip
+    or all of it), the kernel's tier, and whether it uses the vector unit.
+    """
     for _, step, code in module.live_steps():
         chain = step.layer
         if not isinstance(chain, StripsLayer):
@@ -85,6 +89,9 @@ def _explain(layer: Layer, target: CapabilityClass, *, fast: bool, vector: bool)
 
 
 def _ask(write_kernel: Callable[[], KernelCode | None]) -> str:
-    """Return why a layer lacks the kernel that is now written with unlimited scratch."""
+    """Return why a layer has no fast kernel, by calling `write_kernel` with unlimited scratch.
+
+    If that call succeeds, the reason is a lack of RAM.
+    """
     with collect_declines() as reasons:
         return _NO_RAM if write_kernel() else next(iter(reasons), "")

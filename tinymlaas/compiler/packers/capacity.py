@@ -1,4 +1,4 @@
-"""Gives a fixed room to what grows with its training: trees and support vectors."""
+"""Pads arrays whose size depends on training (trees, support vectors) to a fixed capacity."""
 
 from __future__ import annotations
 
@@ -9,9 +9,9 @@ from tinymlaas.models.arrays import Array
 
 
 def fill_capacity(words: Array, capacity: int | None, what: str, smaller: str) -> Array:
-    """Return `words` with zeros up to `capacity` bytes, unless that is None.
+    """Pad `words` with zeros to `capacity` bytes. A capacity of None leaves them as they are.
 
-    `what` names them for the user, and `smaller` says how to get fewer.
+    `what` and `smaller` are for the error message: the data's name, and advice on shrinking it.
 
     Raises:
         DoesNotFit: they are too many.

@@ -1,4 +1,4 @@
-"""Packs how a front end's raw features, or a camera's pixels, become the network's input."""
+"""Packs the constants that convert raw features or camera pixels into the network's input."""
 
 from __future__ import annotations
 
@@ -14,9 +14,10 @@ from tinymlaas.models.arrays import Array
 
 @packer("feature-conversion/1")
 def pack_conversion(layer: FrontEndLayer, *, units: Sequence[float]) -> dict[str, Array]:
-    """Store a `Conversion` for each feature, whose raw 1 has the real value in `units`.
+    """Pack each feature's factor, addend and shift, which convert it to the network's input.
 
-    They share ``limits``, the least and the largest result, and ``base``.
+    `units` has the real value of one raw step of each feature. The arrays ``limits`` (the minimum
+    and maximum result) and ``base`` are shared by all features.
     """
     from tinymlaas.samples.features.conversion import for_frames  # few modules need it
 
@@ -37,7 +38,7 @@ def pack_conversion(layer: FrontEndLayer, *, units: Sequence[float]) -> dict[str
 
 @packer("pixel-tables/1")
 def pack_pixel_tables(layer: CameraLayer) -> dict[str, Array]:
-    """Store, for each channel, the network's input for each byte of a pixel."""
+    """Pack a lookup table for each channel, from a pixel's byte to the network's input value."""
     from tinymlaas.samples.features.image import ImagePlan  # few modules need it
 
     tables = ImagePlan(layer.front_end.features, layer.front_end.feeds).tables

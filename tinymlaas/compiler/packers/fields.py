@@ -28,7 +28,7 @@ def pack_scalars(owner: object, *, paths: Sequence[str], dtype: str) -> dict[str
 
 @packer("fill-byte/1")
 def pack_fill_byte(value: Value) -> dict[str, Array]:
-    """Store the one byte of which the initial content of a state consists."""
+    """Pack the byte with which a state tensor is filled initially."""
     content = np.frombuffer(np.asarray(value.initial).tobytes(), np.uint8)
     if (content != content[0]).any():
         raise DoesNotFit("the module can only fill it with one byte at the start")
@@ -37,5 +37,5 @@ def pack_fill_byte(value: Value) -> dict[str, Array]:
 
 @packer("is-identity/1")
 def pack_is_identity(layer: LutLayer) -> dict[str, Array]:
-    """Store whether a lookup table changes nothing."""
+    """Pack a flag that says whether a lookup table maps each value to itself."""
     return {"identity": np.array([(layer.table == np.arange(-128, 128)).all()], np.uint8)}

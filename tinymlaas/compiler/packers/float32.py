@@ -15,7 +15,10 @@ from tinymlaas.models.arrays import Array
 
 @packer("conv-f32/1")
 def pack_conv(layer: ConvolutionF32, *, block: int, groups: int, int8: bool) -> dict[str, Array]:
-    """Store each group's weights in blocks; with `int8`, floats as steps and a channel's scale."""
+    """Pack a float convolution's weights, group by group, in blocks of `block` channels.
+
+    With `int8`, the weights are stored as int8 with one scale for each channel.
+    """
     rows, scales = layer.weights.reshape(len(layer.weights), -1), layer.scales
     if int8:
         if (factors := factor_int8(rows)) is None:
@@ -27,7 +30,11 @@ def pack_conv(layer: ConvolutionF32, *, block: int, groups: int, int8: bool) -> 
 
 @packer("sliding-conv-f32/1")
 def pack_sliding_conv(layer: ConvolutionF32, *, block: int, columns: int) -> dict[str, Array]:
-    """Store each row of a window by channels, then `columns`. A last block overlaps another."""
+    """Pack a float convolution for the sliding kernel, in blocks of `block` output channels.
+
+    Each filter is ordered [row, input channel, column]. If the channels do not fill the last block,
+    it overlaps the previous one.
+    """
     channels, depth = len(layer.weights), layer.weights.shape[3]
     rows = layer.weights.reshape(channels, -1, columns, depth).swapaxes(2, 3).reshape(channels, -1)
     if rest := channels % block:
@@ -37,14 +44,14 @@ def pack_sliding_conv(layer: ConvolutionF32, *, block: int, columns: int) -> dic
 
 @packer("depthwise-f32/1")
 def pack_depthwise(layer: ConvolutionF32, *, block: int) -> dict[str, Array]:
-    """Store all taps of each block of channels."""
+    """Pack a float depthwise layer's weights in blocks of `block` channels."""
     rows = layer.weights.reshape(-1, layer.weights.shape[3]).T
     bias = _join_scaling(layer.bias, layer.scales, layer.zero_points)
     return {"weights": pack_blocks(rows, block), "bias": bias}
 
 
 def _join_scaling(bias: Array, *scaling: Array | None) -> Array:
-    """Return each bias followed by what int8 weights have: the scale, and a zero point if any."""
+    """Return a row for each channel: its bias and, for int8 weights, its scale and zero point."""
     columns = [each.astype(np.float32) for each in scaling if each is not None]
     return np.stack([bias, *columns], axis=1) if columns else bias
 
@@ -69,7 +76,8 @@ def count_first_rows(layer: RecurrentF32Layer) -> int:
 def gate_matrices(layer: RecurrentF32Layer, *, joined: bool) -> dict[str, tuple[Array, Array]]:
     """Return the weights and biases of each matrix product in an LSTM or GRU step, by name.
 
-    They are `joined` for ``cells_f32.c.j2``.
+    `joined` selects the layout of ``cells_f32.c.j2``, in which an LSTM's input weights and
+    recurrent weights can form one matrix.
     """
     layer, first = _reorder_gates(layer), count_first_rows(layer)
     (inputs, recurrent), (input_bias, bias) = layer.weights, layer.biases

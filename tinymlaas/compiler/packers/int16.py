@@ -87,7 +87,7 @@ LAYOUTS: dict[str, Callable[..., Arrays]] = {
 
 @packer("scaling-s16/1")
 def pack_scaling(layer: ConvolutionS16) -> Arrays:
-    """Store biases and scales as ``nn_scaling_s16`` has them for any values."""
+    """Pack biases and scales in the layout of ``nn_scaling_s16``, which suits any values."""
     scaling = layer.scaling
     if scaling.short:
         return {"b": scaling.bias.astype(np.int32), "m": scaling.multipliers, "s": scaling.shifts}
@@ -96,9 +96,10 @@ def pack_scaling(layer: ConvolutionS16) -> Arrays:
 
 @packer("layer-s16/1")
 def pack_layer(layer: ConvolutionS16, *, layout: str, low: int, **options: Any) -> Arrays:
-    """Store a layer in one of `LAYOUTS`, for a kernel whose results lie between `low` and 32,767.
+    """Pack an int16 layer in one of `LAYOUTS`, for a kernel that clamps to [`low`, 32767].
 
-    If it does not suit, ``general`` is set, and the first array has the layer's weights unchanged.
+    If the layer has other bounds or its sums could overflow, the flag ``general`` is set. The first
+    array then holds the weights in their original order.
     """
     arrays, scaling = LAYOUTS[layout](layer, **options), layer.scaling
     usual = (scaling.activation_min, scaling.activation_max) == (low, 32767)
@@ -111,5 +112,5 @@ def pack_layer(layer: ConvolutionS16, *, layout: str, low: int, **options: Any) 
 
 @packer("matmul-factor-s16/1")
 def pack_short_factor(layer: MatMulLayer) -> Arrays:
-    """Store the multiplier of 15 bits and the right shift of a product of int16."""
+    """Pack the 15-bit multiplier and the right shift that rescale a product of two int16."""
     return {"short": np.array([reduce_multiplier(layer.factor[0]), 15 - layer.factor[1]], np.int32)}

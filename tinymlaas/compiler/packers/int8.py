@@ -1,4 +1,4 @@
-"""Makes packers for int8 layers with weights, which take any values although their kernels do not.
+"""Builds the packers of int8 layers, with a fallback for weights that a fast kernel cannot use.
 
 A fast kernel is exact only for usual scales and weights. For others, the same arrays hold the
 layer in its general form, and the module calls a slower routine (``nn_any_weights.h``) instead.
@@ -26,10 +26,12 @@ NUMBERS = ("input_zero", "output_zero", "low", "high", "general")
 
 @dataclass(frozen=True)
 class Int8Packer:
-    """A packer that gives `lay_out` a folded layer, and stores the general form if that declines.
+    """Packs an int8 layer for a fast kernel, or else for the slower general routine.
 
-    `lay_out` returns ``weights``, perhaps ``params``, and any other arrays. Unless it takes
-    `any_scale`, it gets only narrow layers.
+    Attributes:
+        lay_out: Takes a folded layer and returns its arrays: ``weights``, perhaps ``params``, and
+            any others. It returns None if the fast kernel cannot compute the layer.
+        any_scale: Whether `lay_out` also accepts layers that are not `FoldedLayer.narrow`.
     """
 
     lay_out: Layout
@@ -65,9 +67,9 @@ def blank_layer(channels: int, taps: int) -> FoldedLayer:
 
 
 def _fold_with_constant_channels(layer: Weighted) -> FoldedLayer:
-    """Fold a layer. Channels whose weights cannot change their result lose them, and their scale.
+    """Fold a layer's bias, and clear the weights and scale of channels with a constant output.
 
-    Training leaves such channels, with a huge bias that no fast kernel could take.
+    Training can leave such channels with a huge bias, which no fast kernel could handle.
     """
     folded = fold_bias(rows_of(layer), layer.bias, layer.quant)
     bias, spread = folded.bias.astype(np.int64), folded.spread
@@ -81,9 +83,10 @@ def _fold_with_constant_channels(layer: Weighted) -> FoldedLayer:
 
 
 def _store_general_form(folded: FoldedLayer, room: Arrays) -> Arrays:
-    """Return arrays like `room` with the rows of weights, and each bias, multiplier and shift.
+    """Pack a layer for the general routine, into arrays of the same sizes as those in `room`.
 
-    Without an array ``params``, these numbers precede the weights.
+    ``params`` gets each channel's bias, multiplier and shift. If `room` has no such array, these
+    numbers are put before the weights.
     """
     params = replace(folded, narrow=False).params().astype("<i4").tobytes()
     contents = {"weights": folded.weights.tobytes(), "params": params}

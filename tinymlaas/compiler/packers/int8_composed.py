@@ -1,4 +1,4 @@
-"""Packs convolutions that are transposed or in groups, as plain ones that another packer stores."""
+"""Packs a transposed or grouped convolution by splitting it into plain convolutions."""
 
 from __future__ import annotations
 
@@ -37,7 +37,7 @@ def select_channels(
 
 
 def stack_rows(arrays: Sequence[Array]) -> Array:
-    """Return `arrays` as the rows of one, each of which begins at a word."""
+    """Stack `arrays` as the rows of one array, padded so that each row is word-aligned."""
     longest = max(each.size for each in arrays)
     length = longest + -longest % max(1, 4 // arrays[0].itemsize)
     return np.stack([np.pad(each.ravel(), (0, length - each.size)) for each in arrays])
@@ -47,7 +47,10 @@ def stack_rows(arrays: Sequence[Array]) -> Array:
 def pack_groups(
     layer: ConvLayer | ConvS16Layer, *, groups: int, inner: str, parameters: Mapping[str, object]
 ) -> dict[str, Array]:
-    """Store each of so many `groups`, which may be merged ones, with the packer `inner`."""
+    """Pack a grouped convolution as `groups` plain ones, each with the packer named `inner`.
+
+    If the layer has more groups than that, neighbouring groups are merged.
+    """
     own = layer.input_shape[3] // layer.weights.shape[3]
     weights, packed = merge_groups(layer.weights, own, own // groups), []
     for chosen in np.split(np.arange(len(weights)), groups):

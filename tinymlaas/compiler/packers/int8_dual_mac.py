@@ -1,7 +1,8 @@
 """Packs int8 layers for the fast kernels of Arm's dual MAC.
 
-The packers serve updatable modules, whose lists of corrections have room for a fixed number.
-Ordinary modules choose among more forms by their values, and lay those out with the same functions.
+The packers are for updatable modules, which reserve room for a fixed number of corrections (see
+`weight_pairs`). Other modules choose a layout that suits their weights, and call the same layout
+functions.
 """
 
 from __future__ import annotations
@@ -21,16 +22,21 @@ _IN_REGISTERS = [0, 1, 3, 4, 6, 7, 2, 5, 8, 8]
 
 
 def order_taps(weights: Int8, run: int) -> Int8:
-    """Return rows whose taps that fill no word of their `run` of inputs come first."""
+    """Reorder each row of weights for a kernel that reads four inputs at a time.
+
+    Inputs are contiguous in runs of `run`. The taps that are left over from each run, such as the
+    last 2 of 6, move to the front of the row.
+    """
     runs = weights.reshape(len(weights), -1, run)
     whole, left = (part.reshape(len(weights), -1) for part in np.split(runs, [run & ~3], 2))
     return np.hstack([pad_taps(left, 4), whole])
 
 
 def lay_out_conv(words: Words, numbers: Array, wrapped: Array | None) -> Words:
-    """Return blocks of two channels: their `words`, `numbers`, and corrections if `wrapped`.
+    """Interleave packed weights (`words`) and rescaling `numbers` in blocks of two channels.
 
-    A tap's place is that of its input, in bytes from the quad's end.
+    If `wrapped` is given, each block is followed by its corrections. A correction addresses its
+    input by a byte offset from the end of the four pixels' inputs.
     """
     stream = interleave(2, words, as_words(numbers)[:, None])
     if wrapped is None:
@@ -57,7 +63,7 @@ def lay_out_winograd(weights: Int8, bias: Array, numbers: Array) -> Words:
 
 @int8_packer("conv-dual-mac/1", any_scale=True)
 def pack_conv(folded: FoldedLayer, *, run: int, corrections: int) -> Arrays | None:
-    """Store a convolution whose sums hold their bias, with room for so many `corrections`."""
+    """Pack a convolution whose accumulators start at the bias; reserve `corrections` entries."""
     if (scale := _fit_with_sign(folded, 8)) is None:
         return None
     weights = order_taps(folded.weights, run)
@@ -67,7 +73,7 @@ def pack_conv(folded: FoldedLayer, *, run: int, corrections: int) -> Arrays | No
 
 @int8_packer("conv-dual-mac-parts/1")
 def pack_conv_in_parts(folded: FoldedLayer, *, run: int, corrections: int) -> Arrays | None:
-    """Store a convolution whose rows are summed in parts."""
+    """Pack a convolution whose rows are too long for one 24-bit sum, and are summed in parts."""
     weights = order_taps(folded.weights, run)
     words = pairs.split_into_parts(weights, for_any_weights=True).words
     return _with_corrections(words, folded.params(), weights, corrections)
@@ -82,7 +88,7 @@ def _with_corrections(words: Words, numbers: Array, weights: Int8, room: int) ->
 
 @int8_packer("dense-dual-mac/1", any_scale=True)
 def pack_dense(folded: FoldedLayer, *, in_parts: bool, corrections: int) -> Arrays | None:
-    """Store blocks of eight channels with their corrections, and apart from them the scales."""
+    """Pack a dense layer in blocks of eight channels with corrections; scales are separate."""
     params: Array
     if in_parts and folded.narrow:
         words = pairs.split_into_parts(folded.weights, for_any_weights=True).words
@@ -112,6 +118,9 @@ def pack_winograd(folded: FoldedLayer) -> Arrays | None:
 
 
 def _fit_with_sign(folded: FoldedLayer, bits: int) -> tuple[Array, Array] | None:
-    """Return biases and numbers. Shifts are less 256 if the kernel must correct negative sums."""
+    """Return the result of `fit_scale`, with a flag encoded in the shifts.
+
+    256 is subtracted from each shift if the kernel must correct the rounding of negative sums.
+    """
     scale = fit_scale(folded, bits, signed=folded.signed)
     return scale and (scale[0], scale[1] - [0, 0, 256 * folded.signed])

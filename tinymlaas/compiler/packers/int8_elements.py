@@ -29,7 +29,10 @@ _INT32 = 1 << 31
 
 @packer("weighted-sum/1")
 def pack_weighted_sum(layer: AddLayer | ElementwiseLayer) -> dict[str, Array]:
-    """Store an ADD or a SUB as one weighted sum, whose offset may also lose half a step."""
+    """Pack an int8 ADD or SUB as the factors, offset and shift of one weighted sum.
+
+    If no such sum is exact and fits 32 bits, a flag selects the general kernel.
+    """
     found = weighted_sum_factors(layer) or dict.fromkeys(WEIGHTED_SUM[3:], _INT32)
     reach = 128 * (abs(found["first"]) + abs(found["second"])) + abs(found["offset"])
     general = found["shift"] > 30 or reach + (1 << found["shift"] - 1) >= _INT32
@@ -40,9 +43,9 @@ def pack_weighted_sum(layer: AddLayer | ElementwiseLayer) -> dict[str, Array]:
 
 @packer("product/1")
 def pack_product(layer: ElementwiseLayer) -> dict[str, Array]:
-    """Store a MUL or a SQUARED_DIFFERENCE for a kernel whose shifts all go to the right.
+    """Pack a MUL or a SQUARED_DIFFERENCE for a kernel that only shifts right.
 
-    An input's factor of one half is that of a quarter for twice the input.
+    An input's factor of 1/2 is stored as 1/4, and the input is doubled.
     """
     *inputs, output = zip(layer.multipliers, layer.shifts, strict=True)
     unit = 1 << layer.left_shift
@@ -109,7 +112,7 @@ def _search_exact_factors(layer: ElementwiseLayer) -> dict[str, int] | None:
 
 @packer("table-by-byte/1")
 def pack_table_by_byte(layer: LutLayer) -> dict[str, Array]:
-    """Store a table so that an input's byte, without sign, is its index."""
+    """Pack an int8 lookup table so that it is indexed by the input as an unsigned byte."""
     return {"t": np.roll(layer.table, 128)}
 
 
@@ -130,7 +133,7 @@ def _build_exp_table(multiplier: int, shift: int, least: int) -> tuple[int, ...]
 
 @packer("svdf-sums/1")
 def pack_svdf_sums(layer: SvdfLayer) -> dict[str, Array]:
-    """Store the first sums of an SVDF's features and of its units, which hold the zero points."""
+    """Pack the initial accumulators of an SVDF's features and units, with zero points folded in."""
     input_zero, state_zero, _ = layer.zero_points
     starts = -input_zero * layer.features.sum(1, dtype=np.int64)
     biases = layer.bias - state_zero * layer.times.reshape(len(layer.bias), -1).sum(1, np.int64)

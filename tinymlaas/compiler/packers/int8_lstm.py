@@ -65,7 +65,7 @@ class GateWeights:
 
 
 def sides_of(layer: LstmLayer) -> list[GateWeights]:
-    """Return what the gates apply to the input, and what to the hidden state."""
+    """Return an LSTM's two `GateWeights`: those for the input, and those for the hidden state."""
     own = [(g.input_weights, g.bias, g.input_factor) for g in layer.gates]
     fed_back = [(g.recurrent_weights, g.recurrent_bias, g.recurrent_factor) for g in layer.gates]
     columns = [tuple(zip(*gates, strict=True)) for gates in (own, fed_back)]
@@ -88,10 +88,11 @@ def find_wrapped(side: GateWeights) -> Array:
 
 
 def lay_out(sides: list[GateWeights], form: Form, corrected: list[bool]) -> dict[str, Array]:
-    """Return the arrays of a `form`. Sides in pairs have lists of corrections if `corrected`.
+    """Return an LSTM's weights and biases in the layout `form`.
 
-    Plain kernels have the weights of a unit's four gates side by side, if ``unsigned`` plus 128.
-    Vectors are of four units; their rows are not padded.
+    - ``pairs`` is for the dual MAC. `corrected` says which of the `sides` get corrections.
+    - ``vectors`` interleaves four units, without padding the rows.
+    - The other layouts put a unit's four gates side by side. ``unsigned`` adds 128 to each weight.
     """
     if form == "pairs":
         parts = [_lay_out_pairs(*each) for each in zip(sides, corrected, strict=True)]
@@ -123,9 +124,10 @@ def _by_lanes(array: Array) -> Array:
 
 @packer("lstm/1")
 def pack_lstm(layer: LstmLayer, *, form: Form) -> dict[str, Array]:
-    """Store an LSTM in a `form`, with biases before the weights; if unsuited, as `GENERAL_FORM`.
+    """Pack an LSTM in the layout `form`, or in `GENERAL_FORM` if its values do not suit that.
 
-    Pairs have no corrections: only TFLite has this layer, and its weights end at −127.
+    The biases precede the weights. ``pairs`` needs no corrections, because only TFLite has this
+    layer and its weights are never −128.
     """
     sides = sides_of(layer)
     arrays = lay_out(sides, form, [False, False])

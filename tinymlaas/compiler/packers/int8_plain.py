@@ -32,10 +32,18 @@ def pack_compact(
     unsigned_weights: bool = False,
     unsigned_input: bool = False,
 ) -> Arrays:
-    """Store weights and parameters apart; what is unsigned is stored plus 128.
+    """Pack a layer's weights and its rescaling parameters as two arrays.
 
-    Rows are padded to a multiple of `run`. Four channels take turns with such ``runs``, or in
-    ``blocks`` tap by tap, with the last block filled up. A `turned` window had so many rows.
+    Args:
+        folded: The layer.
+        order: ``rows`` stores one channel after another. ``runs`` interleaves four channels, `run`
+            weights at a time. ``blocks`` interleaves them weight by weight, and pads the last
+            block.
+        run: Each row is padded to a multiple of this.
+        turned: The window's height if it is stored column by column, and otherwise 0.
+        params: The layout of the parameters.
+        unsigned_weights: Whether 128 is added to each weight.
+        unsigned_input: Whether the kernel adds 128 to each input.
     """
     folded = folded.for_unsigned_input() if unsigned_input else folded
     weights: Array = pad_taps(_turn(folded.weights, turned), run)
@@ -52,13 +60,13 @@ def pack_compact(
 
 
 def _turn(rows: Array, height: int) -> Array:
-    """Return the windows of `height` rows column by column; for 0, as they are."""
+    """Transpose each filter of `height` rows to column order. A height of 0 changes nothing."""
     return rows.reshape(len(rows), height or 1, -1).swapaxes(1, 2).reshape(len(rows), -1)
 
 
 @int8_packer("conv-1x4/1")
 def pack_1x4(folded: FoldedLayer) -> Arrays:
-    """Store each channel's parameters and its weights plus 128, for inputs plus 128."""
+    """Pack each channel's parameters and weights for a kernel that uses unsigned bytes (+128)."""
     params, wide = folded.params().astype(np.int64), pad_taps(folded.weights, 4).astype(np.int64)
     params[:, 0] -= 128 * wide.sum(axis=1)
     return {"weights": np.hstack([as_words(params), as_words(wide + 128, "u1")])}
@@ -80,7 +88,7 @@ def pack_vectors(folded: FoldedLayer) -> Arrays:
 
 @int8_packer("depthwise-helium/1")
 def pack_depthwise_vectors(folded: FoldedLayer, *, places: Sequence[int], turned: int) -> Arrays:
-    """Store an int8 layer as `lay_out_depthwise_vectors` does; `turned` is as for compact ones."""
+    """Pack an int8 layer with `lay_out_depthwise_vectors`. See `pack_compact` for `turned`."""
     numbers = np.column_stack([folded.bias, folded.multipliers, -folded.right])
     return {"weights": lay_out_depthwise_vectors(_turn(folded.weights, turned), numbers, places)}
 

@@ -19,7 +19,7 @@ class DoesNotFit(ValueError):
     """A packer cannot represent a layer's values. The message says why, for the user."""
 
     def __init__(self, reason: str, remedy: str = "compile it as a new module") -> None:
-        """Say the `reason`. The `remedy` ends with the step that needs a firmware update."""
+        """Store the `reason` and the advice `remedy`, whose last suggestion needs new firmware."""
         super().__init__(reason)
         self.remedy = remedy
 

@@ -41,10 +41,10 @@ def scale_numbers(folded: FoldedLayer, bits: int, *, signed: bool) -> Int64 | No
 
 
 def fit_scale(folded: FoldedLayer, bits: int, *, signed: bool) -> tuple[Int64, Int64] | None:
-    """Return biases and numbers as for `scale_numbers`; None if a channel has none.
+    """Return each channel's bias, and its multiplier, offset and shift as in `scale_numbers`.
 
-    A channel with a tiny or a large scale gets another bias, and numbers with which its result
-    rises at the very same sums.
+    The formula fails for a tiny or a large scale. For such a channel, a search finds another bias
+    and numbers that give exactly the same outputs. The result is None if that search fails.
     """
     numbers, fits = _derive_numbers(folded, bits, signed)
     bias, spread, monotonic = folded.bias.astype(np.int64), folded.spread, folded.is_monotonic

@@ -16,7 +16,7 @@ _MAX_ACCUMULATOR_BITS = 29  # of a sum, which x86 scales as four times itself
 
 @packer("conv-simd-f32/1")
 def pack_floats(layer: ConvolutionF32, *, depthwise: bool, runs: int, width: int) -> Arrays:
-    """Store blocks of `width` channels, whose windows are so many `runs` of adjacent inputs."""
+    """Pack a float layer in blocks of `width` channels. A window has `runs` contiguous parts."""
     channels = len(layer.bias)
     rows = layer.weights.reshape(-1, channels).T if depthwise else layer.weights
     params = layer.bias if layer.scales is None else np.stack([layer.bias, layer.scales], axis=1)
@@ -27,7 +27,11 @@ def pack_floats(layer: ConvolutionF32, *, depthwise: bool, runs: int, width: int
 def pack_int8(
     folded: FoldedLayer, *, depthwise: bool, runs: int, width: int, modest: bool
 ) -> Arrays | None:
-    """Store an int8 layer likewise. A `modest` kernel needs the `simd_requantisation`."""
+    """Pack an int8 layer in blocks of `width` channels. A window has `runs` contiguous parts.
+
+    With `modest`, the kernel uses `simd_requantisation`. The result is then None if the layer's
+    sums are too large for that.
+    """
     scales = simd_requantisation(folded) if modest else (folded.multipliers, folded.right)
     if scales is None:
         return None

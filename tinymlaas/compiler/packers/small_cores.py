@@ -19,7 +19,7 @@ def encode_filters(layer: Weighted) -> Array:
 
 @packer("filters/1")
 def pack_filters(layer: Weighted, *, each: int) -> dict[str, Array]:
-    """Store the filters in arrays of `each`, since C with 16 bits limits an array's size."""
+    """Pack the filters into arrays of `each` filters, since 16-bit C limits an array's size."""
     filters = encode_filters(layer)
     starts = range(0, len(filters), each)
     return {f"filters{n}": filters[at : at + each] for n, at in enumerate(starts)}

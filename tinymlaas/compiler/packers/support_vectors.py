@@ -1,4 +1,4 @@
-"""Stores the vectors of an SVM, whose number a training decides, and the scale of stored points."""
+"""Packs an SVM's support vectors, and the fixed-point scale of layers that store points."""
 
 from __future__ import annotations
 

@@ -159,7 +159,10 @@ def pack_trees(
 
 
 def _list_tests(tree: Tree, ensemble: Ensemble) -> list[_Test]:
-    """Return a tree's distinct branches, each before its larger child. A lone leaf gets one."""
+    """List a tree's distinct branches, each before its larger child.
+
+    A tree that is a single leaf gets one dummy branch.
+    """
     # Branches that are added here keep to the ensemble's way of NaN, if it has only one.
     usual = ensemble.branches[0].missing_left if ensemble.branches else False
     made: dict[Tree, _Test | Leaf] = {}
@@ -205,7 +208,7 @@ def _convert_branch(branch: Branch, left: _Test | Leaf, right: _Test | Leaf) -> 
 
 
 def order_keys(values: Iterable[float]) -> list[int]:
-    """Return the keys of floats as ``nn_order`` in nn_trees.h makes them before it moves them."""
+    """Map floats to integer keys of the same order, like ``nn_order`` without its final offset."""
     bits = to_bits(values)
     keys: list[int] = (bits ^ (bits >> 31 & 0x7FFFFFFF)).tolist()
     return keys
@@ -223,7 +226,7 @@ def _count_child_bits(trees: Sequence[Sequence[_Test]], coding: LeafCoding) -> i
 
 @dataclass(frozen=True)
 class _TreeWriter:
-    """Writes trees as words. Each feature has so many `keys` in scratch."""
+    """Encodes trees as 32-bit words. `keys` is the number of precomputed keys for each feature."""
 
     coding: LeafCoding
     features: int

@@ -64,7 +64,7 @@ def split_into_parts(weights: Int8, *, for_any_weights: bool = False) -> Parts:
 
 
 def find_wrapped_weights(weights: Int8) -> Array:
-    """Return for each channel and tap whether its weight counts as +128."""
+    """Return a mask [channel, tap] of the −128 weights that wrap to +128 when packed in pairs."""
     padded = pad_taps(weights, 4)
     wrapped = np.zeros(padded.shape, bool)
     wrapped[:, 0::2] = (padded[:, 0::2] == -128) & (padded[:, 1::2] < 0)

@@ -32,9 +32,10 @@ def is_copy(program: Program, step: Step) -> bool:
 
 
 def find_source(program: Program, step: Step, positions: Array) -> tuple[int, Array] | None:
-    """Return the input from which a step that `is_copy` takes the elements at `positions`.
+    """Return the input from which a copying step takes its output elements at `positions`.
 
-    Their positions in that input are returned too. None if they come from several inputs.
+    Their positions in that input are returned too. The result is None if they come from several
+    inputs.
     """
     layer = step.layer
     if isinstance(layer, ScatterLayer):

@@ -12,9 +12,10 @@ from tinymlaas.models.int8_weights import split_rounded_rows, suits_int8
 
 
 def mark_int8_weights(program: Program) -> Program:
-    """Return `program` with `int16_inputs` set wherever a layer's weights were rounded.
+    """Set `int16_inputs` on each float layer whose weights were quantised to int8.
 
-    Their values show that, whatever the readers have transposed, reordered or folded into them.
+    Such layers are recognised by their weights' values. That still works after an importer has
+    transposed, reordered or rescaled the weights.
     """
     return replace(program, steps=tuple(map(_mark_step, program.steps)))
 

@@ -40,7 +40,7 @@ class _Part:
 
 
 def split_states(program: Program) -> Program:
-    """Return `program` with each state in the parts that it is read in, where that is possible."""
+    """Split each state tensor into the parts that its layers read, where that is possible."""
     # A TFLite variable has a source. It stays whole, to be compared with the reference.
     states = [n for n, value in program.values.items() if value.persistent and not value.source]
     for state in states:
@@ -90,9 +90,9 @@ def _find_parts(program: Program, store: Step) -> list[_Part] | None:
 
 
 def _find_views(program: Program, tracer: CopyTracer, store: Step) -> dict[int, Array]:
-    """Return the needed values that only hold elements of the state, with their positions in it.
+    """Map each tensor that is only a copy of state elements to their positions in the state.
 
-    What only serves to cut the state up or to assemble the next one is not needed.
+    Tensors that only serve to slice the state or to assemble the next state are left out.
     """
     state = store.outputs[0]
     copied = {state}

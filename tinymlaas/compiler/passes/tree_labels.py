@@ -1,4 +1,4 @@
-"""Lets a forest's layer choose the class, where further operators do that in the model.
+"""Fuses the operators that turn a forest's scores into a class into the forest's layer.
 
 A fitted forest is converted to a regressor and an ArgMax, since ONNX's classifier cannot average,
 and loses ties if each vote is divided first. Only a layer that knows its scores to be those of
@@ -32,10 +32,11 @@ def fuse_tree_labels(program: Program) -> Program:
 
 
 def regularise_trees(program: Program) -> Program:
-    """Give all trainings of an ensemble the same steps, as an updatable module needs.
+    """Normalise a tree ensemble's steps, so that every retrained model has the same ones.
 
-    Converters leave out the addition of base values that are 0, and the table of the classes 0, 1,
-    2 and so on. So the addition moves into the trees' layer, and a missing table is added.
+    An updatable module needs that. Converters omit the addition of base values if these are 0, and
+    the label table if the classes are 0, 1, 2 and so on. This pass moves the addition into the
+    trees' layer, and adds a missing table.
     """
     ensembles = [step for step in program.steps if isinstance(step.layer, TreesLayer)]
     for step in ensembles:
@@ -84,7 +85,7 @@ def _add_class_table(program: Program, chooser: Step, layer: MinMaxLayer) -> Pro
 
 
 def _replace_power_of_two(program: Program, power: Step) -> Program:
-    """Compute an isolation forest's 2^x as e^(x ln 2), since a 2 in the block makes pow slow."""
+    """Rewrite an isolation forest's 2^x as e^(x ln 2), as pow is slow with a run-time base."""
     base, exponent = (program.values[number] for number in power.inputs)
     scalars = exponent.nbytes == base.nbytes == 4 and exponent.dtype is base.dtype is DType.FLOAT32
     if not scalars or base.data is None or base.data.item() != 2:

@@ -55,7 +55,7 @@ def crop_convolutions(program: Program) -> Program:
 
 
 def _find_only_readers(program: Program) -> dict[int, Step]:
-    """Return the steps with one input that nothing else reads, by that input."""
+    """Map each tensor that only one step reads to that step, if the step has no other input."""
     once = program.read_once()
     unary = (step for step in program.steps if len(step.inputs) == 1)
     return {step.inputs[0]: step for step in unary if step.inputs[0] in once}

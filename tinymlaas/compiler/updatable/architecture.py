@@ -40,7 +40,7 @@ def renumber(program: Program) -> Program:
 
 
 def walk(program: Program, prefix: str = "") -> Iterator[tuple[str, Program, Step]]:
-    """Yield the place, the program and the step of each layer, also in the bodies of loops."""
+    """Yield each layer's place (such as ``l3``), program and step, including those inside loops."""
     for index, step in enumerate(program.steps):
         yield f"{prefix}l{index}", program, step
         if isinstance(step.layer, LoopLayer):
@@ -64,9 +64,9 @@ def describe_interface(program: Program) -> dict[str, str]:
 def describe_layer(
     place: str, program: Program, step: Step, *, trained: tuple[str, ...] | None = None
 ) -> LayerSignature:
-    """Return the signature of a step, in which the `trained` fields have only shapes and types.
+    """Return a step's `LayerSignature`. Of the `trained` fields it has only shapes and types.
 
-    It lacks fields that have their default, so that a later version may add some.
+    Fields with their default value are omitted, so that a later version can add fields.
     """
     layer = step.layer
     trained = trained_fields(layer) if trained is None else trained

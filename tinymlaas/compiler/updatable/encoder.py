@@ -31,7 +31,7 @@ class OtherArchitecture(UnsupportedModel):
 
 
 def encode_constants(layout: WeightsLayout, program: Program) -> bytes:
-    """Return the constants with which the code that has this `layout` computes `program`.
+    """Pack the weights of `program` for an existing updatable module, following its `layout`.
 
     Raises:
         UnsupportedModel: the program has another architecture, or the layout is of a later version.

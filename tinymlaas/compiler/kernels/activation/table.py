@@ -18,9 +18,10 @@ def table_s8(layer: LutLayer, prefix: str) -> KernelCode:
 
 
 def skip_if_identity(code: KernelCode, layer: LutLayer) -> KernelCode:
-    """Let the kernel of a table return at once if that changes nothing, in an updatable module.
+    """Add a run-time shortcut to a lookup kernel, for a table that maps each value to itself.
 
-    Other modules have no step for such a table, but the next training may need one.
+    Only updatable modules get it. Other modules drop such a table at compile time, but an updatable
+    module must keep the step for later weights.
     """
     if not is_updatable():
         return code

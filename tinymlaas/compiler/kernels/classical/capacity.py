@@ -15,7 +15,13 @@ _MAX_CAPACITY = 16 << 20
 
 
 class Stored(NamedTuple):
-    """A layer's `constants`, of which one has `capacity` bytes, and a `note` for the user."""
+    """A layer's packed constants, with room for a larger model.
+
+    Attributes:
+        constants: The layer's arrays.
+        capacity: The bytes reserved for the array that may grow.
+        note: Tells the user how much of the capacity is used.
+    """
 
     constants: tuple[Constant, ...]
     capacity: int
@@ -30,10 +36,10 @@ def pack_with_capacity(
     key: str,
     parameters: Callable[[int], Mapping[str, object]] = lambda _: {},
 ) -> Stored:
-    """Return what `packer` makes of `layer`, with `capacity` bytes for its array `key`.
+    """Pack `layer` with `packer`, and pad the array named `key` to `capacity` bytes.
 
-    The default is half as much again as the layer needs. `parameters` gives the packer's other
-    parameters for a capacity.
+    The default capacity is 1.5 times what the layer needs, rounded up to a whole KiB.
+    `parameters(capacity)` returns the packer's other arguments.
 
     Raises:
         UnsupportedModel: the layer does not fit, or the capacity is beyond the limit.

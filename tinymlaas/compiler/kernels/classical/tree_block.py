@@ -23,7 +23,7 @@ _ROUNDED = (
 
 
 def kernel(layer: TreesLayer, prefix: str, machine: CoreTraits) -> KernelCode:
-    """Return a kernel that depends on the capacity, and on nothing that was trained."""
+    """Return a tree ensemble's kernel, whose C depends on the capacity but not on the trees."""
     ensemble, several = layer.ensemble, layer.ensemble.columns > 1
     rounds = machine.rounds_votes and machine.tiled and layer.labelled and several
     rounds &= not ensemble.counts_absence

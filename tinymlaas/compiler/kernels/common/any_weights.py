@@ -1,7 +1,8 @@
 """Writes int8 kernels so that an updatable module can use them with any later weights.
 
-Such a kernel is written for a stand-in with usual scales, whose zero points are C variables. Its
-function first asks whether the packer found other values, which take a slower, general routine.
+The kernel is generated for a placeholder layer (`StandIn`) with typical scales, and reads its zero
+points from C variables. If the real weights or scales do not suit the kernel, the packer sets a
+flag. The kernel checks that flag first, and then calls a slower, general routine.
 """
 
 from __future__ import annotations
@@ -45,10 +46,15 @@ _OUTPUT_ARGUMENTS = {
 
 @dataclass(frozen=True, eq=False)
 class StandIn(FoldedLayer):
-    """What a kernel may know of the `layer` of an updatable module, of which it computes `g`.
+    """A placeholder for a layer of an updatable module, which hides the trained values.
 
-    Where one instruction saturates, the kernel only does that. Narrower bounds are rare, and take
-    a second pass.
+    On cores with a saturating instruction, the kernel only saturates to int8. Narrower activation
+    bounds are rare, and are applied in a second pass.
+
+    Attributes:
+        layer: The real layer.
+        g: The geometry that the kernel computes.
+        family: The core's instruction set family.
     """
 
     layer: Weighted
@@ -67,24 +73,24 @@ class StandIn(FoldedLayer):
 
     @property
     def signed(self) -> bool:
-        """True, since later results may lie below the zero point."""
+        """Always True: with later weights, results may lie below the output's zero point."""
         return True
 
     @property
     def uniform(self) -> bool:
-        """False, since later channels may differ."""
+        """Always False: with later weights, each channel may have its own scale."""
         return False
 
     @property
     def packable(self) -> bool:
-        """False, since later biases may be large."""
+        """Always False: later biases may be too large for packed parameters."""
         return False
 
 
 def fold_layer(layer: Weighted, isa: Isa, g: Geometry | None = None) -> FoldedLayer:
-    """Return `layer` with its input's zero point in the bias; in an updatable module, a `StandIn`.
+    """Fold the input's zero point into the bias. For an updatable module, return a `StandIn`.
 
-    `g` is the image that the kernel computes, if that is not the layer's own.
+    `g` is the geometry that the kernel computes, if that differs from the layer's.
     """
     rows = rows_of(layer)
     if not is_updatable():
@@ -99,7 +105,10 @@ def fold_layer(layer: Weighted, isa: Isa, g: Geometry | None = None) -> FoldedLa
 def store(
     function: str, packer: Int8Packer, folded: FoldedLayer, /, **parameters: object
 ) -> tuple[Constant, ...]:
-    """Return the constants that `packer` makes of a layer; none if it declines an ordinary one."""
+    """Pack a layer with `packer`, and return the constants for the C `function`.
+
+    The result is empty if the packer cannot represent the layer and the module is not updatable.
+    """
     if isinstance(folded, StandIn):
         return packed_constants(function, packer, folded.layer, **parameters)
     arrays = packer.lay_out(folded, **parameters) or {}
@@ -107,22 +116,27 @@ def store(
 
 
 def output_arguments(folded: FoldedLayer) -> tuple[str, ...]:
-    """Return what a layer passes to a shared function that otherwise has it as literals.
+    """Return the extra C arguments of a shared kernel function in an updatable module.
 
-    The macro `output_parameters` of ``rescale_call.c.j2`` declares them.
+    They hold the output's zero point and bounds, which other modules write as literals. The macro
+    `output_parameters` of ``rescale_call.c.j2`` declares them.
     """
     return folded.arguments if isinstance(folded, StandIn) else ()
 
 
 def name_outputs(folded: FoldedLayer) -> str:
-    """Return the output's zero point and bounds as the end of a shared function's name."""
+    """Return a suffix for a shared function's name, made of the output's zero point and bounds."""
     if isinstance(folded, StandIn):
         return "_zero_any"
     return f"_zero_{signed_name(folded.output_zero)}{bounds_name_suffix(folded.low, folded.high)}"
 
 
 def finish(code: KernelCode, folded: FoldedLayer) -> KernelCode:
-    """Return a layer's kernel; that of a `StandIn` with all that other weights may need."""
+    """Complete an updatable module's kernel so that it is correct for any weights.
+
+    This adds the fallback to the general routine and, if needed, a clamping pass. The kernels of
+    other modules are returned unchanged.
+    """
     if not isinstance(folded, StandIn):
         return code
     g, numbers = folded.g, f"{code.function}_numbers"
@@ -139,7 +153,10 @@ def finish(code: KernelCode, folded: FoldedLayer) -> KernelCode:
 
 
 def declare_numbers(code: KernelCode, names: Sequence[str]) -> KernelCode:
-    """Return a kernel that first copies those of its ``numbers`` into variables that it names."""
+    """Prepend a C variable for each of `names` that the kernel uses.
+
+    Each is read from the kernel's ``numbers`` array, at the name's index in `names`.
+    """
     used = set(re.findall(r"\w+", code.body.statements))
     read = ((name, f"{code.function}_numbers[{at}]") for at, name in enumerate(names))
     return _prepend(code, [f"const int32_t {name} = {n};" for name, n in read if name in used])
@@ -148,9 +165,10 @@ def declare_numbers(code: KernelCode, names: Sequence[str]) -> KernelCode:
 def with_general_kernel(
     code: KernelCode, layer: Layer, write: Callable[[Any, str], KernelCode], condition: str
 ) -> KernelCode:
-    """Return a kernel that calls the generic one of `write` instead if a C `condition` holds.
+    """Add a fallback to a kernel: if the C `condition` is true, it calls a generic kernel.
 
-    The generic kernel must need no more scratch, and work in place if the other does.
+    `write` generates the generic kernel. That kernel must need no more scratch than `code`, and
+    must work in place if `code` does.
     """
     name = f"{code.function}_general"
     general = with_masked_fields(lambda masked: write(masked, name), layer, name)
@@ -177,7 +195,10 @@ def _prepend(code: KernelCode, lines: Sequence[str]) -> KernelCode:
 
 
 def with_clamp_pass(code: KernelCode, family: Family, count: int, bounds: str) -> KernelCode:
-    """Return a kernel that then keeps its `count` results within the two int32 at `bounds`."""
+    """Append a pass that clamps the kernel's `count` results.
+
+    `bounds` is a C pointer to two int32: the minimum and the maximum.
+    """
     clamp = render_shared("common/rescale/clamp_results", f"tk_clamp_{family}", family=family)
     statements = (
         f"  int8_t *const all_results = out;\n{code.body.statements}"
@@ -193,7 +214,11 @@ def with_clamp_pass(code: KernelCode, family: Family, count: int, bounds: str) -
 
 
 def as_part_of(constant: Constant, layer: Layer, packer: Packer, **parameters: object) -> Constant:
-    """Return a plain convolution's `constant` as one that `packer` makes of the whole `layer`."""
+    """Record that `constant` comes from packing the whole `layer` with `packer`.
+
+    Grouped and transposed convolutions are computed as several plain ones. The plain convolution's
+    packer becomes the `inner` parameter of `packer`.
+    """
     if (inner := constant.packing) is None:
         return constant
     parameters |= {"inner": inner.packer, "parameters": json.loads(inner.parameters)}
@@ -202,7 +227,10 @@ def as_part_of(constant: Constant, layer: Layer, packer: Packer, **parameters: o
 
 
 def with_input_zero(write: Callable[[Any], KernelCode], layer: Any) -> KernelCode:
-    """Return what `write` makes of the C for the value that pads a convolution's input."""
+    """Return the kernel ``write(zero)``, where `zero` is the input's zero point, used for padding.
+
+    In an updatable module, `zero` is a C variable that is read from the constants.
+    """
     if not hasattr(layer, "quant"):  # int16
         return write(0)
     if not is_updatable():

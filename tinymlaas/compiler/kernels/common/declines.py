@@ -1,7 +1,8 @@
-"""Lets a fast kernel say why it declines a layer, at the very condition that decides it.
+"""Records why a fast kernel cannot be used for a layer.
 
-Kernels are tried many times, with many budgets of scratch, and nobody listens then. Only a layer
-that ends up without one is offered once more, inside `collect_declines`.
+Kernel generators call `decline` where they give up. They are tried many times with different
+scratch budgets, and those reasons are discarded. If a layer ends up without a fast kernel, it is
+tried once more inside `collect_declines` to get the reason.
 """
 
 from __future__ import annotations

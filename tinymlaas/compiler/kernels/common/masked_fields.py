@@ -70,7 +70,10 @@ class RuntimeNumber(_Masked):
 
 @dataclass(frozen=True, eq=False)
 class MaskedArray(_Masked):
-    """The trained array at `path` of a layer. It can only be made a `Constant`."""
+    """A placeholder for the trained array at `path` in a layer.
+
+    Its values cannot be read. It can only be wrapped in a `Constant`.
+    """
 
     path: str
     shape: tuple[int, ...]
@@ -92,7 +95,7 @@ class MaskedArray(_Masked):
 
 
 def repeated(array: Any, count: int) -> Any:
-    """Return `count` elements of an array that has so many or only one, masked or not."""
+    """Broadcast an array of 1 or `count` elements to `count`. A `MaskedArray` works too."""
     if isinstance(array, MaskedArray):
         return replace(array, shape=(count,))
     return np.resize(array, count)
@@ -101,9 +104,10 @@ def repeated(array: Any, count: int) -> Any:
 def runtime_numbers(
     prefix: str, packer: Packer, layer: object
 ) -> tuple[tuple[Constant, ...], list[Any]]:
-    """Return the one array of `packer` as constants, and its numbers for a template.
+    """Pack a layer's scalars, and return the constants and the values for a C template.
 
-    In an ordinary module these are literals, and there are no constants.
+    `packer` must return one array. In an updatable module, the values are C expressions that read
+    that array. In other modules they are literals, and there are no constants.
     """
     (constant,) = packed_constants(prefix, packer, layer)
     if not is_updatable():
@@ -128,7 +132,10 @@ def with_masked_fields(write: Callable[[_Layer], _Code], layer: _Layer, prefix: 
 
 
 def _store_arrays(code: KernelCode, layer: Layer, numbers: tuple[Constant, ...]) -> KernelCode:
-    """Return a kernel with its masked arrays packed, its others fixed, and the `numbers`."""
+    """Replace a kernel's masked arrays by their real data, and add the constants `numbers`.
+
+    Constants that come from no packer are marked as fixed: an update does not change them.
+    """
 
     def resolve(constant: Constant) -> Constant:
         array: object = constant.data

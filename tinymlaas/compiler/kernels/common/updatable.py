@@ -1,7 +1,7 @@
-"""Lets kernels read their constants from the block of an updatable module.
+"""Lets kernels read their constants from an updatable module's replaceable block of weights.
 
-While such a module is built, `is_updatable` is true. A kernel then gets all that was trained from
-packers, and writes C that is the same for any values. Kernels that do not are not chosen.
+While such a module is built, `is_updatable` is true. A kernel must then get every trained value
+through a packer, and its C must not depend on those values. Other kernels are not chosen.
 """
 
 from __future__ import annotations

@@ -41,9 +41,10 @@ _MAX_CHANNELS = 0xFFFF  # one instruction loads their number
 def write_product(
     folded: FoldedLayer, run: int, isa: Isa, function: str, *, brief: bool
 ) -> Product | None:
-    """Return the product for windows that lie in runs of `run` inputs; None if it does not pay.
+    """Return a layer's matrix product; None if too many weights would need corrections.
 
-    `brief` shortens its loop, for layers with few weights and at most eight pixels per call.
+    `run` is the number of a window's inputs that are contiguous in memory. `brief` asks for a
+    shorter loop, for layers with few weights and at most eight pixels per call.
     """
     if is_updatable():
         return _write_for_any_weights(folded, run, isa, function, brief)

@@ -28,7 +28,7 @@ _MIN_TAPS_OF_FEW_CHANNELS = 32
 
 
 def is_worth_vector_kernel(layer: Layer, macs: int) -> bool:
-    """Return whether a layer with so many `macs`, which are few for other cores, gains enough."""
+    """Return whether a layer with only `macs` multiply-accumulates gains from the vector unit."""
     if isinstance(layer, DepthwiseLayer):
         return macs >= _MIN_MACS and _count_channel_macs(layer) >= _MIN_CHANNEL_MACS
     plain = isinstance(layer, ConvLayer | DenseLayer) and count_groups(layer) == 1

@@ -38,10 +38,11 @@ def vector_constants(
 
 
 def write_statement(lines: Sequence[str], **registers: object) -> str:
-    """Return C that runs `lines`, with the value of a C expression in each of the `registers`.
+    """Return an inline assembly statement that runs `lines`.
 
-    A vector instruction is given as bytes, so its registers are fixed. No routine takes a7 or a15,
-    which are the frame pointers of the two ABIs.
+    `registers` maps each register to the C expression that initialises it. Vector instructions are
+    emitted as raw bytes, so their registers are fixed. Do not use a7 or a15, which are the frame
+    pointers of the two ABIs.
     """
     variables = (
         f'  register uintptr_t {name} __asm("{name}") = (uintptr_t)({value});\n'
@@ -65,9 +66,9 @@ def fits_hardware_loop(body: Sequence[str]) -> bool:
 
 
 def repeat(count: str, body: Sequence[str], spare: str | None = None) -> list[str]:
-    """Return a loop that runs `body` as often as the register `count` says, which is not 0.
+    """Return an assembly loop around `body`. The register `count` holds the iterations, at least 1.
 
-    A loop that has to count down does so in the register `spare`, if there is one.
+    If a hardware loop is not possible, the loop counts down in `spare`, or else in `count`.
     """
     label = 1 + sum(line.endswith(":") for line in body)
     if fits_hardware_loop(body):
@@ -79,7 +80,7 @@ def repeat(count: str, body: Sequence[str], spare: str | None = None) -> list[st
 
 @cache
 def copy_snippet() -> Snippet:
-    """Return ``tk_pie_copy``, which copies pieces from any address to whole vectors."""
+    """Return the C of ``tk_pie_copy``, which copies unaligned runs of bytes into whole vectors."""
     lines = repeat("a4", [*_LOAD_UNALIGNED, "ee.vst.128.xp q0, a3, a8"])
     registers = {"a2": "from", "a3": "to", "a4": "count", **_PIECE, "a8": "to_step"}
     return render_shared(
@@ -89,7 +90,7 @@ def copy_snippet() -> Snippet:
 
 @cache
 def widen_snippet() -> Snippet:
-    """Return ``tk_pie_widen``, which turns rows of pieces into vectors of 16-bit lanes."""
+    """Return the C of ``tk_pie_widen``, which widens rows of int8 to vectors of 16-bit lanes."""
     piece = [*_LOAD_UNALIGNED, "ee.vcmp.lt.s8 q1, q0, q2", "ee.vzip.8 q0, q1"]
     row = [*repeat("a4", [*piece, "ee.vst.128.ip q0, a3, 16"]), "add a3, a3, a9"]
     registers = {"a2": "from", "a3": "to", "a4": "count", **_PIECE, "a8": "rows", "a9": "gap"}

@@ -24,8 +24,8 @@ _RESCALE = "tk_pie_rescale"
 def rescale_snippets(quant: Requantisation) -> tuple[Snippet, ...]:
     """Return the C that rescales and stores sums. The last snippet is the function to call.
 
-    It is shorter if the lower bound hides how negative results are rounded. An updatable module has
-    both ways.
+    If the activation clamps at the zero point, as ReLU does, the rounding of negative results is
+    left out. An updatable module has both versions.
     """
     signed = quant.activation_min < quant.output_zero_point
     return _render_rescale((True, False) if is_updatable() else (signed,))
@@ -45,7 +45,7 @@ def _render_rescale(signs: tuple[bool, ...]) -> tuple[Snippet, ...]:
 
 
 def name_rounding(rescale: Snippet) -> str:
-    """Return the end of the name of a shared function that calls `rescale`."""
+    """Return the suffix that names the rounding mode of `rescale`, for the names of its callers."""
     return rescale.name.removeprefix(_RESCALE)
 
 
