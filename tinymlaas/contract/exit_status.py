@@ -1,4 +1,4 @@
-"""Tells a process that the machine has ended from one that has failed on its input."""
+"""Distinguishes a process that was killed from outside from one that failed on its input."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ _REPORT = rf"(?m)^[\w./+-]+: ({'|'.join(_REPORTS)}).*"
 
 
 def is_killed_from_outside(status: int | None) -> bool:
-    """Return whether an exit status, negative for a signal, is that of a signal from outside."""
+    """Return whether an exit status shows an external kill. Signals are negative statuses."""
     return status is not None and -status in _OUTSIDE_SIGNALS
 
 
@@ -42,7 +42,7 @@ def raise_if_machine_fault(name: str, status: int, stderr: str = "") -> None:
 
 
 def pass_on_outside_signal(status: int) -> None:
-    """End this process by the signal from outside that has ended its child, if there was one.
+    """If a child process was killed from outside, kill this process with the same signal.
 
     A compiler's program calls this, so that a killed tool is not taken for a refusal of the model.
     """

@@ -18,7 +18,7 @@ _Place = tuple[str | int, ...]
 
 
 def check_understood(parsed: BaseModel, value: object) -> None:
-    """Check that `parsed`, which was read from the JSON `value`, has all fields that it requires.
+    """Check that the model `parsed` knows each field that its JSON `value` marks as required.
 
     Raises:
         ValidationError: it lacks one; `needs_upgrade` recognises this error.
@@ -37,7 +37,10 @@ def needs_upgrade(error: ValidationError) -> bool:
 
 
 def _find_unknown(parsed: object, value: object, place: _Place) -> Iterator[_Place]:
-    """Yield where `value` requires a field that `parsed` lacks. Unknown objects are not entered."""
+    """Yield the path of each `must_understand` field of `value` that `parsed` does not know.
+
+    Objects inside unknown fields are not searched.
+    """
     if isinstance(parsed, BaseModel) and isinstance(value, dict):
         fields = type(parsed).model_fields
         known = {field.alias or name: getattr(parsed, name) for name, field in fields.items()}

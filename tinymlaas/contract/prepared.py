@@ -1,4 +1,4 @@
-"""Defines what a client knows of a job's files that is lost when it prepares them for the job."""
+"""Defines the facts about a job's original files that the client's conversion would lose."""
 
 from __future__ import annotations
 
@@ -20,9 +20,10 @@ ModelAddress = Annotated[str, Field(max_length=MAX_ADDRESS_CHARS, pattern=_ADDRE
 class Prepared(Model):
     """Facts for a module's record, which the farm cannot check.
 
-    `converted_from` is the SHA-256 of the file of which the client has made the model, such as a
-    pickle. `headings` are those of a DataFrame that it has packed as an array. `min_accuracy` is
-    the limit by which the client judges a training. `address` is where it has fetched the model.
+    - `converted_from`: the SHA-256 of the file that the client converted, such as a pickle.
+    - `headings`: the column names of a DataFrame that was sent as an array.
+    - `min_accuracy`: the limit that the client applies to a training.
+    - `address`: where the client downloaded the model.
     """
 
     converted_from: Sha256 | None = omittable(None)

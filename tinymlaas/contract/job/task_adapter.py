@@ -136,9 +136,10 @@ def encode_result(kind: TaskKind[Any, Result], result: Result) -> dict[str, obje
 
 
 def refusal_fields(work: Work) -> dict[str, object]:
-    """Return the fields of a `TaskEnd` which show that the worker understood what it refuses.
+    """Return the `TaskEnd` fields that show that a refusing worker knew this kind of task.
 
-    An older worker takes a training's recordings for a model, and refuses them too.
+    An older worker also refuses a training task, but only because it mistakes the recordings for a
+    model.
     """
     kind, _ = decode_task(work)
     return {"training": TrainingOutcome()} if kind is kinds.TRAIN else {}

@@ -145,7 +145,7 @@ def hash_inspection_options(
     stream: StreamRequest | None,
     service: str,
 ) -> str:
-    """Return the digest under which every release stores an inspection beside its model."""
+    """Return the cache key of a model's inspection, which must stay the same in every release."""
     facts: dict[str, object] = {"shapes": dict(shapes), "service": service}
     if signature is not None:
         facts["signature"] = signature
@@ -160,13 +160,13 @@ def _compression_label(task: CompressTask) -> str:
 
 
 def _judge_key(task: JudgeTask, service: str) -> str:
-    """Leave the candidate out, so that candidates with the same module share one run."""
+    """Return a judge task's cache key. It omits the candidate, so equal modules share one run."""
     inputs = task.model_dump_json(exclude={"comparing": {"job"}})
     return digest_of({"judge": inputs, "service": service})
 
 
 def _finish_key(task: FinishTask, _: str) -> str:
-    """Return the key under which every release stores a finished module."""
+    """Return a finishing task's cache key, which must stay the same in every release."""
     facts = task.facts.model_dump(mode="json")
     return digest_of({"finish": task.module, "build": task.job.action_digest, "facts": facts})
 

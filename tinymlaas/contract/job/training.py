@@ -46,17 +46,18 @@ def _read_class_names(value: object) -> object:
 
 
 class Training(Model):
-    """Says that an order's model is a file of recordings, of which the job first trains one.
+    """The settings for training a model. The order's model file then holds recordings.
 
-    `window` is the readings of one inference. With `normal`, a class's name, the model detects
-    whatever differs from that class. `design` is that of an earlier training, which is kept.
-    `effort` multiplies the work. The search aims at the share `headroom` of each limit.
-
-    With `stream`, a hop or ``auto``, the module detects events in a stream.
-    `background` names the classes that are no events.
-    `axes` is the number of values in a reading, for recordings whose rows are whole windows.
-    With `table`, each row is a sample. `regression` is the column of the values to predict;
-    true or ``label`` takes the labels for them.
+    - `window`: the readings in one inference.
+    - `normal`: the normal class of an anomaly detector.
+    - `design`: an earlier training's architecture, to be kept.
+    - `effort`: multiplies the search's work.
+    - `headroom`: the share of each limit that the search aims at.
+    - `stream`: a hop or ``auto``, to detect events in a stream.
+    - `background`: the classes that are not events.
+    - `axes`: the values in a reading, if each row is a whole window.
+    - `table`: each row is a sample.
+    - `regression`: the column to predict; true or ``label`` predicts the labels.
     """
 
     window: Annotated[int, Field(ge=1, le=1 << 20), WHOLE] | None = None

@@ -11,11 +11,13 @@ UNKNOWN_CATEGORY = -1
 
 
 class InputColumn(Model):
-    """The column at `place` in a model's input, which its table calls `name`.
+    """A table column that holds text categories, or that the model ignores.
 
-    The input holds the place of a text among the `categories`, or NaN if it is missing. A model
-    that `takes_unknown` ones gets -1 for any other text. A column without `categories` is one that
-    the model drops: it keeps its place in the input, and its value does not matter.
+    - `place`: its index in the model's input.
+    - `name`: its heading.
+    - `categories`: its texts. The input is a text's index here, or NaN if the text is missing.
+      Without categories, the model ignores the value.
+    - `takes_unknown`: any other text is passed as -1.
     """
 
     place: int = Field(ge=0)

@@ -48,8 +48,8 @@ class OriginStep(Model):
 class Origin(Model):
     """The SHA-256 of each file that a job was given, and the `steps` to the model that was built.
 
-    If the client has made `model` of another file, such as a pickle, that is `converted_from`. A
-    farm takes the client's word for it, and for the `address` from which the file was fetched.
+    `converted_from` is the file that the client converted into `model`, such as a pickle. `address`
+    is where the client downloaded it. A farm cannot check either.
     """
 
     model: Sha256
@@ -64,13 +64,13 @@ class Origin(Model):
 class UpdatableCode(Model):
     """The code of a module whose weights can be replaced, and how its model was prepared.
 
-    `shapes`, `signature` and `classes` are those that the user gave. `operators` is a digest of the
-    model's operators and their places. A model with a decision of its own chooses the class at
-    `decided_class`, from `decision_threshold` on if it has one. `has_floats` says that the code
-    computes in floating point, which C compilers round differently.
-
-    With `has_test_sequence`, images of its weights hold a test sequence. An older module's do not,
-    because its devices' slots may have no room for one.
+    - `shapes`, `signature`, `classes`: as the user gave them.
+    - `operators`: a digest of the model's operators and their positions.
+    - `decided_class`, `decision_threshold`: the class index and threshold of a decision built into
+      the model.
+    - `has_floats`: the code uses floating point, which C compilers round differently.
+    - `has_test_sequence`: its weights images hold a test sequence. False for older modules, whose
+      devices may lack room for one.
     """
 
     code_id: Sha256
@@ -85,24 +85,24 @@ class UpdatableCode(Model):
 
 
 class TimeLimit(Model):
-    """The `milliseconds` of an updatable module on its `board`, and the most that it may take."""
+    """An updatable module's inference time on its `board`, and the limit for later weights."""
 
     milliseconds: float
     most_milliseconds: float
     board: DeviceProfile | None = omittable(None)
 
     def tighter(self, other: TimeLimit | None) -> TimeLimit:
-        """Return the one of both limits that slower weights would break first."""
+        """Return whichever of this limit and `other` leaves less relative headroom."""
         return min(self, other or self, key=lambda each: each.most_milliseconds / each.milliseconds)
 
 
 class ModuleLimits(Limits):
-    """The limits of a module's job, to which later weights are held.
+    """The limits that a module was compiled with. Later weights must meet them too.
 
     Attributes:
-        sequence: Whether labelled samples continue each other.
-        milliseconds: The module's longest time, by which another limit on the time is judged.
-        pace: The limit that its rate sets, which no option lifts.
+        sequence: Whether the labelled samples form one sequence.
+        milliseconds: The module's worst inference time, for checking a new time limit.
+        pace: The time limit that follows from the sample rate. No option overrides it.
     """
 
     sequence: bool = omittable(False)
@@ -111,15 +111,16 @@ class ModuleLimits(Limits):
 
 
 class JobFacts(Model):
-    """What only a job knows of its module. Jobs that differ in no more than this share builds.
+    """The part of a module's record that the job adds. Jobs that differ only here share builds.
 
-    `headings` are those of the job's table of samples, and give the order of another's columns.
-    `meanings` are those that were stated for outputs, by name or for all (``*``). `board` is the
-    profile, if the job gave one in place of a board's name. Without an `origin`, the manifest's
-    model is all that the job was given. `precisions` are the types of an updatable module's layers,
-    if quantising has mixed them. With `training`, the job has trained the model on the recordings
-    that it was `converted_from`, and the archive holds it. New weights must meet the
-    `time_limit` and the `limits`, which modules of earlier versions lack.
+    - `headings`: the sample table's headings, which order the columns of later tables.
+    - `meanings`: the outputs' stated meanings, by name or for all (``*``).
+    - `board`: the board's profile, if the job gave one instead of a name.
+    - `origin`: missing if the job got only the manifest's model.
+    - `precisions`: each layer's type, for a mixed-precision updatable module.
+    - `training`: the report, if the job trained the model. The archive then holds the model, and
+      `converted_from` names the recordings.
+    - `time_limit`, `limits`: what new weights must meet. Older modules lack them.
     """
 
     headings: tuple[str, ...] = omittable(())
@@ -134,16 +135,19 @@ class JobFacts(Model):
 
 
 class BuildFacts(Model):
-    """What a build knows of its module.
+    """The part of a module's record that the build writes.
 
-    `classes` are the names in the header, and `own_classes` the model's, if these differ.
-    `tensor_names` are the user's names for inputs and outputs, by those in the manifest. With
-    `logit`, one score splits two classes at 0. With `from_float`, the model was quantised here and
-    samples are in the float model's numbers. With `missing_values` they may hold NaN. `scales` are
-    those of inputs and outputs that only an ONNX model's operators state. `export` says how the
-    model was compared with its framework. The archive holds a model that was `compressed_from`
-    another. `columns` are those of the input that hold categories of text, or are not used.
-    `readings` say how the first input holds those of a sensor.
+    - `classes`: the class names in the header.
+    - `own_classes`: the model's class names, if they differ.
+    - `tensor_names`: maps the manifest's tensor names to the user's.
+    - `logit`: one score separates two classes at 0.
+    - `from_float`: tinymlaas quantised the model, so samples are in the float model's units.
+    - `missing_values`: samples may hold NaN.
+    - `scales`: input and output scales that only an ONNX model's operators state.
+    - `export`: how the model was compared with its framework.
+    - `compressed_from`: the original's digest, if the archive holds a compressed model.
+    - `columns`: the input columns that hold text categories or are unused.
+    - `readings`: the layout of sensor readings in the first input.
     """
 
     classes: tuple[str, ...] = omittable(())

@@ -71,29 +71,26 @@ class StreamReport(Model):
 
 
 class TrainingReport(Model):
-    """How a trained model does on groups that neither training nor the choice saw.
+    """A trained model's results on groups held out from both training and model selection.
 
-    `candidates` are all that were tried, the fastest first. `learnt` is false unless the figures
-    show that the model is better than guessing.
-
-    A classifier has an `accuracy`, and a `balanced_accuracy`: the mean of its `recalls`, which are
-    None for a class without a test window. `commonest_accuracy` is that of always answering the
-    commonest class. `confusion` counts test windows by true class (rows) and answer (columns).
-    A detector has `false_alarms`, and an `auc` if there were anomalies to test it with; then
-    `normal` is the user's name for the other recordings.
-    A detector of events has only the figures in `stream`, and its windows count hops.
-
-    `design` is all that decides the module's code. The recordings had `rate` readings a second,
-    and one step of their integers was worth `resolution`. `columns` are their axes' headings,
-    and `rms` their root mean squares. The test `held_out` named groups, or files for lack of any,
-    or for some class only parts of its single group.
-
-    A `regression`, of the column of that name, has `r2` and the mean absolute error `mae`.
-    `median_mae` is the error of always answering the median.
-
-    With `folds`, the model has learnt from all groups. The figures then come from so many other
-    models, each of which was chosen and trained without the groups that tested it.
-    `padding` is what fills a window after a short recording: zeros, or its last reading.
+    - `candidates`: all models tried, fastest first.
+    - `learnt`: the figures show that the model beats guessing.
+    - `balanced_accuracy`: the mean of the `recalls`. An untested class's recall is None.
+    - `commonest_accuracy`: the `accuracy` of always answering the commonest class.
+    - `confusion`: test windows by true class (rows) and answer (columns).
+    - `false_alarms`, `auc`: an anomaly detector's figures. `auc` needs anomalies to test with;
+      `normal` then names the normal class.
+    - `stream`: an event detector's only figures. Its window counts are hops.
+    - `design`: everything that decides the module's code.
+    - `rate`: the recordings' readings a second.
+    - `resolution`: the real value of one integer step.
+    - `columns`, `rms`: each axis's heading and root mean square.
+    - `held_out`: what the test used: named groups, files, or parts of a class's only group.
+    - `regression`: the predicted column, scored by `r2` and the mean absolute error `mae`.
+    - `median_mae`: the error of always answering the median.
+    - `folds`: if set, the figures come from nested cross-validation with this many folds, and the
+      delivered model was trained on all groups.
+    - `padding`: what fills a window after a short recording: zeros, or the last reading.
     """
 
     candidates: tuple[TrainingCandidate, ...]

@@ -53,9 +53,10 @@ def needs_much_ram(summary: ModelSummary, target: CapabilityClass) -> bool:
 
 
 def _has_costly_strips(task: CompileTask) -> bool:
-    """Return whether the variant for the least RAM races, and may be known to be slower.
+    """Return whether to estimate the minimum-RAM variant, which computes layers in strips.
 
-    Its estimate takes longest, and only strips of depthwise layers have a price.
+    That estimate is the slowest to make. It can show a slowdown only if the model has depthwise
+    layers, because other strips have no cost model.
     """
     summary, target = task.summary, task.target
     priced = summary.quantised and not target.core.small and target.mve is Mve.NONE

@@ -29,7 +29,7 @@ def parse_file_pattern(value: object) -> str:
 
 
 def compile_file_pattern(pattern: str) -> re.Pattern[str]:
-    """Return the expression that matches a whole relative path which ends like `pattern`."""
+    """Convert a ``--file-pattern`` into a regular expression for paths that end with it."""
     parts = (_PARTS.get(each) or re.escape(each) for each in _split(pattern))
     return re.compile("(?:.*/)?" + "".join(parts), re.IGNORECASE)
 

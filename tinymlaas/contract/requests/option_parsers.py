@@ -156,7 +156,7 @@ def is_class_name_list(labels: object) -> bool:
 
 
 def holds_truth(labels: Any, samples: Any) -> bool:
-    """Return whether `labels` are the true answers for `samples`, as a framework's labels are."""
+    """Return whether `labels` holds the ground truth for `samples`, like scikit-learn's ``y``."""
     if isinstance(labels, list) and tuple(getattr(samples, "shape", ()))[:1] == (len(labels),):
         values = labels
     elif len(getattr(labels, "shape", ())) == 1 and hasattr(labels, "tolist"):
