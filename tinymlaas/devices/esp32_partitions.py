@@ -48,7 +48,7 @@ class PartitionTable:
 
     @property
     def flash_megabytes(self) -> int:
-        """The smallest flash that holds it."""
+        """The smallest flash size, in megabytes, that holds all partitions."""
         return max(FLASH_MEGABYTES[0], 1 << (self.end - 1 >> 20).bit_length())
 
 
