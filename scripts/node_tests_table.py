@@ -90,8 +90,9 @@ def render(results: list[Result]) -> str:
         reasons = sorted({escape(r.reason or r.needs_tvm) for r in group} - {""})
         alone, passed = count_without_tvm(group), sum(r.status == PASSED for r in group)
         text += f"| {name} | {alone} | {passed} | {len(group)} | {'<br>'.join(reasons)} |\n"
-    text += "\n## By test\n\n| test | result |\n| --- | --- |\n"
-    return text + "".join(f"| {r.name} | {outcome(r)} |\n" for r in results)
+    text += "\n## By test\n\nEvery test that is not listed here passes without TVM.\n"
+    text += "\n| test | result |\n| --- | --- |\n"
+    return text + "".join(f"| {r.name} | {outcome(r)} |\n" for r in results if outcome(r) != PASSED)
 
 
 def count_without_tvm(results: list[Result]) -> int:

@@ -1,6 +1,6 @@
 """Every ONNX backend node test with static float32 inputs: passes, or is rejected with a reason.
 
-docs/reference/onnx-node-tests.md lists the result of each, and a test that runs must agree with it.
+docs/reference/onnx-node-tests.md gives the result of each, and a test that runs must agree with it.
 """
 
 import re
@@ -22,9 +22,10 @@ def cases() -> list[NodeCase]:
 
 
 @pytest.fixture(scope="session")
-def documented() -> dict[str, str]:
+def documented(cases: list[NodeCase]) -> dict[str, str]:
+    """The page says that every case without a row passes."""
     rows = (ROW.match(line) for line in TABLE.read_text().splitlines())
-    return {row[1]: row[2] for row in rows if row}
+    return {case.name: PASSED for case in cases} | {row[1]: row[2] for row in rows if row}
 
 
 @pytest.fixture(scope="session")
@@ -51,6 +52,7 @@ def test_docs_list_every_onnx_node_case_and_most_pass(
 ) -> None:
     assert documented.keys() == {case.name for case in cases}
     without_tvm = sum(row == PASSED for row in documented.values())
+    assert f"Of {len(cases)} tests, {without_tvm} pass without TVM" in TABLE.read_text()
     assert without_tvm >= 0.85 * len(cases)
 
 
