@@ -14,6 +14,7 @@ HEAD = """\
 # Commands
 
 Every command with every option.
+Options that other commands share with `compile` are described once, [there](#tinymlaas-compile).
 With `--json`, stdout has only JSON, and all messages go to stderr.
 An option that has no effect gets a warning there.
 So does one that is given twice but is not repeatable: its last value is used.
@@ -30,6 +31,7 @@ OF_ALL = """\
 These options go before the name of a command; the two for the sandbox may also follow it.
 `-h` or `--help` shows the options of any command, and examples.
 """
+COMPILE = "tinymlaas compile"
 HEADINGS = "| | | default |\n| --- | --- | --- |\n"
 
 
@@ -39,7 +41,12 @@ def page() -> str:
     root.load_all()
     options = "".join(map(_row, _shown(root)))
     whole = f"{HEAD}\n## tinymlaas\n\n{OF_ALL}\n{HEADINGS}{options}"
-    return whole + "".join(map(_section, sorted(_commands(root, "tinymlaas"))))
+    commands = dict(_commands(root, "tinymlaas"))
+    compile_rows = set(map(_row, _shown(commands[COMPILE])))
+    return whole + "".join(
+        _section(name, command, set() if name == COMPILE else compile_rows)
+        for name, command in sorted(commands.items())
+    )
 
 
 def _shown(command: Any) -> list[Any]:
@@ -54,17 +61,22 @@ def _commands(command: Any, name: str) -> Iterator[tuple[str, Any]]:
         yield name, command
 
 
-def _section(entry: tuple[str, Any]) -> str:
-    name, command = entry
+def _section(name: str, command: Any, compile_rows: set[str]) -> str:
+    """Return a command's section; an option whose row is in `compile_rows` is only named."""
     own = _shown(command)
     arguments = [each for each in own if each.param_type_name == "argument"]
     usage = " ".join([name, *map(_placeholder, arguments), "[OPTIONS]"])
     about = "\n\n".join(" ".join(part.split()) for part in (command.help or "").split("\n\n"))
     options = [each for each in own if each not in arguments]
-    rows = "".join(map(_row, [*arguments, *options]))
-    return f"\n## {name}\n\n```\n{usage}\n```\n\n{about}\n" + (
-        f"\n{HEADINGS}{rows}" if rows else ""
-    )
+    shared = [each for each in options if _row(each) in compile_rows]
+    rows = "".join(_row(each) for each in [*arguments, *options] if each not in shared)
+    text = f"\n## {name}\n\n```\n{usage}\n```\n\n{about}\n"
+    if rows:
+        text += f"\n{HEADINGS}{rows}"
+    if shared:
+        names = ", ".join(f"`{each.opts[0]}`" for each in shared)
+        text += f"\nAs for [`compile`](#tinymlaas-compile): {names}.\n"
+    return text
 
 
 def _placeholder(argument: Any) -> str:

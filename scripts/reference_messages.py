@@ -46,18 +46,48 @@ The envelope:
 | `traceparent`, `tracestate` | W3C trace context; optional |
 | `data` | as below; unknown fields are refused |
 """
+INTERNAL_HEAD = """
+## Between scheduler and workers
+
+Clients never see these messages.
+Each message's schema describes its fields.
+"""
 
 
 class Types:
-    """Types that messages share: named once, told at the end of the page."""
+    """Describes each type once: under the message whose data it is, or at the end of the page."""
 
     def __init__(self) -> None:
-        self.found: dict[str, dict[str, Any]] = {}
+        self.schemas: dict[str, dict[str, Any]] = {}
+        self.linked: set[str] = set()
+        self.message_of: dict[str, str] = {}
+
+    def describe_data(self, schema: dict[str, Any], message: str) -> str:
+        """Return the description of a message's `data`, or a link to an earlier one."""
+        self.schemas |= schema["$defs"]
+        name = schema["properties"]["data"]["$ref"].rpartition("/")[2]
+        text = self._describe(name)
+        self.message_of.setdefault(name, message)
+        return f"\n{text}"
+
+    def describe_linked(self) -> list[str]:
+        """Return a section for each type that the page links to, in the order of their names."""
+        texts: dict[str, str] = {}
+        while missing := self.linked - texts.keys():  # a description may link to further types
+            texts |= {name: self._describe(name) for name in missing}
+        return [f"\n### {name}\n\n{text}" for name, text in sorted(texts.items())]
+
+    def _describe(self, name: str) -> str:
+        if message := self.message_of.get(name):
+            return f"The same fields as in [{message}](#{message.replace('.', '')}).\n"
+        schema = self.schemas[name]
+        return f"{_prose(schema)}\n{_fields(schema, self)}" if schema else "Any JSON value.\n"
 
     def shown(self, schema: dict[str, Any]) -> str:
-        """Return a type in words, with links to the types told below."""
+        """Return a type in words, with links to the types that it refers to."""
         if "$ref" in schema:
             name = schema["$ref"].rpartition("/")[2]
+            self.linked.add(name)
             return f"[{name}](#{name.lower()})"
         for several in ("anyOf", "oneOf"):
             if several in schema:
@@ -75,47 +105,43 @@ class Types:
 
 
 def page() -> str:
-    """Return the page: what clients send and hear, what goes on inside, types, in that order."""
+    """Return the page: the clients' messages, the farm's own, and the types of the former."""
     api = yaml.safe_load((ROOT / "asyncapi.yaml").read_text())
     examples = json.loads(EXAMPLES.read_text())
     types = Types()
     parts = [HEAD, "\n## Between clients and the farm\n"]
-    inside = ["\n## Between scheduler and workers\n"]
+    inside = [INTERNAL_HEAD]
     for name, channel in api["channels"].items():
-        told = _channel(api, name, channel, examples, types)
-        (parts if name in CLIENTS else inside).extend(told)
-    shared = ["\n## Types\n"]
-    for name, schema in sorted(types.found.items()):
-        text = f"{_prose(schema)}\n{_fields(schema, types)}" if schema else "Any JSON value.\n"
-        shared.append(f"\n### {name}\n\n{text}")
-    return "".join([*parts, *inside, *shared])
+        sections = _channel(api, name, channel, examples, types)
+        (parts if name in CLIENTS else inside).extend(sections)
+    return "".join([*parts, *inside, "\n## Types\n", *types.describe_linked()])
 
 
 def _channel(
     api: dict[str, Any], name: str, channel: dict[str, Any], examples: dict[str, Any], types: Types
 ) -> list[str]:
     parts = []
+    # The table names the exchange and the key already.
+    about = re.sub(r"^Exchange \S+(, key \S+)?\.( |$)", "", _prose(channel))
     for message, reference in channel["messages"].items():
         if name == "answers" and message in api["channels"]["results"]["messages"]:
             continue
         described = api["components"]["messages"][reference["$ref"].rpartition("/")[2]]
         file = described["payload"]["$ref"]
         schema = json.loads((ROOT / file).read_text())
-        types.found |= schema["$defs"]
-        data = schema["properties"]["data"]
-        content = schema["$defs"][data["$ref"].rpartition("/")[2]]
-        types.found.pop(data["$ref"].rpartition("/")[2], None)
         exchange = channel["bindings"]["amqp"].get("exchange", {}).get("name")
-        example = json.dumps(examples[message], indent=2, ensure_ascii=False)
         parts += [
             f"\n### {described['name']}\n\n{_prose(schema)}\n\n| | |\n| --- | --- |\n",
             f"| direction | {_direction(api, name)} |\n",
             f"| exchange | {f'`{exchange}`' if exchange else 'none: sent to the queue'} |\n",
             f"| {'routing key' if exchange else 'queue'} | {_address(channel)} |\n",
             f"| schema | [{Path(file).name}](../../{file}) |\n",
-            f"\n{_prose(channel)}\n\n{_prose(content)}\n",
-            f"{_fields(content, types)}\n```json\n{example}\n```\n",
+            f"\n{about}\n" if about else "",
         ]
+        if name in CLIENTS:
+            parts.append(types.describe_data(schema, described["name"]))
+        example = json.dumps(examples[message], indent=2, ensure_ascii=False)
+        parts.append(f"\n```json\n{example}\n```\n")
     return parts
 
 
@@ -135,8 +161,12 @@ def _address(channel: dict[str, Any]) -> str:
 
 
 def _prose(schema: dict[str, Any]) -> str:
-    text = " ".join(schema.get("description", "").replace("``", "`").split())
-    return text.replace("<", "\\<")
+    """Return a schema's description, with each paragraph or list item on a line of its own."""
+    text = schema.get("description", "").replace("``", "`").replace("<", "\\<")
+    return "\n\n".join(
+        "\n".join(" ".join(item.split()) for item in re.split(r"\n(?=- )", paragraph))
+        for paragraph in text.split("\n\n")
+    )
 
 
 def _fields(schema: dict[str, Any], types: Types) -> str:

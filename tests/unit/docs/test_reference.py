@@ -67,6 +67,15 @@ def test_global_options_are_documented() -> None:
     assert {"--version", "--unsafe-no-sandbox"} <= set(re.findall(r"^\| `(--[a-z-]+)`", page, re.M))
 
 
+def test_an_option_is_described_again_only_if_it_differs_from_that_of_compile() -> None:
+    sections = dict(each.split("\n", 1) for each in reference_cli.page().split("\n## tinymlaas "))
+    own, _, shared = sections["submit"].partition("As for [`compile`]")
+    assert "| `--max-ram BYTES` |" in sections["compile"]
+    assert "`--max-ram`" in shared
+    assert "| `--max-ram" not in own
+    assert "| `--farm URL` |" in own
+
+
 def test_field_types_and_defaults_are_documented() -> None:
     page = reference_messages.page()
     request = page[
