@@ -144,7 +144,7 @@ class ListCandidates(JobPhase):
     def _list_builds(
         self, inspection: Inspection, board: DeviceProfile
     ) -> list[WorkItem | CandidateReport]:
-        """Return only the builds for a form that nobody has asked for, and none of its refusals."""
+        """List the builds for a model variant that the user did not request; omit rejections."""
         try:
             listed = self._list_candidates(inspection, board)
         except Rejection:  # the job's options are for a compiler that does not take this form

@@ -69,7 +69,7 @@ class UnpackFiles(JobPhase):
 
 
 class TrainModel(JobPhase):
-    """Has a model trained on the job's recordings. The job goes on as if it had been given that."""
+    """The phase in which a worker trains a model on recordings, which the job then compiles."""
 
     def start(self) -> None:
         """Request the training, or reject an order that gives it no goal."""
