@@ -27,7 +27,7 @@ class Connection(Model):
 
 
 def list_connections() -> Iterator[Connection]:
-    """Yield the way to the HTTP API, each RabbitMQ node, S3 and the collector, if they are set."""
+    """Yield how each configured service is reached: HTTP API, RabbitMQ, S3, trace collector."""
     yield from describe_service("HTTP API", _api)
     if settings.is_farm_configured():
         yield from describe_service("RabbitMQ", _brokers, needs="pika")
