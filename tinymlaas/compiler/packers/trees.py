@@ -79,7 +79,7 @@ class _Test:
 
 
 def link_fields(features: int) -> tuple[int, int]:
-    """Return the bits of the feature and those of each child, in a link that is not wide."""
+    """Return the bit widths of the feature field and of a child field in a branch's link word."""
     feature_bits = 1 + (features - 1).bit_length()
     return feature_bits, (32 - feature_bits) // 2
 

@@ -58,7 +58,7 @@ class CopyTracer:
         self.copies = {step.outputs[0]: step for step in program.steps if is_copy(program, step)}
 
     def trace(self, number: int, positions: Array) -> Iterator[tuple[int, Array]]:
-        """Yield value `number`, then each earlier one with all of its elements at `positions`."""
+        """Yield tensor `number`, then each earlier tensor with its elements at `positions`."""
         found: tuple[int, Array] | None = (number, positions)
         while found is not None:
             yield found
