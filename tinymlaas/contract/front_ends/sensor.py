@@ -34,7 +34,7 @@ class Sensor(Model):
 
     @staticmethod
     def of(options: Any, rate: float | None = None) -> Sensor | None:
-        """Return what checked `options`, or an order, say about recordings; None if nothing."""
+        """Return the sensor settings in checked `options` or in an order, or None."""
         found = Sensor(
             columns=options.columns,
             rate=rate,
