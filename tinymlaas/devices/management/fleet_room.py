@@ -40,7 +40,7 @@ def find_order(fleet: OrderSource, version: int, facts: DeviceFacts) -> RolloutO
 
 
 def find_kind(of: Image | DeviceFacts) -> str:
-    """Return what an image and a device must share: the code if they name one, else the core."""
+    """Return the key that matches images to devices: the code id, or else the core's name."""
     return of.code_id or (of.target.core.value if isinstance(of, Image) else of.core)
 
 
