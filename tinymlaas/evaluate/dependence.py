@@ -1,8 +1,9 @@
-"""Measures how far the errors of samples go together, within groups and in recorded order.
+"""Measures how correlated the errors of samples are, within groups and over time.
 
-The result is a design effect (Kish, Survey Sampling, 1965): the number of samples that tell as much
-as one independent sample. Each figure has its own. A person's heartbeats are alike, and a model is
-right or wrong on most of them; but rounding changes its answer for a single beat here and there.
+The result is a design effect (Kish, Survey Sampling, 1965): the number of samples that are worth
+one independent sample. It is computed for each metric. For example, a model is right or wrong on
+most of one person's heartbeats, so accuracy has a large effect. Rounding changes only scattered
+answers, so the loss from quantising has a small one.
 """
 
 from __future__ import annotations
@@ -33,7 +34,7 @@ def student_t(count: float) -> float:
 
 @dataclass(frozen=True)
 class Dependence:
-    """What is known of samples that are in the order of their file.
+    """The known causes of correlation between samples, which are in their file's order.
 
     Attributes:
         groups: A number for each sample's person, machine or recording.
@@ -73,14 +74,14 @@ class Dependence:
         return Dependence(episodes if is_episodic else None, self.overlap)
 
     def count_independent(self, values: Array) -> float:
-        """Return how many independent samples would tell the mean of `values` equally well."""
+        """Return the effective sample size for the mean of `values`."""
         return len(values) / self.design_effect(values)
 
     def design_effect(self, values: Array) -> float:
-        """Return by what factor the variance of the mean of `values` exceeds that without order.
+        """Return the variance of the mean of `values`, relative to that of independent samples.
 
-        A few errors cannot show how errors go together. Then windows that overlap are assumed to
-        count as one, and a group or an episode as the square root of its samples.
+        A few errors are not enough to measure a correlation. In that case, overlapping windows
+        count as one sample, and a group or an episode of n samples counts as √n.
         """
         if (count := len(values)) < 2:
             return 1.0
@@ -125,12 +126,12 @@ class Dependence:
 
 
 def _number_runs(breaks: Array) -> Array:
-    """Return a number for each sample that rises wherever `breaks` lie between two."""
+    """Number the runs of samples. `breaks[i]` says that a new run starts after sample i."""
     return np.concatenate([[0], np.cumsum(breaks)]).astype(np.int64)
 
 
 def _variance_ratio(sums: Array, residuals: Array, clusters: float) -> float:
-    """Return the variance of a total as the `sums` of clusters show it, over that of samples."""
+    """Return the variance estimated from cluster `sums`, divided by that from single samples."""
     clusters, alone = max(clusters, 2.0), float(residuals @ residuals)
     return float(sums @ sums) / alone * clusters / (clusters - 1) if alone > 1e-12 else 1.0
 
