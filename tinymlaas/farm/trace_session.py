@@ -54,4 +54,4 @@ class _RoutedAdapter(requests.adapters.HTTPAdapter):  # type: ignore[misc]
         return self._pools.current().connection_from_url(request.url)
 
     def cert_verify(self, *_: Any, **__: Any) -> None:
-        """Leave the route's context as it is."""
+        """Do nothing, so that `requests` does not change the route's TLS context."""
