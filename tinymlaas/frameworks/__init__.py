@@ -1,1 +1,1 @@
-"""Converts a framework's object or file to ONNX or TFLite, and has the framework judge it."""
+"""Converts a framework's model to ONNX or TFLite, and checks the result against the framework."""

@@ -1,7 +1,7 @@
-"""Converts a Keras model in memory, with the object itself as the judge.
+"""Converts a Keras model in memory, and checks the result against that object.
 
-A model that its ``.keras`` file reproduces takes the way of that file, and so keeps the names of
-its tensors. Any other is traced here, since only this process has the user's classes and functions.
+If saving and loading preserves the model, its ``.keras`` file is converted, which keeps the tensor
+names. Other models are traced here, since only this process has the user's classes and functions.
 """
 
 from __future__ import annotations
@@ -274,7 +274,7 @@ class _LiveModel(KerasModel):
 
 
 def _fill(declared: Sequence[int | None], given: Sequence[int]) -> tuple[int | None, ...]:
-    """Return a shape whose open dimensions are those `given`, if that has as many."""
+    """Fill the unknown dimensions of the `declared` shape from `given`, if their ranks match."""
     if len(given) != len(declared):
         return tuple(declared)
     return tuple(own or other for own, other in zip(declared, given, strict=True))

@@ -1,7 +1,8 @@
-"""Finds inputs that tell a network from a wrong copy: in its learnt ranges, and of each class.
+"""Finds test inputs that would expose a wrong conversion of a network.
 
-Both searches follow gradients, which the framework supplies. Where it has none they find nothing,
-and `describe_weakness` says what the comparison then lacks.
+One search finds the input ranges that the network has learnt, and another finds an input for each
+class. Both need the framework's gradients. Without gradients they find nothing, and
+`describe_weakness` says what the comparison then lacks.
 """
 
 from __future__ import annotations
@@ -31,7 +32,7 @@ _ADVICE = "give real samples with --data FILE; they need no labels"
 
 @dataclass(frozen=True)
 class InputRange:
-    """The `centre` and `spread` of each element of an input, which the model maps to 0 and 1."""
+    """The input range that a model normalises: it computes (x - `centre`) / `spread`."""
 
     centre: Array
     spread: Array
@@ -42,11 +43,11 @@ class InputRange:
 
 
 def find_learnt_ranges(front: Differentiable, like: Sequence[Array]) -> list[InputRange | None]:
-    """Return for each input the range that a model undoes, or None if it takes it as it is.
+    """Recover each input's range from the model's built-in normalisation; None if it has none.
 
-    `front` is the model up to its first layers with weights, and `like` any input. If that scales
-    and shifts each element, in whichever order of axes, half the square of its result is a parabola
-    in each element. The vertex is the centre, and the curvature gives the spread.
+    `front` is the model up to its first layers with weights. `like` are example inputs. If `front`
+    computes (x - centre) / spread, then half its squared output is a parabola in each element of x.
+    The vertex is the centre, and the curvature gives the spread.
     """
 
     def find_slopes(values: Sequence[Array | float]) -> list[Array]:
@@ -71,7 +72,10 @@ def find_learnt_ranges(front: Differentiable, like: Sequence[Array]) -> list[Inp
 
 
 def _is_scaling(found: InputRange, slope: Array) -> bool:
-    """Return whether the `slope` at one spread is that of a parabola, other than the identity's."""
+    """Return whether `found` is a real normalisation, and not the identity.
+
+    `slope` is the gradient at centre + spread, which must be about 1 / spread.
+    """
     is_parabola = np.median(np.abs(slope * found.spread - 1)) < 0.05
     is_identity = np.allclose(found.centre, 0, atol=0.01) and np.allclose(found.spread, 1, 0.01)
     return bool(is_parabola and np.isfinite(found.centre).all() and not is_identity)
@@ -120,7 +124,7 @@ def search_classes(model: Differentiable, calls: Calls, outputs: Calls) -> Calls
 
 
 def _weigh_lead(scores: Array, wanted: int, output: Array) -> Array:
-    """Return the weights of an `output` whose sum is the lead of a class over its best rival."""
+    """Return the gradient, with respect to `output`, of class `wanted`'s lead over its rival."""
     weights = np.zeros_like(scores)
     weights[wanted] = 1
     weights[np.where(weights == 0, scores, -np.inf).argmax()] = -1

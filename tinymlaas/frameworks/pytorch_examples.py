@@ -63,7 +63,7 @@ def make_arguments(module: Any, example: object, samples: UserSamples) -> Argume
 
 
 def _guess_examples(first: Mapping[str, Array]) -> Iterator[object]:
-    """Yield the forms in which a module may take a sample, as samples' files are read too."""
+    """Yield the shapes and types in which a PyTorch module might accept the sample `first`."""
     if len(first) > 1:
         by_position = naming.name_by_position(0) in first
         yield tuple(first.values()) if by_position else dict(first)

@@ -44,14 +44,14 @@ class TensorFlowModel(Protocol):
         """Return the float outputs of one sample; state is among the inputs and outputs."""
 
     def predict(self, calls: Calls) -> list[list[Array]]:
-        """Return what the model as the user has it gives for `calls` in a row."""
+        """Run the original model on `calls` in sequence, and return each call's outputs."""
 
     def to_tflite(self, *, unrolled: bool) -> tuple[bytes, Any]:
         """Return the model as a TFLite file, and as a frozen function."""
 
 
 class ComparedConversion:
-    """A model beside its TFLite file, which is `inspected`, and its `frozen` function."""
+    """A model with its TFLite conversion (`inspected`) and its `frozen` function, to compare."""
 
     def __init__(self, model: TensorFlowModel, name: str, *, unrolled: bool = False) -> None:
         """Convert a model, with its recurrent layers as loops if possible and not `unrolled`.
@@ -69,7 +69,9 @@ class ComparedConversion:
         self._inputs, self._state = split_inputs(model.boundary)
 
     def compare_on_generated(self) -> tuple[int, tuple[str, ...]]:
-        """Compare on generated inputs; return on how many, and a note if that is weak.
+        """Compare model and conversion on generated inputs.
+
+        Returns the number of inputs, and a note if their outputs could hide a fault.
 
         Raises:
             UnsupportedModel: the two differ.
@@ -89,7 +91,7 @@ class ComparedConversion:
         return len(compared), network_probes.describe_weakness(compared, framework)
 
     def compare_on_samples(self, samples: UserSamples) -> int:
-        """Compare on the user's `samples`, and return on how many.
+        """Compare model and conversion on the user's `samples`; return how many were compared.
 
         Raises:
             UnsupportedModel: the two differ.
@@ -122,9 +124,10 @@ def _convert(model: TensorFlowModel, name: str, *, unrolled: bool) -> tuple[Insp
 
 
 def compare_outputs(wanted: Calls, got: Calls, framework: str, tolerance: float) -> Calls:
-    """Compare a conversion's outputs with those `wanted` by its framework; return those that count.
+    """Check a conversion's outputs (`got`) against the framework's (`wanted`).
 
-    Calls for which the framework gives NaN or infinity, as for a negative root, do not count.
+    Returns the framework's finite outputs. Calls for which it gives NaN or infinity, as for the
+    root of a negative number, are skipped.
 
     Raises:
         UnsupportedModel: they differ.
@@ -146,9 +149,9 @@ def split_inputs(boundary: ModelInterface) -> tuple[Sequence[TensorSpec], Sequen
 
 
 def generate_inputs(model: TensorFlowModel, frozen: Any = None) -> Calls:
-    """Return random inputs: from 0 to 1, with both signs, and with zeros as masked steps are.
+    """Return random inputs: some from 0 to 1, some signed, and some padded with zeros.
 
-    If the `frozen` model scales an input, they are such after the scaling.
+    If the `frozen` model normalises an input, these ranges apply after the normalisation.
     """
     specs, state = split_inputs(model.boundary)
     ranges = _find_ranges(model.boundary.inputs, frozen)

@@ -30,7 +30,7 @@ def _freeze(
 
 
 def is_quantisation_aware(frozen: Any) -> bool:
-    """Return whether a `frozen` function rounds as quantisation-aware training has taught it."""
+    """Return whether a `frozen` function has the rounding of quantisation-aware training."""
     return any(each.type.startswith("FakeQuant") for each in frozen.graph.get_operations())
 
 

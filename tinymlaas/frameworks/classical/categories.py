@@ -1,6 +1,6 @@
-"""Numbers a model's text categories, and tabulates what its encoders give for each category.
+"""Replaces a model's text categories by numeric codes, and its encoders by lookup tables.
 
-An encoder is asked for its own answers, so none of its options needs a converter.
+The tables are made by calling each encoder, so its options need no converters of their own.
 """
 
 from __future__ import annotations
@@ -26,7 +26,10 @@ _UNKNOWN_TEXT = "\x01unknown"
 
 @dataclass(frozen=True)
 class Lookup:
-    """What an encoder gives for one column: `rows[0]` for an unknown value, then for each key."""
+    """An encoder's outputs for one column, as a table.
+
+    `rows[0]` is the output for an unknown value, and `rows[i + 1]` the output for `keys[i]`.
+    """
 
     keys: Array
     rows: Array
@@ -34,9 +37,13 @@ class Lookup:
 
 @dataclass
 class TextColumn:
-    """The `values` of a column of text, in the order of their codes, and its `missing` value.
+    """The categories of one text column.
 
-    Some encoder stops with an error at the codes that are `refused`, which only another one knows.
+    Attributes:
+        values: The texts. A text's index is its code.
+        missing: The value that marks a missing cell.
+        takes_unknown: Whether the model accepts other texts.
+        refused: The codes that one of the column's encoders knows, but another raises an error for.
     """
 
     values: list[Any] = field(default_factory=list)
@@ -45,7 +52,7 @@ class TextColumn:
     refused: set[int] = field(default_factory=set)
 
     def list_taken_codes(self) -> list[int]:
-        """Return the codes for which the whole model has an answer."""
+        """Return the codes that every encoder of the column accepts."""
         codes = range(UNKNOWN_CATEGORY if self.takes_unknown else 0, len(self.values))
         return [each for each in codes if each not in self.refused]
 
@@ -76,10 +83,13 @@ class TextColumn:
 
 @dataclass
 class NumberedModel:
-    """A `model` that takes codes where the user's takes the `texts`, by column.
+    """A copy of the user's model that takes numeric codes instead of text.
 
-    `categorical` has the categories of the columns that need pandas's type for these, and `dropped`
-    the columns that the model does not use.
+    Attributes:
+        model: The copy.
+        texts: The categories of each text column, by column index.
+        categorical: The categories of the columns that need pandas's categorical type.
+        dropped: The columns that the model does not use.
     """
 
     model: Any
@@ -130,7 +140,7 @@ def number_categories(model: Any, count: int) -> NumberedModel:
 
 
 def prepare_step(step: Any, texts: Mapping[int, TextColumn] | None = None) -> None:
-    """Give an imputer or an encoder what its converter reads, unless it has that already."""
+    """Add the attribute that our converter needs: an imputer's `missing_`, an encoder's table."""
     if is_kind(step, "SimpleImputer") and not hasattr(step, "missing_"):
         _number_imputer(step, texts or {})
     elif is_kind(step, *ENCODERS) and not hasattr(step, "lookups_"):
@@ -154,7 +164,7 @@ def _add_tree_categories(found: NumberedModel, step: Any, sources: Sources) -> N
 
 
 def _number_imputer(imputer: Any, texts: Mapping[int, TextColumn]) -> None:
-    """Give a SimpleImputer numbers to fill in, and `missing_` with what it replaces, by column."""
+    """Make a SimpleImputer's fill values numeric, and set `missing_` to each column's marker."""
     fills, marker = list(imputer.statistics_), imputer.missing_values
     missing = [float(marker) if isinstance(marker, int | float | np.number) else np.nan] * len(
         fills

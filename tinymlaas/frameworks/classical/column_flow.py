@@ -14,7 +14,11 @@ Sources = Sequence[int | None]
 
 
 def trace_columns(model: Any, count: int) -> list[tuple[Any, Sources]]:
-    """Return each step that computes in a `model` of `count` columns, and what it takes."""
+    """List a model's computing steps, each with the table columns that its inputs come from.
+
+    `count` is the table's number of columns. The last entry, with the step None, is for the model's
+    own output.
+    """
     uses: list[tuple[Any, Sources]] = []
     uses.append((None, _trace(model, range(count), uses)))  # a transformer's own result
     return uses

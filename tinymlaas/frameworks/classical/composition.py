@@ -35,7 +35,7 @@ _MAX_VOTERS = 2000
 
 @dataclass(frozen=True)
 class Source:
-    """What an estimator takes: the row `x` of `width` values, after the `steps`."""
+    """An estimator's input: the ONNX tensor `x` of `width` columns, passed through `steps`."""
 
     x: str
     width: int
@@ -54,9 +54,10 @@ def _is_ensemble(step: Any) -> bool:
 
 
 class Composer:
-    """Adds the results of a model's methods to `nodes`. Each is a row, and a label is one number.
+    """Writes a composite model's methods, such as `predict_proba`, as ONNX nodes.
 
-    `has_threshold` says that a label may differ from the class with the highest probability.
+    Each `add_` method returns its result's name. That result is a row, or one number for a label.
+    `has_threshold` says that the label may differ from the class with the highest probability.
     """
 
     def __init__(self, nodes: Builder) -> None:
@@ -66,7 +67,7 @@ class Composer:
         self._exported: dict[tuple[Any, ...], tuple[Unwrapped, list[str]]] = {}
 
     def add_label(self, model: Any, source: Source) -> str:
-        """Add a classifier's `predict`: the class if it is a whole number, or else its place."""
+        """Add nodes for `predict`. The label is the class if it is an integer, else its index."""
         found, inner = _open(model, source)
         last, nodes = found.last, self.nodes
         if found.threshold is not None:
@@ -165,7 +166,10 @@ class Composer:
     def _add_member(
         self, model: Any, source: Source, method: str, column: int | None = None
     ) -> str:
-        """Add any method as a row of floats; of probabilities only one `column`, if it is given."""
+        """Add nodes for the `method` of `model`, with a row of floats as the result.
+
+        For ``predict_proba``, `column` selects the probability of one class.
+        """
         nodes = self.nodes
         if method == "predict_proba":
             found = self.add_probabilities(model, source)
@@ -190,7 +194,7 @@ class Composer:
         return nodes.add("ArgMax", scores, axis=1, keepdims=0, select_last_index=int(takes_last))
 
     def _add_shares(self, ensemble: Any, member: Any, source: Source) -> str:
-        """Add what a `member` gives to each class of its `ensemble`, which it knows by place."""
+        """Add nodes for one `member`'s vote or probability for each class of its `ensemble`."""
         nodes, places = self.nodes, np.arange(len(ensemble.classes_))
         if getattr(ensemble, "voting", "") == "hard" or not hasattr(member, "predict_proba"):
             label = self._add_member(member, source, "predict")
@@ -203,7 +207,7 @@ class Composer:
         return nodes.add("MatMul", shares, nodes.constant(member.classes_[:, None] == places))
 
     def _add_stack(self, model: Any, source: Source) -> Source:
-        """Add what the final estimator of a stacking `model` takes."""
+        """Add nodes that compute the input of a stacking model's final estimator."""
         column = 1 if len(getattr(model, "classes_", ())) == 2 else None
         members = zip(model.estimators_, model.stack_method_, strict=True)
         parts = [self._add_member(each, source, method, column) for each, method in members]
@@ -230,7 +234,10 @@ class Composer:
         return self._normalise(parts, if_zero=1 / len(pair.classes))
 
     def _normalise(self, parts: list[str], *, if_zero: float) -> str:
-        """Add probabilities in proportion to `parts`; a single part is that of the second class."""
+        """Add nodes that divide `parts` by their sum. A single part p becomes (1 - p, p).
+
+        If the sum is 0, each result is `if_zero`.
+        """
         nodes, joined = self.nodes, self._concat(parts)
         if len(parts) == 1:
             signed = nodes.add("Mul", joined, nodes.constant([-1.0, 1.0]))
@@ -255,9 +262,10 @@ class Composer:
         )
 
     def _export(self, last: Any, source: Source, form: str = "") -> list[str]:
-        """Add an innermost estimator; return its outputs.
+        """Export a plain estimator with its preceding steps, and return its output names.
 
-        In the `form` "raw" its scores are its decisions. As "linear" these are its only output.
+        With the `form` "raw", its scores are those of `decision_function`. With "linear", those
+        scores are its only output.
         """
         whole = Unwrapped((*source.steps, ("last", last)))
         key = (source.x, form, *(id(step) for _, step in whole.steps))
@@ -298,7 +306,7 @@ class Composer:
 
 
 def place_threshold(threshold: Threshold) -> float:
-    """Return the number with which a module compares its float32 score."""
+    """Return a decision threshold, moved slightly so that float32 rounding cannot flip a tie."""
     value = threshold.value
     if threshold.method != "predict_proba":
         return value - _ROUNDING * abs(value)
@@ -309,7 +317,7 @@ def place_threshold(threshold: Threshold) -> float:
 
 
 def _open(model: Any, source: Source) -> tuple[Unwrapped, Source]:
-    """Return `model` unwrapped, and what its last step takes."""
+    """Unwrap `model`, and return it with the input of its last step."""
     found = unwrap(model)
     if type(found.last).__name__ == "_ConstantPredictor":
         raise UnsupportedModel("a class is missing from its training rows: fit it with all classes")
@@ -317,7 +325,7 @@ def _open(model: Any, source: Source) -> tuple[Unwrapped, Source]:
 
 
 def _list_sources(ensemble: Any, source: Source) -> list[tuple[Any, Source]]:
-    """Return each member of `ensemble`, and what it takes."""
+    """Return each member of `ensemble` with its input."""
     found = []
     for member, places in list_members(ensemble):
         steps = source.steps

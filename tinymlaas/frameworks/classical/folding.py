@@ -48,7 +48,7 @@ def fold_scalers(model: Any) -> None:
 
 
 def _find_products(steps: list[tuple[str, Any]]) -> Products | None:
-    """Return the terms of `steps` that end in scalers and then polynomial features."""
+    """Describe the polynomial terms if `steps` end in scalers and PolynomialFeatures, or None."""
     powers = getattr(steps[-1][1], "powers_", None)
     if powers is None or not (scale := _take_scalers(head := copy.deepcopy(steps[:-1]))):
         return None
@@ -69,7 +69,7 @@ def _can_fold(model: Any) -> bool:
 
 
 def is_scaler(step: Any) -> bool:
-    """Return whether `step` maps each column on its own, by a function that never falls."""
+    """Return whether `step` applies a non-decreasing function to each column separately."""
     return type(step).__name__ in _SCALERS
 
 
@@ -99,7 +99,10 @@ def _move_members(model: Any, scale: Scaling | None, products: Products | None) 
 
 
 def _take_scalers(steps: list[tuple[str, Any]]) -> Scaling | None:
-    """Replace the scalers that end `steps`; return what they did to the columns of the result."""
+    """Replace the trailing scalers in `steps` by identities, in place.
+
+    Returns a function that applies the removed scaling, or None if nothing was removed.
+    """
     functions: list[Scaling] = []
     for at in reversed(range(len(steps))):
         name, step = steps[at]
@@ -168,7 +171,10 @@ def _scale(scaler: Any, values: Array) -> Array:
 
 
 def _restore_fills(fills: Array, values: Array) -> Array:
-    """Undo the rounding of an imputer's `fills`; a scaled mean is 0, where LightGBM splits."""
+    """Replace `values` that equal an imputer's fill value in float32 by the exact fill value.
+
+    This matters because a scaled mean is exactly 0, and LightGBM splits at 0.
+    """
     fills = fills[~np.isnan(fills)]  # it drops the other columns, and may add indicators
     fills = np.pad(fills, (0, values.shape[1] - len(fills)), constant_values=np.nan)
     filled = values.astype(np.float32) == fills.astype(np.float32)
@@ -194,7 +200,7 @@ def _scale_slice(scale: Scaling, places: slice, values: Array) -> Array:
 
 
 def _find_exact_columns(steps: Sequence[Any], count: int) -> Array:
-    """Return which of the `count` columns that `steps` give are not computed."""
+    """Return a mask of the `count` output columns that `steps` produce without arithmetic."""
     exact = np.ones(count, bool)
     for step in steps:
         if hasattr(step, "steps"):

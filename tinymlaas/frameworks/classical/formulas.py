@@ -25,22 +25,25 @@ _WAS_TESTED = ContextVar("was_tested", default=False)
 
 @dataclass(frozen=True, eq=False)
 class Formula:
-    """An ONNX `operator` of other formulas; or a column's place, or a number, as its `value`."""
+    """A node of an expression tree: an ONNX `operator` applied to `operands`.
+
+    In a leaf, `value` is a column's index or a constant.
+    """
 
     operator: str
     operands: tuple[Formula, ...] = ()
     value: float = 0.0
 
     def __eq__(self, other: object) -> bool:
-        """Refuse: the answer depends on the row, and only one branch would be recorded."""
+        """Raise an error: the result depends on the data, and only one branch could be traced."""
         raise _note_test()
 
     def __bool__(self) -> bool:
-        """Refuse, as for a comparison."""
+        """Raise an error, because a branch on the data cannot be traced."""
         raise _note_test()
 
     def __hash__(self) -> int:
-        """Refuse: a lookup, as in `isin` or `map`, would find nothing whatever the row holds."""
+        """Raise an error: a lookup such as `isin` or `map` would silently never find a symbol."""
         raise _note_test()
 
 

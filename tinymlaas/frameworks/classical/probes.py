@@ -56,10 +56,10 @@ def generate_rows(features: Sequence[Feature]) -> Iterator[tuple[str, Array]]:
 def find_class_rows(
     features: Sequence[Feature], predict: _Compute, score: _Compute | None, labels: Sequence[int]
 ) -> Iterator[tuple[str, Array]]:
-    """Yield rows for which `predict` gives each of the `labels`, and rows near their borders.
+    """Yield rows that are predicted as each of `labels`, and rows near decision boundaries.
 
-    Far from a border, probabilities are 0 or 1 whatever function computes them. A rare label is
-    sought by raising its `score`; that has a column for each label, or one for two.
+    Far from a boundary, probabilities are 0 or 1 even in a wrong conversion. A rare label is found
+    by hill climbing on `score`, which has a column for each label, or one column for two labels.
     """
     random = np.random.default_rng(1)
     pool = _Pool(predict)
@@ -152,7 +152,7 @@ def _approach_borders(
     end: Array,
     random: np.random.Generator,
 ) -> Array:
-    """Return rows on both sides of the borders that lie between those of `start` and `end`."""
+    """Return rows on both sides of the decision boundary between each `start` and `end` row."""
     end = np.where(_are_numeric(features), end, start)
     classes, steps = predict(start.astype(float)), random.integers(2, _HALVINGS + 1, len(start))
     for step in range(_HALVINGS):
@@ -168,7 +168,7 @@ def _are_numeric(features: Sequence[Feature]) -> list[bool]:
 
 
 def _list_examples(features: Sequence[Feature], random: np.random.Generator) -> Array:
-    """Return the rows that the features' examples form, filled up with usual values."""
+    """Build rows from the features' example values. Other features get typical random values."""
     count = max(1, *(len(each.examples) for each in features))
     rows = np.resize(_draw_rows(features, random), (count, len(features)))
     for column, each in zip(rows.T, features, strict=True):
@@ -179,7 +179,7 @@ def _list_examples(features: Sequence[Feature], random: np.random.Generator) -> 
 
 
 def _widen(features: Sequence[Feature], spread: float) -> list[Feature]:
-    """Return the `features`, of which those whose range is unknown have this `spread`."""
+    """Return `features`, with this `spread` for each feature whose range is unknown."""
     return [each if each.known else replace(each, spread=spread) for each in features]
 
 

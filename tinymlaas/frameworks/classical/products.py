@@ -1,7 +1,7 @@
-"""Moves trees' thresholds on polynomial products clear of the rounded readings that lie on them.
+"""Adjusts tree thresholds on polynomial features, so that float32 rounding cannot flip a tie.
 
-A reading times a one-hot column, an indicator or a code is as coarse as the reading, so many rows
-lie on a threshold. A module has that product in float32, with an error to either side.
+A rounded reading times a one-hot column or a category code has few distinct values, so many rows
+lie exactly on a threshold. A module computes that product in float32, and may err to either side.
 """
 
 from __future__ import annotations
@@ -22,9 +22,12 @@ _DOUBLE_ROUNDING = 1e-12
 
 @dataclass(frozen=True)
 class Products:
-    """The terms of `PolynomialFeatures` with these `powers`, of inputs that have had a `scale`.
+    """The terms of a `PolynomialFeatures` step that follows scalers.
 
-    The `exact` ones are inputs of the module, which the trees get unscaled.
+    Attributes:
+        powers: The exponent of each input in each term.
+        scale: Applies the scalers to the inputs.
+        exact: A mask of the terms that are plain module inputs. The trees get those unscaled.
     """
 
     powers: Array
@@ -34,9 +37,10 @@ class Products:
     def settle_ties(
         self, terms: Array, thresholds: Array, placed: Array, *, double: bool, data_side: int
     ) -> Array:
-        """Return the `placed` thresholds, moved so that such readings take the library's side.
+        """Move the `placed` thresholds so that tied products take the same branch as in training.
 
-        `thresholds` are the library's, each on one of the `terms`. The rest is as in `TreeModel`.
+        `thresholds` are the training library's, and `terms` says which term each one tests. See
+        `TreeModel` for `double` and `data_side`.
         """
         placed, count = placed.astype(float), self.powers.shape[1]
         levels = self.scale(np.repeat(_CODES[:, None], count, axis=1))
@@ -76,7 +80,7 @@ class Products:
         return place_thresholds(values, self.scale, double=False, data_side=0).astype(float)
 
     def _apply(self, function: Scaling, columns: Array, values: Array) -> Array:
-        """Return `function` of each of the `values`, which belongs into one of the `columns`."""
+        """Apply a column-wise `function` to `values`, where `values[i]` is from `columns[i]`."""
         order, rows = np.argsort(columns), np.empty_like(columns)
         rows[order] = np.arange(len(order)) - np.searchsorted(columns[order], columns[order])
         matrix = np.zeros((rows.max() + 1, self.powers.shape[1]))

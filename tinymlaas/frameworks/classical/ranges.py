@@ -1,4 +1,4 @@
-"""Finds what a fitted model shows of the data that it was trained on."""
+"""Infers the ranges of a model's training data from its fitted parameters."""
 
 from __future__ import annotations
 
@@ -28,10 +28,16 @@ _EXAMPLES = (
 
 @dataclass
 class Feature:
-    """What a model shows of one input: its usual range, its `thresholds`, or its `categories`.
+    """What a fitted model reveals about one input column.
 
-    `edges` are the thresholds at which float32 numbers and their library take the same side; with
-    `rounded`, there are others. The `examples` of a model's features form rows.
+    Attributes:
+        centre: The middle of its typical range.
+        spread: Half the width of that range.
+        thresholds: The values at which trees split on it.
+        edges: The thresholds at which a float32 input takes the same branch as in the library.
+        rounded: Whether there are other thresholds too.
+        categories: Its possible values, if it is categorical.
+        examples: Example values. The n-th examples of all features form one row.
     """
 
     centre: float = 0.0
@@ -44,7 +50,7 @@ class Feature:
     examples: Sequence[float] = ()
 
     def cover(self, values: Any) -> None:
-        """Take the range of `values`, which are near those of the training data."""
+        """Set `centre` and `spread` from the 5th and 95th percentiles of `values`."""
         values = np.asarray(values, float)
         if not len(values := values[np.isfinite(values)]):
             return
@@ -54,7 +60,7 @@ class Feature:
         self.centre, self.spread = (low + high) / 2, next(each for each in spreads if each > 1e-30)
 
     def merge(self, other: Feature) -> None:
-        """Add what `other` shows of the same input."""
+        """Merge in what `other` knows about the same input column."""
         if other.known and not self.known:
             self.centre, self.spread, self.known = other.centre, other.spread, True
         self.thresholds += other.thresholds
@@ -65,7 +71,7 @@ class Feature:
 
 
 def describe_trees(trees: TreeModel, features: Sequence[Feature]) -> None:
-    """Add what `trees` show of their `features`."""
+    """Update `features` with what the splits of `trees` reveal about each input."""
     for number, values in trees.thresholds().items():
         feature, column = features[number], np.unique(values)[:, None]
         placed = place_thresholds(column, None, double=trees.double, data_side=trees.data_side)
@@ -81,7 +87,7 @@ def describe_trees(trees: TreeModel, features: Sequence[Feature]) -> None:
 
 
 def _draw_within(bounds: Array, features: Sequence[Feature]) -> Array:
-    """Return a row for each pair of lower and upper `bounds`; it is a usual one where it can be."""
+    """Draw a random row within each pair of lower and upper `bounds`; prefer typical values."""
     random, (low, high) = np.random.default_rng(0), bounds.swapaxes(0, 1)
     centres, spreads = np.array([(each.centre, each.spread) for each in features]).T
     usual = random.normal(centres, spreads, low.shape)
@@ -90,12 +96,12 @@ def _draw_within(bounds: Array, features: Sequence[Feature]) -> Array:
 
 
 def describe_estimator(model: Any, features: Sequence[Feature]) -> None:
-    """Add what all steps and members of a scikit-learn estimator show of its `features`."""
+    """Update `features` with what a scikit-learn estimator's parts reveal about each input."""
     _describe_steps(model, features, ())
 
 
 def _describe_steps(model: Any, features: Sequence[Feature], results: Sequence[Feature]) -> None:
-    """Describe the inputs of `model`, from its last step back; `results` are what it gives."""
+    """Update `features` by walking back from a model's last step; `results` are its outputs."""
     steps = [step for _, step in unwrap(model).steps]
     if not steps:
         _merge_all(features, results)
@@ -177,7 +183,7 @@ def _describe_members(model: Any, features: Sequence[Feature]) -> None:
 
 
 def _describe_training_data(model: Any, features: Sequence[Feature]) -> None:
-    """Add the ranges and the rows that an estimator has kept."""
+    """Update `features` from the training ranges and rows that an estimator has stored."""
     known = {
         name: each for name, each in getattr(model, "__dict__", {}).items() if each is not None
     }

@@ -1,4 +1,4 @@
-"""Relates a module's float32 inputs to the numbers that a library was given for them.
+"""Relates a module's float32 inputs to the float64 values that the training library saw.
 
 A table holds 300.3, and a module gets 300.29998779. With rounded readings many rows lie on a
 threshold, so it matters which of the two is compared with it.
@@ -38,7 +38,7 @@ def as_written(values: Array) -> Array:
 
 
 def list_origins(rows: Array) -> Iterator[Array]:
-    """Yield tables that all round to the float32 `rows`, and that a user may have held."""
+    """Yield tables that the user's data may have been before it was rounded to float32 `rows`."""
     yield (written := as_written(rows))
     yield rows
     short = np.char.mod(f"%.{_MAX_WRITTEN_DIGITS}g", written).astype(float) == written
@@ -88,7 +88,7 @@ def place_thresholds(
 
 
 def _bisect(holds: Callable[[Array], Array], shape: tuple[int, ...]) -> Array:
-    """Return the largest float32 numbers for which `holds`, which is true up to some number."""
+    """Find by bisection the largest float32 values for which the monotonic test `holds`."""
 
     def to_float(ranks: Array) -> Array:
         return np.where(ranks < 0, _SIGN - ranks, ranks).astype(np.uint32).view(np.float32)

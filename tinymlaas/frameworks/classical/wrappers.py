@@ -23,7 +23,7 @@ _ENSEMBLES = ("_BaseVoting", "_BaseStacking", "OneVsRestClassifier", "_MultiOutp
 
 @dataclass(frozen=True)
 class Threshold:
-    """A decision for the class at the place `positive`, if its `method` gives at least `value`."""
+    """A decision rule: choose the class at index `positive` if `method` gives at least `value`."""
 
     method: str
     value: float
@@ -32,10 +32,12 @@ class Threshold:
 
 @dataclass(frozen=True)
 class Unwrapped:
-    """A model as named `steps`, each of which takes the result of the one before.
+    """A model flattened into a chain of steps.
 
-    A `threshold` replaces the decision of the last step. The `inverse_transform` of each of the
-    `targets` follows its prediction, in their order. Steps are shared with the user's model.
+    Attributes:
+        steps: The named steps, in order. They are shared with the user's model.
+        threshold: Replaces the last step's own decision, if set.
+        targets: Transformers whose `inverse_transform` is applied to the prediction, in order.
     """
 
     steps: tuple[Step, ...]
