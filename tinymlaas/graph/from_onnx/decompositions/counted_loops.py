@@ -107,7 +107,10 @@ def _type_like(walk: Rewriter, name: str, shape: Sequence[int]) -> Any:
 def _evaluate_counters(
     node: Node, walk: Rewriter, constants: _Known, counters: Sequence[str]
 ) -> list[_Known]:
-    """Return what follows from the `counters` in each turn; nothing if they depend on the data."""
+    """Evaluate a Loop's `counters` at compile time; return each iteration's known values.
+
+    The list is empty if the counters depend on the data, or if there are too many iterations.
+    """
     body = attributes(node)["body"]
     number, going = (each.name for each in body.input[:2])
     limit = walk.constant(node.input[0]) if node.input[0] else np.array(_MAX_TURNS + 1)
