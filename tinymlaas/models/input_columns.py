@@ -1,6 +1,7 @@
-"""Keeps a model's text categories and dropped columns, which its input of numbers does not show.
+"""Stores a model's text categories and unused columns in its file.
 
-They travel as a mark in the model's file, like the names of classes, and reach the module's record.
+The model's numeric input does not show them. They are embedded as metadata, like class names, and
+are later copied into the module's record.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
 """Finds out how a module's first input holds a sensor's readings.
 
-A trained model's file has a mark with its recordings' axes and rate, as it has one with its
-classes. So they also reach a module that is compiled from that file for another board.
+A trained model's file has metadata with its recordings' axes and rate. So these are still known
+when that file is compiled for another board.
 """
 
 from __future__ import annotations

@@ -105,7 +105,7 @@ def activation_limits(output: Tensor, activation: int) -> tuple[int, int]:
 
 
 def make_saturator(output: Tensor, activation: int = 0) -> Callable[[Any], Any]:
-    """Return a function that turns steps from the zero point into the integers of `output`."""
+    """Return a function that adds the `output`'s zero point and clamps to the `activation`."""
     low, high = map(np.int64, activation_limits(output, activation))
     zero_point, dtype = np.int64(output.zero_point), np.dtype(output.type)
     return lambda steps: clamp(steps + zero_point, low, high).astype(dtype)

@@ -117,7 +117,10 @@ def _make_softmax_int16(factor: float) -> Kernel:
 
 
 def _tabulate(function: Callable[[Array], Any], span: int, zero_point: int) -> Array:
-    """Sample `function` over int16 in float32, moved so that interpolation errs both ways."""
+    """Build the int16 lookup table of `function`, computed in float32 as TFLM does.
+
+    Each entry is offset by half the interpolation error at the middle of its segment.
+    """
     ends, levels = np.array([-(2**15), 2**15 - 1], np.float32), np.float32(65535)
     first, last = np.float32(span) / levels * (ends - np.float32(zero_point))
     lowest, highest = np.float32(2) / levels * ends

@@ -34,7 +34,10 @@ def refuse_random_outputs(graph: Any) -> None:
 
 
 def warn_of_swapped_batch(graph: Any, shapes: Mapping[str, tuple[int, ...]]) -> tuple[str, ...]:
-    """Return a warning if a recurrent layer takes one step on many rows, and is given no state."""
+    """Warn if a recurrent layer seems to have its time and batch axes swapped.
+
+    The sign is a sequence of length 1 with a larger batch, and no initial state from the inputs.
+    """
     computed = _find_dependent(graph, [each.name for each in runtime_inputs(graph)])
     for node in graph.node:
         if node.op_type in ("GRU", "LSTM", "RNN") and not attributes(node).get("layout"):

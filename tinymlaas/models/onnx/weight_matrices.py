@@ -28,7 +28,7 @@ _MIN_IR_VERSION = 4  # before it, each initializer had to be an input too
 def change_onnx_matrices(
     data: bytes, change: Callable[[Array], Array | None], mark: str
 ) -> bytes | None:
-    """Return the model with what `change` makes of each [output, input] matrix, and the `mark`.
+    """Apply `change` to each [output, input] weight matrix, and embed the text `mark`.
 
     `change` returns None to keep a matrix. If it keeps all, the result is None too.
     """

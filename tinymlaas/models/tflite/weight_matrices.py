@@ -24,7 +24,7 @@ _FLOATS = {"FLOAT32": "<f4", "FLOAT16": "<f2"}
 def change_tflite_matrices(
     data: bytes, change: Callable[[Array], Array | None], mark: str
 ) -> bytes | None:
-    """Return the model with what `change` makes of each [output, input] matrix, and the `mark`.
+    """Apply `change` to each [output, input] weight matrix, and embed the text `mark`.
 
     `change` returns None to keep a matrix. If it keeps all, the result is None too.
     """
