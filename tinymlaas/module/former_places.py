@@ -1,8 +1,8 @@
-"""Knows where versions before `record.json` kept a module's facts. Only `record` reads them.
+"""Reads and writes a module's facts where versions before ``record.json`` kept them.
 
-They are members below ``verify/``, a sentence in the bill of materials, and three unsigned files
-beside the module. New modules get the members too: an earlier version would run them with another
-meaning, and say nothing. No fact is added here.
+These places are archive members below ``verify/``, a sentence in the bill of materials, and three
+unsigned files beside the module. Only `record` reads them. New modules still get the members,
+because an older version would silently misinterpret a module without them. Add no new facts here.
 """
 
 from __future__ import annotations
@@ -95,7 +95,7 @@ def _parse_member(archive: Archive, member: str, kind: type[M]) -> M:
 
 
 def read_side_files(archive: Archive, path: Path) -> dict[str, Any]:
-    """Return the facts in the files beside `path`, except in those of another archive."""
+    """Read the facts in the side files of the module at `path`; skip those of another module."""
     facts: dict[str, Any] = {}
     columns = _parse_side_file(_beside(path, _COLUMNS), _ColumnFile, "--columns")
     if columns is not None and columns.archive == archive.digest:

@@ -1,8 +1,8 @@
-"""Chooses the samples of a self-test by the damage that they would reveal.
+"""Chooses the self-test samples that are most likely to reveal a damaged module.
 
-A network that has lost a layer answers every input alike, mostly with a saturated score such as
-"nothing heard". So a self-test needs an answer between the extremes, which any change moves, or
-two answers that are far apart, of which no constant equals both.
+A damaged network often gives one constant answer, usually a saturated score such as "nothing
+heard". So a self-test needs either an unsaturated answer, which any damage changes, or two answers
+so far apart that no constant matches both.
 """
 
 from __future__ import annotations
@@ -25,9 +25,9 @@ _FLOATS = (DType.FLOAT32, DType.FLOAT16)
 
 
 def measure_sensitivity(specs: Sequence[TensorSpec], answer: Answer) -> float:
-    """Return how readily `answer` changes with the network; 0 if all its values are saturated.
+    """Score how likely damage to the network is to change `answer`; 0 if it is all saturated.
 
-    Each distinct value counts up to a half, the more the further it is from the ends of its range.
+    Each distinct value adds up to 0.5, the most if it is in the middle of its range.
     """
     return sum(
         sqrt(share * (1 - share))
@@ -61,9 +61,9 @@ def choose_samples(
 
 
 def count_calls(specs: Sequence[TensorSpec], answers: Sequence[Answer]) -> int:
-    """Return with how many of the first calls of a sequence to test a module with state.
+    """Return how many calls from the start of a sequence a stateful module's self-test needs.
 
-    They must fill the state, so they end only after the answers have clearly moved.
+    The calls must fill the state, so they continue until the answers have clearly changed.
     """
     if not any(distances := _measure_distances(answers, 0)):
         return 1

@@ -38,7 +38,7 @@ class Threshold(IntEnum):
 
 @dataclass(frozen=True)
 class Weights:
-    """All that a new training may change, but the scales, for the code with `code_id`."""
+    """The trained values in a weights image, except the scales, for the code with `code_id`."""
 
     code_id: str
     constants: bytes
@@ -49,7 +49,7 @@ class Weights:
 def with_weights(
     made: Image, weights: Weights, tensors: Sequence[ArenaTensor], steps: Sequence[float] = ()
 ) -> Image:
-    """Return `made` as an image of `weights`, up to the self-test, which is appended to it.
+    """Return the image `made` with `weights` as its content. The caller appends the self-test.
 
     `tensors` and `steps` are as for `encode_tensor_table`.
     """

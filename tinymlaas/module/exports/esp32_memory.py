@@ -63,7 +63,7 @@ class RamUse:
 
     @property
     def fits_psram(self) -> bool:
-        """Whether the heap can give the arena, if that is in PSRAM.
+        """Whether the arena can be allocated from the heap, if it is placed in PSRAM.
 
         ESP-IDF's allocator (TLSF) rounds a request up, and a free block down, to a size class.
         """
