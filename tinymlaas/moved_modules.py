@@ -66,7 +66,7 @@ _SPLIT = {
 
 
 def find_present_names(name: str) -> list[str]:
-    """Return the modules that now have the names of the module `name`; none if it has not moved."""
+    """Return the current names of the modules that replace module `name`; empty if not moved."""
     name = name.removeprefix("tinymlaas.")
     moved = _find_name_after_move(name)
     return [f"tinymlaas.{each}" for each in _SPLIT.get(moved or name, moved).split()]
