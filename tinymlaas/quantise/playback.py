@@ -115,10 +115,10 @@ def read_playback(
 
 
 def from_single_calls(given: Samples, module: ModelSummary, run: Run) -> Playback:
-    """Return a playback of samples that have whole windows, and arrays of their own for the state.
+    """Make a `Playback` from samples that each hold a whole window and explicit state arrays.
 
-    A module cannot be given that state, so their other inputs are played in the file's order.
-    Their labels still hold only if each sample has the state that the one before it leaves.
+    A module keeps its own state, so only the other inputs are played, in the file's order. The
+    labels are kept only if each sample's state is the one that the previous sample produces.
     """
     assert module.stream is not None  # noqa: S101 - for the type checker
     stream = module.stream.model_copy(update={"window": None})
@@ -136,9 +136,9 @@ def from_single_calls(given: Samples, module: ModelSummary, run: Run) -> Playbac
 
 
 def warn_of_short_recording(playbacks: Sequence[Playback], run: Run) -> tuple[str, ...]:
-    """Return a warning if the float model, `run`, remembers for longer than any file shows.
+    """Return a warning if the float model (`run`) has a longer memory than the recordings.
 
-    Errors build up for as long as a model remembers.
+    Quantisation errors accumulate in the state, so short recordings would understate them.
     """
     files = ((each, file) for each in playbacks for file in each.files)
     playback, file = max(files, key=lambda each: len(each[1]))

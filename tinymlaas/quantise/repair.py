@@ -30,9 +30,12 @@ _CLEARLY_LESS = 0.5  # of a doubtful loss; mixed precision that keeps more is no
 
 
 class Judges(NamedTuple):
-    """The evaluators for the `calibration` samples and for those of ``--data``.
+    """What a quantised model is evaluated with.
 
-    `play` runs a model on all calibration samples, of which their evaluator may take only some.
+    Attributes:
+        play: Runs a model on all calibration samples.
+        calibration: The evaluator for the calibration samples. It may use only some of them.
+        data: The evaluator for the samples of ``--data``, if there are any.
     """
 
     play: Play
@@ -42,10 +45,14 @@ class Judges(NamedTuple):
 
 @dataclass(frozen=True)
 class EvaluatedModel:
-    """A quantised model, with its real `outputs` on the calibration samples.
+    """A quantised model with its evaluation.
 
-    `suspicion` is a warning of a loss that is not proved, and None if the model is `damaged`.
-    `only_on_data` says that better calibration samples would probably avoid the damage.
+    Attributes:
+        outputs: Its dequantised outputs on the calibration samples.
+        damaged: Whether it is clearly worse than the float model.
+        only_on_data: Whether only ``--data`` shows the damage. Better calibration samples would
+            then probably avoid it.
+        suspicion: A warning of a possible loss that is not proved. None if the model is `damaged`.
     """
 
     model: bytes
@@ -85,9 +92,10 @@ def quantise_and_repair(
     judges: Judges,
     precisions: Sequence[DType] | None = None,
 ) -> EvaluatedModel:
-    """Return the plain integer form of the float `graph`, or a mixed one if that is healthier.
+    """Quantise the float `graph`, and switch to mixed precision if that reduces damage.
 
-    With `precisions` there is no choice: the layers get these types, or if empty the plain one.
+    If `precisions` is given, there is no search. It lists each layer's type, and an empty list
+    means plain quantisation.
     """
     if precisions and (prescribed := apply_precisions(graph, ranges, precisions)):
         return _evaluate(model, prescribed, judges)
@@ -123,12 +131,12 @@ def evaluate_model(
 ) -> EvaluatedModel:
     """Run a quantised model, and evaluate whether it is much worse than the float one.
 
-    `run` returns what `run_integer_model` does.
+    `run` returns what `run_integer_model` does. A large loss on either the calibration or the test
+    samples counts as damage. Labelled test samples overrule a suspicion from unlabelled calibration
+    samples.
 
-    A large loss on either the calibration or the test samples counts. The evaluation on the test
-    samples is reported, unless they are fewer and only the calibration samples show the loss: a
-    handful of samples cannot show it, and must not hide it. Test samples with truth overrule what
-    calibration samples without truth only suggest.
+    The evaluation on the test samples is normally reported. The one on the calibration samples is
+    reported instead if only they show the loss and they are more numerous.
     """
     play, evaluator, on_data = judges
     got, reference, remarks = run(play)
