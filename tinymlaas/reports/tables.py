@@ -9,7 +9,7 @@ from tinymlaas.reports.templating import sanitise
 
 
 class Table(NamedTuple):
-    """The `rows` of a table under its `headings`; the first `name_columns` are no numbers."""
+    """A table of `rows` under `headings`. The first `name_columns` hold names, the rest numbers."""
 
     title: str
     headings: Sequence[str]

@@ -1,4 +1,4 @@
-"""Words the report of a training, for terminals, notebooks and pages."""
+"""Formats a training's report as text, for terminals, notebooks and web pages."""
 
 from __future__ import annotations
 

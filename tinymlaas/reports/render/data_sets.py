@@ -1,4 +1,4 @@
-"""Words the summary of a data set."""
+"""Formats the summary of a data set as text."""
 
 from __future__ import annotations
 
