@@ -1,4 +1,4 @@
-"""Reads the true answers in a file of samples: their classes or other truth, and their groups."""
+"""Reads the ground truth (classes, values, masks or boxes) and the groups in a file of samples."""
 
 from __future__ import annotations
 
@@ -47,7 +47,10 @@ def read_answers(
     *,
     may_drop: bool,
 ) -> tuple[Labels | None, str]:
-    """Return the samples' true values, marks, masks or boxes, or else see `read_class_labels`."""
+    """Return the samples' ground truth, or None and the reason why there is none.
+
+    Values, marks, masks and boxes are tried first. Otherwise `read_class_labels` reads classes.
+    """
     feeds = (ends.camera.feeds,) if ends.camera else ends.inputs
     outputs = () if ends.any_labels else ends.outputs
     if found := read_truth(arrays, chosen.labels, feeds, outputs, name, rows):
@@ -110,7 +113,11 @@ def _match_classes(
     *,
     may_drop: bool,
 ) -> Labels:
-    """Match labels, or indices into `theirs`, with a model's `classes`; see `read_labels`."""
+    """Convert the labels in `array` to the model's class numbers; see `read_labels`.
+
+    If the file lists its own class names (`theirs`), the labels are indices into that list. With
+    `may_drop`, a few unknown labels are marked instead of refused.
+    """
     names = array
     if theirs is not None and array.dtype.kind in "iu" and np.isin(array, range(len(theirs))).all():
         names = theirs[array]

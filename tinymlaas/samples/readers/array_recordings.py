@@ -1,4 +1,4 @@
-"""Reads the windows or the signal in a NumPy file, with their labels and groups, for no model."""
+"""Reads recordings with their labels and groups from a NumPy file, without needing a model."""
 
 from __future__ import annotations
 

@@ -36,7 +36,14 @@ _TARGET_HEADINGS = (r"(target|label)s?([ _.-].+|[0-9]+)", r"y[_ ]?[0-9]+")
 
 @dataclass(frozen=True)
 class TextRoles:
-    """The positions of the columns that are read as text; `lacking` tells of those not found."""
+    """Which columns hold a table's labels and groups. These columns are read as text.
+
+    Attributes:
+        label: The index of the label column, if any.
+        group: The index of the group column, if any.
+        is_label_named: Whether the user named the label column.
+        lacking: An error message for each column that the user named and the table lacks.
+    """
 
     label: int | None = None
     group: int | None = None
@@ -48,8 +55,11 @@ class TextRoles:
 class ColumnRoles:
     """The positions of a table's columns, by what they are used for.
 
-    `data` are the model's inputs, in the model's order. `label` has the classes, if any column
-    does, and `times` have time stamps. With `by_name` the order is that of known headings.
+    Attributes:
+        data: The model's inputs, in the model's order.
+        label: The column with the classes, if any.
+        times: The columns with time stamps.
+        by_name: Whether `data` was ordered by matching known headings.
     """
 
     data: list[int]
@@ -64,9 +74,10 @@ class ColumnRoles:
 def find_text_roles(
     names: Sequence[str], first: Sequence[str], worded: Sequence[int], named: ColumnSelection
 ) -> TextRoles:
-    """Return the columns that the user has `named`, or else those of the `worded` that seem so.
+    """Find a table's label and group columns: as `named` by the user, or else by guessing.
 
-    `names` are the headings, if any, and `first` is the first row.
+    `names` are the headings, if any. `first` is the first row. Only the columns in `worded`, which
+    hold text, are guessed.
     """
     wanted = {"--label-column": named.label, "--group-column": named.group}
     found = {flag: _find_named(names, len(first), x) for flag, x in wanted.items() if x}
@@ -115,7 +126,9 @@ def _find_named(names: Sequence[str], width: int, wanted: str) -> int | None:
 
 
 def take_role_columns(table: Table, size: int | None, signal: ColumnSelection, name: str) -> Table:
-    """Return `table` with its spare columns of numbers as its labels and groups.
+    """Turn numeric columns such as ``activity`` or ``subject`` into a table's labels and groups.
+
+    A column is taken only if the model does not need it as an input.
 
     Raises:
         UnfitLog: it lacks a column that the user named, and does not suit the model as it is.
@@ -135,7 +148,7 @@ def take_role_columns(table: Table, size: int | None, signal: ColumnSelection, n
 
 
 def split_target_columns(table: Table, size: int | None) -> tuple[Table, Array | None]:
-    """Return the table without its columns of true values, and these in their order.
+    """Split the target columns off a table; return the remaining table and the targets.
 
     They are only taken out if the model's `size` inputs do not need them, since y1 and y2 may as
     well be coordinates.
@@ -155,7 +168,10 @@ def _is_stepwise(values: Array) -> bool:
 
 
 def _find_label_end(values: Array) -> int | None:
-    """Return the first or the last column of a sample in each row, if only that has classes."""
+    """Return the index of the first or last column if it looks like labels; None if both do.
+
+    The result is also None if neither does.
+    """
     last = values.shape[1] - 1
     sides = {0: values[:, 1 : 1 + _NEIGHBOURS], last: values[:, -1 - _NEIGHBOURS : -1]}
     found = [at for at, beside in sides.items() if last and _has_classes(values[:, at], beside)]
@@ -196,7 +212,7 @@ def _find_needed(
 
 
 def _take_label_at_end(table: Table, size: int | None, signal: ColumnSelection) -> Table:
-    """Return a table without headings with its labels, if exactly one end has them to spare."""
+    """Take a headless table's spare first or last column as labels, if only one looks like them."""
     rows, width = table.values.shape
     if table.words is not None or signal.columns or not signal.guesses_labels:
         return table
@@ -280,7 +296,9 @@ def find_known_order(names: Sequence[str], known: Sequence[str]) -> list[int]:
 
 
 def check_known_places(taken: Sequence[str], known: Sequence[str], name: str) -> None:
-    """Refuse the columns `taken` if a new heading keeps one of the `known` from its place.
+    """Check that a table with unknown headings has its `known` columns in the expected places.
+
+    `taken` are the headings of the columns that will be read.
 
     Raises:
         UnfitLog: it does.
@@ -457,7 +475,7 @@ def count_reading_columns(table: Table, signal: ColumnSelection) -> int:
 
 
 def find_reading_columns(table: Table) -> ColumnRoles:
-    """Assign the columns of a log for which no model says how many readings it takes."""
+    """Assign roles to a log's columns when there is no model to say how many are inputs."""
     everything = range(table.values.shape[1])
     if not table.columns:
         return ColumnRoles(list(everything), None, [])
@@ -466,7 +484,7 @@ def find_reading_columns(table: Table) -> ColumnRoles:
 
 
 def check_label_words(tables: Sequence[Table], signal: ColumnSelection, name: str) -> None:
-    """Refuse logs without headings whose files have labels, and whose rows seem to have others."""
+    """Refuse headless logs that are labelled by path but also seem to have a label column."""
     if signal.guesses_labels or signal.label or signal.columns or tables[0].columns:
         return
     if any(x.words is not None and len(np.unique(x.words)) > 1 for x in tables):
@@ -482,7 +500,10 @@ def _doubt_error(name: str, column: str) -> UsageError:
 
 
 def find_unusual_times(table: Table, found: ColumnRoles) -> list[int]:
-    """Return a rising column that is no reading, if it has "time" in its heading, or no heading."""
+    """Find a time column that has no standard heading; return a list of at most one index.
+
+    The column must be unused and rising. If there are headings, its heading must contain "time".
+    """
     spare = [at for at in range(table.values.shape[1]) if at not in (*found.data, found.label)]
     timed = [at for at in spare if not table.columns or "time" in table.columns[at].casefold()]
     return [at for at in timed if _is_rising(table.values[:, at])][:1]

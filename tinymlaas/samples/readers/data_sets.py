@@ -33,7 +33,13 @@ _MAX_NOTES = 20
 
 @dataclass(frozen=True)
 class Split:
-    """A part of a data set: a `folder`, or `only` some of its files. All of a set has no `name`."""
+    """A part of a data set, such as its test split.
+
+    Attributes:
+        name: The split's name; empty for a data set that is not split.
+        folder: The folder with its files.
+        only: If set, only these files of the folder belong to it.
+    """
 
     name: str
     folder: Path

@@ -29,9 +29,13 @@ _OF_ANY_FILE = {"combined", "data", "dataset", "export", "log", "merged", "outpu
 
 @dataclass(frozen=True)
 class FileLabels:
-    """The `files` that are read, with their `labels` and `groups` as far as their paths tell.
+    """The labels and groups that a data set's file paths give.
 
-    `name_notes` say whether the files' names gave the labels.
+    Attributes:
+        files: The files to read.
+        labels: The class of each file that has one.
+        groups: The group of each file that has one.
+        name_notes: Notes for the user on whether file names were taken as labels.
     """
 
     files: Sequence[Path]
@@ -84,9 +88,9 @@ def label_files(
     *,
     are_long: bool = False,
 ) -> FileLabels:
-    """Return the `files` with the classes and groups of their folders, or else of their names.
+    """Label `files` with classes and groups from their folders, or else from their names.
 
-    Files that `are_long` give many samples, so one may be a class.
+    `are_long` says that each file gives many samples, so a class may have only one file.
 
     Raises:
         UsageError: about half are in a subfolder, or Edge Impulse's list cannot be read.
@@ -114,10 +118,10 @@ def label_files(
 def reconsider_folders(
     folder: Path, found: FileLabels, classes: Sequence[str] | None, notes: list[str]
 ) -> FileLabels:
-    """Return the classes of the files' names, if these name the model's and the folders do not.
+    """Take the classes from file names if these match the model's `classes` and folders do not.
 
-    The folders are then the groups, as in ``anna/walk_1.csv``. If no model decides, the folders
-    stay the classes, and a note says how to choose the names.
+    The folders are then the groups, as in ``anna/walk_1.csv``. Without a model, the folders stay
+    the classes, and a note says how to use the file names instead.
     """
     first = {file: find_subfolder(folder, file) or "" for file in found.files}
     folders, spellings = {*first.values()}, {_to_words(name): name for name in classes or ()}
@@ -201,10 +205,11 @@ def label_loose_files(
     *,
     are_long: bool = False,
 ) -> dict[Path, str]:
-    """Return the class of each of the `files`, which lie directly in `folder`; or else nothing.
+    """Return the class of each file that lies directly in `folder`; empty if none is found.
 
-    Their names count only if they begin in several ways, and with one of the model's `classes`.
-    Where these are not known (None), a beginning must repeat instead, unless the files `are_long`.
+    A name's prefix is its class, as in ``walk_1.csv``. There must be several different prefixes,
+    and one must be among the model's `classes`. If `classes` is None, a prefix must occur twice
+    instead, unless the files `are_long`.
 
     Raises:
         UsageError: Edge Impulse's list cannot be read.
@@ -244,7 +249,7 @@ def label_loose_files(
 
 
 def _has_two_fields(kinds: set[str]) -> bool:
-    """Return whether most names share their beginning with some and their end with others."""
+    """Return whether most names combine two fields, as ``anna_walk``, ``anna_run``, ``bo_run``."""
     pairs = [parts for kind in kinds if len(parts := re.split(r"[ _-]", kind, maxsplit=1)) == 2]
     firsts, ends = (Counter(pair[at] for pair in pairs) for at in (0, 1))
     return 2 * sum(firsts[first] > 1 and ends[end] > 1 for first, end in pairs) > len(kinds)

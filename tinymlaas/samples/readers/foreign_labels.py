@@ -37,7 +37,7 @@ class ForeignLabels(NamedTuple):
 
 
 def list_known_classes(names: Sequence[str], outputs: Sequence[TensorSpec]) -> Sequence[str]:
-    """Return all that a label may be: the model's `names`, or without them its class numbers."""
+    """Return the valid labels: the model's class `names`, or else its class numbers."""
     if names:
         return (*names, *(names.own if isinstance(names, UserClassNames) else ()))
     sizes = [max(each.size, 2) for each in outputs]

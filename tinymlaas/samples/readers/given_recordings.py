@@ -74,7 +74,7 @@ def _list_hints(data: DataSet) -> list[str]:
 
 
 def _has_unrelated_rows(data: DataSet) -> bool:
-    """Return whether a table without a rate has rows that are unlike the next of their class."""
+    """Return whether a table's rows look like independent samples, and not like a signal."""
     longest = max(data.recordings, key=lambda each: len(each.readings))
     rows = longest.readings[:_ROWS_LOOKED_AT].astype(np.float64)
     if data.rate or longest.is_window or min(rows.shape) < 2:
@@ -89,7 +89,10 @@ def _has_unrelated_rows(data: DataSet) -> bool:
 
 
 def _find_resolution(data: DataSet) -> DataSet:
-    """Take whole numbers for a sensor's counts, and integers at a microphone's rate for sounds."""
+    """Set a data set's `resolution` to 1 if all readings are whole numbers.
+
+    Mono 16-bit integers at an audio rate are taken as sound instead, and scaled to [-1, 1].
+    """
     parts = [each.readings for each in data.recordings]
     if (data.rate or 0) >= _MIN_SOUND_RATE and all(
         x.dtype.kind == "i" and x.shape[1] == 1 and max(-int(x.min()), x.max()) <= 1 / _PCM_STEP
@@ -136,7 +139,7 @@ def is_list_of_recordings(x: Any) -> bool:
 
 
 def to_steps(recording: Any, axes: int, name: str) -> Array:
-    """Return a recording as (steps, `axes`), whichever of the two it has first.
+    """Return a recording with the shape (steps, `axes`), transposing it if necessary.
 
     Raises:
         UsageError: it has no such shape.

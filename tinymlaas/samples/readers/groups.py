@@ -56,9 +56,9 @@ def number_recordings(groups: Array | None, takes: Array | None) -> Array | None
 
 
 def find_window_starts(groups: Array | None, takes: Array | None, count: int, length: int) -> Array:
-    """Return the first rows of windows that follow each other, each within one group and take.
+    """Return the first row of each consecutive window. No window crosses a group or a take.
 
-    If no take is as long as a window, the model was made for the log as a whole.
+    If every take is shorter than a window, takes are ignored.
     """
     stretches = find_stretches(number_recordings(groups, takes), count)
     if all(end - first < length for first, end in stretches):
@@ -74,9 +74,10 @@ def list_rows_by_group(groups: Array) -> list[Array]:
 
 
 def choose_file_groups(files: Sequence[str], labels: Sequence[Collection[str]]) -> list[str]:
-    """Return the group of each of the `files`, whose rows have these `labels`: itself, as a rule.
+    """Return each file's group, which is normally the file itself.
 
-    If the subfolders each hold several classes, they are people or machines, and so the groups.
+    If each subfolder holds several classes, according to `labels`, the subfolders are the groups.
+    They then stand for people or machines.
     """
     folders = [file.partition("/")[0] if "/" in file else "" for file in files]
     classes = defaultdict[str, set[str]](set)

@@ -1,4 +1,4 @@
-"""Collects samples as training frameworks hold them into arrays.
+"""Collects the samples of a training framework's data loader or generator into arrays.
 
 That is TFLite's ``representative_dataset`` function, a generator, ``tf.data``, Keras's
 ``PyDataset``, and PyTorch's ``Dataset`` and ``DataLoader``. None of the libraries is imported.
@@ -32,7 +32,7 @@ InputShapes = Sequence[Sequence[int | None] | None]
 
 @dataclass(frozen=True)
 class _Item:
-    """What an iterable yields once: `arrays` by their names in a file, the first being an input."""
+    """One item of an iterable, as `arrays` named as in a samples file. The first is an input."""
 
     arrays: dict[str, Array]
     is_batch: bool
@@ -120,7 +120,7 @@ def _is_indexed(source: object) -> bool:
 
 
 def _iterate_source(source: Any, *, at_random: bool) -> Iterator[Any]:
-    """Yield the items; `at_random` those of a long data set from all over it: it may be sorted."""
+    """Yield the items of `source`. `at_random` samples a long data set, which may be sorted."""
     if hasattr(source, "on_epoch_end") and hasattr(source, "__getitem__") and _has_length(source):
         return (source[at] for at in range(len(source)))  # iterating Keras's may never end
     if not _is_indexed(source):

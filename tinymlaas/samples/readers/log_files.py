@@ -1,4 +1,4 @@
-"""Presents a folder's logs, as `folders` packs them, as a model's samples: windows, hops or rows.
+"""Cuts the logs of a packed folder (see `folders`) into a model's samples: windows, hops or rows.
 
 Each log is read as it would be alone, and no window reaches from one into the next.
 """
@@ -131,7 +131,10 @@ def _iter_logs(
 
 
 def pack_periods(periods: Sequence[Sequence[Period]]) -> dict[str, Array]:
-    """Return the arrays for each log's `periods`; an end is the log's number plus a share."""
+    """Pack the labelled periods of all logs into two arrays: their ends and their labels.
+
+    An end of 2.5 means halfway through the log with index 2.
+    """
     ends = np.array([number + each.end for number, own in enumerate(periods) for each in own])
     labels = to_labels([each.label for own in periods for each in own])
     return {_PERIODS: ends, _PERIOD_LABELS: labels} if periods else {}

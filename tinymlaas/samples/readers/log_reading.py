@@ -116,7 +116,7 @@ def read_log_file(
 
 
 def _has_gaps_at_ends_only(rows: Array, axes: int) -> bool:
-    """Return whether rows of windows are filled up with NaN, as the UCR archive's shorter ones."""
+    """Return whether NaN occurs only as padding at the ends of rows, as in the UCR archive."""
     if rows.shape[1] == axes or np.isinf(rows).any():
         return False
     gaps = np.isnan(rows)

@@ -1,4 +1,4 @@
-"""Finds out from a few of a data set's logs what a model would say: their axes and their rate."""
+"""Infers a data set's axes and sample rate from a few of its logs, when there is no model."""
 
 from __future__ import annotations
 
@@ -117,10 +117,10 @@ def _survey_row_windows(table: Table, found: ColumnRoles, signal: ColumnSelectio
 
 
 def _count_interleaved_axes(windows: Array) -> int:
-    """Return the number of axes that take turns in rows of windows.
+    """Guess how many axes are interleaved in each row: 3 for x, y, z, x, y, z and so on.
 
-    Values of one axis resemble each other more than their neighbours: in their level if the signal
-    is fast, and also in their course if it is slow.
+    Values of the same axis are similar. So the result is the smallest stride at which the mean
+    difference between values is near its minimum.
     """
     rows, width = (
         np.nan_to_num(windows[:200].astype(np.float64), posinf=0, neginf=0),

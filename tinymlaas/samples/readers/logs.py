@@ -35,9 +35,11 @@ _MAX_VALUES = 1 << 26  # after resampling
 
 @dataclass(frozen=True)
 class LogClock:
-    """A log's clock: its time at the `start` of the playback, and how far it then runs ahead.
+    """Maps the time of a log's playback to the log's own time stamps.
 
-    `lags` is [2, points], in seconds: times of the playback, and the lag at each.
+    Attributes:
+        start: The log's time at the start of the playback.
+        lags: [2, points], in seconds: playback times, and how far the log's clock is ahead at each.
     """
 
     start: float
@@ -92,7 +94,7 @@ def describe_column_use(table: Table, found: ColumnRoles, signal: ColumnSelectio
 
 
 def describe_use_by_position(taken: Sequence[str], known: Sequence[str]) -> list[str]:
-    """Return a remark if the order of the columns `taken` is not settled by the `known` ones."""
+    """Return a remark that columns are read by position, unless all `taken` ones are `known`."""
     if len(taken) < 2 or {*map(to_key, taken)} <= {*map(to_key, known)}:
         return []
     return [Code.READ_BY_POSITION(columns=name_list([each[:40] for each in taken]))]

@@ -24,16 +24,21 @@ _FASTEST_AUDIO = 400_000  # Hz; recorders for bats reach 384 kHz
 class ModelTensors:
     """Describes the model that samples are loaded for: its inputs, outputs and classes.
 
-    `beside_float` means that the model was quantised here from a float one, so its users expect
-    real numbers. `quantised` is the user's statement about integers of the input's type: quantised
-    already (True) or real numbers (False). `classes` are the model's names for its classes, if
-    it has any. With a `front_end`, the first input takes a sensor's samples. With `gaps`, the model
-    handles missing values, which samples give as NaN. `sensor` has the user's columns and rate.
-    `step` is the number of values in a step of time, if the samples are pieces of a recording.
-    With a `camera`, the first input takes its frames. With `any_labels`, labels need not be
-    classes, and are returned as places among the file's own `words`. For `known_headings` see
-    `ColumnSelection`. `columns` are those that hold categories of text, or are not used.
-    With `keeps_foreign`, samples with a foreign label are not left out, but labelled `UNJUDGED`.
+    Attributes:
+        beside_float: Whether we quantised the model from a float one, so users give real numbers.
+        quantised: What the user says about integers of the input's type. True means that they are
+            quantised already, and False that they are real values.
+        classes: The model's class names, if it has any.
+        front_end: If set, the first input takes a sensor's raw samples.
+        gaps: Whether the model handles missing values, which samples give as NaN.
+        sensor: The columns and the rate that the user gave.
+        step: The number of values in one time step, if samples are pieces of a recording.
+        camera: If set, the first input takes this camera's frames.
+        any_labels: Whether labels may be other than the model's classes. They are then returned as
+            indices into the file's own `words`.
+        known_headings: See `ColumnSelection`.
+        columns: The input columns that hold text categories or are unused.
+        keeps_foreign: Whether samples with an unknown label are kept, and labelled `UNJUDGED`.
     """
 
     inputs: Sequence[TensorSpec]
@@ -85,7 +90,7 @@ class ModelTensors:
         return self.with_sensor(Sensor(columns=tuple(columns)))
 
     def with_sensor(self, stated: Sensor | None) -> ModelTensors:
-        """Return a copy in which all that is `stated` about a table's columns holds."""
+        """Return a copy whose sensor settings are overridden by those that are set in `stated`."""
         if stated is None:
             return self
         given = {name: value for name, value in stated if value is not None}

@@ -1,4 +1,4 @@
-"""Defines a table whose numbers have been parsed, and what a model or a user wants of it."""
+"""Defines a parsed table, and the selection of columns to read from it."""
 
 from __future__ import annotations
 
@@ -13,14 +13,23 @@ from tinymlaas.samples.readers.text_columns import TextColumns
 
 @dataclass(frozen=True)
 class Table:
-    """Rows of numbers, and the `lines` that they are in; `columns` are the headings, if any.
+    """A parsed table of numbers.
 
-    `unlabelled` says why a column of labels has no numbers; `words` are its cells. `places` are
-    the positions of the columns in the file. `clock` has the time stamps that are not plain
-    numbers. If `are_labels_settled`, the `words` may be numbers, and come before any column that is
-    headed like labels. `groups` are the cells of a column of groups. `lacking` has a message for
-    each column that the user named and that is not there. `takes` numbers the take of each row, if
-    a log has several. `is_sound` says that the file declares its values to be 16-bit sound.
+    Attributes:
+        columns: The headings, if any.
+        values: The numbers, as [rows, columns].
+        lines: Each row's line number in the file.
+        remarks: Notes for the user on how the table was read.
+        unlabelled: Why the label column could not be read as numbers.
+        words: The cells of the label column.
+        places: Each column's position in the file.
+        clock: Time stamps that are not plain numbers, such as dates.
+        groups: The cells of the group column.
+        are_labels_settled: Whether `words` are the labels even if another column has a heading like
+            "label". They may then be numbers.
+        lacking: A message for each column that the user named and the table lacks.
+        takes: Each row's take (repetition), if a log has several.
+        is_sound: Whether the file declares its values to be 16-bit audio.
     """
 
     columns: tuple[str, ...]
@@ -59,17 +68,23 @@ class UnfitLog(UsageError):
 
 @dataclass(frozen=True)
 class ColumnSelection:
-    """What a model takes from a table: the user's `columns`, and `width` values for each reading.
+    """Says which columns to read from a table, and how.
 
-    Without a `width` the rows are samples of their own, which do not follow each other in time.
-    `named` are the model's own names for its columns; with `apart` each is an input of its own.
-    Without those, columns that have `known_headings` are read as if they stood in that order.
-    With `tells_position`, a remark says if the headings have played no part. `text_columns` are
-    those that hold categories, or that the model does not use. `label` and `group` are the user's
-    columns for these. With `guesses_labels`, a table without headings may have a spare column of
-    labels. With `takes_row_windows`, a row may be a window of any length. `layout` has the
-    headings and the number of columns that a table must have for `columns` to mean the same.
-    With `label_is_value`, the column `label` has measured values, of which some may be missing.
+    Attributes:
+        width: The number of values in a reading. None if rows are independent samples.
+        rate: The sample rate in hertz, if it is known.
+        columns: The input columns that the user named.
+        named: The model's own names for its columns.
+        apart: Whether each of the `named` columns is a separate input of the model.
+        known_headings: If no columns are named, those with these headings are read in this order.
+        tells_position: Whether to add a remark if columns are read by position.
+        text_columns: The columns that hold categories, or that the model does not use.
+        label: The label column that the user named.
+        group: The group column that the user named.
+        guesses_labels: Whether a spare column of a table without headings may be taken as labels.
+        takes_row_windows: Whether a row may be a whole window of any length.
+        layout: The headings and the column count of the table that `columns` were chosen for.
+        label_is_value: Whether the `label` column holds regression targets, which may be missing.
     """
 
     width: int | None = None

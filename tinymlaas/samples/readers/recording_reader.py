@@ -1,4 +1,4 @@
-"""Reads the recordings of a data set one by one, with their labels and groups, for no model.
+"""Reads a data set's recordings one by one, with labels and groups, without needing a model.
 
 Files are found, labelled and parsed by the same code as for a model's ``--data``.
 """
@@ -39,10 +39,13 @@ _SENSOR = re.compile(r"(?<![a-z])(acc|acel|gyr|giros|mag(?!ic))", re.IGNORECASE)
 
 @dataclass(frozen=True, kw_only=True)
 class ReadOptions:
-    """What the user says about a data set; all else is found in it.
+    """The user's options for reading a data set. Anything not given is inferred from the data.
 
-    Recordings with another `rate` are resampled. `axes` is the number of values in a reading.
-    With `table`, each row is a sample. `regression` is the column of the values to predict.
+    Attributes:
+        rate: The sample rate in hertz. Recordings with another rate are resampled.
+        axes: The number of values in a reading.
+        table: Whether each row is an independent sample.
+        regression: The column with the values to predict.
     """
 
     columns: tuple[str, ...] | None = None
@@ -67,12 +70,15 @@ class ReadOptions:
 
 @dataclass(frozen=True)
 class Recording:
-    """Successive `readings`, [steps, axes], of one group in one `file`.
+    """Consecutive readings of one group in one `file`.
 
-    `labels` has the class of each step, as an index into `classes`; None if they have none. The
-    `group` is None unless it is stated. `is_window` says that the user has cut it already.
-    With `has_row_labels` the labels are from a column, and not from the file's path.
-    A regression has `values` in place of labels: one for each step, or NaN if it is unknown.
+    Attributes:
+        readings: The values, as [steps, axes].
+        labels: Each step's class, as an index into `classes`. None if it is unlabelled.
+        group: The person, machine or session, if the data states one.
+        is_window: Whether the user has already cut it to one window.
+        has_row_labels: Whether the labels come from a column, and not from the file's path.
+        values: For a regression, each step's target, or NaN if that is unknown.
     """
 
     file: str
@@ -276,7 +282,7 @@ def _with_labels(recording: Recording, labels: Array) -> Recording:
 
 
 def _check_one_sensor(folder: LogFolder) -> None:
-    """Refuse a file for each sensor: their columns look alike, and would be mixed."""
+    """Refuse a folder with a separate file for each sensor, whose readings would get mixed."""
     kinds = {found[1].lower()[0]: x.name for x in folder.paths if (found := _SENSOR.search(x.stem))}
     if len(kinds) > 1:
         one, other, *_ = kinds.values()

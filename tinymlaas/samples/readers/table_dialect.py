@@ -50,12 +50,21 @@ _SPACED_CELL = re.compile(r'"[^"]*"|\S+(?: [(\[][^\s)\]]*[)\]])?')
 
 @dataclass(frozen=True)
 class Dialect:
-    """How a CSV table is written: its data begins at line `begin` (from 0), in `width` columns.
+    """How a CSV table is written.
 
-    The columns `used` hold numbers. `decimal` is the decimal mark and `grouping` the thousands
-    separator. `words` means that there are True and False. `roles` are the columns of labels and
-    groups that are read as text, and `unread` names the others without numbers. With `gaps`, cells
-    may be empty.
+    Attributes:
+        separator: The text between two cells.
+        begin: The first line of data, counted from 0.
+        width: The number of columns.
+        columns: The headings, if any.
+        remarks: Notes for the user.
+        used: The columns that hold numbers.
+        roles: The label and group columns, which are read as text.
+        decimal: The decimal mark.
+        grouping: The thousands separator.
+        words: Whether cells contain True and False.
+        gaps: Whether cells may be empty.
+        unread: The names of the other columns without numbers.
     """
 
     separator: str

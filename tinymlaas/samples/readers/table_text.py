@@ -36,7 +36,7 @@ class NoNumbers(NotATable):
 
 
 class UnclearNumber(NotATable):
-    """No number of a table shows whether one such as 1,250 has a decimal mark."""
+    """A number such as 1,250 is ambiguous, and no other number in the table settles it."""
 
 
 def read_text(file: ExcerptReader, lines: int | None) -> str:
@@ -84,7 +84,7 @@ def split_lines(text: str) -> list[str]:
 
 
 def strip_final_semicolons(lines: list[str]) -> list[str]:
-    """Remove the semicolon with which some loggers end each line of values between commas."""
+    """Remove the semicolon that some loggers put at the end of each line, as in ``1,2,3;``."""
     head = [*itertools.islice(filter(None, map(str.strip, lines)), HEAD_LINES)]
     ended = sum(x.find(";") == len(x) - 1 and x.count(",") > 1 for x in head)
     return [line.rstrip().removesuffix(";") for line in lines] if 2 * ended > len(head) else lines

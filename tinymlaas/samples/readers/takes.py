@@ -22,7 +22,7 @@ _SIMILAR_SHARE = 0.8  # of the takes
 
 
 def remove_take_marks(lines: list[str]) -> list[int]:
-    """Empty the `lines` that have a dash in each cell, and return their numbers from 1."""
+    """Blank the separator lines such as ``-,-,-`` in place; return their numbers, from 1."""
     dashed = (at for at, line in enumerate(lines) if line.rstrip(EMPTY).endswith("-"))
     marks = [at for at in dashed if _is_mark(lines[at])]
     for at in marks:
@@ -51,7 +51,7 @@ def number_takes(lines: Sequence[str], row_lines: Array, marks: Sequence[int]) -
 
 
 def _keep_regular_starts(starts: list[int], rows: int) -> list[int]:
-    """Return those of the rows after an empty line at which a take starts."""
+    """Filter the rows that follow an empty line (`starts`) to those that really begin a take."""
     lengths = np.diff([0, *starts, rows])
     usual = int(np.bincount(lengths, lengths).argmax())
     equal = np.count_nonzero(lengths == usual)

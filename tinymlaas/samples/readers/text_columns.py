@@ -58,7 +58,11 @@ class TextColumns:
     def _find_columns(
         self, lines: list[str], split: Callable[[str], list[str]]
     ) -> tuple[int, int, dict[int, InputColumn]]:
-        """Return the first line of data, the cells that it must have, and the columns by cell."""
+        """Locate the text columns in a table's `lines`.
+
+        Returns the index of the first data line, the number of cells in a row, and each text column
+        by its cell index.
+        """
         head = islice((each for each in enumerate(lines) if each[1].strip()), _MAX_HEADER_LINES)
         rows = [(at, [cell.strip() for cell in split(line)]) for at, line in head]
         wanted = {*map(to_key, (*self.headings, *map(self.get_heading, self.columns)))} - {""}

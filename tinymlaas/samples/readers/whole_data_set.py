@@ -43,12 +43,17 @@ class HasPictures(UsageError):
 
 @dataclass(frozen=True)
 class Windows:
-    """Windows `x`, float32 [windows, steps, axes], in the order in which they were recorded.
+    """The windows cut from a data set, in the order in which they were recorded.
 
-    `labels` are those of their last steps, as indices into the data set's `classes`; `is_mixed`
-    marks those in which the label changes. `groups` are indices into its `groups`, and `recordings`
-    into its `recordings`. `is_test` marks those of a split that is not for training. Each step is
-    in up to `overlap` windows. For a regression, `values` are those of their last steps.
+    Attributes:
+        x: The readings, as float32 [windows, steps, axes].
+        labels: The class of each window's last step, as an index into the data set's `classes`.
+        is_mixed: Marks the windows in which the label changes.
+        groups: Each window's index into the data set's `groups`.
+        recordings: Each window's index into the data set's `recordings`.
+        is_test: Marks the windows of a split that is not for training.
+        overlap: The largest number of windows that share a step.
+        values: For a regression, the target at each window's last step.
     """
 
     x: Array
@@ -63,12 +68,15 @@ class Windows:
 
 @dataclass(frozen=True)
 class DataSet:
-    """All `recordings` of a data set, in real units. Each has its group and the set's `classes`.
+    """A whole data set in memory.
 
-    Sounds go from −1 to 1. `rate` is in hertz, if it is known, and `axes` are the names of a
-    reading's values, if they have any. `notes` say how it was read and what was left out.
-    If the readings were integers, one step of them may have been stated to be worth `resolution`.
-    With `is_table`, each recording is one row of a table of samples.
+    Attributes:
+        recordings: In real units; audio is from −1 to 1. Each has a group, and the same `classes`.
+        rate: The sample rate in hertz, if it is known.
+        axes: The names of a reading's values, if they have any.
+        notes: How the data was read, and what was left out.
+        resolution: The real value of one step, if the readings were integers and it is known.
+        is_table: Whether each recording is one row of a table of samples.
     """
 
     recordings: Sequence[Recording]
@@ -88,15 +96,15 @@ class DataSet:
 
     @property
     def window(self) -> int | None:
-        """The length of the windows into which the user has cut it; None unless all have one."""
+        """The window length, if all recordings are pre-cut windows of one length; else None."""
         lengths = {len(each.readings) if each.is_window else None for each in self.recordings}
         return lengths.pop() if len(lengths) == 1 else None
 
     def cut_windows(self, length: int, step: int | None = None, *, pad: bool = False) -> Windows:
         """Cut windows of `length` readings, every `step` readings or else without overlap.
 
-        None reaches from one recording into the next. A shorter recording is left out, or with
-        `pad` filled with zeros at its end. So is a window without a label, if others have one.
+        No window spans two recordings. A recording shorter than `length` is left out, or with `pad`
+        is filled up with zeros. In a labelled data set, windows without a label are left out.
 
         Raises:
             UsageError: there would be no window, or too many.
