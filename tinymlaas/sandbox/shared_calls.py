@@ -1,7 +1,7 @@
-"""Answers a call of the sandbox with the result of an earlier call that had the same inputs.
+"""Caches the results of sandbox calls by their inputs.
 
-A job sees only its arguments, our sources and the tools. The key of its result is a digest of the
-encoded arguments, so an argument or a field that is added later is part of it too.
+A sandbox job sees only its arguments, our source code and the tools. The cache key is a digest of
+the encoded arguments, so an argument or a field that is added later is covered automatically.
 """
 
 from __future__ import annotations
@@ -33,10 +33,12 @@ class ResultCache(Protocol):
 
 @dataclass(frozen=True)
 class PartialKey(Generic[_Result]):
-    """For a job whose result says how much of its arguments it has used.
+    """A cache key that covers only part of a call's arguments, so that more calls share a result.
 
-    `args` take their place in the key. `applies` says whether a result holds for the rest of this
-    call's arguments too; only then is a stored one used, or a new one stored.
+    Attributes:
+        args: Replace the call's arguments in the key.
+        applies: Returns whether a result is valid for this call's full arguments. A result is read
+            from the cache or stored in it only if so.
     """
 
     args: Sequence[object]
