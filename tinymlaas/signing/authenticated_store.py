@@ -29,7 +29,9 @@ from tinymlaas.storage.port import (
 
 @dataclass(frozen=True)
 class AuthenticatedStore:
-    """An `ObjectStore` that returns a result only if a trusted key has signed it for its key.
+    """An `ObjectStore` that signs results when writing, and verifies them when reading.
+
+    A signature covers both the result's content and its key in the store.
 
     Objects other than results pass through unchanged. No request to the store is added.
 

@@ -69,10 +69,10 @@ def _group_by_builder(keyring: Keyring | None) -> dict[str, list[PublicKey]]:
 
 @dataclass
 class WorkerResultSigner:
-    """The `Signer` of a worker's results: its pool's signer, or else a key of this machine.
+    """Signs a worker's results with its pool's signer, or else with a key of this machine.
 
-    The latter serves where a pool has no signer, or one of an earlier version, which refuses
-    results. No other machine trusts that key.
+    The local key is used if the pool has no signer, or its signer is too old to sign results. No
+    other machine trusts that key.
     """
 
     pool: str
