@@ -1,4 +1,4 @@
-"""The way to an HTTP server, through a proxy or not, and who on that way has caused a failure.
+"""Describes how an HTTP server is reached, and whether it or a proxy has caused a failure.
 
 boto3, OpenTelemetry's exporter and our own client all send with urllib3, and take their pools of
 connections from here.

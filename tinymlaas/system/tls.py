@@ -42,9 +42,10 @@ class CaFile:
 class TlsSettings:
     """Which CAs a connection trusts, and which certificate it presents.
 
-    `system` says whether the operating system's CAs count, which SSL_CERT_FILE replaces.
-    `certificate_setting` is the variable for a client certificate, if this connection has one.
-    `public_cas` is a library's own file, for a system without the public CAs.
+    Attributes:
+        system: Whether the operating system's CAs are trusted. SSL_CERT_FILE replaces those.
+        certificate_setting: The variable that names this connection's client certificate, if any.
+        public_cas: A library's own CA file, for a system that lacks the public CAs.
     """
 
     ca_files: tuple[CaFile, ...] = ()
@@ -99,9 +100,10 @@ def read_settings(
 
 
 def read_library_settings(bundles: Mapping[str, str | None], built_in: str) -> TlsSettings:
-    """Read the TLS settings for a library that has settings for CAs, and public CAs `built_in`.
+    """Read the TLS settings for a library that has its own CA variables, such as boto3.
 
-    The first of the `bundles` that is set replaces those and the system's, as in that library.
+    `bundles` are those settings, and `built_in` is the library's file of public CAs. The first
+    bundle that is set replaces both the built-in and the system's CAs, as in that library.
     """
     for setting, path in bundles.items():
         if path and path.strip():

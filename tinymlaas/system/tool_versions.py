@@ -13,9 +13,9 @@ _known: dict[Hashable, str] = {}
 
 
 def read_once(program: str, ask: Callable[[], str], question: Hashable = None) -> str:
-    """Return what `ask` says about the file `program`; an error of `ask` is not remembered.
+    """Return the result of `ask` for the file `program`, cached until that file changes.
 
-    `question` tells different questions about one program apart, and must be picklable.
+    Errors are not cached. `question` is part of the cache key, and must be picklable.
     """
     try:
         file = os.stat(program)
@@ -28,10 +28,10 @@ def read_once(program: str, ask: Callable[[], str], question: Hashable = None) -
 
 
 def export_known() -> Versions:
-    """Return all that this process has found, for `add_known` in another."""
+    """Return this process's cached tool versions, to pass to `add_known` in another process."""
     return dict(_known)
 
 
 def add_known(versions: Versions) -> None:
-    """Take over what another process on this machine has found."""
+    """Add the tool versions that another process on this machine has cached."""
     _known.update(versions)
