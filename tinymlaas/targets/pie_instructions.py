@@ -15,9 +15,12 @@ from tinymlaas.targets.instructions import Instruction, Kind
 
 @dataclass(frozen=True)
 class _Operand:
-    """An operand, with the places of its `bits` from the lowest.
+    """The encoding of one operand of an instruction.
 
-    It is a register of the `file` ``q`` or ``a``, or else a signed multiple of `step`.
+    Attributes:
+        bits: Its bit positions in the instruction, lowest first.
+        file: Its register file, ``q`` or ``a``, if it is a register.
+        step: For an immediate, the unit of its signed value.
     """
 
     bits: tuple[int, ...]
@@ -27,10 +30,12 @@ class _Operand:
 
 @dataclass(frozen=True)
 class _Form:
-    """An instruction: its `word` with all operands 0, and how it uses them.
+    """The encoding of an instruction, and what it reads and writes.
 
-    `roles` has a letter for each operand: it is read (r), written (w), or both (b).
-    `accumulator` is the same for ACCX or QACC, whose sums can follow each other without a wait.
+    Attributes:
+        word: The instruction's bits with all operands 0.
+        roles: A letter for each operand: read (r), written (w), or both (b).
+        accumulator: The same letter for ACCX or QACC. Consecutive accumulations do not stall.
     """
 
     word: int
