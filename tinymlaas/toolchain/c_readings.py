@@ -108,7 +108,10 @@ def readings_code(
 
 
 def counts_message_code(name: str, compiled: Compiled) -> str:
-    """Return what has a C compiler point from ``quantise_input0`` to ``quantise_reading``."""
+    """Return C whose compiler message sends ``quantise_input0`` users to ``quantise_reading``.
+
+    It is empty unless the sensor's axes have different step sizes.
+    """
     if not differing_steps(compiled.front_end):
         return ""
     return _TAKES_COUNTS.format(name=name, upper=name.upper())

@@ -1,7 +1,7 @@
-"""Generates the part of an updatable module's header that lets it follow the weights in use.
+"""Generates the header code through which an updatable module reads its current scales and names.
 
-Scales, class names and thresholds change with the weights. Their macros name the linked value, and
-read that of an image instead if the firmware says which is in use.
+Scales, class names and thresholds change with the weights. Their macros give the values linked into
+the firmware. If the firmware names an active weights image, they read that image instead.
 """
 
 from __future__ import annotations
@@ -110,13 +110,17 @@ class WeightsInUse:
         return self.code_id is not None
 
     def choose(self, kind: str, key: int | str, linked: str) -> str:
-        """Return a `scale` or `zero_point` by tensor, a `name` by class, or a `class` by name."""
+        """Return a C expression for a value that may change with the weights.
+
+        `kind` and `key` select it: a tensor's ``scale`` or ``zero_point``, a class's ``name``, or
+        the ``class`` with a name. `linked` is the value that is linked into the firmware.
+        """
         if not self.can_change:
             return linked
         return f"{self.name.upper()}_IN_USE({kind}, {key}, {linked})"
 
     def choose_threshold(self, place: Threshold, linked: str) -> str:
-        """Return one of the thresholds, as a float."""
+        """Return a C float expression for the threshold at `place`, whose default is `linked`."""
         return self.choose("threshold", place.value, linked)
 
     def declare(self) -> str:
@@ -138,7 +142,7 @@ class WeightsInUse:
         )
 
     def guard(self, helpers: str) -> str:
-        """Return inline `helpers` that use the expressions, left out where these do not compile."""
+        """Wrap the inline C `helpers` in a guard that omits them where they would not compile."""
         if not (self.can_change and helpers):
             return helpers
         return _HELPERS.format(upper=self.name.upper(), helpers=helpers)
