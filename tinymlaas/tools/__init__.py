@@ -1,1 +1,1 @@
-"""What one does with models and modules without a job: read, run, verify, export, audit."""
+"""Operations on models and modules that need no job: read, run, verify, export, audit."""

@@ -31,10 +31,12 @@ _Samples = Callable[[], UserSamples]
 
 @dataclass(frozen=True, kw_only=True)
 class ModelFile(UserFile):
-    """A model as a job takes it, read from the path `origin` or from memory.
+    """A model as the single file that a job takes.
 
-    If it was converted, it agreed with its framework on `compared_samples` of the user's samples.
-    `meanings` are those of its outputs that the framework knows; see `Conversion`.
+    Attributes:
+        origin: The path that it was read from, unless it came from memory.
+        compared_samples: On how many of the user's samples its conversion matched its framework.
+        meanings: The meanings of its outputs, if the framework knows them; see `Conversion`.
     """
 
     origin: Path | None

@@ -34,7 +34,7 @@ from tinymlaas.workers.tasks.execution import execute_task
 
 @dataclass(frozen=True)
 class GivenFiles:
-    """The files that a module was compiled from, as far as its user gives them again."""
+    """The original input files that the user supplies to rebuild a module."""
 
     model: Path | None = None
     calibration: Path | None = None
@@ -45,10 +45,14 @@ class GivenFiles:
 
 @dataclass(frozen=True)
 class BuiltModel:
-    """The model to build a module from again.
+    """The model from which a module is rebuilt.
 
-    If the job made it of another, `step` says how, and `repeated` whether that was done again.
-    `difference` is set if it gave another model this time.
+    Attributes:
+        data: The model's file.
+        name: Its name in messages.
+        step: How the original job derived it from the user's model, if it did.
+        repeated: Whether that step was run again.
+        difference: Set if running the step again gave a different model.
     """
 
     data: bytes

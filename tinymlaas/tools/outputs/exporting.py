@@ -102,7 +102,11 @@ def export(
 
 
 def find_export_notes(archive: Archive, systems: Sequence[BuildSystem]) -> list[str]:
-    """Return notes on `systems` that slow the module down, and on axes with their own steps."""
+    """Return notes for the user about an export to the build `systems`.
+
+    One warns that a system cannot use the module's vector kernels. Another says that the sensor's
+    axes have different step sizes.
+    """
     others = [system.name for system in systems if not system.uses_esp_idf]
     notes: list[str] = [
         Code.VECTOR_UNIT_UNUSED(system=name) for name in others if has_vector_kernels(archive)
