@@ -40,13 +40,17 @@ _LOOKED_AT = 1000  # windows, to see whether neighbours are alike
 
 @dataclass(frozen=True)
 class Parts:
-    """The recordings for `training` and for the `test`, each of one class and with its group.
+    """A data set split for training and testing. Each recording has one class and a group.
 
-    For a detector, class 0 is the normal one, and class 1 has all others. With `are_clips`, nearly
-    all recordings for training are as the user gave them, and not stretches of longer ones.
-
-    `pooled` has the recordings of both sides, if their groups are too few to spare a test.
-    It is empty otherwise, and always if the test is the user's. See `split_into_folds`.
+    Attributes:
+        training: The recordings to train on.
+        test: The held-out recordings.
+        is_detector: Whether the model is an anomaly detector. Class 0 is then the normal class, and
+            class 1 has all others.
+        are_clips: Whether nearly all training recordings are whole, and not cut from longer ones.
+        notes: Remarks for the user.
+        pooled: All recordings, if there are too few groups to spare some for a test; see
+            `split_into_folds`. Empty otherwise, and always if the user gave a test split.
     """
 
     training: DataSet
@@ -140,9 +144,10 @@ def _check_task(request: Request) -> None:
 
 
 def split_into_folds(parts: Parts, seed: int) -> tuple[Parts, list[Parts]]:
-    """Return parts that train on all `pooled` recordings, and folds that test each of them once.
+    """Return a split that trains on all `pooled` recordings, and cross-validation folds.
 
-    A detector's anomalies are dealt out among the folds. All tests number their groups alike.
+    Each recording is tested in one fold. A detector's anomalies are distributed among the folds.
+    Group numbers are the same in all folds' tests.
     """
     pooled = parts.pooled
     anomalies = [each for each in parts.test.recordings if parts.is_detector and class_of(each)]
@@ -204,7 +209,7 @@ def _with_groups(data: DataSet, recordings: Sequence[Recording]) -> DataSet:
 
 
 def _drop_duplicates(recordings: Sequence[Recording], notes: list[str]) -> list[Recording]:
-    """Keep one of equal recordings, in the test split if one is there."""
+    """Remove duplicate recordings. If one copy is in the test split, that copy is kept."""
     digests = [hash_samples([each.readings[None]])[0] for each in recordings]
     tested = {d for d, x in zip(digests, recordings, strict=True) if is_for_testing(x.split)}
     kept, across = dict[str, Recording](), 0
@@ -260,9 +265,9 @@ def _check_shapes(request: Request, axes: int, outputs: int) -> None:
 def _divide_single_groups(
     recordings: Sequence[Recording], data: DataSet
 ) -> tuple[list[Recording], list[int]]:
-    """Give each class that is in only one group finer groups, so that some can be kept apart.
+    """Subdivide the group of each class that has only one, so that some can be held out.
 
-    The second result has the classes whose new groups are known to resemble each other.
+    Returns the recordings, and the classes whose new groups are known to be correlated.
     """
     by_class = defaultdict[int, list[Recording]](list)
     for each in recordings:
@@ -288,7 +293,10 @@ def _divide_single_groups(
 
 
 def _count_dependent_windows(windows: Sequence[Recording]) -> int:
-    """Return in how many windows each reading is; 0 unless neighbours overlap or are alike."""
+    """Return how many consecutive `windows` share a reading.
+
+    Without overlap, the result is 1 if neighbouring windows are correlated, and otherwise 0.
+    """
     first = windows[:_LOOKED_AT]
     if not first[0].is_window or len({x.readings.shape for x in first}) > 1:
         return 0
@@ -301,7 +309,7 @@ def _count_dependent_windows(windows: Sequence[Recording]) -> int:
 def _group_neighbours(
     windows: Sequence[Recording], overlap: int, count: int
 ) -> list[Sequence[Recording]]:
-    """Return `count` stretches of successive windows, without those that reach into the next."""
+    """Split `windows` into `count` consecutive blocks; drop those that overlap the next block."""
     edges = np.linspace(0, len(windows) + overlap - 1, count + 1).astype(int).tolist()
     return [windows[start : max(end - overlap + 1, 0)] for start, end in pairwise(edges)]
 

@@ -73,7 +73,7 @@ def _are_aligned(x: Array) -> bool:
 
 
 def _has_fine_detail(x: Array) -> bool:
-    """Return whether int8 would flatten the windows, as when their offsets differ widely."""
+    """Return whether int8 would lose the windows' detail, as when their offsets differ widely."""
     scaler, some = Scaler.fit(x), x[:: max(len(x) // 200, 1)]
     changes = np.abs(np.diff(scaler.apply(some), axis=1)).mean(axis=(1, 2))
     return bool(np.median(changes) < _MIN_INT8_STEPS * scaler.int8_step)

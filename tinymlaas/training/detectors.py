@@ -29,10 +29,11 @@ _FAINTEST = 0.1  # of a generated fault: all detectors find the strong ones
 
 
 def _build_summary(design: Design, shape: tuple[int, ...]) -> Graph:
-    """Return the graph of what is compared.
+    """Return the graph that reduces a window to the feature vector that the detector compares.
 
-    That is a spectrum, its mean and peak, the coarse shape, or a variogram: the mean, and the mean
-    change over several lags, which like a spectrum does not depend on where the window starts.
+    The vector is a spectrum, a spectrum's mean and peak, the window's coarse shape, or a variogram.
+    A variogram has the mean, and the mean change over several lags. Like a spectrum, it does not
+    depend on where the window starts.
     """
     steps, channels = shape
     graph = Graph([Tensor((1, steps, channels))])
@@ -55,7 +56,14 @@ def _build_summary(design: Design, shape: tuple[int, ...]) -> Graph:
 
 @dataclass(frozen=True)
 class Detector:
-    """Subtracts `shrinking` of each of the `directions`, and compares with the `prototypes`."""
+    """A fitted anomaly detector, which measures the distance to the nearest normal prototype.
+
+    Attributes:
+        scaler: Standardises the inputs.
+        directions: The principal directions of the normal data.
+        shrinking: How much of each direction's component is subtracted, to whiten the data.
+        prototypes: The points that represent normal data.
+    """
 
     design: Design
     shape: tuple[int, ...]
@@ -84,7 +92,7 @@ class Detector:
     def write(self, limit: float) -> ModelFile:
         """Write a model whose score rises from 0 to 1, and is `THRESHOLD` at the distance `limit`.
 
-        So the limit is among the constants, and new weights bring their own.
+        The limit is one of the model's constants, so an update of the weights updates it too.
         """
         graph = self._build()
         total = graph.add("ADD", graph.outputs[0], constant([max(limit, 1e-12)]))
@@ -114,8 +122,8 @@ def fit_detector(design: Design, pool: Pool, rows: Array) -> Detector:
 def choose_limit(distances: Array) -> float:
     """Return the distance that a share `FALSE_ALARMS` of new normal windows should exceed.
 
-    A few `distances` have no such quantile, so a prediction bound extends them. The cube root of a
-    sum of squares is nearly normal (Wilson and Hilferty, 1931).
+    Too few `distances` cannot show that quantile, so a prediction bound extrapolates it. The bound
+    uses cube roots, which are nearly normal for sums of squares (Wilson and Hilferty, 1931).
     """
     roots, count = np.cbrt(distances), len(distances)
     reach = student.ppf(1 - FALSE_ALARMS, count - 1) * np.sqrt(1 + 1 / count)
@@ -124,9 +132,10 @@ def choose_limit(distances: Array) -> float:
 
 
 def distort(x: Array, seed: int) -> Array:
-    """Return the windows `x`, each with one kind of fault, to choose a detector without anomalies.
+    """Return synthetic anomalies: the windows `x`, each with one kind of fault.
 
-    The faults are another gain, noise, a tone, a bump, a reversed half and another speed.
+    They let the search compare detectors without real anomalies. The faults are a changed gain,
+    noise, a tone, a bump, a reversed half and a changed speed.
     """
     random, (count, steps, _) = np.random.default_rng(seed), x.shape
     mean, spread = x.mean(axis=1, keepdims=True), x.std(axis=1, keepdims=True)

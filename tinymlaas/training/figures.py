@@ -29,7 +29,10 @@ def _share(hits: Array, rows: Array, dependence: Dependence) -> Interval | None:
 
 
 def balanced_accuracy(right: Array, labels: Array, dependence: Dependence) -> Interval:
-    """Return the mean of the recalls; rare classes and errors that go together widen it."""
+    """Return the mean of the classes' recalls, with its confidence interval.
+
+    Rare classes and correlated errors widen the interval.
+    """
     weights = balance_weights(labels)
     count = len(right) ** 2 / float(weights @ weights)  # Kish's effective size
     # A class from one group cannot show how groups differ, so how classes differ stands in.

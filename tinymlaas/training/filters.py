@@ -49,9 +49,10 @@ _SHARPNESS = np.geomspace(1, 32, 11)
 
 @dataclass(frozen=True)
 class _Bank:
-    """Filters [count, taps, 1, channels] on the means of `shortening` successive steps.
+    """A bank of convolution filters for one time scale, as [count, taps, 1, channels].
 
-    With `differences`, each step is first replaced by its change to the next.
+    The signal is first downsampled by averaging `shortening` steps. With `differences`, the filters
+    see the change from each step to the next.
     """
 
     differences: bool
@@ -92,7 +93,10 @@ def _add_convolution(graph: Graph, bank: _Bank, activation: str) -> Tensor:
 
 
 def _build_counts(banks: Sequence[_Bank], shape: tuple[int, ...]) -> tuple[Graph, Array]:
-    """Return the graph of the counts, and for each count the number of its filter."""
+    """Build the graph that measures how often each filter fires in each part of a window.
+
+    Also returns, for each output, the index of its filter.
+    """
     graph, counts, owners = Graph([Tensor((1, *shape))]), [], []
     for at, bank in enumerate(banks):
         fired = _add_convolution(graph, bank, "RELU6")
@@ -154,7 +158,7 @@ def _draw_weights(patches: Array, count: int, random: np.random.Generator) -> Ar
 
 
 class _Features:
-    """The counts of all filters on a pool, in units in which a ridge treats them alike."""
+    """The firing rates of all filters on the training windows, scaled for ridge regression."""
 
     def __init__(self, design: Design, few: bool, pool: Pool) -> None:
         inputs, random = pool.inputs(design), np.random.default_rng(pool.seed)
@@ -181,7 +185,11 @@ class _Features:
 
 
 def _mix_parts(rows: Array, owners: Array, weight: float) -> Array:
-    """Move each count towards its filter's mean, in place. This linear map is its own transpose."""
+    """Blend each feature with the mean of its filter's features, in place.
+
+    `owners` has each column's filter, and `weight` is the share that a feature keeps. This linear
+    map is its own transpose.
+    """
     order, sizes = np.argsort(owners, kind="stable"), np.bincount(owners)
     places = np.searchsorted(np.unique(owners), owners)
     sizes = sizes[sizes > 0]
@@ -192,7 +200,7 @@ def _mix_parts(rows: Array, owners: Array, weight: float) -> Array:
 
 
 def _solve_dual(gram: Array, labels: Array, classes: int, penalty: float) -> Array:
-    """Return each sample's coefficients of a ridge in which all classes weigh the same."""
+    """Solve a class-balanced ridge regression in dual form; return each sample's coefficients."""
     unit = float(gram.diagonal().mean()) or 1.0
     system = gram / np.float64(unit) + 1  # the constant gives the intercept
     system[np.diag_indices(len(gram))] += penalty / balance_weights(labels)
@@ -215,7 +223,7 @@ def _fit_ridge(x: Array, labels: Array, classes: int, penalty: float) -> tuple[A
 
 
 def _tune_ridge(x: Array, pool: Pool, step: int) -> tuple[float, float, float]:
-    """Return the least Brier score, with its penalty and its factor on the ridge's scores.
+    """Choose the ridge's penalty and score factor; return the best Brier score with both.
 
     `x` has every `step`-th row of `pool`.
     """

@@ -67,7 +67,10 @@ def propose_mel(data: DataSet, x: Array) -> list[Keys]:
 
 
 def compute_inputs(keys: Mapping[str, Any] | None, x: Array) -> Array:
-    """Return the features [windows, frames, width] of the windows `x`; without `keys`, `x`."""
+    """Return the features [windows, frames, width] of the windows `x`.
+
+    `keys` are the front end's settings. Without them, `x` is returned as it is.
+    """
     if keys is None:
         return x
     found = Features.model_validate(keys).definition
@@ -75,7 +78,7 @@ def compute_inputs(keys: Mapping[str, Any] | None, x: Array) -> Array:
 
 
 def to_module_input(keys: Mapping[str, Any] | None, x: Array) -> Array:
-    """Return windows in the form that a module takes: behind a front end, the sensor's steps."""
+    """Convert the windows `x` to a module's input: integer sensor counts if it has a front end."""
     if keys is None:
         return x
     steps = x / np.asarray(keys.get("resolution", 1 / _STEPS), np.float32)

@@ -46,7 +46,12 @@ class ModelFile:
 
 @dataclass(frozen=True)
 class Fitted:
-    """A trained model: its `score` for each output on rows of its pool, and how to `write` it."""
+    """A trained model.
+
+    Attributes:
+        score: Returns the model's outputs for the given rows of its training pool.
+        write: Returns the model as a file.
+    """
 
     score: Callable[[Array], Array]
     write: Callable[[], ModelFile]
@@ -103,7 +108,9 @@ def add_dense(graph: Graph, x: Tensor, weights: Array, bias: Array) -> Tensor:
 
 
 def complete_graph(graph: Graph, scaler: Scaler, calibration: Array | None = None) -> Graph:
-    """Return `graph` behind its `scaler`; in int8 if there are unscaled `calibration` inputs.
+    """Prepend `scaler` to `graph`, and quantise to int8 if `calibration` inputs are given.
+
+    The calibration inputs are unscaled.
 
     The scaler stays in float, since one int8 scale cannot hold axes in different units. Which
     layers are quantised does not depend on the data, so a design always gives the same layers.
@@ -142,7 +149,10 @@ class Needs:
 
 
 def list_excesses(needs: Needs, request: Request) -> list[tuple[float, str]]:
-    """Return the factor and a description for each limit that `needs` come too near."""
+    """List the limits on cycles, flash and RAM that `needs`, plus a safety margin, exceed.
+
+    Each entry has the ratio of the need to the limit, and a description.
+    """
     target = request.target
     limits = (
         ("cycles", needs.cycles, request.max_cycles, None),

@@ -1,4 +1,4 @@
-"""Trains the students' convolutional networks from labels, in place of a teacher's answers."""
+"""Trains small convolutional networks on labels, reusing the code that distils students."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ DISTILLATION_TEMPERATURE = 2.0
 
 
 class _Examples:
-    """Varied windows with their labels; all classes are drawn equally often."""
+    """A source of augmented training windows with labels. All classes are drawn equally often."""
 
     def __init__(self, x: Array, pool: Pool, rows: Array, classes: int) -> None:
         self._x, self._random = x[:, None], np.random.default_rng(pool.seed)
@@ -47,7 +47,10 @@ class _Examples:
 
 
 def _generate(design: Design, steps: int, channels: int) -> network.Network:
-    """Return an untrained network. The generator keeps only its original's input and ending."""
+    """Return an untrained network for `design`, made by the generator of distilled students.
+
+    That generator expects an original model, but uses only its input and its last layers.
+    """
     shape, row = (1, steps, channels), (1, design.outputs)
     weights, bias = np.zeros((row[1], steps * channels), FLOAT), np.zeros(row[1], FLOAT)
     original = network.Network(

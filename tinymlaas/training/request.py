@@ -22,7 +22,7 @@ _Count = Annotated[int, Field(ge=1, le=1 << 20)]
 
 
 class Design(Model):
-    """All that decides a trained module's code, so that another training changes only constants.
+    """A trained module's architecture. Retraining with the same design changes only constants.
 
     Attributes:
         window: The readings that one inference takes; 1 for a row of a table.
@@ -59,10 +59,16 @@ class Design(Model):
 class Request:
     """Recordings to learn from, and the limits that the module must meet on `target`.
 
-    With fewer than two classes, or with the name of the `normal` one, the result is an anomaly
-    detector; the other classes then only measure it. `window` fixes the readings of an inference,
-    and `design` the whole architecture. `effort` multiplies the work of the search.
-    `stream` and `background` are as in `Training`.
+    With fewer than two classes, the result is an anomaly detector.
+
+    Attributes:
+        normal: The name of the normal class, which also asks for an anomaly detector. The other
+            classes then only test it.
+        window: Fixes the number of readings in an inference.
+        design: Fixes the whole architecture.
+        effort: Multiplies the work of the search.
+        stream: See `Training`.
+        background: See `Training`.
     """
 
     data: DataSet
@@ -94,9 +100,11 @@ class Samples:
 class Result:
     """A `model` in its final precision, with what `compile` needs to make its module.
 
-    `test` has windows to verify the module on: the test's, or with folds the training's.
-    A detector has one score from 0 to 1, which means an
-    anomaly from `threshold` up. `notes` are for the user.
+    Attributes:
+        test: Windows to verify the module on. They are training windows if the figures come from
+            cross-validation.
+        threshold: For an anomaly detector, the lowest score (0 to 1) that means an anomaly.
+        notes: Remarks for the user.
     """
 
     model: bytes

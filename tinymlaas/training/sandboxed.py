@@ -1,4 +1,4 @@
-"""Trains a model in the sandbox, and relays its progress, which leaves as lines of output."""
+"""Trains a model in the sandbox, and relays the progress that the sandbox prints."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ _PROGRESS_STEPS = 20
 
 @dataclass(frozen=True)
 class TrainedFiles:
-    """The files that `facts` name by their digests."""
+    """The files that a training has made. `facts` refers to them by their digests."""
 
     facts: TrainedModel
     model: bytes
@@ -69,7 +69,7 @@ def train(
 
 
 def make_request(data: DataSet, goal: TrainingGoal) -> Request:
-    """Return what the search is asked for.
+    """Convert a training `goal` and its `data` into the `Request` for the model search.
 
     Raises:
         UsageError: the design that is to be kept is unknown to this version, or options conflict.
@@ -144,7 +144,7 @@ def _find_held_out(data: DataSet, result: Result) -> str:
 
 
 def _with_names(result: Result, data: DataSet) -> bytes:
-    """Return the model's file with what a header says of its classes and its readings."""
+    """Return the model's file with its class names, axes and rate embedded, for the C header."""
     readings = Readings(
         axes=result.design.axes,
         count=result.design.window,

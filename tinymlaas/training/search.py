@@ -68,12 +68,15 @@ _UNBUILDABLE = Needs(*(1 << 31,) * 3)
 
 @dataclass(eq=False)
 class _Trial:
-    """A design in cross-validation.
+    """One design's results in cross-validation.
 
-    For each window that has been held out, `results` has 1 if its class was right; for a detector,
-    the share of the distorted windows that seem less normal, by their `distances`.
-    For a regression it has 1 less the squared error over the variance, whose mean is R².
-    A classifier's `margins` say how far the true class's output was above the highest other one.
+    Attributes:
+        rows: The windows that have been held out so far.
+        results: A score for each of those windows. For a classifier it is 1 if the class was right.
+            For a detector it is the share of distorted windows that seem less normal. For a
+            regression it is 1 − squared error / variance, whose mean is R².
+        distances: A detector's distances from normal.
+        margins: How far a classifier's output for the true class was above the highest other one.
     """
 
     design: Design
@@ -103,16 +106,16 @@ class _Trial:
         return bool((self.results == 1).all())
 
     def rate(self, doubling: float) -> float:
-        """Return the score, less the price `doubling` for each doubling of the cycles."""
+        """Return the score minus a penalty of `doubling` for each doubling of the cycles."""
         return self.score - doubling * log2(max(self.cycles, 1))
 
     def rate_by_margins(self, doubling: float) -> float:
-        """Return the `rate` if an answer that was narrowly right or wrong counts about half."""
+        """Return a smoothed `rate`, in which a narrowly right or wrong answer counts about half."""
         shares = ndtr(self.margins / (_NARROW_MARGIN * self.margins.std() + 1e-12))
         return self.rate(doubling) - self.score + float(self.weights @ shares)
 
     def estimate_doubt(self) -> float:
-        """Return how much lower the score may be, given the number of windows."""
+        """Return the distance from the score to the low end of its Wilson confidence interval."""
         count = 1 / float(self.weights @ self.weights)
         score = max(self.score, 0)
         return score - intervals.wilson(score * count, count).low
@@ -131,7 +134,8 @@ class _Trial:
 class _Search:
     """Compares designs on the training recordings; it never sees the test.
 
-    A search within a fold only tests the `final` one, whose estimates of the needs it shares.
+    In nested cross-validation, each fold has its own search. `final` is then the search on all
+    data, whose cached estimates of cycles and memory the folds share.
     """
 
     def __init__(
@@ -250,7 +254,7 @@ class _Search:
     def _break_tie(
         self, ranked: list[_Trial], folds: Sequence[Fold], doubling: float
     ) -> list[_Trial]:
-        """Prefer a rival of the leader whose answers are clearer: few windows often tie by luck."""
+        """Prefer a close rival to the leader if its margins are larger; few windows often tie."""
         leader, *others = ranked
         rivals = [
             each
@@ -418,7 +422,10 @@ def train_model(request: Request, progress: Progress = lambda what, share: None)
 def _test_fold(
     request: Request, fold: Parts, final: _Search, fallback: Design, tell: Callable[[], None]
 ) -> tuple[Array, Windows]:
-    """Choose and train a model without the test of `fold`, and run it on that test."""
+    """Run the whole search on one `fold`; return its model's outputs and its test windows.
+
+    If no design meets the limits in this fold, the design `fallback` is used.
+    """
     search = _Search(request, fold, lambda *_: tell(), final)
     if not (ranked := search.rank_designs()):  # its windows are longer, and miss a limit
         return _test_fold(replace(request, design=fallback), fold, final, fallback, tell)

@@ -1,4 +1,4 @@
-"""Proposes lengths of windows, cuts them, and keeps what several candidates compute of them."""
+"""Proposes window lengths, cuts recordings into windows, and caches the windows' features."""
 
 from __future__ import annotations
 
@@ -69,7 +69,10 @@ def _measure_lengths(recordings: Sequence[Recording], quantile: float) -> dict[i
 
 
 def describe_unequal_takes(data: DataSet, length: int) -> list[str]:
-    """Return a note if one class's short takes limit what windows of `length` show of others."""
+    """Return a note if one class's takes are much shorter than those of another.
+
+    `cut_training_windows` then shortens the other classes' windows to match.
+    """
     lengths = _measure_lengths(data.recordings, _LONG_TAKE)
     number, shortest = min(lengths.items(), key=lambda each: each[1])
     if length < shortest or max(lengths.values()) <= _OTHER_LENGTH * shortest:
@@ -78,10 +81,10 @@ def describe_unequal_takes(data: DataSet, length: int) -> list[str]:
 
 
 def cut_training_windows(data: DataSet, length: int) -> Windows:
-    """Cut windows whose padding says nothing of their class, since a device never sees padding.
+    """Cut training windows so that the amount of padding does not reveal their class.
 
-    Each is shortened to the least length that any class has at the same quantile. So all classes
-    have the same distribution of lengths.
+    A device never sees padding, so the model must not learn from it. Windows are shortened until
+    all classes have the same distribution of lengths.
     """
     # An aborted take would shorten some windows of every other class.
     least = min(length, *_measure_lengths(data.recordings, 0.5).values()) // 2
@@ -98,7 +101,7 @@ def cut_training_windows(data: DataSet, length: int) -> Windows:
 
 
 def cut_test_windows(parts: Parts, length: int) -> Windows:
-    """Cut the test's windows, of which none has more real readings than those for training."""
+    """Cut the test windows, with no more unpadded readings than the training windows have."""
     test = parts.test
     if parts.is_detector:  # padding that no normal window has would seem anomalous
         least = min(length, *_measure_lengths(parts.training.recordings, 0.1).values())
@@ -110,7 +113,7 @@ def cut_test_windows(parts: Parts, length: int) -> Windows:
 
 
 def _pad_windows(cut: Windows, sizes: Array, data: DataSet) -> Windows:
-    """Fill each window from its size on with rest: silence, or a sensor's last reading."""
+    """Pad each window after its first `sizes[i]` readings, with silence or its last reading."""
     for at in np.flatnonzero(sizes < cut.x.shape[1]):
         cut.x[at, sizes[at] :] = 0 if data.is_audio else cut.x[at, sizes[at] - 1]
     return cut

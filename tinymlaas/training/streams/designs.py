@@ -52,7 +52,7 @@ def readings_per_hop(design: Design) -> int:
 
 
 def has_lasting_class(events: Sequence[Event], window: int) -> bool:
-    """Return whether the usual event of some class outlasts the window."""
+    """Return whether a typical event of any class is longer than the window."""
     return any(np.median(each) > LASTING_WINDOWS * window for each in _group_lengths(events))
 
 

@@ -41,7 +41,8 @@ _HARD_SHARE = 0.08  # of the background windows, which then make half of the dra
 def label_windows(stream: Stream, design: Design) -> Array:
     """Return the class of the window that starts at each step of `stream`.
 
-    A window with most of an event, but not all, gets the class plus the number of event classes.
+    A window with only part of an event gets a separate label: the event's class plus the number of
+    event classes.
     """
     steps = steps_per_window(design)
     step = readings_per_step(design)
@@ -83,8 +84,8 @@ class Examples:
     ) -> None:
         """Label all windows of `streams`.
 
-        Speed and pitch are varied, and rest is simulated, only if the events `are_brief`. Lasting
-        classes, such as a motor's speeds or a body's postures, may differ in nothing else.
+        Speed and pitch are augmented, and rest is simulated, only if the events `are_brief`.
+        Long-lasting classes, such as a motor's speeds, may differ in exactly those properties.
         """
         self._random = random
         self._are_brief = are_brief
@@ -124,7 +125,7 @@ class Examples:
         return [self.scaler.apply(x)[:, None], self._answers[labels, None]]
 
     def emphasise_false_alarms(self, model: Network, count: int) -> None:
-        """Draw those background windows more often that `model` nearly takes for events.
+        """Mine hard negatives: draw background more often if `model` nearly takes it for events.
 
         Most background is easy, and teaches nothing. About `count` windows are looked at.
         """

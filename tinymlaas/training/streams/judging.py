@@ -33,7 +33,13 @@ _PAUSES = (0.6, 0.8, 0.4, 1.0)
 
 @dataclass(frozen=True)
 class Tally:
-    """Whether each event `is_found`, the class of each false alarm, and the number of `repeats`."""
+    """A detector's results on some streams.
+
+    Attributes:
+        is_found: For each event, whether it was detected.
+        false_alarms: The class of each false alarm.
+        repeats: The number of extra hits during long events.
+    """
 
     is_found: Array
     false_alarms: Array
@@ -154,7 +160,7 @@ class Playback:
 
 
 def has_learnt(report: StreamReport, window_seconds: float) -> bool:
-    """Return whether most hits are surely right, and the mean recall is surely above chance."""
+    """Return whether precision is significantly above 50%, and mean recall above chance."""
     found = sum(each.found for each in report.classes)
     false_alarms = sum(each.false_alarms for each in report.classes)
     if not found or intervals.wilson(found, found + false_alarms).low <= 0.5:

@@ -117,7 +117,9 @@ def _renumber(recording: Recording, numbers: Sequence[int]) -> Recording:
 
 
 def hold_out(request: Request, data: DataSet) -> Parts:
-    """Split `data` as any training does, but keep a continuous log whole if it is on one side.
+    """Split `data` into training and test recordings, for an event detector.
+
+    A continuous log stays in one piece if all of it falls on the same side.
 
     Raises:
         UsageError: the recordings are too few, or one side would lack events.

@@ -62,7 +62,7 @@ _REPORTS_AT_REST = "At rest, the detector will keep reporting one of its classes
 
 @dataclass(frozen=True)
 class _Trial:
-    """A briefly trained `model`, with its best `detector` and that one's `tally` in validation."""
+    """A briefly trained `model`, its best `detector` settings, and their validation `tally`."""
 
     design: Design
     model: network.Network
