@@ -1,4 +1,4 @@
-"""Shows the search for test inputs what an input does inside a model.
+"""Measures which channels a test input activates in a model, to guide the search for inputs.
 
 A wrong weight shows only while its channel is active, and a wrong clamp only while it saturates.
 The logits show how near a class is to winning, where its score is still rounded to 0.
@@ -22,9 +22,12 @@ _ALL_CHANNELS = 0.25  # the weight of a whole tensor's saturation, beside that o
 
 @dataclass(frozen=True)
 class Watch:
-    """The `places` of the tensors that a search looks at, and which of them are the `logits`.
+    """The intermediate tensors that the search for test inputs observes.
 
-    `channel_axis` is that of tensors with more than two axes.
+    Attributes:
+        places: Where those tensors are in the model.
+        logits: Which of them holds the logits, if any.
+        channel_axis: The channel axis of tensors with more than two axes.
     """
 
     places: tuple[Place, ...] = ()
@@ -33,7 +36,7 @@ class Watch:
 
     @staticmethod
     def choose(summary: ModelSummary, places: Sequence[Place], tensors: Sequence[Array]) -> Watch:
-        """Choose among all `places` of a model, by their `tensors` for any one input."""
+        """Choose which of a model's tensors (`places`) to observe; `tensors` are example values."""
         numeric = [
             (place, each.size)
             for place, each in zip(places, tensors, strict=True)
@@ -54,9 +57,10 @@ class Watch:
         return Watch() if self.logits is None else Watch((self.places[self.logits],), 0)
 
     def measure_activity(self, tensors: Sequence[Array]) -> Array:
-        """Return a weight for each state that a channel or tensor has reached, and 0 for others.
+        """Return a coverage vector for one input, from its observed `tensors`.
 
-        Each tensor weighs the same, however many channels it has.
+        Each entry stands for a condition, such as "channel 3 saturates", and is 0 unless the input
+        meets it. Each tensor has the same weight, however many channels it has.
         """
         found = [np.zeros(0, np.float32)]
         for tensor in tensors:
@@ -77,9 +81,9 @@ class Watch:
 
 
 def pick_by_coverage(features: Array, count: int) -> list[int]:
-    """Greedily pick `count` rows of `features` whose weights add most to those picked before.
+    """Greedily pick the `count` rows of `features` that add the most coverage.
 
-    A feature keeps a part of its weight each time, since one input seldom shows a small fault.
+    A covered feature keeps part of its weight, since one input seldom shows a small fault.
     """
     worth, found = np.ones(features.shape[1]), list[int]()
     left = np.ones(len(features), bool)

@@ -50,7 +50,7 @@ def wins_clearly(scores: Array, spec: TensorSpec) -> bool:
 
 
 def is_saturated(scores: Array) -> bool:
-    """Return whether one of the `scores` is the largest of its type. Floats always count."""
+    """Return whether any score is at its integer type's maximum. Always True for floats."""
     return scores.dtype.kind not in "iu" or bool(scores.max() == np.iinfo(scores.dtype).max)
 
 

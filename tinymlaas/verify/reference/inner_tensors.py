@@ -23,7 +23,13 @@ _ITEM_BYTES = {"INT8": 1, "UINT8": 1, "INT16": 2}
 
 @dataclass(frozen=True)
 class InnerTensors:
-    """For each of the `places`, an array of its tensor after the `samples` with these indices."""
+    """The reference's intermediate tensors for some of the test samples.
+
+    Attributes:
+        places: Where each tensor is in the model.
+        samples: The indices of the samples after which the tensors were recorded.
+        arrays: For each place, its values after those samples.
+    """
 
     places: tuple[Place, ...] = ()
     samples: tuple[int, ...] = ()

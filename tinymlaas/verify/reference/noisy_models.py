@@ -1,9 +1,8 @@
-"""Adds noise of the size of rounding errors inside a model, where noise on inputs does not reach.
+"""Adds noise the size of rounding errors inside a model, to measure how far its outputs move.
 
-A dynamic-range TFLite model has int8 weights and float activations, and each layer rounds its input
-to 8 bits. The last bit of a tanh may move a value to the next step, and later layers carry that on.
-
-In any model, the mean of equal values is off by a last place, which a normalisation then magnifies.
+Noise on the inputs alone misses two effects. A dynamic-range TFLite model rounds each layer's input
+to 8 bits, so the last bit of a tanh can move a value by a whole step. And in any model, the mean of
+equal values can be off by one ULP, which a normalisation then magnifies.
 """
 
 from __future__ import annotations
@@ -65,10 +64,10 @@ def choose_noise_margins(samples: Sequence[Sequence[Array]], *, linked: bool) ->
 
 
 def draw_factors(shape: tuple[int, ...], pattern: int, seed: int) -> Array:
-    """Return factors that move a tensor's floats by a few last places; `seed` is the tensor's.
+    """Return factors near 1 that change a tensor's floats by a few ULPs.
 
-    An odd `pattern` is the opposite of the one before it. The first two move all elements the same
-    way, since random changes cancel in a sum.
+    `seed` identifies the tensor. Each odd `pattern` is the opposite of the one before it. Patterns
+    0 and 1 move all elements the same way, since random changes cancel in a sum.
     """
     random = np.random.RandomState([pattern // 2, seed])
     signs = random.choice((-1, 1), shape) if pattern > 1 else 1

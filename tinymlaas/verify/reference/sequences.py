@@ -28,7 +28,14 @@ _SPANS = (1, 2, 4, 4, 8, 8, 16, 32)
 
 @dataclass(frozen=True)
 class _Episode:
-    """A point for each call, how near each class came to winning, and what its scores reached."""
+    """A run of consecutive test inputs, and the model's response to it.
+
+    Attributes:
+        points: The input of each call.
+        margins: How near each class came to winning.
+        classes: The classes that won.
+        saturated: Whether a score reached its maximum.
+    """
 
     points: Array
     margins: Array
@@ -37,10 +44,10 @@ class _Episode:
 
 
 def find_telling_start(summary: ModelSummary, outputs: Sequence[Array]) -> int:
-    """Return the call at which a test signal should begin, given its `outputs` as (calls, …).
+    """Return the call at which a test signal should start, so that its self-test is useful.
 
-    Self-tests have only the first calls. If all their answers are saturated, they should instead
-    end with the answer that is farthest from the first one.
+    `outputs` have the shape (calls, …). A self-test uses only the first calls. If their answers are
+    all saturated, the start moves so that they end at the answer that differs most from the first.
     """
     count = budget.golden_input_count(summary)
     values = [np.unique(each[:count]).tolist() for each in outputs]
@@ -57,7 +64,7 @@ class SequenceSearch:
     def __init__(
         self, summary: ModelSummary, drawing: InputGenerator, run: Callable[[Sample], list[Array]]
     ) -> None:
-        """Use `run`, which may return the logits after the outputs."""
+        """Prepare a search. `run` runs the model, and may append its logits to the outputs."""
         self._summary, self._drawing, self._run = summary, drawing, run
         self._scored = guess_scores_output(summary)
         self.calls = 0
@@ -113,7 +120,7 @@ class SequenceSearch:
         return drawing.clip(np.concatenate(parts)[:_CALLS])
 
     def _draw_change(self) -> Array:
-        """Return a change of the same elements in some successive calls."""
+        """Return a random perturbation that affects the same elements in consecutive calls."""
         random = self._drawing.random
         span = random.choice(_SPANS)
         since = np.arange(_CALLS) - random.randint(1 - span, _CALLS)

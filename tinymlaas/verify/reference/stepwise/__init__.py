@@ -1,9 +1,9 @@
-"""Verifies a quantised or mixed model in stretches, each on the inputs that it got in the module.
+"""Verifies a quantised or mixed model in segments (stretches) between its quantised tensors.
 
-A value that rounds the other way moves all later ones, the probabilities of MLPerf Tiny's kws by
-a third. So the reference goes on from each quantised tensor that the module shows. Then nothing
-adds up, and a tensor's tolerance follows from the layers since the last such tensors.
+One value that rounds differently changes all later ones. In MLPerf Tiny's kws it can change the
+probabilities by a third. So the reference restarts from each quantised tensor that the module
+exposes (a tap). Errors then do not accumulate, and each tolerance covers only one stretch.
 
-Float tensors are never taken from the module: an error that is small beside a tensor's range may be
-large for one of its channels, and only the end of the stretch shows that.
+The reference never restarts from a float tensor. An error that is small for the whole tensor may be
+large for one channel, and only the end of the stretch shows that.
 """

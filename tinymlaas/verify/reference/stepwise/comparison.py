@@ -36,13 +36,14 @@ class StepwiseResult:
     """The comparison of a module's tensors with the reference's.
 
     Attributes:
-        compared: The positions of the compared tensors among the module's outputs and then taps.
-        numerics: For each of them, errors that exceed their tolerance only if it is wrong.
-        loose: For each of them, whether it follows a rounding that the module does not show.
-        outputs: Each as (samples, …): the reference's where such a rounding leaves the verdict to
-            the tolerance for quantised outputs, and otherwise the module's own.
-        inconclusive: The number of samples that pass only since rounding moves the reference too.
-        tensors: The number of all tensors in the model.
+        compared: The compared tensors' indices in the list of the module's outputs and taps.
+        numerics: Each compared tensor's errors. They exceed the tolerance only if it is wrong.
+        loose: For each compared tensor, whether it depends on a rounding that has no tap.
+        outputs: The expected outputs, each as (samples, …). A loose output has the reference's
+            values, for a later check with the tolerance for quantised outputs. The others have the
+            module's own values.
+        inconclusive: The number of samples that pass only because noise moves the reference too.
+        tensors: The total number of tensors in the model.
     """
 
     compared: list[int]
@@ -82,7 +83,7 @@ def compare_stepwise(
 
 
 def measure_output_noise(data: bytes, summary: ModelSummary, inputs: Samples) -> list[float]:
-    """Return how far the last places of floats move each output, for a sequence of `inputs`.
+    """Return how far float rounding errors can move each output, for a sequence of `inputs`.
 
     Raises:
         UnsupportedModel: the reference cannot run the model in stretches.
@@ -109,7 +110,12 @@ def _cut_model(
 
 @dataclass(frozen=True)
 class _Leeway:
-    """For each sample, how far rounding can move each tensor, and whether it can decide a tie."""
+    """The extra tolerance that float rounding justifies, for each sample.
+
+    Attributes:
+        tensors: How far rounding can move each tensor.
+        tied: Whether a value is so near a tie that it could be quantised either way.
+    """
 
     tensors: dict[int, Array]
     tied: Array
@@ -175,7 +181,7 @@ class _Comparison:
 
     @cached_property
     def _leeway(self) -> _Leeway:
-        """Measured by further runs with noise, which only a tensor beyond its rule asks for."""
+        """The extra tolerance, measured by runs with noise only when a tensor breaks its rule."""
         count = len(self._inputs)
         tensors = {position: np.zeros(count) for position in self._model.rules}
         hidden = {key: np.full(count, _MIN_TIE_STEPS) for key in self._expected[0].hidden}

@@ -1,4 +1,4 @@
-"""Cuts a quantised ONNX model at the tensors that a module shows, and derives a rule for each.
+"""Splits a quantised ONNX model at the module's taps, and derives each tensor's tolerance.
 
 ONNX defines its quantised layers in floats, so there are no exact bits for an integer kernel.
 """
@@ -79,7 +79,7 @@ class OnnxStretches:
         self._data = bytes(model.SerializeToString())
 
     def _cut_graph(self, graph: Any) -> None:
-        """Make each fed tensor an input, and give the result of its node another name."""
+        """Turn each tensor taken from the module into a graph input; rename its node's output."""
         from onnx import helper
 
         for layer, position in self._fed.items():
@@ -156,7 +156,10 @@ class OnnxStretches:
         return scales is not None and bool((scales == quantiser.scale).all())
 
     def _find_sum_scale(self, name: str) -> float:
-        """Return the largest step of a quantised product's sums; infinity for another tensor."""
+        """Return the largest accumulator scale of the quantised product that computes `name`.
+
+        That is the input's scale times the weights' scale. It is infinity for any other tensor.
+        """
         node = self._writers.get(name)
         if node is not None and node.op_type in ("Clip", "Relu"):
             node = self._writers.get(node.input[0])
@@ -194,7 +197,7 @@ class OnnxStretches:
 
 
 class _CutModel(OnnxReference):
-    """A model whose further inputs are `fed`, and whose further outputs go to `tensors`."""
+    """A model with extra inputs, taken from `fed`, and extra outputs, saved in `tensors`."""
 
     def __init__(self, data: bytes, output_count: int, keep: Sequence[Place] = ()) -> None:
         super().__init__(data, keep)

@@ -1,4 +1,4 @@
-"""Defines what the formats tell the comparison: a rule for each tensor, and its expected values."""
+"""Defines each tensor's tolerance (its rule) and expected values, for both ONNX and TFLite."""
 
 from __future__ import annotations
 
@@ -40,7 +40,7 @@ class Quantiser:
 
     @property
     def max_error_steps(self) -> float:
-        """Half a step, and the float tolerance of the quantiser's range."""
+        """The allowed error in quantisation steps: 0.5, plus the float tolerance of the range."""
         limits = np.iinfo(self.dtype)
         return 0.5 + FLOAT32_TOLERANCE * (limits.max - limits.min)
 

@@ -1,4 +1,4 @@
-"""Cuts a TFLite model at the tensors that a module shows, and derives a rule for each."""
+"""Splits a TFLite model at the module's taps, and derives each tensor's tolerance."""
 
 from __future__ import annotations
 
@@ -86,7 +86,10 @@ class TfliteStretches:
         }
 
     def _derive_rules(self, state: Precision) -> tuple[dict[int, Rule], Precision]:
-        """Return each tensor's rule if the `state` has this precision, and the next state's."""
+        """Return each tensor's tolerance rule, and the precision of the state after one call.
+
+        `state` is the state's precision before that call.
+        """
         graph = self._graph
         pairs = self._summary.stream.state if self._summary.stream else ()
         as_read = {graph.inputs[given]: state for given, _ in pairs}
@@ -109,7 +112,7 @@ class TfliteStretches:
         return rules, max(stored)
 
     def _rate_layer(self, layer: int, before: Precision) -> tuple[Rule, Precision]:
-        """Return the rule for a layer's results, and their precision for later layers if hidden.
+        """Return the rule for a layer's outputs, and the precision they pass on if not tapped.
 
         `before` is the worst precision among the layer's inputs.
         """
