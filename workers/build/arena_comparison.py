@@ -19,9 +19,9 @@ from tinymlaas.verify.run import can_show_arena
 
 
 class ArenaView(Model):
-    """The visible `tensors` of a module that promises exact results, in its arena of `size` bytes.
+    """The intermediate `tensors` that can be read from a bit-exact module's arena of `size` bytes.
 
-    A module holds it, so that it can be compared on a user's samples too.
+    It is stored in the module's archive, so that they can also be checked on a user's samples.
     """
 
     tensors: tuple[VisibleTensor, ...] = ()
@@ -38,7 +38,7 @@ class ArenaView(Model):
         return {VISIBLE_PATH: self.model_dump_json().encode()} if self.tensors else {}
 
     def samples_to_show(self, inner: InnerTensors, target: CapabilityClass) -> Sequence[int]:
-        """Return the indices of the samples after which a run is to show its arena."""
+        """Return the indices of the samples after which the simulator should dump the arena."""
         if not can_show_arena(target) or not self.count_compared(inner):
             return ()
         return inner.samples[: MAX_SHOWN_BYTES // max(self.size, 1)]

@@ -21,10 +21,12 @@ from tinymlaas.workers.compilers.registry import Registry
 class BuildTools:
     """What a worker builds with: compilers, the store, the signer, a cache of toolchain objects.
 
-    `builder` is the builder that the provenance names. With `sign_first` a module is signed before
-    its outcome is stored, so that whoever finds the outcome finds the signature too. References and
-    accuracies are stored separately for each `pool`; a laptop has one pool. `given` holds files, by
-    their digests, that are on the user's machine and not in the store.
+    Attributes:
+        builder: The builder's name in the provenance.
+        sign_first: Whether a module is signed before its outcome is stored. Whoever finds the
+            outcome then also finds the signature.
+        pool: The pool under which reference outputs and accuracies are stored. A laptop has one.
+        given: Files that are on the user's machine and not in the store, by digest.
     """
 
     compilers: Registry

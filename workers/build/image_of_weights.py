@@ -66,7 +66,7 @@ def run_with_self_test(
 
 
 def pack_weights(bound: Archive, cache: Path, ran: RunResult, tested: Outputs) -> Image:
-    """Return the image of the verified weights that a module is `bound` to by `with_constants`.
+    """Pack verified weights into an image. `bound` is the result of `with_constants`.
 
     `ran` and `tested` come from `run_with_self_test`, on samples that begin with the golden ones.
     """

@@ -1,4 +1,4 @@
-"""Chooses the inputs of an image's self-test: a seed, and with state a stored sequence."""
+"""Chooses the inputs of an image's self-test: a seed and, for a stateful model, a sequence."""
 
 from __future__ import annotations
 
@@ -34,18 +34,18 @@ _STRIDE = 0x9E3779BA  # even, so that all seeds are odd: xorshift never leaves 0
 
 
 def first_seed(manifest: ModuleManifest) -> int:
-    """Return the seed whose outputs every image of a model has, whichever version made it."""
+    """Return a model's default self-test seed, which is the same in every release."""
     return int(manifest.model_digest[:8], 16) | 1
 
 
 def make_self_test(
     manifest: ModuleManifest, first: Outputs, run: Run, *, rounds_otherwise: bool = False
 ) -> bytes:
-    """Return an image's self-test, given the outputs for the `first` seed.
+    """Encode an image's self-test. `first` are the module's outputs for the default seed.
 
-    If those are saturated, other seeds are tried with `run`. The test of the first seed then
-    follows that of the best: devices ignore it, and rollouts recognise the model by it.
-    The tolerance is wider for code that the device's own compiler `rounds_otherwise`.
+    If those outputs are saturated, `run` tries other seeds and the best one is used. The default
+    seed's test is then appended: devices ignore it, but rollouts recognise the model by it.
+    `rounds_otherwise` widens the tolerance, for code that the firmware's own C compiler builds.
     """
     inputs, specs = ([each.spec for each in side] for side in (manifest.inputs, manifest.outputs))
 
@@ -113,7 +113,7 @@ def add_test_sequence(
 
 
 def _find_bound(values: Array, manifest: ModuleManifest, rounds_otherwise: bool) -> float:
-    """Return the largest error that passes in an output that has these `values` in a sequence."""
+    """Return the self-test's tolerance for an output that has these `values` in a sequence."""
     if values.dtype != np.float32:
         return _OWN_BUILD_STEPS_TOLERANCE * 256.0**values.itemsize if rounds_otherwise else 0.0
     share = _FLOAT_TOLERANCE

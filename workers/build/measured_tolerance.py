@@ -1,4 +1,4 @@
-"""Measures a tolerance for a model whose outputs rounding alone moves beyond the usual."""
+"""Measures a wider tolerance for models that are unusually sensitive to float rounding."""
 
 from __future__ import annotations
 

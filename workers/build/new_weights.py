@@ -1,7 +1,8 @@
 """Makes the constants of a new model for a stored updatable module, and verifies them with it.
 
-The code that runs is the module's own library, so the result holds for the devices that have it,
-whatever has become of the kernels since. The checks are those of a build.
+Verification runs the module's stored library, and not newly generated code. So the result holds for
+the devices that have this module, even if our kernels have changed since. The checks are the same
+as in a build.
 """
 
 from __future__ import annotations
@@ -67,11 +68,14 @@ _WAY_ON = "compile it as a new module, which needs a firmware update"
 
 @dataclass(frozen=True)
 class NewWeights:
-    """An unsigned `image` of verified weights, the run that verified them, and `notes`.
+    """Verified new weights for an updatable module, with the run that verified them.
 
-    `module` is the stored one as it would be with these weights; it serves only to read and run.
-    `error` is its largest against the model, as a share of the output's range. `accuracy` is that
-    on the user's labelled samples.
+    Attributes:
+        image: The unsigned weights image.
+        notes: Remarks for the user.
+        module: The stored module with these weights, only for reading and running.
+        error: Its largest error against the model, as a share of the output's range.
+        accuracy: Its accuracy on the user's labelled samples.
     """
 
     image: Image

@@ -59,9 +59,10 @@ def _spread(total: int, most: int) -> list[int]:
 def _find_rare_classes(
     chosen: Sequence[int], won: Sequence[set[int]], *, with_previous: bool
 ) -> list[int]:
-    """Return a part for each class that has `won` in any, if possible one that is `chosen`.
+    """Return the indices of a few parts of the samples that cover every predicted class.
 
-    What makes a class win may begin in the part before, which is then taken too.
+    `won[i]` has the classes predicted in part i. Parts in `chosen` are preferred. `with_previous`
+    adds the part before each, because the event may begin there.
     """
     needed: dict[int, None] = {}
     seen: set[int] = set()

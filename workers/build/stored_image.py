@@ -28,10 +28,12 @@ _NEEDS_ADDRESS = "runs at a fixed address; make one with `tinymlaas image --addr
 
 @dataclass(frozen=True)
 class StoredImage:
-    """An image's digest and the encoded offsets of its layers, or `notes` on why there is none.
+    """The result of storing a module's device image: its digest and its layers' encoded offsets.
 
-    `failed` is set if the cause may pass, as a time limit that was exceeded.
-    `micropython_glue` is the encoded function through which MicroPython calls the image.
+    Attributes:
+        notes: Why there is no image, if there is none.
+        failed: Whether the cause may be temporary, such as a time-out.
+        micropython_glue: The encoded function through which MicroPython calls the image.
     """
 
     digest: str | None = None
@@ -42,7 +44,7 @@ class StoredImage:
 
 
 def store_device_image(module: bytes, job: CandidateJob, bench: BuildTools) -> StoredImage:
-    """Store the image of the archive `module` beside it. A module is good without one."""
+    """Make and store the device image of the archive `module`. A failure only gives a note."""
     if bench.pool == keys.LOCAL_POOL:  # a laptop links an image when it needs one
         return StoredImage()
     from tinymlaas.module.image_layers import encode_entries

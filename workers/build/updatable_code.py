@@ -27,7 +27,10 @@ class UpdatableParts:
 def split_off_weights(
     output: Output, job: CandidateJob, model: bytes
 ) -> tuple[Output, UpdatableParts | None]:
-    """Return `output` without the files that are no sources, and those; None if it has none.
+    """Separate the weights layout and the constants from a compiler's `output`.
+
+    Returns the remaining output, and those parts. The parts are None if the module is not
+    updatable.
 
     Raises:
         CompilerCrashed: the job asks for an updatable module, and this is none.

@@ -135,9 +135,9 @@ class VerificationStages:
         self._calibrated = reference_for_user_samples(files, tried)
 
     def run_reference_early(self, files: ModelFiles) -> None:
-        """Run the reference while another candidate's thread builds its library.
+        """Compute the reference outputs now, while another candidate's thread is compiling.
 
-        Later, one of them would wait for the other.
+        Both candidates need these outputs, so later one thread would have to wait for the other.
         """
         if self._joined and not self._reference_lock.locked():
             with suppress(Rejection, CompilerCrashed):  # raised again if the outputs are needed

@@ -78,7 +78,10 @@ def _compare_time(
     limit: TimeLimit | None,
     stated: str = "",
 ) -> list[str]:
-    """Judge the time by `limit`; `stated` is the user's option, if the limit is from that."""
+    """Check the new weights' inference time against `limit`.
+
+    `stated` is the user's option that set the limit, if there is one.
+    """
     verified = stored.manifest.verification
     if not (verified and verified.instructions and ran.instructions):
         return [Code.TIME_LIMIT_UNCHECKED(limit_ms=limit.most_milliseconds)] if limit else []

@@ -63,8 +63,9 @@ def handles(
 ) -> Callable[[Handler[Inputs, Result]], Handler[Inputs, Result]]:
     """Mark a function as the handler of `kind`. It runs only if its result is not stored.
 
-    With `custom_storage` it always runs, and calls `load_or_compute` itself. That is for a result
-    whose key is released, depends on the worker's libraries, or is also used without a task.
+    With `custom_storage`, the handler always runs and calls `load_or_compute` itself. Use that if
+    the result's key must match earlier releases, depends on the worker's libraries, or is also used
+    without a task.
     """
 
     def register(handler: Handler[Inputs, Result]) -> Handler[Inputs, Result]:

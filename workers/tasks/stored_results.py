@@ -44,7 +44,10 @@ def load_or_handle(
 
 
 def _make_holder(result: Any) -> Any:
-    """Return a model with one `value`: a stored result is a JSON object, to hold its signature."""
+    """Return a pydantic model that wraps the type `result` in a field `value`.
+
+    A stored result must be a JSON object, because its signature is added as a member.
+    """
     return create_model("StoredValue", __base__=Model, value=(result, ...))
 
 
