@@ -82,7 +82,8 @@ def _explain_login(error: LoginFailed, node: Node) -> NodeFailure:
             reason += ", which needs amqps:// and the plugin rabbitmq_auth_mechanism_ssl"
         return NodeFailure(reason, is_lasting=True)
     if error.greeted:
-        # RabbitMQ says when it refuses one ("Authentication Failure Notifications" in its manual).
+        # This is not a refused login, which RabbitMQ would report ("Authentication Failure
+        # Notifications" in its manual).
         return NodeFailure("the connection was lost during the login")
     hint = "a port with TLS needs amqps://"
     if parameters.ssl_options is not None:

@@ -21,8 +21,8 @@ from tinymlaas.broker.pika_connection import connection_class
 from tinymlaas.broker.urls import Node, parse_node_urls
 from tinymlaas.broker.watchdog import Limits, Watchdog
 
-# For each of looking up a name, logging in, and the first answer. Several nodes get the short time
-# first, and the long one only if none was that fast.
+# The time-out of each step: DNS lookup, login and first answer. In a cluster, all nodes are tried
+# with the short time-out before any is tried with the long one.
 SHORT_SECONDS, LONG_SECONDS = 3.0, 10.0
 ONLY_NODE = Limits(tick=5.0, quiet=None, ping=10.0, request=20.0)
 PATIENT = Limits(tick=1.0, quiet=2.0, ping=10.0, request=20.0)
@@ -142,7 +142,7 @@ class Nodes:
                 return found
             _note_failure(address, node)
             failures.append(explain_node_failure(found, node))
-        # Often a name also has an address at which nothing listens.
+        # Report the most informative failure: a name often also has an unused address.
         raise max(failures, key=lambda failure: (failure.is_lasting, failure.is_reachable))
 
 

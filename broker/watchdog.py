@@ -52,7 +52,7 @@ class Watchdog:
         connection.add_on_connection_unblocked_callback(self._on_unblocked)
         if self._pinging:
             self._channel = connection.channel(on_open_callback=self._on_channel)
-            # A blocking connection that closes takes each channel for one of its own.
+            # When pika's BlockingConnection closes, it expects its own cookie on every channel.
             self._channel._set_cookie(SimpleNamespace(is_open=False))
         connection.ioloop.call_later(limits.tick, self._tick)
 
