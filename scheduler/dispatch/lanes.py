@@ -14,7 +14,7 @@ from tinymlaas.scheduler.jobs.admission import Policy
 from tinymlaas.scheduler.jobs.fair_queue import FairQueue
 from tinymlaas.scheduler.jobs.job import FarmJob
 
-# Short tasks go first, but for no longer than this while no long one runs.
+# Short tasks have priority, but may keep all long tasks waiting for at most this time.
 LONG_TURN_SECONDS = 60.0
 _SMOOTHING = 0.2  # weight of the latest task in an average duration
 

@@ -94,7 +94,7 @@ class BuildCandidates(BudgetedPhase):
 
     def start(self) -> None:
         """Ask the store for cached builds before any build is requested."""
-        # With --first, stored variants race although they are held back.
+        # With --first, a held-back variant competes too if its build is already stored.
         self._read_stored_builds(held_back=self.plan.order.first)
 
     def _read_stored_builds(self, *, held_back: bool = False) -> None:

@@ -121,7 +121,8 @@ class Finisher:
                 missing.append(file.digest)
             except ObjectDamaged as error:
                 missing.append(file.digest)
-                # A client skips an upload that exists. On AWS this role may not delete it.
+                # Delete the bad upload, or the client would never send it again. On AWS, the
+                # scheduler's role may lack the right to do so.
                 with contextlib.suppress(StoreError):
                     discard(self._store, upload, error)
         if missing or work.job_id is None:

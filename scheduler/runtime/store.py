@@ -111,7 +111,7 @@ class FarmStore:
         names = partial(RecentValues[str, int], _NAME_BYTES, _REMEMBERED_SECONDS, now)
         self._files = names()  # uploads that their tenants are known to have
         self._shared = names()  # uploads that workers can read
-        # Modules that their tenants have, with `_rotations` at that time.
+        # The modules already copied to their tenants, each with `_rotations` at that time.
         self._given = RecentValues[str, int](_NAME_BYTES, _DELIVERED_SECONDS, now)
         # Files that were not stored again because `_files` had them, in case that was wrong.
         self._skipped = RecentValues[str, bytes](_INLINE_BYTES, _REMEMBERED_SECONDS, now)
