@@ -60,7 +60,7 @@ if TYPE_CHECKING:
     from tinymlaas.samples.readers.whole_data_set import DataSet
     from tinymlaas.tools.modules import CheckedModule
 
-# The search goes by estimates. If its module misses a limit, it aims lower.
+# The shares of each limit to aim at in retries, if the search's estimates were too low.
 _HEADROOMS = (0.75, 0.5)
 
 
