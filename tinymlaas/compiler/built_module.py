@@ -237,7 +237,7 @@ class BuiltModule:
 
     def _describe_movable_weights(self) -> MovableWeights | None:
         switches = self.switches
-        # Beside a fast RAM, the arena is in a slow one.
+        # If the board has a separate fast RAM, the arena is in slow RAM.
         if switches.resident or switches.updatable or switches.fast_ram or not self.chosen_for:
             return None
         return describe_movable(self.module.codes, self.weight_bytes)

@@ -163,7 +163,7 @@ def _list_tests(tree: Tree, ensemble: Ensemble) -> list[_Test]:
 
     A tree that is a single leaf gets one dummy branch.
     """
-    # Branches that are added here keep to the ensemble's way of NaN, if it has only one.
+    # If all branches send NaN to the same side, the branches added here do so too.
     usual = ensemble.branches[0].missing_left if ensemble.branches else False
     made: dict[Tree, _Test | Leaf] = {}
 
@@ -187,7 +187,7 @@ def _convert_branch(branch: Branch, left: _Test | Leaf, right: _Test | Leaf) -> 
     if branch.members is None:
         (key,) = order_keys([branch.threshold + 0.0])  # the greater of the two zeros
         return _Test(branch.feature, key, branch.missing_left, left, right, branch.size)
-    # The edges cut the keys into ranges, which are members and no members in turn.
+    # The edges divide the keys into ranges that are alternately inside and outside the set.
     keys = order_keys(sorted(member + 0.0 for member in branch.members))
     edges = [edge for key in keys for edge in (key - 1 - (key == 0), key)]
     if not edges or edges[0] < _LEAST_KEY:

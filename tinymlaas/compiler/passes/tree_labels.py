@@ -19,7 +19,7 @@ from tinymlaas.contract.tensors import DType
 from tinymlaas.models.trees import BinaryDecision
 
 _TWO_CLASSES = BinaryDecision(column=0, threshold=0.5, complement=1.0)
-# The operations that make the scores (1 - s, s) of a single one, with their constants.
+# The operations, with their constants, that turn one score s into the pair (1 - s, s).
 _COMPLEMENT = (("mul", [-1.0, 1.0]), ("add", [1.0, 0.0]))
 
 

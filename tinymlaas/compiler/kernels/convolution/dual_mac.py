@@ -85,8 +85,8 @@ def _write_in_assembly(
 ) -> tuple[Snippet, ...]:
     channels, groups = len(folded.weights), round_up(folded.weights.shape[1], 4) // 4
     kind = scale.name if scale else f"_late_bias{name_outputs(folded)}"
-    # The loop has to stay in an instruction cache of 1 KiB, as STM32's is, and if brief its caller
-    # too. Cores that issue two instructions have larger ones.
+    # The loop must fit a 1 KiB instruction cache, as on STM32. With `brief`, its caller must fit
+    # too. Dual-issue cores have larger caches.
     brief &= not isa.dual_issue
     plain = scale and folded.saturates and not scale.signed
     most = 4 if brief else (8 if plain else 6) - (corrected and not isa.dual_issue)

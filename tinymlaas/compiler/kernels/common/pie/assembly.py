@@ -98,7 +98,8 @@ def widen_snippet() -> Snippet:
     return render_shared("common/pie/fast_widen", "tk_pie_widen", statement=statement)
 
 
-# The vectors with a piece's first and last byte, so that nothing is read that lies further out.
+# Only the vectors that hold a piece's first and last byte are loaded, to avoid reading out of
+# bounds.
 _PIECE = {"a5": "bytes - 1", "a6": "step - (bytes - 1)"}
 _LOAD_UNALIGNED = (
     "ee.ld.128.usar.xp q0, a2, a5",
