@@ -51,7 +51,8 @@ _NEWER_IN_ORDER: Fields = {
     "prepared": True,
 }
 _NEWER_LIMITS = dict.fromkeys(("loss", "metrics", "accept_loss", "seconds"), True)
-# Older schedulers have to refuse these in a request, but older clients must read the answers.
+# Newer order fields. An older scheduler must refuse a request that has them, but an older client
+# must still be able to read an answer that has them.
 _NEWER_IN_ANSWERED_ORDER: Fields = {
     "race": {"limits": _NEWER_LIMITS},
     **dict.fromkeys(("meanings", "anomaly_score", "columns", "detector", "measure"), True),
