@@ -126,7 +126,7 @@ class Dependence:
 
 
 def _number_runs(breaks: Array) -> Array:
-    """Number the runs of samples. `breaks[i]` says that a new run starts after sample i."""
+    """Return the run number of each sample. `breaks[i]` starts a new run after sample i."""
     return np.concatenate([[0], np.cumsum(breaks)]).astype(np.int64)
 
 
