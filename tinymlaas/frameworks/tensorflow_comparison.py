@@ -80,7 +80,7 @@ class ComparedConversion:
 
         calls = generate_inputs(self._model, self.frozen)
         outputs = self._model.predict(calls)
-        # An input that has just crossed into a class is the worst for a model that rounds.
+        # Inputs near a class boundary magnify rounding, so quantised models are not tested on them.
         if self._tolerance <= NEAR and not self._state:
             finite = [each for each in zip(calls, outputs, strict=True) if are_finite(each[1])]
             starts, results = [x for x, _ in finite], [y for _, y in finite]

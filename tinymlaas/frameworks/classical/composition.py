@@ -48,7 +48,7 @@ def is_composite(model: Unwrapped) -> bool:
 
 
 def _is_ensemble(step: Any) -> bool:
-    # Of several labels at once, skl2onnx writes the decisions.
+    # A multilabel classifier is left to skl2onnx.
     is_multilabel = is_kind(step, "OneVsRestClassifier") and step.multilabel_
     return bool(list_members(step)) and not is_multilabel and not is_kind(step, "FeatureUnion")
 
@@ -84,7 +84,7 @@ class Composer:
         elif is_kind(last, "OneVsRestClassifier"):
             place = self._add_best_of_rest(last, inner)
         else:
-            # Of equal means the first wins, also if float32 has rounded them differently.
+            # In a tie the first class must win, even if float32 rounds the means differently.
             handicap = nodes.constant(_ROUNDING * np.arange(len(last.classes_)))
             ranks = nodes.add("Sub", self.add_probabilities(last, inner), handicap)
             place = nodes.add("ArgMax", ranks, axis=1, keepdims=0)
@@ -189,7 +189,7 @@ class Composer:
         if len(model.estimators_) == 1:
             border = nodes.constant(0.0 if method == "decision_function" else 0.5 + _ROUNDING)
             return self._to_place(nodes.add("Greater", scores, border))
-        # Of equal scores, scikit-learn 1.6 takes the last; later it goes through them reversed.
+        # In a tie, scikit-learn 1.6 takes the last class. Later versions iterate in reverse.
         takes_last = "reversed" not in type(model).predict.__code__.co_names
         return nodes.add("ArgMax", scores, axis=1, keepdims=0, select_last_index=int(takes_last))
 

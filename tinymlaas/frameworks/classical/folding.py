@@ -23,7 +23,7 @@ _SCALERS = (
     *(f"{kind}Scaler" for kind in ("Standard", "MinMax", "MaxAbs", "Robust")),
     *("PowerTransformer", "QuantileTransformer"),
 )
-# What these give is an input or a constant, so that float32 adds no error.
+# These steps only output inputs or constants, so float32 adds no error.
 _COPYING = ("SimpleImputer", "OneHotEncoder", "OrdinalEncoder")
 _BOOSTING = ("GradientBoosting", "AdaBoost")
 _INPUTS = "_tinymlaas_inputs"

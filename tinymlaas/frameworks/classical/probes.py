@@ -198,7 +198,7 @@ def _draw_between_thresholds(feature: Feature, random: np.random.Generator, pick
     inner = np.unique(feature.thresholds)
     stops = np.r_[inner[0] - feature.spread, inner, inner[-1] + feature.spread]
     widths = np.diff(stops)
-    # Those that differ only by rounding have nothing between them.
+    # Skip gaps that are only rounding errors: no value lies inside them.
     wide = np.flatnonzero(widths >= min(1e-5 * np.abs(stops).max(), widths.max()))
     at = random.choice(wide, _ROWS)
     return np.asarray(stops[at] + widths[at] * random.uniform(0.25, 0.75, _ROWS))

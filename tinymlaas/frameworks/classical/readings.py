@@ -79,7 +79,7 @@ def place_thresholds(
     written = np.where(high <= thresholds, after, np.where(low <= thresholds, last, before))
     if not double:
         return written
-    # A threshold that is itself a short decimal number shows that the readings were such.
+    # If a threshold is a short decimal number, the training readings were short decimals too.
     gap = seen(after.astype(float)) - seen(last.astype(float))
     on_decimal = np.minimum(np.abs(low - thresholds), np.abs(high - thresholds)) <= _SAME * gap
     if data_side < 0:  # whatever may be the training value goes left
