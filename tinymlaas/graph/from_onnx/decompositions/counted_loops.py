@@ -35,7 +35,7 @@ def roll_loop(node: Node, walk: Rewriter, rewrites: Mapping[str, Rewrite]) -> No
     copies = {each.output[0]: each.input[0] for each in body.node if each.op_type == "Identity"}
     following = dict(zip(carried, results, strict=False))
     initial = dict(zip(carried, node.input[2:], strict=True))
-    # What is the same in all turns, by its names inside and outside of the body.
+    # The loop-invariant values: maps each name inside the body to its name outside.
     fixed = {name: name for name in sorted(names_read_by(node)) if name in walk.types}
     fixed |= {x: initial[x] for x, y in following.items() if x in (y, copies.get(y))}
     constants = {x: data for x, y in fixed.items() if (data := walk.constant(y)) is not None}

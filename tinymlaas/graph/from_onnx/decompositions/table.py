@@ -149,7 +149,8 @@ def _is_no_tflite_resize(node: Node, walk: Rewriter) -> bool:
 
 
 _COMPARISONS = dict.fromkeys(("GreaterOrEqual", "LessOrEqual"), elementwise.compare_or_equal)
-# Their readers give TFLite's own operators, or no decomposition of them could be quantised.
+# Operators that are not decomposed for TFLite: it has an equivalent, or their decomposition could
+# not be quantised.
 _KEPT_FOR_TFLITE = (
     *("AveragePool", "Clip", "DequantizeLinear", "DynamicQuantizeLinear", "IsInf"),
     *("LogSoftmax", "LpNormalization", "LRN", "QuantizeLinear", "ReduceProd"),
