@@ -18,7 +18,7 @@ _ENTRY_LENGTHS = struct.Struct("<28x3H12x")  # of name, extra field and comment
 _MAX_END_BYTES = 22 + 0xFFFF
 _MAX_LISTED_MEMBERS = 10_000
 _SAVED_MODEL_MEMBER = re.compile(rb"saved_model\.pb|variables/variables\.[\w-]+")
-# One such member shows a file of PyTorch, a workbook, or a module of ours.
+# A ZIP file with such a member is a PyTorch file, a spreadsheet or one of our modules.
 _TELLING_MEMBER = re.compile(
     rb"[^/]+/(archive_format|byteorder|constants\.pkl|data/0)|serialized_exported_program\.json"
     rb"|\[Content_Types\]\.xml|mimetype|verify/golden\.json"

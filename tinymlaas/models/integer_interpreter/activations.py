@@ -92,7 +92,7 @@ def _tanh(node: Node, x: Array) -> Any:
     if node.output.type == "int16":
         return tanh_int16(_rescale_for_table(node, x, exact_exponents=(-12, -11)))
     q4, saturated = _rescale_to_q4(node, x)
-    # The same bits in Q5 are 2x.
+    # Reading the Q4 value as Q5 doubles it.
     quotient = fixed.two_over_one_plus(fixed.exp_of_negative(-np.abs(q4), 5))
     steps = fixed.shift_right(np.sign(q4) * fixed.shift_left(quotient - 2**29, 2), 24)
     return np.where(saturated, np.where(x > 0, 127, -128), np.minimum(steps, 127))

@@ -19,7 +19,7 @@ _STORED = (*QUANTISED, "uint8", "int32", "int64", "bool", "float32")
 
 
 class NotImplementedForm(Exception):
-    """An operator has types or options that are not implemented; the text follows its name."""
+    """An operator has unsupported types or options. The message follows the operator's name."""
 
 
 @dataclass(frozen=True)
