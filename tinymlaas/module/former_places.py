@@ -33,7 +33,7 @@ from tinymlaas.system.inputs import read_input
 
 M = TypeVar("M", bound=Model)
 
-# Each table is by the record's field.
+# The keys of these tables are the names of the record's fields.
 _OBJECTS: dict[str, tuple[str, type[Model]]] = {
     "sensor": ("verify/sensor.json", Sensor),
     "detector": ("verify/detector.json", HeaderDetector),
