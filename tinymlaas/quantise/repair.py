@@ -23,8 +23,9 @@ from tinymlaas.quantise.mixed_precision import apply_precisions, search_mixed_pr
 from tinymlaas.quantise.scales import quantise_graph
 from tinymlaas.quantise.source_model import FloatModel
 
-# The calibration samples may show less of a loss than others do: without labels, a fifth of the
-# changed answers that are allowed can cost all the accuracy that is allowed.
+# The safety margins of successive mixed-precision searches. Unlabelled calibration samples may
+# understate the loss: a fifth of the allowed changed answers can use up the allowed loss of
+# accuracy.
 _MARGINS = (1.0, 5.0)
 _CLEARLY_LESS = 0.5  # of a doubtful loss; mixed precision that keeps more is not worth its time
 
