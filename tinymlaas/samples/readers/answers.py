@@ -123,7 +123,8 @@ def _match_classes(
         names = theirs[array]
     known = list_known_classes(classes, outputs) if may_drop else ()
     if (foreign := find_foreign_labels(names, known)) is not None:
-        # They get another sample's label for now, so that all arrays stay equally long.
+        # Samples with unknown labels borrow a valid one for now, so that all arrays stay equally
+        # long.
         names = to_names(names)
         names = np.where(foreign.mask, names[~foreign.mask][0], names)
         return replace(read_labels(names, outputs, classes), foreign=foreign)
@@ -142,7 +143,7 @@ def read_class_names(arrays: Arrays, chosen: naming.ArrayRoles) -> Array | None:
         return None
     names = head.dtype.kind in "US" and len(head.shape) == 1 and 0 < head.bytes <= _NAMES_BYTES
     found = arrays.get(naming.CLASS_NAMES) if names else None
-    # A name for each sample, which repeats them, is no list of classes.
+    # An array with repeated names holds each sample's label, and not the list of classes.
     return found if found is not None and len(np.unique(found)) == len(found) else None
 
 

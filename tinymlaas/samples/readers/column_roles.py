@@ -212,7 +212,7 @@ def _find_needed(
 
 
 def _take_label_at_end(table: Table, size: int | None, signal: ColumnSelection) -> Table:
-    """Take a headless table's spare first or last column as labels, if only one looks like them."""
+    """In a table without headings, take a spare first or last column that looks like labels."""
     rows, width = table.values.shape
     if table.words is not None or signal.columns or not signal.guesses_labels:
         return table
@@ -484,7 +484,7 @@ def find_reading_columns(table: Table) -> ColumnRoles:
 
 
 def check_label_words(tables: Sequence[Table], signal: ColumnSelection, name: str) -> None:
-    """Refuse headless logs that are labelled by path but also seem to have a label column."""
+    """Refuse logs without headings that are labelled by path but seem to have a label column."""
     if signal.guesses_labels or signal.label or signal.columns or tables[0].columns:
         return
     if any(x.words is not None and len(np.unique(x.words)) > 1 for x in tables):

@@ -89,7 +89,7 @@ def list_logs(folder: Path) -> list[Path]:
     """Return the sensors' logs in `folder`, in the order of `list_sample_files`."""
     files = list_sample_files(folder, (*_LOGS, _TEXT, _JSON))
     logs = {file for file in files if is_log(file)}
-    # A text beside a log of the same name has its events.
+    # A .txt file with the same stem as a log lists that log's events, and is not a log itself.
     stems = {file.with_suffix("") for file in logs}
     found = [f for f in files if f in logs or (is_text(f) and f.with_suffix("") not in stems)]
     others = [] if logs else list_sample_files(folder, _OTHER_TEXT)
@@ -122,7 +122,7 @@ def find_splits(folder: Path) -> list[Path]:
     named = [each for each in found if each.name.casefold() in (*_TRAINING, *_TESTING)]
     if (folder / edge_impulse.LABEL_FILE).is_file() or len(named) == len(found) > 1:
         return named
-    # Beside other folders, one such name may be a class: a train, or a test tone.
+    # A lone folder named "train" or "test" may be a class, such as the sound of a train.
     return named if _has_both_splits([each.name for each in named]) else []
 
 
@@ -163,7 +163,7 @@ def choose_split(folder: Path, notes: list[str], *, training: bool) -> Split:
 def strip_split(stem: str) -> str:
     """Return a file's name without the split that it begins or ends with."""
     found = _SPLIT_IN_NAME.search(stem)
-    # In "contest" it is no word of its own.
+    # Only a separate word counts: the "test" in "contest" stays.
     return _SPLIT_IN_NAME.sub("", stem) if found and not found[0].isalnum() else stem
 
 

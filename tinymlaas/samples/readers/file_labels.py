@@ -23,7 +23,7 @@ from tinymlaas.samples.readers.data_sets import describe_left_out, find_subfolde
 
 _PEOPLE = "subject|subj|sub|user|person|participant|patient|speaker|volunteer|session|[psu]"
 _PERSON = re.compile(rf"(?:^|(?<=[ _-]))(?:{_PEOPLE})[ _-]?\d+(?=$|[ _-])", re.IGNORECASE)
-# Words for any file, as in data_part1.csv.
+# Generic words in file names, as in data_part1.csv. They do not name a class.
 _OF_ANY_FILE = {"combined", "data", "dataset", "export", "log", "merged", "output", "part", "raw"}
 
 

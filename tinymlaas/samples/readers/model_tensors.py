@@ -118,7 +118,7 @@ class ModelTensors:
         step = self.inputs[0].size if cut.stream else self.step
         if step is None:
             return None
-        # So many calls would take more than any audio has: the user gave the rate of the samples.
+        # If the product exceeds every audio rate, the user gave samples a second and not calls.
         return self.rate if self.rate * step > _FASTEST_AUDIO else self.rate * step
 
     def table_signal(self, *, readings: bool = True) -> ColumnSelection:

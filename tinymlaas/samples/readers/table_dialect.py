@@ -34,7 +34,7 @@ from tinymlaas.samples.readers.table_text import (
 
 SEPARATORS = ("\t", ";", "|", ",")
 SPACE = " "  # any number of spaces, as written by numpy.savetxt and in tables for people
-# As pandas, R, spreadsheets, databases and Weka write them.
+# How pandas, R, spreadsheets, databases and Weka write a missing value.
 _MISSING = ("", "na", "n/a", "#n/a", "null", "?")
 # Values of a column that are neither numbers nor unusual spellings of them: words, names such as
 # 0_NoGas and 12.png, and times.

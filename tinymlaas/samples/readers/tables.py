@@ -321,7 +321,7 @@ def _read_time_column(body: Sequence[str], form: Dialect, rows: int) -> Clock | 
     stamped = [at for at, cell in enumerate(first) if at not in form.used and is_stamp(cell)]
     if not times and (not stamped or _may_have_numeric_time(form)):
         return None
-    # Of a date and a time of day in two columns, the time says more.
+    # If date and time of day are in separate columns, prefer the time of day.
     column = min({*times, *stamped}, key=lambda at: (":" not in "".join(first[at : at + 1]), at))
     lines = itertools.islice(_lines(body, form), rows)
     cells = ["".join(form.split(line)[column : column + 1]) for line in lines]

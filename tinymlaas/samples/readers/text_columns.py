@@ -81,7 +81,8 @@ class TextColumns:
             has_category = any(row[cell] in each.categories for cell, each in places.items())
             if has_category or any(map(_is_number, row)):
                 later = [other for number, other in rows if number >= at and len(other) == len(row)]
-                # A column of numbers may be another, as after a row index, or hold codes already.
+                # Skip all-numeric columns: they may hold codes already, or be shifted by a row
+                # index.
                 return (
                     at,
                     len(row),

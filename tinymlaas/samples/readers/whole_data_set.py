@@ -270,7 +270,7 @@ def _collect(recordings: Iterable[Recording], path: Path) -> list[Recording]:
 def number_classes_and_groups(recordings: Sequence[Recording]) -> DataSet:
     """Return a data set in which all `recordings` have a group, and number their classes alike."""
     recordings, notes = _unify_spellings(recordings)
-    # Beside logs with a column of labels, a folder's name is a class only if that has it too.
+    # If any log has a label column, only the labels in such columns count as classes.
     trusted = [each for each in recordings if each.has_row_labels] or recordings
     names = {name for each in trusted for name in each.classes} - {""}
     recordings = [x if names & {*x.classes} else replace(x, labels=None) for x in recordings]
