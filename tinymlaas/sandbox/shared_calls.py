@@ -77,7 +77,7 @@ def call_shared(
 
     name, returns = import_name_and_return_type(function)
     key = key or PartialKey(args, lambda _: True)
-    # What was made without a sandbox must not get into a module that claims one.
+    # The key includes the sandbox's kind, so a sandboxed build never reuses an unsandboxed result.
     digest = sha256(encoder.encode([name, sandbox.sandbox_kind(), tools, key.args]))
     if (stored := cache.get(digest)) is not None:
         with contextlib.suppress(decoder.Malformed):
