@@ -123,7 +123,7 @@ def create_context(settings: TlsSettings) -> ssl.SSLContext:
     context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN
     if settings.system:
         context.load_default_certs()
-    # Not always: loading them twice would cost each task's process as much as a connection does.
+    # Load the public CAs only if they are missing: that takes as long as opening a connection.
     if settings.public_cas and _lacks_public_cas(context):
         context.load_verify_locations(settings.public_cas)
     for ca_file in settings.ca_files:
