@@ -124,7 +124,7 @@ class WeightsInUse:
         return self.choose("threshold", place.value, linked)
 
     def declare(self) -> str:
-        """Return the code id, the functions that take constants, and what the expressions need."""
+        """Return the C declarations for an updatable module's header, such as its code id."""
         if self.code_id is None:
             return ""
         numbers = [f"0x{byte:02x}" for byte in bytes.fromhex(self.code_id)]
