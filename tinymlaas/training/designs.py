@@ -56,7 +56,7 @@ def list_designs(data: DataSet, x: Array, outputs: int, *, probing: bool = False
         return list(iter_classical([*featured, *[None] * is_plain]))
     if outputs > 1:
         return list(iter_classifiers())
-    # Generated faults are easier to see in a spectrum than real ones, so they cannot decide this.
+    # Synthetic faults favour spectra more than real ones do, so a rule makes this choice.
     aligned = None in sequences and _are_aligned(x)
     views: list[Keys | None] = [] if aligned else [*spectra[-2:], *mel]
     family = "distance" if aligned or views else "variogram"

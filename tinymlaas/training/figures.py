@@ -35,7 +35,7 @@ def balanced_accuracy(right: Array, labels: Array, dependence: Dependence) -> In
     """
     weights = balance_weights(labels)
     count = len(right) ** 2 / float(weights @ weights)  # Kish's effective size
-    # A class from one group cannot show how groups differ, so how classes differ stands in.
+    # A class with one group shows no variance between groups. That between classes is used instead.
     groups = np.zeros(len(labels), int) if dependence.groups is None else dependence.groups
     pairs = np.unique(np.stack([labels, groups]), axis=1)
     recalls = np.bincount(labels, right) / np.maximum(np.bincount(labels), 1)

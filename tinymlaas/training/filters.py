@@ -166,7 +166,8 @@ class _Features:
         some = inputs[random.permutation(len(inputs))[:_LOOKED_AT]]
         self.banks = _draw_banks(self.scaler.apply(some, int8=design.int8), few, random)
         graph, self.owners = _build_counts(self.banks, inputs.shape[1:])
-        # Steep filters feel every rounding, so the ridge learns from the quantised ones.
+        # Steep filters are sensitive to rounding, so the ridge is fitted to their quantised
+        # outputs.
         graph = complete_graph(graph, self.scaler, some if design.int8 else None)
         self.rows = run_graph(graph, inputs)
         self.mean = self.rows.mean(axis=0)

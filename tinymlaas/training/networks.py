@@ -32,7 +32,7 @@ class _Examples:
         self._x, self._random = x[:, None], np.random.default_rng(pool.seed)
         self._answers = np.eye(classes, dtype=FLOAT) * (1 - _SMOOTHING) + _SMOOTHING / classes
         self._labels = labels = pool.labels[rows]
-        # One person may have most of a rare class, whose look should not become that of the class.
+        # Balance the groups too, or the model may learn the one person who dominates a rare class.
         shares = balance_weights(pool.groups[rows] * classes + labels) ** 0.5
         shares /= np.bincount(labels, shares)[labels]
         self._shares = shares / shares.sum()
@@ -61,7 +61,7 @@ def _generate(design: Design, steps: int, channels: int) -> network.Network:
         outputs=(2,),
         nodes=(network.Node(network.DENSE, (0,), (1,), weights=weights, bias=bias),),
         tail=(network.Node("SOFTMAX", (1,), (2,), {"beta": 1.0}),),
-        # Labels need no softening, so the head undoes that of distillation.
+        # Hard labels need no temperature, so this cancels the one that distillation applies.
         heads=(network.ComparedOutput(1, network.OutputKind.CLASSES, DISTILLATION_TEMPERATURE),),
     )
     generator = Generator(original, TimeLayout(0, (), shape), streams=False)

@@ -219,7 +219,7 @@ class _Search:
             if not (trials := [each for each in trials if each.fits]):
                 return []
             leader = max(trials, key=lambda each: each.score)
-            # What differs from group to group will differ on new groups too, so it is worth less.
+            # Discount a lead that varies between groups: it may not hold for new groups.
             errors = {each: each.estimate_errors(leader) for each in trials}
             excess = [sqrt(max(whole**2 - alone**2, 0)) for alone, whole in errors.values()]
             doubling = _DOUBLING + float(np.median(excess)) / 3
@@ -328,7 +328,7 @@ class _Search:
 
     def _set_needs(self, trial: _Trial, needs: Needs) -> None:
         trial.needs = needs
-        # A kept design has been built before, and the compiler has the last word.
+        # A kept design was built before, so the real build decides whether it fits.
         is_kept = self._request.design is not None
         trial.fits = is_kept or not list_excesses(trial.needs, self._request)
 

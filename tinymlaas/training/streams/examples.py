@@ -58,7 +58,7 @@ def label_windows(stream: Stream, design: Design) -> Array:
         partial = event.label + design.outputs - 1
         labels[firsts[(share > part) & (labels[firsts] == BACKGROUND)]] = partial
         labels[firsts[share >= whole]] = event.label
-    # A window that lies mostly in a margin shows what nobody has recorded.
+    # Do not train on windows that lie mostly in the simulated margins.
     labels[: steps // 2] = _UNUSED
     labels[-(steps * 3 // 2) :] = _UNUSED
     return labels

@@ -26,7 +26,7 @@ _MIN_TOLERANCE_SECONDS = 1.0
 _THRESHOLDS = np.arange(30, 98, 2) / 100
 _USUAL_THRESHOLD = 0.8
 _NEIGHBOURS = np.array([1, 2, 3, 4, 3, 2, 1]) / 16
-# Shares of a window. Of equally good ones the first is taken.
+# The settings to try, as shares of a window. In a tie, the first one wins.
 _SMOOTHINGS = (0.16, 0.25, 0.08)
 _PAUSES = (0.6, 0.8, 0.4, 1.0)
 

@@ -179,7 +179,7 @@ class _Search:
         return initialisation.standardise(model, self._examples.inputs, [np.zeros(0)])
 
     def _fit(self, model: network.Network, usual_steps: int, rate: float) -> network.Network:
-        # Labels need no softening, so the head undoes that of distillation.
+        # Hard labels need no temperature, so this cancels the one that distillation applies.
         term = Term(replace(model.heads[0], beta=DISTILLATION_TEMPERATURE))
         return distillation.distil_student(
             self._examples,
