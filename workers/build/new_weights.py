@@ -115,7 +115,7 @@ def make_new_weights(
     record = _describe_model(stored, job, files.static)
     _check_header_still_holds(stored, record, files.summary)
     module = with_constants(_as_module_of(stored, job, record), constants)
-    # Only a quantised model without promised bits needs a second build that shows its layers.
+    # Only a quantised model that is not promised to be bit-exact needs a second build with taps.
     compiler = bench.compilers.get(job.compiler)
     exact = promises_exactness(compiler.describe(), files.summary, job.task.kernels)
     prober = compiler if files.quantised and not exact else None

@@ -18,7 +18,8 @@ from tinymlaas.toolchain.kernel_objects import use_shared_objects
 from tinymlaas.workers.compilers.built_in_compiler import BuiltInCompiler
 from tinymlaas.workers.compilers.interface import Compiler
 
-# They are stored as the steps of no model, so released rights, gc and backups cover them.
+# The objects are stored as build steps of a dummy model, so that existing access rights, garbage
+# collection and backups cover them.
 _NO_MODEL = sha256(b"kernel objects")
 
 

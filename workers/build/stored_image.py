@@ -44,7 +44,7 @@ class StoredImage:
 
 
 def store_device_image(module: bytes, job: CandidateJob, bench: BuildTools) -> StoredImage:
-    """Make and store the device image of the archive `module`. A failure only gives a note."""
+    """Make and store the device image of the archive `module`, or say why there is none."""
     if bench.pool == keys.LOCAL_POOL:  # a laptop links an image when it needs one
         return StoredImage()
     from tinymlaas.module.image_layers import encode_entries

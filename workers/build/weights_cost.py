@@ -86,7 +86,8 @@ def _compare_time(
     if not (verified and verified.instructions and ran.instructions):
         return [Code.TIME_LIMIT_UNCHECKED(limit_ms=limit.most_milliseconds)] if limit else []
     ratio, where = ran.instructions / verified.instructions, ""
-    # Instructions are the most of several inputs. A trace of one says how many cycles each takes.
+    # The instruction count is the maximum over several inputs. A trace of one input gives the
+    # cycles per instruction.
     own = read_cycle_counts(stored) if limit or ratio > _NOTABLE else None
     if own and (new := _trace(bound, own, cache)):
         board = limit.board if limit else None

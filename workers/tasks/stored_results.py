@@ -1,4 +1,4 @@
-"""Stores the result of a task from nothing but the declaration of its kind."""
+"""Caches a task's result in the store, with the key and type that its `TaskKind` declares."""
 
 from __future__ import annotations
 
