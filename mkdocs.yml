@@ -100,7 +100,6 @@ nav:
           - streams.md
           - detectors.md
           - classical-models.md
-          - decision-trees.md
       - Targets:
           - boards.md
           - linux.md

@@ -34,10 +34,11 @@ MOVED = {
     "compile": "compile-a-model",
     "compiler": "native-compiler",
     "compilers": "choose-a-compiler",
+    "decision-trees": "classical-models",
     "image-format": "device-image-format",
     "images": "container-images",
     "speed": "time-and-energy",
-    "trees": "decision-trees",
+    "trees": "classical-models",
     "vendor-trees": "choose-a-compiler",
 }
 # The script keeps the link's #fragment; the refresh serves browsers without JavaScript.

@@ -104,6 +104,6 @@ def _check_finite(rows: Array, spec: TensorSpec, places: Array, name: str) -> No
         raise UsageError(
             f"{problem}: fill in its missing values; only a float model takes NaN, if it has an "
             "imputer or its trees have a branch for missing values (skl2onnx leaves those out of "
-            "a random forest: see docs/decision-trees.md)"
+            "a random forest: see docs/classical-models.md)"
         )
     raise UsageError(f"{problem}, or a number beyond {rows.dtype}")
