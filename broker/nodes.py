@@ -73,10 +73,11 @@ class Nodes:
     def open(
         self, cancelled: Callable[[], bool] = lambda: False, *, outlast_alarms: bool = False
     ) -> Any:
-        """Return an open connection of `connection_class`, with a `watchdog` and an active loop.
+        """Connect to the first node that answers, and return pika's open connection.
 
-        No further node is tried once `cancelled` returns True. Unless `outlast_alarms` is set, the
-        connection ends when an alarm has blocked it for long.
+        The connection has a `watchdog` and an active I/O loop. No further node is tried once
+        `cancelled()` is true. If a RabbitMQ resource alarm blocks the connection for long, it is
+        closed, unless `outlast_alarms` is set.
 
         Raises:
             BrokerUnavailable: no node answers; says why for each.
