@@ -255,7 +255,10 @@ def prepare_training(
 
 
 def _check_split(data: DataSet, goal: TrainingGoal, least: float | None) -> tuple[str, ...]:
-    """Split `data` as the job will, and return the notes. `least` is the minimum accuracy."""
+    """Check that `data` can be split for training, before the job is sent; return any notes.
+
+    `least` is ``--min-accuracy``, which is refused for a regression or an anomaly detector.
+    """
     from tinymlaas.training.data_checks import split_recordings
     from tinymlaas.training.sandboxed import make_request
     from tinymlaas.training.streams.recordings import split_for_stream
@@ -323,7 +326,7 @@ def _follow_module(
 
 
 def _follow_stream(report: TrainingReport, path: Path, asked: dict[str, Any]) -> dict[str, Any]:
-    """Return the fields of `Training` that keep the stream of the module at `path`, if any."""
+    """Return the ``stream`` and ``background`` settings for retraining the module at `path`."""
     given = asked.get("stream")
     if report.stream is None:
         if given:

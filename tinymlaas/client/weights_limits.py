@@ -125,7 +125,7 @@ def judge_weights(
 def _check_numbers(
     module: Archive, figures: Figures, limits: Limits, stated: Limits
 ) -> list[Findings]:
-    """Check the limits that are one number each."""
+    """Check new weights against the limits on accuracy, error, RAM and instructions."""
     report = CandidateReport(
         compiler=NATIVE,
         kernels="",
