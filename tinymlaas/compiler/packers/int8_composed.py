@@ -15,7 +15,7 @@ from tinymlaas.models.arrays import Array
 
 
 def merge_groups(weights: Array, groups: int, merged: int) -> Array:
-    """Join every `merged` groups into one, whose channels have zeros for the others' inputs."""
+    """Merge every `merged` groups of a convolution into one, with block-diagonal weights."""
     channels, *window, depth = weights.shape
     wide, each = np.zeros((channels, *window, merged, depth), np.int8), np.arange(channels)
     wide[each, :, :, each // (channels // groups) % merged] = weights

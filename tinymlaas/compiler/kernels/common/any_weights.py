@@ -257,7 +257,7 @@ def _call_general_routine(code: KernelCode, folded: StandIn) -> tuple[str, int]:
 
 
 def _count_delayed_results(g: Geometry) -> int:
-    """Return how many of a channel's results must wait, so that they overwrite no needed input."""
+    """Return how many results an in-place kernel must buffer, so as not to overwrite its input."""
     y, x = np.divmod(pixels := np.arange(g.pixels), g.out_width)
     first_read = (y * g.step_y - g.top).clip(0) * g.width + (x * g.step_x - g.left).clip(0)
     return int((pixels - first_read).max())

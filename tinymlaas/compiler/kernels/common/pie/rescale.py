@@ -50,7 +50,10 @@ def name_rounding(rescale: Snippet) -> str:
 
 
 def _rescale_pixel(*, signed: bool) -> list[str]:
-    """Return the assembly for eight sums. q5 to q7 have M, q4 has −2^15, q2 and q3 the biases."""
+    """Return the assembly that rescales one pixel's eight accumulators to int8.
+
+    It expects the multiplier's digits in q5 to q7, −2^15 in q4, and the biases in q2 and q3.
+    """
     mac, load, down = "ee.vmulas.s16.qacc", "ee.vmulas.s16.qacc.ld.ip", "ee.srcmb.s16.qacc"
     sign = [  # turns the 1 in q2 into −1 for sums below 1
         "ee.vcmp.lt.s16 q3, q0, q2",
