@@ -45,7 +45,7 @@ def variants_to_estimate(compiler: CompilerDescription, task: CompileTask) -> li
 
 
 def needs_much_ram(summary: ModelSummary, target: CapabilityClass) -> bool:
-    """Return whether a network of convolutions needs so much RAM that strips are worth a try."""
+    """Return whether a CNN needs so much RAM that computing it in strips of rows is worth a try."""
     room = target.capacity(MemoryKind.RAM)
     if room is None or not _has_operator(summary, "conv"):
         return False
