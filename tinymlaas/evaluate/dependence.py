@@ -62,9 +62,9 @@ class Dependence:
         return Dependence(groups, overlap, episode=len(labels) / count if is_episodic else 1.0)
 
     def select(self, rows: Array, total: int) -> Dependence:
-        """Return the dependence of the ascending `rows` of `total` samples, such as one class.
+        """Return the `Dependence` of a subset: the ascending `rows` out of `total` samples.
 
-        Without groups, each episode of a class that comes in episodes is a group.
+        If there are no groups and the rows come in long runs, each run becomes a group.
         """
         if self.groups is not None:
             return Dependence(self.groups[rows], self.overlap)
@@ -142,7 +142,10 @@ def _allow_for_few(clusters: float) -> float:
 
 
 def _effect_of_order(residuals: Array) -> float:
-    """Return the design effect by batch means, or 1 unless blocks of some length differ clearly."""
+    """Estimate the design effect of serial correlation, by the method of batch means.
+
+    The result is 1 unless the correlation is significant for some batch length.
+    """
     count, totals = len(residuals), np.concatenate([[0.0], np.cumsum(residuals)])
     clear, long, blocks = list[float](), list[float](), _MIN_BLOCKS
     while 2 * blocks <= count:
