@@ -73,7 +73,7 @@ def list_flags(program: str) -> set[str]:
 
 
 def claim_folder(program: str, folder: Path, *, has_data: bool) -> None:
-    """Record in a server's `folder` that `program` is about to write it.
+    """Check that `program` can safely open a SeaweedFS `folder`, and record its version there.
 
     Raises:
         Failure: the program is too old, or may not be able to read the folder's data.
@@ -102,7 +102,10 @@ def claim_folder(program: str, folder: Path, *, has_data: bool) -> None:
 
 
 def _find_writer(record: Path, version: WeedVersion) -> WeedVersion:
-    """Return the version that last wrote a folder, which a program of `version` is to open."""
+    """Read from the file `record` which SeaweedFS version last wrote a data folder.
+
+    An older folder has no record. Its build type may then be taken from the current `version`.
+    """
     if not record.exists():
         if os.environ.get(PROGRAM_VARIABLE):
             return _BEFORE_RECORDS
