@@ -286,7 +286,7 @@ def _choose_type(given: Any) -> str:
 
 
 def _narrow(kind: str) -> str:
-    """Return the type in which a module holds a tensor."""
+    """Return the dtype that a module uses for `kind`: every float type becomes float32."""
     return "float32" if "float" in kind else kind
 
 

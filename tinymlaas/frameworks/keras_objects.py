@@ -40,7 +40,7 @@ def find_input_structure(model: Any, example: object) -> Any:
 
 
 def _open_batches(shapes: Any) -> Any:
-    """Return nested `shapes` without the size of the batch that the model happened to get first."""
+    """Return the nested `shapes` with each batch dimension set to None."""
     if isinstance(shapes, Mapping):
         return {key: _open_batches(each) for key, each in shapes.items()}
     if shapes is not None and all(isinstance(each, int | None) for each in shapes):

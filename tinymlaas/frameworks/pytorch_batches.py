@@ -46,7 +46,10 @@ def warn_of_mixed_rows(module: Any, example: Arguments) -> tuple[str, ...]:
 
 
 def _begins_with_batch(shape: tuple[int, ...]) -> bool:
-    """Return False for shapes that may begin with time: (steps, 1, …) and (steps, features)."""
+    """Guess whether the first axis of `shape` is the batch.
+
+    The answer is False for (steps, 1, features) and (steps, features), which may begin with time.
+    """
     if len(shape) == 3:
         return shape[1] > 1
     return len(shape) > 1 and shape[0] == 1

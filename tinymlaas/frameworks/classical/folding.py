@@ -141,7 +141,10 @@ def _take_column_scalers(step: Any) -> Scaling | None:
 
 
 def _take_polynomial_scalers(steps: list[tuple[str, Any]], at: int) -> Scaling | None:
-    """Have the polynomial features `steps[at]` give their terms of degree one unscaled."""
+    """Rewrite the PolynomialFeatures step `steps[at]` so that its linear terms skip the scalers.
+
+    Returns the scaling that was removed, or None if nothing has changed.
+    """
     from sklearn.pipeline import FeatureUnion, Pipeline
 
     head, powers = copy.deepcopy(steps[:at]), steps[at][1].powers_

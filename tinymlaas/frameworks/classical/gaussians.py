@@ -57,9 +57,9 @@ def write_envelope(nodes: Builder, model: Any, x: str) -> tuple[str, str]:
 
 
 def _add_distances(nodes: Builder, x: str, means: Array, factors: Array) -> str:
-    """Add a row with the squared distance of `x` from each of the `means`.
+    """Add nodes for the squared Mahalanobis distance of `x` from each of the `means`.
 
-    Each of the `factors` of a precision is a matrix, or its diagonal.
+    `factors` are the square roots of the precision matrices, or only their diagonals.
     """
     rounded = means.astype(np.float32)
     apart = nodes.add("Sub", x, nodes.constant(rounded))

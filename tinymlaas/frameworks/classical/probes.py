@@ -188,7 +188,10 @@ def _draw_usual(feature: Feature, random: np.random.Generator, _: Array) -> Arra
 
 
 def _draw_from_centre(feature: Feature, random: np.random.Generator, picks: Array) -> Array:
-    """Draw rows at all distances from the centre; many features are seldom all near it."""
+    """Draw a feature's values around its centre; `picks` scales the spread of each row.
+
+    With one fixed spread, hardly any row would be near the centre in all of many features.
+    """
     return random.normal(feature.centre, feature.spread * (_JITTER + 2 * picks))
 
 

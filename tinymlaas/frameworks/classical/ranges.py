@@ -224,7 +224,7 @@ def _find_deviations(known: dict[str, Any]) -> Array | None:
 def _describe_by_inverse(
     step: Any, features: Sequence[Feature], results: Sequence[Feature]
 ) -> None:
-    """Carry what is known of the `results` of a scaler or a projection back to its inputs."""
+    """Map ranges and thresholds from a scaler's or projection's outputs back to its inputs."""
     by_column = is_scaler(step)
     if not (by_column or hasattr(step, "explained_variance_")):
         return
