@@ -26,7 +26,10 @@ _Known = dict[str, Array]
 
 
 def roll_loop(node: Node, walk: Rewriter, rewrites: Mapping[str, Rewrite]) -> None:
-    """Replace a Loop by one with a `ROLLED_BODY`, if its counters only select rows in order."""
+    """Mark an ONNX Loop to be compiled as a loop (`ROLLED_BODY`), instead of being unrolled.
+
+    This is possible only if its counters do nothing but select row t in iteration t.
+    """
     from onnx import helper, numpy_helper
 
     body = attributes(node)["body"]
