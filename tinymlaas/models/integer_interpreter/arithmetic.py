@@ -38,7 +38,7 @@ def _prepare_unquantised(combine: np.ufunc, node: Node) -> Kernel:
 
 
 def _make_aligner(tensor: Tensor, factor: Any, bits: int) -> Callable[[Array], Any]:
-    """Return a function that brings an input to the common scale, with `bits` more digits."""
+    """Return a function that shifts an input left by `bits`, and rescales it by `factor`."""
     rescale = Multiplier.from_real(factor)
     return lambda values: rescale(tensor.subtract_zero_point(values) << bits)
 

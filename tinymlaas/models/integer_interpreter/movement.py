@@ -83,7 +83,7 @@ def _prepare_gather(node: Node) -> Kernel:
 
 
 def _read_blocks(node: Node) -> tuple[int, int, list[list[int]]]:
-    """Return the block's height and width, and the margins of all four axes."""
+    """Return the block height and width of a space/batch operator, and its paddings or crops."""
     block, margins = node.input(1).constant.tolist(), node.input(2).constant.tolist()
     if len(block) == 1:
         block, margins = [*block, 1], [*margins, [0, 0]]

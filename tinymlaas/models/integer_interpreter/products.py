@@ -37,7 +37,10 @@ def _per_channel_multiplier(x: Tensor, weights: Tensor, output: Tensor) -> Multi
 
 
 def _make_finisher(node: Node, rescale: Multiplier, *, wide: bool) -> Callable[[Any, Any], Any]:
-    """Return a function that makes the output from sums and a bias, added in 64 bits if `wide`."""
+    """Return a function that adds the bias to accumulators, then rescales and saturates them.
+
+    With `wide`, the accumulators have 64 bits.
+    """
     saturate = make_saturator(node.output, node.option("fusedActivationFunction"))
 
     def finish(sums: Array, bias: Array | None) -> Any:

@@ -22,7 +22,7 @@ _MAX_BITS = 32
 
 
 class _Grid(NamedTuple):
-    """The numbers that a quantiser gives: `scale` × (integers from `low` to `high` − `zero`).
+    """A quantiser's grid: its outputs are `scale` × (q − `zero`), for q from `low` to `high`.
 
     `rounding` is an ONNX operator, or None if the only integers are −1 and 1.
     """
@@ -91,7 +91,10 @@ def _read_grid(node: Any, constants: Mapping[str, Array]) -> _Grid:
 
 
 def _write_weights(real: Array, grid: _Grid, output: str, nodes: Builder) -> None:
-    """Write a rounded constant, as int8 behind a DequantizeLinear if it is a matrix that fits."""
+    """Quantise constant weights, and write them as int8 with a DequantizeLinear.
+
+    Vectors, and values that int8 cannot hold, are written as rounded floats instead.
+    """
     steps = real / grid.scale + grid.zero
     if grid.rounding is None:
         whole = np.where(steps >= 0, 1, -1) - grid.zero
