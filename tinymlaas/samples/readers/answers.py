@@ -148,7 +148,7 @@ def read_class_names(arrays: Arrays, chosen: naming.ArrayRoles) -> Array | None:
 
 
 def _output_named_by_labels(array: str, outputs: Sequence[TensorSpec], name: str) -> int:
-    """Return the number of the output that the name of the labels' `array` asks for."""
+    """Return the index of the model output that the name of the label `array` refers to."""
     names, wanted = [spec.name for spec in outputs], array.removeprefix(naming.OF_OUTPUT)
     if wanted not in names:
         raise UsageError(

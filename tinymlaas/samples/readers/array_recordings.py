@@ -78,7 +78,7 @@ def read_array_recordings(file: UserFile, options: ReadOptions, most: int) -> Ar
 def _read_truth(
     arrays: Arrays, chosen: naming.ArrayRoles, options: ReadOptions, name: str
 ) -> tuple[Array | None, str]:
-    """Return the name of each row's class, or its value; or else None, and why there are none."""
+    """Return each row's class name or regression target, or None and the reason for having none."""
     if options.regression is None:
         any_model = ModelTensors([_ANY_INPUT], any_labels=True)
         labels, why = read_class_labels(arrays, chosen, any_model, name)

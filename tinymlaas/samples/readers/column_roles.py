@@ -106,7 +106,7 @@ def find_text_roles(
 def list_unused_columns(
     names: Sequence[str], among: Sequence[int], signal: ColumnSelection
 ) -> list[int]:
-    """Return the columns that the `signal` leaves out, and whose headings give them no role."""
+    """Return the columns that ``--columns`` leaves out, except for label and time columns."""
     if not signal.columns or signal.layout:
         return []
     needed = {_find_named(names, max(among) + 1, each) for each in signal.columns}
@@ -284,7 +284,10 @@ def assign_column_roles(
 
 
 def find_known_order(names: Sequence[str], known: Sequence[str]) -> list[int]:
-    """Return the columns' positions, with those that have `known` headings in that order."""
+    """Return the column indices, reordered so that `known` headings are in their known order.
+
+    All other columns keep their places.
+    """
     exact = {heading: at for at, heading in enumerate(known)}
     loose = {to_key(heading): at for at, heading in enumerate(known)}
     ranks = {at: exact.get(each, loose.get(to_key(each), -1)) for at, each in enumerate(names)}
@@ -516,7 +519,10 @@ def drop_counters_and_marks(
     notes: list[str],
     name: str,
 ) -> tuple[ColumnRoles, ColumnSelection]:
-    """Leave out columns that only rise or seldom change: they would give the class away."""
+    """Drop counter and marker columns from the inputs, because they would leak the class.
+
+    A counter only rises, and a marker seldom changes.
+    """
     first = tables[0]
     names = [first.columns[at] for at in found.data] if first.columns else []
     triples = headings.find_xyz_columns(names)
