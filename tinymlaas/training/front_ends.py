@@ -38,7 +38,10 @@ def propose_spectra(data: DataSet, x: Array) -> list[Keys]:
 
 
 def _choose_resolution(data: DataSet, peaks: Array) -> Array:
-    """Return each axis's step: the sensor's if that is known, and otherwise a power of two."""
+    """Return the real value of one int16 step, for each axis.
+
+    That is the sensor's resolution if it is known and fits. Otherwise it is a power of two.
+    """
     known = 1 / _STEPS if data.is_audio else data.resolution
     if known and peaks.max() <= known * _STEPS:
         return np.full(len(peaks), known)

@@ -121,7 +121,10 @@ class _Trial:
         return score - intervals.wilson(score * count, count).low
 
     def estimate_errors(self, other: _Trial) -> tuple[float, float]:
-        """Return the standard error of the scores' difference, by windows and by whole groups."""
+        """Return two standard errors of the difference between this score and that of `other`.
+
+        The first treats windows as independent, and the second only whole groups.
+        """
         count = min(len(self.rows), len(other.rows))  # one may be some folds ahead
         rows = self.rows[:count]
         weights = balance_weights(self.pool.labels[rows]) / count
@@ -272,7 +275,7 @@ class _Search:
         return ranked
 
     def _drop_needless(self, trials: list[_Trial], folds: Sequence[Fold]) -> list[_Trial]:
-        """Return the `trials` that may fit, without those that are slower than a flawless one."""
+        """Drop the `trials` that exceed a limit, or are slower than one with a perfect score."""
         for each in trials:
             if needs := self._needs.get((each.design.name, each.design.window)):
                 self._set_needs(each, needs)
