@@ -53,7 +53,7 @@ class Watch:
         return Watch((*logits, *spread), 0 if logits else None, axis)
 
     def only_logits(self) -> Watch:
-        """Return a watch that is cheap enough for every call of a long sequence."""
+        """Return a `Watch` of only the logits, which is cheap enough for long sequences."""
         return Watch() if self.logits is None else Watch((self.places[self.logits],), 0)
 
     def measure_activity(self, tensors: Sequence[Array]) -> Array:

@@ -57,10 +57,10 @@ def is_saturated(scores: Array) -> bool:
 def find_decision_output(
     summary: ModelSummary, outputs: Sequence[Array], named: int = 0
 ) -> int | None:
-    """Return the output that surely is a detector's score or a row of classes' scores, or None.
+    """Return the index of the output that clearly holds class or detector scores, or None.
 
-    It is a probability in all samples of `outputs`, or it has one score for each `named` class.
-    Trees are left out, since their inputs are chosen by their leaves.
+    An output qualifies if it is a probability in all `outputs`, or if its size equals `named`, the
+    number of class names. Tree models give None: their test inputs are chosen to cover leaves.
     """
     if summary.trees is not None or not any(spec.size for spec in summary.inputs):
         return None

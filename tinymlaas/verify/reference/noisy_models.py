@@ -54,9 +54,10 @@ def is_flat(sample: Sequence[Array]) -> bool:
 
 
 def choose_noise_margins(samples: Sequence[Sequence[Array]], *, linked: bool) -> Array:
-    """Return the `NOISE_MARGIN` for each of the `samples`, which may be `linked` by state.
+    """Return each sample's safety factor on the measured rounding noise.
 
-    It is wider for a flat input, since a sum of equal terms rounds the same way in every addition.
+    A constant input gets a larger one, because a sum of equal terms always rounds the same way. If
+    the samples are `linked` by state, so do all samples after it.
     """
     flat = np.array([*map(is_flat, samples)])
     flat = np.logical_or.accumulate(flat) if linked else flat
@@ -150,7 +151,7 @@ def make_noisy_models(data: bytes, pairs: int) -> Iterator[bytes]:
 
 
 def make_noisy_weights(data: bytes, form: ModelFormat, count: int) -> Iterator[bytes]:
-    """Yield `count` models with noise on their int8 weights, in place of rounded inputs.
+    """Yield `count` models whose weights have noise that imitates rounding inputs to 16 bits.
 
     Unlike noise on tensors, this reaches the state inside a recurrent layer.
     """

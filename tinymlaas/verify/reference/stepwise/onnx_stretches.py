@@ -213,7 +213,7 @@ class _CutModel(OnnxReference):
 
 
 def _tensors_after_hidden_rounding(graph: Any, seen: set[int], inputs: set[str]) -> set[str]:
-    """Return the tensors downstream of these `inputs`, or of a quantising node that is not seen."""
+    """Return the tensors that depend on `inputs`, or on a quantising node that is not in `seen`."""
     computed = {value.name for value in runtime_inputs(graph)}
     loose = set(inputs)
     for index, node in enumerate(graph.node):
