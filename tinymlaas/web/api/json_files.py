@@ -72,7 +72,10 @@ class JsonFiles:
                 self._decoder = None
 
     def _begin_next_file(self) -> bytes:
-        """Cut `text` where a long file begins, and return the rest; nothing if none does."""
+        """Start decoding the next large base64 string in `text`, if there is one.
+
+        The string is replaced by its file's key. Returns the bytes that were cut off `text`.
+        """
         while found := _CONTENT.search(self.text, self._searched):
             start = found.end()
             if self.text.find(b'"', start, start + _MIN_FILE_CHARS) >= 0:
