@@ -79,9 +79,10 @@ def generate_first_calls(manifest: ModuleManifest) -> list[list[Array]]:
 def make_seeded_calls_test(
     manifest: ModuleManifest, answers: Sequence[Outputs], *, rounds_otherwise: bool
 ) -> tuple[int, bytes]:
-    """Return the number of inferences and the self-test for the weights of a module with state.
+    """Return the number of inferences and the encoded self-test for a stateful module's weights.
 
-    It ends with the most sensitive of the later half of the `answers` to `generate_first_calls`.
+    `answers` are the outputs for `generate_first_calls`. The test stops at the call in their second
+    half whose answer is most sensitive to damage.
     """
     specs, count = [each.spec for each in manifest.outputs], len(answers)
     last = max(range(count // 2, count), key=lambda at: (_rate(specs, answers[at]), at))

@@ -160,7 +160,10 @@ def _describe_model(stored: Archive, job: CandidateJob, model: bytes) -> ModuleR
 
 
 def _check_header_still_holds(stored: Archive, new: ModuleRecord, summary: ModelSummary) -> None:
-    """Refuse a model that contradicts what the firmware has taken from the module's header."""
+    """Refuse a new model whose tensors, columns, labels or rate differ from the C header's.
+
+    The firmware was compiled with that header, and new weights cannot change it.
+    """
     first, manifest = read_record(stored), stored.manifest
     inputs, outputs = ([x.spec for x in side] for side in (manifest.inputs, manifest.outputs))
     columns = [[split_name(x) for x in side] for side in (summary.inputs, inputs)]

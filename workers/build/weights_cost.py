@@ -45,7 +45,7 @@ def check_cost(
 
 
 def _replace_time_limit(record: ModuleRecord, max_seconds: float) -> TimeLimit | None:
-    """Return the limit with another ``--max-time``; None if the record lacks the module's time."""
+    """Return a module's time limit for a new ``--max-time``; None if its time is not recorded."""
     limits = record.limits or ModuleLimits()
     former = record.time_limit
     if not (took := limits.milliseconds or (former.milliseconds if former else None)):
@@ -116,7 +116,7 @@ def _trace(bound: Archive, own: ModuleWork, cache: Path) -> ModuleWork | None:
 
 
 def _cycles_each(work: Work, board: DeviceProfile | None) -> float:
-    """Return the cycles of an instruction; with a `board`, including its waits for memory."""
+    """Return the mean cycles per instruction. With a `board`, waits for memory are included."""
     cycles = estimate_cycles(work, board) if board else work.cycles
     return cycles / work.instructions if work.instructions else 1.0
 
