@@ -10,30 +10,14 @@ from pathlib import Path
 from tinymlaas.contract.errors import TinymlaasError
 from tinymlaas.settings import from_environment
 from tinymlaas.settings.sandbox import configure_sandbox
-from tinymlaas.system.startup import module_names
 
 _MAX_MODEL_BYTES = 16 << 20  # reading a larger model twice costs more than preloading saves
+_ESTIMATE_MODULES = ('tinymlaas.compiler.estimate', 'tinymlaas.compiler.stream.analysis', 'tinymlaas.compiler.warm', 'tinymlaas.models.summary', 'tinymlaas.workers.compilers.native.compile_model', 'tinymlaas.workers.compilers.native.plugin', 'tinymlaas.workers.compilers.sandbox_jobs')
+_BUILD_MODULES = ('tinymlaas.compiler.warm', 'tinymlaas.models.summary', 'tinymlaas.toolchain.board_fit_job', 'tinymlaas.toolchain.library_job', 'tinymlaas.verify.reference.jobs', 'tinymlaas.verify.run', 'tinymlaas.workers.compilers.native.compile_model', 'tinymlaas.workers.compilers.sandbox_jobs')
 
 
-def _import_estimate_modules() -> None:
-    import tinymlaas.compiler.estimate
-    import tinymlaas.compiler.stream.analysis
-    import tinymlaas.compiler.warm
-    import tinymlaas.models.summary
-    import tinymlaas.workers.compilers.native.compile_model
-    import tinymlaas.workers.compilers.native.plugin
-    import tinymlaas.workers.compilers.sandbox_jobs  # noqa: F401
 
 
-def _import_build_modules() -> None:
-    import tinymlaas.compiler.warm
-    import tinymlaas.models.summary
-    import tinymlaas.toolchain.board_fit_job
-    import tinymlaas.toolchain.library_job
-    import tinymlaas.verify.reference.jobs
-    import tinymlaas.verify.run
-    import tinymlaas.workers.compilers.native.compile_model
-    import tinymlaas.workers.compilers.sandbox_jobs  # noqa: F401
 
 
 def preload_compiler(model: Path) -> None:
@@ -48,13 +32,13 @@ def preload_compiler(model: Path) -> None:
             return
         summary = keys.model_summary(hashlib.sha256(model.read_bytes()).hexdigest(), "any")
         if not (from_environment().store / summary.path).parent.exists():
-            _preload(module_names(_import_build_modules))
+            _preload(_BUILD_MODULES)
 
 
 def preload_estimator() -> None:
     """Start importing what estimates sizes in the sandbox. The command itself reports errors."""
     with contextlib.suppress(OSError, TinymlaasError):
-        _preload(module_names(_import_estimate_modules))
+        _preload(_ESTIMATE_MODULES)
 
 
 def _preload(modules: Sequence[str]) -> None:

@@ -43,7 +43,6 @@ from tinymlaas.signing.signer_process import SignerProcess
 from tinymlaas.storage.s3_credentials import TemporaryCredentials
 from tinymlaas.system import fork_server
 from tinymlaas.system.secret_variables import with_secrets
-from tinymlaas.system.startup import module_names
 from tinymlaas.web.status.application import Health
 from tinymlaas.workers.compilers import registry
 from tinymlaas.workers.compilers.built_in_compiler import BuiltInCompiler
@@ -59,6 +58,7 @@ _SIGNER_SECONDS = 10.0
 _HEALTH_SECONDS = 2.0
 _RESUME_SECONDS = 10.0  # well below the time limit of any step
 _log = get_logger(__name__)
+_TASK_MODULES = ('tinymlaas.farm.task_imports',)
 
 
 def main(arguments: Sequence[str] | None = None) -> int:
@@ -168,7 +168,7 @@ class _CompilingWorker(WorkerProcess):
             authenticate=lambda store: self._make_result_signer().authenticate(store),
         )
         plugin = [BUILT_IN[pool].module] if pool in BUILT_IN else []
-        fork_server.preload(*plugin, *module_names(_import_task_modules))
+        fork_server.preload(*plugin, *_TASK_MODULES)
         fork_server.warm_up()
         return worker
 
@@ -301,8 +301,6 @@ def _open_signer(pool: str, environment: Environment) -> tuple[SignerProcess | N
     return None, socket
 
 
-def _import_task_modules() -> None:
-    import tinymlaas.farm.task_imports  # noqa: F401
 
 
 def _opener(

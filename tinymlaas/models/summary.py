@@ -19,6 +19,8 @@ _STATE = (
     "the model keeps state from one inference to the next: call the module's NAME_reset() between "
     "unrelated samples"
 )
+READER_MODULES = ('onnx', 'onnx.shape_inference', 'tinymlaas.models.library_output', 'tinymlaas.models.memory_estimate', 'tinymlaas.models.onnx.deprecated', 'tinymlaas.models.onnx.float_types', 'tinymlaas.models.onnx.int4_weights', 'tinymlaas.models.onnx.qonnx', 'tinymlaas.models.onnx.rewriting', 'tinymlaas.models.onnx.shapes', 'tinymlaas.models.onnx.summary', 'tinymlaas.models.tflite.shapes', 'tinymlaas.models.tflite.signatures', 'tinymlaas.models.tflite.summary', 'tinymlaas.models.weight_entropy')
+"""The modules that inspecting a model loads lazily, which the sandbox may preload."""
 
 
 @dataclass(frozen=True)
@@ -81,24 +83,6 @@ def _signature_names(data: bytes, summary: ModelSummary) -> tuple[tuple[str, str
     return tuple(read_signature_names(data, summary).items())
 
 
-def import_model_readers() -> None:
-    """Import the modules that model inspection loads lazily, so `module_names` can list them."""
-    import onnx
-    import onnx.shape_inference  # noqa: F401
-
-    import tinymlaas.models.library_output
-    import tinymlaas.models.memory_estimate
-    import tinymlaas.models.onnx.deprecated
-    import tinymlaas.models.onnx.float_types
-    import tinymlaas.models.onnx.int4_weights
-    import tinymlaas.models.onnx.qonnx
-    import tinymlaas.models.onnx.rewriting
-    import tinymlaas.models.onnx.shapes
-    import tinymlaas.models.onnx.summary
-    import tinymlaas.models.tflite.shapes
-    import tinymlaas.models.tflite.signatures
-    import tinymlaas.models.tflite.summary
-    import tinymlaas.models.weight_entropy  # noqa: F401
 
 
 def select_signature(

@@ -8,7 +8,7 @@ import atexit
 import contextlib
 import gc
 import os
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 
 _OBJECTS_BETWEEN_COLLECTIONS = 50_000
 _OBJECTS_OF_IMPORTS = 300_000  # a command's modules have fewer, and hardly any is garbage
@@ -42,12 +42,3 @@ def _configure_libraries() -> None:
     os.environ.setdefault("PYDANTIC_DISABLE_PLUGINS", "__all__")
     # numpy would start a thread for each processor, and these spin before they sleep.
     os.environ.setdefault("OPENBLAS_NUM_THREADS", "1")
-
-
-def module_names(imports: Callable[[], None]) -> tuple[str, ...]:
-    """Return the modules that the body of `imports` names, for another process to import.
-
-    The body has only statements ``import a.b.c``, and is not run. Unlike names in strings, these
-    are followed by mypy, by import-linter and by a rename.
-    """
-    return imports.__code__.co_names

@@ -15,9 +15,8 @@ from tinymlaas.frameworks.conversion import UserSamples
 from tinymlaas.frameworks.from_tensorflow import compare_on_samples
 from tinymlaas.samples.user_files.excerpts import UserFile
 from tinymlaas.system import guardian
-from tinymlaas.system.startup import module_names
 from tinymlaas.workers.build.build_tools import BuildTools
-from tinymlaas.workers.build.model_inspection import preload_tensorflow
+from tinymlaas.workers.build.model_inspection import TENSORFLOW_MODULES
 
 
 class Comparison(Model):
@@ -49,7 +48,7 @@ def compare_with_conversion(
             step=sandbox.WorkKind.QUANTISE,
             log=scratch / "log",
             what="comparing the model with Keras",
-            preload=module_names(preload_tensorflow),
+            preload=TENSORFLOW_MODULES,
         )
     bench.progress.end("model", "compared")
     return Comparison(compared_samples=count)

@@ -25,7 +25,7 @@ from tinymlaas.models.static_shapes import Shapes
 from tinymlaas.models.summary import (
     InspectedModel,
     check_within_limits,
-    import_model_readers,
+    READER_MODULES,
     inspect,
 )
 from tinymlaas.models.tflite.schema import IDENTIFIER
@@ -35,9 +35,10 @@ from tinymlaas.storage import keys
 from tinymlaas.storage.finished_work import load_or_compute
 from tinymlaas.storage.port import ObjectStore
 from tinymlaas.system import guardian
-from tinymlaas.system.startup import module_names
 
 _MAX_NOTES, _MAX_NOTE_CHARS = 16, 1000
+TENSORFLOW_MODULES = ('tinymlaas.frameworks.warm',)
+"""The modules to preload for sandbox jobs with TensorFlow."""
 
 
 @dataclass(frozen=True)
@@ -134,9 +135,6 @@ def inspect_as_stream(found: InspectedModel, asked: StreamRequest) -> InspectedM
     return add_stream_summary(found, asked)
 
 
-def preload_tensorflow() -> None:
-    """List, as import statements, the modules to preload for sandbox jobs with TensorFlow."""
-    import tinymlaas.frameworks.warm  # noqa: F401
 
 
 def _pick_reader(
@@ -152,11 +150,11 @@ def _pick_reader(
         from tinymlaas.frameworks.from_tensorflow import convert_and_inspect
 
         libraries.require_libraries(FloatFormat.KERAS)
-        warm = module_names(preload_tensorflow)
+        warm = TENSORFLOW_MODULES
         return convert_and_inspect, JobOptions(
             step=sandbox.WorkKind.QUANTISE, what=what, preload=warm
         )
-    imports = module_names(import_model_readers)
+    imports = READER_MODULES
     if data[4:8] == IDENTIFIER:
         imports = (*(name for name in imports if "onnx" not in name.split(".")), "tflite")
     return inspect, JobOptions(step=sandbox.WorkKind.INSPECT, what=what, imports=imports)

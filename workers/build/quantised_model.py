@@ -41,7 +41,7 @@ from tinymlaas.models.state_pairs import (
     may_declare_state,
     pair_by_name,
 )
-from tinymlaas.models.summary import import_model_readers
+from tinymlaas.models.summary import READER_MODULES
 from tinymlaas.module.source_digest import service_sources_digest
 from tinymlaas.quantise import deviation, precheck
 from tinymlaas.quantise.calibration import (
@@ -77,8 +77,7 @@ from tinymlaas.storage import keys
 from tinymlaas.storage.finished_work import load_or_compute
 from tinymlaas.storage.port import ObjectStore
 from tinymlaas.system import guardian
-from tinymlaas.system.startup import module_names
-from tinymlaas.workers.build.model_inspection import preload_tensorflow
+from tinymlaas.workers.build.model_inspection import TENSORFLOW_MODULES
 from tinymlaas.workers.build.task_keys import make_result_key
 
 SECONDS = 1800.0
@@ -438,7 +437,7 @@ def quantise_with_cache(
             step=sandbox.WorkKind.INSPECT,
             log=scratch / "log",
             what="reading the model",
-            imports=module_names(import_model_readers),
+            imports=READER_MODULES,
         )
 
     def reuse(stored: QuantisationOutcome) -> QuantisationOutcome:
@@ -483,7 +482,7 @@ def _quantise_in_sandbox(
             seconds=seconds,
             log=scratch / "log",
             what="quantising",
-            preload=module_names(preload_tensorflow) if source is FloatFormat.KERAS else (),
+            preload=TENSORFLOW_MODULES if source is FloatFormat.KERAS else (),
         )
     progress.end(WHO, "done")
     store.put(keys.blob_of(done.model), done.model)

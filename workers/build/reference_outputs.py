@@ -31,7 +31,6 @@ from tinymlaas.sandbox.calls import JobOptions
 from tinymlaas.storage import keys
 from tinymlaas.storage.finished_work import discard
 from tinymlaas.storage.port import ObjectDamaged, ObjectNotFound, ObjectStore
-from tinymlaas.system.startup import module_names
 from tinymlaas.verify.reference import budget, inner_tensors, jobs
 from tinymlaas.verify.reference.budget import GOLDEN_SAMPLES
 from tinymlaas.verify.reference.inner_tensors import InnerTensors
@@ -48,6 +47,8 @@ _LIBRARIES = ("onnx", "onnxruntime", "ai-edge-litert", "tflite-micro", "numpy")
 
 _Line = Annotated[str, Field(max_length=400, pattern=r"^[ -~]*$")]
 _Name = Annotated[_Line, Field(min_length=1, max_length=100)]
+_ONNX_MODULES = ('numpy.ma', 'numpy.random', 'onnx.reference.ops', 'tinymlaas.models.onnx.ort')
+_TFLITE_MODULES = ('ai_edge_litert.interpreter', 'numpy.ma', 'numpy.random', 'tflite', 'tflite_micro')
 
 
 class ReferenceInfo(Model):
@@ -226,24 +227,12 @@ def run_in_float64(files: ModelFiles, vectors: Vectors, *, sequence: bool) -> tu
 
 
 def _sandbox_job(files: ModelFiles) -> JobOptions:
-    runners = _preload_onnx_runtimes if files.summary.format is ModelFormat.ONNX else _import_tflite
-    return JobOptions(step=WorkKind.REFERENCE, what="the reference", imports=module_names(runners))
+    runners = _ONNX_MODULES if files.summary.format is ModelFormat.ONNX else _TFLITE_MODULES
+    return JobOptions(step=WorkKind.REFERENCE, what="the reference", imports=runners)
 
 
-def _preload_onnx_runtimes() -> None:
-    import numpy.ma
-    import numpy.random  # noqa: F401
-    import onnx.reference.ops  # noqa: F401
-
-    import tinymlaas.models.onnx.ort  # noqa: F401
 
 
-def _import_tflite() -> None:
-    import ai_edge_litert.interpreter  # noqa: F401
-    import numpy.ma
-    import numpy.random  # noqa: F401
-    import tflite  # noqa: F401
-    import tflite_micro  # noqa: F401
 
 
 def _with_fallbacks(ask: Callable[[Effort], GoldenVectors], *efforts: Effort) -> GoldenVectors:

@@ -24,9 +24,8 @@ from tinymlaas.quantise.source_model import is_keras, read_float_model
 from tinymlaas.storage import keys
 from tinymlaas.storage.finished_work import load_or_compute
 from tinymlaas.system import guardian
-from tinymlaas.system.startup import module_names
 from tinymlaas.workers.build.build_tools import BuildTools
-from tinymlaas.workers.build.model_inspection import preload_tensorflow
+from tinymlaas.workers.build.model_inspection import TENSORFLOW_MODULES
 from tinymlaas.workers.build.quantised_model import WHO
 from tinymlaas.workers.build.task_keys import make_result_key
 
@@ -86,7 +85,7 @@ def round_with_cache(
                 seconds=seconds,
                 log=scratch / "log",
                 what="rounding the weights",
-                preload=module_names(preload_tensorflow) if is_keras(model) else (),
+                preload=TENSORFLOW_MODULES if is_keras(model) else (),
             )
         bench.progress.end(WHO, "done")
         bench.store.put(keys.blob_of(done.model), done.model)

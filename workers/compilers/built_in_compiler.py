@@ -19,7 +19,6 @@ from tinymlaas.module.source_digest import source_digest
 from tinymlaas.sandbox import WorkKind
 from tinymlaas.sandbox.job_files import Files
 from tinymlaas.sandbox.shared_calls import PartialKey, call_shared
-from tinymlaas.system.startup import module_names
 from tinymlaas.targets import xtensa
 from tinymlaas.workers.compilers.built_in_table import BUILT_IN, FOR_ACCELERATORS
 from tinymlaas.workers.compilers.interface import UNSUPPORTED_FILE, Output
@@ -68,7 +67,7 @@ class BuiltInCompiler:
     Such a module also has `build_model(task, model)`, which does what estimate and compile share.
     `batch()` may give a context that encloses several estimates of one model.
     With `needs_preload(task)` it says which tasks need its heavy modules.
-    `imports()` names lighter ones (see `module_names`) that all its jobs find imported.
+    `PRELOADED_MODULES` names lighter ones that all its jobs find imported.
 
     `trees()` says which of a vendor's source trees it uses. Sandbox jobs can read these.
     """
@@ -233,8 +232,7 @@ class BuiltInCompiler:
 
         precompile()
         library = task.format.value  # each format's is named after it
-        imports = getattr(self._import_plugin(), "imports", None)
-        return self._module, library, *(module_names(imports) if imports else ())
+        return self._module, library, *getattr(self._import_plugin(), "PRELOADED_MODULES", ())
 
     def _job_environment(self) -> dict[str, str]:
         """Return the environment variables that a job needs: where the kernel sources are."""

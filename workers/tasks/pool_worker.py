@@ -52,7 +52,6 @@ from tinymlaas.storage.outage import StoreOutageDetector
 from tinymlaas.storage.port import ObjectStore, ObjectUnusable
 from tinymlaas.system import fork_server
 from tinymlaas.system.recent_values import RecentValues
-from tinymlaas.system.startup import module_names
 from tinymlaas.workers.tasks.health import MachineHealth
 from tinymlaas.workers.tasks.observations import EventKind, TaskEvent
 from tinymlaas.workers.tasks.progress import PAUSE_SECONDS, STARTING, CoalescedProgress
@@ -80,6 +79,7 @@ _PERCENT = {
     "packing": 95,
 }
 _log = logging.getLogger(__name__)
+_TASK_MODULES = ('tinymlaas.workers.build.build_stages', 'tinymlaas.workers.tasks.task_process')
 
 
 class Outbox(Protocol):
@@ -471,7 +471,7 @@ class PoolWorker(BaseWorker):
         after one that fails.
         """
         super().__init__(identity, store, outbox, limits, signer, note, trace, authenticate)
-        fork_server.preload(*module_names(_preload_modules))
+        fork_server.preload(*_TASK_MODULES)
         self._opener = opener
         self._try_write = try_write
         self._health = health or MachineHealth()
@@ -535,7 +535,3 @@ def _last_line(tail: str | None) -> str | None:
     return lines[-1][-_LINE:] if lines else None
 
 
-def _preload_modules() -> None:
-    """List the modules that the fork server imports once, which saves each task 0.7 s."""
-    import tinymlaas.workers.build.build_stages
-    import tinymlaas.workers.tasks.task_process  # noqa: F401

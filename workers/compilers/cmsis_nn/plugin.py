@@ -29,6 +29,8 @@ ARM = "arm"
 _NATIVE_ONLY = {"packing": "huffman", "convolution": "winograd"}
 _NO_TREE = f"no source tree: set {ROOT_VARIABLE}"
 _TFLITE = OPERATORS | {dtype: (*OPERATORS[dtype], *LOOPS) for dtype in (DType.INT8, DType.INT16)}
+PRELOADED_MODULES = ('tinymlaas.compiler.warm', 'tinymlaas.workers.compilers.cmsis_nn.compile_model')
+"""The modules to preload for sandboxed compile jobs."""
 
 
 def trees() -> tuple[TreeUse, ...]:
@@ -36,10 +38,6 @@ def trees() -> tuple[TreeUse, ...]:
     return (arm_tree.tree_use(configured_tree()),)
 
 
-def imports() -> None:
-    """List, as import statements, the modules to preload for sandboxed compile jobs."""
-    import tinymlaas.compiler.warm
-    import tinymlaas.workers.compilers.cmsis_nn.compile_model  # noqa: F401
 
 
 def describe() -> CompilerDescription:

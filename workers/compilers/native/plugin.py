@@ -78,13 +78,10 @@ _UNDECOMPOSED = ConditionalVariant(
     operators=tuple(sorted(USUALLY_DECOMPOSED & supported_operators.ONNX)),
     dtypes=(DType.FLOAT32, DType.INT8, DType.UINT8),
 )
+PRELOADED_MODULES = ('tinymlaas.compiler.stream.analysis', 'tinymlaas.compiler.warm', 'tinymlaas.workers.compilers.native.compile_model')
+"""The modules to preload for sandboxed compile jobs."""
 
 
-def imports() -> None:
-    """List, as import statements, the modules to preload for sandboxed compile jobs."""
-    import tinymlaas.compiler.stream.analysis
-    import tinymlaas.compiler.warm
-    import tinymlaas.workers.compilers.native.compile_model  # noqa: F401
 
 
 def describe() -> CompilerDescription:

@@ -30,11 +30,10 @@ _SITS_OUT = (
     SitsOut(why="it is slower than native from 100,000 MACs", least_macs=100_000),
     SitsOut(why="it has no kernel for trees", trees=True),
 )
+PRELOADED_MODULES = ('tinymlaas.compiler.warm',)
+"""The modules to preload for sandboxed compile jobs."""
 
 
-def imports() -> None:
-    """List, as import statements, the modules to preload for sandboxed compile jobs."""
-    import tinymlaas.compiler.warm  # noqa: F401
 
 
 def describe() -> CompilerDescription:
