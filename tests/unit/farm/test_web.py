@@ -15,6 +15,7 @@ from http import HTTPStatus
 from pathlib import Path
 
 import pytest
+from starlette.requests import Request
 
 from tests.support.waiting import eventually, until
 from tinymlaas.contract.errors import UsageError
@@ -22,7 +23,7 @@ from tinymlaas.farm import http_server
 from tinymlaas.farm.http_server import serve
 from tinymlaas.web.status import application
 from tinymlaas.web.status.application import Health, Pages
-from tinymlaas.web.status.http import TEXT, HttpResponse, Request, text_answer
+from tinymlaas.web.status.http import TEXT, HttpResponse, text_answer
 
 SECONDS = 120.0  # which no test takes unless something is wrong
 
@@ -277,15 +278,15 @@ def test_http_server_rejects_oversized_headers() -> None:
 def test_peer_address_ignores_x_forwarded_for() -> None:
     url, asked = listening()
     spoken(url, b"GET / HTTP/1.0\r\nX-Forwarded-For: 192.0.2.1\r\n\r\n")
-    assert asked[0].peer == "127.0.0.1"
+    assert asked[0].client.host == "127.0.0.1"
 
 
-def test_repeated_header_is_flagged() -> None:
+def test_repeated_header_reaches_the_site() -> None:
     url, asked = listening()
     spoken(url, b"GET /a%20b?c HTTP/1.0\r\nX-User: a\r\nHost: h\r\nx-user: b\r\n\r\n")
     (request,) = asked
-    assert request.repeated == {"x-user"}
-    assert (request.path, request.query) == ("/a b", "c")
+    assert request.headers.getlist("x-user") == ["a", "b"]
+    assert (request["path"], request.url.query) == ("/a b", "c")
 
 
 def test_stalled_metrics_client_does_not_block_health_probes() -> None:

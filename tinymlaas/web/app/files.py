@@ -5,9 +5,12 @@ from __future__ import annotations
 from http import HTTPStatus
 from pathlib import Path
 
+from starlette.requests import Request
+
 from tinymlaas.reports.templating import STYLE_SHEET
 from tinymlaas.web.app.form import render_page
-from tinymlaas.web.status.http import HTML, SECURE, HttpResponse, Request, redirect_to, text_answer
+from tinymlaas.web.status.http import HTML, SECURE, HttpResponse, redirect_to, text_answer
+from tinymlaas.web.status.reverse_proxy import PREFIX
 
 PATH = "/app/"
 _HERE = Path(__file__).parent
@@ -32,15 +35,16 @@ _POLICY = (
 
 def serve_app_file(request: Request) -> HttpResponse | None:
     """Serve a static file of the browser app, or return None if the path is not under /app/."""
-    if request.method not in ("GET", "HEAD") or not f"{request.path}/".startswith(PATH):
+    asked = request["path"]
+    if request.method not in ("GET", "HEAD") or not f"{asked}/".startswith(PATH):
         return None
-    if f"{request.path}/" == PATH:
+    if f"{asked}/" == PATH:
         return redirect_to(PATH)
     headers = SECURE | {"Content-Security-Policy": _POLICY}
-    if request.path == PATH:
+    if asked == PATH:
         return HttpResponse(HTTPStatus.OK, HTML, render_page(), headers)
-    if (found := _FILES.get(request.path.removeprefix(PATH))) is None:
-        line = f"there is no such file: the page is {request.prefix}{PATH}"
+    if (found := _FILES.get(asked.removeprefix(PATH))) is None:
+        line = f"there is no such file: the page is {request[PREFIX]}{PATH}"
         return text_answer(HTTPStatus.NOT_FOUND, line)
     path, kind = found
     return HttpResponse(HTTPStatus.OK, kind, path.read_bytes(), headers)

@@ -11,9 +11,10 @@ import time
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 
+from starlette.requests import Request
+
 from tinymlaas.contract.errors import UsageError
-from tinymlaas.web.status.http import Request
-from tinymlaas.web.status.reverse_proxy import is_https
+from tinymlaas.web.status.reverse_proxy import PREFIX, REROUTED, is_https
 
 TOKEN_VARIABLE = "TINYMLAAS_STATUS_TOKEN"  # noqa: S105 - the name of it
 HEADER_VARIABLE = "TINYMLAAS_STATUS_PROXY_HEADER"
@@ -123,28 +124,30 @@ class Guard:
         return _format_cookie(request, "", 0)
 
     def _identity_from_proxy(self, request: Request) -> str | None:
-        if not self._access.header or self._access.header in request.repeated:
+        names = request.headers.getlist(self._access.header)
+        if len(names) != 1 or request.client is None:
             return None  # of two identity headers, the visitor may have sent one
-        if request.is_rerouted:
+        if request[REROUTED]:
             return None  # the proxy may have let the visitor in for another page
         try:
-            peer = ipaddress.ip_address(request.peer.partition("%")[0])
+            peer = ipaddress.ip_address(request.client.host.partition("%")[0])
         except ValueError:
             return None
         if isinstance(peer, ipaddress.IPv6Address) and peer.ipv4_mapped is not None:
             peer = peer.ipv4_mapped
         if not any(peer in network for network in self._access.networks):
             return None
-        name = request.headers.get(self._access.header, "").strip()
+        name = names[0].strip()
         with contextlib.suppress(UnicodeError):  # headers come as ISO 8859-1; names are in UTF-8
             name = name.encode("iso-8859-1").decode()
         return name[:100] or None
 
     def _has_valid_session(self, request: Request) -> bool:
+        cookies = "; ".join(request.headers.getlist("cookie"))  # split by HTTP/2 (RFC 9113, 8.2.3)
         # Another farm on this host, at a shorter path, has a cookie of the same name.
         return any(
             int(until) >= self._now() and hmac.compare_digest(signature, self._sign(int(until)))
-            for until, signature in _SESSION.findall(request.headers.get("cookie", ""))
+            for until, signature in _SESSION.findall(cookies)
         )
 
     def _sign(self, until: int) -> str:
@@ -158,6 +161,6 @@ def _digest(text: str) -> bytes:
 
 def _format_cookie(request: Request, value: str, seconds: int) -> str:
     # Lax: with Strict, following a link to a job from a chat would need a new sign-in.
-    path = request.prefix or "/"
+    path = request[PREFIX] or "/"
     kept = f"{COOKIE}={value}; Max-Age={seconds}; Path={path}; HttpOnly; SameSite=Lax"
     return f"{kept}; Secure" if is_https(request.headers) else kept

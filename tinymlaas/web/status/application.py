@@ -8,17 +8,16 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections import Counter
 from collections.abc import Callable
 from dataclasses import dataclass
 from http import HTTPStatus
 
-from starlette import requests
+from starlette.requests import ClientDisconnect, Request
 from starlette.types import ASGIApp, Receive, Scope, Send
 
 from tinymlaas.web.status.asgi import RequestLimiter
-from tinymlaas.web.status.http import MAX_FORM_BYTES, Busy, HttpResponse, Request, text_answer
-from tinymlaas.web.status.reverse_proxy import PREFIX, REROUTED, prefix_locations, remove_prefix
+from tinymlaas.web.status.http import FORM, MAX_FORM_BYTES, Busy, HttpResponse, text_answer
+from tinymlaas.web.status.reverse_proxy import PREFIX, prefix_locations, remove_prefix
 
 _FORM_SECONDS = 10.0
 _PAGES, _FORMS, _SCRAPES, _PROBES = 24, 24, 8, 64  # at a time
@@ -89,7 +88,7 @@ class Application:
 
         try:
             with places.occupy_slot():
-                asked = requests.Request(scope, receive)
+                asked = Request(scope, receive)
                 form = b"" if reads else await _read_form_body(asked)
                 await reply(await places.in_thread(lambda: self._respond_or_500(asked, form)))
         except Busy:
@@ -99,43 +98,30 @@ class Application:
                 Retry_After="2",
             )
             await reply(busy)
-        except (TimeoutError, requests.ClientDisconnect):
+        except (TimeoutError, ClientDisconnect):
             await reply(text_answer(HTTPStatus.REQUEST_TIMEOUT, "the form took too long"))
 
-    def _respond_or_500(self, asked: requests.Request, form: bytes | None) -> HttpResponse:
+    def _respond_or_500(self, request: Request, form: bytes | None) -> HttpResponse:
         """Return the response for a page request, or log an exception and answer 500."""
         if form is None:
             return text_answer(HTTPStatus.REQUEST_ENTITY_TOO_LARGE, "the form is too long")
-        headers = dict(asked.headers.items())
-        if cookies := asked.headers.getlist("cookie"):  # HTTP/2 splits them (RFC 9113, 8.2.3)
-            headers["cookie"] = "; ".join(cookies)
-        request = Request(
-            asked.method,
-            asked.scope["path"],
-            asked.scope["query_string"].decode("iso-8859-1"),
-            headers,
-            asked.client.host if asked.client else "",
-            form,
-            frozenset(name for name, count in Counter(asked.headers.keys()).items() if count > 1),
-            asked.scope[PREFIX],
-            asked.scope[REROUTED],
-        )
+        request.scope[FORM] = form
         try:
             return self._route_request(request)
         except Exception:
-            _log.exception("a page failed: %s %a", request.method, request.path[:200])
+            _log.exception("a page failed: %s %a", request.method, request["path"][:200])
             return text_answer(HTTPStatus.INTERNAL_SERVER_ERROR, "this page failed; see the log")
 
     def _route_request(self, request: Request) -> HttpResponse:
         pages, reads = self._pages, request.method in {"GET", "HEAD"}
-        if reads and request.path == "/metrics":
+        if reads and request["path"] == "/metrics":
             return HttpResponse(HTTPStatus.OK, *pages.metrics(request.headers.get("accept", "")))
-        if reads and request.path in {"/healthz", "/readyz"}:
-            found = pages.alive() if request.path == "/healthz" else pages.ready()
+        if reads and request["path"] in {"/healthz", "/readyz"}:
+            found = pages.alive() if request["path"] == "/healthz" else pages.ready()
             return text_answer(
                 HTTPStatus.OK if found.good else HTTPStatus.SERVICE_UNAVAILABLE, found.message
             )
-        if reads and request.path == "/backlog" and pages.backlog is not None:
+        if reads and request["path"] == "/backlog" and pages.backlog is not None:
             return pages.backlog()
         if answer := pages.app(request) or (pages.site and pages.site(request)):
             return answer
@@ -146,7 +132,7 @@ class Application:
         )
 
 
-async def _read_form_body(request: requests.Request) -> bytes | None:
+async def _read_form_body(request: Request) -> bytes | None:
     """Return the body of the request, or None if it is longer than any form."""
     if int(request.headers.get("content-length", 0)) > MAX_FORM_BYTES:
         return None

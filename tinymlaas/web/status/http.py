@@ -1,4 +1,4 @@
-"""The status page's HTTP requests and answers, and the headers that secure them."""
+"""The status page's HTTP responses, and the headers that secure them."""
 
 from __future__ import annotations
 
@@ -9,6 +9,8 @@ from http import HTTPStatus
 TEXT = "text/plain; charset=utf-8"
 HTML = "text/html; charset=utf-8"
 MAX_FORM_BYTES = 4096
+FORM = "tinymlaas.form"
+"""The key in a request's ASGI scope of its body, which is read before a thread is occupied."""
 
 # Only our own resources, no inline script or style, no framing by other sites.
 SECURE = {
@@ -24,24 +26,6 @@ SECURE = {
     "Permissions-Policy": "camera=(), geolocation=(), microphone=()",
     "Cache-Control": "no-store",
 }
-
-
-@dataclass(frozen=True)
-class Request:
-    """A request: `headers` by their names in lower case, those that came more than once named
-    in `repeated`; `peer` is the address it came from, and `prefix` the farm's path prefix.
-    If it `is_rerouted`, a header has made `path` another one than a proxy has checked.
-    """
-
-    method: str
-    path: str
-    query: str = ""
-    headers: Mapping[str, str] = field(default_factory=dict)
-    peer: str = "127.0.0.1"
-    body: bytes = b""
-    repeated: frozenset[str] = frozenset()
-    prefix: str = ""
-    is_rerouted: bool = False
 
 
 @dataclass(frozen=True)

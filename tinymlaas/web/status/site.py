@@ -12,7 +12,9 @@ from pathlib import Path
 from threading import Lock
 from time import monotonic
 from typing import Any
-from urllib.parse import parse_qs
+
+from starlette.datastructures import QueryParams
+from starlette.requests import Request
 
 from tinymlaas.contract.errors import StoreError
 from tinymlaas.contract.job.client_messages import JobChanged, JobEnded
@@ -22,14 +24,13 @@ from tinymlaas.reports.templating import STYLE_SHEET, Templates, format_iso_time
 from tinymlaas.storage.port import StoreUnavailable
 from tinymlaas.system.recent_values import RecentValues
 from tinymlaas.web.status import access, views
-from tinymlaas.web.status.http import HTML, Busy, HttpResponse, Request, redirect_to, text_answer
+from tinymlaas.web.status.http import FORM, HTML, Busy, HttpResponse, redirect_to, text_answer
 from tinymlaas.web.status.records import Download, Records
-from tinymlaas.web.status.reverse_proxy import PREFIX_VARIABLE, prefix_links
+from tinymlaas.web.status.reverse_proxy import PREFIX, PREFIX_VARIABLE, REROUTED, prefix_links
 from tinymlaas.web.status.status_client import Snapshot, StatusClient
 
 _FOLDER = Path(__file__).parent
 STATIC = {"style.css": "text/css", "live.js": "text/javascript", "icon.svg": "image/svg+xml"}
-_MAX_FORM_FIELDS = 8
 _PAGE = re.compile(rf"/|/fleets|/(tenants|fleets)/{TENANT}|/jobs/{TENANT}/{JOB_ID}(/report\.html)?")
 _PAGE_BYTES = 4 << 20  # of pages as they were last rendered
 _CALM = 3  # polls a second by pages that refresh themselves; above it they slow down
@@ -67,7 +68,7 @@ class StatusSite:
         try:
             found = self._route_request(request)
             if found.kind == HTML and isinstance(found.body, bytes):
-                found = replace(found, body=prefix_links(found.body, request.prefix))
+                found = replace(found, body=prefix_links(found.body, request[PREFIX]))
             return found.with_security_headers()
         except Busy:
             busy = text_answer(
@@ -84,7 +85,7 @@ class StatusSite:
             return text_answer(HTTPStatus.BAD_GATEWAY, str(error)).with_security_headers()
 
     def _route_request(self, request: Request) -> HttpResponse:
-        path = request.path
+        path = request["path"]
         if request.method == "POST" and path in {"/login", "/logout"}:
             return self._handle_login_or_logout(request)
         if request.method not in {"GET", "HEAD"}:
@@ -95,7 +96,7 @@ class StatusSite:
             return self._serve_static_file(request, path.removeprefix("/static/"))
         visitor = self._guard.authenticate(request)
         if path == "/login":
-            wanted = _redirect_target(request.query)
+            wanted = _safe_redirect_path(request.query_params.get("next", ""))
             return redirect_to(wanted) if visitor else self._login_page(wanted)
         if visitor is None:
             return self._unauthenticated_response(request)
@@ -106,13 +107,12 @@ class StatusSite:
     def _unauthenticated_response(self, request: Request) -> HttpResponse:
         if not self._guard.has_token:
             line = "sign in at the proxy: this page needs the header that the proxy sets"
-            if request.is_rerouted:
+            if request[REROUTED]:
                 line = f"set {PREFIX_VARIABLE}, or let the proxy remove the prefix from the path"
             return text_answer(HTTPStatus.FORBIDDEN, line)
         if "text/html" in request.headers.get("accept", ""):
-            return redirect_to(
-                f"/login?next={request.path}" if _PAGE.fullmatch(request.path) else "/login"
-            )
+            path = request["path"]
+            return redirect_to(f"/login?next={path}" if _PAGE.fullmatch(path) else "/login")
         line = "the status page's token is needed: Authorization: Bearer …"
         return text_answer(
             HTTPStatus.UNAUTHORIZED, line, WWW_Authenticate='Bearer realm="tinymlaas"'
@@ -121,7 +121,7 @@ class StatusSite:
     def _handle_login_or_logout(self, request: Request) -> HttpResponse:
         if request.headers.get("sec-fetch-site") in {"cross-site", "same-site"}:
             return text_answer(HTTPStatus.FORBIDDEN, "this form was sent from another site")
-        return self._sign_in(request) if request.path == "/login" else self._sign_out(request)
+        return self._sign_in(request) if request["path"] == "/login" else self._sign_out(request)
 
     def _login_page(self, wanted: str, *, wrong: bool = False) -> HttpResponse:
         if not self._guard.has_token:
@@ -132,9 +132,9 @@ class StatusSite:
         )
 
     def _sign_in(self, request: Request) -> HttpResponse:
-        form = _parse_form_fields(request.body.decode(errors="replace"))
-        wanted = _safe_redirect_path(form.get("next", [""])[0])
-        if not self._guard.is_valid_token(form.get("token", [""])[0].strip()):
+        form = QueryParams(request[FORM])
+        wanted = _safe_redirect_path(form.get("next", ""))
+        if not self._guard.is_valid_token(form.get("token", "").strip()):
             return self._login_page(wanted, wrong=True)
         return redirect_to(wanted, Set_Cookie=self._guard.make_session_cookie(request))
 
@@ -144,7 +144,7 @@ class StatusSite:
     # Pages
 
     def _route_page(self, request: Request, visitor: access.Visitor) -> HttpResponse:
-        path = request.path
+        path = request["path"]
         if found := re.fullmatch(rf"/fleets(?:/({TENANT}))?", path):
             return self._fleet_page(request, visitor, found[1])
         if found := re.fullmatch(rf"/|/tenants/({TENANT})", path):
@@ -225,11 +225,11 @@ class StatusSite:
 
         def render(tag: str) -> bytes:
             shown = views.finished_job_values(record, records.read_log_tail(record.data))
-            return self._render("job.html", visitor, path=request.path, **facts, **shown)
+            return self._render("job.html", visitor, path=request["path"], **facts, **shown)
 
         tag = _make_etag(f"{visitor} {record.id} {record.time}".encode())
         return self._serve_cached(
-            request, {"ETag": tag, "X-Poll": "0"}, (request.path, tag, ""), render
+            request, {"ETag": tag, "X-Poll": "0"}, (request["path"], tag, ""), render
         )
 
     def _polled_page(
@@ -242,12 +242,12 @@ class StatusSite:
         )
 
         def render(tag: str) -> bytes:
-            frame = {"path": request.path, "seen": seen, "poll": poll, "tag": tag}
+            frame = {"path": request["path"], "seen": seen, "poll": poll, "tag": tag}
             return self._render(template, visitor, **frame, **facts)
 
         headers = {"ETag": tag, "X-Poll": str(poll), "X-Seen": format_iso_time(seen.at)}
         return self._serve_cached(
-            request, headers, (request.path, tag, format_iso_time(seen.at)), render
+            request, headers, (request["path"], tag, format_iso_time(seen.at)), render
         )
 
     def _serve_cached(
@@ -282,8 +282,8 @@ class StatusSite:
         return max(_FASTEST_SECONDS, min(_SLOWEST_SECONDS, wanted))
 
     def _handle_search(self, request: Request, visitor: access.Visitor) -> HttpResponse:
-        asked = _parse_form_fields(request.query)
-        tenant, job = (asked.get(name, [""])[0].strip() for name in ("tenant", "job"))
+        tenant = request.query_params.get("tenant", "").strip()
+        job = request.query_params.get("job", "").strip()
         wrong = ""
         if not re.fullmatch(TENANT, tenant):
             wrong = (
@@ -376,18 +376,6 @@ def _no_scheduler_message(seen: Snapshot) -> str:
             "jobs are safe in RabbitMQ, finished ones in the store."
         )
     return f"No scheduler has answered for {seen.age:.0f} s; this page may be out of date."
-
-
-def _redirect_target(query: str) -> str:
-    return _safe_redirect_path(_parse_form_fields(query).get("next", [""])[0])
-
-
-def _parse_form_fields(text: str) -> dict[str, list[str]]:
-    """Return the fields of a form; none if it has more fields than any of our forms."""
-    try:
-        return parse_qs(text, max_num_fields=_MAX_FORM_FIELDS)
-    except ValueError:
-        return {}
 
 
 def _safe_redirect_path(path: str) -> str:

@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from datetime import UTC, datetime
 from typing import Any
+
+from starlette.requests import Request
 
 from tinymlaas.contract.digest import sha256
 from tinymlaas.contract.job.client_messages import (
@@ -39,8 +41,9 @@ from tinymlaas.contract.wire import loads
 from tinymlaas.storage import keys
 from tinymlaas.storage.memory import MemoryStore
 from tinymlaas.web.status.access import AccessSettings, Guard
-from tinymlaas.web.status.http import HttpResponse, Request
+from tinymlaas.web.status.http import FORM, HttpResponse
 from tinymlaas.web.status.records import Records
+from tinymlaas.web.status.reverse_proxy import remove_prefix
 from tinymlaas.web.status.site import StatusSite
 from tinymlaas.web.status.status_client import StatusClient
 
@@ -199,9 +202,8 @@ class Farm:
     ) -> HttpResponse:
         """Ask with the token, unless other headers are given."""
         named = {name.replace("_", "-"): value for name, value in headers.items()}
-        path, _, query = path.partition("?")
         asked = named or {"authorization": f"Bearer {TOKEN}"}
-        return self.site.answer(Request(method, path, query, asked, peer))
+        return self.site.answer(make_request(method, path, asked.items(), peer=peer))
 
     def page(self, path: str) -> str:
         answer = self.get(path)
@@ -225,3 +227,24 @@ class Farm:
             told = self.standings.get(name.job_id, unknown)
             self.asking.receive(JobChanged(id="c", source="s", data=told).to_json(), True)
         return True
+
+
+def make_request(
+    method: str,
+    target: str,
+    headers: Iterable[tuple[str, str]] = (),
+    *,
+    peer: str = "127.0.0.1",
+    body: bytes = b"",
+) -> Request:
+    path, _, query = target.partition("?")
+    scope = {
+        "type": "http",
+        "method": method,
+        "path": path,
+        "query_string": query.encode(),
+        "headers": [(name.encode(), value.encode("latin-1", "replace")) for name, value in headers],
+        "client": (peer, 50000),
+        FORM: body,
+    }
+    return Request(remove_prefix(scope, ""))

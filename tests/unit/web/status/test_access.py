@@ -6,7 +6,7 @@ import time
 
 import pytest
 
-from tests.unit.web.status.facts import TOKEN, Farm
+from tests.unit.web.status.facts import TOKEN, Farm, make_request
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.web.status.access import (
     FROM_VARIABLE,
@@ -17,7 +17,7 @@ from tinymlaas.web.status.access import (
     Guard,
     from_environment,
 )
-from tinymlaas.web.status.http import HttpResponse, Request
+from tinymlaas.web.status.http import HttpResponse
 
 BY_PROXY = from_environment(
     {HEADER_VARIABLE: "X-Forwarded-User", FROM_VARIABLE: "10.1.0.0/16, fd00::/8"}
@@ -81,7 +81,7 @@ def sign_in(
     farm: Farm, token: str, wanted: str = "/jobs/acme/job-0", **headers: str
 ) -> HttpResponse:
     body = f"next={wanted}&token={token}&username=x".encode()
-    return farm.site.answer(Request("POST", "/login", "", headers, body=body))
+    return farm.site.answer(make_request("POST", "/login", headers.items(), body=body))
 
 
 def test_a_browser_signs_in_by_a_form_and_out_again() -> None:
@@ -135,7 +135,7 @@ def test_cross_site_form_posts_have_no_effect(path: str) -> None:
     farm = Farm()
     body = f"token={TOKEN}".encode()
     for site, status in (("cross-site", 403), ("same-site", 403), ("same-origin", 303)):
-        asked = Request("POST", path, headers={"sec-fetch-site": site}, body=body)
+        asked = make_request("POST", path, [("sec-fetch-site", site)], body=body)
         answer = farm.site.answer(asked)
         assert answer.status == status
         assert ("Set-Cookie" in answer.headers) == (status == 303)
@@ -144,8 +144,8 @@ def test_cross_site_form_posts_have_no_effect(path: str) -> None:
 def test_session_ends_on_expiry_or_token_change() -> None:
     now = 1_000_000.0
     guard = Guard(AccessSettings(token=TOKEN), lambda: now)
-    cookie = guard.make_session_cookie(Request("GET", "/")).partition(";")[0]
-    asked = Request("GET", "/", headers={"cookie": cookie})
+    cookie = guard.make_session_cookie(make_request("GET", "/")).partition(";")[0]
+    asked = make_request("GET", "/", [("cookie", cookie)])
     assert guard.authenticate(asked) is not None
     assert Guard(AccessSettings(token=TOKEN + "2"), lambda: now).authenticate(asked) is None
     now += SESSION_SECONDS + 1
@@ -189,11 +189,9 @@ def test_no_sign_in_form_without_a_configured_token() -> None:
 
 
 def test_duplicate_user_header_is_refused() -> None:
-    headers = {"x-forwarded-user": "root"}
-    once = Request("GET", "/", headers=headers, peer="10.1.2.3")
-    twice = Request(
-        "GET", "/", headers=headers, peer="10.1.2.3", repeated=frozenset(["x-forwarded-user"])
-    )
+    headers = [("x-forwarded-user", "root")]
+    once = make_request("GET", "/", headers=headers, peer="10.1.2.3")
+    twice = make_request("GET", "/", headers=headers * 2, peer="10.1.2.3")
     assert BY_PROXY is not None
     guard = Guard(BY_PROXY)
     assert guard.authenticate(once) is not None
@@ -208,14 +206,14 @@ def test_hostile_cookies_are_parsed_quickly(cookie: str) -> None:
     guard = Guard(AccessSettings(token=TOKEN))
     before = time.process_time()
     for _ in range(20):
-        assert guard.authenticate(Request("GET", "/", headers={"cookie": cookie})) is None
+        assert guard.authenticate(make_request("GET", "/", [("cookie", cookie)])) is None
     assert time.process_time() - before < 10, "it is far less than a second, or minutes"
 
 
 @pytest.mark.parametrize("path", ["/login?" + "a=b&" * 20, "/jobs?" + "a=b&" * 20])
-def test_form_with_too_many_fields_is_refused(path: str) -> None:
+def test_form_with_many_wrong_fields_is_refused(path: str) -> None:
     farm = Farm()
     status = farm.get(path).status
     assert status in {303, 400}
-    many = Request("POST", "/login", body=b"token=x&" * 20)
+    many = make_request("POST", "/login", body=b"token=x&" * 20)
     assert farm.site.answer(many).status == 403
