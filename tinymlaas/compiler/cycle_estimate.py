@@ -45,6 +45,10 @@ from tinymlaas.targets.speed import line_wait_cycles
 PRICES_FILE = Path(__file__).with_name("kernel_prices.tsv")
 SMALL_CACHE_BYTES = 256
 """The data cache behind which the prices count the bytes that a layer reads from flash."""
+WINOGRAD_SHARE = 0.6
+"""The cycles of a Winograd kernel, as a share of the fast kernel's."""
+FLOAT_MAC_FOR_SIZE = 4
+"""The extra cycles of a float multiplication in a loop that is not unrolled."""
 
 _SIMILAR = {Family.PLAIN: CortexM3, Family.DSP: CortexM33}  # for a core without prices
 _FLOAT_ON_SMALL_CORES = 4.0  # times the cycles of 32-bit arithmetic
@@ -63,6 +67,10 @@ _BRANCH = 11  # cycles for each level of a tree
 _MOTION_AXIS, _MOTION_LEVEL, _MOTION_POINT, _MOTION_STAGE = 400, 55, 53, 3.5
 _TILE = 4  # pixels of a convolution that cost about as much as fewer do
 _STRIP_COPY = 0.5  # cycles for each byte that enters a chain of strips
+_STRIP_OVERLAP = 8  # cycles for each input of a depthwise layer, whose strips overlap
+_STRIP_OVERLAP_WITH_DUAL_ISSUE = 2
+_UNPACKING = 13  # cycles for each packed weight
+_UNPACKING_ON_SMALL_CORES = 70
 _CONVOLUTIONS = (layers.Convolution, layers.ConvolutionS16)
 _DEPTHWISE = (layers.DepthwiseLayer, layers.DepthwiseS16Layer)
 
@@ -138,6 +146,17 @@ def _guess_cycles(layer: layers.Layer, counts: LayerCounts, target: CapabilityCl
     if isinstance(layer, BinaryF32Layer) and len(layer.shape) > 1:
         return guess * _BROADCAST
     return guess * (_SUM if isinstance(layer, ReduceF32Layer) else 1)
+
+
+def estimate_unpacking_cycles(weights: int, target: CapabilityClass) -> int:
+    """Estimate the cycles of unpacking this many packed weights."""
+    return weights * (_UNPACKING_ON_SMALL_CORES if record_of(target.core).small else _UNPACKING)
+
+
+def estimate_overlap_cycles(inputs: float, target: CapabilityClass) -> float:
+    """Estimate the cycles in which the strips of a depthwise layer copy their shared rows again."""
+    dual_issue = record_of(target.core).dual_issue
+    return inputs * (_STRIP_OVERLAP_WITH_DUAL_ISSUE if dual_issue else _STRIP_OVERLAP)
 
 
 def estimate_front_end_cycles(front_end: AnyFrontEnd, target: CapabilityClass) -> int:

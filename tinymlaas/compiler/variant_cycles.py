@@ -9,7 +9,14 @@ from __future__ import annotations
 
 from tinymlaas.compiler.built_module import BuiltModule
 from tinymlaas.compiler.cycle_bound import generic_macs
-from tinymlaas.compiler.cycle_estimate import PricedLayer, find_prices, list_priced_layers
+from tinymlaas.compiler.cycle_estimate import (
+    FLOAT_MAC_FOR_SIZE,
+    WINOGRAD_SHARE,
+    PricedLayer,
+    estimate_overlap_cycles,
+    find_prices,
+    list_priced_layers,
+)
 from tinymlaas.compiler.layers import Convolution
 from tinymlaas.compiler.layers.float32 import FloatLayer
 from tinymlaas.compiler.layers.tiers import Tier
@@ -25,10 +32,6 @@ _PRICED_AS = {
     Tier.SMALL: (Tier.SMALL, Tier.COMPACT, Tier.GENERIC, Tier.FAST),
     Tier.GENERIC: (Tier.GENERIC, Tier.SMALL, Tier.COMPACT, Tier.FAST),
 }
-_WINOGRAD = 0.6  # of a fast kernel's cycles
-_FLOAT_MAC_FOR_SIZE = 4  # more cycles, in a loop that is not unrolled
-# More cycles for each input of a depthwise layer in strips, which copy overlapping rows again.
-_STRIP_INPUT, _DUAL_ISSUE_STRIP_INPUT = 8, 2
 
 
 def comparable_cycles(built: BuiltModule, target: CapabilityClass) -> int:
@@ -41,7 +44,7 @@ def comparable_cycles(built: BuiltModule, target: CapabilityClass) -> int:
 def _price_layer(each: PricedLayer, built: BuiltModule, target: CapabilityClass) -> float:
     counts = each.counts
     if isinstance(each.layer, FloatLayer):
-        return _FLOAT_MAC_FOR_SIZE * counts.macs if built.optimises_for_size else 0
+        return FLOAT_MAC_FOR_SIZE * counts.macs if built.optimises_for_size else 0
     found = (find_prices(target, each.kind, tier) for tier in _PRICED_AS[each.tier])
     if (prices := next(filter(None, found), None)) is None:
         return 0
@@ -51,6 +54,5 @@ def _price_layer(each: PricedLayer, built: BuiltModule, target: CapabilityClass)
     if each.tier is Tier.GENERIC and isinstance(each.layer, Convolution):
         cycles *= generic_macs(each.layer) / max(counts.macs, 1)  # others multiply the padding too
     if counts.calls > 1 and each.kind.startswith("Depthwise") and target.mve is Mve.NONE:
-        dual_issue = record_of(target.core).dual_issue
-        cycles += counts.reads * (_DUAL_ISSUE_STRIP_INPUT if dual_issue else _STRIP_INPUT)
-    return cycles * (_WINOGRAD if each.tier is Tier.WINOGRAD else 1)
+        cycles += estimate_overlap_cycles(counts.reads, target)
+    return cycles * (WINOGRAD_SHARE if each.tier is Tier.WINOGRAD else 1)

@@ -12,7 +12,11 @@ from functools import cached_property
 
 from tinymlaas.compiler import estimate
 from tinymlaas.compiler.built_module import BuiltModule
-from tinymlaas.compiler.cycle_estimate import estimate_cycles, estimate_front_end_cycles
+from tinymlaas.compiler.cycle_estimate import (
+    estimate_cycles,
+    estimate_front_end_cycles,
+    estimate_unpacking_cycles,
+)
 from tinymlaas.compiler.pipeline import to_c, to_graph, to_program
 from tinymlaas.compiler.switches import parse
 from tinymlaas.compression.network import Network
@@ -24,11 +28,9 @@ from tinymlaas.contract.models.model import ModelFormat, ModelSummary
 from tinymlaas.contract.module.compiler import OwnMemory
 from tinymlaas.contract.module.compression import Goal
 from tinymlaas.models.summary import InspectedModel, summarise
-from tinymlaas.targets.cores import record_of
 
 Options = Mapping[str, str]
 FOR_A_CHANNEL = 9  # bytes of flash: bias, multiplier and shift
-_UNPACKING, _UNPACKING_ON_SMALL = 13, 70  # cycles for a weight
 _INSTRUCTIONS = 0.77  # for a cycle
 _CODE, _PRODUCT = 1000, 2  # bytes for a layer and cycles for a product, if our compiler cannot say
 _UNLIMITED = 1 << 60
@@ -149,7 +151,7 @@ class Estimator:
         switches, target, module = parse(options), self._request.target, self._module_summary(model)
         program = to_program(to_graph(model, ModelFormat.TFLITE, switches), switches, module)
         built = to_c(program, "model", target, switches)
-        found, small = estimate.sizes(built, target), record_of(target.core).small
+        found = estimate.sizes(built, target)
         cycles = estimate_cycles(built, target, self._request.timing)
         whole = _unpacked_weight_counts(built)
         # The layers in the body of a loop are not among the module's steps, and keep their bytes.
@@ -158,9 +160,7 @@ class Estimator:
         packed = [
             node for node in outside if switches.packed and node.weight_array.size not in whole
         ]
-        cycles += sum(n.weight_array.size for n in packed) * (
-            _UNPACKING_ON_SMALL if small else _UNPACKING
-        )
+        cycles += estimate_unpacking_cycles(sum(n.weight_array.size for n in packed), target)
         unpacked = frozenset(node.output for node in network.trainable if node not in packed)
         return Sizes(found.flash_bytes, found.ram_bytes, 0, cycles, unpacked=unpacked)
 
