@@ -12,12 +12,25 @@ from tinymlaas.settings import from_environment
 from tinymlaas.settings.sandbox import configure_sandbox
 
 _MAX_MODEL_BYTES = 16 << 20  # reading a larger model twice costs more than preloading saves
-_ESTIMATE_MODULES = ('tinymlaas.compiler.estimate', 'tinymlaas.compiler.stream.analysis', 'tinymlaas.compiler.warm', 'tinymlaas.models.summary', 'tinymlaas.workers.compilers.native.compile_model', 'tinymlaas.workers.compilers.native.plugin', 'tinymlaas.workers.compilers.sandbox_jobs')
-_BUILD_MODULES = ('tinymlaas.compiler.warm', 'tinymlaas.models.summary', 'tinymlaas.toolchain.board_fit_job', 'tinymlaas.toolchain.library_job', 'tinymlaas.verify.reference.jobs', 'tinymlaas.verify.run', 'tinymlaas.workers.compilers.native.compile_model', 'tinymlaas.workers.compilers.sandbox_jobs')
-
-
-
-
+_ESTIMATE_MODULES = (
+    "tinymlaas.compiler.estimate",
+    "tinymlaas.compiler.stream.analysis",
+    "tinymlaas.compiler.warm",
+    "tinymlaas.models.summary",
+    "tinymlaas.workers.compilers.native.compile_model",
+    "tinymlaas.workers.compilers.native.plugin",
+    "tinymlaas.workers.compilers.sandbox_jobs",
+)
+_BUILD_MODULES = (
+    "tinymlaas.compiler.warm",
+    "tinymlaas.models.summary",
+    "tinymlaas.toolchain.board_fit_job",
+    "tinymlaas.toolchain.library_job",
+    "tinymlaas.verify.reference.jobs",
+    "tinymlaas.verify.run",
+    "tinymlaas.workers.compilers.native.compile_model",
+    "tinymlaas.workers.compilers.sandbox_jobs",
+)
 
 
 def preload_compiler(model: Path) -> None:

@@ -58,7 +58,7 @@ _SIGNER_SECONDS = 10.0
 _HEALTH_SECONDS = 2.0
 _RESUME_SECONDS = 10.0  # well below the time limit of any step
 _log = get_logger(__name__)
-_TASK_MODULES = ('tinymlaas.farm.task_imports',)
+_TASK_MODULES = ("tinymlaas.farm.task_imports",)
 
 
 def main(arguments: Sequence[str] | None = None) -> int:
@@ -299,8 +299,6 @@ def _open_signer(pool: str, environment: Environment) -> tuple[SignerProcess | N
         _log.warning(f"pool {pool} has no key for its stored results", reasons=error.reasons)
         return None, None
     return None, socket
-
-
 
 
 def _opener(

@@ -19,7 +19,23 @@ _STATE = (
     "the model keeps state from one inference to the next: call the module's NAME_reset() between "
     "unrelated samples"
 )
-READER_MODULES = ('onnx', 'onnx.shape_inference', 'tinymlaas.models.library_output', 'tinymlaas.models.memory_estimate', 'tinymlaas.models.onnx.deprecated', 'tinymlaas.models.onnx.float_types', 'tinymlaas.models.onnx.int4_weights', 'tinymlaas.models.onnx.qonnx', 'tinymlaas.models.onnx.rewriting', 'tinymlaas.models.onnx.shapes', 'tinymlaas.models.onnx.summary', 'tinymlaas.models.tflite.shapes', 'tinymlaas.models.tflite.signatures', 'tinymlaas.models.tflite.summary', 'tinymlaas.models.weight_entropy')
+READER_MODULES = (
+    "onnx",
+    "onnx.shape_inference",
+    "tinymlaas.models.library_output",
+    "tinymlaas.models.memory_estimate",
+    "tinymlaas.models.onnx.deprecated",
+    "tinymlaas.models.onnx.float_types",
+    "tinymlaas.models.onnx.int4_weights",
+    "tinymlaas.models.onnx.qonnx",
+    "tinymlaas.models.onnx.rewriting",
+    "tinymlaas.models.onnx.shapes",
+    "tinymlaas.models.onnx.summary",
+    "tinymlaas.models.tflite.shapes",
+    "tinymlaas.models.tflite.signatures",
+    "tinymlaas.models.tflite.summary",
+    "tinymlaas.models.weight_entropy",
+)
 """The modules that inspecting a model loads lazily, which the sandbox may preload."""
 
 
@@ -81,8 +97,6 @@ def _signature_names(data: bytes, summary: ModelSummary) -> tuple[tuple[str, str
     from tinymlaas.models.tflite.signatures import read_signature_names
 
     return tuple(read_signature_names(data, summary).items())
-
-
 
 
 def select_signature(

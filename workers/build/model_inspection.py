@@ -23,9 +23,9 @@ from tinymlaas.models import class_names, state_pairs, user_names
 from tinymlaas.models.other_files import is_tensorflow_model
 from tinymlaas.models.static_shapes import Shapes
 from tinymlaas.models.summary import (
+    READER_MODULES,
     InspectedModel,
     check_within_limits,
-    READER_MODULES,
     inspect,
 )
 from tinymlaas.models.tflite.schema import IDENTIFIER
@@ -37,7 +37,7 @@ from tinymlaas.storage.port import ObjectStore
 from tinymlaas.system import guardian
 
 _MAX_NOTES, _MAX_NOTE_CHARS = 16, 1000
-TENSORFLOW_MODULES = ('tinymlaas.frameworks.warm',)
+TENSORFLOW_MODULES = ("tinymlaas.frameworks.warm",)
 """The modules to preload for sandbox jobs with TensorFlow."""
 
 
@@ -133,8 +133,6 @@ def inspect_as_stream(found: InspectedModel, asked: StreamRequest) -> InspectedM
     from tinymlaas.workers.build.stream_inspection import add_stream_summary
 
     return add_stream_summary(found, asked)
-
-
 
 
 def _pick_reader(

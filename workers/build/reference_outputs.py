@@ -47,8 +47,14 @@ _LIBRARIES = ("onnx", "onnxruntime", "ai-edge-litert", "tflite-micro", "numpy")
 
 _Line = Annotated[str, Field(max_length=400, pattern=r"^[ -~]*$")]
 _Name = Annotated[_Line, Field(min_length=1, max_length=100)]
-_ONNX_MODULES = ('numpy.ma', 'numpy.random', 'onnx.reference.ops', 'tinymlaas.models.onnx.ort')
-_TFLITE_MODULES = ('ai_edge_litert.interpreter', 'numpy.ma', 'numpy.random', 'tflite', 'tflite_micro')
+_ONNX_MODULES = ("numpy.ma", "numpy.random", "onnx.reference.ops", "tinymlaas.models.onnx.ort")
+_TFLITE_MODULES = (
+    "ai_edge_litert.interpreter",
+    "numpy.ma",
+    "numpy.random",
+    "tflite",
+    "tflite_micro",
+)
 
 
 class ReferenceInfo(Model):
@@ -229,10 +235,6 @@ def run_in_float64(files: ModelFiles, vectors: Vectors, *, sequence: bool) -> tu
 def _sandbox_job(files: ModelFiles) -> JobOptions:
     runners = _ONNX_MODULES if files.summary.format is ModelFormat.ONNX else _TFLITE_MODULES
     return JobOptions(step=WorkKind.REFERENCE, what="the reference", imports=runners)
-
-
-
-
 
 
 def _with_fallbacks(ask: Callable[[Effort], GoldenVectors], *efforts: Effort) -> GoldenVectors:

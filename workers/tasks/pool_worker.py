@@ -79,7 +79,7 @@ _PERCENT = {
     "packing": 95,
 }
 _log = logging.getLogger(__name__)
-_TASK_MODULES = ('tinymlaas.workers.build.build_stages', 'tinymlaas.workers.tasks.task_process')
+_TASK_MODULES = ("tinymlaas.workers.build.build_stages", "tinymlaas.workers.tasks.task_process")
 
 
 class Outbox(Protocol):
@@ -533,5 +533,3 @@ class PoolWorker(BaseWorker):
 def _last_line(tail: str | None) -> str | None:
     lines = [line.strip() for line in (tail or "").split("\n") if line.strip()]
     return lines[-1][-_LINE:] if lines else None
-
-

@@ -29,15 +29,16 @@ ARM = "arm"
 _NATIVE_ONLY = {"packing": "huffman", "convolution": "winograd"}
 _NO_TREE = f"no source tree: set {ROOT_VARIABLE}"
 _TFLITE = OPERATORS | {dtype: (*OPERATORS[dtype], *LOOPS) for dtype in (DType.INT8, DType.INT16)}
-PRELOADED_MODULES = ('tinymlaas.compiler.warm', 'tinymlaas.workers.compilers.cmsis_nn.compile_model')
+PRELOADED_MODULES = (
+    "tinymlaas.compiler.warm",
+    "tinymlaas.workers.compilers.cmsis_nn.compile_model",
+)
 """The modules to preload for sandboxed compile jobs."""
 
 
 def trees() -> tuple[TreeUse, ...]:
     """Return the CMSIS-NN source tree that this compiler is configured to use, if any."""
     return (arm_tree.tree_use(configured_tree()),)
-
-
 
 
 def describe() -> CompilerDescription:

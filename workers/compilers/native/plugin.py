@@ -78,10 +78,12 @@ _UNDECOMPOSED = ConditionalVariant(
     operators=tuple(sorted(USUALLY_DECOMPOSED & supported_operators.ONNX)),
     dtypes=(DType.FLOAT32, DType.INT8, DType.UINT8),
 )
-PRELOADED_MODULES = ('tinymlaas.compiler.stream.analysis', 'tinymlaas.compiler.warm', 'tinymlaas.workers.compilers.native.compile_model')
+PRELOADED_MODULES = (
+    "tinymlaas.compiler.stream.analysis",
+    "tinymlaas.compiler.warm",
+    "tinymlaas.workers.compilers.native.compile_model",
+)
 """The modules to preload for sandboxed compile jobs."""
-
-
 
 
 def describe() -> CompilerDescription:

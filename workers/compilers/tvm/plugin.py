@@ -30,10 +30,8 @@ _SITS_OUT = (
     SitsOut(why="it is slower than native from 100,000 MACs", least_macs=100_000),
     SitsOut(why="it has no kernel for trees", trees=True),
 )
-PRELOADED_MODULES = ('tinymlaas.compiler.warm',)
+PRELOADED_MODULES = ("tinymlaas.compiler.warm",)
 """The modules to preload for sandboxed compile jobs."""
-
-
 
 
 def describe() -> CompilerDescription:
