@@ -456,9 +456,9 @@ class Core:
         elif self.actions.is_long(standing.action) and workers.count() > 1:
             news = None  # it may drain for minutes: new tasks need the version of the others
         else:
-            # Stored descriptions are unsigned, so no worker may finish what a wrong one has chosen.
+            # Stored descriptions are unsigned, so no job may deliver what a wrong one has chosen.
             if self.known.contradicts_store(standing):
-                self._lifecycle.discard_candidates()
+                self._lifecycle.discard_candidates(standing.pool)
             news = self.known.on_heartbeat(standing)
         if news is not None:
             self._emit(StorePool(news))

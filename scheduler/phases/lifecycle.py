@@ -1,10 +1,11 @@
 """Moves each job through its phases. This is the only place that says which follows which.
 
 A job's files are stored, and it is queued. When its turn comes, it gets a plan and passes through
-`SEQUENCE`. There are five other transitions:
+`SEQUENCE`. There are six other transitions:
 
 - After new times from a board it goes back, since the winner may have changed (`next_phase`).
 - If a task meets a worker of another version, it is queued again (`Lifecycle.replan`).
+- So it is if a worker contradicts its pool's stored description (`discard_candidates`).
 - If a stored object is lost, even while the job ends, it is queued again (`Lifecycle.repair`).
 - If a worker finds that a file must be unpacked, the job is queued again, and begins with that.
 - Any phase, a cancellation or a deadline may end it (`job_end`).
@@ -148,10 +149,11 @@ class Lifecycle:
         else:
             self._plan_again(job)
 
-    def discard_candidates(self) -> None:
-        """Plan again all jobs that have candidates, each as soon as the store has answered it."""
+    def discard_candidates(self, pool: str) -> None:
+        """Plan again each job with a candidate of `pool`, as soon as the store has answered it."""
         for job in self._shared.turns.planned_jobs():
-            if plan_of(job).table:
+            builds = (row.build or row.need for row in plan_of(job).table)
+            if any(build is not None and build.pool == pool for build in builds):
                 with self._shared.current.mark_in_progress(job.key):
                     plan_of(job).is_outdated = True
                     self._advance(job)

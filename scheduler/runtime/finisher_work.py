@@ -11,7 +11,7 @@ from typing import Literal
 
 from pydantic import ConfigDict
 
-from tinymlaas.contract.base import Model
+from tinymlaas.contract.base import Model, omittable
 from tinymlaas.contract.results.history import RaceRecord
 
 
@@ -82,7 +82,7 @@ class StoreRace(_Message):
     kind: Literal["race"] = "race"
     core: str
     record: RaceRecord
-    is_new: bool = False  # whether the job has brought the model to the farm
+    is_new: bool = omittable(False)  # whether the job has brought the model to the farm
 
 
 class StoreHistory(_Message):

@@ -22,7 +22,8 @@ def store_race_record(
 ) -> None:
     """Store a candidate comparison in its model's slot, merged with the record already there.
 
-    If the model `is_new`, the slot can only have another model's record, and is not read.
+    If the model `is_new`, the slot is not read. That may lose the record of a simultaneous job
+    with the same model, which only affects the order of later builds.
     """
     key = keys.race_record_key(core, record.model_digest)
     old = None if is_new else _read_race_record(key, store)
