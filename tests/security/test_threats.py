@@ -121,7 +121,8 @@ def test_open_ports_name_no_tenant_job_or_model(desk: Desk, done: JobEnd) -> Non
         for path in ("/metrics", "/readyz", "/healthz"):
             status, text = process.get(path)
             assert status == 200
-            assert not [each for each in (TENANT, done.order.name, "relu.onnx") if each in text]
+            private = (TENANT, done.job_id, done.order.name, "relu.onnx")
+            assert not [each for each in private if each in text]
 
 
 def test_logs_have_no_secret_and_no_model(desk: Desk, done: JobEnd) -> None:
@@ -132,6 +133,7 @@ def test_logs_have_no_secret_and_no_model(desk: Desk, done: JobEnd) -> None:
         running.environment["AWS_SECRET_ACCESS_KEY"],
         urlsplit(running.amqp_url).password,
         base64.b64encode(model()).decode()[:40],
+        repr(model())[2:42],
         "PRIVATE KEY",
     ]
     assert not [each for each in secrets if each in logs]

@@ -50,8 +50,11 @@ class MachineHealth:
                 # Jobs run the first, but use it only while our own PATH has the second.
                 for path in (found, shutil.which(name) or found):
                     self._tool_stamps[path] = _read_stamp(path)
-        compilers = (path for path in self._tool_stamps if path.endswith(("gcc", "g++")))
+        compilers = [path for path in self._tool_stamps if path.endswith(("gcc", "g++"))]
         self._working_compilers = list(filter(_can_compile, compilers))
+        for path in set(compilers) - set(self._working_compilers):
+            # Some compilers find their headers only with flags, so this is no reason to pause.
+            _log.info("%s does not compile a trivial function, and will not be checked", path)
 
     def check(self, *, thorough: bool = False) -> Fault | None:
         """Check the machine, and return the fault that it had, even if that is now repaired.
@@ -105,7 +108,7 @@ class MachineHealth:
             self._tool_stamps[path] = stamp
 
     def _check_toolchains(self) -> None:
-        """Find damage that a compiler's own file does not show, as to cc1 or its C library."""
+        """Find damage that a compiler's own file does not show, as to cc1 or its headers."""
         for path in self._working_compilers:
             if not _can_compile(path):
                 raise MachineFault(f"{Path(path).name} no longer compiles a trivial function")
