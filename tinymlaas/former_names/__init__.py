@@ -13,7 +13,7 @@ from types import ModuleType
 def stand_in_for(name: str, shim: ModuleType) -> None:
     """Make the module `shim` behave as the user's package `name`, or else as ours of that name."""
     own = _find_users_package(name, Path(shim.__file__ or "").parent)
-    if own is None:
+    if own is None or (shim.__name__ == "__main__" and not _is_runnable(own)):
         name = f"tinymlaas.{name}"
         shim.__path__ = import_module(name).__path__
     else:
@@ -22,6 +22,11 @@ def stand_in_for(name: str, shim: ModuleType) -> None:
             own.loader.exec_module(sys.modules[name])
     if shim.__name__ == "__main__":
         runpy.run_module(name, run_name="__main__", alter_sys=True)
+
+
+def _is_runnable(spec: ModuleSpec) -> bool:
+    folders = spec.submodule_search_locations
+    return folders is None or PathFinder.find_spec("__main__", folders) is not None
 
 
 def _find_users_package(name: str, site_packages: Path) -> ModuleSpec | None:

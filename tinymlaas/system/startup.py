@@ -19,7 +19,7 @@ def reduce_garbage_collection() -> None:
     _configure_libraries()
     gc.set_threshold(_OBJECTS_OF_IMPORTS)
     gc.callbacks.append(lambda *_: gc.set_threshold(_OBJECTS_BETWEEN_COLLECTIONS))
-    atexit.register(gc.freeze)
+    atexit.register(gc.freeze)  # the system frees the memory anyway
 
 
 @contextlib.contextmanager

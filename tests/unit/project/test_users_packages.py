@@ -47,3 +47,9 @@ def test_a_folder_without_code_does_not_hide_our_former_name(tmp_path: Path) -> 
     (tmp_path / "project/workers/tvm.log").touch()
     found = run_python(tmp_path, "-c", "import workers.tasks; print(workers.tasks.__file__)")
     assert Path(found).samefile(ROOT / "workers/tasks/__init__.py")
+
+
+def test_our_program_runs_if_the_users_folder_has_none(tmp_path: Path) -> None:
+    (tmp_path / "project/workers").mkdir(parents=True)
+    (tmp_path / "project/workers/my_plugin.py").touch()
+    assert "pool" in run_python(tmp_path, "-m", "workers", "--help")
