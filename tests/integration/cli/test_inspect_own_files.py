@@ -38,6 +38,8 @@ def folder(tmp_path_factory: pytest.TempPathFactory) -> Path:
     run(made, f"image {MODULE} --version 7 -o net.tmi")
     run(made, f"bundle {MODULE}")
     run(made, f"evidence {MODULE}")
+    run(made, f"export {MODULE} --as cmake")
+    run(made, "agent agent")
     return made
 
 
@@ -53,6 +55,8 @@ def test_modules_and_images_are_described(folder: Path, name: str) -> None:
     [
         ("*.html", "a report"),
         ("*arduino*", "an export"),
+        ("*cmake", "an export"),
+        ("agent", "the device agent"),
         ("*.evidence.zip", "an evidence file"),
         ("*.jsonl", "provenance"),
         ("*.sigstore.json", "cosign"),

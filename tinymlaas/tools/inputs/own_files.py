@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import zipfile
+import zlib
 from pathlib import Path
 
 from tinymlaas.module.archive import MANIFEST_PATH
@@ -11,6 +12,7 @@ from tinymlaas.module.archive import MANIFEST_PATH
 MODULE = "a module"
 IMAGE = "an image for devices"
 _HEAD_BYTES = 4096
+_READ_ERRORS = (zipfile.BadZipFile, zlib.error, EOFError, OSError, ValueError, NotImplementedError)
 _IMAGE_MAGIC_AT = slice(64, 68)
 _EXPORT = "an export of a module: its README.md says how to use it; inspect the module's own ZIP"
 _EVIDENCE = "an evidence file: check it with `tinymlaas evidence FILE --verify`"
@@ -31,10 +33,21 @@ _BY_START = {
 def identify_own_file(path: Path) -> str | None:
     """Return `MODULE`, `IMAGE`, or what another file of ours is and what reads it; else None."""
     # Whoever reads the file as a model or as data reports why that fails.
-    with contextlib.suppress(zipfile.BadZipFile, OSError, ValueError, NotImplementedError):
+    with contextlib.suppress(*_READ_ERRORS):
+        if path.is_dir():
+            return _identify_folder(path)
         if path.is_file():  # a pipe can be read only once
             return _identify(path)
     return None
+
+
+def _identify_folder(folder: Path) -> str | None:
+    if (folder / "updater.c").is_file() and (folder / "slots.c").is_file():
+        return "the sources of the device agent: build them into your firmware"
+    if not (folder / "SHA256SUMS").is_file():
+        return None
+    with (folder / "README.md").open("rb") as file:
+        return _EXPORT if b"tinymlaas" in file.read(_HEAD_BYTES) else None
 
 
 def _identify(path: Path) -> str | None:
