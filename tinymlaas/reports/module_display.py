@@ -23,7 +23,6 @@ from tinymlaas.reports.training import list_training_tables
 from tinymlaas.tools.running.profiles import profile_of
 
 _MAX_LAYERS = 40
-_MAX_NAME_CHARS = 60
 _LABEL_COLUMNS = 12
 _NAME_COLUMNS = 2
 _HEADINGS = ("layer", "operator", *LAYER_PROFILE_COLUMNS)
@@ -92,14 +91,10 @@ def _list_slowest_layers(profile: ModuleProfile) -> list[tuple[str, ...]]:
     """Return a row for each of the layers with the most cycles, in the model's order."""
     by_cycles = sorted(enumerate(profile.layers), key=lambda each: -each[1].cycles)
     return [
-        (_shorten(layer.name), _describe_operator(layer), *layer_profile_cells(layer, profile))
+        (layer.name, _describe_operator(layer), *layer_profile_cells(layer, profile))
         for _, layer in sorted(by_cycles[:_MAX_LAYERS], key=lambda each: each[0])
     ]
 
 
 def _describe_operator(layer: LayerProfile) -> str:
     return f"{layer.operator} ({layer.why_slow})" if layer.why_slow else layer.operator
-
-
-def _shorten(name: str) -> str:
-    return name if len(name) <= _MAX_NAME_CHARS else f"{name[: _MAX_NAME_CHARS - 1]}…"

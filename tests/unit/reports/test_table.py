@@ -16,7 +16,8 @@ def test_ids_and_numbers_stay_whole(
     columns: int, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     monkeypatch.setenv("COLUMNS", str(columns))
-    table = Table("job", "bytes of flash", box=box.SIMPLE_HEAD, pad_edge=False)
+    table = Table("job", box=box.SIMPLE_HEAD, pad_edge=False)
+    table.add_column("bytes of flash", justify="right", overflow="fold")
     table.add_column("reason", overflow="fold")
     table.add_row(JOB, "4,194,304", "x" * 50 + " xx" * 10)
     Output().show(table)

@@ -17,7 +17,7 @@ from tinymlaas.reports.report_text import format_3_digits, number, unused_accele
 def render_board_comparison(results: dict[str, CompileResult]) -> Iterator[RenderableType]:
     """Yield the table that compares boards, then notes such as why a board has no module."""
     table = Table(box=box.SIMPLE_HEAD, show_edge=False, pad_edge=False, padding=(0, 0))
-    table.add_column("board", overflow="fold")
+    table.add_column("board")
     for heading in ("module", "flash B", "RAM B", "ms", "µJ", "time is"):
         words = heading in ("module", "time is")
         table.add_column(heading, justify="left" if words else "right", no_wrap=True)

@@ -72,7 +72,7 @@ def report_tables(report: DetectionReport) -> Iterator[RenderableType]:
     )
     headings = ("threshold", "misses", "false accepts", "per hour", "at most", "delay", "after end")
     for heading in headings:
-        table.add_column(heading, justify="right", overflow="fold")
+        table.add_column(heading, justify="right")
     for point in _pick_thresholds_to_show(report):
         own = point.threshold == report.detector.threshold
         table.add_row(

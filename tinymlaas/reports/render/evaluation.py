@@ -25,7 +25,7 @@ def evaluation_table(evaluation: Evaluation, name: str = "module") -> Renderable
     table.add_column("metric", overflow="fold")
     compared = any(row.original for row in rows)
     for heading in ("original", name, "samples") if compared else (name, "samples"):
-        table.add_column(Text(heading), justify="right", overflow="fold")
+        table.add_column(Text(heading), justify="right")
     for row in rows:
         table.add_row(*map(Text, row if compared else (row.metric, row.module, row.samples)))
     return table

@@ -16,7 +16,8 @@ class Table(rich.table.Table):
     """A table that grows wider than the terminal where `rich` would end cells with "…".
 
     To fit, cells first wrap between words. Then the words of columns with ``overflow="fold"`` are
-    broken too. If that is not enough, each row is one long line, so print it with ``crop=False``.
+    broken too, but never numbers, which are aligned right. If that is not enough, each row is one
+    long line, so print it with ``crop=False``.
     """
 
     def __rich_console__(self, console: Console, options: ConsoleOptions) -> RenderResult:
@@ -36,7 +37,7 @@ class Table(rich.table.Table):
             cells = [Measurement.get(console, unlimited, x) for x in (column.header, *column.cells)]
             full.append(max(cell.maximum for cell in cells))
             wrapped.append(full[-1] if column.no_wrap else max(cell.minimum for cell in cells))
-            can_fold = column.overflow == "fold" and not column.no_wrap
+            can_fold = column.overflow == "fold" and not column.no_wrap and column.justify == "left"
             folded.append(min(wrapped[-1], _MIN_FOLDED_WIDTH) if can_fold else wrapped[-1])
         room = sum(full) - excess
         if sum(folded) <= room:
