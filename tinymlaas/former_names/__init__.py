@@ -12,7 +12,7 @@ from types import ModuleType
 
 def stand_in_for(name: str, shim: ModuleType) -> None:
     """Make the module `shim` behave as the user's package `name`, or else as ours of that name."""
-    own = _find_users_package(name, Path(shim.__file__ or "").parent)
+    own = _find_users_package(name)
     if own is None or (shim.__name__ == "__main__" and not _is_runnable(own)):
         name = f"tinymlaas.{name}"
         shim.__path__ = import_module(name).__path__
@@ -24,22 +24,30 @@ def stand_in_for(name: str, shim: ModuleType) -> None:
         runpy.run_module(name, run_name="__main__", alter_sys=True)
 
 
+def _has_shim(folder: str, name: str) -> bool:
+    """Return whether `folder` has our shim; several installations may be on the path."""
+    try:
+        return Path(folder, f"{name}.py").read_bytes().startswith(b'"""Keeps ``python -m')
+    except OSError:
+        return False
+
+
 def _is_runnable(spec: ModuleSpec) -> bool:
     folders = spec.submodule_search_locations
     return folders is None or PathFinder.find_spec("__main__", folders) is not None
 
 
-def _find_users_package(name: str, site_packages: Path) -> ModuleSpec | None:
+def _find_users_package(name: str) -> ModuleSpec | None:
     """Return what Python would import without our shim, unless that is ours or has no code.
 
     The shim hides a folder without ``__init__.py`` (PEP 420), and all that follows it on the path.
     """
     clone = Path(__file__).parents[2]
-    others = [each for each in sys.path if Path(each).absolute() not in (site_packages, clone)]
-    found = PathFinder.find_spec(name, others)
+    entries = [each for each in sys.path if Path(each).absolute() != clone]
+    found = PathFinder.find_spec(name, [each for each in entries if not _has_shim(each, name)])
     if found is not None and found.origin is not None:
         return found
-    candidates = (Path(each, name).absolute() for each in (*others, site_packages))
+    candidates = (Path(each, name).absolute() for each in entries)
     folders = [str(each) for each in candidates if any(each.glob("**/*.py"))]
     if not folders:
         return None
