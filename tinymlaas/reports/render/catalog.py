@@ -20,14 +20,14 @@ from tinymlaas.targets.xtensa import runs_on_xtensa
 
 
 def boards_table(profiles: Iterable[DeviceProfile]) -> Table:
-    """Return the table of known boards for `tinymlaas boards`, at most 80 columns wide."""
+    """Return the table of known boards for `tinymlaas boards`."""
     table = Table(box=box.SIMPLE_HEAD, show_edge=False, pad_edge=False, padding=(0, 0))
     table.add_column("name")
-    table.add_column("MCU", overflow="fold")
+    table.add_column("MCU")
     table.add_column("core")
     for heading in ("MHz", "flash KiB", "RAM KiB"):
         table.add_column(heading, justify="right")
-    table.add_column("simulator", overflow="fold")
+    table.add_column("simulator")
     for profile in profiles:
         capability = profile.capability_class()
         sizes = [capability.capacity(kind) for kind in (MemoryKind.FLASH, MemoryKind.RAM)]
