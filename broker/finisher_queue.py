@@ -98,7 +98,7 @@ class FinisherQueue(Reconnector):
             if time.monotonic() - self._answered_at >= self._silence_seconds:
                 self._send_from = time.monotonic() + _PAUSE_SECONDS
                 break
-        _log.warning("no finisher has answered in time; this scheduler does the work")
+        _log.warning("no standby scheduler has answered in time; this scheduler does the work")
         return _NO_ANSWER
 
     def close(self) -> None:
@@ -194,5 +194,5 @@ class FinisherQueue(Reconnector):
             _log.warning("this finisher pauses", extra={"reason": str(error)})
             self._take_from = time.monotonic() + _PAUSE_SECONDS
         except Exception:  # also work of a newer version
-            _log.exception("work is returned to the active scheduler")
+            _log.exception("this standby scheduler failed at a task; the active one will do it")
         return _NO_ANSWER
