@@ -166,7 +166,10 @@ class _ConformanceSuite:
                 first = first or (self._last if built else None)
         if first is None:
             if all(test.mark is not Mark.FAILED for test in self.done):
-                reason = "it has compiled none of the models: give one that it takes with --model"
+                reason = (
+                    "the compiler has compiled none of the models: give one that it supports with "
+                    "--model"
+                )
                 self.run_test("a module", lambda: (Mark.FAILED, (reason,)))
             return
         case, job, report, archive = first
@@ -267,7 +270,10 @@ class _ConformanceSuite:
         odd = tuple(use.model_copy(update={"name": "Unheard"}) for use in summary.operators)
         changed = summary.model_copy(update={"operators": odd})
         if self._compiler.supports(task.model_copy(update={"summary": changed}), model).ok:
-            return Mark.NOTE, ("it does not; only its description keeps such a model away",)
+            return Mark.NOTE, (
+                "'supports' accepted an unknown operator; only its description keeps such a model "
+                "away",
+            )
         return Mark.PASSED, ()
 
     def _test_size_estimate(self, job: CandidateJob, report: CandidateReport) -> Result:
@@ -299,4 +305,4 @@ def _test_symbol_prefixes(archive: Archive) -> Result:
         return Mark.PASSED, ()
     names = [each.decode() for each in _RENAMED.findall(header)]
     listed = ", ".join(names[:_LISTED]) + (", …" if len(names) > _LISTED else "")
-    return Mark.NOTE, (f"tinymlaas has to add it to {listed or 'those of C++'}",)
+    return Mark.NOTE, (f"tinymlaas has to add the module's prefix to {listed or 'those of C++'}",)

@@ -117,7 +117,10 @@ def _load_baseline(
         try:
             entries = (read_config(copy) if copy else config).model
         except UsageError as error:
-            earlier.notes.append(f"the earlier models are compiled with today's options: {error}")
+            earlier.notes.append(
+                "the earlier models are compiled with today's options, because the earlier "
+                f"configuration cannot be read: {error}"
+            )
             entries = config.model
         for entry, board in [(each, name) for each in entries for name in each.boards]:
             if (entry.label, board) not in wanted:

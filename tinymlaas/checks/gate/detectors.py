@@ -81,6 +81,9 @@ def with_detection(figures: Figures, report: DetectionReport) -> Figures:
 def detection_notes(report: DetectionReport) -> Iterator[str]:
     """Yield the notes to print below the table: assumed settings, remarks and doubts."""
     if report.origin in (Origin.CHOSEN, Origin.DEFAULT):
-        yield f'its header has no settings; measured with detector = "{report.detector.text}"'
+        yield (
+            "the module's header has no detector settings; measured with detector = "
+            f'"{report.detector.text}"'
+        )
     yield from report.remarks
     yield from report.doubts
