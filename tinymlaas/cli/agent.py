@@ -59,7 +59,9 @@ def agent(
     ] = None,
     flash_size: Annotated[
         str | None,
-        typer.Option(metavar="8M", help="With --esp32: the flash, if it is not the board's."),
+        typer.Option(
+            metavar="8M", help="With --esp32: the flash size, if it differs from the board's."
+        ),
     ] = None,
 ) -> None:
     """Write the C sources that let firmware install modules over the air."""

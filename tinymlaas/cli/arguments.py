@@ -64,8 +64,8 @@ MeaningOption = Annotated[
     str | None,
     typer.Option(
         metavar="KIND",
-        help="What the first output is, such as logits or values, so that devices count it "
-        "rightly; default: inferred.",
+        help="What the first output is, such as logits or values, for the statistics that devices "
+        "report; default: inferred.",
     ),
 ]
 KeyOption = Annotated[
@@ -97,7 +97,7 @@ BuilderOption = Annotated[
         "--builder",
         metavar="NAME",
         rich_help_panel=TRUST,
-        help="Builder that --key may sign for; default local.",
+        help="The builder that --key is trusted for; default: local.",
     ),
 ]
 ThresholdOption = Annotated[

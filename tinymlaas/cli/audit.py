@@ -93,16 +93,24 @@ def affected(
     version: Annotated[
         str,
         typer.Option(
-            metavar="RANGE", show_default=False, help="Its versions, such as '<0.28'. Default: all."
+            metavar="RANGE",
+            show_default=False,
+            help="The compiler's versions, such as '<0.28'. Default: all.",
         ),
     ] = "",
     build: Annotated[
-        str, typer.Option(metavar="DIGEST", show_default=False, help="A prefix of its build id.")
+        str,
+        typer.Option(
+            metavar="DIGEST", show_default=False, help="A prefix of the compiler's build id."
+        ),
     ] = "",
     directory: Annotated[
         Path | None,
         typer.Option(
-            "-o", "--output", metavar="DIR", help="Write them there, with provenance and model."
+            "-o",
+            "--output",
+            metavar="DIR",
+            help="Write the modules to this folder, with provenance and model.",
         ),
     ] = None,
     local: LocalOption = False,
@@ -113,7 +121,7 @@ def affected(
             "--from",
             metavar="FILE",
             readable=False,
-            help="Only those made from this model or samples.",
+            help="Only modules made from this model or these samples.",
         ),
     ] = None,
     file_pattern: GivenPattern = None,
@@ -143,7 +151,9 @@ def affected(
             )
     if found.sources_unknown:
         unknown = f"modules with no record of their sources: {found.sources_unknown:,}"
-        output.notices((f"{unknown}; they are of earlier versions, and may be affected too",))
+        output.notices(
+            (f"{unknown}; an earlier tinymlaas made them, and they may be affected too",)
+        )
     output.reasons("error", (f"cannot read module {digest}" for digest in found.unreadable))
     if found.unreadable:
         raise typer.Exit(1)

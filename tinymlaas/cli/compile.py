@@ -64,8 +64,8 @@ FarmOption = Annotated[
     typer.Option(
         "--farm",
         metavar="URL",
-        help="Compile on this farm, with $TINYMLAAS_API_TOKEN. Default: $TINYMLAAS_API_URL; or "
-        "none.",
+        help="Compile on this farm, with $TINYMLAAS_API_TOKEN; 'none' compiles here. Default: "
+        "$TINYMLAAS_API_URL.",
     ),
 ]
 

@@ -39,7 +39,7 @@ def compress(
         typer.Option(
             metavar="NAME",
             autocompletion=completion.boards,
-            help=f"The board whose memory, sizes and times count; if not given, {_USUAL_BOARD}.",
+            help=f"The board to estimate flash, RAM and time for; default: {_USUAL_BOARD}.",
         ),
     ] = None,
     output: Annotated[
@@ -49,7 +49,9 @@ def compress(
     student: Annotated[
         Path | None,
         typer.Option(
-            metavar="MODEL", readable=False, help="A smaller model to train in this one's place."
+            metavar="MODEL",
+            readable=False,
+            help="A smaller model to train as a replacement (distillation).",
         ),
     ] = None,
     effort: Annotated[
@@ -90,7 +92,9 @@ def compress(
         model, profile, options, target, student, effort, plot is not None
     )
     if assumed:
-        shown.notices([f"memory, sizes and times are those of {board}; --board names another"])
+        shown.notices(
+            [f"memory, sizes and times are those of {board}; for another board, use --board"]
+        )
     best: list[CompressedVariant] = []
     try:
         with shown.progress() as progress:

@@ -32,7 +32,8 @@ def detect(
         list[str] | None,
         typer.Option(
             metavar="METRIC=MOST",
-            help="false-accepts=0.5/h chooses the settings; also misses=5%, delay=1s. Repeatable.",
+            help="Tune the detector to a limit: false-accepts=0.5/h, misses=5% or delay=1s. "
+            "Repeatable.",
         ),
     ] = None,
     output: Annotated[
@@ -46,7 +47,8 @@ def detect(
         ),
     ] = None,
     model: Annotated[
-        Path | None, typer.Option(readable=False, help="For -o, if your store lacks the model.")
+        Path | None,
+        typer.Option(readable=False, help="With -o: the module's model, if your store lacks it."),
     ] = None,
     calibration: Annotated[
         Path | None,
@@ -54,7 +56,9 @@ def detect(
     ] = None,
     plot: Annotated[
         Path | None,
-        typer.Option(metavar="FILE.png", readable=False, help="Draw the figures by threshold."),
+        typer.Option(
+            metavar="FILE.png", readable=False, help="Plot the results against the threshold."
+        ),
     ] = None,
     events: Annotated[
         Path | None,
@@ -76,25 +80,37 @@ def detect(
     tolerance: Annotated[
         str | None,
         typer.Option(
-            metavar="1s", rich_help_panel=_EVENTS, help="How long after its end it may be hit."
+            metavar="1s",
+            rich_help_panel=_EVENTS,
+            help="How long after an event's end a detection still counts.",
         ),
     ] = None,
     threshold: Annotated[
         float | None,
-        typer.Option(metavar="SCORE", rich_help_panel=_SETTINGS, help="The score of a hit."),
+        typer.Option(
+            metavar="SCORE",
+            rich_help_panel=_SETTINGS,
+            help="The score at which an event is detected.",
+        ),
     ] = None,
     smooth: Annotated[
         int | None,
-        typer.Option(metavar="HOPS", rich_help_panel=_SETTINGS, help="Average the scores first."),
+        typer.Option(
+            metavar="HOPS",
+            rich_help_panel=_SETTINGS,
+            help="Average the scores over this many hops.",
+        ),
     ] = None,
     pause: Annotated[
         int | None,
-        typer.Option(metavar="HOPS", rich_help_panel=_SETTINGS, help="Wait after a hit."),
+        typer.Option(
+            metavar="HOPS", rich_help_panel=_SETTINGS, help="Hops to wait after a detection."
+        ),
     ] = None,
     ignore: Annotated[
         list[str] | None,
         typer.Option(
-            metavar="CLASS", rich_help_panel=_SETTINGS, help="Never hit this class; repeatable."
+            metavar="CLASS", rich_help_panel=_SETTINGS, help="Never report this class; repeatable."
         ),
     ] = None,
     simulate: Annotated[

@@ -38,7 +38,9 @@ def trust(
     former_root: Annotated[
         Path | None,
         typer.Option(
-            metavar="FILE.key", readable=False, help="The root that the devices have had so far."
+            metavar="FILE.key",
+            readable=False,
+            help="After you replace the root key: the one that devices still trust.",
         ),
     ] = None,
     as_json: JsonOption = False,

@@ -94,8 +94,8 @@ def show(name: Annotated[str, typer.Argument(metavar="NAME")], as_json: JsonOpti
         lines["gave up"] = f"version {lines.pop('fault_version', 0)}: {fault}"
     for fact, reason in (
         ("revoked_version", "its key was revoked"),
-        ("other_code_version", "it is not weights for the firmware's code"),
-        ("superseded_version", "a new firmware has brought other linked weights"),
+        ("other_code_version", "its weights do not match the firmware's code"),
+        ("superseded_version", "the weights in a new firmware have replaced it"),
     ):
         if version := lines.pop(fact, None):
             lines["gave up"] = f"version {version}: {reason}"
@@ -145,7 +145,10 @@ def add(
     ] = None,
     as_json: JsonOption = False,
     identity: Annotated[
-        str | None, typer.Option(metavar="TEXT", help="Its PSK identity, if that is not its name.")
+        str | None,
+        typer.Option(
+            metavar="TEXT", help="The device's PSK identity, if it differs from its name."
+        ),
     ] = None,
 ) -> None:
     """Give devices a pre-shared key for DTLS or reports, unless they have one, and print it."""
@@ -166,16 +169,26 @@ def import_keys(
     ],
     label: LabelOption = None,
     name_column: Annotated[
-        str | None, typer.Option(metavar="COLUMN", help="Its title or number, if it is not found.")
+        str | None,
+        typer.Option(
+            metavar="COLUMN", help="The column of names, by title or number; default: detected."
+        ),
     ] = None,
     key_column: Annotated[
-        str | None, typer.Option(metavar="COLUMN", help="Its title or number, if it is not found.")
+        str | None,
+        typer.Option(
+            metavar="COLUMN", help="The column of keys, by title or number; default: detected."
+        ),
     ] = None,
     identity_column: Annotated[
-        str | None, typer.Option(metavar="COLUMN", help="PSK identities that are not the names.")
+        str | None,
+        typer.Option(
+            metavar="COLUMN", help="The column of PSK identities, if they differ from the names."
+        ),
     ] = None,
     label_column: Annotated[
-        list[str] | None, typer.Option(metavar="COLUMN", help="Keep it as a label; repeatable.")
+        list[str] | None,
+        typer.Option(metavar="COLUMN", help="Keep this column as a label; repeatable."),
     ] = None,
     key_format: Annotated[
         str | None, typer.Option(metavar="hex|base64|text", help="How the keys are written.")
@@ -258,10 +271,13 @@ def simulate(
     ] = None,
     folder: Annotated[
         Path | None,
-        typer.Option(metavar="DIR", help="Keep their flash in this folder between runs."),
+        typer.Option(metavar="DIR", help="Keep the devices' flash in this folder between runs."),
     ] = None,
     restart: Annotated[
-        bool, typer.Option("--restart", help="A crash resets its device, and does not end all.")
+        bool,
+        typer.Option(
+            "--restart", help="A crash resets only that device, and the simulation goes on."
+        ),
     ] = False,
     crash_on: Annotated[
         int,
@@ -270,13 +286,22 @@ def simulate(
         ),
     ] = 0,
     reset_every: Annotated[
-        int, typer.Option(min=0, max=10**6, metavar="SECONDS", help="Each loses power that often.")
+        int,
+        typer.Option(
+            min=0, max=10**6, metavar="SECONDS", help="Cut each device's power at this interval."
+        ),
     ] = 0,
     rebind_every: Annotated[
-        int, typer.Option(min=0, max=10**6, metavar="SECONDS", help="Each gets a new UDP port.")
+        int,
+        typer.Option(
+            min=0,
+            max=10**6,
+            metavar="SECONDS",
+            help="Give each device a new UDP port at this interval.",
+        ),
     ] = 0,
     sleeps: Annotated[
-        bool, typer.Option("--sleeps", help="They listen only for 5 s after they have sent.")
+        bool, typer.Option("--sleeps", help="Devices listen only for 5 s after they send.")
     ] = False,
     sensor: Annotated[
         list[int] | None,
@@ -286,12 +311,18 @@ def simulate(
         str, typer.Option(metavar="TENSORS", help="What their firmware takes: 'int8[8]->int8[2]'.")
     ] = "",
     stack_bytes: Annotated[
-        int, typer.Option(min=0, max=2**32 - 1, metavar="N", help="Their stack for a module.")
+        int,
+        typer.Option(
+            min=0, max=2**32 - 1, metavar="N", help="The stack that each device has for a module."
+        ),
     ] = 0,
     trial_inferences: Annotated[
         int,
         typer.Option(
-            min=1, max=65535, metavar="N", help="So many end a trial; 65535: only a confirmation."
+            min=1,
+            max=65535,
+            metavar="N",
+            help="Inferences that end a new module's trial; 65535 waits for a confirmation.",
         ),
     ] = 10,
     noise: Annotated[bool, typer.Option("--noise", help="Random inputs, not zeros.")] = False,
@@ -301,7 +332,7 @@ def simulate(
     commands: Annotated[
         bool,
         typer.Option(
-            "--commands", help="Obey lines such as 'sim-3 reset' (flip, rebind, confirm)."
+            "--commands", help="Read commands such as 'sim-3 reset' (flip, rebind, confirm)."
         ),
     ] = False,
     module: Annotated[
@@ -310,7 +341,7 @@ def simulate(
             "--for",
             metavar="MODULE.zip",
             readable=False,
-            help="Their firmware has this updatable module, and they take only weights for it.",
+            help="Link this updatable module into the devices, which then take only weights.",
         ),
     ] = None,
 ) -> None:

@@ -37,7 +37,7 @@ def doctor(
     ] = None,
     board: Annotated[
         str | None,
-        typer.Option(metavar="NAME", help="The board of the test jobs, as for a vendor's chip."),
+        typer.Option(metavar="NAME", help="The board to compile the test jobs for."),
     ] = None,
     timeout: Annotated[
         str, typer.Option(metavar="TIME", help="How long to wait for the test jobs.")

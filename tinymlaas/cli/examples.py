@@ -49,7 +49,9 @@ EXAMPLES: Mapping[str, Mapping[str, str]] = {
             "compress kws.onnx --calibration train.npz --max-flash 32k"
         ),
     },
-    "integer-io": {"Write a copy with int8 ends": "integer-io kws_qdq.onnx -o kws_int8_io.onnx"},
+    "integer-io": {
+        "Write a copy with int8 inputs and outputs": "integer-io kws_qdq.onnx -o kws_int8_io.onnx"
+    },
     "features check": {
         "Compare with what your training code made of a clip": (
             "features check features.toml yes.wav yes_features.npy"

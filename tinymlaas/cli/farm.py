@@ -26,7 +26,9 @@ PoolOption = Annotated[
 ]
 TenantsOption = Annotated[
     list[str] | None,
-    typer.Option("--tenant", metavar="NAME", help="Who may use it; repeatable. Default: default."),
+    typer.Option(
+        "--tenant", metavar="NAME", help="A tenant to serve; repeatable. Default: default."
+    ),
 ]
 DEFAULT_STATE = Path("~/.local/state/tinymlaas/farm")
 
@@ -136,7 +138,9 @@ def show_roles(
 
 @app.command("token")
 def token(
-    name: Annotated[str, typer.Argument(metavar="NAME", help="What the access log calls it.")],
+    name: Annotated[
+        str, typer.Argument(metavar="NAME", help="The token's name in the access log.")
+    ],
     file: Annotated[
         Path,
         typer.Option(
@@ -149,9 +153,15 @@ def token(
         list[str],
         typer.Option("--scope", metavar="AREA:VERB", help="Such as jobs:write; repeatable."),
     ],
-    tenant: Annotated[str, typer.Option(metavar="NAME", help="Whose it is.")] = "default",
+    tenant: Annotated[
+        str, typer.Option(metavar="NAME", help="The tenant that owns the token.")
+    ] = "default",
     expires: Annotated[
-        str, typer.Option(metavar="WHEN", help="A duration, a time with its zone, or never.")
+        str,
+        typer.Option(
+            metavar="WHEN",
+            help="When the token expires: a duration, a time with its zone, or never.",
+        ),
     ] = "90d",
 ) -> None:
     """Make a token of the HTTP API, and print it once; the file gets only its digest."""

@@ -46,7 +46,9 @@ def check(
     expected: Annotated[
         Path,
         typer.Argument(
-            metavar="YOURS.npy", readable=False, help="What your training code made of the clip."
+            metavar="YOURS.npy",
+            readable=False,
+            help="The features that your training code computed from the clip.",
         ),
     ],
     columns: _Columns = None,

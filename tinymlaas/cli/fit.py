@@ -29,7 +29,9 @@ def fit(
     verify: Annotated[
         int,
         typer.Option(
-            min=0, metavar="N", help="Compile for and run on the N smallest that can be linked."
+            min=0,
+            metavar="N",
+            help="Compile and run the model for the N smallest boards that it can be linked for.",
         ),
     ] = 0,
     compare: Annotated[

@@ -73,7 +73,7 @@ def image(
             checked, target, version, slot, meaning=meaning, sign_with=sign_with, module=module
         )
     elif slot is not None:
-        raise UsageError("an image of weights lies at any address: leave --address out")
+        raise UsageError("an image of weights works at any address: leave --address out")
     else:
         from tinymlaas.client.new_weights import write_weights_image
 

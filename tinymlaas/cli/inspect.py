@@ -31,7 +31,9 @@ def inspect(
     ] = None,
     axes: Annotated[
         int | None,
-        typer.Option(min=1, metavar="N", help="The values in a reading, if a row is a window."),
+        typer.Option(
+            min=1, metavar="N", help="The number of sensor axes, if each row is a whole window."
+        ),
     ] = None,
     as_json: JsonOption = False,
 ) -> None:

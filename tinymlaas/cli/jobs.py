@@ -248,7 +248,10 @@ def replay(job: JobArgument, tenant: TenantOption = None, as_json: JsonOption = 
 
 def jobs(
     most: Annotated[
-        int, typer.Option("--most", min=1, max=200, help="How many unfinished and finished jobs.")
+        int,
+        typer.Option(
+            "--most", min=1, max=200, help="How many unfinished and finished jobs to list."
+        ),
     ] = 20,
     state: Annotated[
         list[str] | None,
@@ -262,7 +265,9 @@ def jobs(
     since: Annotated[
         str | None, typer.Option(metavar="WHEN", help="Ended since 2026-01-31, or 12h ago.")
     ] = None,
-    until: Annotated[str | None, typer.Option(metavar="WHEN", help="Ended before then.")] = None,
+    until: Annotated[
+        str | None, typer.Option(metavar="WHEN", help="Only jobs that ended before this time.")
+    ] = None,
     cursor: Annotated[
         str | None, typer.Option(metavar="NEXT", help="Go on where the last list ended.")
     ] = None,

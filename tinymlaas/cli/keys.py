@@ -21,7 +21,10 @@ app = typer.Typer(
 )
 
 _Builder = Annotated[
-    str, typer.Option("--builder", metavar="NAME", help="A pool's name; local is this user.")
+    str,
+    typer.Option(
+        "--builder", metavar="NAME", help="The pool that the key signs for; 'local' means you."
+    ),
 ]
 _Valid = Annotated[
     str | None,
@@ -81,7 +84,7 @@ def rotate(
     builder: _Builder = "local",
     overlap: Annotated[
         str,
-        typer.Option(metavar="30d", help="How long what the old key signed is still accepted."),
+        typer.Option(metavar="30d", help="How long the old key's signatures are still accepted."),
     ] = "30d",
     valid: _Valid = None,
     as_json: JsonOption = False,

@@ -89,7 +89,9 @@ def run(
     threshold: Annotated[
         float | None,
         typer.Option(
-            metavar="SCORE", rich_help_panel=_HITS, help="List where a score reaches this."
+            metavar="SCORE",
+            rich_help_panel=_HITS,
+            help="List the detections whose score reaches this.",
         ),
     ] = None,
     smooth: Annotated[
@@ -99,16 +101,19 @@ def run(
             max=1 << 16,
             metavar="HOPS",
             rich_help_panel=_HITS,
-            help="Average the scores first.",
+            help="Average the scores over this many hops.",
         ),
     ] = 1,
     pause: Annotated[
-        int, typer.Option(min=0, metavar="HOPS", rich_help_panel=_HITS, help="Wait after a hit.")
+        int,
+        typer.Option(
+            min=0, metavar="HOPS", rich_help_panel=_HITS, help="Hops to wait after a detection."
+        ),
     ] = 0,
     ignore: Annotated[
         list[str] | None,
         typer.Option(
-            metavar="CLASS", rich_help_panel=_HITS, help="Never hit this class; repeatable."
+            metavar="CLASS", rich_help_panel=_HITS, help="Never report this class; repeatable."
         ),
     ] = None,
     serial: Annotated[
@@ -116,7 +121,7 @@ def run(
         typer.Option(
             metavar="TTY[:BAUD]",
             rich_help_panel=_BOARD,
-            help="Run them on the board at this port, or at tcp://…",
+            help="Run the samples on the board at this port, or at tcp://…",
         ),
     ] = None,
     timeout: Annotated[
@@ -235,19 +240,23 @@ def verify(
         typer.Option(
             metavar="TTY[:BAUD]",
             rich_help_panel=_NUMBERS,
-            help="Run them on the board at this port, or at tcp://…",
+            help="Run the golden inputs on the board at this port, or at tcp://…",
         ),
     ] = None,
     ssh: Annotated[
         str | None,
         typer.Option(
-            metavar="HOST", rich_help_panel=_NUMBERS, help="Run and time them on a Linux board."
+            metavar="HOST",
+            rich_help_panel=_NUMBERS,
+            help="Run and time the golden inputs on a Linux board.",
         ),
     ] = None,
     gpu: Annotated[
         str | None,
         typer.Option(
-            metavar="API", rich_help_panel=_NUMBERS, help="Run them on a GPU: cuda or webgpu."
+            metavar="API",
+            rich_help_panel=_NUMBERS,
+            help="Run the golden inputs on a GPU: cuda or webgpu.",
         ),
     ] = None,
     outputs: Annotated[
@@ -270,7 +279,7 @@ def verify(
         typer.Option(
             readable=False,
             rich_help_panel=_NUMBERS,
-            help="For --layers, if your store lacks the model.",
+            help="With --layers: the module's model, if your store lacks it.",
         ),
     ] = None,
     timeout: Annotated[

@@ -29,7 +29,10 @@ ProbeOption = Annotated[
 ProbeIdOption = Annotated[
     str | None,
     typer.Option(
-        "--probe-id", metavar="SERIAL", rich_help_panel=_PANEL, help="One of several probes."
+        "--probe-id",
+        metavar="SERIAL",
+        rich_help_panel=_PANEL,
+        help="The probe's serial number, if you have several.",
     ),
 ]
 ProbeTargetOption = Annotated[
@@ -48,7 +51,10 @@ FlashOption = Annotated[
 RamAddressOption = Annotated[
     str | None,
     typer.Option(
-        "--ram-address", metavar="0x…", rich_help_panel=_PANEL, help="Borrow the RAM from here on."
+        "--ram-address",
+        metavar="0x…",
+        rich_help_panel=_PANEL,
+        help="The start of the RAM that the run may borrow.",
     ),
 ]
 FlashRangeOption = Annotated[
@@ -64,7 +70,7 @@ FirmwareOption = Annotated[
         metavar="FILE",
         readable=False,
         rich_help_panel=_PANEL,
-        help="Its ELF or map file shows free memory.",
+        help="The firmware's ELF or map file, to find free memory.",
     ),
 ]
 LayerTimesOption = Annotated[
@@ -130,7 +136,7 @@ def confirm_board_use(text: str, yes: bool) -> None:
         return
     if sys.stdin is None or not sys.stdin.isatty():
         raise UsageError(
-            "there is no terminal to ask on whether the board may be used: add --yes to agree"
+            "there is no terminal to ask for permission to use the board: add --yes to agree"
         )
     print("Continue? [y/N] ", end="", file=sys.stderr, flush=True)
     if sys.stdin.readline().strip().lower() not in ("y", "yes"):

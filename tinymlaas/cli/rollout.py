@@ -67,12 +67,16 @@ def start(
     firmware: Annotated[
         Path | None,
         typer.Option(
-            metavar="FILE", readable=False, help="Send a firmware (MCUboot's, or opaque) instead."
+            metavar="FILE",
+            readable=False,
+            help="Send a firmware instead: an MCUboot image or any binary.",
         ),
     ] = None,
     firmware_version: Annotated[
         str | None,
-        typer.Option(metavar="TEXT", help="What devices report once they run the firmware."),
+        typer.Option(
+            metavar="TEXT", help="The version that devices report once they run the firmware."
+        ),
     ] = None,
     firmware_as_is: Annotated[
         bool,
@@ -81,16 +85,26 @@ def start(
     to: ToOption = None,
     canary: Annotated[str, typer.Option(metavar="5", help="The first devices: 5, or 1%.")] = "1",
     then: Annotated[
-        str, typer.Option(metavar="20%,100%", help="The total after each further group.")
+        str,
+        typer.Option(
+            metavar="20%,100%", help="The groups after the canary, as running totals: 20%,50%,100%."
+        ),
     ] = _THEN,
     stop_at: Annotated[
-        str, typer.Option(metavar="2%", help="Give up if it fails on more than this share.")
+        str,
+        typer.Option(
+            metavar="2%", help="Give up if the update fails on more than this share of devices."
+        ),
     ] = "2%",
     min_failed: Annotated[
-        int, typer.Option(min=1, metavar="N", help="Give up only once it has failed on so many.")
+        int,
+        typer.Option(min=1, metavar="N", help="Give up only after this many devices have failed."),
     ] = 1,
     on_failure: Annotated[
-        str, typer.Option(metavar="back|pause", help="Then roll back, or wait for your decision.")
+        str,
+        typer.Option(
+            metavar="back|pause", help="After giving up: roll back, or wait for your decision."
+        ),
     ] = "back",
     soak: Annotated[
         str, typer.Option(metavar="1h", help="Watch each group for this long before going on.")
@@ -103,38 +117,51 @@ def start(
         list[str] | None,
         typer.Option(
             metavar="'time=20% …'",
-            help="By how much it may be worse than the former version, or 'off': errors, crashes, "
-            "resets, time, saturated, confidence, classes, rates, values.",
+            help="How much worse than the former version a signal may get, or 'off'. Signals: "
+            "errors, crashes, resets, time, saturated, confidence, classes, rates, values.",
         ),
     ] = None,
     done_at: Annotated[
-        str, typer.Option(metavar="80%", help="The share that must have it for a success.")
+        str,
+        typer.Option(
+            metavar="80%", help="The share of devices that must be updated for a success."
+        ),
     ] = "80%",
     change_interface: Annotated[
         bool,
-        typer.Option("--change-interface", help="Allow other inputs and outputs than so far."),
+        typer.Option(
+            "--change-interface",
+            help="Allow inputs and outputs that differ from the running module's.",
+        ),
     ] = False,
     change_scales: Annotated[
         bool,
-        typer.Option("--change-scales", help="Allow other scales and zero points than so far."),
+        typer.Option(
+            "--change-scales",
+            help="Allow scales and zero points that differ from the running module's.",
+        ),
     ] = False,
     change_answers: Annotated[
         bool,
         typer.Option(
             "--change-answers",
-            help="Allow other answers than so far, unless they are dead or labels show them worse.",
+            help="Allow answers to change, unless they become constant or are worse on labelled "
+            "samples.",
         ),
     ] = False,
     accept_worse: Annotated[
         bool,
-        typer.Option("--accept-worse", help="Start although it is worse on labelled samples."),
+        typer.Option(
+            "--accept-worse", help="Start even if the new module is worse on labelled samples."
+        ),
     ] = False,
     data: Annotated[
         Path | None,
         typer.Option(
             metavar="SAMPLES",
             readable=False,
-            help="Compare it with the running module on these first; default: --calibration.",
+            help="Samples on which to compare the new and the running module; default: "
+            "--calibration.",
         ),
     ] = None,
     meaning: MeaningOption = None,
@@ -270,7 +297,8 @@ def watch(rollout_id: RolloutId) -> None:
 def list_rollouts(
     most: Annotated[int, typer.Option(min=1, metavar="N", help="How many to list.")] = 50,
     after: Annotated[
-        str | None, typer.Option(metavar="ROLLOUT", help="List only older ones than this.")
+        str | None,
+        typer.Option(metavar="ROLLOUT", help="List only rollouts that are older than this one."),
     ] = None,
     as_json: JsonOption = False,
 ) -> None:
@@ -323,7 +351,9 @@ def back(rollout_id: RolloutId, as_json: JsonOption = False) -> None:
 
 @app.command("delete")
 def delete(
-    rollout_ids: Annotated[list[str], typer.Argument(metavar="ROLLOUT…", help="Their ids.")],
+    rollout_ids: Annotated[
+        list[str], typer.Argument(metavar="ROLLOUT…", help="The rollouts' ids.")
+    ],
 ) -> None:
     """Delete rollouts that have ended: devices keep their module, but no other gets it."""
     output = Output()

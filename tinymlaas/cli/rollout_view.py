@@ -16,10 +16,10 @@ _TITLES = ("version", "devices", "inferences", "errors", "saturated", "mean", "l
 _WHEN_GOING_BACK = {"waiting": "not updated", "updating": "going back", "done": "not back"}
 _TOTALS = "totals for each version, also from outside the comparison:"
 _OTHER_ROLLOUT_FIRST = (
-    "none is being updated: another rollout may have them, as the higher version goes first; "
+    "no device is being updated: another rollout with a higher version may be updating them first; "
     "see 'tinymlaas rollout list'"
 )
-_STILL_JUDGED = "it is judged for a day after it is done, and may still be taken back"
+_STILL_JUDGED = "the rollout is monitored for a day after it is done, and may still be rolled back"
 
 
 def show(output: Output, found: RolloutStatus) -> None:

@@ -44,7 +44,12 @@ def store() -> None:
 @app.command("gc")
 def gc(
     older_than: Annotated[
-        str, typer.Option("--older-than", metavar="30d", help="s, m, h, d or w; at least 1h.")
+        str,
+        typer.Option(
+            "--older-than",
+            metavar="30d",
+            help="The minimum age, such as 30d (s, m, h, d or w); at least 1h.",
+        ),
     ],
     dry_run: Annotated[bool, typer.Option("--dry-run", help="Only list; remove nothing.")] = False,
     local: LocalOption = False,
@@ -174,14 +179,17 @@ def restore(
 
     output, report = Output(as_json), restore_backup(*open_store(local), folder)
     _show_copy_report(output, report, "restored", as_json)
-    output.notices(f"the store has another {key}, which stays" for key in report.skipped)
+    output.notices(
+        f"{key} was not restored: the store already has it with different content"
+        for key in report.skipped
+    )
 
 
 @app.command("erase")
 def erase(
     tenant: Annotated[str, typer.Option(metavar="NAME", help="Whose data to delete.")],
     yes: Annotated[
-        bool, typer.Option("--yes", help="Delete it; without this, only show it.")
+        bool, typer.Option("--yes", help="Delete the data; without this, only list it.")
     ] = False,
     as_json: JsonOption = False,
 ) -> None:
@@ -259,7 +267,7 @@ def open_store(local: bool, environment: Mapping[str, str] = os.environ) -> tupl
         advice = "load the farm's operator.env, or add --local"
         servers = settings.ENDPOINT_VARIABLE, settings.AMQP_VARIABLE, settings.AMQP_FILE_VARIABLE
         for server in filter(environment.get, servers):
-            raise UsageError(f"{unset}, although {server} is: {advice} for your own store")
+            raise UsageError(f"{unset}, although {server} is set: {advice} for your own store")
         if environment.get(settings.API_URL_VARIABLE) or not environment.get(
             settings.STORE_VARIABLE
         ):

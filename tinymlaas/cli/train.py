@@ -48,14 +48,19 @@ def train(
     ] = None,
     axes: Annotated[
         int | None,
-        typer.Option(min=1, metavar="N", help="The values in a reading, if a row is a window."),
+        typer.Option(
+            min=1, metavar="N", help="The number of sensor axes, if each row is a whole window."
+        ),
     ] = None,
     window: Annotated[
-        int | None, typer.Option(metavar="N", help="The readings of an inference; default: chosen.")
+        int | None,
+        typer.Option(
+            metavar="N", help="How many readings the model sees at once; default: automatic."
+        ),
     ] = None,
     normal: Annotated[
         str | None,
-        typer.Option(metavar="CLASS", help="Detect what differs from this class."),
+        typer.Option(metavar="CLASS", help="Train an anomaly detector, with this class as normal."),
     ] = None,
     stream: Annotated[
         str | None,
@@ -63,7 +68,7 @@ def train(
     ] = None,
     background: Annotated[
         list[str] | None,
-        typer.Option(metavar="CLASS,…", help="With --stream: classes that are no events."),
+        typer.Option(metavar="CLASS,…", help="With --stream: classes that are not events."),
     ] = None,
     is_table: Annotated[
         bool, typer.Option("--table", help="Each row is a sample, and not a reading of a signal.")
@@ -72,7 +77,9 @@ def train(
         str | None, typer.Option(metavar="COLUMN", help="Predict this column's values.")
     ] = None,
     effort: Annotated[float, typer.Option(metavar="N", help="Search N times as long.")] = 1.0,
-    seed: Annotated[int, typer.Option(metavar="N", help="Gives another split and model.")] = 0,
+    seed: Annotated[
+        int, typer.Option(metavar="N", help="The random seed of the data split and the training.")
+    ] = 0,
     earlier: Annotated[
         Path | None,
         typer.Option(

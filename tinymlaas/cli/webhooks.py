@@ -88,7 +88,10 @@ def deliveries(
 def rotate(
     webhook_id: Id,
     overlap: Annotated[
-        str, typer.Option(metavar="TIME", help="How long the old secret signs too: 0 to 7d.")
+        str,
+        typer.Option(
+            metavar="TIME", help="How long deliveries are also signed with the old secret: 0 to 7d."
+        ),
     ] = "24h",
     farm: FarmOption = None,
     as_json: JsonOption = False,
@@ -99,7 +102,13 @@ def rotate(
         output.json(rotated)
         return
     output.columns([("secret", rotated.secret)])
-    output.notices([_SHOWN_ONCE, f"the old secret signs until {_format_utc(rotated.overlap_ends)}"])
+    output.notices(
+        [
+            _SHOWN_ONCE,
+            "deliveries are also signed with the old secret until "
+            f"{_format_utc(rotated.overlap_ends)}",
+        ]
+    )
 
 
 @app.command("remove")

@@ -32,7 +32,7 @@ def test_compressed_model_compiles_within_the_limit(cli, home, name):
     limit = ("--board", "nucleo-l4r5zi", "--max-flash", "9000")
     done = cli("compress", *FILES, *limit, "--effort", "0", "-o", name, "--plot", "front.png")
     assert done.status == 0, done.err
-    assert "--board names another" not in done.err
+    assert "for another board, use --board" not in done.err
     assert "points of accuracy on 300 samples" in done.out
     assert (home / "front.png").read_bytes().startswith(b"\x89PNG")
     *_, command = done.out.splitlines()
@@ -52,7 +52,7 @@ def test_loss_limit_met_only_on_fitting_samples_counts_as_missed(cli, home):
     assert (done.status, done.json["met"]) == (2, False)
     assert done.json["written"]["loss"]["value"] > 0.02
     assert "more than --max-loss 2%" in done.err
-    assert "those of nucleo-l4r5zi; --board names another" in done.err
+    assert "those of nucleo-l4r5zi; for another board, use --board" in done.err
 
 
 def test_compressed_student_keeps_its_own_tensor_names(cli, home):

@@ -147,4 +147,4 @@ def test_rollout_without_a_verdict_says_while_it_is_still_judged(
     until = rollout.status().gates.judged_until
     for now, is_judged in ((until - 1, True), (until + 1, False)):
         monkeypatch.setattr(view.time, "time", lambda now=now: now)
-        assert ("may still be taken back" in shown(rollout, capsys)) == is_judged
+        assert ("may still be rolled back" in shown(rollout, capsys)) == is_judged
