@@ -103,8 +103,8 @@ class ModuleReport(CandidateReport):
         """Write the HTML report into `file`, by default beside the module; return its path."""
         if self._job is None:
             raise UsageError(
-                "the report is about a job, and a module's file does not hold that: get the module "
-                "from tinymlaas.compile or from a job's `load`, or print its summary()"
+                "the report needs the job's results, which a module's file does not hold: get the "
+                "module from tinymlaas.compile or from a job's `load`, or print its summary()"
             )
         path = self._module.with_suffix(".html") if file is None else Path(file)
         check_report_path(path, "file")

@@ -254,7 +254,9 @@ class ImageMaker:
             )
             made = fit_sequence(made, facts.slot_bytes)
         if (lack := _memory_shortage(made, facts)) is not None:
-            raise Rejection(f"{lack[1]}: quantise it (--calibration), or choose others (--to)")
+            raise Rejection(
+                f"{lack[1]}: quantise it (--calibration), or choose other devices (--to)"
+            )
         return made
 
     def _best_image(

@@ -203,8 +203,8 @@ def _as_first_job(module: Archive, record: ModuleRecord, given: Options) -> Opti
     code = require_updatable(module)
     if record.anomaly_threshold is not None and given.calibration is None:
         raise UsageError(
-            "the module has an anomaly threshold, which each training needs anew: give normal "
-            "samples as --calibration"
+            "the module has an anomaly threshold, which must be computed again for new weights: "
+            "give normal samples as --calibration"
         )
     if given.detector is not None and record.detector is None:
         raise UsageError("the module was compiled without --detector: leave it out")

@@ -263,7 +263,7 @@ def test_a_loaded_module_displays_predicts_and_exports_as_it_did(network, tmp_pa
     assert "not measured" not in shown["text/plain"], "only its job knows"
     exports = loaded.export("arduino"), network.export("arduino", tmp_path / "before")
     assert Path(exports[0].path).read_bytes() == Path(exports[1].path).read_bytes()
-    with pytest.raises(tinymlaas.UsageError, match="the report is about a job"):
+    with pytest.raises(tinymlaas.UsageError, match="the report needs the job's results"):
         loaded.report()
 
 
