@@ -82,7 +82,8 @@ def analyse_streaming(
     if hop > steps:
         raise UsageError(
             f"--stream {hop}: the window has only {steps:,} steps of time (axis {axis} of "
-            f"{about}); a hop counts these steps, so frames if the model takes features{doubt}"
+            f"{about}); the hop is counted in these steps, which are frames if the model takes "
+            f"features{doubt}"
         )
     found = window(axis, hop)
     plan = Plan(program, found, inputs)
@@ -108,7 +109,10 @@ def macs_per_hop_note(summary: ModelSummary) -> tuple[str, ...]:
     """
     if summary.stream is None or summary.stream.macs >= summary.macs:
         return ()
-    return (f"a hop computes {summary.stream.macs / summary.macs:.0%} of a window's products",)
+    return (
+        f"a hop computes {summary.stream.macs / summary.macs:.0%} of the multiplications of a "
+        "whole window",
+    )
 
 
 def _features_per_flat_frame(spec: TensorSpec, asked: StreamRequest, about: str) -> int:
@@ -190,7 +194,9 @@ def _streaming_obstacle_notes(
         divided = f"it divides {window.hop * blocked.factor:,}"
         why += f" ({f'a hop of {hops} suits all strides' if hops else divided})"
     start = (
-        "streaming ends" if any(map(plan.saves_work, plan.cuts)) else "no layer streams: it ends"
+        "streaming ends"
+        if any(map(plan.saves_work, plan.cuts))
+        else "no layer streams: streaming is blocked"
     )
     origin = ascii(program.steps[order[0]].origin)[1:-1][:_MAX_NAME_CHARS]
     return [f"{start} at {origin}: {why}; from there on, each hop computes the whole window"]

@@ -71,5 +71,8 @@ def lay_out_block(
         size=len(content),
     )
     if encode_constants(layout, program) != content:
-        raise Failure("a packer does not give the constants that its kernel was written with")
+        raise Failure(
+            "internal error: a weight packer does not reproduce the constants that its kernel was "
+            "written with"
+        )
     return Block(layout, offsets, bytes(content))

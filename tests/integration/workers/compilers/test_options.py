@@ -62,7 +62,7 @@ def test_an_integer_module_is_bit_exact(cli: Cli, compiler: str, option: str) ->
     whole_windows = "stream" in option and compiler != "cmsis-nn/arm"
     assert ("each hop computes the whole window" in json.dumps(chosen)) == whole_windows
     streams = "stream" in option and not whole_windows
-    assert ("of a window's products" in json.dumps(ran.json)) == streams
+    assert ("of the multiplications of a whole window" in json.dumps(ran.json)) == streams
     again = ("--gpu", "webgpu") if compiler == "gpu" else ("--rerun",)
     checked = cli("verify", ran.json["module"], *again, "--json").json
     assert checked["verification"]["numerics"]["bit_exact"], checked

@@ -58,6 +58,6 @@ def pack_with_capacity(
         raise UnsupportedModel(f"{error}: {error.remedy}") from error
     note = (
         f"the model's {key} take {needed:,} B, and those of later models may take {capacity:,} B; "
-        "another --capacity needs new firmware"
+        "changing --capacity needs new firmware"
     )
     return Stored(constants, capacity, note)

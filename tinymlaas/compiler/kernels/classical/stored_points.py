@@ -26,5 +26,8 @@ def svm_kernel(layer: SvmLayer, prefix: str, capacity: int | None, **facts: obje
 def distance_kernel(layer: DistanceLayer, prefix: str, **facts: object) -> KernelCode:
     """Return the kernel that outputs the distance from its input to each stored point."""
     code = render_kernel("classical/distances", layer, prefix, in_place=False, **facts)
-    note = f"a later model must store as many samples as this one, {len(layer.points):,}"
+    note = (
+        "to update this module, a later model must store as many samples as this one, "
+        f"{len(layer.points):,}"
+    )
     return replace(code, notes=(note,)) if is_updatable() else code
