@@ -425,7 +425,7 @@ class Compressor:
 
     def _bit_prices(self, network: Network) -> bit_allocation.RoundingCosts:
         if network not in self._prices:
-            self._watcher.report_stage("measuring what each layer's bits are worth")
+            self._watcher.report_stage("measuring how each layer tolerates fewer bits")
             probe = Probe(network, self._heads, self._augment(network, _PROBE_WORK, 512))
             grids, inputs = self._measure_stats(network).grids, self._augment(network, _PROBE_WORK)
             self._prices[network] = bit_allocation.measure_prices(network, grids, inputs, probe)

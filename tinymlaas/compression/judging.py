@@ -136,7 +136,7 @@ def sample_size_warnings(found: Loss, max_loss: float | None) -> tuple[str, ...]
         enough = _estimate_samples_needed(found, max_loss)
         unsure = (
             f"the measured loss is within the limit, but {found.samples:,} samples cannot rule out "
-            f"{found.high:.1%}; about {enough:,} would tell"
+            f"{found.high:.1%}; about {enough:,} samples are needed to be sure"
         )
         return unsure, *doubts
     if found.samples < _FEW:

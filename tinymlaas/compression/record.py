@@ -108,4 +108,4 @@ def unpruned_operator_notes(network: Network) -> tuple[str, ...]:
     left = (node for node in network.nodes if _is_unprunable_operator(network, node))
     counts = Counter(map(_layer_type, _group_by_source_operator(left)))
     kinds = ", ".join(f"{count} {name}" for name, count in counts.items())
-    return (f"left whole, with all channels that they read: {kinds}",) if counts else ()
+    return (f"these layers and their input channels were not pruned: {kinds}",) if counts else ()

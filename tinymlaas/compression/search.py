@@ -455,8 +455,9 @@ class _VariantSearch:
         good = next((each for each in forms if self._meets_all_limits(each.form)), forms[0])
         if good is not forms[0]:
             self.notes.append(
-                f"form {forms[0].form.name} was preferred, but lost too much; as {good.form.name} "
-                "was chosen by the samples that measure its loss, that may look a little too small"
+                f"form {forms[0].form.name} was preferred, but lost too much; {good.form.name} was "
+                "then chosen on the samples that also measure its loss, so that loss may be "
+                "slightly underestimated"
             )
         return (good, *(each for each in forms if each is not good))
 

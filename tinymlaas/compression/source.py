@@ -52,7 +52,10 @@ from tinymlaas.samples.user_files.excerpts import Excerpt, ExcerptReader
 
 Span = tuple[float, float]
 _PROBES = 8
-_INTEGERS = "was quantised already: the loss is against it, and its float model would do better"
+_INTEGERS = (
+    "was quantised already: the loss is measured against this quantised model; compressing the "
+    "float original would work better"
+)
 
 
 @dataclass(frozen=True)

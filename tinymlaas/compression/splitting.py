@@ -195,11 +195,12 @@ def _drop_duplicate_samples(
     different = np.sort(np.unique(theirs, return_index=True)[1])
     checking = different[~np.isin(theirs[different], own[order])]
     if repeats := len(theirs) - len(different):
-        notes.append(f"samples that {data.name} repeats count once: {repeats:,} were left out")
+        notes.append(f"duplicate samples in {data.name} count once: {repeats:,} were left out")
     if shared.any():
         notes.append(
-            f"{shared.sum():,} samples are in both {name} and {data.name}: {len(spared):,} of "
-            f"them only measure the loss, and {shared.sum() - len(spared):,} only fit"
+            f"{shared.sum():,} samples are in both {name} and {data.name}: {len(spared):,} of them "
+            f"are used only to measure the loss, and {shared.sum() - len(spared):,} only for "
+            "training"
         )
     return order, checking, notes
 

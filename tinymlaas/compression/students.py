@@ -65,8 +65,8 @@ class StudentSearch:
         generator = Generator(compressor.base, compressor.layout, streams=compressor.may_stream)
         if generator.barrier is not None:
             why = (
-                f"the model ends with {generator.barrier}, through which none can be trained; "
-                "export it without that operator"
+                f"the model ends with {generator.barrier}, which training cannot backpropagate "
+                "through; export it without that operator"
             )
             notes.append(Code.NO_NEW_NETWORK(why=why))
             return None

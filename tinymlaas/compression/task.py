@@ -245,7 +245,7 @@ def _replay_sample_files(
         try:
             played = given.replay(*calibration, module, request.sensor, keep_raw=True)
         except UsageError as error:
-            advice = "the loss is measured with the module, so --data must be what that takes"
+            advice = "the loss is measured with the module, so --data must hold the module's inputs"
             raise UsageError(*error.reasons, advice) from None
         return played.loaded, None, played, played.raw
     played = given.replay(request.data, request.data_name, module, request.sensor)

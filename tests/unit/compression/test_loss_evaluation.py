@@ -48,7 +48,7 @@ def test_one_note_says_how_many_samples_are_needed():
     few = drawn(Measure.ERROR, np.random.default_rng(0), 50)
     (note,) = judging.sample_size_warnings(few, (few.value + few.high) / 2)
     # Half the width needs between two and four times as many: part of it shrinks with the root.
-    assert 2 * 50 <= int(note.removesuffix(" would tell").split()[-1]) <= 4 * 50
+    assert 2 * 50 <= int(note.removesuffix(" samples are needed to be sure").split()[-1]) <= 4 * 50
 
 
 def test_a_loss_within_the_limit_is_not_acceptable_if_a_rare_class_is_lost():

@@ -121,7 +121,10 @@ def test_autoencoder_is_evaluated_by_error_and_resize_is_not_pruned(tmp_path):
     error = np.sqrt(np.mean((got - want) ** 2)) / np.ptp(want)
     assert best.form.loss.value == pytest.approx(error, rel=0.05)
     assert error < 0.05
-    assert "left whole, with all channels that they read: 1 RESIZE_NEAREST_NEIGHBOR" in result.notes
+    assert (
+        "these layers and their input channels were not pruned: 1 RESIZE_NEAREST_NEIGHBOR"
+        in result.notes
+    )
     _, before, resize, *_ = best.form.layers
     assert before.channels == resize.channels == 8
     assert sum(layer.channels for layer in best.form.layers) < 65
