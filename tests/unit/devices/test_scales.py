@@ -150,7 +150,12 @@ def test_agent_installs_new_scales_only_if_the_firmware_supports_them(
     ("scales", "device", "plan", "named"),
     [
         (USUAL, {}, {}, ""),
-        (OTHER_INPUT, {}, {}, "input 0 has scale 0.025 and zero point 3, but it runs one with 0.1"),
+        (
+            OTHER_INPUT,
+            {},
+            {},
+            "input 0 has scale 0.025 and zero point 3, but the device runs a module with 0.1",
+        ),
         (OTHER_ZERO, {"built_for": "uint8[4]->uint8[1]"}, {}, "tinymlaas_quantise"),
         (OTHER_OUTPUT, {"scaled_tensors": 1}, {}, "tinymlaas_dequantise"),
         (OTHER_OUTPUT, {"scaled_tensors": 2}, {}, ""),

@@ -160,14 +160,14 @@ class Features(Model):
         given = self._explicit_settings()
         if others := sorted(given.keys() - {*_COMMON.split(), *_KEYS[self.kind].split()}):
             raise ValueError(
-                f"{others[0]} is no key of the kind {self.kind}: remove it from the features"
+                f"{others[0]} is not a setting of the kind {self.kind}: remove it from the features"
             )
         libraries = _LIBRARIES.get(self.kind)
         if libraries and self.like not in libraries:
             *first, last = (f'"{name}"' for name in libraries)
             raise ValueError(
-                "the features need the library that computed them in training; "
-                f"say whose definition it is: like = {', '.join(first)} or {last}"
+                "the features need the library that computed them in training; name it with like = "
+                f"{', '.join(first)} or {last}"
             )
         if self.like != "kaldi" and (
             others := sorted(given.keys() & {"remove_dc", "energy_floor"})
@@ -387,7 +387,10 @@ class Definition:
                 (motion or self.kind == "spectrogram") and not self.bins,
                 "no bin of the FFT lies between low and high",
             ),
-            (self.coefficients > self.bands, f"there are only {self.bands} bands for coefficients"),
+            (
+                self.coefficients > self.bands,
+                f"coefficients must not exceed the number of bands, {self.bands}",
+            ),
             (self.top_db and self.log != "db", 'top_db needs log = "db"'),
             (
                 self.log == "none"
@@ -410,8 +413,14 @@ class Definition:
                 "the model",
             ),
             (self.clip and self.clip[0] >= self.clip[1], "write clip = [least, most]"),
-            (self.kind == "micro" and self.arithmetic != "fixed", "micro is always fixed point"),
-            (self.kind == "micro" and self.high >= half, "micro needs high below half the rate"),
+            (
+                self.kind == "micro" and self.arithmetic != "fixed",
+                'the kind "micro" is always fixed point',
+            ),
+            (
+                self.kind == "micro" and self.high >= half,
+                'the kind "micro" needs high below half the sample rate',
+            ),
             (
                 self.continuous and whole,
                 f"a stream has no whole clip to pad or to find the maximum of: set {whole}, "

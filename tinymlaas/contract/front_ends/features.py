@@ -199,7 +199,8 @@ def _delta_axis(features: Features, feeds: TensorSpec, name: str) -> tuple[str |
         fits = [end for end, size in ends.items() if size == planes]
         if len(fits) > 1:
             raise UsageError(
-                f'features: {name} fits both places for deltas: set delta_axis = "first" or "last"'
+                f"features: {name} could hold the deltas on its first or its last axis: set "
+                'delta_axis = "first" or "last"'
             )
         axis = ("first" if "first" in fits else "last") if fits else "features"
     if axis == "features":

@@ -139,7 +139,7 @@ class Coverage(Model):
         if self.unseen_classes:
             return self._describe_unseen_classes()[0]
         if 2 * self.inconclusive > total:
-            return f"rounding alone changes the outputs of {self.inconclusive} of {total:,} inputs"
+            return f"rounding alone changes the outputs for {self.inconclusive} of {total:,} inputs"
         if not self.exhaustive and not self.samples:
             return f"{total:,} inputs do not reach all leaves of the trees or rows of the tables"
         return ""

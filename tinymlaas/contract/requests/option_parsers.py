@@ -276,7 +276,10 @@ def parse_metric_limits(value: object) -> dict[str, float] | None:
                 f"one of {', '.join(SAMPLE_METRICS)}"
             )
         if colon and name not in ("recall", "precision", "error", "f1", "iou", "map", "r2"):
-            raise ValueError(f"the {name} is one figure for all classes: limit recall:{part[:80]}")
+            raise ValueError(
+                f"the {name} is one figure for all classes: for a single class, limit "
+                f"recall:{part[:80]}"
+            )
         found.append((f"{name}{colon}{part}", parse_accuracy(bound)))
     return _name_pairs(sorted(found), str.rpartition) or None
 
@@ -320,6 +323,6 @@ def parse_section_name(value: object) -> str:
         raise ValueError("write a name as in .qspi_flash, of up to 63 letters, digits, _ and .")
     if re.match(_RESERVED_SECTIONS, value):
         raise ValueError(
-            "toolchains use that section for other things than constants: name another"
+            "toolchains use that section for other purposes: name another section for the weights"
         )
     return value

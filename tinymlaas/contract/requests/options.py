@@ -279,7 +279,7 @@ class Options:
         write=_class_texts,
     )
     stream: int | str | None = _option(
-        None, "Take only this many new steps of time in each call.",
+        None, "Stream: each call takes only this many new time steps.",
         "HOP", STREAM, parse_hop, affects="model", label="Stream hop",
     )
     time_axis: int | str | None = _option(
@@ -287,20 +287,20 @@ class Options:
         "N", STREAM, partial(parse_count, most=7), needs="stream", affects="model",
     )
     state: Mapping[str, str | int] | Sequence[str] | str | None = _option(
-        None, "Keep an input in the module, set from an output; repeatable.",
+        None, "Keep state in the module: feed this output back to this input; repeatable.",
         STATES, STREAM, parse_state_pairs, affects="model",
         write=lambda pairs: _as_texts(pairs) or ["auto"],
     )
     rate: float | str | None = _option(
-        None, "Steps of time a second; the module has to keep up.",
+        None, "Input time steps per second, which the module must keep up with.",
         "HZ", STREAM, quantities.parse_sample_rate, affects="build",
     )
     features: FeatureKeys | None = _option(
-        None, "The features that the model starts at, to compute from a sensor or a camera.",
+        None, "Compute the model's input features in the module, from sensor or camera data.",
         FEATURES, MODEL, affects="model",
     )
     max_loss: float | str | None = _option(
-        None, "Compress the model if it must, and lose at most this much accuracy, such as 1%.",
+        None, "Compress the model if needed, and lose at most this much accuracy, such as 1%.",
         "SHARE", read=parse_accuracy_loss, limit="loss", needs="calibration", affects="model",
         label="Accuracy loss limit",
     )
@@ -369,7 +369,7 @@ class Options:
         label="Fastest within the loss",
     )
     student: ModelSource | None = _option(
-        None, "A smaller model, trained or not, to train in this one's place.",
+        None, "A smaller model, trained or not, to train as a replacement (distillation).",
         MODEL_FILE, needs="max_loss", affects="model", label="Student model",
     )
     label_column: str | int | None = _option(
@@ -385,11 +385,11 @@ class Options:
         "{group}/{label}_*", SAMPLE_FILES, parse_file_pattern, affects="choice", wire_type=str,
     )
     updatable: bool = _option(
-        False, "Make code that takes the weights of later trainings, also over the air.",
+        False, "Make a module whose weights can be replaced later, also over the air.",
         "", MODEL, on_off, affects="build", wire_type=bool, label="Updatable weights",
     )
     capacity: int | str | None = _option(
-        None, "Room for later trees or support vectors, such as 64k; default: half as much again.",
+        None, "Room for later trees or support vectors, such as 64k; default: 1.5 times this model's.",
         "BYTES", MODEL, parse_memory, needs="updatable", affects="build", wire_type=int,
     )
     int8_weights: bool = _option(

@@ -40,10 +40,10 @@ def test_feature_file_accepts_library_parameter_names(encoding, head, tmp_path) 
 @pytest.mark.parametrize(
     ("keys", "said"),
     [
-        (MEL | {"like": None}, "whose definition"),
+        (MEL | {"like": None}, "name it with like"),
         (MEL | {"window": 401}, "window is longer than fft, 400"),
         (MEL | {"high": 9000}, "above half the sample rate"),
-        (MEL | {"pcan": True}, "pcan is no key of the kind log-mel"),
+        (MEL | {"pcan": True}, "pcan is not a setting of the kind log-mel"),
         (MEL | {"bnads": 3}, "unknown key 'bnads'; did you mean .bands"),
         (MEL | {"n_fft": 512}, "fft is given twice"),
         (MEL | {"window": "blackman"}, "window_function: .*'hann'"),

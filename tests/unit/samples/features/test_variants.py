@@ -108,7 +108,7 @@ def test_feature_lengths_use_the_unit_in_their_key_name(keys, lengths) -> None:
         (KWS | {"continuous": True}, "set normalize = false"),
         (SPEECH | {"remove_dc": True}, 'needs like = "kaldi"'),
         (PLAIN | {"like": "kaldi"}, 'like = "librosa", .* or "tf.raw_ops"'),
-        (PLAIN | {"bands": 40}, "bands is no key of the kind spectrogram"),
+        (PLAIN | {"bands": 40}, "bands is not a setting of the kind spectrogram"),
         (PLAIN | {"low": 70, "high": 80}, "no bin of the FFT"),
     ],
 )
