@@ -100,7 +100,9 @@ def judge_answers(
         near = _check_task(pool.without_margin(), task, meaning, limits, classes).differences
         words = pool.describe_scatter() if found.signals == (Signal.VALUES,) else ""
         if words := near[0].words if near else words:
-            verdict = replace(verdict, missing=f"{words}, but that may be its sites")
+            verdict = replace(
+                verdict, missing=f"{words}, but the devices' surroundings may explain that"
+            )
     wanted = MIN_PAIRS * min(len(useful), MIN_SITUATIONS)
     open_ended = bool(worst) or found.needs_more or pool.inputs < wanted
     return replace(verdict, awaited=open_ended and pool.is_running)

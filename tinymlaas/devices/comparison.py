@@ -275,7 +275,7 @@ class ControlGroupComparison:
             Signal.ERRORS,
             are - were - _mean(elsewhere),
             max(chance, self._per_device_p_value(after - before, usable)),
-            f"{are:.1%} of inferences fail, and {were:.1%} did",
+            f"{are:.1%} of inferences fail, compared with {were:.1%} before",
         )
 
     def _compare_crashes(self, min_failed: int) -> Regression:
@@ -331,7 +331,7 @@ class ControlGroupComparison:
         old, new = (
             sum(each.mean_us - each.comparing_us for each in side) / len(side) for side in sides
         )
-        words = f"an inference takes {new / 1000:,.1f} ms, and took {old / 1000:,.1f}"
+        words = f"an inference takes {new / 1000:,.1f} ms, and took {old / 1000:,.1f} ms before"
         slower = new / max(old, 1) - 1 if new >= old + _MIN_SLOWDOWN_MICROSECONDS else 0.0
         return Regression(Signal.TIME, slower, 0.0, words)
 
@@ -345,7 +345,7 @@ class ControlGroupComparison:
             return None
         before, after = (_safe_ratio(each.saturated, each.inferences) for each in (then, now))
         were, are = (_mean(each[usable & self._updated]) for each in (before, after))
-        words = f"{are:.0%} of inputs are saturated, and {were:.0%} were"
+        words = f"{are:.0%} of inputs are saturated, compared with {were:.0%} before"
         return _test_scores(
             Signal.SATURATED, *self._split_controls(after - before, usable), limit, words
         )

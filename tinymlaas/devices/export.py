@@ -103,7 +103,8 @@ def flash_layout_notes(board: str | None) -> list[str]:
     layout = flash_layout.layout_for_board(device)
     lines = [
         f"slots of {layout.slot_bytes:,} bytes at {layout.slots:#x} and the journal at "
-        f"{layout.journal:#x}, written by {layout.write_bytes} bytes: keep other code out",
+        f"{layout.journal:#x}, written {layout.write_bytes} bytes at a time: keep other code out "
+        "of this flash",
         "a boot loader such as MCUboot keeps its second image there: if you have one, change "
         "these addresses in port.c (on Zephyr, use the Zephyr module instead of port.c)",
     ]
@@ -114,7 +115,7 @@ def flash_layout_notes(board: str | None) -> list[str]:
             f"{second + layout.slot_bytes:#x}"
         )
     if device.flash.ecc:
-        lines.append("this flash has ECC: fill in `readable` too")
+        lines.append("this flash has ECC: fill in `readable` in port.c too")
     return lines
 
 

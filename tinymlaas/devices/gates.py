@@ -23,7 +23,7 @@ from tinymlaas.devices.membership import Membership
 _REFUSALS = 5  # halt if this many devices refuse the update before any has installed it
 _WITNESSES = 10  # once this many devices run the update, a single silent device is ignored
 _JUDGED_SECONDS = 86_400.0  # after a rollout is done
-_REFUSED = "none of its devices can take it"
+_REFUSED = "none of its devices can install the update"
 
 Held = tuple[Hold, str] | None
 
@@ -187,7 +187,10 @@ class Gatekeeper:
         if refusals >= _REFUSALS and ready:
             if not updating:
                 self._halt(
-                    HaltReason(f"none of {refusals:,} devices could take it", certain=False), now
+                    HaltReason(
+                        f"none of {refusals:,} devices could install the update", certain=False
+                    ),
+                    now,
                 )
             ready = set()
         elif ready:

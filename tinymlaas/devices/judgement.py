@@ -317,7 +317,7 @@ class Evaluator:
         elif order.worse.get(Signal.CLASSES, 0) is None or any(
             not each.is_fruitless and name not in stragglers for name, each in pairs.items()
         ):
-            why = "the plan switches that off"
+            why = "the rollout's settings switch that check off"
         else:
             why = explain_no_pairs(self._members)
         return f"its answers were not compared, since {why}"
@@ -406,7 +406,11 @@ def _choose_finding(
 
 
 def _describe_doubt(difference: Difference | Regression | None) -> str:
-    return f"{difference.words}, but that may be chance or its sites" if difference else ""
+    return (
+        f"{difference.words}, but chance or the devices' surroundings may explain that"
+        if difference
+        else ""
+    )
 
 
 def _start_counters(device: DeviceProgress, latest: Counters | None) -> Counters | None:

@@ -26,7 +26,7 @@ class RejectionLog:
         """
         if time.monotonic() - self._began > _PERIOD_SECONDS:
             if self._left_out:
-                _log.warning("more was refused than is logged", count=self._left_out)
+                _log.warning("further refused requests were not logged", count=self._left_out)
             self._began, self._left_out, self._logged = time.monotonic(), 0, set()
         device = to_text(device)
         key = (device or address.rpartition(":")[0], reason)

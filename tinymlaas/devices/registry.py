@@ -232,7 +232,8 @@ class Registry:
         if peer.identity is None:
             raise error.Forbidden("this endpoint must register over DTLS, with its own key")
         raise error.Forbidden(
-            f"the PSK identity {peer.identity!a} is another's: see 'devices add --identity'"
+            f"the PSK identity {peer.identity!a} belongs to another device: see 'devices add "
+            "--identity'"
         )
 
     def register(self, query: Mapping[str, str], links: str, peer: Peer) -> str:

@@ -151,7 +151,9 @@ def run(
                 process.terminate()
             stderr = process.communicate()[1].strip()
         if -process.returncode in [signal.Signals[name].value for name in _FAULTS]:
-            stderr = "a module has crashed; with --restart that resets only its device"
+            stderr = (
+                "a module has crashed; add --restart to reset only the crashed device and go on"
+            )
         raise Failure(f"the simulator has ended: {stderr or f'status {process.returncode}'}")
 
 

@@ -41,7 +41,7 @@ def compare(
 def test_errors_count_as_far_as_they_rise_more_than_in_a_control_of_three(controls, excess) -> None:
     found = compare(Signal.ERRORS, devices("errors", 20, 100), devices("errors", 10, 40, controls))
     assert found.excess == pytest.approx(excess)
-    assert found.words == "10.0% of inferences fail, and 2.0% did"
+    assert found.words == "10.0% of inferences fail, compared with 2.0% before"
     assert found.is_significant(0.01)
 
 

@@ -128,7 +128,7 @@ def test_model_is_judged_for_a_day_after_its_rollout_is_done(later: int, state: 
     [
         ({"change_answers": True}, "they are meant to change"),
         ({"returns_to": "net-1"}, "it is the model of net-1 again"),
-        ({"worse": {"classes": None}}, "the plan switches that off"),
+        ({"worse": {"classes": None}}, "the rollout's settings switch that check off"),
     ],
 )
 def test_answers_that_are_meant_to_change_are_not_judged(plan: dict, why: str) -> None:
@@ -242,7 +242,12 @@ ONE_SCORE, UNKNOWN = (None, Meaning.SCORE), (None, None)
         (ONE_SCORE, SCORE / 100, SCORE / 1e5, "--meaning anomaly"),
         ((TaskName.ANOMALY, Meaning.SCORE), SCORE / 100, SCORE / 1e5, "worse"),
         ((TaskName.ANOMALY, Meaning.SCORE), SCORE, SCORE * 1.5, "no worse"),
-        ((TaskName.ANOMALY, Meaning.SCORE), SCORE, SCORE + NOISE[1, :, 0] / 20, "may be its sites"),
+        (
+            (TaskName.ANOMALY, Meaning.SCORE),
+            SCORE,
+            SCORE + NOISE[1, :, 0] / 20,
+            "surroundings may explain",
+        ),
         ((TaskName.DETECTION, Meaning.BOXES), NOISE[0], NOISE[1], "only the range"),
         ((TaskName.DETECTION, Meaning.BOXES), NOISE[0], NOISE[1] * 96, "worse"),
         ((TaskName.SEGMENTATION, Meaning.PROBABILITIES), NOISE[0] > 0, NOISE[0] > 0.1, "no worse"),
@@ -255,7 +260,7 @@ def test_each_task_is_judged_or_the_verdict_says_why_not(
     found = judge_answers([of_values(former * 1.0, new * 1.0)], *kind, LIMITS)
     said = found.missing or "no worse"
     if found.difference:
-        said = "worse" if found.difference.proven else "may be chance"
+        said = "worse" if found.difference.proven else "but chance or"
     assert verdict == said if verdict in ("worse", "no worse") else verdict in said
 
 

@@ -99,13 +99,13 @@ def evidence(rollout: Rollout) -> Evidence:
     ("new", "plan", "state", "why"),
     [
         ({"errors": 0.002, "mean_us": 9000, "classes": (88, 9, 3)}, {}, "done", ""),
-        ({"errors": 0.05}, {}, "back", "of inferences fail, and 0.0% did"),
+        ({"errors": 0.05}, {}, "back", "of inferences fail, compared with 0.0% before"),
         ({"crashes": 0.1}, {}, "back", "of 5 devices crash"),
         ({"resets": 0.3}, {}, "stopped", "of 5 devices reset more often"),
         ({"mean_us": 11000}, {}, "stopped", "takes 11.0 ms, and took 5.0"),
         ({"mean_us": 11000}, {"worse": {"time": None}}, "done", ""),
         ({"mean_us": 6500}, {"worse": {"time": 0.2}}, "stopped", "takes 6.5 ms"),
-        ({"saturated": 0.4}, {}, "stopped", "of inputs are saturated, and 0% were"),
+        ({"saturated": 0.4}, {}, "stopped", "of inputs are saturated, compared with 0% before"),
         ({"confidence": (1,)}, {}, "stopped", "confidence is 6%, and was 85%"),
         ({"confidence": (1,), "meaning": None}, {}, "done", ""),
         ({"classes": (7, 90, 3)}, {}, "stopped", "have moved to another class"),
@@ -250,7 +250,9 @@ def test_rollout_waits_when_a_difference_may_be_chance() -> None:
     world = Counting(2, classes=(7, 90, 3))
     rollout = world.start(groups=("1", "100%"))
     assert (world.run(), held(rollout)) == ([1], ("running", "devices"))
-    assert rollout.status().detail.why.endswith("but that may be chance or its sites")
+    assert rollout.status().detail.why.endswith(
+        "but chance or the devices' surroundings may explain that"
+    )
 
 
 def test_significance_is_retested_only_when_counts_have_grown() -> None:

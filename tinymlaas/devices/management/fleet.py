@@ -384,7 +384,7 @@ class Fleet(Devices):
         if status.state is RolloutState.BACK and status.devices.done:
             self.remarks.append(
                 f"{status.devices.done:,} of its devices are offline or run a newer module: they "
-                "roll back when they are online with this one"
+                "roll back once they are online and run this rollout's module"
             )
         return status
 
