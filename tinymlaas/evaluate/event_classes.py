@@ -125,15 +125,17 @@ class DetectorClasses:
             return found, []
         lone_folder = len(labels) == 1 and not marked and not rows
         if any(number is not None for number in found.values()) or lone_folder:
-            said = f"{name_list(unknown)}: no class of the module, so counted as background"
-            return found, [f"{said}; --positive says otherwise"]
+            said = f"{name_list(unknown)}: not among the module's classes, so counted as background"
+            return found, [f"{said}; to change that, use --positive"]
         if len(unknown) == 1 and self._only_reportable_class is not None:
             found[unknown[0]] = self._only_reportable_class
-            return found, [f"{name_list(unknown)} is taken for what the detector should find"]
+            return found, [
+                f"{name_list(unknown)} is assumed to be the event that the detector should find"
+            ]
         has = f"it has {name_list(self.names)}" if self.names else "it has no names for them"
         example = "LABEL" if self._only_reportable_class is not None else "LABEL=CLASS"
         raise UsageError(
-            f"the labels {name_list(unknown)} are no classes of the module ({has}): say which are "
+            f"the labels {name_list(unknown)} are not classes of the module ({has}): say which are "
             f"events with --positive {example}, where * stands for any text"
         )
 
@@ -156,7 +158,7 @@ class DetectorClasses:
                 )
             if not (fitting := _labels_matching(labels, pattern)):
                 has = f"they are {name_list(labels)}" if labels else "the recordings have none"
-                raise UsageError(f"--positive {text[:80]}: no label or folder is called so; {has}")
+                raise UsageError(f"--positive {text[:80]}: no label or folder has that name; {has}")
             found |= dict.fromkeys(fitting, number)
         return found
 

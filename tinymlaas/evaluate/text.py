@@ -96,9 +96,9 @@ def describe_assumed_meanings(evaluation: Evaluation) -> str | None:
         return None
     parts = [f"{_quote(each.output)} {_describe_output(each)}" for each in inferred[:_LISTED]]
     more = ", …" if len(inferred) > _LISTED else ""
-    advice = "--meaning says otherwise"
+    advice = "to change that, use --meaning"
     if unclear := next((each for each in inferred if each.unclear), None):
-        advice = f"--meaning {_UNCLEAR[unclear.meaning][1]} or --meaning values settles it"
+        advice = f"to settle it, use --meaning {_UNCLEAR[unclear.meaning][1]} or --meaning values"
     return f"output {', '.join(parts)}{more} ({advice})"
 
 

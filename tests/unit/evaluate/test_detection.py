@@ -227,7 +227,7 @@ def test_event_labels_are_mapped_to_classes(classes, marked, folders, positive, 
         (ONE, ["1", "2", "3"], [], "say which are events with --positive LABEL,"),
         (WORDS, ["go", "halt"], [], "--positive LABEL=CLASS"),
         (WORDS, ["go"], ["go=unknown"], "a class that is not ignored"),
-        (ONE, ["go"], ["og"], "no label or folder is called so; they are 'go'"),
+        (ONE, ["go"], ["og"], "no label or folder has that name; they are 'go'"),
     ],
 )
 def test_ambiguous_labels_ask_the_user_to_choose(classes, labels, positive, said):

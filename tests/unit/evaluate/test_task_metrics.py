@@ -173,8 +173,9 @@ def test_steps_of_a_forecast_are_not_checked_as_classes(rng):
     steps = rng.normal(size=(500, 1)) + rng.normal(0, 0.01, (500, 6))
     found = of(steps, np.round(steps * 40) / 40)
     assert limits.check_default_limits(found) == limits.Findings()
-    assert "--meaning logits or --meaning values settles it" in text.describe_assumed_meanings(
-        found
+    assert (
+        "to settle it, use --meaning logits or --meaning values"
+        in text.describe_assumed_meanings(found)
     )
 
 
