@@ -40,13 +40,13 @@ def add_options(parser: argparse.ArgumentParser) -> None:
     add = parser.add_argument_group("a worker that owns a board").add_argument
     add("--board", metavar="NAME", help="the board's name, or its profile as FILE.toml")
     add("--tenant", action="append", metavar="NAME", help="who may use the board; repeatable")
-    add("--gdb", metavar="HOST:PORT", help="reach it through this GDB server")
+    add("--gdb", metavar="HOST:PORT", help="reach the board through this GDB server")
     add(
         "--probe",
         nargs="?",
         const="",
         metavar="SERIAL",
-        help="reach it through pyOCD or OpenOCD, and the probe with this serial number",
+        help="reach the board through pyOCD or OpenOCD, and the probe with this serial number",
     )
     add(
         "--probe-target",
@@ -56,7 +56,12 @@ def add_options(parser: argparse.ArgumentParser) -> None:
     )
     add("--flash", action="store_true", help="run modules from free flash, not from RAM")
     add("--flash-range", metavar="START:END", help="with --flash: borrow only this flash")
-    add("--firmware", type=Path, metavar="FILE", help="its ELF or map file shows free memory")
+    add(
+        "--firmware",
+        type=Path,
+        metavar="FILE",
+        help="the firmware's ELF or map file, to find free memory",
+    )
 
 
 def board_from_arguments(asked: argparse.Namespace) -> OwnedBoard | None:

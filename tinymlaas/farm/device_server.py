@@ -66,8 +66,8 @@ def main(arguments: Sequence[str] | None = None) -> int:
         "--address",
         default=os.environ.get(settings.DEVICES_ADDRESS_VARIABLE),
         metavar="HOST[:PORT]",
-        help="where devices reach DTLS, if a load balancer or NAT is in between; they are told so "
-        "at a bootstrap, and in the URI of a package",
+        help="where devices reach DTLS, if a load balancer or NAT is in between; devices get this "
+        "address at bootstrap, and in the URI of a package",
     )
     parser.add_argument(
         "--plain",

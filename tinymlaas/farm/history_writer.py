@@ -197,7 +197,9 @@ class HistoryWriter:
     def _log_write_failure(self, error: Exception) -> None:
         if str(error) != self._fault:
             ours = not isinstance(error, StoreError)
-            _log.warning("the history is not written", extra={"reason": str(error)}, exc_info=ours)
+            _log.warning(
+                "the job history cannot be written", extra={"reason": str(error)}, exc_info=ours
+            )
         with self._changed:
             self._fault = str(error) or type(error).__name__
             self._changed.notify_all()

@@ -40,7 +40,7 @@ class BrokerOutbox:
             except queue.Empty:
                 continue
             if not logged:
-                _log.warning("a task's result is sent until RabbitMQ takes it", reason=str(error))
+                _log.warning("RabbitMQ did not take a task's result; retrying", reason=str(error))
             logged = True
             time.sleep(_LOOK_SECONDS)
             self._publisher.send_task_outcome(body, answers.put)

@@ -92,6 +92,8 @@ class RolloutEndPublisher:
             try:
                 step()
             except TinymlaasError as error:
-                _log.warning("a rollout's end is not announced yet", reasons=error.reasons)
+                _log.warning(
+                    "a rollout's end could not be announced; retrying", reasons=error.reasons
+                )
                 self._steps.put(step)
                 self._closed.wait(_SECONDS)

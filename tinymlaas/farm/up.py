@@ -214,7 +214,10 @@ def _check_tenants(wanted: FarmSpec) -> None:
             raise UsageError(f"--without {tenant}: name only the tenants that stay with --tenant")
     for tenant in wanted.renew:
         if valid_tenant(tenant, "--renew") not in wanted.tenants:
-            raise UsageError(f"--renew {tenant}: name it with --tenant too, like all that stay")
+            raise UsageError(
+                f"--renew {tenant}: name it with --tenant too, like every tenant that the farm "
+                "keeps serving"
+            )
 
 
 def _describe_tenant_changes(wanted: FarmSpec, unnamed: Sequence[str]) -> Iterator[str]:
