@@ -28,7 +28,9 @@ def count_agreeing(library, converted, *, strict: bool = True, exact: bool = Fal
 )
 def test_predictions_may_differ_by_a_five_thousandth_of_their_spread(library, spread, strict):
     assert count_agreeing(library, lambda x: library(x) + 1.5e-4 * spread, strict=strict) == 101
-    with pytest.raises(UnsupportedModel, match="differs from its predict on 101 of 101 rows"):
+    with pytest.raises(
+        UnsupportedModel, match="differs from the original's predict on 101 of 101 rows"
+    ):
         count_agreeing(library, lambda x: library(x) - 2.5e-4 * spread, strict=strict)
 
 

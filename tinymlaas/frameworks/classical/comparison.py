@@ -114,8 +114,8 @@ class Comparison:
             got = np.array(result, float).reshape(len(rows), -1)
             if got.shape != want.shape:
                 raise UnsupportedModel(
-                    f"converted, it gives {got.shape[1]} values for a row, and its "
-                    f"{prediction.method} {want.shape[1]}"
+                    f"the converted model gives {got.shape[1]} values for a row, but the "
+                    f"original's {prediction.method} gives {want.shape[1]}"
                 )
             bound = np.zeros_like(want) if prediction.exact else find_tolerance(want)
             differs = ~(np.abs(got - want) <= bound).all(axis=1)
@@ -192,6 +192,6 @@ def _describe_difference(
     errors = np.nan_to_num(np.abs(got - want), nan=np.inf) * differs[:, None].clip(1e-300)
     worst = np.unravel_index(errors.argmax(), errors.shape)
     return (
-        f"converted, it differs from its {prediction.method} on {differs.sum():,} of {len(got):,} "
-        f"{what} ({got[worst]:.6g} instead of {want[worst]:.6g})"
+        f"the converted model differs from the original's {prediction.method} on {differs.sum():,} "
+        f"of {len(got):,} {what} ({got[worst]:.6g} instead of {want[worst]:.6g})"
     )

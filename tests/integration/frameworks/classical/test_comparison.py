@@ -91,7 +91,7 @@ def test_an_object_whose_predict_has_a_threshold_of_its_own_is_refused(kind):
     how = {"n_estimators": 20, "n_jobs": 1} if kind is not linear_model.LogisticRegression else {}
     model = kind(**how).fit(X, Y)
     model.predict = lambda rows: (model.predict_proba(rows)[:, 1] > 0.45).astype(int)
-    with pytest.raises(UnsupportedModel, match="differs from its predict on"):
+    with pytest.raises(UnsupportedModel, match="differs from the original's predict on"):
         convert_model(model, NO_SAMPLES)
 
 

@@ -249,7 +249,9 @@ class ClippedTree(tree.DecisionTreeRegressor):
 def test_a_model_that_differs_from_its_conversion_is_refused(special, where, tmp_path):
     model = ClippedTree(max_depth=3).fit(X, Z)
     model.special = special
-    with pytest.raises(UnsupportedModel, match=f"ClippedTree: converted, it differs .*{where}"):
+    with pytest.raises(
+        UnsupportedModel, match=f"ClippedTree: the converted model differs .*{where}"
+    ):
         tinymlaas.compile(model, "host", tmp_path, data=X)
 
 

@@ -235,7 +235,7 @@ def test_a_wrapper_that_cannot_be_converted_is_refused_with_its_cause():
     with pytest.raises(UsageError, match="fit it with refit=True"):
         serialise_model(search.fit(X, Z))
     model = compose.TransformedTargetRegressor(Ridge(), func=np.arctan, inverse_func=np.tan)
-    with pytest.raises(UnsupportedModel, match="the function of the target is none that a module"):
+    with pytest.raises(UnsupportedModel, match="the function of the target is not supported"):
         serialise_model(model.fit(X, Z))
 
 
