@@ -144,7 +144,9 @@ def _check_equivalent(
         [_TOLERANCE] * len(summary.outputs),
     ).max_rel_error
     if not error <= _TOLERANCE:
-        raise UnsupportedModel(f"its results would be off by {error:.2g} of an output's range")
+        raise UnsupportedModel(
+            f"the converted model's results would be off by {error:.2g} of an output's range"
+        )
 
 
 def _normalise_for_comparison(new: TensorSpec, old: TensorSpec) -> TensorSpec:

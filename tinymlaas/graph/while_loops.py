@@ -78,7 +78,9 @@ def while_to_loop(operator: Operator) -> tuple[Operator, dict[Tensor, Tensor]]:
     body = Graph.of(body.inputs, [*map(_skip_empty_parts, body.operators)], body.outputs)
     operators, captured = _find_needed_operators(body, wanted, {*carried, *read})
     if captured - outer.keys():
-        raise Unconvertible("its body may use the count only to read and write rows in their order")
+        raise Unconvertible(
+            "its body may use the loop counter only to read and write rows in their order"
+        )
     invariants = sorted((x for x in captured if outer[x].data is None), key=lambda x: x.number or 0)
     part = Graph.of((*carried, *read, *invariants), operators, wanted)
     # A `Source` refers to an operator of the main subgraph, so the body's tensors must have none.
@@ -104,7 +106,7 @@ def _condition_and_body(operator: Operator) -> tuple[Graph, Graph]:
     sides = (operator.inputs, operator.outputs, body.inputs, body.outputs)
     kinds = {tuple((each.shape, each.element_type) for each in side) for side in sides}
     if len(kinds) > 1 or len(condition.inputs) != len(body.inputs):
-        raise Unconvertible("its tensors must keep their shapes and types from turn to turn")
+        raise Unconvertible("its tensors must keep their shapes and types between iterations")
     if any(each.element_type is None for each in sides[0]):
         raise Unconvertible("its tensors must hold numbers")
     return condition, _without_idle_operators(body)
@@ -143,7 +145,7 @@ def _counter_values(initial: list[Tensor], body: Graph) -> dict[int, Array]:
             terms = [x for x in add.inputs if x is not before] if add else []
             data = terms[0].data if len(terms) == 1 else None
             if data is None:
-                raise Unconvertible("its integers must grow by a constant in each turn")
+                raise Unconvertible("its integers must grow by a constant in each iteration")
             step = data.item()
         counters[at] = start.item() + step * np.arange(_MAX_ITERATIONS + 1)[:, None]
     return counters
@@ -153,10 +155,10 @@ def _count_iterations(condition: Graph, counters: dict[int, Array]) -> int:
     """Return the number of iterations: the first index at which the condition is false."""
     known = _fold_indices(condition, {condition.inputs[at]: each for at, each in counters.items()})
     if condition.outputs[0] not in known:
-        raise Unconvertible("the number of its turns must not depend on the model's inputs")
+        raise Unconvertible("the number of its iterations must not depend on the model's inputs")
     turns = int(np.argmin(known[condition.outputs[0]][:, 0]))
     if not turns:
-        raise Unconvertible(f"it must have 1 to {_MAX_ITERATIONS:,} turns")
+        raise Unconvertible(f"it must have 1 to {_MAX_ITERATIONS:,} iterations")
     return turns
 
 

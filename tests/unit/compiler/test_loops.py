@@ -94,8 +94,8 @@ def test_loop_states_may_be_swapped_or_unused(tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     ("how", "reason"),
     [
-        ({"end": None}, "number of its turns must not depend on the model's inputs"),
-        ({"end": 0}, "must have 1 to 32,768 turns"),
+        ({"end": None}, "number of its iterations must not depend on the model's inputs"),
+        ({"end": 0}, "must have 1 to 32,768 iterations"),
         ({"end": _TURNS + 1}, "only to read and write rows in their order"),
         ({"first_row": 1}, "only to read and write rows in their order"),
     ],
