@@ -121,8 +121,8 @@ def skipped_pair_notes(summary: ModelSummary) -> tuple[str, ...]:
     if not (doubtful := _possible_signal_pairs(summary, _pair_similar_names(summary))):
         return ()
     return (
-        f"not kept as state, since it could be the signal: {format_pairs(summary, doubtful)}; "
-        f"if it is state, {_BY_HAND}",
+        "not kept as state, since it could be the input signal: "
+        f"{format_pairs(summary, doubtful)}; if it is state, {_BY_HAND}",
     )
 
 
@@ -154,8 +154,8 @@ def detect_pairs(summary: ModelSummary) -> Pairs:
     found = tuple(sorted(pairs.items()))
     if doubtful := _possible_signal_pairs(summary, found):
         raise UsageError(
-            f"--state auto: {format_pairs(summary, doubtful)} could be the signal and not a state; "
-            f"{_pairing_help(summary)}"
+            f"--state auto: {format_pairs(summary, doubtful)} could be the input signal and not a "
+            f"state; {_pairing_help(summary)}"
         )
     return found
 

@@ -62,8 +62,9 @@ def pad_nms_rows(model: Any, shapes_of: Callable[[Any], Shapes]) -> str:
         growing = [each for each in sizes if each[0] != each[1]]
         if growing != [(2, 3)] or len(origins[name]) > 1 or name not in real:
             raise UnsupportedModel(
-                f"output {name!r} follows from {SUPPRESSION}, but has no row for each box that one "
-                "such node selects: end the model at the selected boxes (onnx.utils.extract_model)"
+                f"output {name!r} depends on {SUPPRESSION}, but does not have one row for each "
+                "selected box of a single such node: end the model at the selected boxes "
+                "(onnx.utils.extract_model)"
             )
         value.type.tensor_type.ClearField("shape")
         if name not in rows:

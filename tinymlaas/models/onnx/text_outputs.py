@@ -56,8 +56,8 @@ def remove_text_outputs(model: Any) -> tuple[str, ...]:
     graph.output.sort(key=lambda each: each.name in added)
     if len(classes) == 2 and any(_is_voting_svm_score(graph, each.name) for each in graph.output):
         notes.append(
-            "of the two scores of this SVM the lower is that of its class, as in onnxruntime; "
-            "with probability=True it is the higher"
+            "this SVM gives two scores, and the predicted class has the lower one, as in "
+            "onnxruntime; with probability=True it has the higher one"
         )
     if classes != list(range(len(classes))):
         model.doc_string = class_names.encode_names([*map(str, classes)])

@@ -184,7 +184,7 @@ def test_invalid_state_pair_is_refused(names: dict, said: str) -> None:
 )
 def test_pair_that_could_be_the_signal_is_not_treated_as_state(inputs, outputs, format) -> None:
     summary = _summary(inputs, outputs, format)
-    with pytest.raises(UsageError, match="could be the signal and not a state; name each as"):
+    with pytest.raises(UsageError, match="could be the input signal and not a state; name each as"):
         state_pairs.detect_pairs(summary)
     assert state_pairs.pair_by_name(summary) == ((2, 2),)
     assert bool(state_pairs.skipped_pair_notes(summary)) == ("estimate" not in outputs)

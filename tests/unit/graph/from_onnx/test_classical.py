@@ -223,7 +223,7 @@ def test_note_warns_when_the_lower_svm_score_wins(probability):
     found = inspect(exported(machine, np.where(Z > 0, "b", "a")).SerializeToString(), "m.onnx")
     *_, scores = OnnxReference(found.model).run([row := X[None, np.argmax(Z)]])
     lower = machine.classes_[scores.argmin()] == machine.predict(row)[0]
-    assert lower == any("the lower is" in each for each in found.notes) == (not probability)
+    assert lower == any("has the lower one" in each for each in found.notes) == (not probability)
     assert find_classification_output(found.summary, 2) is None
 
 

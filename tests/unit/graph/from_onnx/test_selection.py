@@ -89,7 +89,10 @@ def test_selected_boxes_come_first_and_then_empty_rows(case, tmp_path):
     ("data", "reason"),
     [
         (suppression(most=0), "needs a fixed maximum"),
-        (suppression([node("Shape", ["selected"], ["n"])], {"n": (INT, 1)}), "no row for each box"),
+        (
+            suppression([node("Shape", ["selected"], ["n"])], {"n": (INT, 1)}),
+            "one row for each selected box",
+        ),
         (
             suppression(
                 [*GATHERED, node("Softmax", ["best"], ["y"])],
