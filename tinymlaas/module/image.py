@@ -100,7 +100,7 @@ def unsupported_reason(target: CapabilityClass, compiler: str) -> str | None:
     if record_of(target.core).source_only:
         return f"a module for {target.core} is source; export it"
     if compiler == "tflm":
-        return "TFLM's interpreter is bound to its address; use --compiler native"
+        return "TFLM's interpreter is not position-independent; use --compiler native"
     return None
 
 
