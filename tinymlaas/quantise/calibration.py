@@ -67,7 +67,7 @@ class CalibrationSet:
         numbers = ", ".join(str(self.places[at]) for at in found)
         which = f"sample {numbers} has" if len(found) == 1 else f"samples {numbers} have"
         warning = (
-            f"calibration {which} values far beyond those of all others, which were taken for "
+            f"calibration {which} values far beyond those of all others. These were taken for "
             "glitches and left out; the module will clip such values. If they are real, give more "
             "such samples"
         )
@@ -137,7 +137,7 @@ def from_recording(playback: Playback, name: str, run: Run) -> CalibrationSet:
     samples = playback.select(rows).collect_inputs(run)
     remark = (
         f"{name}: was played as one recording with the model's state fed back, and {len(rows):,} "
-        "of its calls set the scales"
+        "of its calls were used for calibration"
     )
     warnings = (*samples.remarks, remark, *_warnings(samples, inputs))
     return CalibrationSet(samples, warnings, tuple(playback.calls[rows].tolist()))

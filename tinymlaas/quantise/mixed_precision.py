@@ -150,7 +150,10 @@ class _Search:
 
     def explain_skipped(self, operator: Operator, dtype: DType) -> str:
         """Explain to the user why `operator` was not quantised to `dtype`."""
-        untried = f"it is in a block that {dtype} harms, and the search ran out of runs"
+        untried = (
+            f"it is in a block of layers that {dtype} harms, and the search ended before testing "
+            "it alone"
+        )
         harm = self._harms.get((operator, dtype))
         return untried if harm is None else f"in {dtype}, {harm}"
 

@@ -128,7 +128,9 @@ def test_mixed_precision_search_takes_few_runs_and_survives_its_run_limit(
     monkeypatch.setattr(mixed_precision, "_evaluate", lambda *x: runs.append(x) or evaluated(*x))
     fresh, made = case.samples(100, seed=1), quantised(case)
     assert len(runs) <= min(allowed + mixed_precision.INT16_RUNS, len(made.report.layers) - 1)
-    assert any("ran out" in layer.reason for layer in made.report.layers) != all_tried
+    assert (
+        any("the search ended before" in layer.reason for layer in made.report.layers) != all_tried
+    )
     assert worst_noise(in_litert(made.model, fresh), in_floats(case, fresh)) < 0.15
 
 
