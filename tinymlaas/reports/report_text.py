@@ -64,7 +64,7 @@ def describe_real_time_load(pace: StreamTime, calls: str = "hops") -> str:
     """Describe the processor load and average power of a module on live data."""
     hops = f"{pace.hops_per_second:.4g} {calls} a second"
     if pace.load is None:
-        return f"{hops}; whether it keeps up is not known, since its time is not"
+        return f"{hops}; whether it keeps up is not known, since it was not timed"
     power = "" if pace.milliwatts is None else f", {pace.milliwatts:.3g} mW on average"
     return f"{hops} take {100 * pace.load:.3g}% of the processor{power}"
 
@@ -104,11 +104,13 @@ def describe_coverage(coverage: Coverage) -> str:
     if coverage.tensors:
         parts.append(f"also {coverage.tensors:,} of its inner tensors, in the same run")
     if coverage.layers_on_host:
-        parts.append("its layers only on the host")
+        parts.append("its layers were checked only on the host")
     if coverage.outputs_only:
         parts.append("a mixed model, judged by its outputs only")
     if coverage.searched:
-        parts.append(f"{coverage.searched:,} trial inputs ran only in the reference, on the host")
+        parts.append(
+            f"{coverage.searched:,} candidate test inputs ran only in the reference, on the host"
+        )
     return "; ".join(parts)
 
 
@@ -243,8 +245,9 @@ def _legend(reports: Sequence[CandidateReport]) -> Iterator[str]:
         )
     if any(r.quantised and error_against_original(r) is not None for r in reports):
         yield (
-            "error of int8: from the float model, as --max-error counts it: from quantising (on "
-            "your samples, each value in its own range) and from compiling"
+            "error of int8: the difference from the float model, which --max-error limits. It "
+            "includes quantising (on your samples, each value relative to its own range) and "
+            "compiling"
         )
     if any(format_output_error(report).endswith(_INT8_EXACT) for report in reports):
         yield (
@@ -274,7 +277,7 @@ def describe_own_arithmetic(report: CandidateReport) -> str:
     start = f"{own.verdict}, not verified: the chip has its own arithmetic"
     ran = f"run on {describe_run_machine(report)}, the model by {own.reference.split()[0]}"
     if own.loss is None:
-        return f"{start}; cannot tell what that costs without samples: add --data FILE; {ran}"
+        return f"{start}; the loss cannot be measured without samples: add --data FILE; {ran}"
     return f"{start}; its loss: {loss_text(own.loss)}; {ran}"
 
 

@@ -235,7 +235,7 @@ def _describe_worst_case(worst: WorstCase, chosen: CandidateReport) -> str:
 def _describe_longest_step(chosen: CandidateReport) -> str:
     longest = chosen.longest_step_cycles
     if longest is None:
-        return "the longest is not known, since this core's run was not traced"
+        return "the longest step is not known, since this core's run was not traced"
     took = ""
     if chosen.milliseconds and chosen.cycles:
         took = f"{report_text.format_3_digits(chosen.milliseconds * longest / chosen.cycles)} ms: "

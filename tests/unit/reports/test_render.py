@@ -129,7 +129,9 @@ def test_int8_does_not_look_more_exact_than_the_float_model(known: dict, text: s
     result = CompileResult(status=ResultStatus.DONE, candidates=(one,))
     told = "\n".join(report_text.explanations(result))
     assert ("= equal to the int8 model" in told) == text.endswith("=")
-    assert ("error of int8: from the float model" in told) == (text in ("14.9%=", "15.9%"))
+    assert ("error of int8: the difference from the float model" in told) == (
+        text in ("14.9%=", "15.9%")
+    )
 
 
 def test_many_reasons_collapse_to_one_line_and_the_winner_is_explained() -> None:

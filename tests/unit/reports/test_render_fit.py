@@ -38,7 +38,9 @@ def test_fit_table_has_one_line_per_board_and_explains_rejections(monkeypatch) -
     assert "small: tight: needs 9 B flash of 8 B (estimated)" in lines
     assert "smaller: unlikely: needs 9 B flash of 4 B (estimated)" in lines
     assert "none: no: a: no; b: no" in lines
-    assert any(line.startswith("tight: only the link can tell") for line in lines)
+    assert any(
+        line.startswith("tight: only linking shows whether the model fits") for line in lines
+    )
     float_model = shown(monkeypatch, *board_fits(report, quantisable=True))
     assert "as int8 it may fit more boards" in float_model
     nobody = FitReport(model="m.onnx", boards=(board("none", Verdict.NO),))

@@ -78,7 +78,9 @@ def board_details_table(profile: DeviceProfile) -> Table:
         place = f"{region.origin:#010x} … {region.origin + region.length - 1:#010x}"
         table.add_row(f"{region.kind} {region.name}", f"{place}, {region.length / 1024:g} KiB")
     if (flash := profile.flash) is not None:
-        erased = f"erased by {flash.pages[-1]:,} B, written by {flash.write_bytes} B"
+        erased = (
+            f"erased in pages of {flash.pages[-1]:,} B, written in units of {flash.write_bytes} B"
+        )
         table.add_row("flash pages", f"{erased}, with ECC" if flash.ecc else erased)
     table.add_row("peripherals", ", ".join(profile.peripherals) or "–")
     table.add_row("RTOSes", ", ".join(profile.rtoses) or "–")

@@ -49,7 +49,8 @@ def board_fits(report: FitReport, *, quantisable: bool = False) -> Iterator[Rend
     counts = Counter(board.verdict for board in report.boards)
     if counts[Verdict.TIGHT]:
         yield Text(
-            "tight: only the link can tell; --verify N compiles for the first N boards to be sure"
+            "tight: only linking shows whether the model fits; --verify N compiles for the first N "
+            "boards to be sure"
         )
     if unable and quantisable:
         yield Text(

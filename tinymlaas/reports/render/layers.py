@@ -27,7 +27,7 @@ def layer_table(rows: Iterable[LayerNumerics], found: Layers) -> RenderableType:
         table.add_row(
             str(row.layer), row.operator, row.tensor, shown, style="bold red" if far else ""
         )
-    of = f"{found.compared} of the model's {found.tensors} tensors are in the module"
+    of = f"{found.compared} of the model's {found.tensors} tensors can be compared in the module"
     return Group(table, Text(f"{of}; {found.exact} match the reference bit for bit"))
 
 

@@ -305,9 +305,9 @@ def compare_times(
     if clock_hz is not None:
         clock, condition = f" at {clock_hz / 1e6:g} MHz", ""
     return (
-        f"modelled for {check.board}: {report_text.format_3_digits(check.modelled_milliseconds)} ms"
-        f"{clock} ({check.error:+.1%}); {condition}keep this as "
-        f"'correction = {check.correction:g}' under [timing] in a profile of your own"
+        f"modelled for {check.board}: {report_text.format_3_digits(check.modelled_milliseconds)} "
+        f"ms{clock} ({check.error:+.1%}); {condition}calibrate later estimates with 'correction = "
+        f"{check.correction:g}' under [timing] in a profile of your own"
     )
 
 

@@ -169,7 +169,9 @@ def test_all_layers_are_compared_on_request(tmp_path: Path, caches: Path) -> Non
     other = cli("verify", module, "--layers", "--model", tmp_path / "other.tflite")
     assert (other.status, len(other.lines)) == (2, 1)
     shown = cli("verify", module, "--layers", "--model", model).out
-    assert "5 of the model's 5 tensors are in the module; 5 match the reference" in shown
+    assert (
+        "5 of the model's 5 tensors can be compared in the module; 5 match the reference" in shown
+    )
 
 
 @pytest.mark.slow

@@ -88,7 +88,7 @@ def test_module_is_evaluated_on_the_samples_that_its_compiler_has_not_seen(evalu
 def test_without_unseen_samples_the_result_says_that_it_cannot_tell(evaluated) -> None:
     user, _ = evaluated
     said = " ".join(compile_net(user).out.split())
-    assert "undecided, not verified: the chip has its own arithmetic; cannot tell" in said
+    assert "undecided, not verified: the chip has its own arithmetic; the loss cannot" in said
     assert "run on shifter-model by the compiler shifter 1.0, the model by onnxruntime" in said
     assert "quantised by shifter with 16 samples" in said
 
