@@ -257,15 +257,17 @@ def _per_clip_scaling_notes(result: Agreement) -> Iterator[str]:
         way = "scales each clip to the range from 0 to 1"
     if way:
         yield (
-            f"your code {way}, which no key does: make that the model's first layer, or train "
-            "with a fixed mean and std"
+            f"your code {way}, which no feature setting can reproduce: make that the model's first "
+            "layer, or train with a fixed mean and std"
         )
 
 
 def _cause_hints(result: Agreement, given: Array) -> Iterator[str]:
     """Yield a hint at the cause, guessed from which frames and features still differ."""
     if result.error is None:
-        yield "no usual setting gives the shape of your features: are they of this very clip?"
+        yield (
+            "no usual setting gives the shape of your features: were they computed from this clip?"
+        )
         return
     wrong = np.abs(result.ours - result.theirs) > TOLERANCE * np.ptp(result.theirs)
     ends = max(len(wrong) // 10, 1)
@@ -279,6 +281,9 @@ def _cause_hints(result: Agreement, given: Array) -> Iterator[str]:
     elif given.dtype.kind != "f":
         yield "your features are integers: if they are quantised, give the real values instead"
     elif result.by_column > 0.5:
-        yield "your features hardly resemble ours: are they of this very clip, not augmented?"
+        yield (
+            "your features hardly resemble ours: were they computed from this clip, without "
+            "augmentation?"
+        )
     else:
         yield "look for an unusual value of low, high or window, and for dither or resampling"

@@ -104,9 +104,9 @@ def _to_sensor_counts(found: Definition, signal: Array) -> Array:
         step = found.resolutions[farthest % found.axes]
         or_else = ", or else change resolution" if found.kind == "motion" else ""
         raise UsageError(
-            f"features: the samples reach {abs(counts.flat[farthest]) * step:,g}, but the "
-            f"sensor's range ends at ±{32768 * step:,g}: if they are its steps, give "
-            f"them as int16{or_else}"
+            f"features: the samples reach {abs(counts.flat[farthest]) * step:,g}, but the sensor's "
+            f"range ends at ±{32768 * step:,g}: if they are raw sensor counts, give them as "
+            f"int16{or_else}"
         )
     if found.arithmetic == "float" and found.kind != "motion":
         return np.asarray(counts, np.float32)

@@ -83,8 +83,8 @@ class Clips(ABC):
         wave = spec is not None and spec.size and spec.size == max(spec.shape, default=1)
         if spec is None or not wave or (front_end and front_end.features.kind == "motion"):
             raise UsageError(
-                f"{self._name}: is audio, but the model does not take one channel of that; if it "
-                "starts at its features, compile it with --features FILE.toml"
+                f"{self._name}: is audio, but the model does not take one channel of audio; if its "
+                "input is features, compile it with --features FILE.toml"
             )
         rates, cut = list(self._resamplers), cut or CutSettings()
         if (wanted := cut.rate or wanted) is None:

@@ -125,7 +125,9 @@ def read_indexed_labels(
         _class_name_indices(np.array(given)[used][places[used] < 0], names)  # raises
     found = read_labels(array, outputs, names)
     order = f"the file numbers its classes in the order {name_list([name[:40] for name in given])}"
-    remark = f"{order}; if the model has another order, name its classes so with --labels"
+    remark = (
+        f"{order}; if the model has another order, list its classes in that order with --labels"
+    )
     return replace(found, remark="; ".join(filter(None, (found.remark, remark))))
 
 

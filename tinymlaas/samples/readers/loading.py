@@ -233,7 +233,7 @@ def load(
         )
     remarks = [*arrays.remarks, *_unread_array_remarks(opened, chosen, ends, unlabelled)]
     if signal.columns and not is_table(arrays):
-        remarks.append(f"{name}: is no table, so --columns does not apply to it")
+        remarks.append(f"{name}: is not a table, so --columns does not apply to it")
     places = None if picked is None else picked.rows
     inputs, said = _convert_inputs(arrays, chosen, layouts, ends, name, count, places)
     remarks += said
@@ -537,6 +537,6 @@ def _are_real_values(
     if ends.beside_float and not real:
         return False, (
             f"is {rows.dtype} beyond what the input was calibrated with, and was treated as "
-            "already quantised: save quantised=True, or False, beside it"
+            "already quantised: to be explicit, save quantised=True or False in the same file"
         )
     return real, ""

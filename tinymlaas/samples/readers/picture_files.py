@@ -49,7 +49,9 @@ class FrameConverter:
         except Image.DecompressionBombError:
             raise UsageError(too_large) from None
         except UnidentifiedImageError:
-            raise UsageError(f"{name}: is no PNG or JPEG file: convert it, or remove it") from None
+            raise UsageError(
+                f"{name}: is not a PNG or JPEG file: convert it, or remove it"
+            ) from None
         except (OSError, SyntaxError, ValueError) as error:
             why = one_line(str(error))[:200]
             raise UsageError(f"{name}: is damaged ({why}): replace it, or remove it") from None

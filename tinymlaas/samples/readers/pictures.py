@@ -253,8 +253,8 @@ def _infer_image_front_end(spec: TensorSpec, name: str) -> tuple[ImageFrontEnd, 
     images = set(sizes_by_layout(spec.shape).values())
     if len(images) != 1 or 3 * prod(min(images)[:2]) > MAX_FRAME_BYTES:
         raise UsageError(
-            f"{name}: has pictures, but the model's input '{spec.name[:80]}' has not the shape of "
-            f"one; if it takes pictures, {_ADVICE}"
+            f"{name}: has pictures, but the model's input '{spec.name[:80]}' does not have a "
+            f"picture's shape; if it takes pictures, {_ADVICE}"
         )
     mean, deviation = 0.0, 1.0
     if (steps := spec.quantization) is not None:
@@ -274,6 +274,6 @@ def _infer_image_front_end(spec: TensorSpec, name: str) -> tuple[ImageFrontEnd, 
     features = ImageFeatures.model_validate(keys | {"mean": mean, "deviation": deviation})
     remark = (
         f"pictures were given to the model {'in grey' if depth == 1 else 'as RGB'}, from {low} to "
-        f"{high} as the range of its input suggests; --features can say otherwise"
+        f"{high} as the range of its input suggests; to change that, use --features"
     )
     return image_front_end(features, spec), [remark]

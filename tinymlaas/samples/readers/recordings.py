@@ -115,7 +115,9 @@ def load_windows(
             remarks = [*read.remarks, cut] if len(read.inputs[0]) == limit else read.remarks
             found[along] = replace(read, remarks=remarks)
     if len(found) > 1:
-        raise UsageError(f"{name}: as a recording it fits several axes: give --time-axis")
+        raise UsageError(
+            f"{name}: several of the input's axes could be this recording's time: give --time-axis"
+        )
     if not found and unfit:
         raise unfit[max(unfit)]  # the longest axis is the likeliest to be the time
     if not found:
@@ -167,8 +169,8 @@ def read_log(data: bytes, name: str, signal: ColumnSelection) -> tuple[Array, tu
     readings = arrays.get(naming.ANONYMOUS) if is_table(arrays) else None
     if readings is None or readings.shape[1:] != (signal.width,):
         raise UsageError(
-            f"{name}: is no table with a row of {signal.width} values for each reading: choose its "
-            "columns, or give an array"
+            f"{name}: is not a table with a row of {signal.width} values for each reading: choose "
+            "its columns, or give an array"
         )
     return readings, arrays.remarks
 

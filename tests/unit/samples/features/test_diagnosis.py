@@ -105,7 +105,7 @@ def test_the_features_of_another_clip_get_no_explanation(monkeypatch) -> None:
     other = np.random.RandomState(0).randn(4000) / 10
     report = check_features(MEL, CLIP, compute_features(MEL, other))
     assert (report.matches, report.explained, report.changes) == (False, False, ())
-    assert "this very clip" in report.notes[0]
+    assert "computed from this clip" in report.notes[0]
 
 
 @pytest.mark.parametrize(

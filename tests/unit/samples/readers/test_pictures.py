@@ -165,8 +165,8 @@ def test_a_large_folder_is_run_in_pieces_and_thinned_for_calibration(tmp_path, m
     [
         (encoded(PIXELS)[:200], "is damaged"),
         (encoded(PIXELS, "JPEG")[:-30], "is damaged"),
-        (encoded(PIXELS, "GIF"), "is no PNG or JPEG file"),
-        (b"", "is no PNG or JPEG file"),
+        (encoded(PIXELS, "GIF"), "is not a PNG or JPEG file"),
+        (b"", "is not a PNG or JPEG file"),
         (png(9000, 9000, 8, 0, b""), "has more than 80,000,000 pixels"),
         (png(90000, 90000, 8, 0, b""), "has more than 80,000,000 pixels"),
     ],
@@ -199,7 +199,7 @@ def test_pixel_scaling_is_never_guessed() -> None:
     for spec in (INPUT, TensorSpec.model_validate(dict(INPUT) | normalised)):
         with pytest.raises(UsageError, match="how their pixels must be scaled: compile with"):
             read(encoded(PIXELS), ModelTensors([spec]))
-    with pytest.raises(UsageError, match="has not the shape of one"):
+    with pytest.raises(UsageError, match="does not have a picture's shape"):
         read(encoded(PIXELS), ModelTensors([SCORES]))
 
 
