@@ -74,7 +74,7 @@ class BoardPools:
             return f"no worker owns a {board}"
         for pool in pools:
             if any(each.board == board for each in self.offers(pool)):
-                return f"the owner of pool {pool} has not named the tenant {tenant}"
+                return f"the owner of pool {pool} has not given access to the tenant {tenant}"
         return f"pool {pools[0]} has a {self.offers(pools[0])[0].board}, not a {board}"
 
     def why_unusable(self, pool: str, now: float) -> str:

@@ -175,7 +175,7 @@ class TimeOnBoard(JobPhase):
             report = row.report
             if report is None or (module := report.module_digest) not in task.modules:
                 continue
-            why = found.skipped.get(module, "the worker did not answer for it")
+            why = found.skipped.get(module, "the board's worker returned no result for it")
             if module in found.broken:
                 reasons = (f"on the {task.board}, {found.broken[module]}",)
                 failed = {"status": CandidateStatus.FAILED, "reasons": reasons}

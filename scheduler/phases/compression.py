@@ -48,7 +48,10 @@ from tinymlaas.scheduler.work_items import (
 
 _MAX_JUDGED_FOR_FASTEST = 3
 _OUTCLASSED = 3  # times the loss
-_CALIBRATED = "int8 was calibrated with the samples that measure its loss: give others as --data"
+_CALIBRATED = (
+    "the int8 model was calibrated with the samples that measure its loss, so the loss may be "
+    "underestimated: give other samples as --data"
+)
 
 
 def failure_reasons(end: TaskEnd) -> tuple[str, ...]:

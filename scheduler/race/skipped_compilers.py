@@ -140,7 +140,7 @@ def skipped_compilers_note(plan: Plan, *, has_module: bool) -> tuple[str, ...]:
     )
     waiting = {candidate_of(need).compiler for need in held} - raced
     more = (
-        f"; --compiler {ALL} tries all that are installed"
+        f"; to try every installed compiler, use --compiler {ALL}"
         if waiting or plan.left_out.needless
         else ""
     )

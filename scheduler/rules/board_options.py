@@ -86,7 +86,7 @@ def _fast_ram_flags(device: DeviceProfile, asked: Mapping[str, str]) -> dict[str
     if name not in others:
         wrong = f"{name!r} cannot be the fast RAM" if name else "its profile names no fast RAM"
         raise UsageError(
-            f"{device.name}: {wrong}; beside the arena in {largest.name}, choose "
+            f"{device.name}: {wrong}; the arena is in {largest.name}, so choose "
             f"{' or '.join(others)} with --option {FAST_REGION}=NAME or fast_ram in [timing]"
         )
     if int(asked.get(FAST_RAM, 0)) > others[name]:

@@ -43,13 +43,16 @@ def _upper_limit_violations(report: CandidateReport, limits: Limits) -> Iterator
         if limit is None:
             continue
         if number is None:
-            yield f"its {what} are not known, and up to {limit:,} are allowed"
+            yield f"its {what} are not known, so the limit of {limit:,} cannot be checked"
         elif number > limit:
             yield f"{number:,} {what}, more than the {limit:,} allowed"
     if limits.seconds is not None:
         most = 1e3 * limits.seconds
         if (took := report.worst_milliseconds) is None:
-            yield f"its time is not known on this board, and up to {most:g} ms are allowed"
+            yield (
+                f"its time is not known on this board, so the limit of {most:g} ms cannot be "
+                "checked"
+            )
         elif took > most + _ROUNDING:
             case = "" if took == report.milliseconds else " in the worst case"
             yield f"{took:.6g} ms{case} ({report.cycle_level}), more than the {most:g} ms allowed"
@@ -334,7 +337,7 @@ def _explain_loss(
     """Return why a candidate lost to the `chosen` one. `above` is the log of their cost ratio."""
     numbers = {each: (by.value(report, each), by.value(chosen, each)) for each in Objective}
     if all(own == other for own, other in numbers.values()):
-        return "the same numbers as the chosen one"
+        return "the same speed, flash and RAM as the chosen one"
     for each in weights:
         if numbers[each][0] is None and numbers[each][1] is not None:
             untimed = by.on_board and each is Objective.LATENCY
@@ -389,7 +392,9 @@ def _explain_why_won(
         return f"the {best} of {count}" if count > 1 else _ONLY_TIMED
     size = _flash_plus_ram_bytes(candidates[chosen])
     small = "" if size is None else f" ({size:,} bytes of flash and RAM together)"
-    return f"the smallest{small} of {len(near)} within {NEAR:.0%} of the {best}"
+    return (
+        f"{len(near)} candidates are within {NEAR:.0%} of the {best}; this is the smallest{small}"
+    )
 
 
 def _weights_text(weights: Mapping[Objective, float], by: _RankingMetrics) -> str:

@@ -26,7 +26,7 @@ def choose_for_updatable(
         UsageError: the order asks for something that an updatable module cannot have.
     """
     if order.race.limits.loss is not None:
-        raise _conflict("--max-loss, which compresses each training to another architecture")
+        raise _conflict("--max-loss, which may give each retrained model a different architecture")
     for name, value in _OPPOSED.items():
         if order.options.get(name) == value:
             raise _conflict(f"--option {name}={value}")

@@ -119,7 +119,7 @@ def explained(report: CandidateReport, chosen: CandidateReport, objective: Objec
     elif own > 1.02 * other:
         wanted = f"{own:,} .* {own / other:.3g} times the chosen one's {other:,}"
     else:
-        wanted = "as good within 2% but larger|the same numbers"
+        wanted = "as good within 2% but larger|the same speed"
     return "" if re.search(wanted, report.lost) else f"{wanted!r} is not in {report.lost!r}"
 
 

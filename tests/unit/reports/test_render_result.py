@@ -41,8 +41,8 @@ WON = CandidateReport(
     bit_exact=True,
     accuracy=0.987,
     regions=(RegionUse.of("flash", 1_234_567, 2 << 20), RegionUse.of("ram", 654_321, 640 << 10)),
-    won="the smallest (1,888,888 bytes of flash and RAM together) of 12 within 2% of the least "
-    "cost (by weights: instructions 2, bytes of RAM 1, bytes of flash 1)",
+    won="12 candidates are within 2% of the least cost (by weights: instructions 2, bytes of RAM "
+    "1, bytes of flash 1); this is the smallest (1,888,888 bytes of flash and RAM together)",
 )
 
 

@@ -213,7 +213,7 @@ def test_unauthorised_tenant_gets_neither_board_nor_stored_times():
     world = Lab()
     winner(world)
     assert winner(world, "b").cycle_level == "modelled"
-    assert notes(world).endswith("the owner of pool lab has not named the tenant b")
+    assert notes(world).endswith("the owner of pool lab has not given access to the tenant b")
     assert len(world.timed()) == 1
 
 

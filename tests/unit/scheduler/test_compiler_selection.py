@@ -92,7 +92,7 @@ def test_compiler_is_skipped_by_its_own_rules(rule, order, races):
     world = farm({"tvm": {"sits_out": (SitsOut(why="too slow", **rule),)}})
     assert ("tvm/alone" in raced(world, **order)) == races
     assert any(task.pool == "tvm" for _, _, task in world.started) == races
-    line = "did not race: tvm (too slow); --compiler all tries all that are installed"
+    line = "did not race: tvm (too slow); to try every installed compiler, use --compiler all"
     assert notes(world) == [line] * (not races)
 
 
@@ -204,7 +204,9 @@ def test_tflm_with_a_source_tree_is_built_on_request_or_as_last_resort(tmp_path,
     monkeypatch.setenv(source_tree.VARIABLE, str(fake_tree.make(tmp_path / "tree")))
     world = with_tflm("reference", sits_out=real_tflm.describe().sits_out)
     assert raced(world) == ["native/portable"]
-    assert notes(world)[0].endswith("to build); --compiler all tries all that are installed")
+    assert notes(world)[0].endswith(
+        "to build); to try every installed compiler, use --compiler all"
+    )
     refuse_all(world)
     raced(world, "spare")
     refuse_all(world)

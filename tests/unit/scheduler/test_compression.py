@@ -359,7 +359,10 @@ def test_loss_measured_on_calibration_samples_gets_a_note(data: bytes | None, sa
     farm = Farm()
     farm.submit(lossy("1", 9000, data=data and Payload.of(data, "a")))
     assert ended(farm)[0].state is JobState.DONE
-    assert any("int8 was calibrated with" in note for note in farm.events[0].user_notes) == said
+    assert (
+        any("the int8 model was calibrated with" in note for note in farm.events[0].user_notes)
+        == said
+    )
 
 
 def test_jobs_share_a_compression_and_it_stops_when_none_needs_it() -> None:

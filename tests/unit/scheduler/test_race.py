@@ -53,8 +53,8 @@ def test_winner_has_a_reason_for_winning() -> None:
     assert rank([fast], LATENCY).won == "the only candidate that was built"
     assert rank([fast, slow], LATENCY).won == "the fewest instructions (10,000) of 2"
     assert rank([fast, slow, small], LATENCY).won == (
-        "the smallest (90 bytes of flash and RAM together) of 2 within 2% of the fewest "
-        "instructions (10,000)"
+        "2 candidates are within 2% of the fewest instructions (10,000); this is the smallest (90 "
+        "bytes of flash and RAM together)"
     )
     unknown = rank([report(), report()], FLASH).won
     assert unknown == "the smallest, since no candidate's bytes of flash are known"
@@ -162,7 +162,7 @@ def test_every_losing_candidate_has_a_reason() -> None:
     assert result.chosen == 0
     assert [each.lost for each in result.candidates] == [
         "",
-        "the same numbers as the chosen one",
+        "the same speed, flash and RAM as the chosen one",
         "as good within 2% but larger: 300 bytes of flash and RAM together, not 200",
         "3,000 instructions, 3 times the chosen one's 1,000",
         "it was not run, but the chosen one was",
@@ -196,7 +196,7 @@ def test_if_all_break_limits_the_job_is_rejected_with_each_reason() -> None:
     assert (result.status, result.chosen) == (ResultStatus.REJECTED, None)
     assert result.reasons == (
         "a: 900 bytes of RAM, more than the 500 allowed",
-        "b: its instructions are not known, and up to 8 are allowed",
+        "b: its instructions are not known, so the limit of 8 cannot be checked",
     )
 
 

@@ -65,8 +65,8 @@ def test_a_needless_variant_is_not_built_and_a_note_says_why(monkeypatch, estima
     for job in ("cold", "stored"):
         assert len(raced(world, job)) == len(world.outcomes) == 1
         assert notes(world, job) == [
-            f"did not race: acme specialise=off ({why}); "
-            "--compiler all tries all that are installed"
+            f"did not race: acme specialise=off ({why}); to try every installed compiler, use "
+            "--compiler all"
         ]
 
 

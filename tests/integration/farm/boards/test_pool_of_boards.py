@@ -89,7 +89,7 @@ def test_other_tenants_and_jobs_that_do_not_ask_get_modelled_cycles(used) -> Non
     for end in (stranger, plain):
         assert (chosen(end).cycle_level, chosen(end).on_board) == ("modelled", None)
         assert chosen(end).cycles == chosen(ends[1]).on_board.modelled_cycles
-    assert "the owner of pool lab has not named the tenant rival" in notes(desk, stranger)
+    assert "the owner of pool lab has not given access to the tenant rival" in notes(desk, stranger)
     assert "board" not in notes(desk, plain)
 
 
