@@ -151,7 +151,7 @@ def rotate(
             _sign_and_save(folder, keyring)
         key_folder.activate_next_key(folder, builder)
         ends = [e.overlap_end for e in keyring.keys if builder in e.builders and e.overlap_end]
-        until = f"; what the old one signed is accepted until {max(ends):%Y-%m-%d %H:%M} UTC"
+        until = f"; what the old key signed is accepted until {max(ends):%Y-%m-%d %H:%M} UTC"
         done = f"key {fresh.fingerprint[:16]}… signs for {builder} now{until if ends else ''}"
         kept = (
             f"the old key is kept in {folder / 'retired'}; if devices trust it, 'tinymlaas devices "
