@@ -146,7 +146,8 @@ class _Backup:
             except BadDocument:  # it was copied as it is
                 return
         raise StoreUnavailable(
-            "a fleet changes faster than it is copied: stop its device server, and try again"
+            "a fleet's records keep changing while they are copied: stop its device server, and "
+            "try again"
         )
 
     def _copy(self, key: Key) -> tuple[str, int] | None:
@@ -179,7 +180,8 @@ def _read_checksums(folder: Path) -> dict[Key, str]:
         lines = path.read_text(encoding="ascii", errors="replace").splitlines()
     except (FileNotFoundError, NotADirectoryError):
         raise UsageError(
-            f"{folder} has no {CHECKSUMS}: name the folder of a 'tinymlaas store backup' that ended"
+            f"{folder} has no {CHECKSUMS}: name the folder of a 'tinymlaas store backup' that "
+            "completed"
         ) from None
     except OSError as error:
         raise StoreError(f"cannot read {path}: {error.strerror or error}") from error

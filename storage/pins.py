@@ -92,7 +92,8 @@ class PinStore:
                 raise UsageError(f"several pinned modules begin with {target}: give more digits")
         if not found:
             raise UsageError(
-                f"no pin is of the job or digest {target[:80]!a}: 'tinymlaas store pins' lists them"
+                f"no pin matches the job or digest {target[:80]!a}: 'tinymlaas store pins' lists "
+                "them"
             )
         removed = tuple(map(self._read, found))
         for each in found:
