@@ -109,14 +109,14 @@ def _validate(text: str) -> Path:
         raise UsageError(f"{VARIABLE} names {text}, which does not exist{words}")
     if Path(os.path.expanduser("~")).resolve().is_relative_to(root):
         raise UsageError(
-            f"{VARIABLE} names {root}, which holds your home folder, and jobs can read all of "
-            "it: name the toolchain's own folder"
+            f"{VARIABLE} names {root}, which holds your home folder, and sandboxed jobs could read "
+            "all of it: name the toolchain's own folder"
         )
     for name in _PRIVATE:
         if (place := os.environ.get(name)) and Path(place).resolve().is_relative_to(root):
             raise UsageError(
-                f"{VARIABLE} names {root}, which holds {name}, and jobs can read all of it: keep "
-                "them apart"
+                f"{VARIABLE} names {root}, which holds {name}, and sandboxed jobs could read all "
+                "of it: keep the toolchain in a separate folder"
             )
     compilers = _compilers_in(_bin_folder(root))
     if not compilers:
@@ -124,7 +124,7 @@ def _validate(text: str) -> Path:
     for compiler in compilers:
         if not _is_below(compiler, (root, *_SYSTEM_FOLDERS)):
             raise UsageError(
-                f"{compiler} is a link out of {root}, which jobs cannot follow: "
+                f"{compiler} is a link out of {root}, which sandboxed jobs cannot follow: set "
                 f"{VARIABLE}={toolchain_root(compiler)}"
             )
     return root

@@ -72,7 +72,7 @@ def test_a_choice_that_would_not_build_or_would_show_the_home_is_refused(
     for name, said in {
         "gone": "does not exist",
         "empty": f"has none of {GCC}",
-        "links": f"jobs cannot follow: TINYMLAAS_TOOLCHAIN={own}$",
+        "links": f"jobs cannot follow: set TINYMLAAS_TOOLCHAIN={own}$",
         ".": "holds your home folder",
     }.items():
         monkeypatch.setenv(tool_paths.VARIABLE, str(tmp_path / name))
