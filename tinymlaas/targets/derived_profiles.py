@@ -99,16 +99,18 @@ def profile_from_part(text: str, part: families.Part) -> Derived:
         facts["cpu"] = cpu = row.cpu or part.line
         own = f"simavr-{cpu}"
         facts["simulator"] = own if own in record_of(family.core).simulators else None
-    assumed = {"clock": f"it runs at its highest clock, {mhz} MHz; --clock gives another"}
+    assumed = {"clock": f"it runs at its highest clock, {mhz} MHz; to change that, use --clock"}
     if part.flash_assumed:
-        assumed["flash"] = f"the board has {flash_kib} KiB of flash; --flash-size gives another"
+        assumed["flash"] = (
+            f"the board has {flash_kib} KiB of flash; to change that, use --flash-size"
+        )
     elif part.others:
         assumed["flash"] = (
             f"it is the smallest of its line; others have {', '.join(map(str, part.others))} KiB "
             f"of flash: give the whole part number, as in {numbering.example}"
         )
     elif flash_kib < part.flash_kib:
-        assumed["flash"] = f"only the {flash_kib} KiB of flash count that the core can address"
+        assumed["flash"] = f"the core can address only {flash_kib} KiB of the flash"
     if note := row.note or family.note:
         assumed["part"] = note
     return Derived(profile.model_copy(update=facts), assumed)

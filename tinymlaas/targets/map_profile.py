@@ -127,10 +127,10 @@ class MapFile:
             if flash[0].name in _ESP_FLASH and (image := self._path.with_suffix(".bin")).is_file():
                 used_flash = image.stat().st_size  # which has the other segments too
             assumed["firmware"] = (
-                f"the module may have all of it, but the firmware takes {used_flash:,} B of "
-                f"{flash[0].name} and {used_ram:,} B of {ram[0].name}; to leave it that, give "
-                f"--max-flash {max(len(flash[0].span) - used_flash, 0)} "
-                f"--max-ram {len(ram[0].span) - used_ram}"
+                f"the module may use all of this memory, but the firmware takes {used_flash:,} B "
+                f"of {flash[0].name} and {used_ram:,} B of {ram[0].name}; to reserve that, give "
+                f"--max-flash {max(len(flash[0].span) - used_flash, 0)} --max-ram "
+                f"{len(ram[0].span) - used_ram}"
             )
         profile = overrides.with_memory(chip, tuple(memory.values()))
         return replace(made, profile=profile, assumed=assumed)
@@ -212,9 +212,9 @@ def _cut_to_chip(region: Region, chip: DeviceProfile, notes: dict[str, str]) -> 
     if is_plausible or region.span.stop <= end:
         return region
     notes[str(kind)] = (
-        f"{region.name} ends with the {home.length / 1024:,g} KiB that {chip.mcu} has there at "
-        f"most, although the linker script gives it {len(region.span) / 1024:,.0f} KiB; "
-        f"--{kind}-size gives another"
+        f"{region.name} is limited to the {home.length / 1024:,g} KiB that {chip.mcu} has there at "
+        f"most, although the linker script gives it {len(region.span) / 1024:,.0f} KiB; to change "
+        f"that, use --{kind}-size"
     )
     return replace(region, span=range(start, end))
 

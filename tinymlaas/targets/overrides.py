@@ -129,7 +129,7 @@ def _wait_states(
         return -(-timing.wait_states * hertz // before)
     if timing.wait_states:
         remarks.append(
-            f"the flash keeps the {timing.wait_states} wait states that it has at "
-            f"{before / 1e6:g} MHz, so the time may be too long"
+            f"the flash keeps the {timing.wait_states} wait states that it has at {before / 1e6:g} "
+            "MHz, so the time may be overestimated"
         )
     return timing.wait_states

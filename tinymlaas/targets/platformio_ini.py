@@ -179,8 +179,8 @@ def read(
     assumed = {key: text for key, text in made.assumed.items() if key not in stated.given_fields()}
     if not environment.manifest:
         assumed["manifest"] = (
-            f"the board is what its name says, as PlatformIO's {environment.board}.json is not "
-            "installed; 'pio pkg install' fetches it"
+            f"the board was identified by its name alone, as PlatformIO's {environment.board}.json "
+            "is not installed; 'pio pkg install' fetches it"
         )
     names = {"name": derived_profiles.to_board_name(environment.board), "title": environment.board}
     return Derived(_with_build_abi(profile.model_copy(update=names), environment, assumed), assumed)

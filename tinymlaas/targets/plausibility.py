@@ -54,5 +54,5 @@ def find_implausible(profile: DeviceProfile) -> Iterator[tuple[str, str]]:
         )
         yield "float_abi", why
     if profile.timing is None and (clock or 0) > _WITHOUT_WAITING_HZ:
-        why = "flash wait states are not known, so the time is too short if there are any"
+        why = "flash wait states are not known, so the time is underestimated if there are any"
         yield "timing", f"{why}; a [timing] table in the profile gives them"

@@ -55,7 +55,7 @@ def read(path: Path, given: Overrides) -> Derived:
     known = _look_up_soc(soc)
     core = _detect_core(config, known)
     if core is None:
-        raise InvalidBoard(f"{path}: the core of {soc[:60]} is none that tinymlaas builds for")
+        raise InvalidBoard(f"{path}: the core of {soc[:60]} is not one that tinymlaas builds for")
     if known is not None and known.profile.core is not core and not config.is_on("RISCV"):
         known = None  # another core of that chip
     assumed = dict(known.assumed) if known else {}

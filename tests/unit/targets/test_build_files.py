@@ -227,7 +227,7 @@ def test_zephyr_config_of_an_unlisted_chip_needs_a_clock(tmp_path: Path) -> None
     ("symbols", "says"),
     [
         ("X86=y", "no CONFIG_SOC"),
-        ('SOC="atom" X86=y', "none that tinymlaas builds for"),
+        ('SOC="atom" X86=y', "not one that tinymlaas builds for"),
         (f"{NRF} SRAM_SIZE=much", "CONFIG_SRAM_SIZE is not a number"),
     ],
 )
