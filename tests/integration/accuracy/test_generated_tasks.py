@@ -66,7 +66,7 @@ def compressed(task: Task, scratch: Path, max_loss: float | None) -> Delivery:
     report = compression.report(request, result, BOARD, Path("small.tflite"))
     evaluation = report.written.loss.evaluation.model_dump(mode="json")
     # A refusal for the size alone would not tell the user of a lost class.
-    refusals = tuple(each for each in report.reasons if "the nearest form" not in each)
+    refusals = tuple(each for each in report.reasons if "the closest compressed model" not in each)
     return Delivery(result.forms[0].model, evaluation, refusals, report.notes)
 
 

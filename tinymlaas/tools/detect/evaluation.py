@@ -331,10 +331,12 @@ def _ignored_classes(
     found = background_classes(count, names)
     if found:
         remarks.append(
-            f"the background class {name_list(found)} is ignored; --ignore says otherwise"
+            f"the background class {name_list(found)} is ignored; to change that, use --ignore"
         )
     elif count > 1:
-        remarks.append("every class can be hit: name those that mean background with --ignore")
+        remarks.append(
+            "every class can trigger the detector: name those that mean background with --ignore"
+        )
     return found
 
 
@@ -399,13 +401,13 @@ def _warnings(report: DetectionReport) -> Iterator[str]:
         yield "false accepts per hour are not measured: add recordings without events"
     if early := sum(each.score is None for each in report.missed):
         yield (
-            f"{early:,} events could not be hit: they end before window and smoothing are full, "
-            "or no hop ends within them and the tolerance"
+            f"{early:,} events could not be detected: they end before the window and the smoothing "
+            "have filled, or no inference falls within the event or its --tolerance"
         )
     if report.origin is Origin.CHOSEN:
         yield (
-            f"the settings were chosen on these {time_text(report.seconds)}, which flatters the "
-            "figures: confirm them on other recordings"
+            f"the settings were chosen on these {time_text(report.seconds)}, so the figures are "
+            "optimistic: confirm them on other recordings"
         )
 
 

@@ -176,13 +176,13 @@ def _size_limit_violations(form: Form, asked: Request) -> Iterator[str]:
         ("cycles", form.cycles, (asked.max_cycles,)),
     )
     over = [
-        f"the nearest form needs about {need:,} {unit}: the limit is {limit:,}"
+        f"the closest compressed model needs about {need:,} {unit}: the limit is {limit:,}"
         for unit, need, given in needs
         if need > (limit := min((each for each in given if each is not None), default=need))
     ]
     yield from over
     if not over and not form.fits:
-        yield "the nearest form is too large for the board's core"
+        yield "the closest compressed model is too large for the board's core"
 
 
 def _loss_errors(form: Form, asked: Request, plain: Form | None) -> Iterator[str]:
@@ -190,7 +190,7 @@ def _loss_errors(form: Form, asked: Request, plain: Form | None) -> Iterator[str
         return
     most, advice = (
         asked.goal.max_loss,
-        "allow more, widen a limit, or give more samples to fit with",
+        "allow more loss, widen a limit, or give more calibration samples",
     )
     if plain and plain.loss and not judging.is_acceptable(plain.loss, most, asked.criteria):
         advice = (

@@ -94,7 +94,8 @@ def rebuild(
 def describe_skipped_steps(report: RebuildReport) -> tuple[str, ...]:
     """Return a note for each of a job's steps that a rebuild has not repeated."""
     return tuple(
-        f"the rebuild began at the {step} model: with --calibration it begins at yours"
+        f"the rebuild began at the {step} model: to begin at your original model, give "
+        "--calibration"
         for step in report.not_repeated
     )
 
@@ -105,7 +106,10 @@ def require_built_model(
     """Return exactly the model that `archive` was built from; see `find_built_model`."""
     model = find_built_model(archive, given, _make_scratch_workbench(progress))
     if model.difference is not None:
-        raise UsageError(f"the model is {model.step} to other bytes today: compile it again")
+        raise UsageError(
+            f"the {model.step} model can no longer be reproduced byte for byte: compile your model "
+            "again"
+        )
     return model
 
 

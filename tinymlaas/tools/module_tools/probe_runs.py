@@ -96,7 +96,10 @@ def _load_linked_image(checked: CheckedModule, path: Path) -> tuple[Image, Layer
     """
     beside, manifest = path.with_name(image_name(path.name)), checked.archive.manifest
     if obstacle := image.unsupported_reason(manifest.target, manifest.compiler.name):
-        raise UsageError(f"a debug probe runs the module's image, and it can have none: {obstacle}")
+        raise UsageError(
+            "a debug probe runs the module's image, but no image can be made of this module: "
+            f"{obstacle}"
+        )
     if checked.image_digest is not None and beside.exists():
         data = read_input(beside, "image", MAX_ARCHIVE_BYTES)
         if sha256(data) == checked.image_digest:

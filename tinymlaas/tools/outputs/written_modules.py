@@ -63,7 +63,7 @@ class OutputGuard:
         if other.stem == self._model.stem and gone:  # moved, or a temporary file's next life
             return ()
         if self._named or gone or other.stem == self._model.stem:
-            return (f"{self._module} was the module of {other} before",)
+            return (f"{self._module} was the module of {other} before, and is replaced",)
         raise UsageError(
             f"{self._module} is the module of {other}: give this one another name with --name "
             "NAME, or another folder with -o DIR"
