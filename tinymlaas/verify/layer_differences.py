@@ -87,7 +87,7 @@ def summarise(found: Sequence[LayerNumerics], tensors: int) -> Layers:
 
 def describe_layers(layers: Layers) -> str:
     """Return one line that names the first layer where module and reference differ."""
-    of = f"{layers.compared} of the model's {layers.tensors} tensors are in the module"
+    of = f"{layers.compared} of the model's {layers.tensors} tensors can be compared in the module"
     blamed = layers.beyond or layers.first
     if blamed is None:
         return f"no layer differs among those compared: {of}"

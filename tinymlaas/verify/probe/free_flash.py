@@ -82,8 +82,8 @@ def _spans_behind_firmware(
     own = [each for each in firmware.taken if overlap(each, flash)]
     if not own or any(own[0].start in each for each in erased):
         raise WrongBoard(
-            f"{firmware.name} is not of the firmware in this board's flash: give --firmware the "
-            "file of the build that was loaded"
+            f"{firmware.name} does not match the firmware in this board's flash: give --firmware "
+            "the file of the build that was loaded"
         )
     # Sections near the top are a store or a signature, and not the program's end.
     program = [each for each in own if each.start in _below_top(flash)] or own

@@ -78,7 +78,7 @@ class Stopwatch:
         if self._unsteadiness is None:
             return tuple(self._remarks)
         warning = (
-            f"the cycle counts are unsteady ({self._unsteadiness}), so they are no measurement: "
+            f"the cycle counts are unsteady ({self._unsteadiness}), so they cannot be trusted: "
             "start QEMU with -icount shift=6; on a real board, stop DMA and other cores"
         )
         return (warning, *self._remarks)

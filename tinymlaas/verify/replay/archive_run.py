@@ -360,8 +360,8 @@ def verify_golden(archive: Archive, golden: Vectors, ran: RunResult) -> Verifica
         decisive = compare(proven, ran.outputs, float_tolerances(_input_output_specs(archive)[1]))
     if not is_within(decisive):
         raise VerificationError(
-            f"run again on {ran.machine} the module is off by {decisive.max_rel_error:.2g} of the "
-            f"output's range, more than the {decisive.tolerance:g} allowed"
+            f"when run again on {ran.machine}, the module is off by {decisive.max_rel_error:.2g} "
+            f"of the output's range, more than the {decisive.tolerance:g} allowed"
         )
     return Verification(
         level=ran.level,

@@ -182,7 +182,7 @@ def test_golden_vectors_that_were_changed_are_noticed(bench: Bench) -> None:
     wrong = bytearray(read.members["verify/output_0.bin"])
     wrong[3] ^= 0x40  # the exponent of the first number
     changed = {**read.members, "verify/output_0.bin": bytes(wrong)}
-    with pytest.raises(VerificationError, match="run again on host the module is off by"):
+    with pytest.raises(VerificationError, match="run again on host, the module is off by"):
         replay_golden(type(read)(read.manifest, changed, read.digest, ""), bench.cache)
 
 

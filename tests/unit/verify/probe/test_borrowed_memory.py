@@ -72,7 +72,7 @@ def test_firmware_file_places_the_image_behind_its_sections(build: Path, file: s
     assert borrow(FreeFlash(firmware=layout), [0, 0xC000]).start == 0x10000
     (ram,) = ram_ranges(NRF52840, 20_000, FreeRam(firmware=layout), "")
     assert ram.start > 0x2000_A104
-    with pytest.raises(WrongBoard, match=f"{file} is not of the firmware in this board"):
+    with pytest.raises(WrongBoard, match=f"{file} does not match the firmware in this board"):
         borrow(FreeFlash(firmware=layout), [0])
 
 
