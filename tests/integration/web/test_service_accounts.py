@@ -53,7 +53,7 @@ def test_a_pod_signs_in_with_its_service_account(
         url = served(Mock(), "", access)
         assert HttpClient(url).tenant == "acme"
         refused = {
-            f"token builder -n other --audience {audience}": "fit no tenant",
+            f"token builder -n other --audience {audience}": "match no tenant",
             "token builder -n ci": "audience",
         }
         for arguments, reason in refused.items():

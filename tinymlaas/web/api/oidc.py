@@ -70,7 +70,7 @@ class OidcVerifier:
             elif (found := grant_for_claims(rule, claims)) is not None:
                 return found
             else:
-                why = "its claims fit no tenant"
+                why = "its claims match no tenant"
         raise BadToken(f"the OIDC token is refused: {why}")
 
     def _verify(self, token: str, header: Mapping[str, Any], rule: OidcRule) -> dict[str, Any]:
@@ -153,7 +153,7 @@ def _discover_jwks_uri(rule: OidcRule) -> str:
     found = _fetch_json(f"{rule.issuer.removesuffix('/')}/.well-known/openid-configuration", rule)
     if found["issuer"] != rule.issuer:
         raise ValueError(
-            f"the provider's discovery document is of the issuer {found['issuer']}, not the rule's"
+            f"the provider's discovery document names the issuer {found['issuer']}, not the rule's"
         )
     return validate_secure_url(found["jwks_uri"])
 

@@ -88,7 +88,7 @@ def repeat_job(call: Call, id: Id, order: RepeatedJob) -> Response:
 def _find_order(call: Call, job_id: str) -> CompileOrder:
     order, _ = call.client.order_and_candidates(job_id)
     if order is None:
-        raise HttpError(HTTPStatus.NOT_FOUND, f"the order of job {job_id} is not known")
+        raise HttpError(HTTPStatus.NOT_FOUND, f"the request of job {job_id} is not known")
     return order
 
 
