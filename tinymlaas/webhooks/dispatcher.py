@@ -114,7 +114,9 @@ class Dispatcher:
                 return step()
             except (StoreError, BrokerError) as error:
                 if not logged:
-                    _log.warning("webhooks wait for a service", reasons=error.reasons)
+                    _log.warning(
+                        "webhooks are waiting for RabbitMQ or the store", reasons=error.reasons
+                    )
                 logged = True
                 self._closed.wait(_AWAY_SECONDS)
             except (wire.MalformedMessage, ValidationError) as error:
