@@ -151,7 +151,7 @@ class OwnedBoard:
             why = "its worker owns a board and builds nothing"
             return make_end(task, worker, status=TaskStatus.FAILED, reasons=(why,))
         if not self.offer.is_usable_by(work.board, work.tenant):
-            why = f"the board's owner has not named the tenant {work.tenant}"
+            why = f"the board's owner has not given access to the tenant {work.tenant}"
             if work.board != self._profile.name:
                 why = f"the worker has a {self._profile.name}, not a {work.board}"
             return make_end(task, worker, status=TaskStatus.STALE, reasons=(why,))

@@ -185,7 +185,9 @@ def _link_recipe(archive: Archive, address: int | None) -> ImageRecipe:
         if path.startswith(("src/", "include/"))
     }
     if any(path.endswith(".o") for path in files):
-        raise NoImage(f"{manifest.compiler.name} gives an object, and an image is made of sources")
+        raise NoImage(
+            f"{manifest.compiler.name} produces object code, but an image is built from C sources"
+        )
     units = tuple(path for path in files if Path(path).suffix in _SOURCES)
     folders = {str(Path(path).parent) for path in files if Path(path).suffix in _HEADERS}
     flags = (*manifest.compiler.cflags, *(f"-I{folder}" for folder in sorted(folders | {"src"})))

@@ -156,7 +156,10 @@ class LayerProbe:
             # Sliding layers keep only their newest results. Behind them, ONNX has no strict rule.
             onnx_shows = stream.window is None and is_mixed(task.summary)
             if not stepped or (task.format is ModelFormat.ONNX and not onnx_shows):
-                raise CannotProbe("a stream shows no layers: compile without --stream and --state")
+                raise CannotProbe(
+                    "the layers of a streaming module cannot be compared: compile without --stream "
+                    "and --state"
+                )
         on_host = False
         try:
             compiled, ran = self._build_and_run(task.target, samples)

@@ -217,7 +217,8 @@ def _measure_loss(
         outputs = player.run_in_simulator(checking.indices)
         if len(outputs) < len(whole.indices):
             remarks = (
-                f"the simulator has time for {len(outputs):,} of {len(whole.indices):,} samples",
+                f"to keep the simulation short, the loss was measured on {len(outputs):,} of "
+                f"{len(whole.indices):,} samples",
             )
     got = [list(map(to_real_values, sample, ends.outputs)) for sample in outputs]
     loss = judging.measure_loss(checking, got, criteria.limits)

@@ -22,7 +22,7 @@ def static_data_remark(library: Library) -> str:
     """Return a warning for a module that has writable static data; empty if it has none."""
     if not library.variables:
         return ""
-    return f"{_describe(library)}: run one instance at a time; it cannot be an image"
+    return f"{_describe(library)}: run one instance at a time; it cannot be installed over the air"
 
 
 def _describe(library: Library) -> str:

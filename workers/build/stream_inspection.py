@@ -75,7 +75,7 @@ def _window_overlap_warnings(summary: ModelSummary, program: Program, stream: St
                 f"--stream: the model streams by itself (it has {own[0]}), and windows that "
                 "overlap would give it each step of time again: leave --stream out"
             )
-        notes.append("its recurrent layers begin anew in each window")
+        notes.append("the state of its recurrent layers is reset in each window")
     steps = max((getattr(step.layer, "steps", 0) for step in program.steps), default=0)
     if stream.state and steps > window.hop:
         notes.append(

@@ -72,7 +72,9 @@ def reported_footprint(
         return object_footprint(library, compiled, target)
     arena = compiled.arena.size
     if ran.ram_bytes < arena:
-        raise CompilerCrashed(f"{compiled.compiler}: run says less RAM than the arena alone has")
+        raise CompilerCrashed(
+            f"{compiled.compiler}: its 'run' step reports less RAM than the arena alone takes"
+        )
     sections = (
         Section(".text", 0, 0, ran.flash_bytes, writable=False, stored=True, executable=True),
         Section(".bss", 0, 0, ran.ram_bytes - arena, writable=True, stored=False, executable=False),

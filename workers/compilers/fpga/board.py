@@ -134,9 +134,9 @@ def find_chip_table_errors(chip: Mapping[str, object]) -> list[tuple[str, str]]:
     if board.device not in DEVICES:
         return [("device", f"must be one of {', '.join(DEVICES)}")]
     if board.clock_hz and board.has.family != "ecp5":
-        return [("clock_hz", "leave it out: an iCE40 runs at its oscillator")]
+        return [("clock_hz", "leave it out: an iCE40 runs at its oscillator's frequency")]
     if (clock_hz := board.design_clock_hz(board.choose_pll(inf))) > (board.clock_hz or clock_hz):
-        return [("clock_hz", "is less than the PLL can make of this oscillator")]
+        return [("clock_hz", "is less than the PLL can generate from this oscillator")]
     if not board.supports_uart_at(clock_hz):
         return [("baud", f"the clock is too slow for {board.baud:,} baud")]
     return []

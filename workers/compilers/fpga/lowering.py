@@ -109,7 +109,10 @@ class _Lowering:
 
     def _view_of(self, tensor: Tensor) -> View:
         if tensor in self._steps:
-            raise Refusal(f"it follows {self._steps[tensor][0].name}, which only the driver has")
+            raise Refusal(
+                f"it follows {self._steps[tensor][0].name}, which runs in the driver and not on "
+                "the FPGA"
+            )
         if tensor not in self.views:
             raise Refusal("on the FPGA, its inputs must be int8, and no constants")
         return self.views[tensor]

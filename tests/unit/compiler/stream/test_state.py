@@ -100,7 +100,7 @@ def test_fused_lstm_resets_when_windows_overlap(tmp_path: Path, hop: int, wrappe
         wanted, new = oracle.run([ending(signal, 1, end, 12)], 1), [ending(signal, 1, end, hop)]
         np.testing.assert_array_equal(module.run(new), wanted)
         np.testing.assert_array_equal(reference.run(new), wanted)
-    assert ("begin anew in each window" in module.notes) == (hop < 12)
+    assert ("is reset in each window" in module.notes) == (hop < 12)
 
 
 def test_self_streaming_model_gets_no_time_step_twice(tmp_path: Path) -> None:

@@ -98,7 +98,9 @@ def lstm(layer: layers.LstmLayer, site: CallSite) -> Call:
     if layer.dtype is DType.INT16 and not all(map(_sums_fit_int32, layer.gates)):
         raise NoKernel(f"the 32-bit sums of {whole} could overflow")
     if layer.cell_power < -15:  # then the product of two gates may exceed int16
-        raise NoKernel(f"{whole} does not saturate what it adds to so small a cell")
+        raise NoKernel(
+            f"{whole} does not saturate additions to an LSTM cell state with so small a scale"
+        )
     kind, cells, exact = f"int{bits}_t", layer.batch * size, _saturates_like_tflm(layer)
     parts = dict.fromkeys(("one", "two") if exact else ("one", "two", "three"), str(2 * cells))
     statements = [

@@ -60,7 +60,7 @@ def test_each_operator_beyond_a_limit_is_named(tmp_path: Path) -> None:
     with pytest.raises(UnsupportedModel) as refused:
         compiled(n.graph.file(), tmp_path, "icebreaker", 8)
     assert refused.value.reasons == (
-        "operator 1 (RELU): it follows SOFTMAX, which only the driver has",
+        "operator 1 (RELU): it follows SOFTMAX, which runs in the driver and not on the FPGA",
         "operator 2 (ADD): its inputs must have the same shape: the FPGA does not broadcast",
     )
 
@@ -71,7 +71,7 @@ def test_each_operator_beyond_a_limit_is_named(tmp_path: Path) -> None:
         ({"device": "xc7a35t"}, "device: must be one of 12k, 25k"),
         ({"rx_pin": '6"; evil'}, "rx_pin"),
         ({"clock_hz": 24_000_000}, "an iCE40 runs at its oscillator"),
-        ({"device": "25k", "clock_hz": 5_000_000}, "less than the PLL can make"),
+        ({"device": "25k", "clock_hz": 5_000_000}, "less than the PLL can generate"),
         ({"baud": 921_600}, "too slow for 921,600 baud"),
         ({"pakage": "sg48"}, "pakage"),
     ],
