@@ -389,7 +389,7 @@ class Options:
         "", MODEL, on_off, affects="build", wire_type=bool, label="Updatable weights",
     )
     capacity: int | str | None = _option(
-        None, "Room for later trees or support vectors, such as 64k; default: 1.5 times this model's.",
+        None, "Room for later trees or support vectors, such as 64k; default: 50% extra.",
         "BYTES", MODEL, parse_memory, needs="updatable", affects="build", wire_type=int,
     )
     int8_weights: bool = _option(
