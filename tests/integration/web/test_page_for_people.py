@@ -346,6 +346,7 @@ HINTS = {
     "fix it with --shape x=D,D,…": "fix it with Input shape x=D,D,…",
     "damaged; --accept-loss allows that": "damaged; Accept the loss allows that",
     "(--meaning says otherwise) --limit": "(to change that, use Output meaning) Metric limits",
+    "(use --meaning logits or --meaning values)": "(set Output meaning to “logits” or “values”)",
     "--labels has 3 names": "Class names has 3 names",
     "'tinymlaas verify MODULE --ssh HOST' checks": "'tinymlaas verify MODULE --ssh HOST' checks",
     "data: the state of the model": "data: the state of the model",

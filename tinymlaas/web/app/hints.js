@@ -13,6 +13,9 @@ const SUBJECT = /^((?:training\.)?[a-z]+(?=: )|classes\b)/;
 const IN_A_ROW = /^( \S*[\d=][\w%]*)? $/;
 // Advice that would not read as a sentence with a field in it, or that names a command.
 const REWORDINGS = [
+  [/use --compiler all/, "set --compiler to “all”"],
+  [/use --meaning (\w+) or --meaning (\w+)/, "set --meaning to “$1” or “$2”"],
+  // Stored jobs of earlier versions have the next three.
   [/--compiler all tries all that are installed/, "to try every installed compiler, set --compiler to “all”"],
   [/(--[a-z-]+) says otherwise/, "to change that, use $1"],
   [/--meaning (\S+) or --meaning (\S+) settles it/, "to settle it, set --meaning to “$1” or “$2”"],
