@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
+from tinymlaas import settings
 from tinymlaas.cli.arguments import (
     BoardOption,
     DetailsOption,
@@ -397,6 +398,12 @@ def _find_board_profile(board: str | None) -> DeviceProfile | None:
 def _open_farm_client(tenant: str | None, farm: str | None) -> Client | HttpClient:
     """Return a client of the farm at the URL `farm`, or of the one that the environment names."""
     if farm is None and not should_use_http():
+        if not settings.is_farm_configured():
+            raise UsageError(
+                f"no farm: give --farm URL and set {settings.API_TOKEN_VARIABLE}, or set "
+                f"{' and '.join(settings.REQUIRED)}; 'tinymlaas farm up --private --state DIR' "
+                "starts one here and writes its settings to DIR/env"
+            )
         return _open_amqp_client(tenant)
     from tinymlaas.client.http.client import HttpClient
 
