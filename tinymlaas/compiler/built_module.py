@@ -45,9 +45,8 @@ _LESS_STACK = ("-fno-schedule-insns", "-fno-move-loop-invariants")
 # gcc would turn loops into calls of the C library's memcpy, which accesses unaligned words.
 _ALIGNED_ONLY = (ALIGNED_ONLY_FLAG, "-DNN_ALIGNED_ONLY", "-fno-tree-loop-distribute-patterns")
 _CALLS_ESP_NN = (
-    "the export for ESP-IDF calls esp-nn in {} of its layers, which this job did not run: its "
-    "check and its figures are of the generic kernels that run without esp-nn, so run the "
-    "export's example on your board"
+    "the export for ESP-IDF calls esp-nn in {} of its layers, which this job did not run: it "
+    "verified and measured only the generic kernels, so run the export's example on your board"
 )
 _NO_ESP_NN = "no layer calls esp-nn: it takes int8 convolutions, unless RAM is short for them"
 _ON_OUR_MODEL = (
@@ -56,8 +55,8 @@ _ON_OUR_MODEL = (
     "and --option vector-unit=off gives scalar ones"
 )
 _UNVERIFIED_KERNELS = (
-    "another processor may take kernels that this job did not run: "
-    "'tinymlaas verify MODULE --ssh HOST' checks them there"
+    "another processor may select kernels that this job did not run: 'tinymlaas verify MODULE "
+    "--ssh HOST' checks them there"
 )
 
 
