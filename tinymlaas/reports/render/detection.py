@@ -54,7 +54,8 @@ def summary_rows(report: DetectionReport) -> Iterator[tuple[str, str]]:
     )
     yield (
         "a hit",
-        f"is right from an event's start until {time_text(report.tolerance)} after its end",
+        f"counts as correct from an event's start until {time_text(report.tolerance)} after its "
+        "end",
     )
     if report.written is not None:
         yield "module", f"{report.written}, with these settings in its header"
