@@ -69,7 +69,7 @@ def test_run_gives_outputs_for_foreign_labels_and_does_not_judge_them(
     ).json
     assert np.argmax(report["outputs"], axis=-1).ravel().tolist() == kinds
     assert (report["labelled"], report["evaluation"]["samples"], report["accuracy"]) == (4, 4, 0.75)
-    assert "1 of 5 samples were run but not judged" in str(report["remarks"])
+    assert "1 of 5 samples were run but not scored" in str(report["remarks"])
 
     logs = by_path("{c}/{p}.csv") | {"extra/a.csv": text(take(2, 0), "x,y,z")}
     report = cli("run", "net-host.zip", str(write(tmp_path / "logs", logs)), "--json").json

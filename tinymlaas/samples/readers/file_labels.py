@@ -104,7 +104,7 @@ def label_files(
         notes += said
         return FileLabels(loose, found, _find_people(loose), tuple(said))
     if 2 * len(loose) >= len(files):
-        raise UsageError(f"{loose[0]} is in no folder of a class: move it into one, or away")
+        raise UsageError(f"{loose[0]} is not in a class's folder: move it into one, or remove it")
     if loose:
         notes.append(describe_left_out([each.name for each in loose], "in no folder of a class"))
         files = [file for file in files if file.parent != folder]
@@ -237,8 +237,8 @@ def label_loose_files(
     if classes is None and (_has_two_fields(kinds) or all(map(_PERSON.search, kinds))):
         notes.append(
             path_text(
-                f"no labels were read, as a name such as {first.name} tells two things: give "
-                "--file-pattern, as in '{label}_{group}_*'"
+                f"no labels were read, as a name such as {first.name} may hold both a class and a "
+                "group: give --file-pattern, as in '{label}_{group}_*'"
             )
         )
         return {}

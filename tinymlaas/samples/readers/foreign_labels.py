@@ -32,7 +32,7 @@ class ForeignLabels(NamedTuple):
         """Return the note for the user; samples that `are_kept` are run, but not judged."""
         shown = name_list([repr(name[:40]) for name in self.names])
         count = f"{self.mask.sum():,} of {len(self.mask):,} samples"
-        done = f"{count} were run but not judged" if are_kept else f"left out {count}"
+        done = f"{count} were run but not scored" if are_kept else f"left out {count}"
         return f"{done}, as the model has no class {shown}"
 
 

@@ -133,7 +133,9 @@ def _read_rows(arrays: Arrays, file: LogFile, signal: ColumnSelection, size: int
     given = arrays.get(naming.ANONYMOUS) if readable else None
     rows = given if given is None or is_table(arrays) else _to_rows(given, signal.width or size)
     if rows is None:
-        raise UsageError(f"{file.name}: is no table or array of numbers: move it out of the folder")
+        raise UsageError(
+            f"{file.name}: is not a table or array of numbers: move it out of the folder"
+        )
     width = rows.shape[1]
     is_window = signal.takes_row_windows and width >= MIN_ROW_WINDOW
     if width not in (signal.width, size) and not (is_window and not width % (signal.width or 1)):

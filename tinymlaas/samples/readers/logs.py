@@ -109,10 +109,10 @@ def _best_time_column(
     if (clock := table.clock) is not None and not clock.unreadable:
         stamps.append((clock.heading, _to_seconds(clock, rate), "s"))
     if not stamps and clock is not None:
-        why = f"{clock.unreadable[:40]!a} in '{clock.heading[:40]}' is no time: write seconds"
+        why = f"{clock.unreadable[:40]!a} in '{clock.heading[:40]}' is not a time: write seconds"
         return "", LogTiming(remarks=(note_unchecked_rate(rate, why),))
     if not stamps and rate is not None:
-        why = "no column has time stamps: head one 'time'"
+        why = "no column has time stamps: give one the heading 'time'"
         return "", LogTiming(remarks=(note_unchecked_rate(rate, why),))
     if not stamps or len(table.values) < 2:
         return "", LogTiming()
@@ -165,7 +165,9 @@ def order_and_resample(
     remarks = [about_file(name, remark) for remark in seen.remarks]
     if seen.reversed:
         if not whole:
-            raise UnfitLog(f"{name}: has its newest row first, and is too large to turn: sort it")
+            raise UnfitLog(
+                f"{name}: has its newest row first, and is too large to reverse: sort it by time"
+            )
         values, rows = values[::-1], rows[::-1]
     if seen.rate is None or rate is None:
         return values, rows, remarks

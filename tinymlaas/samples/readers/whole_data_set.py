@@ -304,7 +304,7 @@ def _unify_spellings(recordings: Sequence[Recording]) -> tuple[list[Recording], 
             group=each.group and groups.get(each.group, each.group),
         )
         for each in recordings
-    ], [path_text(f"names such as {first!r} and {other!r} were taken for the same")]
+    ], [path_text(f"names such as {first!r} and {other!r} were treated as one name")]
 
 
 def _find_respellings(names: Iterable[str]) -> dict[str, str]:

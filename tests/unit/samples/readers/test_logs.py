@@ -238,7 +238,11 @@ def test_the_serial_monitors_time_stamps_give_the_rate(header: str) -> None:
     ("text", "rate", "why"),
     [
         (_table("x,y,z", XYZ), 50, "no column has time stamps"),
-        (_text("time,x,y,z", (("noon", *row) for row in XYZ)), 50, "'noon' in 'time' is no time"),
+        (
+            _text("time,x,y,z", (("noon", *row) for row in XYZ)),
+            50,
+            "'noon' in 'time' is not a time",
+        ),
         (_table("time,x,y,z", N, XYZ), None, "the model does not state one"),
     ],
     ids=range(3),

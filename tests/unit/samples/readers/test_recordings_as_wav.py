@@ -263,7 +263,7 @@ def test_silence_and_unknown_are_classes_and_a_loose_file_is_named(tmp_path) -> 
     assert packed["folder_notes"].tolist() == ["left out try.wav: in no folder of a class"]
     for name in ("u.wav", "v.wav"):
         (tmp_path / name).write_bytes(FILES["16"])
-    with pytest.raises(UsageError, match=r"try\.wav is in no folder of a class"):
+    with pytest.raises(UsageError, match=r"try\.wav is not in a class's folder"):
         open_samples(tmp_path, "data")
 
 
