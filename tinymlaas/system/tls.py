@@ -187,7 +187,9 @@ def _load_client_certificate(
     key_setting = KEY_VARIABLE if setting == CERT_VARIABLE else f"the key file beside {setting}"
 
     def refuse_passphrase() -> str:  # OpenSSL would ask on the terminal
-        raise UsageError(f"the key in {key or certificate} is encrypted: store it without that")
+        raise UsageError(
+            f"the key in {key or certificate} is encrypted: store it without a passphrase"
+        )
 
     for name, path in ((setting, certificate), (key_setting, key or certificate)):
         try:
