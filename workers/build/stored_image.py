@@ -55,7 +55,7 @@ def store_device_image(module: bytes, job: CandidateJob, bench: BuildTools) -> S
     target = archive.manifest.target
     try:
         if bench.pool not in image.COMPILERS:
-            other = f"a farm makes none of modules of {bench.pool}; try `tinymlaas image`"
+            other = f"a farm makes no images for the compiler {bench.pool}; try `tinymlaas image`"
             raise Rejection(image.unsupported_reason(target, bench.pool) or other)
         if family_of(target.core) is CoreFamily.AVR:
             raise Rejection(f"an image for {target.core} {_NEEDS_ADDRESS}")

@@ -27,7 +27,7 @@ KERNELS = "alone"  # modules of tvm with the kernels "generated" are from our ow
 _OPTIMISE = {"latency": "-O2", "flash": "-Os"}
 _OBJECT_FILE = "model.o"
 _SITS_OUT = (
-    SitsOut(why="it is slower than native from 100,000 MACs", least_macs=100_000),
+    SitsOut(why="it is slower than native on models of 100,000 MACs or more", least_macs=100_000),
     SitsOut(why="it has no kernel for trees", trees=True),
 )
 PRELOADED_MODULES = ("tinymlaas.compiler.warm",)
