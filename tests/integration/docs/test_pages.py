@@ -143,6 +143,16 @@ def test_a_newcomer_follows_the_readme_and_then_the_quickstart() -> None:
         assert run_readme_firmware(folder) == "species 2\n"
 
 
+@pytest.mark.slow
+def test_the_readmes_service_gets_a_module_from_a_farm() -> None:
+    section = page_of("README.md").partition("## As a service")[2].partition("\n## ")[0]
+    (commands,) = blocks(section, "sh")
+    typed = "".join(f"$ {line}\n" for line in commands.splitlines())
+    page = f"{section}\n```console\n{typed}done tenants/default/modules/…\n```\n"
+    with guardian.scratch_folder("test-pages") as folder:
+        assert run(page, newcomer(folder), environment_of(folder), SECONDS) == []
+
+
 def run_readme_firmware(folder: Path) -> str:
     """Run the README's C on this machine, with the sources that its Python has exported."""
     (code,) = blocks(page_of("README.md"), "c")

@@ -6,8 +6,9 @@ import sys
 
 import numpy as np
 
+from tests.integration.docs.pages import blocks, missing
 from tests.support.optional import needs
-from tests.unit.project.project import DIGITS
+from tests.unit.project.project import DIGITS, ROOT
 
 needs("tvm", "tvm")
 needs("tflite_micro", "tflm")
@@ -26,6 +27,8 @@ def test_int8_digits_outputs_match_between_simulated_m4_and_host(cli, tmp_path):
     )
     assert done.returncode == 0, done.stderr
     assert "360 held-out digits" in done.stdout
+    (in_readme,) = blocks((ROOT / "README.md").read_text(encoding="utf-8"), "text")
+    assert missing(in_readme.splitlines(), done.stdout) is None
     assert row(done.stdout, "outputs beside it")[1] == "bit-exact on 360 of 360"
     simulated = row(done.stdout, "accuracy on the board's core, simulated")
     host = row(done.stdout, "accuracy on this host")

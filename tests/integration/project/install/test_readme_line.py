@@ -18,7 +18,8 @@ from tests.unit.project.project import ROOT
 from tinymlaas.system.broken_imports import TESTED_VERSIONS
 
 README = ROOT / "README.md"
-LINE = next(steps(README.read_text(encoding="utf-8"))).command
+COMMANDS = [step.command for step in steps(README.read_text(encoding="utf-8"))]
+(LINE,) = (command for command in COMMANDS if command.startswith("pip install "))
 
 
 def clone_without_links(folder: Path) -> Path:
