@@ -46,7 +46,10 @@ class FinisherQueue(Reconnector):
         is_standby: Callable[[], bool],
         silence_seconds: float = _SILENCE_SECONDS,
     ) -> None:
-        """Prepare to answer work with `perform` for as long as `is_standby`; `open` connects.
+        """Set up the queue without connecting; `open` connects.
+
+        While `is_standby()` is true, this scheduler takes work from the queue and passes it to
+        `perform`, which returns the answer.
 
         Raises:
             BrokerError: the URL is malformed.
