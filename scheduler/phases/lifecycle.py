@@ -163,9 +163,10 @@ class Lifecycle:
         self.enqueue(job)
 
     def repair(self, job: FarmJob) -> bool:
-        """Queue the job again, to be planned without stored results; False if that has not helped.
+        """Requeue a job that met a lost or damaged object; False if earlier repairs have failed.
 
-        Each step then goes to a worker, which checks its stored objects and replaces bad ones.
+        The new plan ignores stored results. Each step goes to a worker, which checks its stored
+        objects and replaces bad ones.
         """
         if job.repairs >= _MAX_REPAIRS:
             return False

@@ -94,7 +94,7 @@ class TrainModel(JobPhase):
             _fail_job(self, end)
 
     def _take_model(self, trained: TrainedModel) -> None:
-        """Go on with the model, unless it misses the order's minimum accuracy."""
+        """Compile the trained model next, or reject the job if it misses ``--min-accuracy``."""
         plan = self.plan
         least = plan.order.race.limits.accuracy
         shortfalls = list_shortfalls(trained.report, least)
