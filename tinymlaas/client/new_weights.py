@@ -247,7 +247,7 @@ def _has_new_names(own: Sequence[str], first: ModuleRecord) -> bool:
 
 
 def _describe_classes(new: ModuleRecord, first: ModuleRecord, *, is_named: bool) -> tuple[str, ...]:
-    """Return a note if the classes' names have changed, or are only taken over from the module."""
+    """Return a note if the new class names differ from the module's, or are inherited from it."""
     if first.classes and new.classes != first.classes:
         now, former = name_list(new.classes), name_list(first.classes)
         return (Code.OTHER_CLASS_NAMES(classes=now, former=former),)
