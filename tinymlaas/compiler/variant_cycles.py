@@ -1,8 +1,8 @@
-"""Prices the kernels in which the variants of one model differ, to skip the slower variants.
+"""Estimates the cycles of a model's variants, so that the slower ones need not be built.
 
-Only the difference between two variants has a meaning. Layers without a price count as 0, and a
-layer has one either in all tiers or in none, so what is not known cancels out.
-``benchmarks/variants.py`` compares the resulting choices with builds of all variants.
+Only the difference between two estimates is meaningful. A layer without a cost model counts as 0 in
+every variant, so it cancels out. ``benchmarks/variants.py`` compares the resulting choices with
+builds of all variants.
 """
 
 from __future__ import annotations
@@ -35,7 +35,7 @@ _PRICED_AS = {
 
 
 def comparable_cycles(built: BuiltModule, target: CapabilityClass) -> int:
-    """Estimate the cycles of the layers that have prices, without waits for memory."""
+    """Estimate the cycles of the layers that have a cost model, without waits for memory."""
     if record_of(target.core).small or target.core.hosted:
         return 0
     return round(sum(_price_layer(each, built, target) for each in list_priced_layers(built)))

@@ -63,7 +63,7 @@ def pack_rounded_recurrent(
 
 
 def is_rounded(layer: RecurrentF32Layer, matrix: str) -> bool:
-    """Return whether the one of the `gate_matrices` with this name has int8 weights."""
+    """Return whether the gate matrix named `matrix` (see `gate_matrices`) has int8 weights."""
     return layer.int16_inputs[0 if matrix == "input" else 1]
 
 

@@ -1,6 +1,7 @@
 """Writes the product of int8 weights and a float vector, and the dense layers that call it.
 
-A product rounds its inputs to 16 bits by their own peak, sums in integers, and scales the sums.
+The C scales the input vector by its largest magnitude and rounds it to 16 bits. It accumulates in
+integers, and scales the sums back to floats.
 """
 
 from __future__ import annotations
@@ -33,7 +34,7 @@ _UNROLLED_VECTORS = range(7, 32)  # fewer have no room for its scalar work; more
 
 @dataclass(frozen=True)
 class Product:
-    """The C `function` for one shape of matrix, and what it needs."""
+    """A C function that multiplies a matrix of one shape by a vector, with its dependencies."""
 
     function: str
     snippets: tuple[Snippet, ...]
@@ -93,7 +94,7 @@ def write_product(machine: CoreTraits, shape: tuple[int, ...], calls: int) -> Pr
 
 
 def dense_kernel(layer: ConvolutionF32, prefix: str, machine: CoreTraits) -> KernelCode:
-    """Return the C of a layer whose windows follow each other in its input."""
+    """Return the kernel of a dense layer, or of any layer whose input windows are consecutive."""
     pixels = prod(layer.output_shape[:3])
     product = write_product(machine, (len(layer.weights), layer.weights[0].size), pixels)
     return KernelCode(
