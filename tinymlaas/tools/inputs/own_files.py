@@ -31,7 +31,10 @@ _BY_START = {
 
 
 def identify_own_file(path: Path) -> str | None:
-    """Return `MODULE`, `IMAGE`, or what another file of ours is and what reads it; else None."""
+    """Return `MODULE` or `IMAGE` for such a file, or None if tinymlaas did not write the file.
+
+    For our other files, the result is a text that says what the file is and what reads it.
+    """
     # Whoever reads the file as a model or as data reports why that fails.
     with contextlib.suppress(*_READ_ERRORS):
         if path.is_dir():
