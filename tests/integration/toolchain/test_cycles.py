@@ -45,6 +45,18 @@ def test_cycle_count_includes_every_loop_iteration(core, loop, cycles, cache):
         assert long.work.total.instructions == long.instructions + 2
 
 
+def test_an_instruction_that_crosses_a_page_is_no_jump(cache):
+    def count_cycles(offset):
+        loop = (
+            f'__asm volatile(".syntax unified\\n b 1f\\n .balign 4096\\n .space {offset}\\n'
+            '1: nop\\n subs.w %0, #1\\n bne 1b" : "+l"(n) : : "cc");'
+        )
+        short, long = traced(loop, M4F, cache, 100, 200)
+        return long.work.total.cycles - short.work.total.cycles
+
+    assert count_cycles(4092) == count_cycles(60)
+
+
 def test_a_table_is_read_again_unless_the_cache_holds_it(cache):
     text = """static const uint32_t table[256] __attribute__((aligned(32))) = {1, 2};
     const volatile uint32_t *volatile from = table;

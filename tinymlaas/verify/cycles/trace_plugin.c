@@ -2,6 +2,7 @@
 #include <inttypes.h>
 #include <stdio.h>
 #include <stdlib.h>
+#include <string.h>
 
 #define MAX_INSTRUCTIONS UINT64_C(3000000000)
 #include "tracer.h"
@@ -77,9 +78,14 @@ static void listen_to_reports(void *translated, size_t count) {
   }
 }
 
-/* QEMU's Xtensa core does not know that some vector instructions have four bytes. */
+static int is_thumb;
+
+/* QEMU's Xtensa core does not know that some vector instructions have four bytes. Its Arm core
+   gives a wrong size for the instruction before one that crosses a page, which would look like a jump.
+   A Thumb instruction has four bytes if its first five bits are 11101 or more (Arm DDI 0406, A6.1). */
 static size_t size_of(void *instruction) {
-  const uint8_t *bytes = emulated ? qemu_plugin_insn_haddr(instruction) : NULL;
+  const uint8_t *bytes = emulated || is_thumb ? qemu_plugin_insn_haddr(instruction) : NULL;
+  if (bytes && is_thumb) return bytes[1] >= 0xE8 ? 4 : 2;
   return bytes && (bytes[0] & 14) == 14 ? 4 : qemu_plugin_insn_size(instruction);
 }
 
@@ -119,6 +125,7 @@ int qemu_plugin_install(plugin_id id, const void *info, int argc, char **argv) {
   }
   start_tracer(settings, count);
   if (length(emulators[0])) emulated = zeroed(length(code), sizeof *emulated);
+  is_thumb = strcmp(*(const char *const *)info, "arm") == 0; /* qemu_info_t.target_name */
   self = id;
   qemu_plugin_register_vcpu_tb_trans_cb(id, on_translation);
   return 0;
