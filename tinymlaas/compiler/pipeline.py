@@ -28,7 +28,7 @@ from tinymlaas.contract.models.model import ModelFormat, ModelSummary
 from tinymlaas.graph import Graph, from_tflite
 from tinymlaas.graph.from_onnx.decompositions.table import DECOMPOSITIONS
 from tinymlaas.graph.from_onnx.reading import OnnxModel
-from tinymlaas.graph.loops import unroll_loops
+from tinymlaas.graph.loops import LOOP, unroll_loops
 from tinymlaas.graph.while_loops import whiles_to_loops
 
 __all__ = [
@@ -69,6 +69,8 @@ def to_decomposed_graph(data: bytes, switches: Switches) -> Graph:
         graph = graph.subgraph(graph.outputs)
         origins = find_refused_operators(graph, fold=switches.is_on("constant-folding"))
         refused = {(each.place, each.part) for each in origins if each.part in DECOMPOSITIONS}
+        if switches.earlier_layers:
+            refused |= {(x.origin.place, "Loop") for x in graph.operators if x.name == LOOP}
         if refused <= decomposed:
             return graph
         decomposed |= refused
@@ -126,7 +128,7 @@ def to_program(
     program = drop_unread(program) if placed else optimise(program, switches).with_outputs_copied()
     # A sliding window is planned on the whole layers, and computes only new columns anyway.
     may_slide = summary is None or bool(summary.stream and summary.stream.window)
-    stays_whole = placed or may_slide or switches.stepwise or switches.whole_tensors
+    stays_whole = placed or may_slide or switches.stepwise or switches.earlier_layers
     if switches.is_on("pad-fusion") and not stays_whole:
         program = crop_convolutions(program)
     program = keep_summation_order(program)
@@ -135,7 +137,7 @@ def to_program(
         summary,
         placed=placed,
         updatable=switches.updatable,
-        split=not switches.whole_tensors,
+        split=not switches.earlier_layers,
     )
 
 

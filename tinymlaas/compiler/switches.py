@@ -58,7 +58,8 @@ class Switches:
     has no kernel is computed by simpler ones. `flash_cache` is the bytes of a serial flash's
     cache; None if the flash is fast. The C of an `updatable` module depends only on the model's
     architecture, and on the `capacity`: the bytes for each tree ensemble or SVM.
-    With `whole_tensors` no state is split and no convolution cropped, as in earlier releases.
+    `earlier_layers` gives the layers that updatable modules of earlier releases have: no state is
+    split, no convolution is cropped, and every ONNX Loop is unrolled.
     """
 
     objective: Literal["latency", "flash"] = "latency"
@@ -81,7 +82,7 @@ class Switches:
     flash_cache: int | None = None
     updatable: bool = False
     capacity: int | None = None
-    whole_tensors: bool = False
+    earlier_layers: bool = False
 
     @property
     def overlap(self) -> bool:

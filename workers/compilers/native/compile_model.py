@@ -85,7 +85,7 @@ def encode_model(
         return encode_constants(layout, _make_program(data, fmt, switches, summary))
     except UnsupportedModel:
         with suppress(UnsupportedModel):  # the module may be of an earlier release
-            earlier = replace(switches, whole_tensors=True)
+            earlier = replace(switches, earlier_layers=True)
             return encode_constants(layout, _make_program(data, fmt, earlier, summary))
         raise
 
@@ -103,7 +103,7 @@ def _make_program(
         # The model still compiles if nothing reads the results of the operators that we lack.
         if needed := lower_if_fully_native(data, fmt, switches):
             return add_stream_and_features(
-                needed, summary, updatable=switches.updatable, split=not switches.whole_tensors
+                needed, summary, updatable=switches.updatable, split=not switches.earlier_layers
             )
         raise
 

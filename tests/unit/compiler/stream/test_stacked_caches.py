@@ -111,7 +111,7 @@ def test_caches_that_depend_on_each_other_keep_their_results(build, tmp_path: Pa
 def test_an_updatable_module_takes_new_weights(earlier_release: bool) -> None:
     n = Net(1, CHANNELS, 1)
     found = add_stream_summary(inspect(n.model(*stacked(n)), "m"), StreamRequest(state={}))
-    switches = Switches(updatable=True, whole_tensors=earlier_release)
+    switches = Switches(updatable=True, earlier_layers=earlier_release)
     graph = pipeline.to_graph(found.model, found.format, switches)
     program = pipeline.to_program(graph, switches, found.summary)
     states = sum(value.persistent for value in program.values.values())
