@@ -10,6 +10,7 @@ from tinymlaas.compiler.lower.data_movement import add_copy, common_itemsize, co
 from tinymlaas.compiler.lower.indexing import INTEGERS
 from tinymlaas.compiler.lower.tensor_checks import CannotLower, as_nhwc, require_type
 from tinymlaas.compiler.strides import broadcast_strides, contiguous, permute_axes, slice_layout
+from tinymlaas.contract.tensors import DType
 from tinymlaas.graph import Tensor
 
 _SYMMETRIC = 1  # in the schema's MirrorPadMode: the border itself is mirrored too
@@ -19,7 +20,8 @@ def mirror_pad(context: Context) -> None:
     """Lower MIRROR_PAD: along each axis, the tensor between two reversed slices of itself."""
     context.check_arity(2)
     x, target = context.input(), context.output()
-    dtype, itemsize = require_type(x, *INTEGERS), common_itemsize(x, target)
+    dtype = require_type(x, DType.FLOAT32, *INTEGERS)
+    itemsize = common_itemsize(x, target)
     flat, skipped = context.const_ints(1, "paddings"), int(context.options.mode != _SYMMETRIC)
     pads = list(zip(flat[::2], flat[1::2], strict=True))
     if len(pads) != len(x.shape) or any(

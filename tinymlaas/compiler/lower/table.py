@@ -102,8 +102,8 @@ BY_TYPE: dict[DType, Mapping[str, Lowering]] = {
 """What takes the place of `LOWERINGS` where an operator computes this type from this type."""
 
 _OF_ANY = ("BROADCAST_TO", "CAST", "FILL", "GATHER_ND")
-_OF_NUMBERS = (*_OF_ANY, *BATCHING, "TOPK_V2")
-_OF_INTEGERS = (*_OF_NUMBERS, *_BLOCKS, "GATHER", "MIRROR_PAD", *plain.CHOICES)
+_OF_NUMBERS = (*_OF_ANY, *BATCHING, "MIRROR_PAD", "TOPK_V2")
+_OF_INTEGERS = (*_OF_NUMBERS, *_BLOCKS, "GATHER", *plain.CHOICES)
 _OF_SIGNED = (*_OF_INTEGERS, *indexing.EXTREMES)
 _OF_DECISIONS = (*indexing.EXTREMES, *plain.CHOICES, *plain.COMPARISONS)
 FURTHER: dict[DType, tuple[str, ...]] = {

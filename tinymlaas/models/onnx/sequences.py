@@ -90,7 +90,7 @@ def _use(node: Any, tensors: list[str], position: int | None, nodes: Builder) ->
             nodes.add("Identity", tensors[at], output=output)
         case "SequenceLength":
             nodes.add("Identity", nodes.constant(len(tensors), np.int64), output=output)
-        case "SequenceInsert":
+        case "SequenceInsert" if len(tensors) < _MAX_LENGTH:
             tensors.insert(len(tensors) if position is None else position, node.input[1])
             nodes.add("SequenceConstruct", *tensors, output=output)
         case "SequenceErase" if exists and len(tensors) > 1:

@@ -302,10 +302,25 @@ def _settle_shape(value: Any, inferred: tuple[int, ...] | None, model: Any, *, t
         node = next(unknown, None)
         if node is not None and node.domain not in DEFAULT_DOMAINS:
             raise UnsupportedModel(f"operator {node.domain}.{node.op_type} is not supported")
+        if node is not None and node.op_type == "If":
+            _refuse_branch_on_input(node, model.graph)
         producer = next((n.op_type for n in model.graph.node if value.name in n.output), "no node")
         raise UnsupportedModel(
             f"output {value.name!r} of {producer} has a shape that cannot be inferred"
         )
+
+
+def _refuse_branch_on_input(node: Any, graph: Any) -> None:
+    """Say how to fix a setting, such as a sample rate, by which an If chooses its branch."""
+    deciding = _upstream_values(node.input[0], graph)
+    for value in runtime_inputs(graph):
+        if value.name in deciding and _static_dims(value) in ((), (1,)):
+            raise UnsupportedModel(
+                f"the input {value.name!r} chooses a branch of the model (If), but a module can "
+                "have only one. Make the input a constant, and save the model again: "
+                "model.graph.initializer.append(onnx.numpy_helper.from_array(numpy.array(VALUE), "
+                f"{value.name!r}))"
+            )
 
 
 def _find_data_dependent_op(output: str, model: Any) -> str | None:

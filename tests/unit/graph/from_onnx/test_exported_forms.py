@@ -13,6 +13,8 @@ from tests.unit.compiler.onnx_networks import Net
 from tests.unit.compiler.stream.running import Module
 from tests.unit.graph.from_onnx.test_decompositions import checked
 from tinymlaas.compiler.layers.loop import LoopLayer
+from tinymlaas.compiler.pipeline import to_decomposed_graph
+from tinymlaas.compiler.switches import Switches
 from tinymlaas.contract.codes import Code
 from tinymlaas.contract.errors import UnsupportedModel
 from tinymlaas.models.summary import inspect
@@ -99,6 +101,31 @@ def test_a_loop_that_a_counter_ends(row: str, stays_loop: bool, tmp_path: Path) 
     _, last, every = n("Loop", 1000, True, 0, np.zeros(5), results=3, body=body)
     steps = checked(without_shapes(n, last, every), tmp_path).module.program.steps
     assert any(isinstance(step.layer, LoopLayer) for step in steps) == stays_loop
+    # Updatable modules of earlier releases have the loop unrolled, and still take new weights.
+    static = inspect(without_shapes(n, last, every), "model").model
+    earlier = to_decomposed_graph(static, Switches(earlier_layers=True))
+    assert sum(each.name == "TANH" for each in earlier.operators) == 9
+
+
+def test_a_signal_is_padded_by_reflection(tmp_path: Path) -> None:
+    n = Net(3, 9)
+    checked(n.model(n("Pad", "x", [1, 0, 2, 4], mode="reflect")), tmp_path)
+
+
+def test_a_branch_on_a_setting_is_refused_with_a_way_that_works(tmp_path: Path) -> None:
+    def repeat_input(times: int):
+        node = helper.make_node("Concat", ["x"] * times, [f"y{times}"], axis=1)
+        result = helper.make_tensor_value_info(f"y{times}", TensorProto.FLOAT, None)
+        return helper.make_graph([node], "branch", [], [result])
+
+    n = Net(1, 4)
+    branches = {"then_branch": repeat_input(2), "else_branch": repeat_input(3)}
+    model = onnx.load_from_string(without_shapes(n, n("If", n("Equal", "sr", 8000), **branches)))
+    model.graph.input.append(helper.make_tensor_value_info("sr", TensorProto.INT64, ()))
+    with pytest.raises(UnsupportedModel, match=r"'sr' chooses a branch.*initializer\.append"):
+        inspect(model.SerializeToString(), "model")
+    model.graph.initializer.append(onnx.numpy_helper.from_array(np.array(8000), "sr"))
+    checked(model.SerializeToString(), tmp_path)
 
 
 def test_quantisers_of_qonnx(tmp_path: Path) -> None:
