@@ -91,7 +91,7 @@ def make_quantise_task(order: CompileOrder) -> QuantiseTask:
         stream=order.streaming,
         classes=order.classes,
         criteria=order.criteria.stated(),
-        data=_data_for_quantiser(order) if calibration else None,
+        data=_data_for_quantiser(order) if order.quantises else None,
         sensor=order.sensor,
         updatable=bool(order.build_options().get("updatable")),
         int8_weights=order.wants_int8_weights,
@@ -112,7 +112,7 @@ def _data_for_quantiser(order: CompileOrder) -> ModelFile | None:
     A ``--sequence`` without a stream can only be played through a module. With a limit on the loss,
     the module's own loss is measured on the data.
     """
-    needs_module = order.sequence and order.streaming is None
+    needs_module = order.sequence and order.streaming is None and not order.wants_int8_weights
     if order.data is None or needs_module or order.race.limits.loss is not None:
         return None
     return generic_file(order.data, "data")

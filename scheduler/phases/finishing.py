@@ -215,7 +215,9 @@ def _list_steps(plan: Plan, row: CandidateRow) -> tuple[OriginStep, ...]:
         task = row.compressed_by.model_dump(mode="json")
     elif row.quantisation is not None:
         kind = QUANTISED
-        form = {"int8_weights": row.quantisation.int8_weights}  # which may have raced unasked
+        form: dict[str, object] = {}
+        if row.quantisation.int8_weights:  # it may have raced unasked, and depends on no samples
+            form = {"int8_weights": True, "samples": None, "data": None}
         task = make_quantise_task(plan.order).model_copy(update=form).model_dump(mode="json")
     else:
         return ()

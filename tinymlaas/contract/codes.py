@@ -54,7 +54,15 @@ class Code(Enum):
     WEAK_CHECK = "the check is weak: {why}, so a wrong module could pass; {advice}"
     LOSS_NOT_MEASURED = (
         "int8 weights can change the answers, and without samples the loss is not known: give a "
-        "recording or other samples as --calibration"
+        "recording or other samples as --data"
+    )
+    FEW_INT8_WEIGHTS = (
+        "only {share:.0%} of the weights became int8, because only dense, recurrent and pointwise "
+        "layers are rounded. To quantise all layers, use --calibration without --int8-weights"
+    )
+    INT8_WEIGHTS_MAY_FIT = (
+        "with --int8-weights the model may fit: its dense and recurrent layers then take a quarter "
+        "of the flash, and no samples are needed"
     )
     SLOW_FLASH = (
         "the module waits for its weights in flash: with --option weights=ram it would be about "
@@ -209,6 +217,16 @@ class Code(Enum):
     ONLY_WEIGHTS_QUANTISED = (
         "plain int8 harms this model, so only its weights are int8: inputs, outputs and state are "
         "float, as with --int8-weights"
+    )
+    ABOUT_PLAIN_INT8 = "about the int8 model, which was not chosen: {warning}"
+    DATA_NOT_PLAYED = (
+        "the loss was measured on the calibration samples only, because --data could not be played "
+        "to the original model: {why}"
+    )
+    ROWS_ARE_NO_RECORDING = (
+        "the calibration samples were played in order, but their states show that they are not "
+        "consecutive calls. So the loss may be wrong, and any labels were left out. Give a "
+        "recording of the signal, without arrays for the state"
     )
     RECORDING_SHORTENED = "{name}: the loss was measured on {played:,} of its {calls:,} calls"
     STATE_NOT_FED_BACK = (

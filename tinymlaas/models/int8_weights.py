@@ -18,6 +18,10 @@ MIN_INPUTS = 16
 MAX_INPUTS = 1 << 16
 """With more inputs, the sums of Helium's kernel could overflow."""
 MIN_WEIGHTS = 256
+PEAK_STEPS = 32_600
+"""The integer to which a kernel rounds its largest input."""
+NAME_PREFIX = "tinymlaas_int8_weights"
+"""How the name of a tensor with rounded weights begins."""
 
 _MAX_STEP = 127
 _STEP_TOLERANCE = 1e-4  # for float32's rounding, also of a normalisation that was folded in
@@ -75,7 +79,7 @@ def change_matrices(
     if format is ModelFormat.ONNX:
         from tinymlaas.models.onnx.weight_matrices import change_onnx_matrices
 
-        return change_onnx_matrices(data, change_if_suitable, mark)
+        return change_onnx_matrices(data, change_if_suitable, mark, NAME_PREFIX)
     from tinymlaas.models.tflite.weight_matrices import change_tflite_matrices
 
-    return change_tflite_matrices(data, change_if_suitable, mark)
+    return change_tflite_matrices(data, change_if_suitable, mark, NAME_PREFIX)

@@ -126,7 +126,8 @@ def load_calibration(
 def has_state_arrays(file: Excerpt, name: str, stream: Stream) -> bool:
     """Return whether a file has an array for each state, so that it is no plain recording."""
     names = open_arrays(ExcerptReader(file), name, 1).names
-    return all(has_array(names, stream.inputs[given]) for given, _ in stream.state)
+    found = [has_array(names, stream.inputs[given]) for given, _ in stream.state]
+    return bool(found) and all(found)
 
 
 def from_recording(playback: Playback, name: str, run: Run) -> CalibrationSet:

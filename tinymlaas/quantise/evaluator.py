@@ -217,7 +217,10 @@ def damage_warnings(
     if not (broken := limits.check_default_limits(evaluation).broken):
         return
     if activations is None:
-        yield f"int8 weights damage the model: {text.headline(broken)}. Keep it in float"
+        yield (
+            f"int8 weights damage the model: {text.headline(broken)}. If its inputs differ much "
+            "in size, standardise them before they reach the model; otherwise keep it in float"
+        )
         return
     playback = evaluator.playback
 
@@ -244,7 +247,7 @@ def damage_warnings(
             "standardise them before they reach the model"
         )
     elif playback is not None:
-        step = "Rounding errors add up in its state: keep that in float with --int8-weights"
+        step = "The cause is that rounding errors add up in its state: keep the model in float"
     elif only_on_data:
         step = (
             "The calibration lacks kinds of samples that --data has: add some, including rare "

@@ -2,47 +2,60 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from dataclasses import dataclass
 
-from tinymlaas.contract.models.model import ModelFormat
+from tinymlaas.contract.codes import Code
+from tinymlaas.contract.errors import UnsupportedModel
+from tinymlaas.contract.models.model import ModelFormat, ModelSummary
 from tinymlaas.models.arrays import Array
 from tinymlaas.models.float_origin import INT8_WEIGHTS_MARK
 from tinymlaas.models.int8_weights import MIN_INPUTS, MIN_WEIGHTS, change_matrices, round_rows
-from tinymlaas.models.reference import open_reference
+from tinymlaas.models.reference import Reference, open_reference
 from tinymlaas.models.summary import summarise
 from tinymlaas.models.tflite.schema import IDENTIFIER
-from tinymlaas.quantise.source_model import FloatModel, ModelInterface
+from tinymlaas.quantise.rounded_inputs import add_input_rounding
+from tinymlaas.quantise.source_model import ModelInterface
 
-NO_LAYER = (
+_MIN_ROUNDED_SHARE = 0.5
+_NO_LAYER = (
     "int8 weights need a dense, recurrent or pointwise float layer with at least "
     f"{MIN_INPUTS} inputs and {MIN_WEIGHTS} weights, and the model has none: leave out "
     "--int8-weights"
 )
 
 
+@dataclass(frozen=True)
 class RoundedModel:
     """A `model` file with int8 weights and float activations; see `models.int8_weights`."""
 
-    def __init__(self, model: bytes, format: ModelFormat) -> None:
-        self.model = model
-        self.summary = summarise(model, format)
-        self._runtime = open_reference(model, format)
-        self.reference = self._runtime.name
+    model: bytes
+    summary: ModelSummary
+    warnings: tuple[str, ...]
 
-    def run(self, inputs: Sequence[Array]) -> list[Array]:
-        """Return the float outputs of one sample."""
-        return self._runtime.run(inputs)
-
-
-def round_weights(model: FloatModel) -> RoundedModel | None:
-    """Return `model` with int8 weights; None if it has no layer that would gain from them."""
-    return round_weights_of_file(model.file, model.boundary)
+    def open_runtime(self) -> Reference:
+        """Load the model so that it computes as its module will, with 16-bit inputs."""
+        format = self.summary.format
+        return open_reference(add_input_rounding(self.model, format), format)
 
 
-def round_weights_of_file(data: bytes, boundary: ModelInterface) -> RoundedModel | None:
-    """Do what `round_weights` does, for a static file that need not have an integer form."""
+def round_weights(data: bytes, boundary: ModelInterface) -> RoundedModel:
+    """Round the weights of a float ONNX or TFLite file with static shapes.
+
+    Raises:
+        UnsupportedModel: no layer would gain from int8 weights.
+    """
     format = ModelFormat.TFLITE if data[4:8] == IDENTIFIER else ModelFormat.ONNX
     # Packing a TFLite file drops the marks that follow it.
     marks = boundary.marks if format is ModelFormat.TFLITE else ""
-    rounded = change_matrices(data, format, round_rows, INT8_WEIGHTS_MARK + marks)
-    return None if rounded is None else RoundedModel(rounded, format)
+    rounded_bytes = []
+
+    def round_and_count(rows: Array) -> Array:
+        rounded_bytes.append(rows.nbytes)
+        return round_rows(rows)
+
+    model = change_matrices(data, format, round_and_count, INT8_WEIGHTS_MARK + marks)
+    if model is None:
+        raise UnsupportedModel(_NO_LAYER)
+    share = sum(rounded_bytes) / max(summarise(data, format).weight_bytes, 1)
+    warnings = (Code.FEW_INT8_WEIGHTS(share=share),) if share < _MIN_ROUNDED_SHARE else ()
+    return RoundedModel(model, summarise(model, format), warnings)

@@ -10,12 +10,13 @@ import numpy as np
 
 from tinymlaas.contract.codes import Code
 from tinymlaas.contract.front_ends.sensor import Sensor
-from tinymlaas.contract.front_ends.stream import Stream
+from tinymlaas.contract.front_ends.stream import Stream, StreamRequest
 from tinymlaas.contract.models.model import ModelSummary
 from tinymlaas.evaluate.evaluation import stack_outputs
 from tinymlaas.evaluate.truth import take_truth
 from tinymlaas.models.arrays import Array
 from tinymlaas.quantise.deviation import Outputs
+from tinymlaas.quantise.source_model import RunWithVariables
 from tinymlaas.samples.readers import Samples
 from tinymlaas.samples.readers.groups import take_groups
 from tinymlaas.samples.readers.network_inputs import Run, compute_hops, play_hops, read_calls
@@ -26,6 +27,7 @@ MIN_CALLS = 2_000
 _MACS_PER_OPERATOR = 5_000  # an interpreter needs about that time to start one
 _FORGOTTEN = 0.02  # of an output's standard deviation
 _CHECKED_ROWS = 16
+_GOLDEN_RATIO = (5**0.5 - 1) / 2  # the fractions of its multiples are spread evenly
 
 
 @dataclass(frozen=True)
@@ -62,8 +64,13 @@ class Playback:
 
     def _play_judged_calls(self, run: Run) -> Iterator[tuple[list[Array], Sequence[Array]]]:
         wanted = set(self.calls.tolist())
-        played = (each for file in self.files for each in play_hops(file, self.stream, run))
-        return (each for call, each in enumerate(played) if call in wanted)
+        return (each for call, each in enumerate(self._play_all_calls(run)) if call in wanted)
+
+    def _play_all_calls(self, run: Run) -> Iterator[tuple[list[Array], Sequence[Array]]]:
+        for file in self.files:
+            if isinstance(run, RunWithVariables):
+                run.runtime.reset()
+            yield from play_hops(file, self.stream, run)
 
     def select(self, rows: Array) -> Playback:
         """Return a playback that judges only these `rows` of `judged`, but plays all calls."""
@@ -72,22 +79,42 @@ class Playback:
     def shorten(self, max_work: float) -> tuple[Playback, Array]:
         """Return a playback that costs about `max_work`, and the rows of `judged` that it keeps.
 
-        Files are taken from all over a folder, which may be sorted by class. A file that is too
-        long by itself is cut.
+        The longest file shows drift best, so it is always played. The others are taken from all
+        over the folder, which may be sorted by class. A file is cut if it does not fit.
         """
-        max_calls = max(int(max_work / self.work), MIN_CALLS, int(self.calls[0]) + 1)
-        step = -(-self.length // max_calls)
-        edges = np.cumsum([0, *map(len, self.files)])
-        first = int(np.searchsorted(edges, self.calls[0], side="right")) - 1
-        files = [file[:max_calls] for file in self.files[first::step]]
-        starts = edges[first:-1:step]
+        lengths = np.array([*map(len, self.files)])
+        starts = np.cumsum(lengths) - lengths
+        judged_files = np.searchsorted(starts, self.calls, side="right") - 1
+        first = int(lengths[judged_files].argmax())
+        longest = judged_files[first]
+        budget = max(int(max_work / self.work), MIN_CALLS)
+        other_calls = self.length - lengths[longest]
+        until_judged = self.calls[first] - starts[longest] + 1
+        counts = np.zeros_like(lengths)
+        counts[longest] = min(
+            lengths[longest], max(budget // 2, budget - other_calls, MIN_CALLS, until_judged)
+        )
+        left = max(budget - counts[longest], 0)
+        for at in np.argsort(np.arange(len(lengths)) * _GOLDEN_RATIO % 1):
+            if at != longest:
+                counts[at] = min(lengths[at], left)
+                left -= counts[at]
+        files = [file[:count] for file, count in zip(self.files, counts, strict=True) if count]
         played = np.concatenate(
-            [start + np.arange(len(file)) for start, file in zip(starts, files, strict=True)]
+            [start + np.arange(count) for start, count in zip(starts, counts, strict=True)]
         )
         rows = np.flatnonzero(np.isin(self.calls, played))
         calls = np.searchsorted(played, self.calls[rows])
         judged = replace(_select_samples(self.judged, rows), overlap=self.judged.overlap)
         return replace(self, files=files, calls=calls, judged=judged), rows
+
+
+def stream_of(module: ModelSummary) -> Stream:
+    """Return the module's stream. A model with only TFLite variables gets an empty one."""
+    network = module.network()
+    return module.stream or Stream(
+        asked=StreamRequest(), inputs=network.inputs, outputs=network.outputs
+    )
 
 
 def read_playback(
@@ -104,13 +131,14 @@ def read_playback(
     Raises:
         UsageError: the file does not go with the module's inputs.
     """
-    assert module.stream is not None  # noqa: S101 - for the type checker
     recorded = read_calls(file, name, module, classes, sensor, every_call=every_call)
     files = [list(compute_hops(each, module)) for each in recorded.given.by_file()]
     hops = [hop for each in files for hop in each]
     samples = [hops[call] for call in recorded.calls]
     judged = replace(recorded.given, samples=samples, overlap=recorded.overlap)
-    playback = Playback(module.stream, files, recorded.calls, judged, estimate_call_work(module))
+    playback = Playback(
+        stream_of(module), files, recorded.calls, judged, estimate_call_work(module)
+    )
     return playback.select(np.arange(recorded.first, len(samples)))
 
 
@@ -120,8 +148,7 @@ def from_single_calls(given: Samples, module: ModelSummary, run: Run) -> Playbac
     A module keeps its own state, so only the other inputs are played, in the file's order. The
     labels are kept only if each sample's state is the one that the previous sample produces.
     """
-    assert module.stream is not None  # noqa: S101 - for the type checker
-    stream = module.stream.model_copy(update={"window": None})
+    stream = stream_of(module).model_copy(update={"window": None})
     hops = [[sample[at] for at in stream.given] for sample in given.samples]
     is_recording = all(
         np.allclose(run(before)[computed].ravel(), after[state].ravel(), rtol=1e-3, atol=1e-4)
@@ -131,7 +158,8 @@ def from_single_calls(given: Samples, module: ModelSummary, run: Run) -> Playbac
     if is_recording and given.output in stream.shown:
         judged = replace(given, samples=hops, output=stream.shown.index(given.output))
     else:
-        judged = Samples(hops, None)
+        remarks = () if is_recording else (Code.ROWS_ARE_NO_RECORDING(),)
+        judged = Samples(hops, None, remarks=remarks)
     return Playback(stream, [hops], np.arange(len(hops)), judged, estimate_call_work(module))
 
 

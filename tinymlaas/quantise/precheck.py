@@ -115,7 +115,8 @@ def check_samples(
                     found.truth.values if found.truth else found.labels, name, found.unlabelled
                 )
             return
-        if playable and len(boundary.inputs) > 1:
+        has_variables = boundary.has_variables and file.size <= MAX_OUT_BYTES
+        if has_variables or (playable and len(boundary.inputs) > 1):
             # The model may have state, and then the quantiser plays the whole file.
             file.read_at_offsets([0], file.size)
             return

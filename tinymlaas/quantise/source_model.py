@@ -20,6 +20,7 @@ from tinymlaas.models import class_names, input_columns, user_names
 from tinymlaas.models.arrays import Array
 from tinymlaas.models.export_mark import find_mark
 from tinymlaas.models.readings import encode_readings, read_trained_readings
+from tinymlaas.models.reference import Reference
 from tinymlaas.models.state_pairs import ONNX_ORDER_MARK
 from tinymlaas.models.static_shapes import Shapes
 from tinymlaas.models.summary import inspect
@@ -46,6 +47,7 @@ class ModelInterface:
     decision: class_names.Decision | None = None
     readings: Readings | None = None
     is_onnx: bool = False
+    has_variables: bool = False  # in which a TFLite model keeps its state
 
     @property
     def marks(self) -> str:
@@ -114,6 +116,7 @@ def read_float_model(data: bytes, name: str, shapes: Shapes) -> tuple[bytes, Mod
         class_names.read_decision(data),
         read_trained_readings(data),
         is_onnx=summary.format is ModelFormat.ONNX,
+        has_variables=summary.stateful,
     )
 
 
@@ -198,6 +201,17 @@ def reject_non_finite_outputs(
                     f"{calibration}: for sample {index} the float model's output '{spec.name}' is "
                     "NaN or infinite; give samples like those the model was trained on"
                 )
+
+
+@dataclass(frozen=True)
+class RunWithVariables:
+    """Runs a model that keeps state in its `runtime`, which must be reset before each recording."""
+
+    runtime: Reference
+
+    def __call__(self, inputs: Sequence[Array]) -> list[Array]:
+        """Return the outputs of the next call."""
+        return self.runtime.run(inputs)
 
 
 class FloatModel(Protocol):

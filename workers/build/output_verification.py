@@ -267,7 +267,7 @@ class Verifier:
         """
         got = outputs[: golden.samples]
         expected = split_samples(golden.outputs, golden.samples)
-        # Before int8 weights, another C compiler may round an input to the next of its steps.
+        # A layer with int8 weights rounds its inputs, and another C compiler may round otherwise.
         if is_within(compare(expected, got, bounds)) and not self._summary.int8_weights:
             return golden, got, bounds
         measured = measure_golden_tolerance(self.files, reference.name, golden)

@@ -6,6 +6,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
+from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from functools import partial
 from pathlib import Path
@@ -14,7 +15,7 @@ from tinymlaas import sandbox
 from tinymlaas.compression.plain import improve_for_int8
 from tinymlaas.contract.codes import Code, with_default_code
 from tinymlaas.contract.digest import sha256
-from tinymlaas.contract.errors import UnsupportedModel, UsageError
+from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.front_ends.features import GivenFeatures
 from tinymlaas.contract.front_ends.sensor import Sensor
 from tinymlaas.contract.front_ends.stream import StreamRequest
@@ -34,6 +35,7 @@ from tinymlaas.contract.tensors import DType
 from tinymlaas.evaluate.scales import warn_of_other_scale
 from tinymlaas.frameworks import libraries
 from tinymlaas.frameworks.from_tensorflow import ConvertedModel
+from tinymlaas.models.arrays import Array
 from tinymlaas.models.column_names import check_same_order
 from tinymlaas.models.state_pairs import (
     as_original_format,
@@ -53,7 +55,7 @@ from tinymlaas.quantise.calibration import (
 from tinymlaas.quantise.evaluator import Evaluator, damage_warnings, load_data
 from tinymlaas.quantise.from_onnx import OnnxModel
 from tinymlaas.quantise.from_tflite import TfliteModel
-from tinymlaas.quantise.int8_weights import NO_LAYER, round_weights
+from tinymlaas.quantise.int8_weights import round_weights
 from tinymlaas.quantise.integer_model import (
     Samples,
     name_origins,
@@ -64,12 +66,13 @@ from tinymlaas.quantise.playback import (
     Playback,
     from_single_calls,
     read_playback,
+    stream_of,
     warn_of_short_recording,
 )
 from tinymlaas.quantise.precheck import ModelInput, choose_signature, detect_format, inspect_samples
 from tinymlaas.quantise.repair import EvaluatedModel, Judges, evaluate_model, quantise_and_repair
 from tinymlaas.quantise.scales import share_scales_always
-from tinymlaas.quantise.source_model import FloatModel, reject_non_finite_outputs
+from tinymlaas.quantise.source_model import FloatModel, RunWithVariables, reject_non_finite_outputs
 from tinymlaas.samples.readers import accuracy
 from tinymlaas.samples.readers.loading import MAX_OUT_BYTES
 from tinymlaas.samples.user_files.excerpts import Excerpt, ExcerptReader, UserFile
@@ -271,12 +274,18 @@ def quantise(request: Request, scratch: Path) -> Quantised:
 
 def _quantise_weights(model: FloatModel, judges: Judges) -> EvaluatedModel:
     """Return `model` with int8 weights and float activations."""
-    rounded = round_weights(model)
-    if rounded is None:
-        raise UnsupportedModel(NO_LAYER)
+    rounded = round_weights(model.file, model.boundary)
+    runtime = rounded.open_runtime()
+
+    def run_afresh(inputs: Sequence[Array]) -> list[Array]:
+        if rounded.summary.stateful:  # a fused LSTM has variables, though its Keras layer has none
+            runtime.reset()
+        return runtime.run(inputs)
+
+    run_once = RunWithVariables(runtime) if model.boundary.has_variables else run_afresh
 
     def run(play: deviation.Play) -> tuple[deviation.Outputs, str, tuple[str, ...]]:
-        return play(rounded.run), rounded.reference, ()
+        return play(run_once), runtime.name, rounded.warnings
 
     return evaluate_model(rounded.model, rounded.summary, run, judges)
 
@@ -331,6 +340,10 @@ def _read_calibration(
     """
     boundary, file, name = model.boundary, request.excerpt, request.calibration_name
     is_whole = file.held >= file.size
+
+    def read_recording(module: ModelSummary) -> Playback:
+        return read_playback(file, name, module, boundary.classes, request.sensor, every_call=True)
+
     try:
         known = load_calibration(
             ExcerptReader(file),
@@ -344,27 +357,33 @@ def _read_calibration(
             columns=boundary.columns,
         )
     except UsageError:
-        if not (module and module.stream and is_whole):
+        if not (module and is_whole):
             raise
-        if has_state_arrays(file, name, module.stream):
+        if has_state_arrays(file, name, stream_of(module)):
             raise
-        playback = read_playback(
-            file, name, module, boundary.classes, request.sensor, every_call=True
-        )
+        playback = read_recording(module)
         return from_recording(playback, name, model.run), playback
     if module is None:
         return known, None
+    if is_whole and not stream_of(module).state:
+        with suppress(UsageError):  # the file may hold features, and not the module's signal
+            return known, read_recording(module)
     rows = known.samples
     if is_whole:
         rows = load_data(file, name, boundary, request.features, request.sensor)
-    return known, from_single_calls(rows, module, model.run)
+    playback = from_single_calls(rows, module, model.run)
+    # The playback has its own remarks on the file, since it may leave the labels out.
+    kept = [each for each in known.warnings if each not in rows.remarks]
+    return replace(known, warnings=(*playback.judged.remarks, *kept)), playback
 
 
 def _summarise_module_with_state(
     model: FloatModel, request: Request, scratch: Path
 ) -> ModelSummary | None:
     """Return the summary of the float model's module, or None if that keeps no state."""
-    if (stream := request.stream) is None or len(model.boundary.inputs) < 2:
+    stream = request.stream
+    has_variables = model.boundary.has_variables
+    if not (has_variables or (stream and len(model.boundary.inputs) > 1)):
         return None
     # These load the compiler, which only the sandbox may.
     from tinymlaas.compression.source import inspect_as_is
@@ -375,10 +394,12 @@ def _summarise_module_with_state(
     inspection = Inspection(
         source_digest=sha256(request.model),
         static_digest=sha256(found.model),
-        summary=add_stream_summary(found, stream).summary,
+        summary=(add_stream_summary(found, stream) if stream else found).summary,
     )
     module = inspection.with_features(request.features).summary
-    return module if module.stream and module.stream.state else None
+    played = stream_of(module)
+    # A module resets the variables for each window if the windows overlap.
+    return module if played.state or (has_variables and not played.overlaps) else None
 
 
 def _data_evaluator(
@@ -396,8 +417,8 @@ def _data_evaluator(
         name = request.data_name
         try:
             playback = read_playback(file, name, module, model.boundary.classes, request.sensor)
-        except UsageError:  # a built module reads longer recordings, or else says what is wrong
-            return None, ()
+        except UsageError as error:  # no refusal, since a built module reads longer recordings
+            return None, (Code.DATA_NOT_PLAYED(why=str(error)),)
         check_same_order(playback.judged.columns, columns, name, request.calibration_name)
         evaluator = Evaluator.from_playback(model, playback, request.criteria)
         return evaluator, _note_shortened(playback, evaluator, name)
@@ -427,7 +448,11 @@ def quantise_with_cache(
     if may_declare_state(request.model):
         request = replace(request, stream=request.stream or StreamRequest())
     if request.stream and request.data and request.data.size > MAX_OUT_BYTES:
-        request = replace(request, data=None)  # only a module plays a file in parts
+        # Only a module plays a file in parts.
+        outcome = quantise_with_cache(replace(request, data=None), store, seconds, progress)
+        note = Code.DATA_NOT_PLAYED(why=f"it is larger than {MAX_OUT_BYTES >> 20} MiB")
+        report = outcome.report.model_copy(update={"warnings": (*outcome.report.warnings, note)})
+        return outcome.model_copy(update={"report": report})
     with guardian.scratch_folder("quantise") as scratch:
         progress.stage(WHO, "reading the model")
         source = sandbox.call(

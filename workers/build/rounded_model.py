@@ -7,7 +7,6 @@ from pathlib import Path
 from tinymlaas import sandbox
 from tinymlaas.contract.codes import Code, with_default_code
 from tinymlaas.contract.digest import sha256
-from tinymlaas.contract.errors import UnsupportedModel
 from tinymlaas.contract.job.pool_messages import QuantiseTask
 from tinymlaas.contract.results.quantisation import (
     FloatFormat,
@@ -17,8 +16,9 @@ from tinymlaas.contract.results.quantisation import (
 )
 from tinymlaas.frameworks import libraries
 from tinymlaas.frameworks.from_tensorflow import ConvertedModel
+from tinymlaas.models.reference import open_reference
 from tinymlaas.module.source_digest import service_sources_digest
-from tinymlaas.quantise.int8_weights import NO_LAYER, round_weights_of_file
+from tinymlaas.quantise.int8_weights import round_weights
 from tinymlaas.quantise.precheck import choose_signature, detect_format
 from tinymlaas.quantise.source_model import is_keras, read_float_model
 from tinymlaas.storage import keys
@@ -44,10 +44,9 @@ def round_without_samples(model: bytes, name: str, task: QuantiseTask) -> Quanti
         boundary = converted.boundary
     else:
         static, boundary = read_float_model(data, name, task.shapes)
-    rounded = round_weights_of_file(static, boundary.with_classes(task.classes or ()))
-    if rounded is None:
-        raise UnsupportedModel(NO_LAYER)
-    warnings = (*notes, *boundary.notes, Code.LOSS_NOT_MEASURED())
+    rounded = round_weights(static, boundary.with_classes(task.classes or ()))
+    reference = open_reference(rounded.model, rounded.summary.format).name
+    warnings = (*notes, *boundary.notes, *rounded.warnings, Code.LOSS_NOT_MEASURED())
     report = QuantisationReport(
         source=source,
         activations=task.activations,
@@ -59,8 +58,8 @@ def round_without_samples(model: bytes, name: str, task: QuantiseTask) -> Quanti
         float_accuracy=None,
         quantised_accuracy=None,
         errors=(),
-        float_reference=rounded.reference,
-        quantised_reference=rounded.reference,
+        float_reference=reference,
+        quantised_reference=reference,
         converter=libraries.require_libraries(source),
         warnings=with_default_code(warnings, "quantisation-note"),
         int8_weights=True,

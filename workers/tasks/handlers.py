@@ -178,10 +178,11 @@ def quantise_model(
     from tinymlaas.workers.build.rounded_model import round_with_cache
 
     model = _load_file(work.model, bench)
-    if work.samples is None:
+    given = work.samples or work.data  # int8 weights need samples only to measure their loss
+    if given is None:
         name = model.name or work.model.filename
         return round_with_cache(_file_bytes(model), name, work, seconds, bench)
-    samples = _load_file(work.samples, bench)
+    samples = _load_file(given, bench)
     data = _load_file(work.data, bench) if work.data else None
     request = Request(
         _file_bytes(model),

@@ -16,6 +16,7 @@ from tinymlaas.contract.front_ends.stream import StreamRequest
 from tinymlaas.evaluate.limits import check_default_limits
 from tinymlaas.models.onnx.ort import ort
 from tinymlaas.quantise import evaluator, playback
+from tinymlaas.samples.readers import Samples
 from tinymlaas.samples.user_files.excerpts import Excerpt
 from tinymlaas.workers.build.quantised_model import Request, quantise
 
@@ -99,6 +100,24 @@ def test_a_long_recording_is_cut_and_the_report_says_so(monkeypatch) -> None:
     report = quantise_plainly(lstm(0.0), to_npz(x=record(80))).report
     assert report.evaluation.samples == 50
     assert "c.npz: the loss was measured on 50 of its 80 calls" in report.warnings
+
+
+@pytest.mark.parametrize("lengths", [[50, 30_000], [30_000, 50], [10, 3000] * 3, [100] * 99])
+def test_a_shortened_folder_keeps_its_longest_file_and_its_budget(lengths: list[int]) -> None:
+    files = [[number] * length for number, length in enumerate(lengths)]
+    calls = np.arange(sum(lengths))
+    whole = playback.Playback(None, files, calls, Samples(np.concatenate(files), None), work=1)
+    short, _ = whole.shorten(4000)
+    assert short.length == 4000
+    assert max(map(len, short.files)) >= min(max(lengths), 2000)
+    assert short.judged.samples == np.concatenate(short.files).tolist()
+    assert short.files[-1][0] >= 0.9 * (len(lengths) - 1)
+
+
+def test_rows_that_are_no_recording_get_a_warning() -> None:
+    x = record(40)
+    report = quantise_plainly(lstm(0.0), to_npz(x=x, a=x, b=x)).report
+    assert Code.ROWS_ARE_NO_RECORDING() in report.warnings
 
 
 @pytest.mark.slow

@@ -5,12 +5,12 @@ from __future__ import annotations
 import numpy as np
 
 from tests.unit.compiler.onnx_networks import Net
-from tinymlaas.quantise.int8_weights import round_weights_of_file
+from tinymlaas.quantise.int8_weights import round_weights
 from tinymlaas.quantise.source_model import read_float_model
 
 
 def with_int8_weights(model: bytes) -> bytes:
-    return round_weights_of_file(*read_float_model(model, "model", {})).model
+    return round_weights(*read_float_model(model, "model", {})).model
 
 
 def dense(inputs: int, outputs: int, batch: int = 1) -> bytes:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import numpy as np
 import pytest
+from onnx import TensorProto, helper
 
 from tests.unit.compiler import rounded_networks
 from tests.unit.compiler.onnx_networks import Net
@@ -13,11 +14,17 @@ from tests.unit.compiler.operators.options import (
 )
 from tests.unit.compiler.operators.running import Oracle
 from tests.unit.compiler.operators.schema import Model, T
+from tests.unit.compiler.stream.running import Module
+from tests.unit.graph.from_onnx.test_exported_forms import without_shapes
 from tinymlaas.compiler.switches import Switches
+from tinymlaas.contract.codes import Code
 from tinymlaas.contract.models.model import ModelFormat
 from tinymlaas.models.int8_weights import change_matrices, round_rows
 from tinymlaas.models.reference import open_reference
 from tinymlaas.models.summary import inspect
+from tinymlaas.quantise.int8_weights import round_weights
+from tinymlaas.quantise.source_model import read_float_model
+from tinymlaas.samples.readers import encode_npz
 from tinymlaas.targets import catalog
 from tinymlaas.workers.build.quantised_model import Request, quantise
 from tinymlaas.workers.compilers.native.compile_model import build
@@ -73,6 +80,56 @@ def test_tflite_layers_that_share_weights_are_rounded_and_stored_once(dtype):
     assert count_weight_bytes(rounded) < 1.3 * data.size
 
 
+@pytest.mark.parametrize("form", ModelFormat)
+def test_the_stated_loss_includes_the_rounding_of_inputs_in_unlike_units(form, tmp_path):
+    n = Net(1, 20)
+    weights = n.weights(16, 20) * np.r_[0, np.ones(19)]
+    model = n.model(n("Gemm", "x", weights, transB=1))
+    if form is ModelFormat.TFLITE:
+        m = Model()
+        inputs = m.input(T((1, 20), "float32")), m.add(T((16, 20), "float32", data=weights)), -1
+        result = T((1, 16), "float32")
+        m.outputs.append(m.op("FULLY_CONNECTED", inputs, result, FullyConnectedOptions(0)))
+        model = m.to_bytes()
+    rows = np.random.default_rng(0).normal(size=(100, 20)).astype(np.float32)
+    rows[:, 0] += 101_325  # a pressure
+    made = quantise(Request(model, "model", encode_npz(rows), "x", int8_weights=True), tmp_path)
+    module = Module(made.model, tmp_path)
+    errors = [module.run([x[None]])[0] - weights @ x for x in rows]
+    (stated,) = made.report.errors
+    assert stated.max_error * stated.range == pytest.approx(np.abs(errors).max(), rel=0.1)
+    assert any("int8 weights damage" in each for each in made.report.warnings)
+
+
+def test_a_warning_says_if_most_weights_stay_float():
+    n = Net(1, 64, 3)
+    model = n.model(n.dense(n("Flatten", n.conv("x", 64, 64, 3)), 4, 64))
+    rounded = round_weights(*read_float_model(model, "model", {}))
+    assert rounded.warnings == (Code.FEW_INT8_WEIGHTS(share=0.02),)
+
+
+def test_weights_that_a_loop_carries_are_rounded():
+    types = {"i": TensorProto.INT64, "go": TensorProto.BOOL, "on": TensorProto.BOOL}
+    ends = [
+        [
+            helper.make_tensor_value_info(
+                x, types.get(x, TensorProto.FLOAT), () if x in types else None
+            )
+            for x in names
+        ]
+        for names in (("i", "go", "h", "w"), ("on", "g", "v"))
+    ]
+    nodes = [helper.make_node("Identity", [x], [y]) for x, y in (("go", "on"), ("w", "v"))]
+    body = helper.make_graph([*nodes, helper.make_node("MatMul", ["h", "w"], ["g"])], "body", *ends)
+    n = Net(1, 32)
+    weights = n.weights(32, 32)
+    result, _ = n("Loop", 2, True, "x", weights, body=body, results=2)
+    rounded = round_weights(*read_float_model(without_shapes(n, result), "model", {}))
+    given = np.linspace(-1, 1, 32, dtype=np.float32)[None]
+    (got,) = rounded.open_runtime().run([given])
+    assert 1e-3 < np.abs(got - given @ weights @ weights).max() < 0.05
+
+
 @pytest.mark.slow
 def test_a_fused_lstm_is_judged_with_the_state_in_its_variables(tmp_path):
     m = Model()
@@ -83,13 +140,14 @@ def test_a_fused_lstm_is_judged_with_the_state_in_its_variables(tmp_path):
     inputs += [m.add(T((1, 16), "float32", variable=True)) for _ in range(2)] + [-1] * 4
     options = UnidirectionalSequenceLSTMOptions(4, 0.8)
     m.outputs.append(m.op("UNIDIRECTIONAL_SEQUENCE_LSTM", inputs, m.tensors[inputs[0]], options))
-    recording = rng.normal(size=(100, 1, 16)).astype(np.float32)
+    recording = rng.normal(size=(1200, 1, 16)).astype(np.float32)
     np.savez(tmp_path / "x.npz", x=recording)
     samples = (tmp_path / "x.npz").read_bytes()
     made = quantise(Request(m.to_bytes(), "model", samples, "x.npz", int8_weights=True), tmp_path)
     original = Oracle(m.to_bytes())
     rounded = Oracle(made.model)
     errors = [original.run([x[None]], 1)[0] - rounded.run([x[None]], 1)[0] for x in recording]
+    assert (made.report.samples, made.report.evaluation.with_state) == (1200, True)
     (stated,) = made.report.errors
     assert stated.max_error * stated.range == pytest.approx(np.abs(errors).max(), rel=0.01)
     assert count_weight_bytes(made.model) < 0.4 * count_weight_bytes(m.to_bytes())

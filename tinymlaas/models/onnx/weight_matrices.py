@@ -26,17 +26,16 @@ _MIN_IR_VERSION = 4  # before it, each initializer had to be an input too
 
 
 def change_onnx_matrices(
-    data: bytes, change: Callable[[Array], Array | None], mark: str
+    data: bytes, change: Callable[[Array], Array | None], mark: str, prefix: str
 ) -> bytes | None:
-    """Apply `change` to each [output, input] weight matrix, and embed the text `mark`.
+    """Apply `change` to each [output, input] matrix, and add `mark` to the model's description.
 
-    `change` returns None to keep a matrix. If it keeps all, the result is None too.
+    `change` returns None to keep a matrix. If it keeps all, this function returns None too.
+    The names of the new tensors begin with `prefix`.
     """
-    from onnx import inliner, numpy_helper
+    from onnx import numpy_helper
 
     model = parse_onnx(data)
-    if model.functions:
-        model = inliner.inline_local_functions(model)
     added: dict[str, Array] = {}
     names: dict[tuple[int, int], str] = {}  # the steps of an unrolled loop share their weights
     for node, position, weights in list(_find_weights(model.graph, {}, model.opset_import)):
@@ -49,7 +48,7 @@ def change_onnx_matrices(
             rows = change(moved.reshape(-1, weights.shape[axis]))
             if rows is None:
                 continue
-            names[key] = f"weights_{len(names)}_{sha256(rows.tobytes()).hexdigest()[:8]}"
+            names[key] = f"{prefix}_{len(names)}_{sha256(rows.tobytes()).hexdigest()[:8]}"
             added[names[key]] = np.moveaxis(rows.reshape(moved.shape), -1, axis)
         node.input[position] = names[key]
     if not added:
@@ -77,13 +76,12 @@ def _find_weights(
     """
     from onnx import numpy_helper
 
-    own_inputs = {each.name for each in graph.input}
-    constants = {name: array for name, array in outer.items() if name not in own_inputs}
+    constants = dict(outer)
     constants |= {each.name: numpy_helper.to_array(each) for each in graph.initializer}
     for node in graph.node:
         bodies = [each.g for each in node.attribute if each.HasField("g")]
         for body in bodies:
-            yield from _find_weights(body, constants, opsets)
+            yield from _find_weights(body, _constants_in_body(node, body, constants), opsets)
         if bodies or node.op_type in NOT_FOLDED:
             continue
         if all(name in constants for name in node.input if name):
@@ -93,6 +91,19 @@ def _find_weights(
         for position in _WEIGHT_POSITIONS.get(operator_name(node), ()):
             if node.input[position] in constants:
                 yield node, position, constants[node.input[position]]
+
+
+def _constants_in_body(node: Node, body: Any, outer: Mapping[str, Array]) -> dict[str, Array]:
+    """Return the `outer` constants that `body` sees, also those that a Loop carries unchanged."""
+    own_inputs = {each.name for each in body.input}
+    constants = {name: array for name, array in outer.items() if name not in own_inputs}
+    if node.op_type == "Loop":
+        copies = {each.output[0]: each.input[0] for each in body.node if each.op_type == "Identity"}
+        carried = zip(node.input[2:], body.input[2:], body.output[1:], strict=False)
+        for initial, given, result in carried:
+            if initial in outer and given.name in (result.name, copies.get(result.name)):
+                constants[given.name] = outer[initial]
+    return constants
 
 
 def _find_input_axis(node: Node, shape: tuple[int, ...]) -> int | None:

@@ -22,11 +22,12 @@ _FLOATS = {"FLOAT32": "<f4", "FLOAT16": "<f2"}
 
 
 def change_tflite_matrices(
-    data: bytes, change: Callable[[Array], Array | None], mark: str
+    data: bytes, change: Callable[[Array], Array | None], mark: str, prefix: str
 ) -> bytes | None:
-    """Apply `change` to each [output, input] weight matrix, and embed the text `mark`.
+    """Apply `change` to each [output, input] matrix, and add `mark` to the model's description.
 
-    `change` returns None to keep a matrix. If it keeps all, the result is None too.
+    `change` returns None to keep a matrix. If it keeps all, this function returns None too.
+    The names of the new tensors begin with `prefix`.
     """
     tree = unpack(data)
     first_new_buffer = len(tree.buffers)
@@ -41,6 +42,7 @@ def change_tflite_matrices(
                     continue
                 replaced[old] = len(edited.tensors)
                 edited.tensors.append(copy(edited.tensors[old]))
+                edited.tensors[-1].name = prefix.encode()
                 edited.tensors[-1].buffer = add_buffer(tree, rows.astype("<f4").tobytes())
             inputs[position] = replaced[old]
             edited.operators[index].inputs = inputs

@@ -204,7 +204,8 @@ def _network_inputs(
     hops = compute_hops(calls, module)
     if module.stream is None:
         return hops
-    return (inputs for inputs, _ in play_hops(hops, module.stream, run))
+    played = play_hops(hops, module.stream, run if module.stream.state else lambda _: ())
+    return (inputs for inputs, _ in played)
 
 
 def compute_hops(calls: Sequence[Sequence[Array]], module: ModelSummary) -> Iterator[list[Array]]:
@@ -220,7 +221,7 @@ def compute_hops(calls: Sequence[Sequence[Array]], module: ModelSummary) -> Iter
 def play_hops(
     hops: Iterable[Sequence[Array]], stream: Stream, run: Run
 ) -> Iterator[tuple[list[Array], Sequence[Array]]]:
-    """Yield the network's inputs and outputs at each hop; without state it is not run."""
+    """Yield the network's inputs and outputs at each hop, with its state fed back."""
     given = stream.given
     window = stream.window
     held = [
@@ -234,7 +235,7 @@ def play_hops(
             else:
                 joined = np.concatenate([held[at], values], window.axis)
                 held[at] = joined.take(range(window.hop, joined.shape[window.axis]), window.axis)
-        outputs = run(held) if stream.state else ()
+        outputs = run(held)
         yield list(held), outputs
         for state, computed in stream.state:
             held[state] = np.reshape(outputs[computed], held[state].shape).astype(held[state].dtype)

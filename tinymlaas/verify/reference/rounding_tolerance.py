@@ -39,6 +39,7 @@ _SHAKES, _ULPS = 4, 4
 _STEP_MARGIN = 2.0
 _SUM_MARGIN = 6.0  # a plain loop over a short sum errs more than the vector lanes of a reference
 _TIE = 1e-5
+_TIE_WITH_INT8_WEIGHTS = 5e-4  # such layers round their inputs to 16 bits
 
 
 class Run(Protocol):
@@ -133,18 +134,19 @@ def _find_near_ties(files: ModelFiles, samples: Sequence[Sample]) -> list[bool]:
     samples = to_network_inputs(summary.front_end, samples)
     places = [place for place, _, _ in choices]
     reference: Reference = open_reference(files.static, summary.format, summary.dtype, places)
+    tie = _TIE_WITH_INT8_WEIGHTS if summary.int8_weights else _TIE
     tied = []
     for sample in samples:
         kept = reference.run(sample)[len(summary.outputs) :]
-        tied.append(any(_is_tie(s, *c[1:]) for s, c in zip(kept, choices, strict=True)))
+        tied.append(any(_is_tie(s, *c[1:], tie) for s, c in zip(kept, choices, strict=True)))
     return tied
 
 
-def _is_tie(scores: Array, axis: int, sign: int) -> bool:
+def _is_tie(scores: Array, axis: int, sign: int, tie: float) -> bool:
     if scores.dtype.kind != "f" or scores.shape[axis] < 2:
         return False
     second, first = np.moveaxis(np.sort(sign * scores, axis), axis, 0)[-2:]
-    return bool((first - second <= _TIE * np.abs(scores).max(axis)).any())
+    return bool((first - second <= tie * np.abs(scores).max(axis)).any())
 
 
 def _argmax_argmin_inputs(files: ModelFiles) -> list[tuple[Place, int, int]]:
