@@ -36,7 +36,11 @@ from tinymlaas.scheduler.jobs.plan import Phase, Plan
 from tinymlaas.scheduler.jobs.requests import retries_failure
 from tinymlaas.scheduler.ports import Clock
 from tinymlaas.scheduler.race.missed_candidates import missed_candidate_notes
-from tinymlaas.scheduler.race.nearest_miss import suggest_max_loss, with_loss_or_nearest_miss
+from tinymlaas.scheduler.race.nearest_miss import (
+    suggest_int8_weights,
+    suggest_max_loss,
+    with_loss_or_nearest_miss,
+)
 from tinymlaas.scheduler.race.skipped_compilers import skipped_compilers_note
 from tinymlaas.scheduler.race.slow_flash import slow_flash_notes
 from tinymlaas.scheduler.rules.race_rules import make_compile_result
@@ -67,7 +71,7 @@ def final_state_and_result(plan: Plan) -> tuple[JobState, CompileResult]:
     if plan.has_loss_limit:
         result = with_loss_or_nearest_miss(plan, result)
     elif result.chosen is None and not plan.model.trained:  # a training has no such limit
-        plan.notes += suggest_max_loss(plan, result)
+        plan.notes += suggest_int8_weights(plan, result) + suggest_max_loss(plan, result)
     if result.chosen is not None:
         module = reports[result.chosen].module_digest
         path = module_key(plan.order.tenant, module) if module else None

@@ -164,7 +164,8 @@ class PrepareModel(JobPhase):
             self._continue_unquantised(end)
 
     def _on_weights_rounded(self, integers: QuantisationReport, _: WorkItem, end: TaskEnd) -> None:
-        if end.quantisation is None:  # nobody asked for this form, and it does not suit all models
+        if end.quantisation is None:
+            self._continue_without_int8_weights(end)
             return
         about = {"model": self.plan.order.model.filename, "cached": end.cached}
         report = explain_int8_weights(end.quantisation.report.model_copy(update=about), integers)
@@ -176,6 +177,13 @@ class PrepareModel(JobPhase):
     def _on_rounded_inspected(self, report: QuantisationReport, _: WorkItem, end: TaskEnd) -> None:
         if end.inspection is not None:
             self.plan.model.int8_weights = (end.inspection, report)
+        else:
+            self._continue_without_int8_weights(end)
+
+    def _continue_without_int8_weights(self, end: TaskEnd) -> None:
+        """Report a failure. A refusal is not reported, since nobody asked for int8 weights."""
+        if not end.refused:
+            self._report_missing_form(end, int8_weights=True)
 
     def _continue_unquantised(self, end: TaskEnd) -> None:
         """Go on with only the original model, and record why quantisation failed."""
@@ -183,16 +191,21 @@ class PrepareModel(JobPhase):
         if not plan.order.float_races:
             _fail_job(self, end)
             return
+        plan.model.quantisation = None
+        self._report_missing_form(end)
+
+    def _report_missing_form(self, end: TaskEnd, *, int8_weights: bool = False) -> None:
+        plan = self.plan
         plan.failures.log = end.log
         if end.status is TaskStatus.QUARANTINED:
             plan.failures.quarantined += end.reasons
-        plan.model.quantisation = None
         plan.model.not_quantised = CandidateReport(
             compiler="quantise",
             kernels="",
             status=CandidateStatus.REJECTED if end.refused else CandidateStatus.FAILED,
             reasons=end.reasons or ("the worker returned no outcome",),
             quantised=True,
+            int8_weights=int8_weights,
         )
 
 

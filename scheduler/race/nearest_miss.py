@@ -6,6 +6,7 @@ from collections.abc import Iterator
 from math import ceil, inf
 
 from tinymlaas.contract.codes import Code, with_text
+from tinymlaas.contract.device import MemoryKind
 from tinymlaas.contract.errors import ReasonCode
 from tinymlaas.contract.module.compressed_modules import (
     describe_student,
@@ -19,6 +20,7 @@ from tinymlaas.contract.results.report import (
     CompileResult,
     name_of,
 )
+from tinymlaas.contract.tensors import DType
 from tinymlaas.scheduler.jobs.plan import COMPRESS, CandidateRow, Plan
 from tinymlaas.scheduler.rules.race_rules import broken_limits
 
@@ -170,6 +172,21 @@ def suggest_max_loss(plan: Plan, result: CompileResult) -> tuple[str, ...]:
     if stays_float or plan.order.against_max_loss:
         return ()
     return (suggest_compressing(),) if needs_smaller_model(result, plan.order.race.limits) else ()
+
+
+def suggest_int8_weights(plan: Plan, result: CompileResult) -> tuple[str, ...]:
+    """Return a note that suggests ``--int8-weights`` if a float model with state is too large."""
+    if plan.order.quantises or not needs_smaller_model(result, plan.order.race.limits):
+        return ()
+    for row in plan.table:
+        model = row.summary
+        if model and row.board and model.stateful and model.dtype is DType.FLOAT32:
+            memory = row.board.capability_class().memory
+            regions = [each.length for each in memory if each.kind is MemoryKind.FLASH]
+            flash = plan.order.race.limits.flash_bytes or max(regions, default=0)
+            if model.weight_bytes / 4 < flash < model.weight_bytes:
+                return (Code.INT8_WEIGHTS_MAY_FIT(),)
+    return ()
 
 
 def needs_smaller_model(result: CompileResult, limits: Limits) -> bool:

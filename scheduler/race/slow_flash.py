@@ -35,8 +35,9 @@ def slow_flash_notes(plan: Plan, result: CompileResult) -> Iterator[str]:
     ]
     winner = None if result.chosen is None else rows[result.chosen]
     usable.sort(key=lambda each: (each[0] is not winner, each[1]))
-    # The winner's compiler may lack the option. The next best then stands in for it.
-    row = next((row for row, _ in usable if row.movable_weights), None)
+    # If the winner's compiler lacks the option, the next best module of the same model is used.
+    same_model = (row for row, _ in usable if row.quantisation is usable[0][0].quantisation)
+    row = next((row for row in same_model if row.movable_weights), None)
     if row is not None and (found := _estimate_in_ram(row, limits.ram_bytes)):
         cycles, ram_bytes = found
         speedup = usable[0][1] / cycles

@@ -25,7 +25,7 @@ def should_race_int8_weights(order: CompileOrder, report: QuantisationReport) ->
         return False
     if check_default_limits(report.evaluation).broken:
         return True
-    if order.first:  # which the integer model satisfies
+    if order.first:  # the integer model is usable, and the job wants no more
         return False
     if report.evaluation.with_state:
         is_suspect = any(code.matches(each) for code in _SUSPICIONS for each in report.warnings)
@@ -37,12 +37,13 @@ def should_race_int8_weights(order: CompileOrder, report: QuantisationReport) ->
 def explain_int8_weights(
     own: QuantisationReport, integers: QuantisationReport
 ) -> QuantisationReport:
-    """Add a warning to the weights-only variant's report (`own`) that says why it was built.
+    """Add to the `own` report on int8 weights why they race.
 
-    `integers` is the report of the fully quantised model. For a stateless model its warnings are
-    copied too, because they say how to improve the calibration.
+    For a model without state, the warnings on plain int8 are kept, because they say how its
+    calibration could be better. They are marked, so that nobody takes them for this module's.
     """
     has_state = integers.evaluation is not None and integers.evaluation.with_state
-    advice = () if has_state else integers.warnings
-    warnings = dict.fromkeys((*own.warnings, *advice, Code.ONLY_WEIGHTS_QUANTISED()))
-    return own.model_copy(update={"warnings": tuple(warnings)})
+    others = () if has_state else integers.warnings
+    advice = [Code.ABOUT_PLAIN_INT8(warning=each) for each in others if each not in own.warnings]
+    warnings = (*own.warnings, Code.ONLY_WEIGHTS_QUANTISED(), *advice)
+    return own.model_copy(update={"warnings": warnings})

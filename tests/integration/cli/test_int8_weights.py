@@ -53,6 +53,23 @@ def test_a_model_with_state_needs_no_samples_and_says_that_its_loss_is_unknown(c
     assert rebuilt.status == 0, rebuilt.err
 
 
+def test_data_alone_measures_the_loss_and_a_rebuild_does_not_need_it(cli):
+    (cli.home / "cell.onnx").write_bytes(networks.cell())
+    np.save(cli.home / "x.npy", np.random.default_rng(0).normal(size=(200, 1, 20)))
+    built = compile_rounded(cli, "cell.onnx", "--state=auto", "--data=x.npy")
+    assert built.json["quantisation"]["evaluation"]["samples"] == 200
+    rebuilt = cli("rebuild", built.json["module"], "--model", "cell.onnx")
+    assert rebuilt.status == 0, rebuilt.err
+
+
+def test_a_model_with_state_that_is_too_large_is_told_of_int8_weights(cli):
+    (cli.home / "cell.onnx").write_bytes(networks.cell())
+    options = ("--board=rpi-pico2", "--state=auto", "--max-flash=16k", "--compiler=native")
+    refused = cli("compile", "cell.onnx", *options)
+    assert refused.status == 2
+    assert "--int8-weights" in refused.out + refused.err
+
+
 def test_pointwise_layers_of_a_stream_are_stored_as_int8(cli):
     n = Net(1, 3, 12)
     x = n.conv(n("Relu", n.conv("x", 96, 3, 3)), 96, 96, 1)

@@ -101,6 +101,13 @@ def test_int8_weights_race_if_int8_does_harm(missed, layers, with_state, races) 
     assert end.result.quantisation.int8_weights == chosen.int8_weights
 
 
+def test_a_crash_while_rounding_the_weights_is_reported() -> None:
+    _, chosen, candidates = raced(world_with(compared(0, 60), rounding_crashes=True))
+    assert not chosen.quantised
+    (failed,) = (each for each in candidates if each.int8_weights)
+    assert (failed.status, failed.reasons) == (CandidateStatus.FAILED, ("it crashed",))
+
+
 def test_stored_damaged_candidate_does_not_end_a_first_mode_race() -> None:
     world = world_with(compared(0, 60))
     raced(world, {"accept_loss": True}, only=True)

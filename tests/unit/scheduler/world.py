@@ -99,6 +99,7 @@ class World:
     inspected: bool = True
     quantised: dict[str, Any] = field(default_factory=dict)
     rounded: QuantisationOutcome | None = None
+    rounding_crashes: bool = False
     judged: dict[str, Any] = field(default_factory=lambda: {"accuracy": 0.95})
     compared: dict[str, Any] = field(default_factory=lambda: {"compared_samples": 7})
     described: Callable[[str], CompilerDescription] = compiler
@@ -377,7 +378,9 @@ class World:
         elif isinstance(task.work, JudgeTask):
             self.end(worker, TaskStatus.DONE, **self.judged)
         elif isinstance(task.work, QuantiseTask) and task.work.int8_weights:
-            if self.rounded is None:  # as for a model without a large layer
+            if self.rounding_crashes:
+                self.end(worker, TaskStatus.FAILED, reasons=("it crashed",))
+            elif self.rounded is None:  # as for a model without a large layer
                 self.end(worker, TaskStatus.FAILED, refused=True, reasons=("no layer suits",))
             else:
                 self.end(worker, TaskStatus.DONE, quantisation=self.rounded)
