@@ -5,15 +5,18 @@ from __future__ import annotations
 import numpy as np
 import pytest
 
+from tests.integration.compiler.operators.simulate import simulate
+from tests.support.optional import optional
 from tests.unit.compiler import rounded_networks as networks
 from tests.unit.project.project import ROOT
 from tinymlaas.compiler.switches import Switches
 from tinymlaas.models.reference import OnnxReference
 from tinymlaas.models.summary import inspect
-from tinymlaas.targets import catalog
+from tinymlaas.targets import catalog, xtensa
 from tinymlaas.workers.compilers.native.compile_model import build
 
-_BOARDS = ("nucleo-l4r5zi", "nucleo-h743zi", "mps3-an547", "rpi-pico")
+_S3 = "esp32-s3-devkitc-1"
+_BOARDS = ("nucleo-l4r5zi", "nucleo-h743zi", "mps3-an547", "rpi-pico", _S3)
 
 
 @pytest.fixture
@@ -23,6 +26,8 @@ def run(tmp_path, monkeypatch):
     from module_batch import Batches
 
     def run_cases(board, cases, objective="latency"):
+        if board == _S3:
+            return [run_on_s3(*case, tmp_path / str(n)) for n, case in enumerate(cases)]
         profile = catalog.get(board)
         jobs = []
         expected = []
@@ -44,6 +49,16 @@ def run(tmp_path, monkeypatch):
         return list(zip(got, expected, strict=True))
 
     return run_cases
+
+
+def run_on_s3(model, fill, folder):
+    if not xtensa.tools_installed():
+        pytest.skip(optional("this distribution has no clang-22"))
+    found = inspect(networks.with_int8_weights(model), "model")
+    inputs = [fill(found.summary.inputs[0].shape).astype(np.float32)]
+    _, ran = simulate(found.model, catalog.get(_S3).capability_class(), folder, [inputs])
+    assert "ee.vmulas" in (folder / "out/model.c").read_text()
+    return np.ravel(ran.outputs[0]), OnnxReference(found.model).run(inputs)[0].ravel()
 
 
 def noise(shape):
@@ -83,6 +98,8 @@ def test_each_kind_of_layer_is_right(board, objective, run):
         networks.recurrent("GRU", 33, 5),
         networks.recurrent("RNN", 17, 18),
     ]
+    if board == _S3:  # each model is a program of its own there
+        models = [*models[:2], *models[5:7]]
     assert_close(run(board, [(each, noise) for each in models], objective))
 
 

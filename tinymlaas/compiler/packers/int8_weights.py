@@ -21,11 +21,13 @@ class Tile(NamedTuple):
     """The weights that a kernel reads together: `taps` of each of `rows` rows.
 
     If they are `paired`, two neighbours b and a are stored as the int16 256 a + b.
+    A kernel that loads ahead gets `spare_bytes` of zeros after the last tile.
     """
 
     rows: int
     taps: int
     paired: bool = False
+    spare_bytes: int = 0
 
 
 def count_dropped_bits(taps: int) -> int:
@@ -77,4 +79,5 @@ def _pack_matrix(rows: Array, tile: Tile) -> tuple[Array, Array]:
     if tile.paired:
         stream[1::2] -= stream[::2] < 0
         stream = np.pad(stream, (0, tile.rows * tile.taps))  # that kernel loads one tile ahead
+    stream = np.pad(stream, (0, tile.spare_bytes))
     return stream, scales * np.float32(1 << count_dropped_bits(rows.shape[1]))

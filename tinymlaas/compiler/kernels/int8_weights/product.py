@@ -6,13 +6,15 @@ integers, and scales the sums back to floats.
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from math import prod
 
-from tinymlaas.compiler.kernels.common.code import KernelCode, Snippet
+from tinymlaas.compiler.kernels.common.code import Constant, KernelCode, Snippet
 from tinymlaas.compiler.kernels.common.pack import round_up
+from tinymlaas.compiler.kernels.common.pie.assembly import base_snippets
 from tinymlaas.compiler.kernels.common.snippets import types_snippet
 from tinymlaas.compiler.kernels.common.templates import render_body, render_shared
+from tinymlaas.compiler.kernels.int8_weights import pie
 from tinymlaas.compiler.kernels.product.float32 import CoreTraits, weight_arrays
 from tinymlaas.compiler.layers.float32 import ConvolutionF32
 from tinymlaas.compiler.packers.int8_weights import (
@@ -21,15 +23,20 @@ from tinymlaas.compiler.packers.int8_weights import (
     count_dropped_bits,
     pack_dense,
 )
+from tinymlaas.compiler.packers.pie import VECTOR_BYTES
+from tinymlaas.compiler.packers.registry import Packer
+from tinymlaas.models.int8_weights import PEAK_STEPS
 
 _TILES = {
     "plain": Tile(4, 4),
     "hosted": Tile(4, 16),  # C compilers vectorise loops of this length
     "dsp": Tile(3, 4, paired=True),
     "mve": Tile(3, 16),
+    "pie": Tile(1, 16, spare_bytes=32),
 }
 _LARGE_MACS = 16_000  # from here on, a few percent of speed are worth more code
-_UNROLLED_VECTORS = range(7, 32)  # fewer have no room for its scalar work; more are out of reach
+# Shorter rows cannot hide the scalar instructions; longer ones exceed the offset of a load.
+_UNROLLED_VECTORS = range(7, 32)
 
 
 @dataclass(frozen=True)
@@ -45,26 +52,36 @@ class Product:
 def _name_family(machine: CoreTraits) -> str:
     if machine.integer_helium:
         return "mve"
+    if machine.pie:
+        return "pie"
     if machine.hosted:
         return "hosted"
     return "dsp" if machine.dsp else "plain"
 
 
-def tile_for(machine: CoreTraits) -> Tile:
-    """Return the layout of int8 weights for this core."""
-    return _TILES[_name_family(machine)]
+def tiled_arrays(
+    prefix: str, machine: CoreTraits, packer: Packer, layer: object, /, **parameters: object
+) -> tuple[Constant, ...]:
+    """Return the arrays of a layer with int8 weights, in the layout that this core reads."""
+    tile = _TILES[_name_family(machine)]
+    arrays = weight_arrays(prefix, machine, packer, layer, tile=tile, **parameters)
+    if machine.pie:
+        return tuple(replace(each, alignment=VECTOR_BYTES) for each in arrays)
+    return arrays
 
 
 def write_product(machine: CoreTraits, shape: tuple[int, ...], calls: int) -> Product:
     """Return the product for a matrix of `shape` that is called `calls` times in an inference."""
     rows, taps = shape
     family = _name_family(machine)
-    tile = tile_for(machine)
+    tile = _TILES[family]
     tiles = -(-taps // tile.taps)
     is_large = machine.tiled and calls * rows * taps >= _LARGE_MACS
     # The assembly computes `leading` tiles of a row, and the others in a loop of `unroll` tiles.
     unroll = 1
     leading = 0
+    statement = ""
+    shift = count_dropped_bits(taps)
     if family == "dsp" and machine.tiled:
         unroll = min(tiles, 8 if is_large else 2)
         leading = tiles % unroll
@@ -72,23 +89,28 @@ def write_product(machine: CoreTraits, shape: tuple[int, ...], calls: int) -> Pr
         is_unrolled = is_large and tiles in _UNROLLED_VECTORS
         unroll = 0 if is_unrolled else 1
         leading = tiles if is_unrolled else 1
-    shift = count_dropped_bits(taps)
-    shared = {"family": family, "tile": tile, "machine": machine}
+    elif family == "pie":
+        unroll = 2 if tiles > 1 else 0
+        leading = tiles % 2
+        statement = pie.write_sums(has_pairs=bool(unroll), has_odd_tile=bool(leading), shift=shift)
+    shared = {"family": family, "tile": tile, "machine": machine, "peak_steps": PEAK_STEPS}
     product = render_shared(
         "int8_weights/product",
         f"nn_product_w8_{unroll}plus{leading}" + (f"_shift{shift}" if shift else ""),
         unroll=unroll,
         leading=leading,
         shift=shift,
+        statement=statement,
         max_taps=MAX_INT32_TAPS,
         **shared,
     )
     conversions = render_shared("int8_weights/conversions", "nn_conversions_w8", **shared)
+    base = base_snippets() if machine.pie else (types_snippet(),)
+    read_ahead_bytes = max(tile.spare_bytes, 16)  # what the assembly loads beyond the inputs
     return Product(
         function=product.name,
-        snippets=(types_snippet(), conversions, product),
-        # The assembly loads up to 16 bytes beyond the inputs.
-        scratch_bytes=2 * tiles * tile.taps + max(4 * round_up(rows, tile.rows), 16),
+        snippets=(*base, conversions, product),
+        scratch_bytes=2 * tiles * tile.taps + max(4 * round_up(rows, tile.rows), read_ahead_bytes),
         library=("nn_functions_mve.h",) if machine.helium else ("nn_f32.h",),
     )
 
@@ -100,7 +122,7 @@ def dense_kernel(layer: ConvolutionF32, prefix: str, machine: CoreTraits) -> Ker
     return KernelCode(
         prefix,
         render_body("int8_weights/dense", name=prefix, layer=layer, pixels=pixels, product=product),
-        weight_arrays(prefix, machine, pack_dense, layer, tile=tile_for(machine)),
+        tiled_arrays(prefix, machine, pack_dense, layer),
         scratch_bytes=product.scratch_bytes,
         snippets=product.snippets,
         library=product.library,

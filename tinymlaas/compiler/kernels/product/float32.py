@@ -16,6 +16,7 @@ from typing import Literal
 import numpy as np
 
 from tinymlaas.compiler.kernels.common.code import Constant, Snippet
+from tinymlaas.compiler.kernels.common.isa import isa_of
 from tinymlaas.compiler.kernels.common.templates import render_shared
 from tinymlaas.compiler.kernels.common.updatable import is_updatable, packed_constants
 from tinymlaas.compiler.layers.float32 import ConvF32Layer, GroupedConvF32Layer
@@ -52,6 +53,7 @@ class CoreTraits:
     capacity: int | None = None  # bytes for the trees or support vectors of an updatable module
     integer_helium: bool = False
     hosted: bool = False
+    pie: bool = False  # may use the ESP32-S3's vector unit
 
     @staticmethod
     def of(target: CapabilityClass, switches: Switches) -> CoreTraits:
@@ -83,6 +85,7 @@ class CoreTraits:
             capacity=switches.capacity,
             integer_helium=target.mve is not Mve.NONE,
             hosted=host,
+            pie=isa_of(target).pie and switches.vector_unit,
         )
 
     @property

@@ -13,7 +13,7 @@ from tinymlaas.compiler.kernels.common.code import KernelCode, Snippet
 from tinymlaas.compiler.kernels.common.pack import round_up, unroll_factor
 from tinymlaas.compiler.kernels.common.templates import render_body, render_shared
 from tinymlaas.compiler.kernels.common.updatable import is_updatable, unmasked
-from tinymlaas.compiler.kernels.int8_weights.product import tile_for, write_product
+from tinymlaas.compiler.kernels.int8_weights.product import tiled_arrays, write_product
 from tinymlaas.compiler.kernels.product.float32 import (
     CoreTraits,
     Matmul,
@@ -27,7 +27,6 @@ from tinymlaas.compiler.layers.float32 import RecurrentF32Layer
 from tinymlaas.compiler.packers import compact
 from tinymlaas.compiler.packers.float32 import count_first_rows, gate_matrices, pack_recurrent
 from tinymlaas.compiler.packers.int8_weights import is_rounded, pack_rounded_recurrent
-from tinymlaas.compiler.packers.registry import Packer
 
 _MAX_ACCUMULATORS, _MAX_VECTORS = 12, 6  # that stay in registers
 _MAX_ARM_ACCUMULATORS = 24  # beside these, Arm's FPU has registers for a few weights at a time
@@ -48,14 +47,13 @@ def recurrent_f32(layer: RecurrentF32Layer, prefix: str, machine: CoreTraits) ->
     shapes = [weights.shape for name, (weights, _) in matrices.items() if name not in rounded]
     half = not (machine.tiled or is_updatable() or rounded) and compact.fits_float16(*layer.weights)
     width, product = _choose_matvec(machine, shapes, half) if shapes else (1, None)
-    stored: dict[str, object] = {"block": width, "joined": machine.scalar_arm}
-    packer: Packer = pack_recurrent
+    stored = {"block": width, "joined": machine.scalar_arm}
     if rounded:
-        packer = pack_rounded_recurrent
-        stored["tile"] = tile_for(machine)
+        arrays = tiled_arrays(prefix, machine, pack_rounded_recurrent, layer, **stored)
+    else:
+        arrays = weight_arrays(prefix, machine, pack_recurrent, layer, **stored)
     constants = [
-        as_float16(each) if half and each.name.endswith("_weights") else each
-        for each in weight_arrays(prefix, machine, packer, layer, **stored)
+        as_float16(each) if half and each.name.endswith("_weights") else each for each in arrays
     ]
     back_at, back = rows, round_up(first, width)
     if layer.kind == "lstm" and ("input" not in matrices or "gates" in rounded):
