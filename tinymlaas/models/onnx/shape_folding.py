@@ -40,10 +40,11 @@ def fold_shapes(graph: Any, shapes: dict[str, tuple[int, ...]], opset: int) -> b
     """
     from onnx import numpy_helper
 
+    read = {name for node in graph.node if node.op_type in _FOLDED for name in node.input}
     known = {
         each.name: numpy_helper.to_array(each)
         for each in graph.initializer
-        if prod(each.dims) <= _MAX_ELEMENTS
+        if each.name in read and prod(each.dims) <= _MAX_ELEMENTS
     }
     kept, folded = [], []
     for node in graph.node:

@@ -35,8 +35,8 @@ _SHAPED_BY_VALUES: dict[str, tuple[int, ...] | None] = {
     **{f"Reduce{name}": (1,) for name in ("L1", "L2", "LogSum", "LogSumExp")},
 }
 
-_FOLDING_PASSES = 32
-"""Each pass computes one more chain of shape arithmetic; models have a few of them."""
+_FOLDING_PASSES = 200
+"""Each pass computes one more chain of shape arithmetic; the denoiser UL-UNAS needs 45."""
 _MAX_ROW_LENGTH = 1 << 20
 
 

@@ -107,6 +107,14 @@ def test_a_loop_that_a_counter_ends(row: str, stays_loop: bool, tmp_path: Path) 
     assert sum(each.name == "TANH" for each in earlier.operators) == 9
 
 
+def test_many_layers_that_each_compute_their_shape() -> None:
+    n = Net(1, 4)
+    x = "x"
+    for _ in range(40):
+        x = n("Reshape", x, n("Div", n("Shape", x), [1, 1]))
+    assert inspect(without_shapes(n, x), "model").summary.outputs[0].shape == (1, 4)
+
+
 def test_a_signal_is_padded_by_reflection(tmp_path: Path) -> None:
     n = Net(3, 9)
     checked(n.model(n("Pad", "x", [1, 0, 2, 4], mode="reflect")), tmp_path)
