@@ -70,9 +70,9 @@ def test_samples_named_zip_are_unpacked_before_any_build(name: str, first: str) 
     assert farm.list_kinds()[0] == first
 
 
-@pytest.mark.parametrize(("least", "state"), [(0.7, JobState.DONE), (0.9, JobState.REJECTED)])
+@pytest.mark.parametrize(("least", "is_met"), [(0.7, True), (0.9, False)])
 @pytest.mark.parametrize("kind", ["accuracy", "stream"])
-def test_a_training_is_held_to_its_minimum_accuracy(least: float, state: JobState, kind) -> None:
+def test_a_training_is_held_to_its_minimum_accuracy(least: float, is_met: bool, kind: str) -> None:
     accuracy = {"value": 0.8, "low": 0.7, "high": 0.9}
     stream = {f"{x}_seconds": 1 for x in ("hop", "recorded", "spliced", "simulated", "background")}
     stream |= {"hop": 8, "detector": {"threshold": 0.5}, "classes": (), "repeats": 0}
@@ -83,4 +83,6 @@ def test_a_training_is_held_to_its_minimum_accuracy(least: float, state: JobStat
     farm = TrainingFarm(answer={"training": TrainingOutcome(trained=trained)})
     farm.submit(request("a", "1", training={}, race={"limits": {"accuracy": least}}))
     farm.run()
-    assert farm.events[0].data.state is state
+    end = farm.events[0].data
+    assert any(map(Code.BELOW_MIN_ACCURACY.matches, end.reasons)) is not is_met
+    assert (len(farm.started) > 1) is is_met  # only then does a task follow the training
