@@ -38,15 +38,21 @@ pytestmark = pytest.mark.slow
 WIDTH = 360
 
 
-@pytest.fixture
-def page(real_farm: str, tmp_path: Path):
+@pytest.fixture(scope="module")
+def own_browser():
     with chromium() as driver:
-        emulate(driver, WIDTH, 740)
-        sign_in(driver, real_farm, tmp_path)
-        driver.execute_cdp_cmd("Page.setInterceptFileChooserDialog", {"enabled": True})
         yield driver
-        picture = driver.execute_cdp_cmd("Page.captureScreenshot", {"captureBeyondViewport": True})
-        (tmp_path / "page.png").write_bytes(base64.b64decode(picture["data"]))
+
+
+@pytest.fixture
+def page(own_browser: Any, real_farm: str, tmp_path: Path):
+    emulate(own_browser, WIDTH, 740)
+    sign_in(own_browser, real_farm, tmp_path)
+    own_browser.execute_cdp_cmd("Page.setInterceptFileChooserDialog", {"enabled": True})
+    yield own_browser
+    own_browser.execute_script("sessionStorage.clear()")
+    picture = own_browser.execute_cdp_cmd("Page.captureScreenshot", {"captureBeyondViewport": True})
+    (tmp_path / "page.png").write_bytes(base64.b64decode(picture["data"]))
 
 
 def activate(page: Any, element: str) -> None:
@@ -126,6 +132,12 @@ def read_members(path: Path) -> dict[str, bytes]:
 def test_a_folder_of_recordings_becomes_an_arduino_library(page, tmp_path):
     write_logs(tmp_path / "logs")
     folder = (tmp_path / "logs/train").rename(tmp_path / "exercises")
+    for log in folder.glob("*/*.csv"):  # eight seconds of three exercises keep the training short
+        if log.name.startswith(("ABD", "PEN", "ROW")):
+            heading, *readings = log.read_text().splitlines()
+            log.write_text("\n".join([heading, *readings[50:150]]))
+        else:
+            log.unlink()
     type_into(page, "task-compile", Keys.ARROW_RIGHT)
     choose(page, "Choose a folder", folder)
     type_into(page, "training-rate", "12.5")
@@ -142,20 +154,20 @@ def test_a_folder_of_recordings_becomes_an_arduino_library(page, tmp_path):
     assert {"library.properties", "examples/Golden/Golden.ino", "src/exercises.h"} <= set(library)
     module = read_archive(downloaded(page, "Download the module", tmp_path).read_bytes())
     report = read_record(module).training
-    assert (report.rate, report.held_out, len(report.classes)) == (12.5, "groups", 7)
+    assert (report.rate, report.held_out, len(report.classes)) == (12.5, "groups", 3)
     assert report.design["window"] == 32
     assert read_matrix(page) == [list(row) for row in report.confusion]
     accuracy = f"{report.accuracy.value:.1%}"
     assert f"{accuracy}\naccuracy, held out" in shown(page, "figures")
-    until(lambda: rows(page, "jobs")[0]["accuracy"] == accuracy)
+    listed = (shown(page, "job-title"), accuracy)
+    until(lambda: listed in [(each["name"], each["accuracy"]) for each in rows(page, "jobs")])
     assert not shown(page, "reasons")
 
     go_back_to(page, "button Change and repeat")
     until(lambda: focused(page) == "h2 New job")
-    activate(page, "summary Limits")
-    type_into(page, "min_accuracy", "99.9%", Keys.ENTER)
-    missed = f"the accuracy is {accuracy}, and Minimum accuracy asks for 99.9%"
-    assert until(lambda: shown(page, "reasons"), seconds=COMPILE_SECONDS) == missed
+    type_into(page, "objective", "flash")
+    activate(page, "button Train")
+    assert [each["accuracy"] for each in await_comparison(page, 2)] == [accuracy] * 2
     assert_presentable(page)
 
 
