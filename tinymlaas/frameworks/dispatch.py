@@ -75,10 +75,12 @@ def convert_file(
     if converter is None:
         return None
     if not is_linux() and not (named_by_user and name.lower().endswith(converter.suffixes)):
+        how = "give the path of that file itself, not of its folder or ZIP file"
+        if named_by_user:
+            how = f"give it as a file whose name ends in {' or '.join(converter.suffixes)}"
         raise UsageError(
             f"{name}: is {converter.kind}, which can run code when it is loaded, and this system "
-            "has no sandbox: if you trust it, give it as a file whose name ends in "
-            f"{' or '.join(converter.suffixes)}"
+            f"has no sandbox: if you trust it, {how}"
         )
     converter.require_libraries(data)
     if not is_linux() and not converter.parsed_natively:  # a pickle may need the user's classes

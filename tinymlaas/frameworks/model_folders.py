@@ -81,6 +81,8 @@ def _search(folder: Path, name: str, limit: int) -> Path:
         found = [path for path, kind in files.items() if kind.rank == rank]
         if rank == _C_ARRAY.rank:
             found = [x for x in found if extract_tflite(read_input(x, "model", limit), x.name)]
+        # Keras' checkpoints hold no network. One alone is returned, so that its reader says so.
+        found = [x for x in found if not x.name.endswith(".weights.h5")] or found
         if len(found) == 1:
             return found[0]
         if found:
@@ -88,8 +90,10 @@ def _search(folder: Path, name: str, limit: int) -> Path:
             raise UsageError(f"{name}: holds {len(found):,} models ({listed}): give only one")
     if any(any(folder.glob(f"{below}*_compiled.cpp")) for below in _EON_FOLDERS):
         raise UsageError(f"cannot read the model {name}: it looks like {EON_EXPORT}")
-    kinds = ", ".join(kind.name for kind in MODEL_KINDS if kind.on_farm)
-    raise UsageError(f"{name}: is a folder or ZIP file without a model ({kinds}): give the model")
+    kinds = ", ".join(kind.name for kind in MODEL_KINDS)
+    raise UsageError(
+        f"{name}: is a folder or ZIP file without a model ({kinds}): give the model's file"
+    )
 
 
 def _list_model_files(folder: Path, name: str) -> dict[Path, ModelKind]:

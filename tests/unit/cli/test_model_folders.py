@@ -19,6 +19,8 @@ from tinymlaas.tools.inputs.model_files import read_model
     [
         ["out/NET.ONNX", "out/._NET.ONNX", "checkpoint.pt", "scaler.pkl", ".cache/old.onnx"],
         ["model.skops", "main.c"],
+        ["net.onnx", "net.onnx.data", "labels.txt"],
+        ["net.keras", "best.weights.h5"],
     ],
 )
 def test_other_files_are_passed_over(names: list[str], tmp_path: Path) -> None:

@@ -31,6 +31,10 @@ _MODEL_MEMBERS = frozenset(
         "data.pkl",
     )
 )
+_BESIDE_MODEL = re.compile(
+    r"(onnx|model|weights)\.data$|(label|class|readme|licen[cs]e|requirements).*\.txt$",
+    re.IGNORECASE,
+)
 _BOOSTER_TEXT = re.compile(rb"(\xef\xbb\xbf)?\s*(tree\s*\n|booster\[)")  # LightGBM's and XGBoost's
 
 
@@ -70,7 +74,7 @@ def _is_only_a_model(names: Iterable[str]) -> bool:
 
     has_model = False
     for name in names:
-        if name.lower().endswith((*_DATA_SUFFIXES, *PICTURES)):
+        if name.lower().endswith((*_DATA_SUFFIXES, *PICTURES)) and not _BESIDE_MODEL.search(name):
             return False
         has_model = has_model or find_kind(name) is not None
     return has_model
