@@ -88,13 +88,16 @@ def _is_folder(member: zipfile.ZipInfo) -> bool:
 def _decode_name(member: zipfile.ZipInfo) -> str:
     """Return a ZIP member's path as normalised Unicode.
 
-    macOS writes UTF-8 without setting the flag for it, and stores accents as separate characters. A
-    second name in an extra field is ignored, because `open_zip` has not checked it.
+    macOS writes UTF-8 without setting the flag for it, and stores accents as separate characters.
+    Windows does not name its code page, so the Western European one is assumed. Some programs add
+    the Unicode name in an extra field, which zipfile reads since Python 3.12.
     """
-    name = member.orig_filename
-    if not member.flag_bits & _UTF8_FLAG:
+    name = member.filename
+    has_unicode_field = name != zipfile.ZipInfo(member.orig_filename).filename
+    if not (member.flag_bits & _UTF8_FLAG or has_unicode_field):
+        written = name.encode("cp437")
         try:
-            name = name.encode("cp437").decode()
+            name = written.decode()
         except UnicodeDecodeError:
-            return name
+            name = written.decode("cp850")
     return unicodedata.normalize("NFC", name)

@@ -78,8 +78,9 @@ def printable(name: str) -> str:
 def _find_member_problem(info: zipfile.ZipInfo, limits: ZipLimits) -> str | None:
     """Return what is wrong with a member by its directory entry, if anything."""
     path = info.orig_filename
-    if re.match(r"([A-Za-z]:)?[/\\]", path) or ".." in re.split(r"[/\\]", path):
-        return "has a path that leads out of the archive"
+    for name in (path, info.filename):  # an extra field may give a second name
+        if re.match(r"([A-Za-z]:)?[/\\]", name) or ".." in re.split(r"[/\\]", name):
+            return "has a path that leads out of the archive"
     kind = stat.S_IFMT(info.external_attr >> 16)
     if "\0" in path or kind not in (0, stat.S_IFREG, stat.S_IFDIR):
         return "is not a regular file"

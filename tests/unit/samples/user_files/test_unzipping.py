@@ -3,8 +3,11 @@
 from __future__ import annotations
 
 import io
+import struct
+import sys
 import unicodedata
 import zipfile
+import zlib
 from collections.abc import Mapping
 from pathlib import Path
 
@@ -96,3 +99,24 @@ def test_small_zip64_file_is_a_folder(monkeypatch, tmp_path) -> None:
     data = zip_files({"net.onnx": b""})[:-6] + b"\xff\xff\xff\xff\0\0"  # APPNOTE, 4.4.24
     assert is_zipped_folder(data)
     assert list_unzipped(data, tmp_path) == ["net.onnx"]
+
+
+def test_danish_windows_keeps_its_letters(tmp_path) -> None:
+    data = zip_files({"QQQ.csv": b""}).replace(b"QQQ", "løb".encode("cp850"))
+    assert list_unzipped(data, tmp_path) == ["løb.csv"]
+
+
+@pytest.mark.skipif(sys.version_info < (3, 12), reason="zipfile ignores the field")
+def test_unicode_path_field_is_used_and_checked(tmp_path) -> None:
+    def zip_with_second_name(name: str) -> bytes:
+        member = zipfile.ZipInfo("a")
+        field = struct.pack("<BI", 1, zlib.crc32(b"a")) + name.encode()  # APPNOTE, 4.6.9
+        member.extra = struct.pack("<HH", 0x7075, len(field)) + field
+        sink = io.BytesIO()
+        with zipfile.ZipFile(sink, "w") as archive:
+            archive.writestr(member, b"")
+        return sink.getvalue()
+
+    assert list_unzipped(zip_with_second_name("歩く.csv"), tmp_path) == ["歩く.csv"]
+    with pytest.raises(UsageError, match="leads out"):
+        list_unzipped(zip_with_second_name("../b"), tmp_path)
