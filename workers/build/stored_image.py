@@ -84,6 +84,8 @@ def _link_micropython_glue(archive: Archive, made: image.Image, bench: BuildTool
 
     try:
         glue = link_glue(archive, made, bench.toolchain_cache)
-    except Rejection:
+    except (StoreError, MachineFault, SignerUnavailable):
+        raise
+    except (Rejection, Failure):
         return ""
     return glue.encode() if len(glue.content) <= _MAX_GLUE_BYTES else ""
