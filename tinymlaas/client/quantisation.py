@@ -57,7 +57,7 @@ def quantize(
     target = Path(output or quantisation.default_output_path(name, options["activations"]))
     with open_progress(progress) as shown:
         report, broken = quantisation.quantise_to_file(loaded, options, target, shown)
+    warn((*cuts, *report.warnings), stacklevel=4)
     if broken:
         raise Rejection(*broken)
-    warn((*cuts, *report.warnings), stacklevel=4)
     return report
