@@ -291,7 +291,8 @@ def _load_file(file: ModelFile, bench: BuildTools) -> UserFile:
     if (given := bench.given.get(file.digest)) is not None:
         return given
     data = bench.store.get(keys.blob(file.digest))
-    if needs_unpacking(data, role=file.filename):  # tasks name a file by its role
+    role = file.filename.partition(".")[0]  # tasks name a file by its role
+    if needs_unpacking(data, role):
         raise UsageError(Code.NEEDS_UNPACKING(file=file.filename))
     return UserFile.of(data, file.filename)
 

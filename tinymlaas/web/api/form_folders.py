@@ -53,6 +53,8 @@ class FormFolder:
                 f"'{self._field}=@a/1.csv;filename=a/1.csv'"
             )
         self._paths.add(entry.filename)
+        if entry.filename.endswith(".npy") and "/" not in entry.filename:
+            entry.filename = f"./{entry.filename}"  # or the ZIP file would be read as an .npz file
         return self._member.enter_context(self._archive.open(entry, "w"))
 
     def finish(self) -> UploadFile:

@@ -48,10 +48,13 @@ export async function packChoice(field) {
   const { name, entries } = choices.get(field);
   const [{ path, file }] = entries;
   const isSingle = entries.length === 1 && !path.includes("/");
+  // A ZIP file of loose .npy files would be read as an .npz file.
+  const hasLooseFiles = entries.some((each) => !each.path.includes("/"));
+  const intoFolder = (each) => (hasLooseFiles ? { ...each, path: `${name}/${each.path}` } : each);
   let content;
   try {
     await file.slice(0, 1).arrayBuffer(); // an upload of a changed file would fail without a cause
-    content = isSingle ? file : await zip(entries, MAX_BYTES);
+    content = isSingle ? file : await zip(entries.map(intoFolder), MAX_BYTES);
   } catch {
     throw new Error(`${field}: ${name} has changed or cannot be read, so choose it again`);
   }

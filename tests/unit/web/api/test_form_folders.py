@@ -11,6 +11,7 @@ import pytest
 from tests.support.http_api import Http
 from tests.unit.web.api.test_requests import ACME, served
 from tinymlaas.contract.client_errors import NoScheduler
+from tinymlaas.models.zip_formats import is_zipped_folder
 from tinymlaas.web.api import form_folders
 
 
@@ -46,3 +47,9 @@ def test_repeated_long_or_too_many_paths_are_refused(names, reason, http, monkey
     monkeypatch.setattr(form_folders, "MAX_FOLDER_FILES", 3)
     parts = [("model", (name, b"x")) for name in names]
     assert reason in http.reason("POST", "/v1/jobs", 400, files=parts)
+
+
+def test_loose_arrays_become_a_folder_and_not_an_npz_file(http: Http, client: Mock) -> None:
+    http("POST", "/v1/jobs", 503, files=[("model", (x, b"x")) for x in ("walk.npy", "run.npy")])
+    file = client.submit.call_args.kwargs["model"]
+    assert is_zipped_folder(file.data, file.name)
