@@ -20,8 +20,10 @@ def make_training_goal(asked: Training, limits: Limits, board: DeviceProfile) ->
     """Return what a worker needs to know to train for `board` within `limits`.
 
     Raises:
-        UsageError: there is a limit on the time, and the board has no clock.
+        UsageError: a limit cannot be checked, such as a time for a board without a clock.
     """
+    if limits.accuracy is not None and (asked.regression or asked.normal):
+        raise UsageError("--min-accuracy is only for a classifier: leave it out")
     target = board.capability_class()
     if limits.seconds is not None and not board.clock_hz:
         raise UsageError(f"--max-time needs the clock of {board.name}: give --clock")

@@ -36,7 +36,13 @@ from tinymlaas.contract.job.training import Training
 from tinymlaas.contract.job.usage import Usage
 from tinymlaas.contract.patterns import JOB_ID
 from tinymlaas.contract.prepared import Prepared
-from tinymlaas.contract.requests.options import Options, flag
+from tinymlaas.contract.requests.options import (
+    OPTIONS,
+    TRAINING,
+    Options,
+    flag,
+    refuse_for_training,
+)
 from tinymlaas.contract.requests.options_model import build_options_model
 from tinymlaas.contract.requests.race import Race
 from tinymlaas.storage.job_history import CURSOR
@@ -168,9 +174,8 @@ def submit_job(call: Call, order: NewJob, query: Annotated[_Waiting, Query()]) -
     """
     trace = call.headers.get("traceparent", "")
     options = order.to_job_options(File.to_user_file)
-    if order.training is not None and options.min_accuracy is not None:  # it needs no `data` then
-        race = (options.race or Race()).model_copy(update={"limits": limits_of(options)})
-        options = replace(options, race=race, min_accuracy=None)
+    if order.training is not None:
+        options = _adapt_to_training(options, order.training)
     options = options.checked(flag)
     board, device = order.board, order.device
     if board is not None and device is None:
@@ -212,6 +217,22 @@ def submit_job(call: Call, order: NewJob, query: Annotated[_Waiting, Query()]) -
                 return answered(status, code)
     call.client.check(job.id)
     return answered(_queued(call, job.id), HTTPStatus.ACCEPTED)
+
+
+def _adapt_to_training(options: Options, training: Training) -> Options:
+    """Refuse the options that `train` refuses, and let a minimum accuracy do without `data`."""
+    if options.stream is not None:
+        raise UsageError(
+            'to train for a stream, send training={"stream": "auto"} instead of stream'
+        )
+    if training.design is None:  # a retraining also has the options of its first module
+        for name, option in OPTIONS.items():
+            if name not in TRAINING and options[name] and options[name] != option.default:
+                raise refuse_for_training(name)
+    if options.min_accuracy is None:
+        return options
+    race = (options.race or Race()).model_copy(update={"limits": limits_of(options)})
+    return replace(options, race=race, min_accuracy=None)
 
 
 def submit_without_waiting(call: Call, order: NewJob) -> Response:

@@ -14,6 +14,8 @@ from tinymlaas.contract.base import Model
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.job.job_status import JobStatus
 from tinymlaas.contract.job.order import MAX_FILE_BYTES, CompileOrder, Payload
+from tinymlaas.contract.job.training import PACKED_RECORDINGS
+from tinymlaas.contract.requests.options import READING, flag
 from tinymlaas.reports.reproduction import write_form_fields
 from tinymlaas.storage import keys
 from tinymlaas.web.api.bodies import File
@@ -73,9 +75,10 @@ def repeat_job(call: Call, id: Id, order: RepeatedJob) -> Response:
         raise Busy
     with contextlib.ExitStack() as stack:
         stack.callback(_copying.release)
-        changes: dict[str, object] = {
-            field: _copy_file(call, field, files[field], stack) for field in set(order.keep)
-        }
+        copies = {field: _copy_file(call, field, files[field], stack) for field in set(order.keep)}
+        if "model" in copies and _is_packed(copies["model"]):
+            _check_same_reading(order, earlier)
+        changes: dict[str, object] = {str(field): file for field, file in copies.items()}
         if earlier.prepared and not order.prepared and "model" in order.keep:
             # The form has the minimum accuracy, and the headings describe the earlier samples.
             headings = earlier.prepared.headings if files.keys() == set(order.keep) else ()
@@ -83,6 +86,33 @@ def repeat_job(call: Call, id: Id, order: RepeatedJob) -> Response:
                 update={"min_accuracy": None, "headings": headings}
             )
         return submit_without_waiting(call, order.model_copy(update=changes))
+
+
+def _is_packed(file: File) -> bool:
+    """Return whether `file` holds recordings that our client has already read and packed."""
+    stream = file.as_stream()
+    beginning = stream.read(len(PACKED_RECORDINGS))
+    stream.seek(0)
+    return beginning == PACKED_RECORDINGS
+
+
+def _check_same_reading(order: RepeatedJob, earlier: CompileOrder) -> None:
+    """Refuse to change how recordings are read, since packed ones are not read again."""
+    changed = [
+        flag(name)
+        for name in (*READING, "rate", "classes")
+        if (getattr(order, name) or None) != (getattr(earlier, name) or None)
+    ]
+    for name in ("axes", "table", "regression"):
+        if order.training and getattr(order.training, name) != getattr(
+            earlier.training, name, None
+        ):
+            changed.append(f"--{name}")
+    if changed:
+        raise UsageError(
+            f"to change {changed[0]}, send the recordings again: the earlier job did not upload "
+            "their original files"
+        )
 
 
 def _find_order(call: Call, job_id: str) -> CompileOrder:

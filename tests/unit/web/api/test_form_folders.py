@@ -53,3 +53,11 @@ def test_loose_arrays_become_a_folder_and_not_an_npz_file(http: Http, client: Mo
     http("POST", "/v1/jobs", 503, files=[("model", (x, b"x")) for x in ("walk.npy", "run.npy")])
     file = client.submit.call_args.kwargs["model"]
     assert is_zipped_folder(file.data, file.name)
+
+
+@pytest.mark.parametrize(
+    ("field", "reason"), [({"stream": "8"}, "send training="), ({"max_loss": "1%"}, "not apply")]
+)
+def test_a_training_refuses_options_of_a_given_model(field, reason, http: Http) -> None:
+    form = {"data": field | {"training": "{}"}, "files": {"model": ("a.csv", b"1")}}
+    assert reason in http.reason("POST", "/v1/jobs", 400, **form)
