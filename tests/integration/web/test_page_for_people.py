@@ -445,6 +445,12 @@ def test_a_repeated_job_differs_only_in_the_changed_option(page, client: Client)
     until(lambda: "Time budget: 90" in shown(page, "compared"))
     assert submitted_order(page, client) == earlier.model_copy(update={"budget": 90})
 
+    drop(page, model(), "other.onnx")
+    until(lambda: not page.find_element(By.ID, "name").get_attribute("value"))
+    page.execute_script("location.hash = `gone,${location.hash.slice(1)}`")
+    until(lambda: "does not have job gone" in shown(page, "problem"))
+    until(lambda: "Time budget: 90" in shown(page, "compared"))
+
 
 def test_repeating_refuses_other_tenants_and_absent_files(place: Place, client: Client):
     job = client.submit(model(), board=FAST)

@@ -68,10 +68,21 @@ function showNewJobs(accepted, earlier) {
 
 async function loadView(id, known, withForm) {
   if (known && isFinal(known.job)) return known;
-  const job = await get(jobPath(id));
+  const job = await get(jobPath(id)).catch((error) => Promise.reject(Object.assign(error, { jobId: id })));
   const race = await get(`${jobPath(id)}/candidates`);
   job.notes = [...(warnings.get(id) ?? []), ...(job.notes ?? [])];
   return { job, race, form: known?.form ?? (withForm && race.name ? await readForm(id) : undefined) };
+}
+
+// A job whose report is gone is shown without charts.
+async function loadReport() {
+  try {
+    return await (await call(`${shown()}/report`)).text();
+  } catch (error) {
+    if (error.retryable || error.status === 401) throw error;
+    say(error.message);
+    return "";
+  }
 }
 
 async function follow() {
@@ -103,7 +114,7 @@ async function follow() {
       if (isNew) $(ids.length > 1 && !isSameComparison ? "comparison-title" : "job-title").focus();
       if (isFinal(job) && !hasResult) {
         offerExports(race);
-        const report = job.candidates.length ? await (await call(`${shown()}/report`)).text() : "";
+        const report = job.candidates.length ? await loadReport() : "";
         if (mine !== turn) return;
         drawCharts(report);
         hasResult = true;
@@ -111,6 +122,12 @@ async function follow() {
       if (views.every((each) => isFinal(each.job))) return await listJobs();
     } catch (error) {
       if (mine !== turn) return;
+      if (error.status === 404 && error.jobId && ids.length > 1) { // `store gc` may have removed it
+        const others = ids.filter((id) => id !== error.jobId);
+        history.replaceState(null, "", addressOf(others, others.includes(selected) ? selected : others[0]));
+        say(`The farm does not have job ${error.jobId}, so the comparison leaves it out.`);
+        return follow();
+      }
       if (!error.retryable) throw error;
       interrupted = true;
       say(`${error.message}. The job is not lost; this page keeps trying.`);

@@ -14,6 +14,7 @@ from jinja2 import Environment
 from tinymlaas.contract.job.order import MAX_FILE_BYTES
 from tinymlaas.contract.requests import options
 from tinymlaas.contract.requests.options import OPTIONS, Option, flag
+from tinymlaas.samples.user_files.unzipping import FARM_LIMITS
 
 _SECTION_OF_GROUP: dict[str | None, str] = {
     options.BOARD: "Board",
@@ -130,7 +131,9 @@ def render_page() -> bytes:
         sections[title] += fields
     source = Path(__file__).with_name("index.html").read_text("utf-8")
     template = Environment(autoescape=True, trim_blocks=True).from_string(source)
-    return template.render(sections=sections, max_file_bytes=MAX_FILE_BYTES).encode()
+    return template.render(
+        sections=sections, max_file_bytes=MAX_FILE_BYTES, zip_limits=FARM_LIMITS
+    ).encode()
 
 
 def _describe_field(name: str, option: Option) -> FormField:

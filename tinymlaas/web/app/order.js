@@ -8,6 +8,7 @@ import { choiceOf, packChoice, pickers, setChoice, singleFile } from "./pickers.
 const EXAMPLE = { model: "digits.onnx", calibration: "calibration_digits.npz", data: "test_digits.npz" };
 const EXAMPLE_BOARD = "nucleo-l4r5zi";
 const TRAINING = "training.";
+let earlierName; // of the job that is being repeated
 
 const task = () => $("order").elements.task.value;
 const controls = () => [...$("order").querySelectorAll(":is(input, select, textarea)[name]:not([name=task])")];
@@ -23,6 +24,7 @@ function showTask() {
 
 function reset(newTask) {
   $("order").reset();
+  earlierName = undefined;
   $("order").elements.task.value = newTask;
   $("example-about").hidden = true;
   for (const { name } of pickers) setChoice(name);
@@ -58,11 +60,13 @@ function forgetExample() {
 }
 
 // Returns a job's task, the names of its files, and its other values by the names of the controls.
+// `inherited` has the settings of a training that only our client makes, which have no control.
 export async function readForm(id) {
   const { fields: { training, ...fields }, files } = await get(`${jobPath(id)}/form`);
   const values = Object.fromEntries(Object.entries(fields).map(([name, texts]) => [name, texts.join("\n")]));
-  for (const [name, value] of Object.entries(JSON.parse(training?.[0] ?? "{}"))) values[TRAINING + name] = String(value);
-  return { task: training ? "train" : "compile", files, values };
+  const { design, headroom, ...settings } = JSON.parse(training?.[0] ?? "{}");
+  for (const [name, value] of Object.entries(settings)) values[TRAINING + name] = String(value);
+  return { task: training ? "train" : "compile", files, values, inherited: { design, headroom } };
 }
 
 function setControl(control, value) {
@@ -81,11 +85,11 @@ export async function fillInJob(id) {
   reset(form.task);
   clearAddedBoards();
   for (const [field, name] of Object.entries(form.files)) {
-    setChoice(field, { name, job: id });
+    setChoice(field, { name, job: id, inherited: form.inherited });
     $(field).closest("details")?.setAttribute("open", "");
   }
   for (const each of controls()) if (!each.disabled && each.name in values) setControl(each, values[each.name]);
-  $("name").value = moduleName; // every job has one, so its section stays closed
+  $("name").value = earlierName = moduleName; // every job has one, so its section stays closed
   chooseBoard(board ?? "", device && new File([device], `${JSON.parse(device).name}.json`));
   $("order-title").focus();
 }
@@ -93,7 +97,7 @@ export async function fillInJob(id) {
 // Returns the fields that all boards share as pairs, and the job whose files are kept, if any.
 async function collectFields() {
   const fields = [];
-  const training = {};
+  const training = { ...choiceOf("model").inherited };
   for (const control of controls()) {
     const { name, type, value } = control;
     if (control.disabled || BOARD_FIELDS.includes(name) || !(type === "checkbox" ? control.checked : value.trim())) continue;
@@ -152,5 +156,8 @@ $("tasks").onchange = () => {
   forgetExample();
   showTask();
 };
-$("model").addEventListener("choice", forgetExample);
+$("model").addEventListener("choice", () => {
+  forgetExample();
+  if ($("name").value === earlierName) $("name").value = ""; // a new file names its own module
+});
 showTask();

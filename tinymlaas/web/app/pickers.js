@@ -2,9 +2,11 @@
 
 import { $, fill, text } from "./dom.js";
 import { guarded } from "./problems.js";
-import { MAX_FILES, zip } from "./zip.js";
+import { zip } from "./zip.js";
 
 const MAX_BYTES = Number($("order").dataset.maxFileBytes);
+const MAX_FILES = Number($("order").dataset.maxFiles);
+const MAX_FOLDER_BYTES = Number($("order").dataset.maxFolderBytes);
 const MODEL_FILE = /\.(onnx|tflite|keras|h5|cc|cpp|c)$/i;
 // By the field's name: { name, entries } of the user's files, or { name, job } of a file on the farm.
 const choices = new Map();
@@ -12,9 +14,11 @@ const choices = new Map();
 export const pickers = [...document.querySelectorAll(".picker")];
 export const choiceOf = (field) => choices.get(field);
 
+const totalBytes = (entries) => entries.reduce((sum, each) => sum + each.file.size, 0);
+
 function describe({ name, entries, job }) {
   if (job) return [text(name), ", from the earlier job"];
-  const bytes = entries.reduce((sum, each) => sum + each.file.size, 0);
+  const bytes = totalBytes(entries);
   const size = bytes < 1 << 20 ? `${Math.ceil(bytes / 1024)}\u00a0KiB` : `${(bytes / (1 << 20)).toFixed(1)}\u00a0MiB`;
   return [text(name), entries.length > 1 ? `, ${entries.length.toLocaleString("en")} files` : "", `, ${size}`];
 }
@@ -39,6 +43,7 @@ function choose(field, found) {
   const entries = found.filter((each) => !each.path.includes("/.")); // such as .git and .DS_Store
   if (!entries.length) throw new Error(`${field}: the folder has no files`);
   if (entries.length > MAX_FILES) throw new Error(`${field}: choose at most ${MAX_FILES.toLocaleString("en")} files`);
+  if (entries.length > 1 && totalBytes(entries) > MAX_FOLDER_BYTES) throw new Error(`${field}: choose at most ${MAX_FOLDER_BYTES >> 20} MiB of files`);
   setChoice(field, { name: nameOf(field, entries), entries });
   $(field).dispatchEvent(new Event("choice"));
 }

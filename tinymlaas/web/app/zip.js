@@ -1,6 +1,6 @@
 // Packs files into a ZIP archive, as PKWARE's APPNOTE.TXT 6.3.10, section 4.3, describes it.
+// A farm takes fewer than 65,535 files, so ZIP64 is not needed.
 
-export const MAX_FILES = 0xfffe; // more would need ZIP64
 const MAX_MEMBER_BYTES = 0xfffffffe;
 const VERSION = 20;
 const UTF8_NAMES = 1 << 11;
