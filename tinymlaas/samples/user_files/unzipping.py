@@ -10,7 +10,13 @@ import zlib
 from pathlib import Path
 
 from tinymlaas.contract.errors import UsageError
-from tinymlaas.samples.user_files.zip_files import BadZip, ZipLimits, open_zip, printable
+from tinymlaas.samples.user_files.zip_files import (
+    BadZip,
+    ZipLimits,
+    open_zip,
+    printable,
+    read_unicode_path,
+)
 
 LOCAL_LIMITS = ZipLimits(members=200_000, unpacked_bytes=4 << 30)
 FARM_LIMITS = ZipLimits(members=50_000, unpacked_bytes=256 << 20)
@@ -90,11 +96,11 @@ def _decode_name(member: zipfile.ZipInfo) -> str:
 
     macOS writes UTF-8 without setting the flag for it, and stores accents as separate characters.
     Windows does not name its code page, so the Western European one is assumed. Some programs add
-    the Unicode name in an extra field, which zipfile reads since Python 3.12.
+    the Unicode name in an extra field.
     """
-    name = member.filename
-    has_unicode_field = name != zipfile.ZipInfo(member.orig_filename).filename
-    if not (member.flag_bits & _UTF8_FLAG or has_unicode_field):
+    unicode_path = read_unicode_path(member)
+    name = unicode_path or member.orig_filename
+    if not (member.flag_bits & _UTF8_FLAG or unicode_path):
         written = name.encode("cp437")
         try:
             name = written.decode()

@@ -9,6 +9,7 @@ from __future__ import annotations
 import io
 import re
 import stat
+import struct
 import zipfile
 from collections import Counter
 from dataclasses import dataclass
@@ -17,6 +18,7 @@ from tinymlaas.samples.user_files.excerpts import ExcerptReader
 
 _DIRECTORY_ENTRY = b"PK\x01\x02"
 _ENCRYPTED = 1
+_UNICODE_PATH = 0x7075
 _METHODS = (zipfile.ZIP_STORED, zipfile.ZIP_DEFLATED)
 
 
@@ -75,10 +77,22 @@ def printable(name: str) -> str:
     return ascii(name[:80])
 
 
+def read_unicode_path(info: zipfile.ZipInfo) -> str:
+    """Return the path in a member's Unicode Path field (APPNOTE, 4.6.9); empty if it has none."""
+    start = 0
+    while start + 4 <= len(info.extra):
+        kind, size = struct.unpack_from("<HH", info.extra, start)
+        start += 4
+        if kind == _UNICODE_PATH:  # a version and a checksum take its first five bytes
+            return info.extra[start + 5 : start + size].decode(errors="replace")
+        start += size
+    return ""
+
+
 def _find_member_problem(info: zipfile.ZipInfo, limits: ZipLimits) -> str | None:
     """Return what is wrong with a member by its directory entry, if anything."""
     path = info.orig_filename
-    for name in (path, info.filename):  # an extra field may give a second name
+    for name in (path, read_unicode_path(info)):
         if re.match(r"([A-Za-z]:)?[/\\]", name) or ".." in re.split(r"[/\\]", name):
             return "has a path that leads out of the archive"
     kind = stat.S_IFMT(info.external_attr >> 16)

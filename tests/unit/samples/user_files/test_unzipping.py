@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import io
 import struct
-import sys
 import unicodedata
 import zipfile
 import zlib
@@ -106,7 +105,6 @@ def test_danish_windows_keeps_its_letters(tmp_path) -> None:
     assert list_unzipped(data, tmp_path) == ["løb.csv"]
 
 
-@pytest.mark.skipif(sys.version_info < (3, 12), reason="zipfile ignores the field")
 def test_unicode_path_field_is_used_and_checked(tmp_path) -> None:
     def zip_with_second_name(name: str) -> bytes:
         member = zipfile.ZipInfo("a")
