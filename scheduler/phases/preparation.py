@@ -96,7 +96,8 @@ class TrainModel(JobPhase):
     def _take_model(self, trained: TrainedModel) -> None:
         """Compile the trained model next, or reject the job if it misses ``--min-accuracy``."""
         plan = self.plan
-        least = plan.order.race.limits.accuracy
+        # Our client packs its recordings itself. It wants the module anyway, and judges it.
+        least = plan.order.prepared.min_accuracy if plan.unpacks and plan.order.prepared else None
         shortfalls = list_shortfalls(trained.report, least)
         if least is not None and not (trained.report.accuracy or trained.report.stream):
             reason = "these recordings give no classifier, so there is no --min-accuracy to meet"

@@ -20,10 +20,8 @@ def make_training_goal(asked: Training, limits: Limits, board: DeviceProfile) ->
     """Return what a worker needs to know to train for `board` within `limits`.
 
     Raises:
-        UsageError: a limit cannot be checked, such as a time for a board without a clock.
+        UsageError: there is a limit on the time, and the board has no clock.
     """
-    if limits.accuracy is not None and (asked.regression or asked.normal):
-        raise UsageError("--min-accuracy is only for a classifier: leave it out")
     target = board.capability_class()
     if limits.seconds is not None and not board.clock_hz:
         raise UsageError(f"--max-time needs the clock of {board.name}: give --clock")
@@ -50,13 +48,9 @@ def to_compile_order(order: CompileOrder, trained: TrainedModel) -> CompileOrder
     def refer_to(digest: str, name: str) -> Payload:
         return Payload(digest=digest, reference=upload_key(order.tenant, digest), filename=name)
 
-    origin: dict[str, object] = {"converted_from": order.model.digest}
-    if order.race.limits.accuracy is not None:  # it was met on all test windows, not on these few
-        origin["min_accuracy"] = order.race.limits.accuracy
-    limits = order.race.limits.model_copy(update={"accuracy": None})
+    origin = {"converted_from": order.model.digest}
     changes: dict[str, object] = {
         "training": None,
-        "race": order.race.model_copy(update={"limits": limits}),
         "model": refer_to(trained.model, trained.filename),
         "data": refer_to(trained.samples, "test-windows.npz"),
         "features": trained.features,

@@ -7,27 +7,27 @@ from dataclasses import dataclass
 import pytest
 
 from tests.unit.scheduler.test_training import TRAINED, TrainingFarm
-from tests.unit.scheduler.world import Worker, World, ended, request
+from tests.unit.scheduler.world import Worker, ended, request
 from tinymlaas.contract.codes import Code
 from tinymlaas.contract.digest import sha256
-from tinymlaas.contract.job.client_messages import JobState
+from tinymlaas.contract.job.client_messages import JobEnded, JobState
 from tinymlaas.contract.job.order import Payload
 from tinymlaas.contract.job.pool_messages import TaskStatus
 from tinymlaas.contract.job.task_adapter import decode_task, encode_result
-from tinymlaas.contract.job.task_kinds import INSPECT, UNPACK
+from tinymlaas.contract.job.task_kinds import INSPECT, TRAIN, UNPACK
 from tinymlaas.contract.job.training import TrainingOutcome
 from tinymlaas.contract.job.unpacking import UnpackedFile
 from tinymlaas.contract.module.training_report import TrainingReport
+from tinymlaas.contract.wire import parse_stored
 
 ZIPPED = sha256(b"zipped")
 
 
 @dataclass
-class UnpackingFarm(World):
+class UnpackingFarm(TrainingFarm):
     """Its workers refuse the file `ZIPPED`, and unpack it to `unpacked`."""
 
     unpacked: str = "c" * 64
-    inspected: bool = False
 
     def _done(self, worker: Worker) -> None:
         kind, work = decode_task(worker.task.work)
@@ -35,7 +35,7 @@ class UnpackingFarm(World):
             found = UnpackedFile(digest=self.unpacked, notes=("left out a.txt",))
             result = found if work.file.digest == ZIPPED else UnpackedFile()
             return self.end(worker, TaskStatus.DONE, **encode_result(UNPACK, result))
-        if kind is INSPECT and work.model.digest == ZIPPED:
+        if kind in (INSPECT, TRAIN) and worker.task.work.model.digest == ZIPPED:
             reasons = (Code.NEEDS_UNPACKING(file="model"),)
             return self.end(worker, TaskStatus.DONE, refused=True, reasons=reasons)
         return super()._done(worker)
@@ -80,9 +80,9 @@ def test_a_training_is_held_to_its_minimum_accuracy(least: float, is_met: bool, 
     figures = {kind: stream if kind == "stream" else accuracy}
     report = TrainingReport.model_validate(dict(TRAINED.report) | figures)
     trained = TRAINED.model_copy(update={"report": report})
-    farm = TrainingFarm(answer={"training": TrainingOutcome(trained=trained)})
-    farm.submit(request("a", "1", training={}, race={"limits": {"accuracy": least}}))
+    farm = UnpackingFarm(answer={"training": TrainingOutcome(trained=trained)})
+    farm.submit(request("a", "1", "zipped", training={}, race={"limits": {"accuracy": least}}))
     farm.run()
-    end = farm.events[0].data
+    end = parse_stored(farm.events[0].to_json(), JobEnded).data
     assert any(map(Code.BELOW_MIN_ACCURACY.matches, end.reasons)) is not is_met
-    assert (len(farm.started) > 1) is is_met  # only then does a task follow the training
+    assert ("inspect" in farm.list_kinds()) is is_met

@@ -71,7 +71,8 @@ def board(name: str) -> DeviceProfile:
 
 def request(tenant: str, job_id: str, model: str = "m", **changes: Any) -> CompileRequested:
     order = {"tenant": tenant, "model": Payload.of(model.encode(), tenant), "board": "board"}
-    return CompileRequested(id=job_id, source="test", data=CompileOrder(**(order | changes)))
+    data = CompileOrder.model_validate(order | changes)
+    return CompileRequested(id=job_id, source="test", data=data)
 
 
 @dataclass

@@ -258,12 +258,29 @@ class CompileOrder(OrderOptions):
     training: Training | None = omittable(None)
 
     @model_validator(mode="after")
+    def _move_training_accuracy(self) -> CompileOrder:
+        """Move a training's minimum accuracy from the race's limits into `prepared`.
+
+        It applies to the held-out recordings. Readers of the job's result would refuse it as a
+        limit of the race, which needs `data`.
+        """
+        least = self.race.limits.accuracy
+        if self.training is None or least is None:
+            return self
+        if self.training.regression or self.training.normal:
+            raise ValueError("a minimum accuracy is only for a classifier: leave it out")
+        limits = self.race.limits.model_copy(update={"accuracy": None})
+        race = self.race.model_copy(update={"limits": limits})
+        prepared = (self.prepared or Prepared()).model_copy(update={"min_accuracy": least})
+        return self.model_copy(update={"race": race, "prepared": prepared})
+
+    @model_validator(mode="after")
     def _check_consistency(self) -> CompileOrder:
         if (self.board is None) == (self.device is None):
             raise ValueError("give either board or device: a board's name, or a whole profile")
         if self.training is not None and (self.payloads()[1:] or self.features or self.shapes):
             raise ValueError("a training takes only its recordings: no samples, features or shapes")
-        if self.race.limits.accuracy is not None and self.data is None and self.training is None:
+        if self.race.limits.accuracy is not None and self.data is None:
             raise ValueError("a minimum accuracy needs labelled samples: add data")
         if self.race.limits.metrics and not self.has_samples:
             raise ValueError("a limit on a metric needs samples to measure it on: add data")

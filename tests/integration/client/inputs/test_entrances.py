@@ -27,6 +27,7 @@ from tests.integration.client.inputs import files
 from tests.integration.quantise.models import with_tensorflow
 from tests.support.farm import RunningFarm, farm
 from tests.unit.samples.user_files.test_unzipping import zip_files
+from tinymlaas.contract.job.training import PACKED_RECORDINGS
 from tinymlaas.frameworks.model_folders import MODEL_KINDS
 from tinymlaas.samples.readers.folders import AnyFolder
 from tinymlaas.storage import keys
@@ -73,7 +74,7 @@ class Entrances:
         assert ran.status == 0, ran.out + ran.err
         return read_module((self.cli.home / ran.json["module"]).read_bytes())
 
-    def post(self, **fields: Path | str) -> dict[str, Any]:
+    def post(self, route: str = "jobs?wait=600", /, **fields: Path | str) -> dict[str, Any]:
         """Send a form with curl, a folder as one part for each file; return the job's end."""
         parts = []
         for name, value in (JOB | fields).items():
@@ -82,7 +83,7 @@ class Entrances:
                 continue
             for file in filter(Path.is_file, [value, *value.rglob("*")]):
                 parts += ["-F", f"{name}=@{file};filename={file.relative_to(value.parent)}"]
-        url = f"{self.running.schedulers[0].url}/v1/jobs?wait=600"
+        url = f"{self.running.schedulers[0].url}/v1/{route}"
         command = ["curl", "-sS", "--noproxy", "*", "--oauth2-bearer", TOKEN, url, *parts]
         return json.loads(subprocess.check_output(command))
 
@@ -221,6 +222,15 @@ def test_recordings(form, send, folder, tmp_path) -> None:
     assert send.amqp(model=send.payload(sent), training=training, **order) == expected
 
 
+def test_repeating_packed_recordings_refuses_another_rate(send, tmp_path) -> None:
+    (tmp_path / "packed").write_bytes(PACKED_RECORDINGS)
+    fields = {"training": "{}", "columns": "az,ax", "label_column": "3"}
+    route = f"jobs/{send.post(model=tmp_path / 'packed', **fields)['job_id']}/repeat"
+    assert send.post(route, keep="model", **fields)["status"] == "queued"
+    (reason,) = send.post(route, keep="model", rate="25", **fields)["reasons"]
+    assert "send the recordings again" in reason
+
+
 def test_a_zipped_pickle_is_not_loaded(send, folder) -> None:
     from sklearn.tree import DecisionTreeClassifier
 
@@ -238,12 +248,10 @@ def test_archives_past_a_limit_get_one_line_and_spare_the_scheduler(send, tmp_pa
         status = Path(f"/proc/{send.running.schedulers[0].pid}/status").read_text()
         return int(re.search(r"VmHWM:\s*(\d+)", status)[1])
 
-    zeros = bytes(8 << 20)
+    zeros = bytes(8 << 20)  # 80 of these exceed the sandbox's memory
     archives = {
         "leads out": {"../<b>\x1b[2J\n.onnx": b""},
-        "more than 256 MiB": dict.fromkeys(
-            map(str, range(80)), zeros
-        ),  # beyond the sandbox's memory
+        "more than 256 MiB": dict.fromkeys(map(str, range(80)), zeros),
         "more than 50000 members": dict.fromkeys(map(str, range(50_001)), b""),
         "nested more than 32 deep": {"a/" * 1000 + "net.onnx": b""},
         "nested archives": {"a.zip": zip_files({"net.onnx": zeros})},
