@@ -194,7 +194,10 @@ def _job_notes(job: Job, *, has_data: bool) -> Iterator[str]:
     if barred and not chosen.quantised:  # which explains a module that has grown
         yield f"the quantised model was not chosen: {headline(barred[0])}"
     if has_data and chosen.accuracy is None and chosen.evaluation is not None:
-        yield "there is no accuracy to compare with the baseline; `limits` check the other metrics"
+        yield (
+            "there is no accuracy to compare with the baseline; use `limits` to check the other "
+            "metrics"
+        )
     elif has_data and chosen.accuracy is None:
         yield "accuracy is not checked: it needs a classifier, and samples with labels"
 
