@@ -51,7 +51,7 @@ def boards_show(
     name: Annotated[str, typer.Argument(metavar="NAME", autocompletion=completion.boards)],
     options: Options,
     as_toml: Annotated[
-        bool, typer.Option("--toml", help="Print its profile, to save and edit.")
+        bool, typer.Option("--toml", help="Print the board's profile, to save and edit.")
     ] = False,
     file: Annotated[
         Path | None,

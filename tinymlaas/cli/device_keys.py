@@ -55,8 +55,10 @@ def trust(
 def format_trusted_keys(reported: DeviceKeys | None) -> str:
     """Format a device's trusted keys and root key as one line; None means it reports none."""
     if reported is None:
-        return "not reported; only a new firmware changes them"
-    changed_by = f"root {reported.root}" if reported.root else "only a new firmware changes them"
+        return "not reported; only a new firmware can change its trusted keys"
+    changed_by = (
+        f"root {reported.root}" if reported.root else "only a new firmware can change these keys"
+    )
     return f"{' '.join(reported.keys)}; {changed_by}"
 
 

@@ -282,7 +282,7 @@ def simulate(
     crash_on: Annotated[
         int,
         typer.Option(
-            min=0, max=2**32 - 1, metavar="VERSION", help="This module crashes on real inputs."
+            min=0, max=2**32 - 1, metavar="VERSION", help="Make this module crash on real inputs."
         ),
     ] = 0,
     reset_every: Annotated[
@@ -327,7 +327,7 @@ def simulate(
     ] = 10,
     noise: Annotated[bool, typer.Option("--noise", help="Random inputs, not zeros.")] = False,
     bad_firmware: Annotated[
-        bool, typer.Option("--bad-firmware", help="A new firmware fails and is reverted.")
+        bool, typer.Option("--bad-firmware", help="Make every new firmware fail and be reverted.")
     ] = False,
     commands: Annotated[
         bool,

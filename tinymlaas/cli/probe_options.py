@@ -19,7 +19,10 @@ _PANEL = "Through a debug probe"
 GdbOption = Annotated[
     str | None,
     typer.Option(
-        "--gdb", metavar="HOST:PORT", rich_help_panel=_PANEL, help="Use this GDB server's board."
+        "--gdb",
+        metavar="HOST:PORT",
+        rich_help_panel=_PANEL,
+        help="Run on the board that this GDB server controls.",
     ),
 ]
 ProbeOption = Annotated[

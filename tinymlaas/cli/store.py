@@ -87,7 +87,7 @@ def pin(
     else:
         _show_pins(output, [made], "pinned")
     if note and made.note != note:
-        output.notices(["it was pinned before: unpin it first to change its note"])
+        output.notices(["the module is pinned already: unpin it first to change its note"])
 
 
 @app.command("unpin")
