@@ -57,7 +57,7 @@ class StudentSearch:
             return None
         if (inputs := len(compressor.base.inputs)) > 1:
             has = "keeps state" if compressor.has_state else f"has {inputs} inputs"
-            why = f"the model {has}; --student trains a smaller one of your own"
+            why = f"the model {has}; --student trains a smaller model that you provide"
             notes.append(Code.NO_NEW_NETWORK(why=why))
             return None
         if compressor.layout is None:
