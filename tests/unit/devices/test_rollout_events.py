@@ -91,7 +91,10 @@ def test_rate_of_a_rare_event_counts_if_the_module_has_changed_it_and_not_the_wo
 def test_status_has_events_an_hour_and_says_when_they_are_too_few() -> None:
     status = Detectors(2, 0.002).live(5)
     (rate,) = status.detail.evidence.events
-    assert rate.summary == "class 1: 7.2 an hour on a device, and 3.6 before (too few to judge)"
+    assert (
+        rate.summary == "class 1: 7.2 an hour per device, compared with 3.6 before (too few to "
+        "judge)"
+    )
     assert "too few events of class 1" in status.detail.evidence.why
     assert FieldReport(classes=(9990, 10)).classes_told == "0: 99.9%, 1: 0.1%"
 

@@ -233,7 +233,9 @@ class EventRate(Model):
             f"{x:,.0f}" if x >= 10 else f"{x:.2g}" for x in (self.per_hour, self.former_per_hour)
         )
         doubt = " (too few to judge)" if self.too_few else ""
-        return f"class {self.number}: {new} an hour on a device, and {former} before{doubt}"
+        return (
+            f"class {self.number}: {new} an hour per device, compared with {former} before{doubt}"
+        )
 
 
 class Evidence(Model):

@@ -129,7 +129,7 @@ class ImageFeatures(Model):
         for key, numbers in (("mean", self.mean), ("deviation", self.deviation)):
             if len(numbers) not in (1, self.depth):
                 wanted = "one number" if self.depth == 1 else "one number or three"
-                return f"{key} has {len(numbers)} numbers, and the model's channels take {wanted}"
+                return f"{key} has {len(numbers)} numbers, but the model's channels need {wanted}"
         if max(self.deviation) < _MIN_PIXEL_DEVIATION:
             mean, deviation = (
                 ", ".join(f"{255 * each:g}" for each in numbers)
