@@ -187,7 +187,7 @@ class ControlGroupComparison:
             return ""
         then, now = self._then.classes[classifies].sum(0), self._now.classes[classifies].sum(0)
         if then.sum() < MIN_INFERENCES:
-            return f"the former module has only {then.sum():.0f} inferences on the same devices"
+            return f"the former module ran only {then.sum():.0f} inferences on the same devices"
         # A module that detects nothing looks right until the rarer classes should have occurred.
         expected = then * now.sum() / then.sum()
         rarer = np.where(np.arange(CLASS_BINS) == then.argmax(), 0, then)
@@ -372,7 +372,7 @@ class ControlGroupComparison:
         middles = (np.arange(_BINS) + 0.5) / _BINS
         before, after = shares.then @ middles, shares.now @ middles
         was, now = (_mean(each[shares.usable & self._updated]) for each in (before, after))
-        words = f"the mean confidence is {now:.0%}, and was {was:.0%}"
+        words = f"the mean confidence is {now:.0%}, compared with {was:.0%} before"
         return _test_scores(
             Signal.CONFIDENCE, *self._split_controls(before - after, shares.usable), limit, words
         )

@@ -434,7 +434,9 @@ class DeviceService:
 
     def _on_module_fault(self, found: DeviceFacts) -> None:
         fault, version = found.module_fault.value, found.fault_version
-        _log.warning("a device gave up a module", device=found.name, fault=fault, version=version)
+        _log.warning(
+            "a device stopped using a module", device=found.name, fault=fault, version=version
+        )
         self._metrics.count_module_fault(found.module_fault)
 
     def _on_device_report(self, device: Device) -> None:

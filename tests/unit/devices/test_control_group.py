@@ -171,7 +171,10 @@ def test_saturation_needs_fifty_inferences_of_each_module(then: int, now: int) -
 def test_only_a_fall_of_confidence_counts() -> None:
     sure, unsure = (0, 0, 0, 0, 0, 0, 0, 1000), (0, 0, 0, 1000)
     found = compare(Signal.CONFIDENCE, devices("confidence", sure, unsure))
-    assert (found.excess, found.words) == (0.5, "the mean confidence is 44%, and was 94%")
+    assert (found.excess, found.words) == (
+        0.5,
+        "the mean confidence is 44%, compared with 94% before",
+    )
     assert compare(Signal.CONFIDENCE, devices("confidence", unsure, sure)).excess == 0
 
 
@@ -233,7 +236,7 @@ def test_a_class_is_missed_only_where_eight_of_it_were_due(events: int, judged: 
     ("then", "now", "reason"),
     [
         ((50, 0), (49, 0), "its devices have run 49 of 50 inferences"),
-        ((49, 0), (50, 0), "the former module has only 49 inferences on the same devices"),
+        ((49, 0), (50, 0), "the former module ran only 49 inferences on the same devices"),
         ((50, 0), (50, 0), ""),
         ((980, 20), (550, 0), "class 1 is too rare to judge in 550 inferences"),
         ((980, 20), (600, 0), ""),

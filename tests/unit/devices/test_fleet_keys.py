@@ -86,7 +86,9 @@ def test_a_rollout_is_signed_by_each_key_that_a_device_needs(owner: Owner) -> No
     assert is_signed_by(fleet_of(trusting(third, second)).start("m"), third)
     mixed = fleet_of(trusting(first), trusting(third), trusting(LocalSigner.generate()))
     assert is_signed_by(mixed.start("m"), third, first)
-    assert "1 of 3 devices cannot install it; d2: the image is not signed" in mixed.remarks[-1]
+    assert (
+        "1 of 3 devices cannot install the update; d2: the image is not signed" in mixed.remarks[-1]
+    )
     assert is_signed_by(fleet_of({}).start("m"), third, second, first)  # it does not report them
     owner.revoke(first)
     assert is_signed_by(fleet_of({}).start("m"), third, second)

@@ -106,7 +106,7 @@ def evidence(rollout: Rollout) -> Evidence:
         ({"mean_us": 11000}, {"worse": {"time": None}}, "done", ""),
         ({"mean_us": 6500}, {"worse": {"time": 0.2}}, "stopped", "takes 6.5 ms"),
         ({"saturated": 0.4}, {}, "stopped", "of inputs are saturated, compared with 0% before"),
-        ({"confidence": (1,)}, {}, "stopped", "confidence is 6%, and was 85%"),
+        ({"confidence": (1,)}, {}, "stopped", "confidence is 6%, compared with 85% before"),
         ({"confidence": (1,), "meaning": None}, {}, "done", ""),
         ({"classes": (7, 90, 3)}, {}, "stopped", "have moved to another class"),
         ({"classes": (93, 7, 0)}, {}, "stopped", "the rate of class 2 has changed"),

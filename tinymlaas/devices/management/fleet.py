@@ -434,7 +434,7 @@ class Fleet(Devices):
             if not obstacles:
                 raise _no_matching_device_error(order)
             obstacle = obstacles.most_common(1)[0][0]
-            raise UsageError(f"no device can install it; {examples[obstacle]}: {obstacle}")
+            raise UsageError(f"no device can install the update; {examples[obstacle]}: {obstacle}")
         earlier = self._find_earlier_rollout(files, running) if order.images else ""
         order = order.model_copy(update={"devices": meant, "returns_to": earlier})
         for data in files:
@@ -444,7 +444,7 @@ class Fleet(Devices):
         if earlier and not order.expected:
             self.remarks.append(f"this is the model of {earlier} again: its answers are not judged")
         for obstacle, count in (+obstacles).most_common(_SHOWN):
-            which = f"{count:,} of {meant:,} devices cannot install it"
+            which = f"{count:,} of {meant:,} devices cannot install the update"
             self.remarks.append(f"{which}; {examples[obstacle]}: {obstacle}")
         return order
 
