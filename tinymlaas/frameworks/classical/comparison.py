@@ -76,7 +76,7 @@ class Comparison:
         if not inputs:
             first.compute(np.ones((1, len(self.features))))  # its error says more
             raise UnsupportedModel(
-                "it refuses all generated inputs, so its conversion cannot be checked"
+                "the model refuses all generated inputs, so its conversion cannot be checked"
             )
         samples = sum(self.count_agreeing(rows, f"samples of {name}") for name, rows in files)
         return Verdict(inputs, samples, self._note_weakness(labels))

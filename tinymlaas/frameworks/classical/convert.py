@@ -199,7 +199,9 @@ def _count_columns(first: Any) -> int:
             f"its first step, {type(first).__name__}, does not record its columns: call "
             "sklearn.utils.validation.validate_data(self, X) in its fit, and fit the model again"
         )
-    raise UnsupportedModel("it does not take rows of a table, and a module takes nothing else")
+    raise UnsupportedModel(
+        "the model does not take rows of a table, which is the only input that can be converted"
+    )
 
 
 def _export_trees(model: Any, predictor: Predictor) -> _Export:
