@@ -69,7 +69,9 @@ class _TreeTable:
 def _reached_leaves(walk: Rewriter, x: str, table: _TreeTable) -> str:
     """Return the index of the leaf that each row of `x` reaches in each tree."""
     if table.depth > MAX_DEPTH:
-        raise UnsupportedModel("the trees have so many categories that only native compiles them")
+        raise UnsupportedModel(
+            "the trees have so many categories that only the compiler 'native' compiles them"
+        )
     types = (np.int32, np.float32, np.float32, np.bool_, np.int32, np.int32)
     columns = zip(zip(*table.rows, strict=True), types, strict=True)
     features, least, most, missing, left, right = (walk.const(np.array(*each)) for each in columns)
