@@ -40,7 +40,7 @@ def list_build_components(archive: Archive) -> tuple[tuple[Maker, ...], str]:
     if FORMER_POOLS.get(used.name) == kernels and not as_object:
         if used.name == "tvm" and _TVM_LAYER.search(source):
             return (ours, Maker(name="tvm", version=used.version)), recorded
-        return (ours,), f"{recorded}, but none of its code is in it"
+        return (ours,), f"{recorded}, but the module has none of that compiler's code"
     if used.name == "cmsis-nn" and _ANY_TREE.fullmatch(used.version):
         return (
             Maker(name=used.name, version=UNKNOWN),

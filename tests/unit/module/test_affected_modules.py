@@ -90,7 +90,7 @@ def test_search_corrects_the_compiler_named_in_an_older_record(store: MemoryStor
         each.name: ([f"{by.name} {by.version}" for by in each.made_by], each.remark)
         for each in search(store, "", "", "", "").modules
     }
-    none = "recorded as tvm 0.27.0.post1, but none of its code is in it"
+    none = "recorded as tvm 0.27.0.post1, but the module has none of that compiler's code"
     assert said["old_float"] == (["native unknown"], none)
     assert said["old_mixed"][0] == ["native unknown", "tvm 0.27.0.post1"]
     assert said["old_arm"][0] == ["cmsis-nn unknown", "native unknown"]

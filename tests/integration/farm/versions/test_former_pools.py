@@ -71,7 +71,9 @@ def test_farm_compiles_everything_at_every_upgrade_step(cli: Cli, tmp_path: Path
         assert made("g", mixed_model(tmp_path), "native") == ("native/tvm", "native")
         lines = cli("affected", "--compiler", "native", **user).out.splitlines()
     former = [line for line in lines if "recorded as" in line]
-    assert "but none of its code is in it" in next(each for each in former if " a for " in each)
+    assert "but the module has none of that compiler's code" in next(
+        each for each in former if " a for " in each
+    )
     assert " with tvm 0.27" in next(each for each in former if " b for " in each)
 
 
