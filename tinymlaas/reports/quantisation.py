@@ -88,7 +88,7 @@ def comparison_lines(report: QuantisationReport) -> Iterator[str]:
     for row in rows:
         yield "  " + "  ".join(map(str.ljust, row, widths)).rstrip()
     if evaluation.omitted:
-        yield f"  {evaluation.omitted:,} other figures are no worse"
+        yield f"  {evaluation.omitted:,} other figures are no worse, and are not shown"
 
 
 def _describe_samples(report: QuantisationReport, evaluation: Evaluation) -> str:

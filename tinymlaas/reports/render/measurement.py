@@ -29,7 +29,9 @@ def measurement_rows(found: Measurement, cycles: int | None) -> Iterator[tuple[s
         yield "model", "not compared, since the counts are unsteady"
     elif found.modelled_cycles is not None and cycles:
         error = _format_prediction_error(found.modelled_cycles, cycles)
-        caveat = "; only a run from flash gives a correction" * (found.place is CodePlace.RAM)
+        caveat = "; only a run from flash can calibrate the modelled time" * (
+            found.place is CodePlace.RAM
+        )
         yield (
             "model",
             f"{found.modelled_cycles:,} cycles ({error} against the measured ones){caveat}",

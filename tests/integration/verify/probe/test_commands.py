@@ -113,7 +113,7 @@ def test_verify_over_gdb_asks_for_confirmation_and_then_reports(
         "bit-exact yes",
         "MHz (measured)",
         "RAM at 0x203f",
-        "against the measured ones); only a run from flash gives a correction",
+        "against the measured ones); only a run from flash can calibrate the modelled time",
         "SOFTMAX",
     ):
         assert fact in " ".join(done.stdout.split())
