@@ -152,7 +152,7 @@ class PictureFiles(Pictures):
             or len(ends) != self._count + 1
             or not fits
         ):
-            raise UsageError(f"{self._name}: '{name}' does not go with its pictures")
+            raise UsageError(f"{self._name}: '{name}' does not match its pictures")
         content, placed = np.asarray(self._arrays.get(array)), []
         for row in rows.tolist():
             file = self._name if names is None else f"{self._name}/{names[row]}"
