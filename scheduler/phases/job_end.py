@@ -181,7 +181,7 @@ def check_outcome_matches_task(end: TaskEnd) -> TaskEnd:
     """Return a task's result, or a failure if the worker sent the outcome of different work."""
     if end.outcome is None or end.outcome.is_valid_for(end.pool, end.action):
         return end
-    reason = f"worker {end.worker} returned the outcome of another action"
+    reason = f"worker {end.worker} returned the outcome of a different build"
     return end.model_copy(
         update={"status": TaskStatus.FAILED, "reasons": (reason,), "outcome": None}
     )

@@ -30,8 +30,8 @@ _SIZES = {
     "instructions": "--max-instructions",
 }
 _TIME = "milliseconds"
-_FIRST = "the first compressed form that fits, in the order of their expected loss"
-_FASTEST = "the fastest compressed form that was expected to keep within the loss, and did"
+_FIRST = "of the compressed forms that fit, it has the least expected loss"
+_FASTEST = "the fastest compressed form whose expected and measured loss are within the limit"
 _USABLE = (CandidateStatus.VERIFIED, CandidateStatus.BUILT)
 
 

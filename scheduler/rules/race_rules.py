@@ -71,7 +71,7 @@ def _quality_violations(report: CandidateReport, limits: Limits) -> Iterator[str
                 :_LOST_PARTS
             ]
         elif limits.metrics:
-            yield "the workers are too old to measure what --limit names"
+            yield "the workers are too old to measure what --limit names: upgrade them"
     error, own = error_against_original(report), report.own_arithmetic
     if own is not None and own.calibration_samples and own.loss is None:
         error = None  # it was measured only on the samples that the compiler was given
