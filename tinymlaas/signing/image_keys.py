@@ -138,7 +138,9 @@ class ImageKeys:
         """Return the signer with the private root key. Raises UsageError if its file is missing."""
         path = self._folder / "root.key"
         if not path.exists():
-            raise UsageError(f"{path} is not here, and only it can sign a key list: bring it back")
+            raise UsageError(
+                f"{path} is missing, and only this root key can sign a key list: restore it"
+            )
         return key_folder.root_key(self._folder).signer
 
     def _builder_id_for(self, key: str) -> str | None:

@@ -244,7 +244,9 @@ def _sign_and_save(folder: Path, keyring: Keyring) -> None:
     """
     path = folder / KEYRING_NAME
     if not (folder / "root.key").exists():
-        raise StoreError(f"{folder / 'root.key'} is not here, and only it can sign {path}")
+        raise StoreError(
+            f"{folder / 'root.key'} is missing, and only this root key can sign {path}"
+        )
     data = sign_keyring(keyring, key_folder.root_key(folder).signer)
     files.replace(path, data, folder)
     path.chmod(_PUBLIC_MODE)

@@ -103,7 +103,7 @@ class WorkerResultSigner:
         if self.pool_signer is None:
             return f"give it a signer with the key builder-{self.pool}.key"
         if self._signer is not self.pool_signer:
-            return f"upgrade its signer, and start that with --pool {self.pool}"
+            return f"upgrade its signer, and start the signer with --pool {self.pool}"
         if self.public_key not in PoolResultKeys(self.settings)(self.pool):
             key_id = self.public_key.key_id
             return f"set {KEYRING_VARIABLE} to a keyring that has its signing key, {key_id}"

@@ -176,7 +176,7 @@ def test_changing_the_root_key_needs_the_former_root(
     ends = key_list.final_keys(found.groups[0].keys, fleet_keys.stored_key_lists(found))
     assert (ends.root, ends.keys) == (heir.root.key_id, (heir.first.public_key.key_id,))
     (heir.folder / "root.key").rename(tmp_path / "offline.key")
-    with pytest.raises(UsageError, match=r"root\.key is not here"):
+    with pytest.raises(UsageError, match=r"root\.key is missing"):
         fleet.trust([str(owner.folder / "development.pub")])
 
 

@@ -152,7 +152,7 @@ def test_offline_root_key_allows_reading_but_not_changing_the_keyring(tmp_path: 
     own_keyring.create_key(tmp_path, TVM, None, NOW)
     (tmp_path / "root.key").rename(tmp_path.parent / "root.key")
     assert own_keyring.read_keyring(tmp_path) is not None
-    with pytest.raises(StoreError, match="only it can sign"):
+    with pytest.raises(StoreError, match="only this root key can sign"):
         own_keyring.rotate(tmp_path, TVM, DAY, None, NOW)
     assert not (tmp_path / "root.key").exists()
     (tmp_path.parent / "root.key").rename(tmp_path / "root.key")
