@@ -106,8 +106,9 @@ def profile_from_part(text: str, part: families.Part) -> Derived:
         )
     elif part.others:
         assumed["flash"] = (
-            f"it is the smallest of its line; others have {', '.join(map(str, part.others))} KiB "
-            f"of flash: give the whole part number, as in {numbering.example}"
+            "it is the smallest chip of its series; others have "
+            f"{', '.join(map(str, part.others))} KiB of flash: give the whole part number, as in "
+            f"{numbering.example}"
         )
     elif flash_kib < part.flash_kib:
         assumed["flash"] = f"the core can address only {flash_kib} KiB of the flash"

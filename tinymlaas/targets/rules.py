@@ -52,7 +52,10 @@ def find_violations(facts: ProfileValues) -> Found:
         yield from _check_extensions(facts, facts.core)
         yield from _check_cpu(facts, facts.core)
         if facts.counter is Counter.ESPRESSIF and family_of(facts.core) is not CoreFamily.RV32:
-            yield ("counter",), f"only Espressif's RISC-V chips have it; remove it for {facts.core}"
+            yield (
+                ("counter",),
+                f"only Espressif's RISC-V chips have this counter; remove it for {facts.core}",
+            )
         yield from _check_address_space(facts, facts.core)
         yield from _check_memory_kinds(facts, facts.core)
         if not facts.clock_given and not facts.core.hosted:
