@@ -135,7 +135,7 @@ class _SignatureRenewer:
 
     def _explain_unsigned(self, entries: list[KeyEntry]) -> str:
         if not entries:
-            return f"no key of the keyring in {self._folder} has signed it"
+            return f"no key of the keyring in {self._folder} has signed the module"
         rotated = [each for each in entries if each.status is KeyStatus.RETIRING]
         last = (rotated or entries)[-1]
         if self._may_be_replaced(last):

@@ -231,7 +231,9 @@ def _find_tflite_signature(archive: Archive, store: ObjectStore) -> str | None:
         return statement.predicate.build_definition.external_parameters.signature
     found = _matching_inspections(archive.manifest, store)
     if len({each.signature for each in found}) > 1 and len({x.static_digest for x in found}) > 1:
-        raise Rejection("it has no provenance to say which of several signatures it was built from")
+        raise Rejection(
+            "it has no provenance to say which of several TFLite signatures it was built from"
+        )
     return found[0].signature if found else None
 
 

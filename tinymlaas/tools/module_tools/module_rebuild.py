@@ -246,7 +246,7 @@ def differences(before: Archive, now: Archive) -> list[Difference]:
     if not found and before.manifest.action_digest != now.manifest.action_digest:
         files = "" if changed else "; all files are the same"
         found += _differences(
-            f"the action, because the version of tinymlaas differs{files}",
+            f"the build's digest, because the version of tinymlaas differs{files}",
             before.manifest.action_digest,
             now.manifest.action_digest,
         )

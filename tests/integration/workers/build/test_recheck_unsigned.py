@@ -45,4 +45,4 @@ def test_a_loser_is_compared_with_the_signature_that_it_was_built_from(cache: Pa
     alike = first.model_copy(update={"summary": chosen.summary})
     store.put_if_absent(keys.model_summary(source.digest, "v2"), alike.model_dump_json().encode())
     finding, reason = check()
-    assert (finding, "several signatures" in reason) == ("unchecked", True)
+    assert (finding, "several TFLite signatures" in reason) == ("unchecked", True)
