@@ -206,7 +206,9 @@ class Flash:
                 left,
             ) from None
         if not erased:
-            raise BoardError(f"{self._server} has failed to erase the flash again", left)
+            raise BoardError(
+                f"{self._server} has failed to erase the borrowed flash after the run", left
+            )
 
 
 def _hash(data: bytes) -> bytes:

@@ -30,7 +30,7 @@ def test_a_signal_does_not_replace_an_error_of_the_board(received: list[int]) ->
     def interrupted_run() -> None:
         with postpone_signals():
             signal.raise_signal(signal.SIGINT)
-            raise BoardError("pyOCD has failed to erase the flash again")
+            raise BoardError("pyOCD has failed to erase the borrowed flash after the run")
 
     with pytest.raises(BoardError):
         interrupted_run()
