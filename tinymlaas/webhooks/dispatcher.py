@@ -120,7 +120,9 @@ class Dispatcher:
                 logged = True
                 self._closed.wait(_AWAY_SECONDS)
             except (wire.MalformedMessage, ValidationError) as error:
-                _log.warning("no webhook for a malformed message", reason=str(error)[:300])
+                _log.warning(
+                    "a malformed message was skipped; no webhook is sent", reason=str(error)[:300]
+                )
                 return self.consumer.reject(delivery.token)
             except Exception:
                 _log.exception("a webhook could not be processed")
