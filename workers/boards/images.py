@@ -73,12 +73,12 @@ def fetch_signed_image(store: ObjectStore, settings: Settings, module: str) -> R
         with contextlib.suppress(ObjectNotFound):
             envelopes.append(store.get(keys.module_envelope(module, signer)).rstrip(b"\n") + b"\n")
     if not envelopes:
-        raise VerificationError("no key in the keyring of the board's worker has signed it")
+        raise VerificationError("no key in the keyring of the board's worker has signed the module")
     data = store.get(keys.module_archive(module))
     verified = verify_module(data, b"".join(envelopes), trust.trusted, threshold=trust.threshold)
     digest, manifest = verified.statement.image_digest, verified.manifest
     if digest is None:
         obstacle = image.unsupported_reason(manifest.target, manifest.compiler.name)
-        raise Rejection(obstacle or "the farm has made no image of it")
+        raise Rejection(obstacle or "the farm has made no image of the module")
     # The store compares what it reads with the digest in the key.
     return Runnable(verified.archive, image.decode(store.get(keys.module_image(module, digest))))

@@ -197,7 +197,9 @@ class OwnedBoard:
                 if each.archive.manifest.target == self._profile.capability_class():
                     yield module, each
                 else:
-                    found.skipped[module] = "it was built for another profile than the board's"
+                    found.skipped[module] = (
+                        "the module was built for another profile than the board's"
+                    )
 
     @contextmanager
     def _connect_and_self_test(self) -> Iterator[Board]:

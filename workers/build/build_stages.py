@@ -387,7 +387,9 @@ class Stages:
         if not self._calibration:
             return compiler.compile(task, data)
         if not isinstance(compiler, CalibratingCompiler):
-            raise CompilerCrashed(f"{self._job.compiler} asks for samples, but cannot take them")
+            raise CompilerCrashed(
+                f"{self._job.compiler} asks for calibration samples, but cannot take them"
+            )
         task, samples = attach_calibration(task, self._calibration)
         return compiler.compile_with_files(task, data, samples)
 
