@@ -492,8 +492,6 @@ def make_build_work_items(
     absent: list[WorkItem | CandidateReport] = []
     if order.compiler in RACES:
         chosen = _for_board(_capable(order, chosen, inspection.summary), inspection.summary, device)
-        if order.first and options.get("weights") == "ram":  # a stored module would end the race
-            chosen = [each for each in chosen if "weights" in each.options or each.accelerators]
         if device.accelerator and not (updatable or any(each.accelerators for each in chosen)):
             absent.append(_missing_compiler_report(device.accelerator))
     if order.float_races and inspection.source_digest != order.model.digest:
