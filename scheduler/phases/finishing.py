@@ -82,7 +82,7 @@ class FinishWinner(JobPhase):
             self.wait_for(self.need, self._on_finished)
 
     def _on_finished(self, _: WorkItem, end: TaskEnd) -> None:
-        """End the job with its finished module. One without the job's facts is never delivered."""
+        """End the job with its finished module, or fail it if the finishing task has failed."""
         if end.outcome is not None and end.outcome.archive_digest is not None:
             self._end_with_module(end.outcome.archive_digest, end.outcome.report.reasons)
             return
@@ -183,7 +183,7 @@ def _collect_limits(plan: Plan, row: CandidateRow, winner: CandidateReport) -> M
     limits = dict(order.race.limits) | {"accept_loss": False}
     if plan.model.trained and order.prepared:
         limits["accuracy"] = order.prepared.min_accuracy
-    # A measured time would give the module other bytes in each job.
+    # A measured time is left out, because it would make the module differ from job to job.
     took = None if winner.cycle_level is Level.MEASURED else winner.worst_milliseconds
     pace = _find_pace(row, winner)
     return ModuleLimits(**limits, sequence=order.sequence, milliseconds=took, pace=pace)
