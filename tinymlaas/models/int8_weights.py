@@ -73,7 +73,8 @@ def change_matrices(
     """
 
     def change_if_suitable(rows: Array) -> Array | None:
-        # Without negative weights it is a filter bank, whose quiet bands need more than 16 bits.
+        # A matrix without negative weights is taken for a filter bank. It stays float, because its
+        # quiet bands need more than 16 bits.
         return change(rows) if suits_int8(rows) and rows.min() < 0 else None
 
     if format is ModelFormat.ONNX:
