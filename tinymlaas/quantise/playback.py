@@ -59,7 +59,7 @@ class Playback:
         return [[outputs[at] for at in shown] for _, outputs in self._play_judged_calls(run)]
 
     def collect_inputs(self, run: Run) -> Samples:
-        """Return the judged calls as samples for the model itself, with the state that it had."""
+        """Play the recording, and return each judged call's inputs, including its state."""
         return replace(self.judged, samples=[inputs for inputs, _ in self._play_judged_calls(run)])
 
     def _play_judged_calls(self, run: Run) -> Iterator[tuple[list[Array], Sequence[Array]]]:
