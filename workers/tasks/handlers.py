@@ -85,7 +85,8 @@ def run_handler(task: PoolTask, bench: BuildTools) -> dict[str, object]:
 
 @handles(kinds.BUILD, custom_storage=True)
 def _build(work: BuildTask, task: PoolTask, bench: BuildTools) -> Outcome:
-    # Without a last step, others deliver the module as soon as its outcome is stored.
+    # Without a finishing step, the module may be delivered once its outcome is stored: sign it
+    # first.
     bench = replace(bench, sign_first=not task.signs_winners_only)
     outcome = build(work.job, bench, (work.version, work.build))
     if bench.sign_first and outcome.archive_digest is not None and outcome.report.cached:
