@@ -115,11 +115,11 @@ def splice(folder: Path, firmware: Firmware, minutes: float) -> tuple[np.ndarray
 
 
 def make_pink_noise(count: int, rate: float) -> np.ndarray:
-    """Return noise with an RMS of 1, and equal power in each octave above 50 Hz."""
+    """Return noise with an RMS of 1, and equal power in each octave: at 16 kHz, from 50 Hz."""
     size = 1 << 20
     hertz = np.fft.rfftfreq(size, 1 / rate)
     spectrum = np.fft.rfft(np.random.default_rng(1).standard_normal(size))
-    noise = np.fft.irfft(spectrum * (hertz > 50) / np.sqrt(hertz + 1))
+    noise = np.fft.irfft(spectrum * (hertz > rate / 320) / np.sqrt(hertz + 1))
     return np.resize((noise / noise.std()).astype(np.float32), (count, 1))
 
 
