@@ -32,6 +32,7 @@ _TEST_SHARE, _MOSTLY = 0.25, 0.8
 _MANY_GROUPS = 40  # of a class; a quarter of fewer is too small a test
 _MANY_ROWS = 1000  # the same for a table
 _MIN_DISTINCT_ROWS = 100  # with fewer, rows are equal by chance
+_MIN_DISTINCT_SHARE = 0.9
 _TABLE_PIECES = 16
 _TEST_FOLDS = 4
 _WEIGHT = 64  # samples that stand for each class when groups are drawn
@@ -75,7 +76,7 @@ def split_recordings(request: Request) -> Parts:
     data, notes = request.data, list[str]()
     _check_task(request)
     stretches = [part for each in data.recordings for part in _split_by_label(each, data)]
-    if not data.is_table or len({x.readings.tobytes() for x in stretches}) >= _MIN_DISTINCT_ROWS:
+    if not data.is_table or _are_repeats_rare(stretches):
         stretches = _drop_duplicates(stretches, notes)
     training, test = ([x for x in stretches if is_for_testing(x.split) == t] for t in (False, True))
     if not training:
@@ -134,7 +135,7 @@ def _check_task(request: Request) -> None:
         raise UsageError("--normal does not go with --table or --regression: leave it out")
     if data.is_table and not data.has_values and len(data.classes) < 2:
         raise UsageError(
-            "the table has no two classes to tell apart: name their column with --label-column, "
+            "the table has fewer than two classes: name their column with --label-column, "
             "or a column of values to predict with --regression"
         )
     if data.has_values:
@@ -208,6 +209,19 @@ def _with_groups(data: DataSet, recordings: Sequence[Recording]) -> DataSet:
     return replace(data, recordings=recordings, groups=groups)
 
 
+def _count_distinct(recordings: Iterable[Recording]) -> int:
+    return len({each.readings.tobytes() for each in recordings})
+
+
+def _are_repeats_rare(rows: Sequence[Recording]) -> bool:
+    """Return whether so few rows of a table are equal that these are probably copies.
+
+    Ratings and flags repeat often, and the model must learn how often each has which label.
+    """
+    training = [each for each in rows if not is_for_testing(each.split)]
+    return _count_distinct(training) >= max(_MIN_DISTINCT_ROWS, _MIN_DISTINCT_SHARE * len(training))
+
+
 def _drop_duplicates(recordings: Sequence[Recording], notes: list[str]) -> list[Recording]:
     """Remove duplicate recordings. If one copy is in the test split, that copy is kept."""
     digests = [hash_samples([each.readings[None]])[0] for each in recordings]
@@ -276,10 +290,16 @@ def _divide_single_groups(
     result = [each for each in recordings if class_of(each) not in single]
     # One group for all windows of a file only says that the user has named none.
     unnamed = len({x.group for x in recordings}) == 1 and recordings[0].is_window
+    joins_equal_rows = data.is_table and _count_distinct(recordings) >= _MIN_DISTINCT_ROWS
     alike = []
     for at in single:
         own = by_class[at]
         overlap = _count_dependent_windows(own)
+        alike += [at] if overlap or not unnamed else []
+        if joins_equal_rows and not overlap:  # a copy of a training row must not test the model
+            digests = hash_samples([np.stack([each.readings for each in own])])
+            result += (replace(x, group=str(key)) for x, key in zip(own, digests, strict=True))
+            continue
         if overlap:
             pieces = _group_neighbours(own, overlap, _TABLE_PIECES if data.is_table else _PIECES)
         elif len(own) == 1 and not own[0].is_window:
@@ -288,7 +308,6 @@ def _divide_single_groups(
             pieces = [[each] for each in own]
         for number, piece in enumerate(pieces):
             result += (replace(x, group=f"{x.group}/{at}/{number}") for x in piece)
-        alike += [at] if overlap or not unnamed else []
     return result, alike
 
 

@@ -12,6 +12,7 @@ from tinymlaas.contract.errors import UsageError
 from tinymlaas.samples.readers.given_recordings import read_recordings
 from tinymlaas.samples.readers.recording_reader import ReadOptions
 from tinymlaas.targets import catalog
+from tinymlaas.training.data_checks import split_recordings
 from tinymlaas.training.packing import pack_data_set, unpack_data_set
 from tinymlaas.training.request import Design, Request
 from tinymlaas.training.search import train_model
@@ -47,6 +48,27 @@ def test_a_table_keeps_its_flags_but_not_serial_numbers_or_incomplete_rows(table
     np.testing.assert_array_equal(cut.x[:, 0, :2], X)
     np.testing.assert_allclose(cut.values, Y, atol=0.01)
     assert any("2 rows with missing values" in note for note in data.notes)
+
+
+def test_a_measured_column_named_id_is_an_input(tmp_path):
+    path = tmp_path / "motor.csv"
+    np.savetxt(path, np.c_[X, Y], "%.2f", ",", header="id,iq,torque", comments="")
+    assert read(path, table=True, regression="torque").axes == ("id", "iq")
+
+
+def test_rows_that_repeat_often_are_all_kept_and_stay_on_one_side_of_the_split():
+    random = np.random.default_rng(0)
+    data = read((random.integers(6, size=(900, 3)), np.arange(900) // 450), table=True)
+    parts = split_recordings(Request(data, catalog.get("host").capability_class()))
+    training = [each.readings.tobytes() for each in parts.training.recordings]
+    test = [each.readings.tobytes() for each in parts.test.recordings]
+    assert len(training) + len(test) == 900
+    assert set(training).isdisjoint(test)
+
+
+def test_missing_values_suggest_the_option_for_tables(table):
+    with pytest.raises(UsageError, match=r"line 122 .* train with --table"):
+        read(table)
 
 
 def test_the_classes_of_a_table_are_learnt(table):

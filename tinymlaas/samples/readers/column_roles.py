@@ -569,7 +569,8 @@ def choose_feature_columns(table: Table, notes: list[str]) -> list[int]:
 def _is_serial_number(table: Table, at: int) -> bool:
     steps = np.diff(table.values[:, at])
     counts = len(steps) >= _MIN_ROWS and np.mean(steps == 1) >= _RISING
-    return bool(counts) or to_key(table.name_column(at)).split("_")[-1] == "id"
+    is_named_id = to_key(table.name_column(at)).split("_")[-1] == "id"  # but so is a current
+    return bool(counts) or (is_named_id and _is_whole(np.nan_to_num(table.values[:, at])))
 
 
 def _describe_left_out(table: Table, by_reason: dict[str, list[int]]) -> list[str]:

@@ -20,6 +20,7 @@ from tinymlaas.samples.readers.log_reading import Log
 from tinymlaas.samples.readers.number_notation import is_number
 from tinymlaas.samples.readers.recording_reader import (
     MAX_MAGNITUDE,
+    MAX_TABLE_FILES,
     ReadOptions,
     Recording,
     split_log,
@@ -27,7 +28,6 @@ from tinymlaas.samples.readers.recording_reader import (
 from tinymlaas.samples.readers.whole_data_set import DataSet
 
 _MANY_NUMBERED_CLASSES = 20
-_MAX_TABLE_FILES = 3  # for training, validation and testing
 _ROWS_LOOKED_AT = 2000
 _MIN_CORRELATION = 0.3  # of a signal's successive readings
 _MIN_SOUND_RATE = 8000
@@ -79,7 +79,7 @@ def _has_unrelated_rows(data: DataSet) -> bool:
     rows = longest.readings[:_ROWS_LOOKED_AT].astype(np.float64)
     if data.rate or longest.is_window or min(rows.shape) < 2:
         return False
-    if len({each.file for each in data.recordings}) > _MAX_TABLE_FILES:
+    if len({each.file for each in data.recordings}) > MAX_TABLE_FILES:
         return False
     labels = np.zeros(len(rows)) if longest.labels is None else longest.labels[: len(rows)]
     for each in np.unique(labels):

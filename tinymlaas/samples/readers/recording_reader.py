@@ -26,13 +26,14 @@ from tinymlaas.samples.readers.groups import (
     number_recordings,
     to_names,
 )
-from tinymlaas.samples.readers.log_reading import Log, LogFile, read_log_file
+from tinymlaas.samples.readers.log_reading import Log, LogFile, peek_table, read_log_file
 from tinymlaas.samples.readers.log_survey import SURVEYED_FILES, survey_logs
 from tinymlaas.samples.readers.parsed_table import ColumnSelection, UnfitLog
 from tinymlaas.samples.readers.wav import open_wav, resampled_note
 
 MAX_MAGNITUDE = 1e15  # whose square float32 still holds
 MAX_TABLE_ROWS = 200_000
+MAX_TABLE_FILES = 3  # for training, validation and testing; more files are probably logs
 _PCM_STEP = 2.0**-15
 _SENSOR = re.compile(r"(?<![a-z])(acc|acel|gyr|giros|mag(?!ic))", re.IGNORECASE)
 
@@ -189,12 +190,24 @@ class RecordingReader:
         file = self._open_log(folder, at)
         if self._options.table:
             return self._read_samples(file)
-        log = read_log_file(file, self._signal, None, self._file_notes, gaps=False)
+        try:
+            log = read_log_file(file, self._signal, None, self._file_notes, gaps=False)
+        except UsageError as error:
+            if len(self.files) > MAX_TABLE_FILES or not self._has_missing_values(file):
+                raise
+            raise UsageError(
+                f"{error.reasons[0]}. If each row is a sample, train with --table, which leaves "
+                "incomplete rows out"
+            ) from None
         if log is None:
             return None
         if log.takes is not None and log.rows.shape[1] == self._signal.width:
             self.add_note(log.name, "was divided into takes, at empty lines or rows of dashes")
         return replace(log, rows=log.rows * _PCM_STEP) if self.is_audio else log
+
+    def _has_missing_values(self, file: LogFile) -> bool:
+        strict, lenient = (peek_table(file.data, self._signal, gaps=x) for x in (False, True))
+        return strict is None and lenient is not None
 
     def _read_samples(self, file: LogFile) -> Log | None:
         size = len(self._signal.columns or ()) or None
