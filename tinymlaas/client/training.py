@@ -189,13 +189,9 @@ def prepare_training(
     Raises:
         UsageError: the recordings or an argument are not acceptable.
     """
-    from tinymlaas.samples.readers.given_recordings import (
-        check_window,
-        name_classes,
-        read_recordings,
-    )
+    from tinymlaas.samples.readers.given_recordings import name_classes, read_for_training
     from tinymlaas.training.packing import pack_data_set
-    from tinymlaas.training.units import check_units
+    from tinymlaas.training.units import check_units, restore_counts
 
     for name, option in OPTIONS.items():
         if name not in TRAINING and options[name] is not option.default:
@@ -222,16 +218,14 @@ def prepare_training(
     except ValidationError as error:
         raise UsageError(format_error(error)) from None
     goal = make_training_goal(training, Limits(seconds=options["max_time"]), profile)
-    reading = to_read_options(options, axes)
-    reading = replace(reading, table=training.table, regression=training.regression)
-    data = read_recordings(source, options.groups, reading)
+    data = read_for_training(source, options.groups, to_read_options(options, axes), training)
     if options.classes is not None:
         data = name_classes(data, classes_of(options.classes, options.classes_encoding))
-    check_window(data, training.window)
     problems = _check_split(data, goal, least)
     first = read_record(kept.archive).training if kept else None
     if first is not None:
         check_same_order(data.axes, first.columns, "the data set", "the module")
+        data = restore_counts(data, first)
     tell((*data.notes, *problems, *(check_units(data, first) if first else ())))
     path = Path(source).absolute() if isinstance(source, str | PathLike) else Path("recordings")
     prepared = None if least is None else Prepared(min_accuracy=least)

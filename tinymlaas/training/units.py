@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
+
 import numpy as np
 
 from tinymlaas.contract.codes import Code
@@ -19,6 +21,17 @@ def measure_rms(data: DataSet) -> tuple[float, ...]:
     squares = sum(np.square(x.readings, dtype=np.float64).sum(axis=0) for x in data.recordings)
     count = sum(len(each.readings) for each in data.recordings)
     return tuple(float(f"{each:.3g}") for each in np.sqrt(np.atleast_1d(squares) / count))
+
+
+def restore_counts(data: DataSet, first: TrainingReport) -> DataSet:
+    """Return sounds as 16-bit counts if the module's `first` training took them as counts.
+
+    Earlier versions read Edge Impulse's JSON sound that way, and their firmware still sends counts.
+    """
+    if not data.is_audio or first.resolution != 1:
+        return data
+    scaled = [replace(each, readings=each.readings * _STEPS) for each in data.recordings]
+    return replace(data, recordings=scaled, is_audio=False, resolution=1.0)
 
 
 def check_units(data: DataSet, first: TrainingReport) -> tuple[str, ...]:

@@ -147,11 +147,8 @@ def _read_recordings(path: Path, task: UnpackTask) -> _Content:
         file_pattern=task.file_pattern,
         rate=sensor.rate,
         axes=training.axes,
-        table=training.table,
-        regression=training.regression,
     )
-    data = given_recordings.read_recordings(path, None, options)
+    data = given_recordings.read_for_training(path, None, options, training)
     if task.classes is not None:
         data = given_recordings.name_classes(data, task.classes)
-    given_recordings.check_window(data, training.window)
     return _Content(pack_data_set(data), data.notes)

@@ -10,7 +10,7 @@ from tests.unit.training.recordings import make_request, make_windows
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.module.training_report import TrainingReport
 from tinymlaas.reports.training import list_training_facts
-from tinymlaas.training.units import check_units, measure_rms
+from tinymlaas.training.units import check_units, measure_rms, restore_counts
 
 MOTION = {"resolution": 1 / 4096}
 
@@ -43,6 +43,13 @@ def test_other_units_get_a_note(features, factor, codes):
 def test_readings_that_the_module_would_clip_are_refused():
     with pytest.raises(UsageError, match="beyond the module's range of ±8"):
         check_units(make_data(9.81), make_report(MOTION))
+
+
+def test_a_module_that_took_sound_as_counts_is_trained_on_counts_again():
+    sound = replace(make_data(2**-15), is_audio=True)
+    first = make_report(None, resolution=1)
+    assert measure_rms(restore_counts(sound, first)) == first.rms
+    assert restore_counts(sound, make_report(None, resolution=2**-15)) is sound
 
 
 def test_the_summary_has_the_inputs_unit_and_what_was_held_out():

@@ -13,6 +13,7 @@ import numpy as np
 
 from tinymlaas.contract.codes import Code
 from tinymlaas.contract.errors import UsageError
+from tinymlaas.contract.job.training import Training
 from tinymlaas.models.arrays import Array
 from tinymlaas.samples.readers import python_objects as objects
 from tinymlaas.samples.readers import whole_data_set as whole
@@ -61,6 +62,30 @@ def read_recordings(source: Any, groups: Any, options: ReadOptions) -> DataSet:
     if options.table:
         return replace(data, rate=None)
     return data if data.resolution else _find_resolution(data)
+
+
+def read_for_training(
+    source: Any, groups: Any, options: ReadOptions, training: Training
+) -> DataSet:
+    """Return the data set as `read_recordings` does, in the form that the `training` needs.
+
+    Raises:
+        UsageError: it cannot be read, or no recording fills the window that the user has given.
+    """
+    options = replace(options, table=training.table, regression=training.regression)
+    data = read_recordings(source, groups, options)
+    window = training.window or (training.design or {}).get("window")
+    if training.stream or not isinstance(window, int):  # a stream's window may span several takes
+        return data
+    if window > _measure_longest(data):  # some loggers print an empty line after each buffer
+        data = read_recordings(source, groups, replace(options, finds_takes=False))
+    if training.window and window > (longest := _measure_longest(data)):
+        raise UsageError(f"--window is longer than every recording: give at most {longest:,}")
+    return data
+
+
+def _measure_longest(data: DataSet) -> int:
+    return max(len(each.readings) for each in data.recordings)
 
 
 def _list_hints(data: DataSet) -> list[str]:
@@ -197,10 +222,3 @@ def name_classes(data: DataSet, names: Sequence[str]) -> DataSet:
             f"have {', '.join(data.classes[:6]) or 'none'}: leave it out"
         )
     return replace(data, classes=tuple(names[int(each)] for each in data.classes))
-
-
-def check_window(data: DataSet, window: int | None) -> None:
-    """Raise UsageError if no recording has the readings of one `window`."""
-    longest = max(len(each.readings) for each in data.recordings)
-    if (window or 0) > longest:
-        raise UsageError(f"--window is longer than every recording: give at most {longest:,}")

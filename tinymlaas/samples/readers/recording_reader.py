@@ -47,6 +47,7 @@ class ReadOptions:
         axes: The number of values in a reading.
         table: Whether each row is an independent sample.
         regression: The column with the values to predict.
+    Without `finds_takes`, empty lines and rows of dashes do not divide a log.
     """
 
     columns: tuple[str, ...] | None = None
@@ -57,6 +58,7 @@ class ReadOptions:
     axes: int | None = None
     table: bool = False
     regression: str | None = None
+    finds_takes: bool = True
 
     @property
     def truth_column(self) -> str | None:
@@ -201,6 +203,8 @@ class RecordingReader:
             ) from None
         if log is None:
             return None
+        if not self._options.finds_takes:
+            log = replace(log, takes=None)
         if log.takes is not None and log.rows.shape[1] == self._signal.width:
             self.add_note(log.name, "was divided into takes, at empty lines or rows of dashes")
         return replace(log, rows=log.rows * _PCM_STEP) if self.is_audio else log

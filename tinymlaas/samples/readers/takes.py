@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Sequence
+from itertools import compress
 
 import numpy as np
 
@@ -54,11 +55,16 @@ def _keep_regular_starts(starts: list[int], rows: int) -> list[int]:
     """Filter the rows that follow an empty line (`starts`) to those that really begin a take."""
     lengths = np.diff([0, *starts, rows])
     usual = int(np.bincount(lengths, lengths).argmax())
-    equal = np.count_nonzero(lengths == usual)
+    is_stray = lengths[:-1] + lengths[1:] == usual
+    equal = np.count_nonzero(lengths == usual) + is_stray.any()
     if usual >= _MIN_READINGS and equal >= _MIN_EQUAL_TAKES and 2 * equal * usual > rows:
-        is_stray = lengths[:-1] + lengths[1:] == usual
-        return [at for at, stray in zip(starts, is_stray, strict=True) if not stray]
+        return list(compress(starts, ~is_stray))
     median = float(np.median(lengths))
     similar = (lengths <= median * _SIMILAR_FACTOR) & (lengths * _SIMILAR_FACTOR >= median)
     are_regular = similar.sum() >= max(_MIN_SIMILAR_TAKES, _SIMILAR_SHARE * len(lengths))
-    return starts if are_regular and median >= _MIN_READINGS else []
+    if not are_regular or median < _MIN_READINGS:
+        return []
+    # Two neighbours are one take if their sum is nearer to the median than either of them.
+    errors = np.abs(lengths - median)
+    is_stray = np.abs(lengths[:-1] + lengths[1:] - median) < np.minimum(errors[:-1], errors[1:])
+    return list(compress(starts, ~is_stray))

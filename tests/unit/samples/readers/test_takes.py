@@ -8,7 +8,9 @@ import numpy as np
 import pytest
 
 from tinymlaas.contract.errors import UsageError
+from tinymlaas.contract.job.training import Training
 from tinymlaas.samples.readers.file_formats import open_arrays
+from tinymlaas.samples.readers.given_recordings import read_for_training
 from tinymlaas.samples.readers.parsed_table import ColumnSelection
 from tinymlaas.samples.readers.recording_reader import ReadOptions
 from tinymlaas.samples.readers.whole_data_set import read_data_set
@@ -32,6 +34,8 @@ def write_log(folder, lengths, divider):
         ([30, 30, 30, 7], ",,\r\n", [30, 30, 30, 7]),
         ([30, 30, 12, 18, 30], "\n", [30, 30, 30, 30]),
         ([30, 25, 34, 28, 40], "\n\n", [30, 25, 34, 28, 40]),
+        ([30, 30, 12, 18], "\n", [30, 30, 30]),
+        ([30, 25, 34, 28, 40, 12, 18, 31, 33, 29], "\n", [30, 25, 34, 28, 40, 30, 31, 33, 29]),
         ([20, 90], "\n-,-,-\n", [20, 90]),
         ([20, 90], " -, -, -\n", [20, 90]),
         ([50, 50], "\n", [100]),
@@ -45,6 +49,20 @@ def test_marks_and_regular_empty_lines_divide_a_log(written, divider, read, tmp_
     found = [x.readings for x in read_data_set(write_log(tmp_path, written, divider)).recordings]
     assert list(map(len, found)) == read
     np.testing.assert_array_equal(np.concatenate(found), READINGS[: sum(read)])
+
+
+@pytest.mark.parametrize(
+    ("asked", "count"),
+    [
+        ({"window": 32}, 10),
+        ({"window": 128}, 1),
+        ({"design": {"window": 128}}, 1),
+        ({"window": 48, "stream": True}, 10),
+    ],
+)
+def test_a_log_stays_whole_for_a_window_that_no_take_fills(asked, count, tmp_path):
+    path = write_log(tmp_path, [32] * 10, "\n")
+    assert len(read_for_training(path, None, ReadOptions(), Training(**asked)).recordings) == count
 
 
 @pytest.mark.parametrize(("length", "starts"), [(20, [0, 30, 60]), (40, [0, 40])])
