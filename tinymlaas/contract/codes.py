@@ -319,6 +319,10 @@ class Code(Enum):
         "no anomaly lasts the {count:,} readings of a window, so none was tested: give a shorter "
         "--window"
     )
+    ANOMALIES_NOT_TESTED = (
+        "{count:,} of {total:,} anomalies have fewer than {least:,} readings, and were not tested. "
+        "To test them, give a shorter --window"
+    )
     WINDOWS_WITHOUT_RATE = (
         "the recordings state no rate, so windows of {lengths} readings were compared; with "
         "--rate they are chosen by their duration"

@@ -39,9 +39,11 @@ from tinymlaas.training.windows import (
     FOLDS,
     Pool,
     balance_weights,
+    check_window_suits_classes,
     cut_test_windows,
     cut_training_windows,
     describe_unequal_takes,
+    describe_untested_anomalies,
     propose_lengths,
 )
 
@@ -242,8 +244,9 @@ class _Search:
         finalists = 1
         if repeat and len(pool.x) < _FEW_WINDOWS and not self._parts.is_detector:
             finalists = _FINALISTS
-            seeds = range(pool.seed, pool.seed + _REPEATS)
             count = len(folds)
+            has_other_folds = len(np.unique(pool.groups)) > count
+            seeds = range(pool.seed, pool.seed + (_REPEATS if has_other_folds else 1))
             folds = [x for seed in seeds for x in make_folds(pool.labels, pool.groups, count, seed)]
         # A dropped design may lead after all, and a leader may fall back in the further folds.
         trials += dropped
@@ -362,6 +365,8 @@ def train_model(request: Request, progress: Progress = lambda what, share: None)
     """
     parts = split_recordings(request)
     parts, folds = split_into_folds(parts, request.seed) if parts.pooled else (parts, [])
+    if window := (request.design.window if request.design else request.window):
+        check_window_suits_classes(parts.training, window)
     share = _FINAL_SHARE if folds else 1.0
     with threadpool_limits(1):  # the order of sums, and so the result, depends on the threads
         search = _Search(request, parts, lambda what, done: progress(what, share * done))
@@ -460,4 +465,6 @@ def _list_notes(
         notes.append(Code.MANY_FALSE_ALARMS(share=alarms.value, wanted=FALSE_ALARMS))
     if report.auc is None and parts.is_detector and any(map(class_of, parts.test.recordings)):
         notes.append(Code.ANOMALIES_TOO_SHORT(count=design.window))
+    else:
+        notes += describe_untested_anomalies(parts, design.window)
     return notes

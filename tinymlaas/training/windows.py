@@ -80,6 +80,21 @@ def describe_unequal_takes(data: DataSet, length: int) -> list[str]:
     return [Code.UNEQUAL_TAKES(name=data.classes[number], count=shortest)]
 
 
+def check_window_suits_classes(data: DataSet, length: int) -> None:
+    """Refuse a window that one class is far too short for, while another class is not.
+
+    All classes get the same padding, so the model would never see a window as a device fills it.
+    """
+    lengths = _measure_lengths(data.recordings, 1)
+    number, shortest = min(lengths.items(), key=lambda each: each[1])
+    if min(length, max(lengths.values())) > _CLIP * shortest:
+        raise UsageError(
+            f"the window has {length:,} readings, but the longest recording of "
+            f"{data.classes[number]!r} has only {shortest:,}. Record longer ones, or train a new "
+            "module with a shorter --window or with --stream"
+        )
+
+
 def cut_training_windows(data: DataSet, length: int) -> Windows:
     """Cut training windows so that the amount of padding does not reveal their class.
 
@@ -103,13 +118,26 @@ def cut_training_windows(data: DataSet, length: int) -> Windows:
 def cut_test_windows(parts: Parts, length: int) -> Windows:
     """Cut the test windows, with no more unpadded readings than the training windows have."""
     test = parts.test
-    if parts.is_detector:  # padding that no normal window has would seem anomalous
-        least = min(length, *_measure_lengths(parts.training.recordings, 0.1).values())
+    if parts.is_detector:
+        least = _find_shortest_testable(parts, length)
         usable = [x for x in test.recordings if not class_of(x) or len(x.readings) >= least]
         test = replace(test, recordings=usable)
     cut, sizes = _cut_windows(test, length)
     longest = min(_measure_lengths(parts.training.recordings, 1).values())
     return _pad_windows(cut, np.minimum(sizes, longest), test)
+
+
+def _find_shortest_testable(parts: Parts, length: int) -> int:
+    """Return the readings that an anomaly needs: unusual padding would itself seem anomalous."""
+    return min(length, *_measure_lengths(parts.training.recordings, 0.1).values())
+
+
+def describe_untested_anomalies(parts: Parts, length: int) -> list[str]:
+    """Return a note if some anomalies are too short to be tested with windows of `length`."""
+    sizes = [len(x.readings) for x in parts.test.recordings if parts.is_detector and class_of(x)]
+    least = _find_shortest_testable(parts, length)
+    count = sum(each < least for each in sizes)
+    return [Code.ANOMALIES_NOT_TESTED(count=count, total=len(sizes), least=least)] if count else []
 
 
 def _pad_windows(cut: Windows, sizes: Array, data: DataSet) -> Windows:

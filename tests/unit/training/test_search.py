@@ -11,7 +11,7 @@ from scipy.stats import chi2
 
 import tinymlaas
 from tests.unit.training.recordings import make_recording, make_request, make_tone, make_windows
-from tinymlaas.contract.errors import DoesNotFit
+from tinymlaas.contract.errors import DoesNotFit, UsageError
 from tinymlaas.graph import from_tflite
 from tinymlaas.models.onnx.ort import ort
 from tinymlaas.training.detectors import choose_limit
@@ -167,6 +167,26 @@ def test_a_note_says_when_new_normal_windows_raise_more_alarms():
     design = Design(window=32, axes=1, outputs=1, family="variogram")
     (note,) = train_model(make_request(known + louder, design=design)).notes
     assert "alarm for 100.0% of new normal windows" in note
+
+
+def test_a_note_counts_the_anomalies_that_are_too_short_to_test():
+    random = np.random.default_rng(0)
+    logs = [make_recording(make_tone(0, 200, random), "good", f"good{at}") for at in range(8)]
+    logs += [make_recording(make_tone(1, size, random), "bad", f"{size}") for size in (20, 25, 90)]
+    design = Design(window=32, axes=1, outputs=1, family="variogram")
+    notes = train_model(make_request(logs, normal="good", design=design)).notes
+    assert any("2 of 3 anomalies" in each for each in notes)
+
+
+def test_a_window_is_refused_if_one_class_would_turn_most_of_it_into_padding():
+    random = np.random.default_rng(0)
+    sizes = {"walk": 400, "tap": 20}
+    logs = [
+        make_recording(make_tone(0, sizes[name], random), name, f"{at}")
+        for at, name in enumerate([*sizes] * 6)
+    ]
+    with pytest.raises(UsageError, match="'tap' has only 20"):
+        train_model(make_request(logs, window=200))
 
 
 def test_impossible_limits_name_the_nearest_model():
