@@ -73,9 +73,11 @@ def list_shortfalls(report: TrainingReport, least: float | None) -> tuple[str, .
     reasons = []
     if not report.learnt:
         score = report.balanced_accuracy or report.auc or report.r2
-        if report.stream and not any(each.false_alarms for each in report.stream.classes):
-            score = report.stream.found
         seems_good = score is not None and score.value >= _PROMISING_SCORE
+        if report.stream:  # by the F1 score of its events
+            counts = report.stream.classes
+            total = sum(each.events + each.found + each.false_alarms for each in counts)
+            seems_good = 2 * sum(each.found for each in counts) >= _PROMISING_SCORE * total
         reasons.append(Code.TOO_FEW_TO_TEST() if seems_good else Code.LEARNT_NOTHING())
     accuracy = report.stream.found if report.stream else report.accuracy
     if least is not None and accuracy is not None and accuracy.value < least:

@@ -257,12 +257,11 @@ def _check_split(data: DataSet, goal: TrainingGoal, least: float | None) -> tupl
     from tinymlaas.training.sandboxed import make_request
     from tinymlaas.training.streams.recordings import split_for_stream
 
-    training = goal.asked
-    if training.background and not training.stream:
-        raise UsageError("--background is for a detector of events: add --stream")
-    split = split_for_stream if training.stream else split_recordings
+    request = make_request(data, goal)
+    if request.stream:
+        return split_for_stream(request).notes
     try:
-        parts = split(make_request(data, goal))
+        parts = split_recordings(request)
     except UsageError as error:
         codes = (Code.LOOKS_LIKE_TABLE, Code.LOOKS_LIKE_VALUES)
         hints = [note for note in data.notes if any(each.matches(note) for each in codes)]
@@ -270,7 +269,7 @@ def _check_split(data: DataSet, goal: TrainingGoal, least: float | None) -> tupl
     if data.has_values and least is not None:
         raise UsageError("a regression has no --min-accuracy to meet: leave it out")
     if parts.is_detector and least is not None:
-        raise UsageError("these recordings give a detector, which has no --min-accuracy to meet")
+        raise UsageError("these recordings give an anomaly detector, which has no --min-accuracy")
     return parts.notes
 
 

@@ -304,6 +304,15 @@ class Code(Enum):
         "else that the sensor will meet, as a class 'background'; or name such classes with "
         "--background"
     )
+    REPETITIONS_FOUND = (
+        "{recordings:,} of the recordings repeat their event between pauses, and were divided into "
+        "{events:,} events. If that count is wrong, save each event as a take of its own"
+    )
+    LASTING_CLASSES = (
+        "the recordings of {classes} are much longer than the window, so each counts as one "
+        "lasting event, like a walk: a single hit finds it. If they hold several short events, "
+        "save each as a take of its own"
+    )
     LOOKS_LIKE_TABLE = (
         "the rows were read as a signal, but successive ones are unrelated: if each row is a "
         "sample of its own, give --table"

@@ -52,6 +52,7 @@ class Parts:
         notes: Remarks for the user.
         pooled: All recordings, if there are too few groups to spare some for a test; see
             `split_into_folds`. Empty otherwise, and always if the user gave a test split.
+            For a stream the number of groups does not matter, since it has a rule of its own.
     """
 
     training: DataSet
@@ -107,7 +108,7 @@ def split_recordings(request: Request) -> Parts:
         if len(divided) > 1 and _has_file_per_class(training):
             notes.append(Code.CLASS_PER_FILE())
         many = _MANY_ROWS if data.is_table else _MANY_GROUPS
-        if not request.stream and np.median([*_count_groups(training).values()]) < many:
+        if request.stream or np.median([*_count_groups(training).values()]) < many:
             pooled = training
         training, test = _hold_out(training, request.seed)
     elif shared := sorted({str(x.group) for x in training} & {str(x.group) for x in test}):

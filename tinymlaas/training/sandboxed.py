@@ -77,6 +77,8 @@ def make_request(data: DataSet, goal: TrainingGoal) -> Request:
     asked = goal.asked
     if asked.stream and (data.is_table or data.has_values):
         raise UsageError("--stream detects events, so it does not go with --table or --regression")
+    if asked.background and not asked.stream:
+        raise UsageError("--background is for a detector of events: add --stream")
     try:
         design = None if asked.design is None else Design.model_validate(asked.design)
     except ValidationError:

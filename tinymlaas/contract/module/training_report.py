@@ -49,10 +49,10 @@ class StreamReport(Model):
         recorded_seconds: The length of the streams that were played as they were recorded.
         spliced_seconds: The length of those that were joined from takes.
         simulated_seconds: The rest that was generated between takes; a part of the spliced time.
-        background_seconds: The time outside the events.
+        background_seconds: The recorded time outside the events, without simulated rest.
         classes: The counts for each class of events.
         found: The share of the events that were found.
-        false_alarms_per_hour: For each hour outside the events; None if there is no such time.
+        false_alarms_per_hour: For each hour of that background; None if there is none.
         repeats: Further hits during events that outlast the window. They are no false alarms.
     """
 

@@ -51,16 +51,17 @@ def readings_per_hop(design: Design) -> int:
     return (design.hop or 1) * readings_per_step(design)
 
 
-def has_lasting_class(events: Sequence[Event], window: int) -> bool:
-    """Return whether a typical event of any class is longer than the window."""
-    return any(np.median(each) > LASTING_WINDOWS * window for each in _group_lengths(events))
+def list_lasting_classes(events: Sequence[Event], window: int) -> list[int]:
+    """Return the classes whose typical event is much longer than the window."""
+    lengths = _group_lengths(events)
+    return [at for at in sorted(lengths) if np.median(lengths[at]) > LASTING_WINDOWS * window]
 
 
-def _group_lengths(events: Sequence[Event]) -> list[list[int]]:
+def _group_lengths(events: Sequence[Event]) -> dict[int, list[int]]:
     lengths = defaultdict[int, list[int]](list)
     for each in events:
         lengths[each.label].append(each.active_length)
-    return list(lengths.values())
+    return lengths
 
 
 def list_designs(request: Request, data: DataSet, events: Sequence[Event]) -> list[Design]:
@@ -108,7 +109,7 @@ def list_designs(request: Request, data: DataSet, events: Sequence[Event]) -> li
 def _choose_window(events: Sequence[Event], rate: float, *, is_sound: bool) -> float:
     """Return the readings that hold nearly every event, except those of lasting classes."""
     usual, longest = (rate * each for each in (_SOUND_SECONDS if is_sound else _MOTION_SECONDS))
-    brief = [each for each in _group_lengths(events) if np.median(each) <= longest]
+    brief = [each for each in _group_lengths(events).values() if np.median(each) <= longest]
     wanted = max((_ROOM * float(np.quantile(each, 0.9)) for each in brief), default=usual)
     # The soft start and end of a word lie outside its active part.
     return min(max(wanted, usual if is_sound else 0), longest)

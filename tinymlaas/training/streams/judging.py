@@ -6,7 +6,7 @@ Hits are found and matched by the code of `tinymlaas detect`.
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 import numpy as np
 from numpy.lib.stride_tricks import sliding_window_view
@@ -14,6 +14,7 @@ from numpy.lib.stride_tricks import sliding_window_view
 from tinymlaas.contract.front_ends.stream import MAX_SMOOTHED, HeaderDetector
 from tinymlaas.contract.module.training_report import EventCounts, StreamReport
 from tinymlaas.evaluate import intervals
+from tinymlaas.evaluate.dependence import Dependence
 from tinymlaas.evaluate.events import HitMatcher, LabelledClip, LabelledEvent
 from tinymlaas.evaluate.hits import SmoothedScores, StreamScores
 from tinymlaas.models.arrays import Array
@@ -23,6 +24,7 @@ from tinymlaas.training.streams.recordings import BACKGROUND, BACKGROUND_NAME
 from tinymlaas.training.streams.splicing import LASTING_WINDOWS, Stream
 
 _MIN_TOLERANCE_SECONDS = 1.0
+_MIN_BACKGROUND_SECONDS = 1.0
 _THRESHOLDS = np.arange(30, 98, 2) / 100
 _USUAL_THRESHOLD = 0.8
 _NEIGHBOURS = np.array([1, 2, 3, 4, 3, 2, 1]) / 16
@@ -57,29 +59,35 @@ class Tally:
         return 2 * found / max(found + len(self.is_found) + len(self.false_alarms), 1)
 
 
-class Playback:
-    """A model's scores for each hop of some streams."""
+def score_stream(run: Callable[[Array], Array], stream: Stream, design: Design) -> Stream:
+    """Return `stream` with a row of scores for each hop as its values.
 
-    def __init__(
-        self, run: Callable[[Array], Array], streams: Sequence[Stream], design: Design, rate: float
-    ) -> None:
-        """Score the `streams` with `run`, which takes windows as [count, steps, channels]."""
+    `run` is the model. It takes windows as [count, steps, channels].
+    """
+    hop = design.hop or 1
+    # The margin is one window, so the first hop is that of the first recorded readings.
+    windows = sliding_window_view(stream.values, steps_per_window(design), axis=0)
+    return replace(stream, values=run(windows[hop::hop].transpose(0, 2, 1)))
+
+
+class Playback:
+    """Counts what a detector with given settings would report on some streams."""
+
+    def __init__(self, streams: Sequence[Stream], design: Design, rate: float) -> None:
+        """Index the events of `streams`, which come from `score_stream`."""
         self._streams = streams
         self._rate = rate
         self._hop = design.hop or 1
         hop_readings = readings_per_hop(design)
         self._hops_per_window = design.window / hop_readings
-        scores = []
+        scores = [each.values for each in streams]
         lasting = []
         clips = []
         for stream in streams:
-            # The margin is one window, so the first hop is that of the first recorded readings.
-            windows = sliding_window_view(stream.values, steps_per_window(design), axis=0)
-            scores.append(run(windows[self._hop :: self._hop].transpose(0, 2, 1)))
             events = [each.shift(-stream.margin) for each in stream.events]
             marks = [LabelledEvent(x.start / rate, x.end / rate, x.label) for x in events]
             clips.append(LabelledClip("", stream.length / rate, marks))
-            lasting.append(np.zeros(scores[-1].shape, bool))
+            lasting.append(np.zeros(stream.values.shape, bool))
             for each in events:
                 if each.active_length > LASTING_WINDOWS * design.window:
                     last = (each.end + design.window) // hop_readings
@@ -143,17 +151,22 @@ class Playback:
             for at, name in enumerate(classes)
             if at != BACKGROUND
         )
-        hours = self._matcher.background_hours
+        simulated = sum(each.simulated for each in streams) / self._rate
+        # Simulated rest is too easy to count: it would lower the rate of false alarms.
+        background = max(round(self._matcher.background - simulated, 3), 0)
+        hours = background / 3600 if background >= _MIN_BACKGROUND_SECONDS else None
+        groups = np.array([group for each in streams for group in each.groups])
+        independent = Dependence(groups).count_independent(tally.is_found)
         return StreamReport(
             hop=self._hop,
             hop_seconds=self._matcher.hop_seconds,
             detector=detector,
             recorded_seconds=sum(x.length for x in streams if x.is_recorded) / self._rate,
             spliced_seconds=sum(x.length for x in streams if not x.is_recorded) / self._rate,
-            simulated_seconds=sum(x.simulated for x in streams) / self._rate,
-            background_seconds=self._matcher.background,
+            simulated_seconds=simulated,
+            background_seconds=background,
             classes=counts,
-            found=intervals.wilson(int(tally.is_found.sum()), len(labels)),
+            found=intervals.wilson(float(tally.is_found.mean()) * independent, independent),
             false_alarms_per_hour=intervals.rate(len(tally.false_alarms), hours) if hours else None,
             repeats=tally.repeats,
         )
@@ -167,7 +180,7 @@ def has_learnt(report: StreamReport, window_seconds: float) -> bool:
         return False
     recalls = [(x.found / x.events, float(x.events)) for x in report.classes if x.events]
     if len(recalls) == 1:  # a single class has only the background to be told from
-        windows = max(report.background_seconds / window_seconds, 1)
+        windows = max((report.background_seconds + report.simulated_seconds) / window_seconds, 1)
         recalls.append((max(1 - false_alarms / windows, 0), windows))
     mean = sum(recall for recall, _ in recalls) / len(recalls)
     count = len(recalls) ** 2 / sum(1 / size for _, size in recalls)  # Kish's effective size

@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
-from dataclasses import replace
+from collections import Counter
+from collections.abc import Iterable, Iterator, Sequence
+from dataclasses import dataclass, replace
 from itertools import pairwise
 
 import numpy as np
 
+from tinymlaas.compression.splitting import hash_samples
 from tinymlaas.contract.codes import Code
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.evaluate.event_classes import is_background_name
@@ -15,14 +17,39 @@ from tinymlaas.evaluate.text import name_list
 from tinymlaas.models.arrays import Array
 from tinymlaas.samples.readers.recording_reader import Recording
 from tinymlaas.samples.readers.whole_data_set import UNLABELLED, DataSet
-from tinymlaas.training.data_checks import Parts, split_recordings
+from tinymlaas.training.data_checks import (
+    MIN_READINGS,
+    class_of,
+    split_into_folds,
+    split_recordings,
+)
 from tinymlaas.training.request import Request
+from tinymlaas.training.streams.activity import find_repetitions
 
 BACKGROUND = 0
-"""The number of the one output that stands for all that is no event."""
+"""The index of the output for everything that is not an event."""
 BACKGROUND_NAME = "background"
-_MIN_GROUPS = 4  # with fewer, continuous logs are divided
 _LOG_PARTS = 8
+# With fewer events or groups, a quarter is too small a test, and too much to lose for training.
+_MANY_EVENTS = 60
+_MANY_GROUPS = 5
+
+
+@dataclass(frozen=True)
+class StreamSplit:
+    """The recordings that a detector is trained and tested on. Their first class is `BACKGROUND`.
+
+    Attributes:
+        training: What the delivered model learns from.
+        folds: Pairs of a training set and its test. A large data set has one pair, with `training`.
+        notes: Remarks for the user.
+        has_background: Whether the user has recorded anything but events.
+    """
+
+    training: DataSet
+    folds: Sequence[tuple[DataSet, DataSet]]
+    notes: tuple[str, ...]
+    has_background: bool = True
 
 
 def labels_of(recording: Recording) -> Array:
@@ -46,9 +73,9 @@ def is_continuous(recording: Recording) -> bool:
     return len(find_runs(recording)) > 1
 
 
-def list_classes(data: DataSet) -> set[int]:
-    """Return the numbers of the classes that occur in `data`."""
-    return {label for each in data.recordings for _, _, label in find_runs(each)}
+def list_classes(recordings: Iterable[Recording]) -> set[int]:
+    """Return the numbers of the classes that occur in `recordings`."""
+    return {label for each in recordings for _, _, label in find_runs(each)}
 
 
 def cut_recording(recording: Recording, start: int, end: int) -> Recording:
@@ -57,8 +84,8 @@ def cut_recording(recording: Recording, start: int, end: int) -> Recording:
     return replace(recording, readings=recording.readings[start:end], labels=labels)
 
 
-def split_for_stream(request: Request) -> Parts:
-    """Return the recordings for training and for the test, with `BACKGROUND` as their first class.
+def split_for_stream(request: Request) -> StreamSplit:
+    """Sort the classes into events and background, and split the recordings.
 
     Raises:
         UsageError: no detector of events can be learnt from them.
@@ -66,11 +93,11 @@ def split_for_stream(request: Request) -> Parts:
     data = request.data
     if request.normal is not None or not data.classes:
         raise UsageError(
-            "--stream learns labelled events, and takes the other classes as --background. "
-            "For anomalies, train without --stream, and compile that model with it"
+            "--stream needs labelled events, and does not go with --normal. For anomalies, train "
+            "without --stream, and then compile the trained model with --stream"
         )
     if data.rate is None:
-        raise UsageError("--stream needs to know the readings a second: give --rate HZ")
+        raise UsageError("--stream needs the sample rate of the recordings: give --rate HZ")
     data, notes = _merge_background(request)
     shape = (data.recordings[0].readings.shape[1], len(data.classes))
     if (kept := request.design) and (kept.axes, kept.outputs) != shape:
@@ -78,8 +105,28 @@ def split_for_stream(request: Request) -> Parts:
             f"the module has {kept.axes} axes and {kept.outputs - 1} classes of events, but these "
             f"recordings have {shape[0]} and {shape[1] - 1}: train a new module"
         )
-    parts = hold_out(request, data)
-    return replace(parts, notes=(*notes, *parts.notes))
+    has_background = BACKGROUND in list_classes(data.recordings)
+    split = hold_out(request, _label_repetitions(data, notes), may_fold=True)
+    return replace(split, notes=(*notes, *split.notes), has_background=has_background)
+
+
+def _label_repetitions(data: DataSet, notes: list[str]) -> DataSet:
+    """Turn each take that repeats its event into a log, with background between the events."""
+    recordings = list(data.recordings)
+    counts = []
+    for at, take in enumerate(recordings):
+        label = labels_of(take)[-1]
+        if label == BACKGROUND or take.is_window or is_continuous(take):
+            continue
+        if spans := find_repetitions(take.readings, data.rate or 1):
+            labels = np.full(len(take.readings), BACKGROUND, np.int32)
+            for start, end in spans:
+                labels[start:end] = label
+            recordings[at] = replace(take, labels=labels)
+            counts.append(len(spans))
+    if counts:
+        notes.append(Code.REPETITIONS_FOUND(recordings=len(counts), events=sum(counts)))
+    return replace(data, recordings=recordings)
 
 
 def _merge_background(request: Request) -> tuple[DataSet, list[str]]:
@@ -92,7 +139,9 @@ def _merge_background(request: Request) -> tuple[DataSet, list[str]]:
             f"the recordings have {name_list(data.classes)}"
         )
     background = [x for x in data.classes if x in request.background or is_background_name(x)]
-    if not background and set(data.classes) in ({"0", "1"}, {"False", "True"}):
+    # Takes with the labels 0 and 1 may as well be two gestures.
+    is_flag = set(data.classes) == {"0", "1"} and any(map(is_continuous, data.recordings))
+    if not background and (is_flag or set(data.classes) == {"False", "True"}):
         background = [min(data.classes)]
     events = [name for name in data.classes if name not in background]
     if not events:
@@ -104,7 +153,7 @@ def _merge_background(request: Request) -> tuple[DataSet, list[str]]:
     numbers.append(BACKGROUND)  # at the index UNLABELLED
     recordings = [_renumber(each, numbers) for each in data.recordings]
     sources = [name_list(background)] if background else []
-    if UNLABELLED in list_classes(data):
+    if UNLABELLED in list_classes(data.recordings):
         sources.append("the readings without a label")
     note = Code.BACKGROUND_CLASSES(events=name_list(events), background=" and ".join(sources))
     return replace(data, recordings=recordings, classes=classes), [note] if sources else []
@@ -116,10 +165,10 @@ def _renumber(recording: Recording, numbers: Sequence[int]) -> Recording:
     return replace(recording, labels=np.broadcast_to(new, len(labels)))
 
 
-def hold_out(request: Request, data: DataSet) -> Parts:
-    """Split `data` into training and test recordings, for an event detector.
+def hold_out(request: Request, data: DataSet, *, may_fold: bool = False) -> StreamSplit:
+    """Split `data` as any training does, but keep a continuous log whole if it is on one side.
 
-    A continuous log stays in one piece if all of it falls on the same side.
+    With `may_fold`, a small data set is divided into folds, unless the user has given a test.
 
     Raises:
         UsageError: the recordings are too few, or one side would lack events.
@@ -128,32 +177,62 @@ def hold_out(request: Request, data: DataSet) -> Parts:
     logs = [each for each in data.recordings if is_continuous(each)]
     notes = []
     has_split = len({each.split for each in data.recordings}) > 1
-    if logs and len({each.group for each in logs}) < _MIN_GROUPS and not has_split:
-        logs = [part for each in logs for part in _divide_log(each)]
-        notes.append(Code.CLASS_FROM_ONE_GROUP(classes=name_list(data.classes[1:])))
+    if not has_split and (lone := _find_classes_of_one_group(data, logs)):
+        whole = [each for each in logs if lone.isdisjoint(list_classes([each]))]
+        divided = [each for each in logs if not lone.isdisjoint(list_classes([each]))]
+        logs = whole + [part for each in divided for part in _divide_log(each)]
+        names = name_list([data.classes[at] for at in sorted(lone)])
+        notes.append(Code.CLASS_FROM_ONE_GROUP(classes=names))
     # The split returns stretches of one class. Their file's name leads back to their log.
     logs = [replace(each, file=f"{each.file}, part {at + 1}") for at, each in enumerate(logs)]
-    present = sorted(list_classes(data))
+    present = sorted(list_classes(data.recordings))
     places = np.searchsorted(present, range(len(data.classes))).tolist()
-    names = tuple(data.classes[at] for at in present)
-    given = replace(data, recordings=[_renumber(x, places) for x in takes + logs], classes=names)
+    classes = tuple(data.classes[at] for at in present)
+    given = replace(data, recordings=[_renumber(x, places) for x in takes + logs], classes=classes)
     parts = split_recordings(replace(request, data=given, design=None))
-    if len(list_classes(parts.training)) < len(present):
-        raise UsageError("a class has no recordings to train on: add some, or leave the class out")
+    if len(list_classes(parts.training.recordings)) < len(present):
+        raise UsageError(
+            f"a class has nothing to train on. Each class needs events of at least {MIN_READINGS} "
+            "successive readings outside the test split; in a log, label all rows of an event"
+        )
 
-    def restore(side: DataSet, other: DataSet) -> DataSet:
-        files = {x.file for x in side.recordings} - {x.file for x in other.recordings}
-        whole = {each.file: each for each in logs if each.file in files}
-        rest = [_renumber(each, present) for each in side.recordings if each.file not in whole]
-        return replace(side, recordings=[*whole.values(), *rest], classes=data.classes)
+    def restore(side: DataSet, other: Sequence[Recording]) -> DataSet:
+        files = {x.file for x in side.recordings} - {x.file for x in other}
+        taken = _hash_events(_renumber(each, present) for each in other) if logs else set()
+        kept = {x.file: x for x in logs if x.file in files and taken.isdisjoint(_hash_events([x]))}
+        rest = [_renumber(each, present) for each in side.recordings if each.file not in kept]
+        return replace(side, recordings=[*kept.values(), *rest], classes=data.classes)
 
-    training = restore(parts.training, parts.test)
-    test = restore(parts.test, parts.training)
-    if list_classes(test) <= {BACKGROUND}:
+    events = [each for each in parts.pooled if present[class_of(each)] != BACKGROUND]
+    is_small = len(events) < _MANY_EVENTS or len({x.group for x in events}) < _MANY_GROUPS
+    folds = [parts]
+    everything = None
+    if may_fold and parts.pooled and is_small:
+        everything, folds = split_into_folds(parts, request.seed)
+    pairs = [
+        (restore(x.training, x.test.recordings), restore(x.test, x.training.recordings))
+        for x in folds
+    ]
+    if all(list_classes(test.recordings) <= {BACKGROUND} for _, test in pairs):
         raise UsageError("no event is left to test the detector with: record more events")
-    return replace(
-        parts, training=training, test=test, is_detector=False, notes=(*notes, *parts.notes)
-    )
+    training = pairs[0][0] if everything is None else restore(everything.training, ())
+    return StreamSplit(training, pairs, (*notes, *parts.notes))
+
+
+def _find_classes_of_one_group(data: DataSet, logs: Sequence[Recording]) -> set[int]:
+    """Return the classes of events in `logs` that occur in only one group of `data`."""
+    pairs = {(label, each.group) for each in data.recordings for label in list_classes([each])}
+    counts = Counter(label for label, _ in pairs)
+    return {label for label in list_classes(logs) - {BACKGROUND} if counts[label] == 1}
+
+
+def _hash_events(recordings: Iterable[Recording]) -> set[str]:
+    return {
+        hash_samples([each.readings[None, start:end]])[0]
+        for each in recordings
+        for start, end, label in find_runs(each)
+        if label != BACKGROUND
+    }
 
 
 def _divide_log(log: Recording) -> Iterator[Recording]:

@@ -2,8 +2,11 @@
 
 from __future__ import annotations
 
+from collections import defaultdict
 from collections.abc import Iterable, Sequence
 from dataclasses import asdict, dataclass, replace
+from functools import partial
+from itertools import zip_longest
 from math import sqrt
 
 import numpy as np
@@ -16,6 +19,7 @@ from tinymlaas.contract.errors import DoesNotFit, UsageError
 from tinymlaas.contract.front_ends.stream import HeaderDetector
 from tinymlaas.contract.models.evaluation import Meaning
 from tinymlaas.contract.module.training_report import TrainingCandidate, TrainingReport
+from tinymlaas.evaluate.text import name_list
 from tinymlaas.models.arrays import Array
 from tinymlaas.samples.readers.whole_data_set import DataSet
 from tinymlaas.training.front_ends import compute_inputs, to_module_input
@@ -34,14 +38,8 @@ from tinymlaas.training.networks import DISTILLATION_TEMPERATURE
 from tinymlaas.training.request import Design, Progress, Request, Result, Samples
 from tinymlaas.training.streams import designs
 from tinymlaas.training.streams.examples import Examples
-from tinymlaas.training.streams.judging import Playback, Tally, has_learnt
-from tinymlaas.training.streams.recordings import (
-    BACKGROUND,
-    hold_out,
-    is_continuous,
-    list_classes,
-    split_for_stream,
-)
+from tinymlaas.training.streams.judging import Playback, Tally, has_learnt, score_stream
+from tinymlaas.training.streams.recordings import hold_out, is_continuous, split_for_stream
 from tinymlaas.training.streams.splicing import Stream, find_events, make_streams
 
 _TRIAL_STEPS = 300
@@ -52,10 +50,10 @@ _RATE_DECAY = 0.7  # from one round to the next
 _MIN_STEPS = 60
 _MIN_SPLICED_WINDOWS = 1200  # a smaller data set is spliced in several orders
 _MAX_ORDERS = 10
-_VERIFIED_WINDOWS = 3
+_MAX_VERIFIED_EVENTS = 16
 _SILENT_AT_REST = (
-    "The detector has learnt only a simulated rest. It should be silent while nothing happens, but "
-    "will take other movements or sounds for events, which its figures do not show."
+    "The detector should be silent at rest, but it will take other movements or sounds for events. "
+    "Its figures do not include those false alarms."
 )
 _REPORTS_AT_REST = "At rest, the detector will keep reporting one of its classes."
 
@@ -71,21 +69,29 @@ class _Trial:
 
 
 class _Search:
-    """Trains and compares networks on the training recordings; it never sees the test."""
+    """Trains and compares networks on the training recordings; it never sees the test.
 
-    def __init__(self, request: Request, data: DataSet, progress: Progress) -> None:
+    A search within a fold keeps the window and the hop of the `final` search, so that the header's
+    smoothing and pause mean the same for its model.
+    """
+
+    def __init__(
+        self, request: Request, data: DataSet, progress: Progress, final: _Search | None = None
+    ) -> None:
         self._request = request
         self._progress = progress
         self._rate = data.rate or 1.0
         self._random = np.random.default_rng(request.seed)
         events = [event for each in data.recordings for event in find_events(each)]
-        self._designs = designs.list_designs(request, data, events)
+        self._designs: list[Design] = (
+            final._designs if final else designs.list_designs(request, data, events)
+        )
         first = self._designs[0]  # the others differ only in their width
-        self.are_brief = not designs.has_lasting_class(events, first.window)
+        self.lasting = designs.list_lasting_classes(events, first.window)
+        self.are_brief: bool = final.are_brief if final else not self.lasting
         self.candidates: list[TrainingCandidate] = []
         try:
-            parts = hold_out(request, data)
-            sides = (parts.training, parts.test)
+            sides = hold_out(request, data).folds[0]
         except UsageError:  # too few to divide again; the test still judges the result
             sides = (data, data)
         progress("splicing streams", 0.0)
@@ -194,7 +200,8 @@ class _Search:
     def _validate(self, design: Design, model: network.Network) -> _Trial:
         examples = self._examples
         graph = complete_graph(network.to_graph(model)[0], examples.scaler, examples.typical)
-        played = Playback(lambda x: run_graph(graph, x), self._validation, design, self._rate)
+        scored = [score_stream(partial(run_graph, graph), x, design) for x in self._validation]
+        played = Playback(scored, design, self._rate)
         detector = played.choose_detector()
         return _Trial(design, model, detector, played.count(detector))
 
@@ -207,11 +214,21 @@ def _compute_features(streams: Iterable[Stream], design: Design) -> list[Stream]
     return [replace(x, values=compute_inputs(design.features, x.values[None])[0]) for x in streams]
 
 
+def _with_board_arithmetic(design: Design, request: Request) -> Design:
+    if design.features is None or has_fpu(request.target):
+        return design
+    return design.model_copy(update={"features": design.features | {"arithmetic": "fixed"}})
+
+
 def _cut_hops(streams: Iterable[Stream], design: Design) -> Array:
-    """Return the module's inputs around the first event, on which the module is verified."""
-    stream = next(each for each in streams if each.events)
-    start = stream.events[0].active_start - design.window
-    readings = stream.values[start : start + _VERIFIED_WINDOWS * design.window]
+    """Return the module's inputs around some events of each class, to verify the module on."""
+    by_class = defaultdict[int, list[Array]](list)
+    for stream in streams:
+        for event in stream.events:
+            start = event.active_start - design.window // 4
+            by_class[event.label].append(stream.values[start : start + design.window * 5 // 4])
+    in_turns = [x for turn in zip_longest(*by_class.values()) for x in turn if x is not None]
+    readings = np.concatenate(in_turns[: min(2 * len(by_class), _MAX_VERIFIED_EVENTS)])
     hop = designs.readings_per_hop(design)
     hops = readings[: len(readings) // hop * hop].reshape(-1, hop, design.axes)
     return to_module_input(design.features, hops)
@@ -228,36 +245,53 @@ def train_detector(request: Request, progress: Progress = lambda what, share: No
         UsageError: nothing can be learnt from the recordings; see `split_for_stream`.
         DoesNotFit: no model meets the limits.
     """
-    parts = split_for_stream(request)
-    with threadpool_limits(1):  # the order of sums, and so the result, depends on the threads
-        search = _Search(request, parts.training, progress)
-        chosen = search.choose()
-        file, detector = search.finish(chosen)
-    progress("testing", 0.9)
-    design = on_board = chosen.design
-    if design.features is not None and not has_fpu(request.target):
-        on_board = design.model_copy(update={"features": design.features | {"arithmetic": "fixed"}})
+    split = split_for_stream(request)
+    has_folds = split.folds[0][0] is not split.training
+    share = 1 / (1 + has_folds * len(split.folds))  # of the work, for each training
     random = np.random.default_rng(request.seed)
-    streams = list(
-        make_streams(parts.test, design.window, random, rests=search.are_brief, for_training=False)
-    )
+    streams = list[Stream]()
+    scored = list[Stream]()
+    with threadpool_limits(1):  # the order of sums, and so the result, depends on the threads
+        search = _Search(request, split.training, lambda what, done: progress(what, share * done))
+        chosen = search.choose()
+        design = chosen.design
+        file, detector = search.finish(chosen)
+        for number, (training, test) in enumerate(split.folds, 1):
+            tested = file
+            if has_folds:
+                progress(f"testing on fold {number} of {len(split.folds)}", share * number)
+                fold = _Search(request, training, lambda what, done: None, search)
+                tested = fold.finish(fold.choose())[0]
+            else:
+                progress("testing", 0.9)
+            spliced = list(
+                make_streams(
+                    test, design.window, random, rests=search.are_brief, for_training=False
+                )
+            )
+            streams += spliced
+            featured = _compute_features(spliced, _with_board_arithmetic(design, request))
+            scored += [score_stream(tested.run, each, design) for each in featured]
     rate = request.data.rate or 1.0
-    played = Playback(file.run, _compute_features(streams, on_board), design, rate)
-    figures = played.report(detector, parts.training.classes)
+    classes = split.training.classes
+    figures = Playback(scored, design, rate).report(detector, classes)
     report = TrainingReport(
         candidates=tuple(
             each.model_copy(update={"chosen": each.name == design.name})
             for each in search.candidates
         ),
         training_windows=_count_hops(search.streams, design),
-        training_groups=len(parts.training.groups),
+        training_groups=len(split.training.groups),
         test_windows=_count_hops(streams, design),
-        test_groups=len(parts.test.groups),
+        test_groups=len({x.group for _, test in split.folds for x in test.recordings}),
+        folds=has_folds * len(split.folds),
         learnt=has_learnt(figures, design.window / rate),
         stream=figures.model_copy(update={"background": request.background}),
     )
-    notes = list(parts.notes)
-    if BACKGROUND not in list_classes(parts.training):
+    notes = list(split.notes)
+    if search.lasting:
+        notes.append(Code.LASTING_CLASSES(classes=name_list([classes[x] for x in search.lasting])))
+    if not split.has_background:
         outcome = _SILENT_AT_REST if search.are_brief else _REPORTS_AT_REST
         notes.append(Code.NO_BACKGROUND(outcome=outcome))
     hops = _cut_hops(streams, design)
@@ -266,7 +300,7 @@ def train_detector(request: Request, progress: Progress = lambda what, share: No
         model=file.data,
         format=file.format,
         features=design.features,
-        classes=parts.training.classes,
+        classes=classes,
         meaning=Meaning.PROBABILITIES,
         threshold=detector.threshold,
         design=design,

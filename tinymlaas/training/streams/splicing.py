@@ -1,4 +1,4 @@
-"""Finds the event in each take, and joins takes into streams such as a device would see."""
+"""Joins takes into streams such as a device would see, and lists their events."""
 
 from __future__ import annotations
 
@@ -12,6 +12,7 @@ import numpy as np
 from tinymlaas.models.arrays import Array
 from tinymlaas.samples.readers.recording_reader import Recording
 from tinymlaas.samples.readers.whole_data_set import DataSet
+from tinymlaas.training.streams.activity import find_active_part
 from tinymlaas.training.streams.recordings import (
     BACKGROUND,
     cut_recording,
@@ -21,9 +22,6 @@ from tinymlaas.training.streams.recordings import (
 
 LASTING_WINDOWS = 1.5
 """An event that is longer than so many windows is a lasting one, such as walking."""
-_ENVELOPE_BLOCKS = 50
-_MIN_BLOCK_READINGS = 4
-_MIN_CONTRAST = 2.5  # of a take's most active block over its quiet ones, if it has a pause at all
 _EDGE_READINGS = 9
 _TAKES_PER_STREAM = 100
 _MAX_BACKGROUND_WINDOWS = 3  # in one piece, so that a joint is no sign of an event
@@ -57,12 +55,13 @@ class Stream:
     """A signal with its events.
 
     Attributes:
-        values: The readings as [time, axes], or frames of their features.
+        values: The readings as [time, axes], frames of their features, or a model's scores.
         events: In the order of time.
         length: The readings, without those of the `margin`.
         margin: The readings of rest at each end, which fill the window and let the last event out.
         is_recorded: Whether it was recorded in one piece.
         simulated: The readings of rest between its takes.
+        groups: The person, machine or recording that each event is from.
     """
 
     values: Array
@@ -71,6 +70,7 @@ class Stream:
     margin: int
     is_recorded: bool
     simulated: int
+    groups: Sequence[str]
 
 
 def find_events(recording: Recording) -> list[Event]:
@@ -78,24 +78,7 @@ def find_events(recording: Recording) -> list[Event]:
     runs = [run for run in find_runs(recording) if run[2] != BACKGROUND]
     if is_continuous(recording):
         return [Event(label, start, end, start, end) for start, end, label in runs]
-    return [Event(label, 0, end, *_find_active_part(recording.readings)) for _, end, label in runs]
-
-
-def _find_active_part(readings: Array) -> tuple[int, int]:
-    """Return where a take's signal changes clearly more than in its quiet parts."""
-    block = max(len(readings) // _ENVELOPE_BLOCKS, _MIN_BLOCK_READINGS)
-    count = (len(readings) - 1) // block
-    if not count:
-        return 0, len(readings)
-    changes = np.abs(np.diff(readings[: count * block + 1], axis=0))
-    by_axis = changes.reshape(count, block, -1).mean(axis=1)
-    envelope = (by_axis / np.maximum(by_axis.mean(axis=0), 1e-30)).sum(axis=1)
-    floor = np.sort(envelope)[count // 5]
-    if envelope.max() <= _MIN_CONTRAST * floor:
-        return 0, len(readings)
-    activity = np.maximum(envelope - floor - 0.1 * (envelope.max() - floor), 0).cumsum()
-    first, last = np.searchsorted(activity / activity[-1], (0.02, 0.98)).tolist()
-    return first * block, (last + 1) * block
+    return [Event(label, 0, end, *find_active_part(recording.readings)) for _, end, label in runs]
 
 
 def make_streams(
@@ -103,8 +86,8 @@ def make_streams(
 ) -> Iterator[Stream]:
     """Yield streams that hold each recording once: logs as they are, and takes in random order.
 
-    With `rests`, a sensor at rest is simulated between some takes. For a test that is done only
-    between two events, since more rest would flatter the rate of false alarms.
+    With `rests`, a sensor at rest is simulated between some takes. A test stream gets such rest
+    only between two events.
     """
     takes = []
     for each in data.recordings:
@@ -147,10 +130,13 @@ def _join(
     last = takes[0].readings[:_EDGE_READINGS]
     pieces = [make_rest(last, last, margin)]
     events = []
+    groups = []
     position = margin
     for take, gap in zip(takes, gaps, strict=True):
         pieces += [make_rest(last, take.readings[:_EDGE_READINGS], gap), take.readings]
-        events += [each.shift(position + gap) for each in find_events(take)]
+        for each in find_events(take):
+            events.append(each.shift(position + gap))
+            groups.append(take.group or "")
         position += gap + len(take.readings)
         last = take.readings[-_EDGE_READINGS:]
     pieces.append(make_rest(last, last, margin))
@@ -161,4 +147,5 @@ def _join(
         margin=margin,
         is_recorded=len(takes) == 1,
         simulated=sum(gaps),
+        groups=groups,
     )

@@ -1,0 +1,176 @@
+"""The parts of `train --stream`: classes, splits, splicing, labels and counting."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+import numpy as np
+import pytest
+
+from tests.unit.training.recordings import make_recording, make_request, make_tone
+from tinymlaas.contract.errors import DoesNotFit, UsageError
+from tinymlaas.contract.front_ends.stream import HeaderDetector
+from tinymlaas.samples.readers.recording_reader import Recording
+from tinymlaas.training.request import Design
+from tinymlaas.training.streams.examples import label_windows
+from tinymlaas.training.streams.judging import Playback, score_stream
+from tinymlaas.training.streams.recordings import cut_recording, split_for_stream
+from tinymlaas.training.streams.search import train_detector
+from tinymlaas.training.streams.splicing import Event, Stream, make_streams
+
+DESIGN = Design(window=20, axes=1, outputs=3, family="stream", hop=1)
+
+
+def make_takes(names, *, shuffled=False):
+    """Return takes of 80 readings, with a burst of their class's tone from 30 to 54."""
+    random = np.random.default_rng(0)
+    takes = []
+    for at in range(32 * len(names)):
+        kind = at % len(names)
+        readings = 0.02 * random.standard_normal((80, 2))
+        readings[30:54] += make_tone(kind, 24, random, 2)
+        name = random.choice(names) if shuffled else names[kind]
+        takes.append(make_recording(readings, name, f"{name}/{at}"))
+    return takes
+
+
+def make_log():
+    """Return one log whose rows have the label 1 during each burst, and otherwise 0."""
+    readings = np.concatenate([each.readings for each in make_takes(["tap"])])
+    labels = np.isin(np.arange(len(readings)) % 80, range(30, 54)).astype(int)
+    return Recording("log", readings, labels, ("0", "1"))
+
+
+def splice(data):
+    return list(make_streams(data, 32, np.random.default_rng(0), rests=True, for_training=False))
+
+
+def test_named_and_recognised_background_classes_become_the_first_output():
+    takes = make_takes(["tap", "Idle", "walk"])
+    parts = split_for_stream(make_request(takes, stream="auto", background=("walk",)))
+    assert parts.training.classes == ("background", "tap")
+    for each in parts.training.recordings:
+        assert each.labels[0] == each.file.startswith("tap")
+
+
+def test_a_spliced_stream_has_each_event_once_where_its_signal_is():
+    test = split_for_stream(make_request(make_takes(["a", "b"]), stream="auto")).folds[0][1]
+    (stream,) = splice(test)
+    assert not stream.is_recorded
+    assert len(stream.events) == len(test.recordings)
+    assert stream.length == 80 * len(test.recordings) + stream.simulated
+    for each in stream.events:
+        assert 20 <= each.active_length <= 28
+        assert stream.values[each.active_start : each.active_end].std() > 0.5
+
+
+def test_a_labelled_log_is_divided_between_events_and_played_as_recorded():
+    parts = split_for_stream(make_request([make_log()], stream="auto"))
+    streams = [stream for side in parts.folds[0] for stream in splice(side)]
+    assert all(each.is_recorded for each in streams)
+    assert sum(each.length for each in streams) == 32 * 80
+    assert [x.active_length for each in streams for x in each.events] == [24] * 32
+
+
+def list_readings(data):
+    return {row.tobytes() for each in data.recordings for row in each.readings}
+
+
+def test_few_takes_are_each_tested_once_and_all_trained_on():
+    split = split_for_stream(make_request(make_takes(["0", "1"])[:20], stream="auto"))
+    assert split.training.classes == ("background", "0", "1")
+    assert len(split.training.recordings) == sum(len(x.recordings) for _, x in split.folds) == 20
+    for training, test in split.folds:
+        assert list_readings(training).isdisjoint(list_readings(test))
+
+
+def test_a_log_that_overlaps_the_users_test_is_trained_on_without_the_overlap():
+    log = replace(make_log(), split="train")
+    end = replace(cut_recording(log, 16 * 80 + 30, 32 * 80), file="end", split="test")
+    split = split_for_stream(make_request([log, end], stream="auto"))
+    ((_, test),) = split.folds
+    assert list_readings(split.training).isdisjoint(list_readings(test))
+
+
+@pytest.mark.parametrize("people", [2, 3])
+def test_no_person_is_on_both_sides(people):
+    log = make_log()
+    logs = [replace(log, readings=log.readings + at, group=f"p{at}") for at in range(people)]
+    folds = split_for_stream(make_request(logs, stream="auto")).folds
+    assert len(folds) == people
+    for sides in folds:
+        training, test = ({round(x.readings.mean()) for x in side.recordings} for side in sides)
+        assert training.isdisjoint(test)
+
+
+def test_a_take_with_pauses_has_several_events_and_a_steady_one_has_one():
+    taps = make_recording(make_log().readings, "tap", "taps")
+    random = np.random.default_rng(0)
+    walks = [make_recording(make_tone(1, 900, random, 2), "walk", f"{at}") for at in range(5)]
+    split = split_for_stream(make_request([taps, *walks], stream="auto"))
+    labels = [event.label for each in splice(split.training) for event in each.events]
+    assert np.bincount(labels).tolist() == [0, 32, 5]
+    assert not split.has_background
+
+
+def test_only_windows_with_the_whole_event_get_its_class():
+    stream = Stream(np.zeros((120, 1)), [Event(2, 40, 70, 50, 60)], 80, 20, True, 0, ["ann"])
+    labels = label_windows(stream, DESIGN)
+    assert np.flatnonzero(labels == 2).tolist() == list(range(40, 51))
+    assert labels[[35, 36, 54, 55]].tolist() == [0, 4, 4, 0]
+
+
+def test_a_second_hit_is_a_false_alarm_unless_the_event_outlasts_the_window():
+    answers = np.zeros((440, 1), int)
+    answers[[55, 65, 350]] = 1
+    answers[[210, 240]] = 2
+    spans = ((1, 50, 60), (1, 120, 130), (2, 200, 280))
+    events = [Event(label, start, end, start, end) for label, start, end in spans]
+    stream = Stream(answers, events, 400, 20, False, 100, ["ann"] * 3)
+    scored = score_stream(lambda x: np.eye(3, dtype="f4")[x[:, -1, 0]], stream, DESIGN)
+    played = Playback([scored], DESIGN, 10)
+    report = played.report(HeaderDetector(threshold=0.5), ("background", "tap", "walk"))
+    assert [(x.events, x.found, x.false_alarms) for x in report.classes] == [(2, 1, 2), (1, 1, 0)]
+    assert report.repeats == 1
+    # Of the 40 seconds, 10 are events and 10 are simulated rest.
+    assert report.false_alarms_per_hour.value == pytest.approx(2 * 3600 / 20)
+
+
+@pytest.mark.parametrize(
+    ("fields", "message"),
+    [
+        ({"rate": None}, "give --rate"),
+        ({"normal": "a"}, "For anomalies"),
+        ({"background": ("c",)}, "no class 'c'"),
+        ({"background": ("a", "b")}, "all classes are background"),
+        ({"stream": 70}, "would skip events"),
+        ({"window": 8}, "--window is 16 to"),
+        ({"design": DESIGN}, "train a new module"),
+    ],
+)
+def test_an_impossible_request_says_what_to_change(fields, message):
+    with pytest.raises(UsageError, match=message):
+        train_detector(make_request(make_takes(["a", "b"]), **{"stream": "auto"} | fields))
+
+
+@pytest.mark.slow
+def test_a_detector_must_keep_up_with_its_sensor():
+    with pytest.raises(DoesNotFit, match="cycles of 200;"):
+        train_detector(make_request([make_log()], stream=2, max_cycles_per_second=5000))
+
+
+@pytest.mark.slow
+def test_shuffled_labels_learn_nothing():
+    takes = make_takes(["a", "b"], shuffled=True)
+    assert not train_detector(make_request(takes, stream=4, effort=0.1)).report.learnt
+
+
+@pytest.mark.slow
+def test_one_class_without_background_gives_a_detector_and_says_what_to_record():
+    dead_axis = np.float32([1, 0])
+    takes = [replace(x, readings=x.readings * dead_axis) for x in make_takes(["tap"])]
+    result = train_detector(make_request(takes, stream=2, effort=0.3))
+    assert result.report.learnt
+    assert (result.report.folds, result.report.stream.classes[0].events) == (4, 32)
+    assert result.report.stream.false_alarms_per_hour is None
+    assert "no-background" in [note.code for note in result.notes]
