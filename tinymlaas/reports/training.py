@@ -16,7 +16,7 @@ from tinymlaas.reports.report_text import format_3_digits
 from tinymlaas.reports.tables import Table
 
 _MAX_MATRIX_CLASSES = 20
-_MAX_NAME_CHARS, _MAX_HEADING_CHARS = 24, 8
+_MAX_HEADING_CHARS = 8
 _INT16_STEPS = 1 << 15
 _CAVEATS = {
     "files": (
@@ -26,8 +26,8 @@ _CAVEATS = {
     ),
     "parts": (
         "unproven",
-        "a class was tested on parts of the one recording or group that it learnt from, so these "
-        "figures do not show that it works on others",
+        "a class has only one recording or group, which was divided for training and test. The "
+        "model may do much worse on new recordings",
     ),
 }
 
@@ -50,12 +50,15 @@ def list_training_facts(report: TrainingReport) -> Iterator[tuple[str, str]]:
         tested = _format_count(report.test_windows, "row")
         trained = f"{report.training_windows:,}"
     if report.stream is None:
-        turns = f" in {report.folds} turns, each with a search of its own" if report.folds else ""
-        yield "tested on", f"{tested} that were held out{turns}; it learnt from {trained}"
+        ending = " in turn" if report.folds else f"; it learnt from another {trained}"
+        yield "tested on", f"{tested} that were held out{ending}"
         if not report.is_table and report.mae is None:
             yield "figures", "are for cut windows; to detect events in a live signal, use --stream"
     else:
         yield from _list_stream_facts(report.stream, _format_count(report.test_groups, unit))
+    if report.folds:
+        method = f"{report.folds}-fold cross-validation"
+        yield "method", f"{method}; the delivered model was then trained on all the data"
     if report.held_out in _CAVEATS:
         yield _CAVEATS[report.held_out]
     if report.accuracy is not None:
@@ -87,21 +90,21 @@ def _list_stream_facts(stream: StreamReport, groups: str) -> Iterator[tuple[str,
     yield "found", f"{found:,} of {events}: {_describe(stream.found)}"
     alarms = _format_count(sum(each.false_alarms for each in stream.classes), "false alarm")
     if (rate := stream.false_alarms_per_hour) is None:
-        alarms += "; their rate is unknown, since the stream has no background"
+        alarms += "; to measure them per hour, add recordings of background"
     else:
         alarms += f" for {time_text(stream.background_seconds)} of background: "
         alarms += f"{rate.value:,.1f} an hour (at most {rate.high:,.1f})"
     yield "alarms", alarms
     if stream.repeats:
-        yield "repeats", f"{stream.repeats:,}: a lasting event is reported again after each pause"
+        hits = _format_count(stream.repeats, "further hit")
+        yield "repeats", f"{hits} during lasting events; 'detect' counts these as false accepts"
     hop = format_3_digits(1e3 * stream.hop_seconds)
     yield "detector", f"{stream.detector.text}, as in the header; a hop is {hop} ms"
 
 
 def _make_event_table(stream: StreamReport) -> Table:
     rows = [
-        (_shorten(x.name, _MAX_NAME_CHARS), f"{x.events:,}", f"{x.found:,}", f"{x.false_alarms:,}")
-        for x in stream.classes
+        (x.name, f"{x.events:,}", f"{x.found:,}", f"{x.false_alarms:,}") for x in stream.classes
     ]
     return Table("The held-out stream by class", ("class", "events", "found", "false alarms"), rows)
 
@@ -114,7 +117,7 @@ def list_training_tables(report: TrainingReport, board: DeviceProfile | None) ->
         (
             f"{'*' if each.chosen else ' '} {each.name}",
             f"{each.window:,}",
-            _describe_score(each),
+            _describe_score(each, ".3f" if report.mae else ".1%"),
             format_3_digits(1e3 * each.cycles / hertz) if hertz else "–",
             *(f"{n:,}" for n in (each.cycles, each.flash_bytes, each.ram_bytes)),
         )
@@ -131,24 +134,26 @@ def list_training_tables(report: TrainingReport, board: DeviceProfile | None) ->
     return [each for each in tables if each.rows]
 
 
-def _describe_score(candidate: TrainingCandidate) -> str:
+def _describe_score(candidate: TrainingCandidate, form: str) -> str:
     if candidate.score is None:
         return "too slow" if candidate.too_slow else "too large"
-    return f"{candidate.score:.1%}"
+    return f"{candidate.score:{form}}"
 
 
 def _make_confusion_table(report: TrainingReport) -> Table:
     width = len(report.classes) if len(report.classes) <= _MAX_MATRIX_CLASSES else 0
-    answers = [_shorten(each, _MAX_HEADING_CHARS) for each in report.classes[:width]]
+    names = list(report.classes)
+    answers = names[:width]
+    if any(len(each) > _MAX_HEADING_CHARS for each in answers):
+        answers = [f"#{at}" for at in range(width)]
+        names = [f"#{at} {name}" for at, name in enumerate(names)]
     rows = [
         (
-            _shorten(name, _MAX_NAME_CHARS),
+            name,
             *(f"{count:,}" for count in counts[:width]),
             "not tested" if recall is None else _describe(recall),
         )
-        for name, counts, recall in zip(
-            report.classes, report.confusion, report.recalls, strict=False
-        )
+        for name, counts, recall in zip(names, report.confusion, report.recalls, strict=False)
     ]
     title = (
         "Test windows by class (rows) and answer" if width else "--json has the confusion matrix"
@@ -174,7 +179,3 @@ def _describe_input(report: TrainingReport) -> str:
 
 def _format_count(count: int, unit: str) -> str:
     return f"{count:,} {unit}{'s' * (count != 1)}"
-
-
-def _shorten(name: str, most: int) -> str:
-    return name if len(name) <= most else f"{name[: most - 1]}…"
