@@ -78,7 +78,7 @@ class Gap:
     Attributes:
         pair: The two choices that do not go together.
         journey: A journey that shows it.
-        reason: Why not, and what to do instead. For a refusal, it is the command's own message.
+        reason: The command's message, which says why not and what to do instead.
     """
 
     pair: tuple[StrEnum, StrEnum]
@@ -116,6 +116,7 @@ WORKING = (
     Journey(Source.ONNX, Numbers.FLOAT, Input.PLAIN, Delivery.NEW_WEIGHTS, through_tflm=True),
     Journey(Source.ONNX, Numbers.INT8, Input.STREAM, Delivery.NEW_WEIGHTS, through_tflm=True),
     Journey(Source.ONNX, Numbers.INT8, Input.STATE, Delivery.CMAKE, long_memory=True),
+    Journey(Source.RECORDINGS, Numbers.MIXED, Input.STREAM, Delivery.CMAKE),
 )
 REFUSED = (
     Gap(
@@ -139,14 +140,6 @@ REFUSED = (
         "--updatable cannot be combined with --max-loss, because each training would be compressed to another architecture: train a smaller model",
     ),
 )
-# The tests expect these to fail. When one passes, move its journey to WORKING.
-NOT_YET: tuple[Gap, ...] = (
-    Gap(
-        (Source.RECORDINGS, Input.STREAM),
-        Journey(Source.RECORDINGS, Numbers.FLOAT, Input.STREAM, Delivery.CMAKE),
-        "`train` has no `--stream`. Compile the model that it writes with `--stream`.",
-    ),
-)
 
 _HEAD = """\
 ## From a source to firmware
@@ -166,10 +159,9 @@ def _describe_pair(row: StrEnum, column: StrEnum) -> str:
         LookupError: no journey has the pair.
     """
     works = any({row, column} <= set(journey.choices) for journey in WORKING)
-    for number, gap in enumerate((*REFUSED, *NOT_YET), 1):
+    for number, gap in enumerate(REFUSED, 1):
         if gap.pair == (row, column):
-            verdict = "refused" if gap in REFUSED else "partly" if works else "not yet"
-            return f"{verdict} ({number})"
+            return f"refused ({number})"
     if (row, column) == (Delivery.TFLM, Delivery.NEW_WEIGHTS):  # the only two that combine
         works = any(journey.through_tflm for journey in WORKING)
     elif _DIMENSIONS.index(type(row)) >= _DIMENSIONS.index(type(column)):
@@ -188,6 +180,6 @@ def section() -> str:
         if any(cells):
             rows.append([row, *cells])
     table = "".join(f"| {' | '.join(row)} |\n" for row in rows)
-    reasons = [f"`{gap.reason}`" for gap in REFUSED] + [gap.reason for gap in NOT_YET]
+    reasons = [f"`{gap.reason}`" for gap in REFUSED]
     numbered = "".join(f"{number}. {reason}\n" for number, reason in enumerate(reasons, 1))
     return f"{_HEAD.format(count=len(WORKING))}\n{table}\n{numbered}"

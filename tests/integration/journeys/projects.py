@@ -103,8 +103,9 @@ class RecordingsProject(Project):
         return self.folder / json.loads(printed)["image"]
 
     def expect_scores(self, recording: Recording) -> np.ndarray:
-        """Return a score of 1 for each window's label."""
-        return np.eye(len(CLASSES))[recording.label_windows(self.hop)]
+        """Return a score of 1 for the movement that fills most of each window."""
+        middles = recording.labels[WINDOW // 2 : 1 - WINDOW // 2 : self.hop]
+        return np.eye(len(CLASSES))[middles]
 
 
 class ModelProject(Project):

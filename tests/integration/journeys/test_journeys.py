@@ -35,20 +35,10 @@ MAX_ERROR = {
 }
 
 
-class WrongAnswers(AssertionError):
-    """The firmware has run, but does not answer like the user's model or labels."""
-
-
 def name_journey(journey: Journey) -> str:
     words = [choice.name.lower() for choice in journey.choices]
     words += [flag for flag in ("long_memory", "through_tflm") if getattr(journey, flag)]
     return "-".join(words)
-
-
-def expect_failure(gap: Gap) -> Any:
-    error = Refused if gap.journey.source is Source.RECORDINGS else WrongAnswers
-    mark = pytest.mark.xfail(reason=gap.reason, raises=error, strict=True)
-    return pytest.param(gap.journey, marks=mark)
 
 
 def check_kind_of_module(journey: Journey, result: dict[str, Any]) -> None:
@@ -84,15 +74,12 @@ def compare_answers(journey: Journey, scores: np.ndarray, expected: np.ndarray) 
     assert len(set(expected.argmax(1))) == expected.shape[1], "a constant answer must not pass"
     same = np.mean(scores.argmax(1) == expected.argmax(1))
     error = np.abs(scores - expected).mean()
-    is_close = journey.source is Source.RECORDINGS or error <= MAX_ERROR[journey.numbers]
-    if same < MIN_SAME_CLASS or not is_close:
-        raise WrongAnswers(f"{same:.0%} of the classes agree, and scores differ by {error:.4f}")
+    assert same >= MIN_SAME_CLASS
+    assert journey.source is Source.RECORDINGS or error <= MAX_ERROR[journey.numbers]
 
 
 @pytest.mark.wide("onnx-float-features-cmake", "onnx-float-plain-new_weights")
-@pytest.mark.parametrize(
-    "journey", [*table.WORKING, *map(expect_failure, table.NOT_YET)], ids=name_journey
-)
+@pytest.mark.parametrize("journey", table.WORKING, ids=name_journey)
 def test_firmware_answers_like_the_users_model_or_labels(journey: Journey, cli: Cli) -> None:
     if journey.source in (Source.OBJECT, Source.TFLITE, Source.C_ARRAY):
         needs("tensorflow", "quantize")

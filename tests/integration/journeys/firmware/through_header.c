@@ -25,8 +25,9 @@ bool run_model(float scores[CLASSES])
     if (net_invoke() != 0) {
         return false;
     }
+    /* A detector from train --stream has the class 'background' before the movements. */
     for (int32_t i = 0; i < CLASSES; i++) {
-        scores[i] = net_class_score(net_output(NET_SCORES_OUTPUT), i);
+        scores[i] = net_class_score(net_output(NET_SCORES_OUTPUT), NET_CLASSES - CLASSES + i);
     }
     return true;
 }
