@@ -149,6 +149,7 @@ nav:
           - Inspect a data set: reference/data-sets.md
           - Inputs and results of train: reference/train.md
           - The search of train: reference/training.md
+          - The rules of train --stream: reference/train-stream.md
           - Front ends and streams: reference/front-ends.md
           - Board profiles: reference/board-profiles.md
       - What is supported:
