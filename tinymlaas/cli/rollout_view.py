@@ -66,8 +66,8 @@ def state_lines(found: RolloutSummary) -> list[str]:
     elif found.going_back and found.state != "back":
         lines.append(f"next        see whether it has ended: tinymlaas rollout status {name}")
     if detail is not None and detail.replaced:
-        other = "a newer rollout" if detail.firmware else "a higher version or a new firmware"
-        lines.append(f"replaced    {other} has taken over its devices")
+        other = "a newer rollout" if detail.firmware else "a newer module or firmware"
+        lines.append(f"replaced    {other} has superseded this rollout on its devices")
     return lines
 
 

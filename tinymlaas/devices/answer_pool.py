@@ -1,7 +1,7 @@
-"""Pools the devices' comparisons of two modules, and measures their classes and their values.
+"""Adds up the devices' comparisons of a new module with the former one, and judges the sums.
 
-The world cannot differ between two modules that run on the same inputs. What is left to chance is
-which inputs a few sites happen to see, so limits are wider for few devices.
+Both modules run on the same inputs, so any difference comes from the modules. But a few devices may
+see untypical inputs, so the limits are wider when few devices have reported.
 """
 
 from __future__ import annotations
@@ -40,11 +40,17 @@ _FEW_SITES = 3
 
 
 class Yardstick(NamedTuple):
-    """The least spread that differences are measured in: a `share` of the mean, or a `floor`.
+    """How to judge the difference between two modules' values, for one kind of output.
 
-    If the values only `rank` their inputs, a difference counts half while they agree on that.
-    If a site may be `steady`, its values may show little of the model's spread. The spread itself
-    may change by a `factor`, and the limit of a difference is at least `least_limit`.
+    The unit of a difference is the standard deviation of the former module's values.
+
+    Attributes:
+        share: The unit is at least this share of the mean.
+        floor: The unit is at least this number.
+        rank: Only the order of the values matters, so the limit doubles if they are correlated.
+        steady: A device's inputs may hardly vary, so the measured deviation may be too small.
+        factor: The standard deviation may grow or shrink by this factor.
+        least_limit: The lowest limit for a difference, whatever the rollout asks for.
     """
 
     share: float
@@ -56,9 +62,10 @@ class Yardstick(NamedTuple):
 
 
 class AnswerPool:
-    """The comparisons of several devices, each weighted by the situations that it has seen.
+    """The comparisons of several devices, each weighted by its number of independent inputs.
 
-    `former`, `new` and `kept` are the classes of the inputs on which the former module was sure.
+    Three arrays count, by class, the inputs on which the former module was confident: `former` by
+    that module's answer, `new` by the new module's, and `kept` where the two agree.
     """
 
     def __init__(
@@ -91,7 +98,7 @@ class AnswerPool:
         self._doubt = max(1 - self._watched / fleet, 0) / max(len(self._answering), 1)
 
     def without_margin(self) -> AnswerPool:
-        """Return this pool as if it had shown all the inputs of the fleet."""
+        """Return a copy whose limits are not widened for the devices that have not reported."""
         pool = copy.copy(self)
         pool._doubt = 0.0
         return pool
@@ -103,9 +110,10 @@ class AnswerPool:
         return pool_moments([(_centre(each) if within_sites else each, n) for each, n in rows])
 
     def _widen(self, limit: float, explained: float = 0.0) -> float:
-        """Return a limit with the margin for few sites, and with what the samples have `explained`.
+        """Return `limit` plus a margin that grows as fewer devices have reported.
 
-        The samples are an average of sites, of which one may have drifted far more.
+        `explained` is the change that the user's samples predict. It is allowed too, with a larger
+        margin, because one device may see far more of it than the average.
         """
         return limit * (1 + self._doubt / 2) + explained * (1 + 2 * math.sqrt(self._doubt))
 
@@ -121,10 +129,10 @@ class AnswerPool:
         return Findings(differences=(Difference(Signal.ERRORS, words, proven=True, defect=True),))
 
     def find_dead_output(self, *, has_classes: bool) -> tuple[Difference, ...]:
-        """Return a defect if the new module gives one answer to inputs that the former tells apart.
+        """Return a defect if the new module's answer is constant while the former one's varies.
 
-        On a steady site a good classifier does that too, so it takes a long watch, unless not even
-        the last digit of its floats moves.
+        A good classifier may also give one class for hours. So it counts as dead only after a full
+        comparison, or if its float outputs do not change at all.
         """
         is_constant = all(row.variance <= (1e-7 * row.mean) ** 2 for row in self.values)
         sure = self.former.sum()
@@ -201,9 +209,9 @@ class AnswerPool:
         return Findings((Signal.VALUES,), found)
 
     def describe_scatter(self) -> str:
-        """Return the values that vary apart by more than the former ones vary, if there are any.
+        """Describe an output on which the modules disagree by more than its usual variation.
 
-        Sites at different levels widen the fleet's spread, so that within a site counts too.
+        This is checked across the fleet, and also within each device. Returns "" if there is none.
         """
         for number, row in enumerate(self.values if not self.expected.values else ()):
             both = _centre(row), self._pool_row(number, within_sites=True)
@@ -242,9 +250,9 @@ class AnswerPool:
         return Difference(Signal.VALUES, self.describe_values(number), proven)
 
     def _estimate_hidden_spread(self, row: Moments) -> float:
-        """Return a spread that the model may have without its showing on so few sites.
+        """Estimate the output's true standard deviation, which a few devices may not reveal.
 
-        Floats near zero give no scale, so until several sites show one, they count as standardised.
+        With fewer than three devices, a float output is assumed to have a deviation of about 1.
         """
         sites = len(self._answering)
         least = _HIDDEN_STEPS * self._step or float(sites < _FEW_SITES)
@@ -286,9 +294,10 @@ def _ranks_alike(row: Moments) -> bool:
 
 
 def _measure_distance(row: Moments, unit: float, hidden: float) -> float:
-    """Return the typical difference in `unit`, but its constant part in at least `hidden`.
+    """Return the RMS difference between the two modules' values, in multiples of `unit`.
 
-    On a steady site, two good models differ by a constant that is a share of their whole spread.
+    A constant offset is divided by `hidden` instead, if that is larger: two good models show such
+    an offset on a device whose inputs hardly vary.
     """
     offset = min(abs(row.mean - row.former_mean), math.sqrt(row.squared_difference))
     varying = math.sqrt(max(row.squared_difference - offset**2, 0))

@@ -23,9 +23,10 @@ _FIRST_SITUATIONS, _SITUATION_SECONDS = 3, 30.0
 
 
 class Difference(NamedTuple):
-    """A difference beyond its limit, in `words`; it is `proven` if chance cannot explain it.
+    """A way in which the new module differs from the former one by more than its limit.
 
-    It is a `defect` if no owner can have meant it, as with a dead output.
+    `words` describe it to the user. It is `proven` if chance cannot explain it, and a `defect` if
+    nobody can have intended it, such as a constant output.
     """
 
     signal: Signal
@@ -36,9 +37,9 @@ class Difference(NamedTuple):
 
 @dataclass(frozen=True)
 class Findings:
-    """The `differences` in the `signals` that were compared, and what is `missing` to judge them.
+    """The result of comparing two modules on some `signals`, such as errors or classes.
 
-    It `needs_more` if further inputs could bring that.
+    `missing` says why there is no verdict yet. `needs_more` is true if more inputs could give one.
     """
 
     signals: tuple[Signal, ...] = ()
@@ -48,7 +49,7 @@ class Findings:
 
 
 def count_situations(inputs: float, seconds: float) -> float:
-    """Return as how many independent ones a device's inputs count: those in a row are alike."""
+    """Estimate how many of a device's inputs are independent; consecutive ones are alike."""
     return min(inputs, _FIRST_SITUATIONS + int(max(seconds, 0) / _SITUATION_SECONDS))
 
 

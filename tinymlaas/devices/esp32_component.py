@@ -165,10 +165,12 @@ def _estimate_image_bytes(archive: Archive) -> int:
 def _plan_arena(
     board: Esp32Board | None, manifest: ModuleManifest, comparing_bytes: int, warnings: list[str]
 ) -> dict[str, bool]:
-    """Tell the templates when the arena has the `comparing_bytes` for two sets of weights.
+    """Decide whether the RAM has room to compare new weights with old ones, and warn if not.
+
+    Comparing needs an arena of `comparing_bytes`. The result is a set of template variables.
 
     Raises:
-        ExportTooLarge: there is no room even for one.
+        ExportTooLarge: the module does not fit even without the comparison.
     """
     if board is None:
         return {"compares": True, "compares_with_bluetooth": True}

@@ -1,7 +1,7 @@
-"""Judges a detector's rare classes by their rates over all inferences, before and after an update.
+"""Checks whether a detector fires much more or less often after an update.
 
-The thousand inputs that both modules run hold too few rare events to judge. But they can say
-whether it is the module that has changed a rate, or the world.
+Rates are taken over all inferences, because the thousand inputs that both modules run hold too few
+events. Those inputs only show whether the module or the environment has caused a change.
 """
 
 from __future__ import annotations
@@ -34,11 +34,14 @@ _BACKGROUND = 1 - LIMITS[Signal.CLASSES]
 
 @dataclass(frozen=True)
 class EventVerdict:
-    """The `rates` of the events, the worst `difference` in them, and what is `missing` to judge.
+    """How the rates of a detector's rare classes have changed with an update.
 
-    The modules' answers to the same inputs point the same way for the classes `confirmed`. A
-    difference is `certain` if it cannot be the world's doing. A module `looks_dead` while it has
-    given only one class.
+    Attributes:
+        difference: The worst change that is beyond its limit.
+        missing: Why there is no verdict yet.
+        confirmed: The classes whose change also shows when both modules get the same inputs.
+        certain: Whether a change in the environment is ruled out as the cause.
+        looks_dead: Whether the new module has given only one class so far.
     """
 
     rates: tuple[EventRate, ...] = ()
@@ -83,7 +86,7 @@ class ClassHistory:
         return Difference(Signal.CLASSES, words, self._seconds >= FULL_WATCH_SECONDS, defect=True)
 
     def describe_unmet_class(self, pool: AnswerPool) -> str:
-        """Return which usual class the finished comparisons have not met, if there is one."""
+        """Name a usually frequent class that never occurred while both modules were compared."""
         unmet = np.flatnonzero((self._was >= _RARE) & (pool.former < 1))
         if pool.is_running or not (len(unmet) and pool.former.any()):
             return ""

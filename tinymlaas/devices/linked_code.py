@@ -106,12 +106,14 @@ def updatable_sources(archive: Archive) -> dict[str, bytes]:
             files[path.rpartition("/")[2]] = content
     taken = {"keys.h", "port.c", *(path.name for path in AGENT.glob("*.[ch]"))}
     if same := sorted(taken & {*map(str.lower, files)}):
-        raise UsageError(f"the agent has a file {same[0]} too: compile with another --name")
+        raise UsageError(
+            f"both the module and the agent have a file {same[0]}: compile with another --name"
+        )
     return files
 
 
 def code_sources(archive: Archive) -> dict[str, bytes]:
-    """Return `describe_code` for a module, with the functions that TFLM's interface calls.
+    """Return the C files that connect an updatable module to the agent and to TFLM's interface.
 
     Raises:
         UsageError: the module is not updatable.
@@ -152,5 +154,7 @@ def describe_code(linked: Image, name: str, constants: bytes) -> dict[str, bytes
     }
     files = {f"{name}_code.h": _HEADER, f"{name}_code.c": _SOURCE, "tinymlaas_code.h": _ALIAS}
     if len(files) < 3:
-        raise UsageError("the agent has a file tinymlaas_code.h too: compile with another --name")
+        raise UsageError(
+            "both the module and the agent have a file tinymlaas_code.h: compile with another --name"
+        )
     return {file: template.format(**values).encode() for file, template in files.items()}

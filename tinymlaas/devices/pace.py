@@ -130,7 +130,7 @@ class Pace:
         return time.monotonic() - self._written > pause
 
     def on_heartbeat_written(self, lease_seconds: float) -> None:
-        """Record that the list of devices was written, dated so far ahead."""
+        """Record that the server has written its list of devices, and the lease that it took."""
         self._written, self._leased = time.monotonic(), lease_seconds
 
     def _intervals(self) -> _Intervals:

@@ -16,12 +16,12 @@ class Patience:
     """Follows each device's pace: how often it infers, and how long it may stay silent."""
 
     def __init__(self) -> None:
-        """Begin without any device; their next statuses bring all that is needed."""
+        """Start with no known devices; `note_report` adds them."""
         self._silences: dict[str, float] = {}
         self._relayed: set[str] = set()
 
     def note_report(self, device: DeviceStatus) -> None:
-        """Note how long a device that cannot be asked may stay silent: its lifetime."""
+        """Record how long a sleeping or relayed device may stay silent between two reports."""
         name, found = device.facts.name, device.registration
         self._silences.pop(name, None)
         self._relayed.discard(name)
@@ -35,10 +35,10 @@ class Patience:
         return max((self._silences.get(name, 0.0) for name in names), default=0.0)
 
     def allow_for_update(self, name: str, progress: DeviceProgress) -> float:
-        """Return the further seconds for the next step of an update, by the device's own pace.
+        """Return the seconds to add to the timeout for the next step of this device's update.
 
-        Until it may run the module, a device gives its place to another instead, unless it is
-        relayed: that one learns of its update only with its next report.
+        Before activation, only a device behind a gateway gets extra time, since it learns of the
+        update with its next report. Afterwards, every device gets the time that its trial needs.
         """
         if not progress.activated:
             return self._silences[name] if name in self._relayed else 0.0

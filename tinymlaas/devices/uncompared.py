@@ -22,7 +22,7 @@ _OBSTACLES = {
 
 
 def find_obstacle(members: Membership) -> str:
-    """Return what keeps most of the updated devices from running both modules, if any says so."""
+    """Return the most common reason that devices report for not comparing the two modules."""
     counters = (members.progress[name].after for name in members.at[Step.DONE])
     numbers = Counter(each.obstacle for each in counters if each and each.obstacle)
     if not numbers and any(each.no_room for each in members.comparisons.values()):
@@ -33,7 +33,7 @@ def find_obstacle(members: Membership) -> str:
 
 
 def explain_no_pairs(members: Membership) -> str:
-    """Return why no device that counts has run both modules on inputs that differ."""
+    """Explain why the rollout has no usable comparison of the new module with the former one."""
     if (done := members.at[Step.DONE]) and done <= members.find_stragglers():
         return "its updated devices had another module than most"
     if obstacle := find_obstacle(members):

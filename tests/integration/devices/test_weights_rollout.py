@@ -63,7 +63,7 @@ def test_weights_are_compared_with_the_linked_ones_and_then_with_the_last(
         assert cli("image", "3.onnx", "--for", module, *int8).status == 0
         assert "give --for" in start("3.tmi", "--data", "x.npz", status=2).err
         worse = start("3.tmi", "--for", module, "--data", "x.npz", status=2)
-        assert f"it is worse on 300 samples, against the module of {order.rollout_id}" in worse.err
+        assert f"is worse on 300 samples, against the module of {order.rollout_id}" in worse.err
 
 
 @pytest.mark.slow

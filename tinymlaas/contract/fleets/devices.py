@@ -56,19 +56,20 @@ MODULE_FAULTS = {
 class DeviceFacts(Model):
     """What a device reports about itself; empty or 0 where it reports nothing.
 
-    `arena_bytes` and `slot_bytes` are its RAM and flash for a module. `module` and `version` say
-    what it runs. `newest` is the highest version that it has ever run: it accepts only higher ones.
-    `built_for` and `module_interface` are the inputs and outputs that its firmware expects and that
-    its module has. It gave up the module with `fault_version` for `module_fault`, and stopped
-    the one with `revoked_version` because its key was revoked.
-
-    `module_scales` are those of its module, if a rollout has brought that. Bit n of
-    `scaled_tensors` is set if its firmware follows the scale of tensor n, inputs first; bit 30
-    stands for the later ones too.
-
-    A device with a `code_id` has an updatable module in its firmware, and takes only weights for
-    that. The image with `other_code_version` was not such weights, so it refused or dropped it.
-    It dropped the weights with `superseded_version` because a new firmware has other linked ones.
+    Attributes:
+        arena_bytes, slot_bytes: The RAM and the flash that the device has for a module.
+        module, version: The module that runs.
+        newest: The highest version that has ever run. The device accepts only higher ones.
+        built_for: The inputs and outputs that the firmware expects.
+        module_interface: The inputs and outputs of the running module.
+        module_scales: The scales of the running module, if a rollout has installed it.
+        scaled_tensors: Bit n is set if the firmware reads the scale of tensor n at run time. Inputs
+            come first, and bit 30 also stands for all later tensors.
+        code_id: Identifies the firmware's updatable module. Such a device takes only weights.
+        fault_version, module_fault: The version that the device last gave up, and why.
+        revoked_version: A version that was dropped because its signing key was revoked.
+        other_code_version: A version that was refused or dropped as not made for `code_id`.
+        superseded_version: A version that was dropped because a new firmware has a new model.
     """
 
     name: str
@@ -143,11 +144,15 @@ class Registration(Model):
 
 
 class DeviceStatus(Model):
-    """The status of a fleet's device. It is `online` while it is registered and answers.
+    """What the device server knows about one device.
 
-    `seen` is 0 if it was never seen. `counters` are the totals for its module, including its last
-    `reading`. `comparisons` are those of its module with the former one: the sum of earlier series
-    if it has been reset, and the last. A relayed device's next report is answered with its `order`.
+    Attributes:
+        online: Whether the device is registered and answers.
+        seen: When the device was last heard from, or 0 if never.
+        counters: The totals for the running module, including the last `reading`.
+        comparisons: How the running module's answers differ from the former module's. After a reset
+            there are two entries: the sum up to the reset, and the results since then.
+        order: For a device behind a gateway, the answer to its next report.
     """
 
     facts: DeviceFacts

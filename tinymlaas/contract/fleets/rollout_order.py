@@ -47,7 +47,7 @@ class RolloutImage(Model):
     code_id: str = omittable("")
 
     def suits(self, facts: DeviceFacts) -> bool:
-        """Return whether it is weights for a device's code, or else code that its core can run."""
+        """Return whether the image fits a device: weights by their code id, code by its core."""
         if self.code_id or facts.code_id:
             return self.code_id == facts.code_id
         levels = zip(self.extensions, _cpu_extension_levels(facts), strict=True)
@@ -142,21 +142,25 @@ class OnFailure(StrEnum):
 class RolloutPlan(Model):
     """Which devices a rollout is for, and how it proceeds.
 
-    `to` are conditions (`DeviceStatus.meets`). Each of `groups` is the total number of devices
-    updated by the end of that group, as ``5`` or ``20%``. Each group is then watched for `soak`
-    seconds and, with `approve`, waits for the command ``resume``. At most `at_once` devices are
-    updated at a time. An update that makes no progress for `timeout` seconds is postponed.
-
-    `on_failure` applies when the module has failed on more than the share `stop_at` of the started
-    devices, and on at least `min_failed`. `worse` replaces limits of a comparison with the former
-    version; null turns one off. The rollout can be done once the share `done_at` runs the module.
-    `change_interface` allows other inputs and outputs than those of a device's present module,
-    and `change_scales` only other scales and zero points. With `change_answers` the module is
-    meant to answer differently, so without labelled samples only dead answers stop it.
-    With `accept_worse` it starts although labelled samples show it to be worse.
-
-    Two fields are set by the start. `classes` are the names of the first output's classes, unless
-    you give them. `expected` is what labelled samples have shown, which devices are judged against.
+    Attributes:
+        to: Conditions that select the devices, such as ``board=nucleo-*``.
+        groups: How many devices are updated by the end of each group, such as ``5`` or ``20%``.
+        soak: The seconds for which each group is watched before the next one starts.
+        approve: After each group, wait for the command ``resume``.
+        at_once: The most devices that are updated at the same time.
+        timeout: The seconds without progress after which a device's update is postponed.
+        on_failure: What to do once the module has failed on at least `min_failed` devices, and on
+            more than the share `stop_at` of the started ones.
+        worse: By signal, how much worse than the former module the new one may be; null is no
+            limit.
+        done_at: The share of the devices that must run the module before the rollout is done.
+        change_interface: Allow other inputs and outputs than the running module has.
+        change_scales: Allow only other scales and zero points.
+        change_answers: The module is meant to answer differently. Without labelled samples, its
+            answers then stop the rollout only if they are constant.
+        accept_worse: Start even if labelled samples show that the module is worse.
+        classes: The class names of the first output; by default those of the module.
+        expected: The changes in answers that labelled samples showed. It is set at the start.
     """
 
     to: tuple[str, ...] = ()

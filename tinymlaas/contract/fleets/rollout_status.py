@@ -52,16 +52,20 @@ class Step(StrEnum):
 
 
 class DeviceProgress(Model):
-    """A device's `step` in a rollout, since when, and the `reason` if it failed or is stuck.
+    """How far one device has come in a rollout.
 
-    `former` is the version that it ran when its turn came; None until then. `answered` is set once
-    its update has really begun, and `activated` once the device may be running what it was sent.
-    A failed device is `excluded` if the trouble is its own; it is tried again later. `tries` counts
-    the updates that came to nothing. `before` and `after` are its counters for the two versions.
-    It has `lost` the module if it was done once, and needs it again. A long push has `pushed` at
-    least so many bytes, in blocks of this CoAP size exponent.
-    `mark` are its counters when the present group's comparison began; a waiting device that has one
-    is in the control.
+    Attributes:
+        reason: Why the device has failed or is stuck.
+        former: The version that it ran when its turn came; None until then.
+        answered: Whether its update has really begun.
+        activated: Whether it may already run what it was sent.
+        excluded: The failure was the device's fault and not the module's, so it is tried again.
+        tries: The number of updates that came to nothing.
+        before, after: Its counters under the former version and under the new one.
+        lost: The device had the module once, and needs it again.
+        pushed: The bytes of a long transfer that have arrived, and CoAP's block size exponent.
+        mark: Its counters when the present group's comparison began. A waiting device with a mark
+            is in the control group.
     """
 
     step: Step = Step.WAITING
@@ -103,13 +107,17 @@ class Hold(StrEnum):
 class RolloutDetail(CodedModel):
     """Further details of a rollout's state; its counts overlap with the counts by step.
 
-    `running` devices last reported its version. `unreachable` ones are offline, and wait for it or
-    for their rollback. `damaged` counts the slots that had to be written again. `why` explains a
-    `hold`, which is `overdue` once devices have been waited for longer than the plan's timeout. It
-    is `incomplete` while less than the plan's `done_at` of all its devices have it, and `replaced`
-    once all of them run a newer module, or are meant for a later firmware. `evidence` compares its
-    module with the former one; while it waits for more of that, its hold is ``devices``.
-    `revoked` devices have dropped it, because the key that signed it was revoked.
+    Attributes:
+        running: How many devices last reported the rollout's version.
+        unreachable: How many devices are offline, and still need the update or its rollback.
+        damaged: How many slots had to be written again.
+        revoked: How many devices dropped the module because its signing key was revoked.
+        hold, why: What the rollout waits for, and the reason in words.
+        overdue: Whether it has waited for devices longer than the plan's timeout.
+        incomplete: Whether fewer devices have the update than the plan's `done_at` requires.
+        replaced: Whether all devices run a newer module, or are meant for a later firmware.
+        evidence: The comparison of the new module with the former one. While the rollout waits for
+            more of it, `hold` is ``devices``.
     """
 
     running: int = 0
@@ -130,10 +138,14 @@ class RolloutDetail(CodedModel):
 class Gates(Model):
     """The state of the checks between a rollout's groups: soak time, approval and halts.
 
-    The first `cleared` groups have passed their watch. The present hold began at `held`. Failures
-    before the time `accepted`, and the signals `waived`, were accepted by the command ``resume``;
-    `tripped` is the signal that it would waive now. A group waits for its devices' comparisons
-    until `answers_due`. Once `finished`, the module is still judged until `judged_until`.
+    Attributes:
+        cleared: How many groups have passed their checks.
+        held: When the present wait began.
+        accepted: Failures before this time no longer count, because the owner has resumed.
+        waived: The signals that no longer halt the rollout, for the same reason.
+        tripped: The signal that has halted the rollout. ``resume`` adds it to `waived`.
+        answers_due: Until when the group waits for its devices to compare both modules.
+        judged_until: Until when the module is still judged after the rollout has `finished`.
     """
 
     cleared: int = 0

@@ -169,7 +169,9 @@ def _read_zip_firmware_files(data: bytes) -> dict[str, bytes]:
 
             def read(name: str) -> bytes:
                 if archive.getinfo(name).compress_type not in _METHODS:
-                    raise UsageError("the zip file is not deflated: unpack the signed binary")
+                    raise UsageError(
+                        "the zip file's compression is not supported: unpack the signed binary"
+                    )
                 with archive.open(name) as member:  # no more than it has declared
                     return member.read(archive.getinfo(name).file_size + 1)
 

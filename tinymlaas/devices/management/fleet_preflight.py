@@ -100,10 +100,10 @@ def check_before_start(
     *,
     asked: bool,
 ) -> ExpectedChange | None:
-    """Compare a new module with the one that most `devices` run; the figures become a remark.
+    """Compare the new module with the one that most `devices` run, and tell the user the result.
 
-    Return what labels let devices expect. Unless the user has `asked` for the comparison, samples
-    that cannot be used are no error.
+    With labelled samples, return the changes in answers that devices should then see. Unusable
+    samples are an error only if the user has `asked` for the comparison.
 
     Raises:
         Rejection: it is clearly worse, or differs much, and the plan does not accept that.
@@ -125,13 +125,15 @@ def check_before_start(
         basis += " (classes are matched by number, since not both rollouts have --labels)"
     if verdict.worse and not plan.accept_worse:
         figures = "; ".join(dict.fromkeys((verdict.figures, verdict.worse)))
-        raise Rejection(f"it is worse on {basis}: {figures}; to start anyway, give --accept-worse")
+        raise Rejection(
+            f"the new module is worse on {basis}: {figures}; to start anyway, give --accept-worse"
+        )
     differs = verdict.differs or _describe_moved_class(places, running.classes, plan.classes)
     is_meant = plan.change_answers or plan.change_interface or plan.accept_worse
     if differs and not (is_meant or _is_earlier_model(fleet, candidates, devices)):
         labels = "" if verdict.expected else ", or labelled --data that shows which is better"
         raise Rejection(
-            f"it answers differently on {basis}: {differs}; if that is meant, give "
+            f"the new module answers differently on {basis}: {differs}; if that is meant, give "
             f"--change-answers{labels}"
         )
     fleet.remarks.append(f"on {basis}: {verdict.figures}")
@@ -175,7 +177,7 @@ def match_outputs(
     sizes, former = ([each.spec.size for each in image.decode_tensors(i)] for i in (new, running))
     at = new.inputs
     if at != running.inputs or (sizes[:at], sizes[at + 1 :]) != (former[:at], former[at + 1 :]):
-        raise _NotCompared("that has other inputs or outputs")
+        raise _NotCompared("the running module has other inputs or outputs")
     places = list(range(former[at]))
     if (len(names), len(former_names)) == (sizes[at], former[at]):
         by_name = match_classes(former_names, names)
@@ -188,7 +190,7 @@ def match_outputs(
         return None
     meanings = {image.MEANINGS.get(each.meaning) for each in (new, running)}
     if min(sizes[at], former[at]) < 2 or not meanings <= _WITH_CLASSES:
-        raise _NotCompared("that has other inputs or outputs")
+        raise _NotCompared("the running module has other inputs or outputs")
     return places
 
 
@@ -235,9 +237,9 @@ def _compare_images(
     """Return the verdict, and the samples that were run."""
     new = candidate.image
     if candidate.ends is not None and not new.stateless:
-        raise _NotCompared("it keeps state, so only devices compare it")
+        raise _NotCompared("the model keeps state, so only devices compare it")
     if have_other_steps(image.scales(running), image.scales(new)):
-        raise _NotCompared("its axes have other steps")
+        raise _NotCompared("the sensor's axes have other steps in the new module")
     specs = [each.spec for each in image.decode_tensors(new)]
     ends = candidate.ends or ModelTensors.of(specs[: new.inputs], specs[new.inputs :])
     if plan.classes not in ((), tuple(ends.classes)):
@@ -247,7 +249,7 @@ def _compare_images(
     real = [list(map(to_real_values, sample, specs)) for sample in loaded.samples]
     before, after = (_run_image(each, real, ends, candidate.code) for each in (running, new))
     if not all(np.isfinite(each).all() for each in before):
-        raise _NotCompared("that gives numbers that are not finite")
+        raise _NotCompared("the running module gives numbers that are not finite")
     if not all(np.isfinite(each).all() for each in after):
         raise Rejection("the new module gives numbers that are not finite on these samples")
     meaning = image.MEANINGS.get(new.meaning)
@@ -263,13 +265,13 @@ def _compare_images(
         truth=loaded.truth,
     )
     if before[0].shape != after[0].shape and (context.labels is None or loaded.output):
-        raise _NotCompared("that has other outputs, and the samples have no labels")
+        raise _NotCompared("the two modules have different outputs, and the samples have no labels")
     verdict = judge_samples(before, after, context, places, accepts_worse=plan.accept_worse)
     return verdict, loaded
 
 
 def choose_rows(count: int, most: int, labels: Array | None) -> Array:
-    """Return `most` of so many rows, evenly spread, and as many more of classes that are rare."""
+    """Choose up to `most` evenly spaced samples, and up to `most` more from rare classes."""
     rows = np.unique(np.linspace(0, count - 1, most).astype(int))
     if labels is None or labels.ndim != 1:
         return rows

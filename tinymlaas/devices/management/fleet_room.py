@@ -81,13 +81,13 @@ def warn_of_uncompared_devices(
                 moved = moved or find_moved_class(former.classes, names)
     if moved and not (plan.change_answers or plan.change_interface or plan.accept_worse):
         fleet.remarks.append(
-            f"{moved}; devices compare classes by number, so they will take it back: restore the "
-            "order, or if your firmware follows it, start with --change-answers"
+            f"{moved}; devices compare classes by number, so they will reject the update: restore "
+            "the order, or if your firmware follows it, start with --change-answers"
         )
     for why, count in reasons.most_common(3):
         fleet.remarks.append(
-            f"{count:,} of {len(running):,} devices cannot compare it with their module: {why}; "
-            "only their counters are judged, so give --soak and labelled --data"
+            f"{count:,} of {len(running):,} devices cannot compare the new module with theirs: "
+            f"{why}; only their counters are judged, so give --soak and labelled --data"
         )
 
 
@@ -102,7 +102,7 @@ def find_moved_class(former: Sequence[str], names: Sequence[str]) -> str:
 def _find_obstacle(new: Image, facts: DeviceFacts, order: RolloutOrder | None) -> str:
     former = order.image_for(facts) if order else None
     if former and former.interface not in ("", image.format_interface(new)):
-        return "that has other inputs or outputs"
+        return "the inputs or outputs differ"
     needed = measure_room(new, former.arena_bytes if former else new.arena_bytes)
     if new.arena_bytes <= facts.arena_bytes < needed:
         return f"both need {needed:,} bytes of arena, and they have {facts.arena_bytes:,}"

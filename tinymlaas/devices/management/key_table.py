@@ -202,7 +202,7 @@ def _choose_column(
     else:
         if len(titles) == 2:
             return fallback
-    raise UsageError(f"say with --{what}-column which has the {what}s: {_format_titles(titles)}")
+    raise UsageError(f"choose the column of {what}s with --{what}-column: {_format_titles(titles)}")
 
 
 def _index_of(titles: list[str], given: str) -> int:

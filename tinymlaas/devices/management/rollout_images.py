@@ -57,7 +57,7 @@ class ImageSource(Protocol):
         """Return one unsigned image of weights for the code of each of the `modules`."""
 
     def check_weights(self, made: Iterable[Image], modules: Modules, options: Options) -> None:
-        """Hold ready images to the limits of updatable modules, with whose code they then run."""
+        """Check finished images of weights against their modules' limits, such as accuracy."""
 
     def compare_with_running(
         self,
@@ -96,7 +96,9 @@ def with_limits(
         if not modules:
             raise UsageError(f"{flag(name)} is for new weights: give --for MODULE.zip")
         if name not in allowed:
-            raise UsageError(f"{flag(name)} is checked when an image is made: give it to 'image'")
+            raise UsageError(
+                f"{flag(name)} is checked when an image is made: give it to 'tinymlaas image'"
+            )
     if modules and isinstance(options.data, Iterator):  # its samples are read more than once
         from tinymlaas.tools.inputs.sample_files import collect_job_samples
 
@@ -121,7 +123,7 @@ def make_images(
     """
     if modules:
         if (options.compiler, options.objective) != ("auto", Objective.LATENCY):
-            raise UsageError("--for compiles nothing: leave out --compiler and --objective")
+            raise UsageError("--for keeps the module's code: leave out --compiler and --objective")
         options = replace(options, classes=plan.classes or None)
         return maker.make_weights(model, devices, modules, options, say, meaning)
     if all(each.code_id for each in devices):

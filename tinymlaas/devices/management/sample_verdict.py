@@ -37,9 +37,10 @@ _MIN_OF_A_CLASS = 8  # samples that show whether a module finds a class
 
 @dataclass(frozen=True)
 class SampleVerdict:
-    """The two modules' `figures`, and in what the new one is clearly `worse`, or just `differs`.
+    """The result of running the new and the former module on the user's samples.
 
-    `expected` is None without labels.
+    `figures`, `worse` and `differs` are texts for the user; the last two are empty if they do not
+    apply. `expected` is the change that devices should see, or None without labels.
     """
 
     figures: str
@@ -110,7 +111,7 @@ def match_classes(former: Sequence[str], new: Sequence[str]) -> list[int]:
 
 
 def _move_classes(scores: Array, places: Sequence[int], width: int) -> Array:
-    """Return the scores of classes at other places; the remaining classes never win."""
+    """Reorder class scores into the new module's numbering; added classes never win."""
     moved = np.full((len(scores), width), 2 * min(scores.min(), 0.0), scores.dtype)
     moved[:, list(places)] = scores.reshape(len(scores), -1)
     return moved
@@ -128,7 +129,7 @@ def _describe(metric: Metric, evaluation: Evaluation) -> str:
 
 
 def _is_worse(metric: Metric, metrics: Sequence[Metric]) -> bool:
-    """Return whether even the low end of a metric's loss is damage.
+    """Return whether a metric has fallen too far, even at the best end of its confidence interval.
 
     A class may trade recall for precision, or the reverse, as long as its F1 score does not fall.
     """
@@ -161,7 +162,7 @@ def _differs(metric: Metric, evaluation: Evaluation) -> bool:
 
 
 def _expect_classes(was: Array, now: Array, labels: Array) -> ExpectedChange:
-    """Return the change from the classes `was` to `now`, as bounds for any mix of true classes."""
+    """Return how much devices' answers may change, given both modules' classes on the samples."""
     counts = np.zeros((2, _BINS, _BINS))
     for table, answers in zip(counts, (was, now), strict=True):
         np.add.at(table, (labels % _BINS, answers % _BINS), 1)

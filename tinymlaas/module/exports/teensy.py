@@ -95,7 +95,7 @@ def _are_weights_placed(files: Mapping[str, bytes]) -> bool:
 
 
 def _count_free_bytes(manifest: ModuleManifest, files: Mapping[str, bytes]) -> int:
-    """Return what the module, without its arena, and a small sketch leave of RAM1."""
+    """Return the bytes of RAM1 that are left for the arena, beside the module and a sketch."""
     footprint = manifest.footprint
     code = -(-footprint.code_bytes // _CODE_BLOCK_BYTES) * _CODE_BLOCK_BYTES
     weights = 0 if _are_weights_placed(files) else footprint.weight_bytes
