@@ -59,11 +59,13 @@ def run_front_end(library: Path, folder: Path, settings: str, case: str = "micro
 
 @pytest.mark.parametrize("flags", ["-std=c++17", "-std=c++11 -DTINYMLAAS_TFLM_UNSIZED_RESOLVER"])
 def test_resolver_without_a_size_runs(flags: str, library: Path, tmp_path: Path) -> None:
-    """The examples of TensorFlow 1.15 declare the kernels' functions themselves."""
+    """TensorFlow 1.15's examples declare the functions; EloquentTinyML 2 uses both namespaces."""
     head = """#include "tensorflow/lite/experimental/micro/micro_mutable_op_resolver.h"
-    namespace tflite { namespace ops { namespace micro { TfLiteRegistration *Register_ADD(); }}}"""
+    namespace tflite { namespace ops { namespace micro { TfLiteRegistration *Register_ADD(); }}}
+    using namespace tflite;
+    using namespace tflite::ops::micro;"""
     body = """static tflite::MicroMutableOpResolver resolver;
-    resolver.AddBuiltin(tflite::BuiltinOperator_ADD, tflite::ops::micro::Register_ADD(), 1, 2);"""
+    resolver.AddBuiltin(BuiltinOperator_ADD, Register_ADD(), 1, 2);"""
     assert run_application(library, tmp_path, head, body + _INVOKE, flags) == "status 0"
 
 
@@ -165,3 +167,8 @@ def test_projects_own_copy_of_the_front_end_is_still_used(library: Path, tmp_pat
     (tmp_path / header).write_text('extern "C" void FrontendReset(void *) { puts("own"); }\n')
     head = f"#include <TensorFlowLite.h>\n#include <{header}>"
     assert run_application(library, tmp_path, head, "FrontendReset(nullptr);", "-I.") == "own\n"
+
+
+def test_array_has_the_identifier_of_a_tflite_file(library: Path, tmp_path: Path) -> None:
+    body = 'printf("%.4s %d", bytes + 4, sizeof bytes == DIGITS_TFLM_MODEL_BYTES);'
+    assert run_application(library, tmp_path, "#include <TensorFlowLite.h>", body) == "TFL3 1"
