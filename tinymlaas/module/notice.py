@@ -12,6 +12,12 @@ def notice(front_end: AnyFrontEnd | None = None) -> bytes:
 
     The part for the micro audio front end is included only if the module uses that front end.
     """
+    text = Path(__file__).with_name("NOTICE").read_bytes()
     micro = front_end is not None and front_end.features.kind == "micro"
-    names = ("NOTICE", "NOTICE.micro") if micro else ("NOTICE",)
-    return b"".join(Path(__file__).with_name(name).read_bytes() for name in names)
+    return add_micro_notice(text) if micro else text
+
+
+def add_micro_notice(text: bytes) -> bytes:
+    """Return the notice `text` with the part for the micro audio front end, once."""
+    part = Path(__file__).with_name("NOTICE.micro").read_bytes()
+    return text if part in text else text + part

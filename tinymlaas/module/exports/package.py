@@ -33,7 +33,7 @@ from tinymlaas.module.exports.tflm_layout import (
     make_common_files,
     skip_if_agent_has_unit,
 )
-from tinymlaas.module.notice import NOTICE_PATH, notice
+from tinymlaas.module.notice import NOTICE_PATH, add_micro_notice, notice
 from tinymlaas.module.record import read_record
 from tinymlaas.module.sbom import SBOM_PATH
 from tinymlaas.module.source_list import symbols_header
@@ -162,6 +162,7 @@ def make_files(
     files |= legal_files(archive, facts)
     if system is TFLM:
         files |= make_common_files()
+        files[NOTICE_PATH] = add_micro_notice(files[NOTICE_PATH])
     tests = {f"{manifest.name}_{file}": rendered(file) for file in ("self_test.h", "golden.h")}
     headers = files_under(archive, "include/") | tests
     files |= {f"{system.headers}/{file}": content for file, content in headers.items()}

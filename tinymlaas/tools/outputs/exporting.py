@@ -30,6 +30,7 @@ if TYPE_CHECKING:
     from tinymlaas.tools.outputs.tflm_front_end import FeatureSource
 
 _SUMS = "SHA256SUMS"
+_OWN_SETTINGS = b"/* These settings are from --features. Later exports keep this file. */\n"
 _INSTALL_WITH_ARRAY = (
     "build with it instead of TensorFlow Lite Micro, and use the file in its replacement/"
 )
@@ -69,7 +70,8 @@ def export(
     """Write the package of a verified module into `directory`.
 
     The package for TFLM gets a replacement for `array`, the application's file with its model.
-    Its C front end gets the settings of `features`, by default those of micro_speech.
+    Its C front end gets the settings of `features`, or else keeps those of the export that it
+    replaces. The default is micro_speech's.
 
     Raises:
         UsageError: the system cannot build the module, or the package cannot be written.
@@ -85,11 +87,14 @@ def export(
         install = _INSTALL_WITH_ARRAY
     if system is TFLM and _has_changing_scales(archive):
         install += _INSTALL_WITH_AGENT
+    path = directory / system.result.format(**names)
     if system is TFLM and features is not None:
         from tinymlaas.tools.outputs.tflm_front_end import generate_front_end_kernel
 
-        files[FRONT_END_KERNEL_PATH] = generate_front_end_kernel(features).encode()
-    path = directory / system.result.format(**names)
+        files[FRONT_END_KERNEL_PATH] = _OWN_SETTINGS + generate_front_end_kernel(features).encode()
+    elif system is TFLM and (kernel := _read_own_front_end(path)):
+        files[FRONT_END_KERNEL_PATH] = kernel
+        install += "; its front end keeps the settings of your earlier --features"
     if system.zipped_below is None:
         _write_folder(path, files)
     else:
@@ -130,6 +135,13 @@ def pack_as_file(
     if system.zipped_below is None:
         return f"{name}.zip", _zip_files(files, f"{name}/")
     return name, _zip_files(files, system.zipped_below.format(**names))
+
+
+def _read_own_front_end(folder: Path) -> bytes:
+    """Return the front end's kernel in an earlier export, if that was made with --features."""
+    file = folder / FRONT_END_KERNEL_PATH
+    kernel = read_input(file, "front end", MAX_FILE_BYTES) if file.is_file() else b""
+    return kernel if kernel.startswith(_OWN_SETTINGS.rstrip()) else b""
 
 
 def _has_changing_scales(archive: Archive) -> bool:

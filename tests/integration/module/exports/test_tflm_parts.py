@@ -145,6 +145,9 @@ def test_front_end_takes_the_settings_of_the_export(
     )
     ran = user("export", modules("digits"), "--as", "tflm", "--features", features, "-o", tmp_path)
     assert ran.status == 0, ran.err
+    again = user("export", modules("digits"), "--as", "tflm", "-o", tmp_path)
+    assert "keeps the settings" in " ".join(again.out.split())
+    assert "Borgerding" in (tmp_path / "digits-tflm/NOTICE.txt").read_text()
     settings = "rate = 8000; config.filterbank.upper_band_limit = 3800;"
     printed = run_front_end(tmp_path / "digits-tflm/src", tmp_path, settings, "micro-8k")
     assert [*map(int, printed.split())] == 2 * read_recorded("micro-8k").tolist()
