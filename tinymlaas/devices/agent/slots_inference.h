@@ -136,8 +136,12 @@ void tinymlaas_end(struct tinymlaas_inference *inference)
 
 static void decide(const struct tinymlaas_inference *inference, uint8_t decision)
 {
-    struct tinymlaas_agent *agent = inference->agent;
+    struct tinymlaas_agent *agent;
 
+    if (inference == 0) { /* TFLM's interface has none until the agent has started */
+        return;
+    }
+    agent = inference->agent;
     lock(agent);
     if (agent->counters.version == inference->version && agent->decision != TINYMLAAS_REJECTED) {
         agent->decision = decision;

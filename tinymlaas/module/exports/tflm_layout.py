@@ -8,6 +8,7 @@ from pathlib import Path
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.module.archive import Archive
 from tinymlaas.module.exports import tflm_headers
+from tinymlaas.module.graph_scales import io_tensors_with_scales
 from tinymlaas.module.record import read_record
 
 # The length of `TfLiteIntArray::data`, and TFLM's own limit. All exports share this type.
@@ -62,9 +63,17 @@ _FALLBACK = """\
 # but they have one include path, on which the agent's copy can be seen.
 _UNLESS_AGENT = """\
 /* Added by `tinymlaas export`: the agent, if this build has it, brings the same file. */
-#if __has_include(<{name}_code.h>) || __has_include(<tinymlaas/{name}_code.h>) || \\
-    __has_include(<updatable/{name}_code.h>)
-typedef int {name}_is_in_the_agent; /* C forbids an empty file */
+#if __has_include(<{name}_code.h>)
+#include <{name}_code.h>
+#elif __has_include(<tinymlaas/{name}_code.h>)
+#include <tinymlaas/{name}_code.h>
+#elif __has_include(<updatable/{name}_code.h>)
+#include <updatable/{name}_code.h>
+#endif
+#ifdef TINYMLAAS_MODULE_WEIGHTS_H
+#ifndef TINYMLAAS_CODE_HAS_AGENT
+#error "this agent is too old to update MicroInterpreter: run 'tinymlaas agent --for' again"
+#endif
 #else
 """
 
@@ -94,7 +103,8 @@ def interface_facts(archive: Archive, sources: Mapping[str, bytes]) -> dict[str,
         UsageError: a tensor has too many dimensions.
     """
     manifest = archive.manifest
-    for tensor in (*manifest.inputs, *manifest.outputs):
+    tensors = io_tensors_with_scales(archive)
+    for tensor in tensors:
         if len(tensor.spec.shape) > _MAX_RANK:
             raise UsageError(
                 f"the export for tflm takes tensors of at most {_MAX_RANK} dimensions, and "
@@ -103,6 +113,7 @@ def interface_facts(archive: Archive, sources: Mapping[str, bytes]) -> dict[str,
     # The interface of a module without an init of its own has a setup that ignores the arena.
     needs_no_setup = b"(void)arena;" in sources[f"{manifest.name}_module.c"]
     return {
+        "tensors": tensors,
         "max_rank": _MAX_RANK,
         "keeps_arena": manifest.stateful or not needs_no_setup,
         "is_updatable": read_record(archive).updatable is not None,

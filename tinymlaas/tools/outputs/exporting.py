@@ -21,6 +21,7 @@ from tinymlaas.module.exports.requirements import MemoryCheck
 from tinymlaas.module.exports.sources import has_vector_kernels
 from tinymlaas.module.exports.systems import MICROPYTHON, TFLM, BuildSystem
 from tinymlaas.module.exports.tflm_layout import FRONT_END_KERNEL_PATH
+from tinymlaas.module.graph_scales import io_tensors_with_scales
 from tinymlaas.module.record import read_record
 from tinymlaas.system.host import command_line
 from tinymlaas.system.inputs import read_input
@@ -145,8 +146,7 @@ def _read_own_front_end(folder: Path) -> bytes:
 
 
 def _has_changing_scales(archive: Archive) -> bool:
-    tensors = (*archive.manifest.inputs, *archive.manifest.outputs)
-    is_quantised = any(tensor.spec.quantization for tensor in tensors)
+    is_quantised = any(tensor.spec.quantization for tensor in io_tensors_with_scales(archive))
     return is_quantised and read_record(archive).updatable is not None
 
 

@@ -7,6 +7,30 @@ extern "C" {
 }
 #include "tinymlaas_esp_mqtt.h"
 
+#ifdef THROUGH_TFLM
+#include "digits_tflm.h"
+#include "tensorflow/lite/micro/micro_interpreter.h"
+
+static void infer()
+{
+    static const unsigned char model[] = {DIGITS_TFLM_MODEL};
+    static uint8_t arena[20000];
+    static tflite::AllOpsResolver resolver;
+    static tflite::MicroInterpreter interpreter(tflite::GetModel(model), resolver, arena, sizeof arena);
+
+    interpreter.AllocateTensors();
+    const TfLiteTensor &input = *interpreter.input(0), &output = *interpreter.output(0);
+    for (size_t i = 0; i < input.bytes; i++) {
+        input.data.int8[i] = tflite::FloatToQuantizedType<int8_t>(i % 7 / 8.f, input.params.scale, input.params.zero_point);
+    }
+    interpreter.Invoke();
+    printf("outputs");
+    for (size_t i = 0; i < output.bytes; i++) {
+        printf(" %.9g", (output.data.int8[i] - output.params.zero_point) * output.params.scale);
+    }
+    puts("");
+}
+#else
 TINYMLAAS_INFERENCE_DEFINE(inference);
 
 // Prints the outputs for an input that is always the same.
@@ -30,6 +54,7 @@ static void infer()
     }
     tinymlaas_end(&inference);
 }
+#endif
 
 int main()
 {

@@ -246,3 +246,25 @@ def test_component_without_a_module_is_refused_with_the_next_step(tmp_path: Path
     ended = run_command(tmp_path, "agent", "component", "--esp32")
     assert (ended.returncode != 0, "--updatable" in ended.stderr) == (True, True)
     assert not (tmp_path / "component").exists()
+
+
+@pytest.mark.slow
+def test_tflm_export_and_component_link_as_two_libraries_in_either_order(
+    project: Path, image: bytes, answers: dict, tmp_path: Path
+) -> None:
+    """ESP-IDF builds them so. Both have the module's C, and one overrides a weak function."""
+    assert run_command(project, "export", "digits-host.zip", "--as", "tflm").returncode == 0
+    gcc = ["gcc", "-no-pie", f"-I{project}/build"]
+    for name in ("component", "digits-tflm"):
+        sources = project / name / "src"
+        (objects := tmp_path / name).mkdir()
+        units = sources.rglob("*.c*")
+        subprocess.run([*gcc, f"-I{sources}", "-c", *units], cwd=objects, check=True)
+        subprocess.run(["ar", "rcs", tmp_path / f"{name}.a", *objects.iterdir()], check=True)
+    gcc += ["-DTHROUGH_TFLM", f"-I{project}/component/src", f"-I{project}/digits-tflm/src"]
+    gcc += [Path(__file__).with_name(name) for name in ("firmware.cpp", "idf.c")]
+    for order in itertools.permutations(("component.a", "digits-tflm.a")):
+        subprocess.run([*gcc, *order, "-lmbedcrypto", "-lstdc++", "-lm"], cwd=tmp_path, check=True)
+        chip = Chip(tmp_path / "a.out", tmp_path)
+        assert chip.start("infer").outputs == answers[LINKED_VERSION]
+        assert chip.start(*orders_for(image, VERSION), *CONFIRM).outputs == answers[VERSION]

@@ -151,7 +151,7 @@ def test_application_takes_new_weights_and_goes_back_from_rejected_ones(
     firmware: Firmware, second_training: str
 ) -> None:
     printed = firmware.run(
-        "Setup();",
+        "Setup(); tinymlaas_confirm(tinymlaas::InferenceOf(*interpreter));",
         infer("before-agent"),
         "firmware_agent_start();",
         infer("linked"),
@@ -239,3 +239,14 @@ def test_model_with_state_goes_back_from_weights_that_overflow(user: Cli, tmp_pa
     printed = firmware.run("Setup();")
     assert "the agent was written for another module" in printed
     assert "allocated 0" in printed
+
+
+def test_agent_that_cannot_serve_the_interface_stops_the_build(
+    firmware: Firmware, tmp_path: Path
+) -> None:
+    agent = shutil.copytree(firmware.folder / "agent", tmp_path / "agent")
+    header = agent / "module_weights.h"
+    header.write_text(header.read_text().replace("#define TINYMLAAS_CODE_HAS_AGENT", ""))
+    unit = firmware.folder / "net-tflm/src/module/net_module.c"
+    said = builds.run("gcc", "-fsyntax-only", "-Iagent", unit, cwd=tmp_path, check=False)
+    assert "run 'tinymlaas agent --for' again" in said
