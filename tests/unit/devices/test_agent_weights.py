@@ -268,6 +268,17 @@ def test_firmware_with_other_linked_weights_runs_them_and_refuses_the_dropped_on
     assert (device.factor(), device.standing()) == (11, (4, 0, 0))
 
 
+def test_crash_after_a_drop_is_counted_and_so_are_later_resets(library: ctypes.CDLL) -> None:
+    device = Device(library, sleeps=True)
+    device.update(weights(2, 7))
+    device.flash_firmware(RETRAINED)
+    device.wake(crashed=True)
+    assert device.report().state.counters.crashes == 1
+    device.restart()
+    assert device.report().state.counters.resets == 2
+    assert device.standing() == (LINKED_VERSION, SUPERSEDED, 2)
+
+
 def test_linked_weights_are_told_apart_wherever_the_record_lies(library: ctypes.CDLL) -> None:
     device = Device(library)
     device.update(weights(2, 7))

@@ -146,7 +146,8 @@ APART static void start_after_reset(struct tinymlaas_agent *agent, bool crashed)
         } else if (agent->tries != latest.tries && !save(agent)) {
             (void)blame(agent, TINYMLAAS_FLASH_ERROR, latest.subject);
         }
-    } else if (agent->active != SLOT_NONE && !has_dropped) { /* unrecorded, so a reverted firmware finds its weights */
+    } else if (agent->active != SLOT_NONE && (!has_dropped || crashed)) {
+        /* Counting records a drop, after which a reverted firmware finds no weights. Only a crash is worth that. */
         count_reset(agent, crashed, is_new_firmware);
     }
 }
@@ -180,7 +181,7 @@ void slots_start(struct tinymlaas_agent *agent)
     }
     slots_retain(agent);
     if (slots_code(port) != 0 && slots_code(port)->agent != 0) {
-#ifdef __GNUC__ /* which TFLM's interface needs */
+#ifdef __GNUC__ /* TFLM's interface builds only with gcc or clang */
         __atomic_thread_fence(__ATOMIC_RELEASE); /* a thread that finds the agent must see all of its state */
 #endif
         *slots_code(port)->agent = agent;
