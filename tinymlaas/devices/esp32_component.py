@@ -25,7 +25,12 @@ from tinymlaas.devices.management.fleet_room import measure_room
 from tinymlaas.devices.simulation import WEIGHTS_ONLY
 from tinymlaas.module.archive import Archive
 from tinymlaas.module.archive_layout import write_to_new_folder
-from tinymlaas.module.exports.esp32_memory import ExportTooLarge, RamUse, find_board
+from tinymlaas.module.exports.esp32_memory import (
+    COMPONENT_RAM_BYTES,
+    ExportTooLarge,
+    RamUse,
+    find_board,
+)
 from tinymlaas.module.exports.package import Metadata, make_files
 from tinymlaas.module.exports.systems import BuildSystem
 from tinymlaas.module.image_sequence import count_sequence_bytes
@@ -39,7 +44,6 @@ _ALLOCATED_ARENA = "TINYMLAAS_ALLOCATED_ARENA"
 _AGENT_UNITS = ("module.c", "slots.c", "updater.c")  # Arduino compiles every C file that it finds
 
 _TABLES = ("examples/idf_mqtt/partitions.csv", "examples/ArduinoMqtt/partitions.csv")
-_OWN_RAM_BYTES = 13 << 10  # the agent, its task's stack and its messages
 _HOST_FLASH_BYTES = 16 << 20  # for ESP-IDF's linux target, and chips that we do not know
 _MIN_ARENA_ALIGNMENT = 16
 
@@ -174,7 +178,9 @@ def _plan_arena(
     """
     if board is None:
         return {"compares": True, "compares_with_bluetooth": True}
-    least = RamUse(board, manifest.arena.size, manifest.footprint.static_bytes + _OWN_RAM_BYTES)
+    least = RamUse(
+        board, manifest.arena.size, manifest.footprint.static_bytes + COMPONENT_RAM_BYTES
+    )
     least.require_room("the component", manifest)
     if shortage := least.describe_shortage("the component", manifest, arduino=True):
         warnings.append(shortage)
@@ -188,7 +194,8 @@ def _plan_arena(
             f"{'with Arduino or Bluetooth, ' if compares else ''}the RAM has no room for the "
             f"{comparing_bytes - least.arena_bytes:,} B in which a device compares new weights "
             "with the former ones. Self-test, trial and rollback still work; give rollouts --soak "
-            "and labelled --data"
+            "and labelled --data. If your firmware has that room, define TINYMLAAS_ESP_ARENA_BYTES "
+            "as TINYMLAAS_CODE_ARENA_BYTES"
         )
     return {"compares": compares, "compares_with_bluetooth": with_bluetooth}
 
@@ -200,12 +207,14 @@ def _choose_table(
     path = hardware.partitions or hardware.project_partitions
     try:
         former = read_partitions(path) if path else None
-    except UsageError:
+    except UsageError as error:
         if hardware.partitions:
             raise
         former = None  # ESP-IDF reads more than we do, such as environment variables
+        warnings.append(f"your project's partition table was not checked: {error}")
     obstacle = needs.find_obstacle(former) if former else "it has no partition tinymlaas"
     if former and not obstacle:
+        warnings.extend(f"{path}: {risk}" for risk in needs.list_risks(former))
         return former, path
     if hardware.partitions:
         raise ExportTooLarge(

@@ -22,6 +22,7 @@ _PAGE_BYTES = 0x10000  # of the flash's mapping
 _CORE_DUMP_BYTES = 0x10000
 _FIRST_OFFSET = 0x9000  # behind the table itself
 _BASE_APP_BYTES = 0x140000  # as in Arduino's default table: enough for Wi-Fi, TLS and MQTT
+_MIN_NETWORK_APP_BYTES = 1 << 20  # assumed: below this, such a firmware may not fit
 _BASE_CONSTANT_BYTES = 0x40000  # assumed: the part of that which is mapped as data
 _MAX_MEGABYTES = 16  # mapping flash beyond that is an experimental option of ESP-IDF's
 _MAX_FILE_BYTES = 1 << 16
@@ -35,13 +36,15 @@ class PartitionTable:
     Attributes:
         text: The whole CSV file.
         line: The agent's line of it.
+        offset: Where the agent's partition starts.
         size: The bytes of the agent's partition.
-        app_sizes: The bytes of each app partition.
+        app_sizes: The bytes of each OTA partition, or without any, of the other app partitions.
         end: Where the last partition ends.
     """
 
     text: str
     line: str
+    offset: int
     size: int
     app_sizes: tuple[int, ...]
     end: int
@@ -87,11 +90,24 @@ class FlashNeeds:
             )
         if table.size < (needed := _JOURNAL_BYTES + 2 * self.min_slot_bytes):
             return f"its partition tinymlaas has {table.size:,} B, and needs {needed:,} B"
-        if max(table.app_sizes, default=0) < self.module_bytes + MIN_SYSTEM_FLASH_BYTES:
-            return f"no app partition has room for ESP-IDF and the module's {self.module_bytes:,} B"
+        if min(table.app_sizes, default=0) < self.module_bytes + MIN_SYSTEM_FLASH_BYTES:
+            return f"an app partition is too small for ESP-IDF and a {self.module_bytes:,} B module"
         if not self.can_map(table.size):
             return "the chip cannot map its partition tinymlaas beside the firmware's constants"
         return ""
+
+    def list_risks(self, table: PartitionTable) -> Iterator[str]:
+        """Yield warnings about a user's table in which `find_obstacle` has found nothing."""
+        if (left := min(table.app_sizes) - self.module_bytes) < _MIN_NETWORK_APP_BYTES:
+            yield (
+                f"an app partition has only {left:,} B beside the module, which may be too little "
+                "for a firmware with Wi-Fi and TLS"
+            )
+        if table.offset % _PAGE_BYTES:
+            yield (
+                f"the partition tinymlaas starts at {table.offset:#x}. Move it to a multiple of "
+                "64 KiB, or the chip may read stale weights from its cache"
+            )
 
 
 def plan_partitions(needs: FlashNeeds) -> PartitionTable:
@@ -112,7 +128,7 @@ def plan_partitions(needs: FlashNeeds) -> PartitionTable:
             }
             text = render("esp32-agent/partitions.csv", facts).decode()
             end = offset + size + _CORE_DUMP_BYTES
-            return PartitionTable(text, line, size, (app_bytes,) * apps, end)
+            return PartitionTable(text, line, offset, size, (app_bytes,) * apps, end)
     lack = f"a firmware and two images of {needs.image_bytes:,} bytes do not fit"
     way_on = "quantise the model or make it smaller"
     is_mappable = needs.can_map(_round_up(_JOURNAL_BYTES + 2 * needs.min_slot_bytes, _PAGE_BYTES))
@@ -142,24 +158,28 @@ def read_partitions(path: Path) -> PartitionTable | None:
     """Read a table; None if it lacks the agent's partition. Raises UsageError if malformed."""
     text = read_input(path, "partition table", _MAX_FILE_BYTES).decode("utf-8-sig", "replace")
     end = _FIRST_OFFSET
-    app_sizes = []
+    ota_sizes = []
+    other_sizes = []
     own = None
     for number, line in enumerate(map(str.strip, text.splitlines()), 1):
         if not line or line.startswith("#"):
             continue
-        name, kind, _, offset, size = map(str.strip, f"{line},,,,".split(",")[:5])
+        name, kind, subtype, offset, size = map(str.strip, f"{line},,,,".split(",")[:5])
         if kind in ("bootloader", "partition_table") and size == "N/A":
             continue
         where = f"{path}, line {number}"
         length = _parse_number(size, where)
         is_app = kind in ("app", "0", "0x00")
         start = _round_up(end, _PAGE_BYTES if is_app else _SECTOR_BYTES)
-        end = max(end, (_parse_number(offset, where) if offset else start) + length)
+        start = _parse_number(offset, where) if offset else start
+        end = max(end, start + length)
         if name == "tinymlaas":
-            own = (line, length)
-        elif is_app:
-            app_sizes.append(length)
-    return PartitionTable(text, own[0], own[1], tuple(app_sizes), end) if own else None
+            own = (line, start, length)
+        elif is_app and subtype.startswith("ota_"):
+            ota_sizes.append(length)
+        elif is_app and subtype != "test":
+            other_sizes.append(length)
+    return PartitionTable(text, *own, tuple(ota_sizes or other_sizes), end) if own else None
 
 
 def _parse_number(text: str, where: str) -> int:

@@ -52,8 +52,8 @@ def explain_stand_in(target: CapabilityClass) -> str:
     record = record_of(target.core)
     kernels = WITHOUT_VECTOR_KERNELS if record.without_pie else WITHOUT_MAC16_KERNELS
     return (
-        f"{AS_SOURCE}. {kernels}. To get them and a time, run this on the machine that compiles, "
-        f"and compile again: apt-get install {record.tools.packages}"
+        f"{AS_SOURCE}. {kernels}. To get them and a time, install the tools for Xtensa on the "
+        f"machine that compiles, and compile again. On Debian: apt-get install {record.tools.packages}"
     )
 
 

@@ -102,3 +102,17 @@ def test_other_risc_v_boards_are_not_taken_for_an_esp32() -> None:
 def test_flash_size_must_be_that_of_a_chip(text: str) -> None:
     with pytest.raises(UsageError, match="such as 4M"):
         parse_flash_size(text)
+
+
+@pytest.mark.parametrize("factory", ["256K", "2M"])
+def test_users_table_is_judged_by_its_smallest_ota_partition(factory: str, tmp_path: Path) -> None:
+    (path := tmp_path / "table.csv").write_text(
+        f"f,app,factory,,{factory}\na,app,ota_0,,1M\nb,app,ota_1,,512K\n"
+        "nvs,data,nvs,,16K\ntinymlaas,data,undefined,,2M"
+    )
+    table = read_partitions(path)
+    assert "an app partition is too small" in needs(700_000, 8).find_obstacle(table)
+    assert not needs(200_000, 8).find_obstacle(table)
+    small, misplaced = needs(200_000, 8).list_risks(table)
+    assert "only 304,288 B beside the module" in small
+    assert "multiple of 64 KiB" in misplaced

@@ -12,6 +12,7 @@ from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.module.manifest import ModuleManifest
 from tinymlaas.module.archive import Archive
 from tinymlaas.module.exports.example import count_sample_bytes
+from tinymlaas.module.exports.requirements import MemoryCheck
 from tinymlaas.module.exports.systems import TFLM, BuildSystem
 from tinymlaas.module.record import read_record
 from tinymlaas.targets.esp32_chips import BOOT_BYTES, FLASH_MEGABYTES, Esp32Board, find_esp32_board
@@ -29,8 +30,13 @@ BLUETOOTH_BYTES = 0xDB5C
 """``CONFIG_BTDM_RESERVE_DRAM``, which Arduino's core always takes of the first ESP32's RAM."""
 _DEFAULT_APP_BYTES = 1 << 20  # ESP-IDF's partitions_singleapp.csv
 _TFLM_TENSOR_BYTES = 64  # a TfLiteTensor, and the padding of its copy
+_TFLM_SCALE_BYTES = 48  # a tensor's quantisation, which is in RAM if updates can change it
 _TFLM_INTERPRETER_BYTES = 256
+COMPONENT_RAM_BYTES = 13 << 10
+"""The agent, its task's stack and its messages."""
 _WITH_PSRAM = ("esp32", "esp32s3")  # those that take +psram
+_WITH_UNLISTED_PSRAM = ("esp32s2", "esp32c5", "esp32c61", "esp32p4")  # a board may have some
+_WITHOUT_WIFI = ("esp32h2", "esp32p4")
 
 
 class ExportTooLarge(UsageError):
@@ -54,6 +60,7 @@ class RamUse:
     def count_free_bytes(self, *, wifi: bool = False, arduino: bool = False) -> int:
         """Return the static RAM that is left in the chip; negative if there is too little."""
         board = self.board
+        wifi = wifi and board.idf_target not in _WITHOUT_WIFI
         system = _WIFI_DATA_BYTES if wifi else _MIN_DATA_BYTES
         if board.idf_target != "esp32":
             system += _WIFI_RAM_CODE_BYTES if wifi else _MIN_RAM_CODE_BYTES
@@ -122,15 +129,18 @@ def find_board(archive: Archive) -> Esp32Board | None:
 
 
 def require_room(
-    board: Esp32Board, manifest: ModuleManifest, system: BuildSystem, *, copies_inputs: bool
+    board: Esp32Board, archive: Archive, system: BuildSystem, *, copies_inputs: bool
 ) -> None:
     """Raise ExportTooLarge if the export for `system` cannot be built into any firmware."""
-    what = f"the export for {system.name}"
+    manifest = archive.manifest
+    what = _name_export(archive, system)
     room = min(board.flash_bytes - BOOT_BYTES, board.mapped_bytes or board.flash_bytes)
     if system.uses_esp_idf:
         room -= MIN_SYSTEM_FLASH_BYTES
-        use = _count_ram(board, manifest, system, copies_inputs=copies_inputs)
-        use.require_room(what, manifest, arduino=system.name == "arduino")
+        use = _count_ram(board, archive, system, copies_inputs=copies_inputs)
+        # TFLM's applications allocate the arena themselves, perhaps in PSRAM that we do not know.
+        if system is not TFLM or board.idf_target not in _WITH_UNLISTED_PSRAM:
+            use.require_room(what, manifest, arduino=system.name == "arduino")
     if (needed := _count_flash_bytes(manifest, system)) > room:
         samples = " with its golden samples" if system is not TFLM else ""
         raise ExportTooLarge(
@@ -139,20 +149,28 @@ def require_room(
         )
 
 
-def describe_export(board: Esp32Board, manifest: ModuleManifest, system: BuildSystem) -> str:
-    """Return what the user must know of an export's memory, or "" if nothing."""
+def check_memory(board: Esp32Board, archive: Archive, system: BuildSystem) -> MemoryCheck:
+    """Return what the user must know about the memory of an export that was not refused."""
     if not system.uses_esp_idf:
-        return ""
-    what = f"the export for {system.name}"
-    use = _count_ram(board, manifest, system, copies_inputs=system is TFLM)
+        return MemoryCheck()
+    manifest = archive.manifest
+    what = _name_export(archive, system)
+    least = _count_ram(board, archive, system, copies_inputs=system is TFLM and manifest.stateful)
+    if least.count_free_bytes() < 0:
+        return MemoryCheck(
+            f"the chip's own RAM has no room for a tensor arena of {least.arena_bytes:,} B; "
+            "allocate it in PSRAM if your board has some, or compile with --objective ram",
+            fits=False,
+        )
+    use = _count_ram(board, archive, system, copies_inputs=system is TFLM)
     notes = [use.describe_shortage(what, manifest, arduino=system.name != "esp-idf")]
     if notes[0] and system is TFLM:
-        notes.append("that counts copies of the inputs, and README.md says if they can be saved")
+        notes.append("that size includes copies of the inputs, which README.md explains")
     if board.psram_bytes and system is TFLM:
         notes.append("allocate the tensor arena in PSRAM at run time, as README.md shows")
     if plan_app_partition(board, manifest, system):
         notes.append("the model may not fit the default app partition, so README.md has a table")
-    return "; ".join(filter(None, notes))
+    return MemoryCheck("; ".join(filter(None, notes)))
 
 
 def plan_app_partition(
@@ -173,13 +191,28 @@ def _count_flash_bytes(manifest: ModuleManifest, system: BuildSystem) -> int:
     return manifest.footprint.flash_bytes + samples
 
 
+def _runs_with_agent(archive: Archive, system: BuildSystem) -> bool:
+    return system is TFLM and read_record(archive).updatable is not None
+
+
+def _name_export(archive: Archive, system: BuildSystem) -> str:
+    agent = " with the agent" if _runs_with_agent(archive, system) else ""
+    return f"the export for {system.name}{agent}"
+
+
 def _count_ram(
-    board: Esp32Board, manifest: ModuleManifest, system: BuildSystem, *, copies_inputs: bool
+    board: Esp32Board, archive: Archive, system: BuildSystem, *, copies_inputs: bool
 ) -> RamUse:
+    manifest = archive.manifest
+    static = manifest.footprint.static_bytes
     arena = manifest.arena.size + manifest.arena.alignment
     if system is TFLM:
         tensors = len(manifest.inputs) + len(manifest.outputs)
         arena += _TFLM_INTERPRETER_BYTES + tensors * _TFLM_TENSOR_BYTES
+        if _runs_with_agent(archive, system):  # see templates/tflm/updates.h.j2
+            arena += tensors * _TFLM_SCALE_BYTES
+            static += COMPONENT_RAM_BYTES
+            copies_inputs = True
     if copies_inputs:
         arena += sum(tensor.spec.nbytes for tensor in manifest.inputs)
-    return RamUse(board, arena, manifest.footprint.static_bytes)
+    return RamUse(board, arena, static)

@@ -155,7 +155,7 @@ def make_files(
     templates = {"README.md": "README.md", **system.files}
     if esp32 is not None and system in (*SYSTEMS, TFLM):  # the agent's component counts for itself
         copies_inputs = bool(facts.get("keeps_arena"))  # otherwise TFLM's interface can do without
-        esp32_memory.require_room(esp32, manifest, system, copies_inputs=copies_inputs)
+        esp32_memory.require_room(esp32, archive, system, copies_inputs=copies_inputs)
     if facts["app_partition"] and system.partitions:
         templates[system.partitions] = "esp-idf/partitions.csv"
     files = {path.format(**names): rendered(template) for path, template in templates.items()}

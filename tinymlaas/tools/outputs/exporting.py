@@ -162,7 +162,7 @@ def _check_memory(archive: Archive, system: BuildSystem, files: Mapping[str, byt
 
         return micropython.check_memory(archive, files)
     if board := esp32_memory.find_board(archive):
-        return MemoryCheck(esp32_memory.describe_export(board, archive.manifest, system))
+        return esp32_memory.check_memory(board, archive, system)
     if system.name in teensy.SYSTEMS:
         found = teensy.check_memory(archive.manifest, files)
         # The others also build with frameworks that divide the chip's RAM otherwise.

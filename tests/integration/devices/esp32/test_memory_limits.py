@@ -21,9 +21,9 @@ from tinymlaas.devices.esp32_component import Hardware, make_component
 from tinymlaas.devices.export import trusted_keys_header
 from tinymlaas.module.archive import Archive, read_archive
 from tinymlaas.module.archive_layout import write_to_new_folder
-from tinymlaas.module.exports.esp32_memory import ExportTooLarge
+from tinymlaas.module.exports.esp32_memory import ExportTooLarge, check_memory, find_board
 from tinymlaas.module.exports.package import Metadata, make_files
-from tinymlaas.module.exports.systems import find_build_systems
+from tinymlaas.module.exports.systems import TFLM, find_build_systems
 from tinymlaas.signing.keys import LocalSigner
 from tinymlaas.targets import catalog
 
@@ -40,6 +40,7 @@ BOARDS = {
     "ESP32-S2": (172_032, 4),
     "ESP32-C2": (190_464, 2),
 }
+CHIP_RAM = {"xiao-esp32s3": 341_760, "xiao-esp32c6": 452_112}  # where the vendor states less
 ARDUINO_RAM_OF_ESP32 = 124_580  # dram0_0_seg without CONFIG_BTDM_RESERVE_DRAM
 EXAMPLES = {
     "arduino": "examples/Golden/Golden.ino",
@@ -52,6 +53,15 @@ _KEYS = trusted_keys_header([LocalSigner.generate().public_key], None, 0)
 _APPLICATION = b"""#include "tinymlaas_esp.h"
 TINYMLAAS_INFERENCE_DEFINE(inference);
 void *used = &inference;
+"""
+_TFLM_APPLICATION = """#include "net_tflm.h"
+#include "tinymlaas/tflm/interpreter.h"
+const unsigned char model[] = {NET_TFLM_MODEL};
+uint8_t arena[16];
+int main() {
+  tflite::AllOpsResolver all;
+  tflite::MicroInterpreter(tflite::GetModel(model), all, arena, 16).AllocateTensors();
+}
 """
 _ARDUINO = "extern struct Port { void begin(long), print(const char *); } Serial; void delay(long);"
 
@@ -76,6 +86,21 @@ def agent_bytes(module: Archive, project: Path) -> int:
     folder = project / "counted"
     write_package(module, "component", folder)
     return count_bytes(folder, *folder.glob("src/**/*.c"))
+
+
+@pytest.fixture(scope="module")
+def tflm_bytes(module: Archive, project: Path) -> int:
+    """What AllocateTensors asks for with the agent, beyond the module's own arena."""
+    folder = project / "asked"
+    write_package(module, "component", folder)
+    write_to_new_folder(make_package(module, "tflm"), folder / "tflm")
+    (folder / "main.cpp").write_text(_TFLM_APPLICATION)
+    units = ["main.cpp", "src/tinymlaas/net_code.c", *folder.glob("tflm/src/*.cpp")]
+    # Nothing runs the model, so its code for RISC-V is left out.
+    flags = ["-Itflm/src", "-static", "-Wl,--unresolved-symbols=ignore-all"]
+    subprocess.run(["gcc", *flags, *units], cwd=folder, check=True)
+    said = subprocess.run([folder / "a.out"], capture_output=True, text=True, check=False).stderr
+    return int(re.search(r"bytes needed: (\d+)", said)[1]) - module.manifest.arena.size
 
 
 def resize(module: Archive, board: str, *, arena: int = 0, weights: int = 0) -> Archive:
@@ -129,6 +154,9 @@ def find_largest(grow: Callable[[int], Archive], system: str, sizes: range) -> A
             make_package(grow(size), system)
         except ExportTooLarge:
             return True
+        board = find_board(grow(size))
+        if (board.idf_target, system) == ("esp32s2", "tflm"):  # only a warning: it may have PSRAM
+            return not check_memory(board, grow(size), TFLM).fits
         return False
 
     first = bisect.bisect_left(sizes, True, key=is_refused)
@@ -139,19 +167,20 @@ def find_largest(grow: Callable[[int], Archive], system: str, sizes: range) -> A
 @pytest.mark.parametrize("system", [*EXAMPLES, "tflm"])
 @pytest.mark.parametrize("board", BOARDS)
 def test_largest_arena_that_is_not_refused_fits_the_ram(
-    module: Archive, agent_bytes: int, board: str, system: str, tmp_path: Path
+    module: Archive, agent_bytes: int, tflm_bytes: int, board: str, system: str, tmp_path: Path
 ) -> None:
     ram = BOARDS[board][0]
     if (board, system) == ("esp32-devkitc", "arduino"):
         ram = ARDUINO_RAM_OF_ESP32
     sizes = range(ram - 64_000, ram, 256)
     largest = find_largest(lambda size: resize(module, board, arena=size), system, sizes)
-    used = largest.manifest.arena.size  # TFLM's applications declare it themselves
+    used = largest.manifest.arena.size + tflm_bytes + agent_bytes
     if system in EXAMPLES:
         write_package(largest, system, tmp_path)
         used = count_bytes(tmp_path, tmp_path / EXAMPLES[system])
         used += agent_bytes if system == "component" else 0
-    assert ram - 36_000 < used <= ram
+    system_bytes = (8 if board == "esp32-devkitc" else 32) << 10  # as docs/reference/esp32.md says
+    assert ram - 36_000 < used <= min(ram, CHIP_RAM.get(board, ram) - system_bytes)
 
 
 @pytest.mark.parametrize("system", [*EXAMPLES, "tflm"])
