@@ -155,6 +155,6 @@ def describe_code(linked: Image, name: str, constants: bytes) -> dict[str, bytes
     files = {f"{name}_code.h": _HEADER, f"{name}_code.c": _SOURCE, "tinymlaas_code.h": _ALIAS}
     if len(files) < 3:
         raise UsageError(
-            "both the module and the agent have a file tinymlaas_code.h: compile with another --name"
+            "the module and the agent both have tinymlaas_code.h: compile with another --name"
         )
     return {file: template.format(**values).encode() for file, template in files.items()}

@@ -53,7 +53,8 @@ def explain_stand_in(target: CapabilityClass) -> str:
     kernels = WITHOUT_VECTOR_KERNELS if record.without_pie else WITHOUT_MAC16_KERNELS
     return (
         f"{AS_SOURCE}. {kernels}. To get them and a time, install the tools for Xtensa on the "
-        f"machine that compiles, and compile again. On Debian: apt-get install {record.tools.packages}"
+        "machine that compiles, and compile again. "
+        f"On Debian: apt-get install {record.tools.packages}"
     )
 
 
