@@ -26,6 +26,7 @@ from tests.unit.devices.updater_device import (
 from tests.unit.devices.weights import NET, OTHER, RETRAINED, Code
 from tests.unit.devices.weights_device import Device, compile_library
 from tinymlaas.contract.fleets.devices import LINKED_VERSION
+from tinymlaas.devices.tally import decode_counters
 from tinymlaas.module.image import Image
 from tinymlaas.module.image_sequence import with_sequence
 from tinymlaas.signing.keys import LocalSigner
@@ -273,9 +274,9 @@ def test_crash_after_a_drop_is_counted_and_so_are_later_resets(library: ctypes.C
     device.update(weights(2, 7))
     device.flash_firmware(RETRAINED)
     device.wake(crashed=True)
-    assert device.report().state.counters.crashes == 1
+    assert decode_counters(device.report().state.counters, {}).crashes == 1
     device.restart()
-    assert device.report().state.counters.resets == 2
+    assert decode_counters(device.report().state.counters, {}).resets == 2
     assert device.standing() == (LINKED_VERSION, SUPERSEDED, 2)
 
 

@@ -91,14 +91,16 @@ APART static void start_after_reset(struct tinymlaas_agent *agent, bool crashed)
 {
     const struct tinymlaas_port *port = agent->port;
     struct record latest = {.active = SLOT_NONE};
-    bool is_new_firmware = false, has_dropped = false;
+    bool is_new_firmware = false, keeps_record = false;
 
     journal_read(agent, &latest);
     trust_start(agent);
 #ifdef TINYMLAAS_WEIGHTS_ONLY
     is_new_firmware = latest.linked.weights != slots_linked_id(port).weights;
     /* Weights for other code are found by their own code id, and may come again for this code. */
-    has_dropped = is_new_firmware && latest.linked.code == slots_linked_id(port).code && drop_downloads(agent, &latest);
+    if (is_new_firmware && latest.linked.code == slots_linked_id(port).code && drop_downloads(agent, &latest)) {
+        keeps_record = !crashed; /* so that a reverted firmware finds its weights; but a crash must be counted */
+    }
 #endif
     if (slots_code(port) != 0) {
         default_to_linked(&latest);
@@ -146,8 +148,7 @@ APART static void start_after_reset(struct tinymlaas_agent *agent, bool crashed)
         } else if (agent->tries != latest.tries && !save(agent)) {
             (void)blame(agent, TINYMLAAS_FLASH_ERROR, latest.subject);
         }
-    } else if (agent->active != SLOT_NONE && (!has_dropped || crashed)) {
-        /* Counting records a drop, after which a reverted firmware finds no weights. Only a crash is worth that. */
+    } else if (agent->active != SLOT_NONE && !keeps_record) {
         count_reset(agent, crashed, is_new_firmware);
     }
 }
