@@ -22,12 +22,14 @@ _MAX_REPORTED_TEXT_CHARS = 120  # that a device reports
 
 
 class RolloutImage(Model):
-    """The image for one class of devices; `digest` is that of its signed file.
+    """The image for one class of devices.
 
-    `signers` are the ids of the two keys that verify its signature; one of them has made it.
-    `scales` has each tensor's scale and zero point, as ``0.1@-128->0.25@0``; empty if none has any.
-    `meaning` and `task` are those of its first output, and `model_digest` is the model's SHA-256.
-    An image of weights has the `code_id` of the code that it belongs to.
+    - `digest`: the signed file's SHA-256.
+    - `signers`: the ids of the two keys that verify its signature. One of them has signed it.
+    - `scales`: each tensor's scale and zero point, if any, as ``0.1@-128->0.25@0``.
+    - `meaning`, `task`: describe its first output.
+    - `model_digest`: the model's SHA-256.
+    - `code_id`: for a weights image, the code that it belongs to.
     """
 
     core: str
