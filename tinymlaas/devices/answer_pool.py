@@ -74,7 +74,10 @@ class AnswerPool:
         fleet: float,
         expected: ExpectedChange | None = None,
     ) -> None:
-        """Pool comparisons from a `fleet` of so many devices, to be judged against `expected`."""
+        """Combine `comparisons`. `fleet` is the total number of devices.
+
+        `expected` is the change that labelled samples showed before the rollout.
+        """
         self._all, self.expected = comparisons, expected or ExpectedChange()
         self.inputs = sum(each.compared for each in comparisons)
         self.is_running = any(each.running for each in comparisons)
@@ -121,7 +124,7 @@ class AnswerPool:
         """Compare how often the new module fails on inputs that the former one answers."""
         failed = sum(each.failed for each in self._all)
         share = failed / max(failed + self.inputs, 1)
-        # As in a trial, three errors need no test.
+        # Three errors are enough without a statistical test, as in a device's trial period.
         enough = failed >= 3 and sum(each.failed > 0 for each in self._all) >= min_devices
         if not enough or share <= limits.get(Signal.ERRORS, 1):
             return Findings()
@@ -154,9 +157,9 @@ class AnswerPool:
         return (Difference(Signal.CLASSES, words, proven=True, defect=True),)
 
     def compare_classes(self, limits: Mapping[Signal, float], counted: Sequence[int]) -> Findings:
-        """Compare the classes: of all inputs, and of those on which the former module is sure.
+        """Compare the two modules' predicted classes, on all inputs and on the confident ones.
 
-        The devices have `counted` the new module's classes over all its inferences.
+        `counted` has the new module's class counts over all its inferences.
         """
         total, sure = self.situations, self.former.sum()
         # The share of the inputs that each class gets rightly, and did not get before.

@@ -1,8 +1,8 @@
-"""Has the one test by which a difference between two modules' answers is proven.
+"""Tests whether a difference between two modules' answers is statistically significant.
 
-Each signal is a ratio of two sums: of changed and unchanged answers, of events under two modules,
-or of two sums of squares. By chance such a ratio follows a beta distribution, given the number of
-independent situations behind it. docs/adr/0133-one-test-judges-answers.md has the reasons.
+Each signal is a ratio of two sums, such as changed to unchanged answers. The test uses the beta
+distribution, with the number of independent inputs (situations) as the sample size.
+docs/adr/0133-one-test-judges-answers.md has the reasons.
 """
 
 from __future__ import annotations
@@ -54,14 +54,14 @@ def count_situations(inputs: float, seconds: float) -> float:
 
 
 def exceeds_by_more_than_chance(count: float, other: float, ratio: float) -> bool:
-    """Return whether `count` is proven to be more than `ratio` times the `other` count."""
+    """Return whether `count` is significantly greater than `ratio` times `other`."""
     return poisson_test(count, ratio, other, 1.0) < ERROR_RATE
 
 
 def is_spread_proven(excess: float, situations: float) -> bool:
-    """Return whether a spread that is `excess` times its limit is proven to be beyond it.
+    """Return whether a spread of `excess` times its limit is significantly above the limit.
 
-    This is the F-test: a sum of squares is as uncertain as a count of half its terms.
+    This is an F-test. `situations` is the number of independent inputs.
     """
     half = situations / 2
     return half > 1 and exceeds_by_more_than_chance(half, half - 1, 1 / max(excess**2, 1e-30))

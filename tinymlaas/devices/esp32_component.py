@@ -203,7 +203,7 @@ def _plan_arena(
 def _choose_table(
     needs: FlashNeeds, hardware: Hardware, warnings: list[str]
 ) -> tuple[PartitionTable, Path | None]:
-    """Return the devices' table and its file if the module can use that, and else a new table."""
+    """Return the user's partition table and its path if the module fits it, or else a new table."""
     path = hardware.partitions or hardware.project_partitions
     try:
         former = read_partitions(path) if path else None

@@ -70,7 +70,7 @@ class ClassHistory:
         inferences = now.sum(1)
         situations = np.array([*map(count_situations, inferences, seconds)])
         self._situations, self._seconds = situations.sum(), seconds.max(initial=0)
-        # Each device counts alike before and after, since sites have their own rates.
+        # Each device has the same weight before and after, since event rates differ between sites.
         shares = self._then / self._then.sum(1, keepdims=True), now / inferences[:, None]
         self._was, self._is = (situations @ each / max(self._situations, 1) for each in shares)
         hourly = 3600 * inferences * (seconds > 0) / max(seconds.clip(0).sum(), 1)
@@ -95,9 +95,10 @@ class ClassHistory:
     def judge_events(
         self, limit: float, pool: AnswerPool | None, expected: ExpectedChange | None
     ) -> EventVerdict:
-        """Judge each rare class, whose rate may change by the cube of the factor of `limit`.
+        """Compare the rate of each rare class before and after the update.
 
-        The `pool` has the answers to the same inputs, if devices run both modules.
+        A rate may change by a factor of 1 / (1 - `limit`)³, so by 8 for a limit of 0.5. `pool` has
+        both modules' answers to the same inputs, if the devices run both.
         """
         if self._was.max() < _BACKGROUND:
             return EventVerdict()

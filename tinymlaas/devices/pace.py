@@ -1,7 +1,8 @@
-"""Decides when the device server turns to the store, which charges for each request.
+"""Decides when the device server polls the object store, which charges for each request.
 
-Clients wake the server through the broker. Released clients and those that cannot reach the broker
-do not, so it also polls, as often as a missed change could hold up a device.
+Clients notify (wake) the server through the broker after a change. Older clients and clients
+without access to the broker do not. So the server also polls, and polls more often when a missed
+change could delay a device.
 """
 
 from __future__ import annotations
@@ -54,10 +55,13 @@ _ASLEEP = _Intervals(120.0, 120.0, math.inf)
 
 @dataclass(frozen=True)
 class Activity:
-    """What goes on in a fleet.
+    """What is happening in a fleet, which decides how often the store is polled.
 
-    `news`: a device has changed. `working`: a rollout is under way. `connected`: a device can be
-    reached, directly or, with `relayed`, by a gateway.
+    Attributes:
+        news: Whether a device has changed.
+        working: Whether a rollout is under way.
+        connected: Whether any device can be reached.
+        relayed: Whether any device is reached through a gateway.
     """
 
     news: bool = False
@@ -68,7 +72,13 @@ class Activity:
 
 @dataclass(frozen=True)
 class Look:
-    """A read of the inbox that is due, and what else is to be read with it."""
+    """A poll of the store's inbox that is due.
+
+    Attributes:
+        began: When the poll began.
+        reports: Whether relayed devices' reports are read too.
+        keys: Whether the key lists are read too.
+    """
 
     began: float
     reports: bool
@@ -110,7 +120,7 @@ class Pace:
 
     @property
     def is_inbox_stale(self) -> bool:
-        """Whether the store may have changes that a server which polls would know by now."""
+        """Whether the inbox may have unread changes: a wake has come, or the last read is old."""
         return self._woken or time.monotonic() - self._inbox > 2 * _BUSY.inbox
 
     @property

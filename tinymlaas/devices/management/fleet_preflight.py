@@ -72,9 +72,12 @@ class _NotCompared(Exception):
 
 @dataclass(frozen=True)
 class Candidate:
-    """A new image. `ends` has the shapes of its tensors and its classes, if its module is known.
+    """A new image that a rollout is to install.
 
-    An image of weights runs only with the updatable module that has its `code`.
+    Attributes:
+        image: The image.
+        ends: Its module's tensor shapes and class names, if they are known.
+        code: For a weights image, the updatable module that is needed to run it.
     """
 
     image: Image
@@ -197,7 +200,7 @@ def match_outputs(
 def _describe_moved_class(
     places: Sequence[int] | None, former_names: Sequence[str], names: Sequence[str]
 ) -> str:
-    """Return which class has another number than before, which the firmware has to follow."""
+    """Describe the first class whose index has changed or that is gone; "" if there is none."""
     for number, (name, place) in enumerate(zip(former_names, places or (), strict=False)):
         if place != number:
             now = f"is {place}" if place < len(names) else "is gone"
@@ -308,7 +311,7 @@ def _load_some_samples(data: GivenSamples, ends: ModelTensors, *, in_order: bool
 def _run_image(
     made: Image, real: list[list[Array]], ends: ModelTensors, code: Archive | None
 ) -> list[Array]:
-    """Run an image on real numbers, by its own scales; return real numbers, shaped as `ends`."""
+    """Run an image on real-valued inputs; return dequantised outputs with the shapes in `ends`."""
     from tinymlaas.workers.build.device_image import run_image
     from tinymlaas.workers.build.image_of_weights import run_weights_image
 

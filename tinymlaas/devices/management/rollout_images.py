@@ -116,7 +116,7 @@ def make_images(
     say: Callable[[str], None],
     meaning: str | None,
 ) -> list[Image]:
-    """Return the images of weights for `modules`, or without any those of code for `devices`.
+    """Return weights images for `modules`, or code images for `devices` if no module is given.
 
     Raises:
         UsageError: the devices take the other kind of image, or `options` are for a compiler.

@@ -104,7 +104,10 @@ def judge_samples(
 
 
 def match_classes(former: Sequence[str], new: Sequence[str]) -> list[int]:
-    """Return the new number of each former class, by name in any case; lost ones come last."""
+    """Return each former class's index among the `new` names, ignoring case.
+
+    Classes that no longer exist get indices after the last new class.
+    """
     numbers = {name.casefold(): at for at, name in reversed(list(enumerate(new)))}
     lost = iter(range(len(new), len(new) + len(former)))
     return [numbers[n] if (n := name.casefold()) in numbers else next(lost) for name in former]
