@@ -14,7 +14,7 @@ if TYPE_CHECKING:
 
 _TITLES = ("version", "devices", "inferences", "errors", "saturated", "mean", "longest", "resets")
 _WHEN_GOING_BACK = {"waiting": "not updated", "updating": "going back", "done": "not back"}
-_TOTALS = "totals for each version, also from outside the comparison:"
+_TOTALS = "totals for each version, including inferences that were not compared:"
 _OTHER_ROLLOUT_FIRST = (
     "no device is being updated: another rollout with a higher version may be updating them first; "
     "see 'tinymlaas rollout list'"
@@ -38,7 +38,7 @@ def counts(found: RolloutSummary) -> str:
     words = _WHEN_GOING_BACK if found.going_back else {}
     parts = [f"{count:,} {words.get(step, step)}" for step, count in steps.items() if count]
     if found.revoked:
-        parts.append(f"{found.revoked:,} lost it to a revoked key")
+        parts.append(f"{found.revoked:,} stopped by a revoked key")
     return ", ".join(parts) or "no device"
 
 

@@ -29,7 +29,7 @@ def test_key_revocation_is_reported_with_advice(capsys: Capture) -> None:
     world.run()
     first = world.rollouts[0]
     assert shown(first, capsys).splitlines()[:4] == [
-        "done        2 done, 6 lost it to a revoked key",
+        "done        2 done, 6 stopped by a revoked key",
         "revoked     its signing key was revoked, so 6 of 8 devices no longer run it",
         "next        roll out your model again: tinymlaas rollout start MODEL",
         "devices     2 of 8 run it",
@@ -110,7 +110,7 @@ def test_class_shares_are_evaluated_only_if_several_classes_occur(
     assert ("not enough evidence: nearly all inferences had one class" in said) != judged
     assert found.inferences < rollout.status().field[0].inferences
     assert f"inferences compared: {found.inferences:,};" in said
-    assert "also from outside the comparison:\nversion" in said
+    assert "including inferences that were not compared:\nversion" in said
 
 
 def test_watch_prints_only_the_lines_that_change(capsys: Capture) -> None:
