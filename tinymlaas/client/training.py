@@ -386,7 +386,9 @@ def _train_and_write(
     for headroom in () if asked.design else _HEADROOMS:
         if done.order is None or not needs_smaller_model(done.result, done.order.race.limits):
             break
-        progress.stage("train", f"the module missed a limit; aiming at {headroom:.0%} of each")
+        progress.stage(
+            "train", f"the module missed a limit; training again for {headroom:.0%} of each limit"
+        )
         again = run_job(headroom)
         if again.result.status is ResultStatus.REJECTED and not again.result.candidates:
             break  # the search has refused lowered limits, which are not the user's
