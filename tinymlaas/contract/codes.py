@@ -48,7 +48,7 @@ class Code(Enum):
     NPU_NOT_USED = "the module runs on the CPU: the profile {board} does not use the board's {npu}"
     OPTION_NOT_USED = (
         "--option {name}={value} has no effect on this module, because {compiler} has no such "
-        "option; --compiler chooses another"
+        "option; choose another compiler with --compiler"
     )
     COMPRESSED = "the model was compressed; its loss: {loss}"
     WEAK_CHECK = "the check is weak: {why}, so a wrong module could pass; {advice}"
@@ -65,8 +65,8 @@ class Code(Enum):
         "of the flash, and no samples are needed"
     )
     SLOW_FLASH = (
-        "the module waits for its weights in flash: with --option weights=ram it would be about "
-        "{speedup:.1f} times as fast ({cycles:,} cycles), and need {ram_bytes:,} B more RAM"
+        "reading weights from flash slows the module down: with --option weights=ram it would be "
+        "about {speedup:.1f} times as fast ({cycles:,} cycles), and need {ram_bytes:,} B more RAM"
     )
     SMALLER_MODULE = (
         "the module takes {share:.0%} of the board's {memory}; {candidate} takes {needed_bytes:,} "
@@ -75,8 +75,8 @@ class Code(Enum):
     TOO_FEW_SAMPLES = "cannot tell whether {what} still found: {why}; give more such samples{how}"
     UNUSABLE_OBJECT = "a stored object cannot be used: {why}"
     NEEDS_UNPACKING = (
-        "{file}: has to be unpacked, which the farm's scheduler is too old for: ask its operator "
-        "to update it, or give the file to the tinymlaas command"
+        "{file}: the farm's scheduler is too old to unpack this file: ask its operator to update "
+        "it, or give the file to the tinymlaas command"
     )
     UNTRUSTED_POOL = "in pool {pool}, {why}"
     NO_SANDBOX = "no sandbox: parsers and compilers run with all your rights, as asked ({flag})"
@@ -86,13 +86,13 @@ class Code(Enum):
     CANDIDATE_NOT_TIMED = "{candidate} was not timed on the board: {why}"
     OTHER_CLOCK = "the board ran at {actual_mhz:g} MHz; its profile says {profile_mhz:g} MHz"
     SLOW_FETCH_FROM_RAM = (
-        "the cycles were measured from RAM, from which a {core} fetches code over its bus for "
-        "data: they may be more or fewer than from flash, so take no correction from them; --flash "
+        "the cycles were measured from RAM, where a {core} fetches code over its data bus, so it "
+        "may be faster or slower from flash. Do not use them to correct a board profile; --flash "
         "measures from flash"
     )
     GAIN_IN_RAM_IGNORED = (
-        "{candidate} took {cycles:,} cycles from RAM, which is too small a gain to hold in flash, "
-        "so the modelled order stands"
+        "{candidate} took {cycles:,} cycles from RAM, but so small a gain may vanish in flash, so "
+        "the candidates stay ranked by modelled cycles"
     )
     USES_PSRAM = "the model does not fit the chip's own RAM, so it was compiled for {board}"
     SCALAR_KERNELS = (
@@ -104,12 +104,14 @@ class Code(Enum):
         "slower than stated: for {system}, compile the model with --option vector-unit=off"
     )
     AXES_HAVE_OWN_STEPS = (
-        "the input's axes have different steps, so its scale is 1 and stands for counts: convert "
-        "real values with {name}_quantise_reading(real, axis), not with {name}_quantise_input0"
+        "the input's axes have different steps, so it takes raw sensor counts and its scale is 1: "
+        "convert real values with {name}_quantise_reading(real, axis), not with "
+        "{name}_quantise_input0"
     )
     DIVIDE_BY_STEPS = (
-        "the input's axes have different steps, so its scale is 1 and stands for counts: divide "
-        "real values by {steps}; in C, a newly compiled module has {name}_quantise_reading for that"
+        "the input's axes have different steps, so it takes raw sensor counts and its scale is 1: "
+        "divide real values by {steps}; in C, a newly compiled module has {name}_quantise_reading "
+        "for that"
     )
     LEARNT_NOTHING = (
         "the model has learnt nothing that the held-out recordings can show, so do not use it: "
@@ -126,7 +128,10 @@ class Code(Enum):
     )
     # Notes on a model
     COMPUTED_IN_FLOAT32 = "the model uses {types}: the module takes, computes and returns float32"
-    EXPORTERS_NAMES = "options take the exporter's names, and the header has yours too: {names}"
+    EXPORTERS_NAMES = (
+        "the exporter has renamed inputs or outputs. Use the exporter's names in options; the "
+        "header has yours too: {names}"
+    )
     READ_BY_POSITION = (
         "the module does not know these headings, so the columns were read by position: "
         "{columns}; if the model takes another order, reorder them or give --columns"
@@ -141,8 +146,8 @@ class Code(Enum):
         "training had others, or another order, give --labels"
     )
     OTHER_CLASS_NAMES = (
-        "the classes are now {classes}, and the module's were {former}: firmware that goes by "
-        "their numbers must follow, and a rollout needs --change-answers if one has moved"
+        "the classes are now {classes}, and the module's were {former}: update any firmware that "
+        "uses class numbers. A rollout needs --change-answers if a class has a new number"
     )
     KEEPS_NORMALISATION = (
         "the features keep the module's mean and std: if this training had others, give them to "
@@ -171,8 +176,8 @@ class Code(Enum):
         "--max-error, --max-ram or --max-instructions: they are checked only if you give them again"
     )
     MORE_STACK = (
-        "these weights take {needed_bytes:,} B of stack, and the module's own {module_bytes:,} B: "
-        "check that the firmware has the room"
+        "these weights take {needed_bytes:,} B of stack, where the module's original weights take "
+        "{module_bytes:,} B: check that the firmware has the room"
     )
     KEEPS_LEARNT_SCALES = "the model keeps the scales of its training: --calibration is not needed"
     KEEPS_STATE = (
@@ -198,12 +203,12 @@ class Code(Enum):
         "{calibration:.3g}, and those of --data {data:.3g}; scale both as in training"
     )
     LIKELY_LOSS = (
-        "quantising changes answers of which the original is sure, and probably costs {points:.0f} "
-        "points of accuracy: give labelled samples with --data to measure that"
+        "quantising changes answers that the original gives with high confidence, and probably "
+        "costs {points:.0f} points of accuracy: give labelled samples with --data to measure that"
     )
     UNPROVEN_DAMAGE = (
-        "quantising has probably damaged the model: {change}; give samples and their truth with "
-        "--data to measure that"
+        "quantising has probably damaged the model: {change}; give samples with their true outputs "
+        "with --data to measure that"
     )
     DOUBTFUL_LOSS = (
         "the model may be damaged: {change}, which is too much, though chance may explain it; give "
@@ -230,16 +235,16 @@ class Code(Enum):
     )
     RECORDING_SHORTENED = "{name}: the loss was measured on {played:,} of its {calls:,} calls"
     STATE_NOT_FED_BACK = (
-        "the loss is that of single calls, but {pairs} looks like state, in which errors add up: "
-        "compile the float model with --state and --calibration to measure that"
+        "the loss was measured on single calls, but {pairs} looks like state, in which errors add "
+        "up: compile the float model with --state and --calibration to measure that"
     )
     THRESHOLD_NOT_TESTED = (
         "cannot tell whether the limit on false alarms holds, as the threshold was set on the same "
         "samples: give other normal ones with --data"
     )
     DOUBTFUL_LOGIT = (
-        "output {output!r} was taken for a logit, but 0 parts its classes badly: if it was trained "
-        "towards 0 and 1, --meaning score splits it at 0.5"
+        "output {output!r} was taken for a logit, but a threshold of 0 separates its classes "
+        "badly: if it was trained towards 0 and 1, --meaning score splits it at 0.5"
     )
     JUDGED_AT_END = (
         "each recording was played after a reset, and is judged by the hop that ends with it"
@@ -265,8 +270,8 @@ class Code(Enum):
         "of each class, so record more"
     )
     CLASS_FROM_ONE_GROUP = (
-        "all of {classes} is from one person, machine or recording, so parts of that were kept "
-        "apart for the test: the figures may be far too good; record others, or name the groups"
+        "all of {classes} is from one person, machine or recording, so training and test data "
+        "share that source: the figures may be far too good; record others, or name the groups"
     )
     CLASS_PER_FILE = (
         "each class is one file, so the model may only tell these files apart; if they all show "
@@ -321,8 +326,9 @@ class Code(Enum):
         "the {count:,} classes are numbers: to predict a quantity, give --regression its column"
     )
     UNEQUAL_TAKES = (
-        "the takes of {name} have up to about {count:,} readings, so longer ones were cut, or "
-        "their length would give the class away; for a longer window, record longer takes of it"
+        "the takes of {name} have up to about {count:,} readings, so longer takes of other classes "
+        "were cut: otherwise the length would reveal the class. For a longer window, record longer "
+        "takes of {name}"
     )
     ANOMALIES_TOO_SHORT = (
         "no anomaly lasts the {count:,} readings of a window, so none was tested: give a shorter "
@@ -351,7 +357,9 @@ class Code(Enum):
         "its chip has its own arithmetic, and there are no samples to judge it: add --data"
     )
     NEEDS_CALIBRATION = "quantises the model itself: add --calibration SAMPLES.npz"
-    COMPRESSED_AROUND_FLOATS = "int8 would lose too much in these, so they stay in float: {layers}"
+    COMPRESSED_AROUND_FLOATS = (
+        "int8 would lose too much in these layers, so they stay in float: {layers}"
+    )
     NEW_NETWORK = (
         "the model is a new network, which learnt the original's answers from {samples:,} "
         "samples{how}; it may answer differently on inputs unlike these"
@@ -361,18 +369,21 @@ class Code(Enum):
         "{samples:,} samples are few for a new network: it loses less with {wanted:,} or more, "
         "besides those of --calibration that are set aside"
     )
-    FEATURES_TIME = "the features take about {share:.0%} of the time, which no network shortens"
+    FEATURES_TIME = (
+        "the features take about {share:.0%} of the time, and a smaller network does not reduce "
+        "that part"
+    )
     CHOSEN_BY_DATA = (
-        "{rejected} was tried first, but lost too much; as the samples that measure the loss have "
-        "so chosen this module, its loss may look a little too small"
+        "{rejected} was tried first, but lost too much; this module was then chosen on the samples "
+        "that also measure its loss, so that loss may be slightly underestimated"
     )
     GROUPS_KEPT_APART = (
         "{samples:,} samples of {file} were kept apart to measure the loss, in whole groups: "
         "{groups}"
     )
     TOO_FEW_GROUPS = (
-        "{file} has too few groups of each class to keep whole ones apart: the loss on new ones "
-        "may be higher; give others as --data"
+        "{file} has too few groups of each class to hold whole groups out: the loss on new groups "
+        "may be higher; give other samples as --data"
     )
     SHARED_GROUPS = (
         "{calibration} and {data} both have the groups {groups}: if those are the same people, "
@@ -400,7 +411,8 @@ class Code(Enum):
         "lacks LUTs or multipliers, try fewer, as in --option multipliers=4"
     )
     TRY_EXTERNAL_MEMORY = (
-        "it lacks {memory}; if your board has more outside the chip, add its size, as in {board}"
+        "the module needs more {memory}; if your board has more outside the chip, add its size, as "
+        "in {board}"
     )
     RUN_DOCTOR = "'tinymlaas doctor' lists what this machine is missing, and how to install it"
 

@@ -383,8 +383,8 @@ def test_small_gain_from_ram_does_not_decide_on_a_cortex_m4(monkeypatch, place, 
     world.plug("lab-0", None)
     found = winner(world)
     assert (found.compiler, found.cycle_level) == (chosen, "measured")
-    assert ("the modelled order stands" in notes(world)) == (chosen == "aa")
-    assert ("take no correction" in notes(world)) == (place == "RAM")
+    assert ("stay ranked by modelled cycles" in notes(world)) == (chosen == "aa")
+    assert ("Do not use them to correct" in notes(world)) == (place == "RAM")
 
 
 class LabOfUnsignedBuilds(Lab):

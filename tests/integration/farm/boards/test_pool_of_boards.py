@@ -133,7 +133,7 @@ def test_two_boards_finish_twenty_races_while_one_is_unplugged(tmp_path: Path) -
         said = [notes(desk, end) for end in ends]
     for end, note in zip(ends, said, strict=True):
         timed = [each for each in end.result.candidates if each.on_board]
-        assert len(timed) + note.count("the modelled order stands") > 1
+        assert len(timed) + note.count("stay ranked by modelled cycles") > 1
         assert chosen(end).cycles <= 1.02 * min(each.cycles for each in timed)
 
 

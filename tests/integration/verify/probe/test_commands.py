@@ -108,7 +108,7 @@ def test_verify_over_gdb_asks_for_confirmation_and_then_reports(
     assert done.returncode == 0, done.stderr
     assert done.stderr.count("Continue?") == 1
     assert "will be paused" in done.stderr
-    assert "fetches code over its bus for data" in " ".join(done.stderr.split())
+    assert "fetches code over its data bus" in " ".join(done.stderr.split())
     for fact in (
         "bit-exact yes",
         "MHz (measured)",
