@@ -105,5 +105,8 @@ def _find_obstacle(new: Image, facts: DeviceFacts, order: RolloutOrder | None) -
         return "the inputs or outputs differ"
     needed = measure_room(new, former.arena_bytes if former else new.arena_bytes)
     if new.arena_bytes <= facts.arena_bytes < needed:
-        return f"both need {needed:,} bytes of arena, and they have {facts.arena_bytes:,}"
+        return (
+            f"the two modules need {needed:,} bytes of arena, and the devices have "
+            f"{facts.arena_bytes:,}"
+        )
     return ""
