@@ -169,7 +169,10 @@ def check_memory(board: Esp32Board, archive: Archive, system: BuildSystem) -> Me
     if board.psram_bytes and system is TFLM:
         notes.append("allocate the tensor arena in PSRAM at run time, as README.md shows")
     if plan_app_partition(board, manifest, system):
-        notes.append("the model may not fit the default app partition, so README.md has a table")
+        notes.append(
+            "the model may not fit the default app partition, so the export's README.md has a "
+            "partition table"
+        )
     return MemoryCheck("; ".join(filter(None, notes)))
 
 
