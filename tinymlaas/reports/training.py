@@ -21,8 +21,8 @@ _INT16_STEPS = 1 << 15
 _CAVEATS = {
     "files": (
         "groups",
-        "none were named, so a person or machine may be on both sides; name them with "
-        "--file-pattern, as in '{label}/{group}'",
+        "none were named, so a person or machine may be in both training and test data; name them "
+        "with --file-pattern, as in '{label}/{group}'",
     ),
     "parts": (
         "unproven",
@@ -74,7 +74,10 @@ def list_training_facts(report: TrainingReport) -> Iterator[tuple[str, str]]:
         yield "R²", _describe(report.r2, ".3f")
     if report.false_alarms is not None:
         yield "alarms", f"for {_describe(report.false_alarms)} of the normal windows"
-        found = "nothing shows what it catches: add faults, and name the good class with --normal"
+        found = (
+            "not measured without anomalies: add recordings of faults, and name the good class "
+            "with --normal"
+        )
         yield "AUC", found if report.auc is None else _describe(report.auc, ".3f")
 
 
