@@ -441,7 +441,7 @@ def _roles_for_readings(
     if found.label is not None:
         has += f" and labels in '{names[found.label][:40]}'"
     if len(data) < width:
-        beside = "; a time stamp is only a reading if --columns names it" if times else ""
+        beside = "; a time stamp is used as an input only if --columns names it" if times else ""
         raise UnfitLog(f"{name}: {has}, but the model takes {width}{beside}")
     example = [at for each in triples for at in each] if 3 * len(triples) > width else data
     raise UnfitLog(
@@ -576,7 +576,7 @@ def _is_serial_number(table: Table, at: int) -> bool:
 def _describe_left_out(table: Table, by_reason: dict[str, list[int]]) -> list[str]:
     names = {why: [table.name_column(at)[:40] for at in own] for why, own in by_reason.items()}
     return [
-        f"left out columns that {why}: {name_list(own)}; --columns takes them in"
+        f"left out columns that {why}: {name_list(own)}; to use them, name them in --columns"
         for why, own in names.items()
         if own
     ]

@@ -119,7 +119,7 @@ class RecordingReader:
             options.axes, options.rate, options.columns, takes_row_windows=True
         )
         if self.is_audio and options.table:
-            raise UsageError(f"{root} has sounds, which are no table: leave out --table")
+            raise UsageError(f"{root} has audio files, not a table: leave out --table")
         if isinstance(first, Folder):
             self.rate = self.rate or statistics.mode(file.rate for file in first.files)
         else:
@@ -289,7 +289,7 @@ def _with_labels(recording: Recording, labels: Array) -> Recording:
     labels = labels[:1] if _is_constant(labels) else labels
     if labels.dtype.kind == "f" and (wrong := labels[labels != np.rint(labels)]).size:
         raise UsageError(
-            f"{recording.file}: the label {wrong[0]:g} is no class: name the column of classes "
+            f"{recording.file}: the label {wrong[0]:g} is not a class: name the column of classes "
             "with --label-column, or the readings with --columns; to predict such values, give "
             "train --regression their column"
         )

@@ -128,7 +128,7 @@ def test_ambiguous_columns_need_the_columns_option() -> None:
         _read(six, columns=("magX", "gyrY", "gyrZ"))
     with pytest.raises(UsageError, match="names 2 columns, but a reading has 3"):
         _read(six, columns=("gyrY", "gyrZ"))
-    with pytest.raises(UsageError, match="only a reading if --columns names it"):
+    with pytest.raises(UsageError, match="an input only if --columns names it"):
         _read(_table("time,ax,ay", N / 50, XYZ[:, :2]))
 
 
