@@ -169,7 +169,10 @@ class _Search:
         request, data = self._request, self._parts.training
         if (kept := request.design) is not None:
             if kept.family not in (detectors.FAMILIES if self._parts.is_detector else _FITS):
-                raise UsageError("the architecture to keep is of another version: train a new one")
+                raise UsageError(
+                    "the architecture to keep comes from another version of tinymlaas: train a new "
+                    "module"
+                )
             pool = self.cut_pool(kept.window, _SEARCH_WINDOWS)
             if not self._is_final and not self._parts.is_detector:
                 return [_Trial(kept, pool)]

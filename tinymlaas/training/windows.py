@@ -218,7 +218,8 @@ class Pool:
         """
         if len(np.unique(self.groups)) < 2:
             raise UsageError(
-                "too little is left for training beside the test: give more or longer recordings"
+                "too little data is left for training after the test split: give more or longer "
+                "recordings"
             )
         count = _SMALL_FOLDS if len(self.x) < _SMALL else FOLDS
         return make_folds(self.labels, self.groups, count, self.seed)
