@@ -144,7 +144,7 @@ def test_operator_can_approve_view_counters_and_delete(
         file.write_bytes(images.signed(with_longer_input(net), site.signer, 2))
         status, said = cli("rollout", "start", file)
         assert status
-        assert "uint8[8]->uint8[1], but it runs one with uint8[4]->uint8[1]" in said
+        assert "uint8[8]->uint8[1], but the device runs a module with uint8[4]->uint8[1]" in said
 
         plan = ("--then", "100%", "--approve", "--change-interface")
         assert cli("rollout", "start", file, *plan)[0] == 0

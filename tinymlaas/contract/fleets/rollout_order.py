@@ -303,6 +303,6 @@ class RolloutOrder(RolloutPlan):
         if self.change_interface or facts.module_interface in ("", interface):
             return ""
         return (
-            f"{has}, but it runs one with {facts.module_interface}: give --change-interface if its "
-            "firmware can use both"
+            f"{has}, but the device runs a module with {facts.module_interface}: give "
+            "--change-interface if its firmware can use both"
         )
