@@ -152,7 +152,7 @@ class AnswerPool:
             is_dead = is_constant and varied and self.situations >= MIN_SITUATIONS
         if not is_dead:
             return ()
-        words = f"it gives class {self.new.argmax()} to inputs that the former one tells apart"
+        words = f"it gives class {self.new.argmax()} to inputs that the former module tells apart"
         words = words if has_classes else self.describe_values(0)
         return (Difference(Signal.CLASSES, words, proven=True, defect=True),)
 

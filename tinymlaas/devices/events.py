@@ -135,5 +135,8 @@ class ClassHistory:
         proven = proven and max(was, now) * self._situations >= MIN_SITUATIONS
         # A quiet day is ordinary, and so is a busy hour.
         is_lasting_rise = now > was and self._seconds >= FULL_WATCH_SECONDS
-        words = f"class {number} has {now:.2%} of its inferences, and had {self._was[number]:.2%}"
+        words = (
+            f"class {number} has {now:.2%} of its inferences, compared with "
+            f"{self._was[number]:.2%} before"
+        )
         return Difference(Signal.RATES, words, bool(proven and (is_confirmed or is_lasting_rise)))

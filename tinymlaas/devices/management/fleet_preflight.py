@@ -119,7 +119,9 @@ def check_before_start(
     except (_NotCompared, Failure, ImportError, UnknownRollout, UsageError) as problem:
         if asked and isinstance(problem, UsageError):
             raise
-        fleet.remarks.append(f"it was not compared with the running module here: {problem}")
+        fleet.remarks.append(
+            f"the new module was not compared with the running module here: {problem}"
+        )
         return None
     basis = f"{len(loaded.samples):,} samples, against {running.origin}"
     if loaded.unlabelled:
