@@ -150,7 +150,7 @@ def test_start_warns_of_devices_without_room_for_both_modules(
     stored = StoredFleet(tmp_path)
     stored.roll_out(good)
     stored.roll_out(replace(good, arena_bytes=arena))
-    said = "1 of 1 devices cannot compare the new module with theirs: both need 513 bytes of arena"
+    said = "1 of 1 devices cannot compare the new module with theirs: the two modules need 513"
     assert any(each.startswith(said) for each in stored.fleet.remarks) == warns
 
 
