@@ -18,7 +18,7 @@ from pathlib import Path
 from typing import IO
 from urllib.parse import SplitResult, quote, unquote, urljoin, urlsplit
 
-from tinymlaas.client.http.opener import Unreachable, open_url
+from tinymlaas.client.opener import Unreachable, open_url
 from tinymlaas.contract.errors import RetryableFailure, TinymlaasError, UsageError
 from tinymlaas.models.onnx.external_data import ExternalRange, inline_external_data
 from tinymlaas.storage.s3_download import MAX_OBJECTS, UserBucket, open_user_bucket

@@ -14,8 +14,8 @@ from urllib.parse import urlsplit
 
 from pydantic import ValidationError
 
-from tinymlaas.client.http.opener import Response, Unreachable, open_url
 from tinymlaas.client.http.tokens import Token, token_source
+from tinymlaas.client.opener import Response, Unreachable, open_url
 from tinymlaas.contract.base import Model
 from tinymlaas.contract.client_errors import FarmBusy, FarmUnavailable
 from tinymlaas.contract.coded_model import CodedModel, Sentences

@@ -15,7 +15,7 @@ from pathlib import Path
 from typing import Any
 from urllib.parse import quote, urlsplit
 
-from tinymlaas.client.http.opener import Unreachable, open_url
+from tinymlaas.client.opener import Unreachable, open_url
 from tinymlaas.contract.client_errors import FarmUnavailable
 from tinymlaas.contract.errors import TinymlaasError, UsageError
 from tinymlaas.contract.text import decode

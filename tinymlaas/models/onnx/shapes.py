@@ -21,6 +21,7 @@ from tinymlaas.models.onnx.suppression import has_unpadded_nms, pad_nms_rows
 from tinymlaas.models.onnx.upgrade import upgrade_model, with_padded_outputs
 from tinymlaas.models.static_shapes import UNNAMED, DeclaredInput, Shapes, StaticModel, resolve
 
+_ONLY_FATAL_ERRORS = 4  # a level of onnxruntime's log
 # Operators whose output shape depends on the values of these inputs (None: of any input), from the
 # operators' documentation. All are accepted if that input is a constant.
 _SHAPED_BY_VALUES: dict[str, tuple[int, ...] | None] = {
@@ -93,18 +94,25 @@ def _measure_outputs(model: Any, inferred: Any) -> dict[str, tuple[int, ...]]:
     import numpy as np
     from onnx.helper import tensor_dtype_to_np_dtype
 
-    from tinymlaas.models.reference import OnnxReference
+    from tinymlaas.models.onnx.ort import ort
 
     names = [value.name for value in model.graph.output]
     if any(_find_data_dependent_op(name, inferred) for name in names):
         return {}
     shapes = static_shapes(inferred.graph)
-    zeros = [
-        np.zeros(shapes[x.name], tensor_dtype_to_np_dtype(x.type.tensor_type.elem_type))
+    zeros = {
+        x.name: np.zeros(shapes[x.name], tensor_dtype_to_np_dtype(x.type.tensor_type.elem_type))
         for x in runtime_inputs(model.graph)
-    ]
-    results = OnnxReference(model.SerializeToString()).run(zeros)
-    return {name: result.shape for name, result in zip(names, results, strict=True)}
+    }
+    options = ort.SessionOptions()
+    options.intra_op_num_threads = 1
+    options.log_severity_level = _ONLY_FATAL_ERRORS
+    try:
+        session = ort.InferenceSession(model.SerializeToString(), options, ["CPUExecutionProvider"])
+        results = session.run(names, zeros)
+    except Exception as error:  # a dozen classes without a public common base
+        raise UnsupportedModel(f"onnxruntime cannot run the model: {first_line(error)}") from error
+    return {name: np.shape(result) for name, result in zip(names, results, strict=True)}
 
 
 def _fix_ceil_mode_pools(model: Any) -> bool:

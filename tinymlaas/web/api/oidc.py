@@ -16,8 +16,8 @@ from typing import Any
 
 import jwt
 
-from tinymlaas.client.http.opener import Unreachable, open_url
 from tinymlaas.client.http.tokens import token_source
+from tinymlaas.client.opener import Unreachable, open_url
 from tinymlaas.contract.errors import RetryableFailure, UsageError
 from tinymlaas.system import tls
 from tinymlaas.system.inputs import read_input
