@@ -238,7 +238,8 @@ class _DequantisedModel:
 
     def __init__(self, data: bytes, summary: ModelSummary) -> None:
         self._graph = _unquantise(dequantise.to_float(from_tflite.read(data), activations=True)[0])
-        self._float = TfliteReference(to_tflite.write(self._graph))
+        self.file = to_tflite.write(self._graph)
+        self._float = TfliteReference(self.file)
         self.reference = self._float.name
         inputs, outputs = (
             tuple(map(_float_spec, side)) for side in (summary.inputs, summary.outputs)

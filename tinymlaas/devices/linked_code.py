@@ -131,6 +131,8 @@ def compute_linked_id(linked: Image, constants: bytes) -> bytes:
     It covers scales, class names and thresholds too. Devices drop their downloaded weights when it
     changes, so every later release must give the same bytes for the same module.
     """
+    if linked.code_id is None:
+        raise ValueError("only an image of weights can be linked")
     digests = (linked.code_id, sha256(linked.content + constants))
     return b"".join(bytes.fromhex(each)[:4] for each in digests)
 

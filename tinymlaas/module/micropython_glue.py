@@ -59,7 +59,7 @@ def generate_glue(archive: Archive, made: image.Image) -> bytes:
         "run": made.run - image.HEADER_BYTES,
     }
     source = Path(__file__).with_suffix(".c.j2").read_text("utf-8")
-    template = Template(
+    template: Template = Template(
         source, undefined=StrictUndefined, trim_blocks=True, keep_trailing_newline=True
     )
     return template.render(facts).encode()

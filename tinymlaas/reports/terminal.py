@@ -1,4 +1,4 @@
-"""The terminal: its width, and the consoles and tables of `rich`, which is loaded on first use."""
+"""The terminal: its width, and the consoles of `rich`, which is loaded on first use."""
 
 from __future__ import annotations
 
@@ -9,7 +9,6 @@ from typing import TYPE_CHECKING, TextIO
 
 if TYPE_CHECKING:
     from rich.console import Console
-    from rich.table import Table
 
 _PIPED_COLUMNS = 120
 
@@ -39,16 +38,6 @@ def live_console() -> Console | None:
 def terminal_width() -> int:
     """Return the width that text on stdout is folded to."""
     return shutil.get_terminal_size((_PIPED_COLUMNS, 24)).columns
-
-
-def label_value_table(title: str) -> Table:
-    """Return an empty two-column table, for a bold label and its value in each row."""
-    from rich.table import Table
-
-    table = Table(title=title or None, title_justify="left", box=None, show_header=False)
-    table.add_column(style="bold", no_wrap=True)
-    table.add_column(overflow="fold")
-    return table
 
 
 def printable(text: str) -> str:

@@ -152,7 +152,7 @@ def _pick_reader(
         return convert_and_inspect, JobOptions(
             step=sandbox.WorkKind.QUANTISE, what=what, preload=warm
         )
-    imports = READER_MODULES
+    imports: tuple[str, ...] = READER_MODULES
     if data[4:8] == IDENTIFIER:
         imports = (*(name for name in imports if "onnx" not in name.split(".")), "tflite")
     return inspect, JobOptions(step=sandbox.WorkKind.INSPECT, what=what, imports=imports)

@@ -477,7 +477,7 @@ def quantise_with_cache(
         make_result_key(task, service_sources_digest(), used, request.precisions),
         QuantisationOutcome,
         lambda: _quantise_in_sandbox(request, source, store, seconds, progress),
-        inputs=(task.model.digest, task.samples.digest),
+        inputs=(task.model.digest, request.calibration_file.digest),
         reuse=reuse,
     )
 

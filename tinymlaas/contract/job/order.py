@@ -137,8 +137,9 @@ class Payload(Model):
     @model_validator(mode="before")
     @classmethod
     def _add_digest_of_inline(cls, given: object) -> object:
-        match given:
-            case {"inline": str(inline)} if "digest" not in given:
+        if isinstance(given, dict) and "digest" not in given:
+            inline = given.get("inline")
+            if isinstance(inline, str):
                 return {**given, "digest": sha256(_decode_inline(inline))}
         return given
 

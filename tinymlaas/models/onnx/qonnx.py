@@ -74,7 +74,7 @@ def _read_grid(node: Any, constants: Mapping[str, Array]) -> _Grid:
     ]
     if node.op_type == "BipolarQuant" and len(parameters) == 1:
         return _Grid(parameters[0], np.zeros((), np.float32))
-    widths = np.unique(parameters[2]) if len(parameters) == 3 else ()
+    widths = np.unique(parameters[2] if len(parameters) == 3 else [])
     if rounding is None or len(widths) != 1 or widths[0] not in range(1, _MAX_BITS + 1):
         raise UnsupportedModel(
             f"{node.op_type} {node.name!r} must have a constant scale, zero point and bit width, "

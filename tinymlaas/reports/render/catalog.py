@@ -12,8 +12,7 @@ from tinymlaas.contract.device import DeviceProfile, MemoryKind
 from tinymlaas.contract.errors import one_line
 from tinymlaas.contract.module.compiler import CompilerDescription
 from tinymlaas.contract.module.stand_in import OTHER_CORE, XTENSA_MACHINE
-from tinymlaas.reports.render.table import Table
-from tinymlaas.reports.terminal import label_value_table
+from tinymlaas.reports.render.table import Table, label_value_table
 from tinymlaas.targets.cores import record_of
 from tinymlaas.targets.unused_npus import find_unused_npu
 from tinymlaas.targets.xtensa import runs_on_xtensa

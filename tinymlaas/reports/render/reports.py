@@ -48,9 +48,9 @@ from tinymlaas.reports.quantisation import (
 from tinymlaas.reports.render import measurement
 from tinymlaas.reports.render.compressed import best_variant_layer_table
 from tinymlaas.reports.render.evaluation import evaluation_table
-from tinymlaas.reports.render.table import Table
+from tinymlaas.reports.render.table import Table, label_value_table
 from tinymlaas.reports.report_text import format_in_millions, number
-from tinymlaas.reports.terminal import label_value_table, printable
+from tinymlaas.reports.terminal import printable
 
 _SAMPLES_SHOWN, _VALUES_SHOWN, _WRONG_SHOWN = 5, 5, 20
 _STYLES = {

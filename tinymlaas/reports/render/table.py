@@ -46,6 +46,14 @@ class Table(rich.table.Table):
                 column.max_width = width
 
 
+def label_value_table(title: str) -> Table:
+    """Return an empty two-column table, for a bold label and its value in each row."""
+    table = Table(title=title or None, title_justify="left", box=None, show_header=False)
+    table.add_column(style="bold", no_wrap=True)
+    table.add_column(overflow="fold")
+    return table
+
+
 def _shrink(widths: Sequence[int], minimums: Sequence[int], room: int) -> list[int]:
     """Narrow the widest columns until all fit into `room`, or each has its minimum."""
     result = list(widths)

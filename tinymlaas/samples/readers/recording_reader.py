@@ -218,7 +218,7 @@ class RecordingReader:
         log = read_log_file(file, self._signal, size, self._file_notes, gaps=True)
         if log is None:
             return None
-        is_whole = np.isfinite(log.rows).all(axis=1)
+        is_whole = np.asarray(np.isfinite(log.rows).all(axis=1))
         if log.labels is not None and log.labels.dtype.kind == "f":
             is_whole &= np.isfinite(log.labels)
         if lacking := np.count_nonzero(~is_whole):

@@ -167,14 +167,16 @@ class Examples:
         speeds = np.exp(self._uniform(-most, most, len(starts), 2))
         offsets = np.arange(self._steps) - self._steps // 2
         offsets = np.rint(offsets * speeds[:, (offsets > 0).astype(int)]).astype(int)
-        return self._values.take(starts[:, None] + self._steps // 2 + offsets, axis=0, mode="clip")
+        places = starts[:, None] + self._steps // 2 + offsets
+        return np.asarray(self._values.take(places, axis=0, mode="clip"))
 
     def _uniform(self, low: float, high: float, *shape: int) -> Array:
         return low + (high - low) * self._random.random(shape, FLOAT)
 
     def _draw_noise(self, count: int) -> Array:
         rows = self._noise.reshape(-1, self._noise.shape[2])
-        return rows.take(self._random.integers(len(rows), size=(count, self._steps)), axis=0)
+        places = self._random.integers(len(rows), size=(count, self._steps))
+        return np.asarray(rows.take(places, axis=0))
 
     def _vary_motion(self, x: Array, at_rest: Array) -> Array:
         """Vary the strength of the movements, the sensor's attitude, its offset and its noise."""
