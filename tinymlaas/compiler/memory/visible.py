@@ -26,7 +26,9 @@ _INTEGERS = (DType.INT8, DType.UINT8, DType.INT16)
 def find_visible_tensors(
     program: Program, codes: Sequence[KernelCode], layout: Layout
 ) -> tuple[VisibleTensor, ...]:
-    """Return the state, and of each integer tensor the longest part that no later step overwrites.
+    """Return the integer tensors, including state, that remain in the arena after an inference.
+
+    If later steps overwrite some of a tensor, its longest intact range is returned.
 
     They are in the order in which they are computed. The model's outputs are left out.
     There are none if another compiler's code is called, which may write anywhere, or if the arena

@@ -1,4 +1,4 @@
-"""The packers that store fields as they are, for all kernels that rearrange nothing."""
+"""Packs a layer's arrays and numbers unchanged, for kernels that need no special layout."""
 
 from __future__ import annotations
 
@@ -15,14 +15,14 @@ from tinymlaas.models.arrays import Array
 
 @packer("array/1")
 def pack_array(owner: object, *, path: str, count: int) -> dict[str, Array]:
-    """Store the array at `path`, repeated to `count` elements if it has one for all channels."""
+    """Pack the array field `path` of `owner`. A single value is repeated `count` times."""
     values = np.asarray(field_at(owner, path))
     return {"values": values if values.size == count else np.resize(values, count)}
 
 
 @packer("scalars/1")
 def pack_scalars(owner: object, *, paths: Sequence[str], dtype: str) -> dict[str, Array]:
-    """Store the numbers at `paths` side by side."""
+    """Pack the numeric fields of `owner` that `paths` name into one array of `dtype`."""
     return {"values": np.array([field_at(owner, path) for path in paths], dtype)}
 
 

@@ -58,7 +58,10 @@ def _join_scaling(bias: Array, *scaling: Array | None) -> Array:
 
 @packer("recurrent-f32/1")
 def pack_recurrent(layer: RecurrentF32Layer, *, block: int, joined: bool) -> dict[str, Array]:
-    """Store each of the `gate_matrices` in whole blocks, and an LSTM's peepholes."""
+    """Pack a float LSTM's or GRU's weights and biases, padded to blocks of `block` rows.
+
+    An LSTM's peephole weights are added unchanged. See `gate_matrices` for `joined`.
+    """
     arrays = {}
     for name, (weights, bias) in gate_matrices(layer, joined=joined).items():
         more = (0, -len(weights) % block)
@@ -68,7 +71,10 @@ def pack_recurrent(layer: RecurrentF32Layer, *, block: int, joined: bool) -> dic
 
 
 def count_first_rows(layer: RecurrentF32Layer) -> int:
-    """Return how many rows of the recurrent weights need only the previous state."""
+    """Return how many rows of the recurrent weights can be multiplied before any gate is known.
+
+    That is all rows, except in a GRU that applies its reset gate before the multiplication.
+    """
     rows, size = layer.weights[1].shape
     return int(rows if layer.kind == "lstm" or layer.reset_after else 2 * size)
 

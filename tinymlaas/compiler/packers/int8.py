@@ -38,7 +38,11 @@ class Int8Packer:
     any_scale: bool
 
     def __call__(self, layer: Weighted, **parameters: object) -> Arrays:
-        """Return the arrays of `lay_out`, and ``numbers``."""
+        """Pack `layer` for the fast kernel if possible, and otherwise for the general routine.
+
+        The extra array ``numbers`` holds the zero points, the activation's bounds, and a flag that
+        selects the general routine.
+        """
         f = _fold_with_constant_channels(layer)
         arrays = self.lay_out(f, **parameters) if f.narrow or self.any_scale else None
         numbers = f.input_zero, f.output_zero, f.low, f.high, arrays is None
@@ -61,7 +65,7 @@ def rows_of(layer: Weighted) -> Int8:
 
 
 def blank_layer(channels: int, taps: int) -> FoldedLayer:
-    """Return a layer whose weights are zero and whose scales are usual."""
+    """Return a dummy int8 layer that every fast kernel accepts: zero weights and typical scales."""
     weights, ones = np.zeros((channels, taps), np.int8), np.ones(channels, np.int32)
     return FoldedLayer(weights, 0 * ones, ones << 30, 8 * ones, True, 0, 0, -128, 127)
 

@@ -62,10 +62,11 @@ def pack_groups(
 def phase_weights(
     weights: Array, stride: Sequence[int], rows: Sequence[int], columns: Sequence[int]
 ) -> Array:
-    """Return the OHWI weights of the plain convolution for some phases of a transposed one.
+    """Return the OHWI weights of a plain convolution that computes part of a transposed one.
 
-    `rows` and `columns` are the first phase, the number of phases, and their taps. The channels of
-    each phase follow in turn, and each window is flipped.
+    A phase is the set of output pixels with the same position modulo the stride. `rows` and
+    `columns` each hold the first phase, the number of phases, and the filter's length. The phases'
+    output channels are concatenated, and each filter is flipped.
     """
     down, across = stride
     whole = np.pad(weights, ((0, 0), (0, down), (0, across), (0, 0)))
@@ -83,7 +84,11 @@ def pack_phases(
     inner: str,
     parameters: Mapping[str, object],
 ) -> Mapping[str, Array]:
-    """Store some phases of a transposed convolution with the packer `inner`."""
+    """Pack part of a transposed convolution as a plain one, with the packer named `inner`.
+
+    `rows` and `columns` select the output pixels by their position modulo the stride; see
+    `phase_weights`.
+    """
     weights = phase_weights(layer.weights, layer.stride, rows, columns)
     numbers = select_channels(layer, np.arange(len(weights)) % len(layer.weights))
     shapes = (1, *weights.shape[1:]), (1, 1, 1, len(weights))

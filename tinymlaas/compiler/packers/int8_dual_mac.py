@@ -46,13 +46,19 @@ def lay_out_conv(words: Words, numbers: Array, wrapped: Array | None) -> Words:
 
 
 def lay_out_depthwise(weights: Int8, bias: Array, numbers: Array) -> Words:
-    """Return each 3×3 channel's bias, `numbers` and weights, for sums that are 4 times as large."""
+    """Return a row for each channel of a 3×3 depthwise layer: bias, rescaling `numbers`, weights.
+
+    The bias and the weights are multiplied by 4, and the weights are stored as int16.
+    """
     params = as_words(np.column_stack([4 * bias, numbers]))
     return np.hstack([params, as_words(4 * weights.astype(np.int64)[:, _IN_REGISTERS], "<i2")])
 
 
 def lay_out_winograd(weights: Int8, bias: Array, numbers: Array) -> Words:
-    """Return blocks of two channels: their transformed 3×3 windows, biases and `numbers`."""
+    """Apply Winograd's transform to 3×3 filters, and pack them in blocks of two channels.
+
+    Each block also holds its biases and its rescaling `numbers`.
+    """
     channels = len(weights)
     taps = weights.reshape(channels, 3, 3, -1).astype(np.int64)
     transformed = np.einsum("ay,oyxc,bx->oabc", _TWICE_G, taps, _TWICE_G)
@@ -63,7 +69,10 @@ def lay_out_winograd(weights: Int8, bias: Array, numbers: Array) -> Words:
 
 @int8_packer("conv-dual-mac/1", any_scale=True)
 def pack_conv(folded: FoldedLayer, *, run: int, corrections: int) -> Arrays | None:
-    """Pack a convolution whose accumulators start at the bias; reserve `corrections` entries."""
+    """Pack an int8 convolution for the dual MAC; None if its scales or weights do not suit that.
+
+    Some weights of −128 need a correction at run time. Room is reserved for `corrections` of them.
+    """
     if (scale := _fit_with_sign(folded, 8)) is None:
         return None
     weights = order_taps(folded.weights, run)
@@ -88,7 +97,11 @@ def _with_corrections(words: Words, numbers: Array, weights: Int8, room: int) ->
 
 @int8_packer("dense-dual-mac/1", any_scale=True)
 def pack_dense(folded: FoldedLayer, *, in_parts: bool, corrections: int) -> Arrays | None:
-    """Pack a dense layer in blocks of eight channels with corrections; scales are separate."""
+    """Pack a dense layer's weights in blocks of eight channels, and its scales in a second array.
+
+    Room is reserved to correct up to `corrections` weights of −128 at run time. `in_parts` splits
+    long rows so that their sums cannot overflow. The result is None if the layer does not suit.
+    """
     params: Array
     if in_parts and folded.narrow:
         words = pairs.split_into_parts(folded.weights, for_any_weights=True).words
@@ -118,7 +131,7 @@ def pack_winograd(folded: FoldedLayer) -> Arrays | None:
 
 
 def _fit_with_sign(folded: FoldedLayer, bits: int) -> tuple[Array, Array] | None:
-    """Return the result of `fit_scale`, with a flag encoded in the shifts.
+    """Return each channel's bias and rescaling parameters (`fit_scale`), with a flag in the shift.
 
     256 is subtracted from each shift if the kernel must correct the rounding of negative sums.
     """

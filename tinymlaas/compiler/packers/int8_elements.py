@@ -58,7 +58,7 @@ def pack_product(layer: ElementwiseLayer) -> dict[str, Array]:
 
 @packer("sum-s16/1")
 def pack_sum_s16(layer: ElementwiseLayer) -> dict[str, Array]:
-    """Store an ADD or a SUB of int16 with the numbers of `pack_product`.
+    """Pack the bounds, zero points and scales of an int16 ADD or SUB, in `pack_product`'s layout.
 
     Twice an input would overflow. So a factor of one half becomes the largest one below it, which
     rounds to the same for all int16 × 2^15.
@@ -78,7 +78,7 @@ def weighted_sum_factors(layer: AddLayer | ElementwiseLayer) -> dict[str, int] |
 
 
 def as_elementwise_layer(layer: AddLayer | ElementwiseLayer) -> ElementwiseLayer:
-    """Return an ADD of equal shapes as the layer that can also broadcast."""
+    """Convert an `AddLayer` to the more general `ElementwiseLayer`, unless it is one already."""
     if isinstance(layer, ElementwiseLayer):
         return layer
     fields = asdict(layer)

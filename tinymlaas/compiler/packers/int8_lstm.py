@@ -83,7 +83,7 @@ def has_usual_scales(layer: LstmLayer) -> bool:
 
 
 def find_wrapped(side: GateWeights) -> Array:
-    """Return which weights of a side need a correction in the form ``pairs``."""
+    """Return a mask of the gates' −128 weights that overflow when two are packed into an int16."""
     return weight_pairs.find_wrapped_weights(side.weights.reshape(-1, side.taps))
 
 
@@ -145,7 +145,10 @@ def pack_lstm(layer: LstmLayer, *, form: Form) -> dict[str, Array]:
 
 
 def _list_numbers(layer: LstmLayer, sides: list[GateWeights], form: Form) -> list[int]:
-    """Return the `NUMBERS`, and each gate's. In pairs, sums are 256 times as large."""
+    """Return the scalars of an int8 LSTM's kernel: the `NUMBERS`, then each gate's rescaling.
+
+    In the layout ``pairs``, the rescaling allows for accumulators that are 256 times as large.
+    """
     excess = 12 + layer.cell_power
     bounds = (-layer.clip, layer.clip) if layer.clip > 0 else (-32768, 32767)
     tanh = (3 << excess, 0, 0) if excess >= 0 else (3, 1 << -excess - 1, -excess)

@@ -74,27 +74,34 @@ def pack_1x4(folded: FoldedLayer) -> Arrays:
 
 @int8_packer("conv-4x4/1")
 def pack_4x4(folded: FoldedLayer) -> Arrays:
-    """Store blocks of four channels: their parameters, and their weights tap by tap."""
+    """Pack blocks of four channels: their biases and scales, then their interleaved weights."""
     params = interleave(4, as_words(folded.params())[:, None])
     return {"weights": np.hstack([params, pack_byte_blocks(folded.weights)])}
 
 
 @int8_packer("conv-helium/1")
 def pack_vectors(folded: FoldedLayer) -> Arrays:
-    """Store blocks of four channels: vectors of their parameters, and of their weights."""
+    """Pack blocks of four channels: their biases and scales, then their weights 16 at a time."""
     rows = pad_taps(folded.weights, 16).reshape(len(folded.weights), -1, 16)
     return {"weights": np.hstack([vector_params(folded), interleave(4, as_words(rows, "i1"))])}
 
 
 @int8_packer("depthwise-helium/1")
 def pack_depthwise_vectors(folded: FoldedLayer, *, places: Sequence[int], turned: int) -> Arrays:
-    """Pack an int8 layer with `lay_out_depthwise_vectors`. See `pack_compact` for `turned`."""
+    """Pack an int8 depthwise layer in blocks of four channels, for a vector kernel.
+
+    `places` has each weight's byte offset within its channel. `turned` is the filter's height if
+    the filter is stored column by column, and otherwise 0.
+    """
     numbers = np.column_stack([folded.bias, folded.multipliers, -folded.right])
     return {"weights": lay_out_depthwise_vectors(_turn(folded.weights, turned), numbers, places)}
 
 
 def lay_out_depthwise_vectors(rows: Array, numbers: Array, places: Sequence[int]) -> Array:
-    """Return blocks of four channels: vectors of `numbers`, and each one's taps at `places`."""
+    """Return blocks of four channels: their biases and scales (`numbers`), then their weights.
+
+    `rows` has each channel's weights, and `places` each weight's byte offset within its channel.
+    """
     missing, span = -len(rows) % 4, max(places) + 1
     weights = np.zeros((len(rows) + missing, span), np.int8)
     weights[: len(rows), list(places)] = rows

@@ -18,7 +18,7 @@ MAX_INT32_TAPS = 512
 
 
 class Tile(NamedTuple):
-    """The weights that a kernel reads together: `taps` of each of `rows` rows.
+    """A block of a weight matrix that a kernel reads at once: `rows` rows by `taps` columns.
 
     If they are `paired`, two neighbours b and a are stored as the int16 256 a + b.
     A kernel that loads ahead gets `spare_bytes` of zeros after the last tile.
@@ -37,7 +37,7 @@ def count_dropped_bits(taps: int) -> int:
 
 @packer("dense-int8-weights/1")
 def pack_dense(layer: ConvolutionF32, *, tile: Tile) -> dict[str, Array]:
-    """Store the weights in tiles, and a scale and a bias for each channel."""
+    """Pack a float dense layer as int8 weights in blocks of shape `tile`, scales and biases."""
     weights, scales = _pack_matrix(layer.weights.reshape(len(layer.weights), -1), Tile(*tile))
     return {"weights": weights, "scales": scales, "bias": layer.bias}
 
@@ -46,7 +46,11 @@ def pack_dense(layer: ConvolutionF32, *, tile: Tile) -> dict[str, Array]:
 def pack_rounded_recurrent(
     layer: RecurrentF32Layer, *, tile: Tile, block: int, joined: bool
 ) -> dict[str, Array]:
-    """Store the rounded `gate_matrices` in tiles, and the others in whole blocks of floats."""
+    """Pack a float LSTM or GRU in which some weight matrices are quantised to int8.
+
+    Those are stored with their scales, in blocks of shape `tile`. The others stay float, in blocks
+    of `block` rows.
+    """
     arrays = {}
     matrices = gate_matrices(layer, joined=joined)
     biases = {name: bias for name, (_, bias) in matrices.items()}

@@ -14,7 +14,10 @@ BITS = 2  # sums are rescaled as 4 × sum
 
 @int8_packer("conv-mac16/1", any_scale=True)
 def pack_mac16(folded: FoldedLayer) -> Arrays | None:
-    """Store rows of whole words, and each channel's bias, multiplier, offset and shift."""
+    """Pack int8 weights in word-aligned rows, and each channel's bias and rescaling parameters.
+
+    The result is None if no such parameters give exact results.
+    """
     numbers = scale_numbers(folded, BITS, signed=folded.signed)
     plain = None if numbers is None else (folded.bias, numbers)
     if (fitted := plain or fit_scale(folded, BITS, signed=folded.signed)) is None:

@@ -22,7 +22,7 @@ _TRIED_BIASES = 1024
 
 
 def scale_numbers(folded: FoldedLayer, bits: int, *, signed: bool) -> Int64 | None:
-    """Return each channel's multiplier, offset and shift; None if they may overflow.
+    """Return the multiplier, offset and shift that rescale each channel; None if they overflow.
 
     Accumulators are scaled by 2^`bits`. The kernel corrects negative ones if it is `signed`.
     Training leaves channels whose tiny weights cannot change the result, beside a huge bias. Their
@@ -60,7 +60,7 @@ def fit_scale(folded: FoldedLayer, bits: int, *, signed: bool) -> tuple[Int64, I
 def _derive_numbers(
     folded: FoldedLayer, bits: int, signed: bool
 ) -> tuple[Int64, NDArray[np.bool_]]:
-    """Return each channel's numbers by the formula, and whether they are exact."""
+    """Compute each channel's rescaling multiplier, offset and shift, and whether they are exact."""
     reach, right = np.abs(folded.bias.astype(np.int64)) + folded.spread, folded.right.astype("i8")
     shift = right + bits - 1
     offset = (right > 0) * (1 << bits - 2) + ((2 * folded.output_zero + 1) << shift.clip(1) - 1)
@@ -72,7 +72,11 @@ def _derive_numbers(
 def _search_numbers(
     channel: FoldedLayer, bias: int, spread: int, bits: int
 ) -> tuple[int, int, int, int] | None:
-    """Return one channel's bias, multiplier, offset and shift, with which no sum is negative."""
+    """Search for a bias, multiplier, offset and shift that give a channel's exact int8 outputs.
+
+    The sum of products lies within ±`spread`, and the new bias keeps the accumulator from being
+    negative. The result is None if the search fails.
+    """
     exact_shift, ends = int(channel.right) + bits - 1, np.array([-spread, spread])
     wanted = channel.requantise(bias + ends)
     levels = np.arange(wanted[0] + 1, wanted[1] + 1)

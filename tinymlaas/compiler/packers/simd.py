@@ -52,7 +52,11 @@ def _lay_out(runs: Array, params: Array, width: int, *, depthwise: bool) -> Arra
 
 @int8_packer("conv-quads/1")
 def pack_quads(folded: FoldedLayer, *, runs: int, offset: int) -> Arrays | None:
-    """Store four taps of a channel together, for inputs as int16 or as bytes plus `offset`."""
+    """Pack an int8 layer for a SIMD kernel that multiplies four weights of a channel at once.
+
+    Each channel gets two biases: one for int16 inputs, and one for bytes with `offset` added. The
+    result is None if the layer's sums are too large.
+    """
     if (scales := simd_requantisation(folded)) is None:
         return None
     totals = folded.weights.sum(axis=1, dtype=np.int64)

@@ -16,7 +16,10 @@ _MIN_FIELD = 32  # with a smaller exponent, zeros and subnormals would not becom
 
 @packer("support-vectors/1")
 def pack_support_vectors(layer: SvmLayer, *, capacity: int | None) -> dict[str, Array]:
-    """Store all vectors and then all coefficients in `capacity` bytes, and where these begin."""
+    """Pack an SVM's support vectors and then its coefficients, padded to `capacity` bytes.
+
+    The array ``middle`` holds the index of the first coefficient.
+    """
     words = np.concatenate([layer.vectors.ravel(), layer.coefficients.ravel()])
     return {
         "vectors": fill_capacity(words, capacity, "support vectors", "train it on fewer samples"),
@@ -26,7 +29,11 @@ def pack_support_vectors(layer: SvmLayer, *, capacity: int | None) -> dict[str, 
 
 @packer("fixed-point-distances/1")
 def pack_fixed_point(layer: DistanceLayer | SvmLayer) -> dict[str, Array]:
-    """Store the points' largest exponent field, and the fraction and exponent of an SVM's gamma."""
+    """Pack the scales that an SVM or distance kernel needs to compute in fixed point.
+
+    These are the largest float32 exponent among the stored points, and the mantissa and exponent of
+    an SVM's gamma.
+    """
     points, gamma = (
         (layer.vectors, layer.gamma) if isinstance(layer, SvmLayer) else (layer.points, 0)
     )

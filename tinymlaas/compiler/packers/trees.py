@@ -57,7 +57,10 @@ _MAX_AVERAGED_BITS = 12  # of the count that ``nn_average_votes`` takes
 
 
 class LeafForm(IntEnum):
-    """The kinds of `LeafCoding`, each with exact or with rounded votes."""
+    """How a tree's leaves store their votes: as one weight, a list, or a row with every score.
+
+    The votes in a list or a row may be rounded to integers. See `LeafCoding`.
+    """
 
     WEIGHT = 0
     LIST = 1
@@ -104,10 +107,11 @@ def pack_trees(
     soft_float: bool,
     rounds: bool,
 ) -> dict[str, Array]:
-    """Store the trees in `capacity` bytes, or in as few as they need.
+    """Pack a tree ensemble into `capacity` bytes, or into as few as possible if that is None.
 
-    The kernel computes `scores` (see `describe_scores`), and has scratch for `key_room` keys.
-    With `rounds` it can add rounded votes.
+    The other arguments describe the kernel. `scores` says how it combines votes (see
+    `describe_scores`). It has scratch for `key_room` features converted to integers. With `rounds`,
+    it can add votes that are rounded to integers.
     """
     ensemble = layer.ensemble
     if describe_scores(ensemble) != scores:
@@ -235,11 +239,11 @@ class _TreeWriter:
 
     @property
     def leaf_words(self) -> int:
-        """The size of a leaf's entry."""
+        """The number of 32-bit words in one entry of a leaf's votes."""
         return len(next(iter(self.coding.entries.values()))[0])
 
     def write(self, trees: Sequence[Sequence[_Test]], columns: Sequence[int]) -> tuple[Array, int]:
-        """Return the words of all trees, and the place of the first origin."""
+        """Encode all `trees` in one int32 array; also return where the first one's header is."""
         words, origins = list[int](), list[int]()
         for tree, column in zip(trees, columns, strict=True):
             places = dict[_Test | Leaf, int]({test: at for at, test in enumerate(tree, 1)})

@@ -26,7 +26,11 @@ _MAX_WRAPPED_SHARE = 1 / 8  # with more corrections, a compact kernel is as fast
 
 
 def pack_weight_pairs(weights: Int8, bias: Array) -> Words:
-    """Return each channel's first sum and its pairs, indexed as `interleave` takes them."""
+    """Pack each channel as its accumulator's initial value, followed by its int8 weights.
+
+    Two neighbouring weights a and b become the int16 256 a + b. The initial value includes the
+    bias. The result has 32-bit words, with the shape [channel, word, 1].
+    """
     padded = pad_taps(weights, 4)
     pairs = 256 * padded[:, 0::2].astype(np.int32) + padded[:, 1::2]
     start = 256 * bias.astype(np.int64) - 127 * padded[:, 1::2].sum(axis=1, dtype=np.int64)
@@ -40,7 +44,9 @@ def sums_fit_24_bits(weights: Int8) -> bool:
 
 @dataclass(frozen=True, eq=False)
 class Parts:
-    """Rows of weights in `count` parts of `taps` each, whose sums begin with 0.
+    """Long rows of weights, split into `count` parts of `taps` weights so that no sum overflows.
+
+    The parts include no bias.
 
     The last part ends with the row, and has zeros where it overlaps the one before. `words` are
     the parts one after the other, each as `pack_weight_pairs` returns it.
@@ -52,7 +58,7 @@ class Parts:
 
 
 def split_into_parts(weights: Int8, *, for_any_weights: bool = False) -> Parts:
-    """Return the rows of `weights` in as few parts as certainly do not overflow."""
+    """Split the rows of `weights` into parts whose dot products fit 24 bits, and pack them."""
     padded = pad_taps(weights, 4)
     length = padded.shape[1]
     count = 1 if not for_any_weights and sums_fit_24_bits(padded) else -(-length // _MAX_PART_TAPS)
@@ -72,7 +78,10 @@ def find_wrapped_weights(weights: Int8) -> Array:
 
 
 def is_mostly_wrapped(wrapped: Array) -> bool:
-    """Return whether the corrections for these weights would cost more than pairs save."""
+    """Return whether so many weights overflow when packed in pairs that another kernel is better.
+
+    `wrapped` marks those weights. Each costs a correction at run time.
+    """
     return bool(wrapped.mean() > _MAX_WRAPPED_SHARE)
 
 
@@ -87,10 +96,11 @@ def room_for_corrections(weights: Int8) -> int:
 def append_corrections(
     blocks: Words, size: int, wrapped: Array, place: Callable[[Array], Array] = np.asarray
 ) -> Words:
-    """Return the `blocks` of `size` channels each, every one followed by its list of corrections.
+    """Append to each block of `size` channels a list of the weights that the kernel must correct.
 
-    A list is its length, and then a word for each wrapped weight: 8 times the `place` of its tap,
-    plus its channel in the block.
+    `wrapped` marks those weights: they are −128, but count as +128 once packed. A list has its
+    length, and then a word for each weight: 8 times the `place` of its index in the row, plus its
+    channel in the block.
     """
     channels = interleave(size, np.arange(len(wrapped), dtype=np.uint32)[:, None, None])
     stream: list[Words] = []

@@ -67,7 +67,7 @@ class CopyTracer:
 
 
 def make_selection(source: Value, positions: Array) -> Layer | None:
-    """Return a layer that copies these elements of `source`; None if no nested loops visit them."""
+    """Return a layer that copies the elements at `positions`; None if they lack regular strides."""
     if np.array_equal(positions, list_positions(source)):
         return ReshapeLayer(source.nbytes)
     counts: tuple[int, ...] = ()

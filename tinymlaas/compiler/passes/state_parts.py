@@ -24,13 +24,13 @@ _MIN_MEAN_PART_BYTES = 64  # each part is aligned, and has a step of its own
 
 @dataclass
 class _Part:
-    """A part of a state.
+    """A slice of a model's state tensor that becomes a state tensor of its own.
 
     Attributes:
-        value: The new state.
-        source: The value that has its next content.
-        update: The layer that takes the next content from `source`.
-        views: The values that hold its present content, with the layer that takes each from it.
+        value: The new state tensor.
+        source: The tensor that holds its content for the next inference.
+        update: The layer that copies that content from `source`.
+        views: The tensors that are copied from it, each with the layer that copies it.
     """
 
     value: Value
@@ -61,7 +61,7 @@ def _find_store(program: Program, state: int) -> Step | None:
 
 
 def _find_parts(program: Program, store: Step) -> list[_Part] | None:
-    """Return the parts of the state that `store` writes; None if it is better left as it is."""
+    """Plan how to split the state tensor that the step `store` writes; None to keep it whole."""
     tracer = CopyTracer(program)
     whole = program.values[store.outputs[0]]
     views = _find_views(program, tracer, store)
@@ -124,7 +124,10 @@ def _find_views(program: Program, tracer: CopyTracer, store: Step) -> dict[int, 
 def _trace_next_content(
     program: Program, tracer: CopyTracer, store: Step, positions: Array
 ) -> tuple[int, Array]:
-    """Return the earliest temporary value with the state's next elements at `positions`."""
+    """Trace the new state's elements at `positions` back through copies to their first tensor.
+
+    Returns the number of that temporary tensor, and the elements' positions in it.
+    """
     found = tracer.trace(store.inputs[0], positions)
     return [each for each in found if not program.values[each[0]].persistent][-1]
 

@@ -78,7 +78,10 @@ def _list_followers(program: Program, step: Step, readers: dict[int, Step]) -> l
 
 
 def _find_span(layer: _Convolution, axis: int, used: Array) -> _Span:
-    """Return what `layer` needs for the `used` rows (`axis` 0) or columns (1) of its output."""
+    """Return the input range and padding that a convolution needs for its `used` outputs.
+
+    These are rows if `axis` is 0, and columns if it is 1.
+    """
     outputs = range(used.min(), used.max() + 1)
     reach = (layer.weights.shape[1 + axis] - 1) * layer.dilation[axis] + 1
     start = outputs.start * layer.stride[axis] - layer.padding[axis]

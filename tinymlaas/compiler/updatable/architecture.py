@@ -48,7 +48,7 @@ def walk(program: Program, prefix: str = "") -> Iterator[tuple[str, Program, Ste
 
 
 def find_places(program: Program) -> dict[str, object]:
-    """Return all layers and tensors of a renumbered program by their places."""
+    """Map names such as ``l3`` and ``t5`` to the layers and tensors of a renumbered program."""
     found: dict[str, object] = {f"t{n}": value for n, value in program.values.items()}
     for place, owner, step in walk(program):
         found[place], prefix = step.layer, place[: place.rindex("l")]

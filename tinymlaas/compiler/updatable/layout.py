@@ -36,7 +36,7 @@ class Block:
 def lay_out_block(
     program: Program, entry: str, constants: Iterable[Constant], options: Mapping[str, str]
 ) -> Block:
-    """Return the block of the `constants` that the kernels of a renumbered `program` read.
+    """Join an updatable module's `constants` into one aligned block, and record its layout.
 
     Raises:
         Failure: the encoder would not give a kernel the constants that it was written with.

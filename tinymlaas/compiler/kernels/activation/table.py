@@ -12,7 +12,7 @@ from tinymlaas.compiler.packers.fields import pack_is_identity
 
 
 def table_s8(layer: LutLayer, prefix: str) -> KernelCode:
-    """Return the plain loop that looks up each element."""
+    """Return a generic kernel that replaces each int8 element by its entry in a lookup table."""
     code = render_kernel("activation/table_s8", layer, prefix, in_place=True)
     return skip_if_identity(code, layer)
 

@@ -68,7 +68,7 @@ class StandIn(FoldedLayer):
 
     @property
     def saturates(self) -> bool:
-        """Whether the kernel leaves the activation's bounds to the second pass."""
+        """Whether the kernel clamps only to int8, and a second pass applies the activation."""
         return self.family is not Family.PLAIN
 
     @property
@@ -242,7 +242,7 @@ def with_input_zero(write: Callable[[Any], KernelCode], layer: Any) -> KernelCod
 
 
 def _call_general_routine(code: KernelCode, folded: StandIn) -> tuple[str, int]:
-    """Return the C that computes a layer in its general form, and the scratch that it needs."""
+    """Return the C call of the slow fallback that suits any weights, and its scratch bytes."""
     g, name, (channels, taps) = folded.g, code.function, folded.weights.shape
     params, weights = f"{name}_params", f"(const int8_t *){name}_weights"
     if all(each.name != params for each in code.constants):

@@ -116,10 +116,10 @@ def runtime_numbers(
 
 
 def with_masked_fields(write: Callable[[_Layer], _Code], layer: _Layer, prefix: str) -> _Code:
-    """Return ``write(layer)``; in an updatable module, with the trained fields read at run time.
+    """Generate a layer's kernel with `write`; for an updatable module, hide the trained values.
 
-    They may be used in the layer's function, but not in its helpers or snippets. `write` may also
-    call `packed_constants` with the layer that it gets.
+    The kernel then reads those values at run time. It may use them in the layer's own C function,
+    but not in helper functions. `write` may call `packed_constants` with the layer that it gets.
 
     Raises:
         ValueNeeded: `write` depends on a trained value.

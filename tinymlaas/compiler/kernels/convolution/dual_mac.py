@@ -41,7 +41,9 @@ _MAX_CHANNELS = 0xFFFF  # one instruction loads their number
 def write_product(
     folded: FoldedLayer, run: int, isa: Isa, function: str, *, brief: bool
 ) -> Product | None:
-    """Return a layer's matrix product; None if too many weights would need corrections.
+    """Return the constants and the C of a convolution's matrix product for the dual MAC.
+
+    The result is None if too many weights are −128, since these need a correction at run time.
 
     `run` is the number of a window's inputs that are contiguous in memory. `brief` asks for a
     shorter loop, for layers with few weights and at most eight pixels per call.

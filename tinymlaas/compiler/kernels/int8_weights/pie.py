@@ -12,7 +12,11 @@ _MAC = "ee.vmulas.s8.accx.ld.ip"
 
 
 def write_sums(*, has_pairs: bool, has_odd_tile: bool, shift: int) -> str:
-    """Return the statement of ``sums_pie.c.j2``, which takes a row's tiles two at a time."""
+    """Return the inline assembly that computes each weight row's dot product with the inputs.
+
+    A row is read in tiles of 16 weights. `has_pairs` adds a loop that takes two tiles at a time,
+    and `has_odd_tile` a last single tile. Each sum is shifted right by `shift`.
+    """
     row = []
     for offset, result in ((0, "a12"), (16, "a13")):
         # A load must be two instructions ahead of its use, so two sets of registers take turns.
