@@ -200,7 +200,11 @@ class AnswerPool:
         ]
 
     def compare_values(self, yardstick: Yardstick, limits: Mapping[Signal, float]) -> Findings:
-        """Compare the values' spreads, and their difference in units of the former spread."""
+        """Check whether the new module's output values differ too much from the former module's.
+
+        It compares their standard deviations, and measures their difference in units of the former
+        one.
+        """
         if (limit := limits.get(Signal.VALUES)) is None:
             return Findings()
         limit = max(limit, yardstick.least_limit)
@@ -262,7 +266,11 @@ class AnswerPool:
         return max(_HIDDEN_SHARE * abs(row.former_mean), least) / math.sqrt(sites)
 
     def describe_values(self, number: int) -> str:
-        """Return both modules' values in one of the rows, and their difference."""
+        """Describe both modules' mean and deviation of an output, and their difference.
+
+        `number` selects the output's element. With over four elements, every fourth is pooled with
+        it.
+        """
         row, which = self.values[number], f" (element {number})" if self.elements > 1 else ""
         if self.elements > 4:
             which = f" (elements {number}, {number + 4}, ...)"
@@ -276,13 +284,16 @@ class AnswerPool:
 
 
 def _centre(row: Moments) -> Moments:
-    """Return the moments of both modules' values, each less its own mean."""
+    """Return the statistics that two modules' outputs would have with their means subtracted."""
     varying = row.squared_difference - (row.mean - row.former_mean) ** 2
     return row._replace(former_mean=0.0, mean=0.0, squared_difference=varying)
 
 
 def _measure_stretch(row: Moments, least: float) -> float:
-    """Return the larger spread over the smaller, or 1 if neither is more than `least`."""
+    """Return the ratio of two modules' standard deviations, the larger to the smaller.
+
+    The result is 1 if neither exceeds `least`.
+    """
     small, large = sorted(map(math.sqrt, (row.former_variance, row.variance)))
     return large / max(small, 1e-30) if large > least else 1.0
 

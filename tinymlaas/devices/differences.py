@@ -70,7 +70,11 @@ def is_spread_proven(excess: float, situations: float) -> bool:
 def compare_share(
     signal: Signal, count: float, total: float, limit: float, words: str
 ) -> tuple[Difference, ...]:
-    """Return a difference if `count` situations are more than the share `limit` of `total`."""
+    """Return one `Difference`, described by `words`, if `count` / `total` exceeds `limit`.
+
+    Both numbers count independent inputs: for example, 30 of 100 got another answer. The difference
+    is marked as proven if chance cannot explain it.
+    """
     count = min(count, total)  # a faulty device may send any numbers
     if count <= limit * total + 1e-9:
         return ()

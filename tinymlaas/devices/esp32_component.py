@@ -85,7 +85,9 @@ class Hardware:
 
 @dataclass(frozen=True)
 class Component:
-    """The component's files by path, all but the trusted keys, and the examples' partitions.
+    """A generated ESP-IDF component: its files by path, and its examples' partition table.
+
+    The header with the trusted keys is not among the files.
 
     `table_source` is the user's file that has the table, if it is not a new one.
     """

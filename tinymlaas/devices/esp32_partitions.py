@@ -73,7 +73,7 @@ class FlashNeeds:
 
     @property
     def min_slot_bytes(self) -> int:
-        """The smallest slot that holds an image."""
+        """The smallest flash area, in bytes, that can hold one image of the weights."""
         return _round_up(self.image_bytes, _SECTOR_BYTES)
 
     def can_map(self, size: int) -> bool:
@@ -141,7 +141,9 @@ def plan_partitions(needs: FlashNeeds) -> PartitionTable:
 
 
 def _list_layouts(needs: FlashNeeds) -> Iterator[tuple[int, int, int]]:
-    """Yield the number of app partitions, a slot's bytes and the flash's MB, the best first.
+    """Yield the flash layouts to try, best first, as (app partitions, slot bytes, flash MB).
+
+    A slot is the flash area for one image of the weights.
 
     A table cannot be changed over the air, so slots have room for a model half as large again if
     they can. Devices in the field have the first of these layouts that fits: keep their order.

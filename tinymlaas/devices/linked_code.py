@@ -94,7 +94,7 @@ def read_updatable_module(path: Path) -> Archive:
 
 
 def updatable_sources(archive: Archive) -> dict[str, bytes]:
-    """Return an updatable module's C as an export has it, and `code_sources`, for one folder.
+    """Return an updatable module's C files, and those that connect it to the agent, by name.
 
     Raises:
         UsageError: it is not updatable, or one of its files is named like one of the agent's.
@@ -138,7 +138,7 @@ def compute_linked_id(linked: Image, constants: bytes) -> bytes:
 
 
 def describe_code(linked: Image, name: str, constants: bytes) -> dict[str, bytes]:
-    """Return the C files that define ``NAME_code`` for the module `name`.
+    """Generate the C files with ``NAME_code``, which describes the module `name` to the agent.
 
     `linked` is the image of its own weights, without their `constants` or a self-test.
     """

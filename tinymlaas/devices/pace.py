@@ -18,15 +18,15 @@ _LEASE_SECONDS = 600.0
 
 
 class Wakes(Protocol):
-    """The channel through which clients wake a tenant's device servers."""
+    """The channel on which clients tell a tenant's device servers that the store has changed."""
 
     @property
     def is_ready(self) -> bool:
-        """Whether a wake would arrive now."""
+        """Whether the channel is connected, so that a client's notification would arrive."""
         return False
 
     def take_wake(self) -> bool:
-        """Return whether a wake has come since the last call, or may have been missed."""
+        """Return whether a notification has come since the last call, or may have been missed."""
         return False
 
     def wake_others(self) -> None:
@@ -86,7 +86,7 @@ class Look:
 
 
 class Pace:
-    """Says when the inbox is to be read, and when the server has to show that it is alive."""
+    """Schedules the device server's polls of the object store, and its heartbeats."""
 
     def __init__(self, wakes: Wakes) -> None:
         """Start with everything due."""
@@ -97,7 +97,7 @@ class Pace:
         self._leased = 0.0
 
     def next_look(self, activity: Activity) -> Look | None:
-        """Return what is to be read now. It stays due until `on_looked` is called."""
+        """Return the poll of the store that is due, or None. It stays due until `on_looked`."""
         self._activity, now = activity, time.monotonic()
         if self._wakes.take_wake():
             self._woken, self._leased = True, 0.0  # a standby may be asking whether we are alive
@@ -120,12 +120,12 @@ class Pace:
 
     @property
     def is_inbox_stale(self) -> bool:
-        """Whether the inbox may have unread changes: a wake has come, or the last read is old."""
+        """Whether the store may have unread orders: a client said so, or the last poll is old."""
         return self._woken or time.monotonic() - self._inbox > 2 * _BUSY.inbox
 
     @property
     def are_key_lists_stale(self) -> bool:
-        """Whether the key lists are too old to tell if an update may begin."""
+        """Whether the lists of signing keys must be read again before an update may begin."""
         return time.monotonic() - self._keys >= _BUSY.keys
 
     @property

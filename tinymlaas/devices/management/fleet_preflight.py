@@ -151,7 +151,7 @@ def check_before_start(
 def _find_running_image(
     fleet: RolloutSource, candidates: Sequence[Candidate], devices: Iterable[DeviceFacts]
 ) -> tuple[Candidate, _Running]:
-    """Return a candidate, and the image that most of its devices run."""
+    """Find the image that most `devices` run; return the candidate that replaces it, and it."""
     by_kind = {find_kind(each.image): each for each in candidates}
     running = [facts for facts in devices if facts.version and find_kind(facts) in by_kind]
     if not running:
@@ -239,7 +239,7 @@ def _compare_images(
     plan: RolloutPlan,
     places: Sequence[int] | None,
 ) -> tuple[SampleVerdict, Samples]:
-    """Return the verdict, and the samples that were run."""
+    """Run the new and the running image on `data`; return the verdict and the samples used."""
     new = candidate.image
     if candidate.ends is not None and not new.stateless:
         raise _NotCompared("the model keeps state, so only devices compare it")

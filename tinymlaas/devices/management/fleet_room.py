@@ -33,7 +33,7 @@ class OrderSource(Protocol):
 
 
 def find_order(fleet: OrderSource, version: int, facts: DeviceFacts) -> RolloutOrder | None:
-    """Return the newest order that has an image of this version for a device."""
+    """Return the order of the newest rollout with an image of `version` for the device `facts`."""
     same = (each for each in fleet.rollouts(SEARCHED_ROLLOUTS).rollouts if each.version == version)
     orders = (fleet.order(each.rollout_id) for each in same)
     return next((each for each in orders if each.image_for(facts)), None)
@@ -45,7 +45,10 @@ def find_kind(of: Image | DeviceFacts) -> str:
 
 
 def measure_room(new: Image, former_arena_bytes: int) -> int:
-    """Return the bytes of arena in which the agent runs both modules; see agent/comparing.h."""
+    """Return the arena bytes that a device needs to compare the `new` module with its former one.
+
+    See agent/comparing.h.
+    """
     specs = [each.spec for each in image.decode_tensors(new)]
     inputs, outputs = specs[: new.inputs], specs[new.inputs :]
     copied = sum(each.nbytes for each in specs)

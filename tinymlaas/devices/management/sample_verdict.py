@@ -188,7 +188,10 @@ def _expect_classes(was: Array, now: Array, labels: Array) -> ExpectedChange:
 def _measure_values(
     before: Array, after: Array, output: OutputMeaning, signal: Array | None
 ) -> tuple[Moments, ...]:
-    """Return the moments that a device would report of these outputs."""
+    """Return the means, variances and mean squared difference of two modules' outputs.
+
+    They are computed as a device computes them. For an autoencoder, reconstruction errors are used.
+    """
     if output.meaning is Meaning.RECONSTRUCTION and signal is not None:
         before, after = (anomaly_scores(each, signal) * signal[0].size for each in (before, after))
     before, after = (each.reshape(len(each), -1).astype(float) for each in (before, after))
