@@ -54,7 +54,10 @@ class Playback:
         return sum(map(len, self.files))
 
     def play(self, run: Run) -> Outputs:
-        """Return the outputs of a model at the judged calls, without its state."""
+        """Feed the whole recording to the model `run`; return its outputs at the evaluated calls.
+
+        Outputs that only carry state are left out.
+        """
         shown = self.stream.shown
         return [[outputs[at] for at in shown] for _, outputs in self._play_judged_calls(run)]
 
@@ -73,7 +76,7 @@ class Playback:
             yield from play_hops(file, self.stream, run)
 
     def select(self, rows: Array) -> Playback:
-        """Return a playback that judges only these `rows` of `judged`, but plays all calls."""
+        """Return a copy that plays everything, but evaluates only these `rows` of `judged`."""
         return replace(self, calls=self.calls[rows], judged=_select_samples(self.judged, rows))
 
     def shorten(self, max_work: float) -> tuple[Playback, Array]:
@@ -110,7 +113,10 @@ class Playback:
 
 
 def stream_of(module: ModelSummary) -> Stream:
-    """Return the module's stream. A model with only TFLite variables gets an empty one."""
+    """Return the description of a module's sliding window and state tensors.
+
+    A model that keeps its state only in TFLite variables gets one with neither.
+    """
     network = module.network()
     return module.stream or Stream(
         asked=StreamRequest(), inputs=network.inputs, outputs=network.outputs

@@ -75,7 +75,7 @@ class EvaluatedModel:
         return not (self.damaged or self.suspicion)
 
     def improves_on(self, other: EvaluatedModel) -> bool:
-        """Return whether this model should replace one that is not healthy."""
+        """Return whether this model is undamaged, and clearly better than the suspect `other`."""
         if self.damaged:
             return False
         ours, theirs = (
