@@ -299,12 +299,12 @@ def find_known_order(names: Sequence[str], known: Sequence[str]) -> list[int]:
 
 
 def check_known_places(taken: Sequence[str], known: Sequence[str], name: str) -> None:
-    """Check that a table with unknown headings has its `known` columns in the expected places.
+    """Refuse a table that has unknown headings, and a `known` one in the wrong position.
 
-    `taken` are the headings of the columns that will be read.
+    `known` are the model's headings, and `taken` those of the columns that will be read.
 
     Raises:
-        UnfitLog: it does.
+        UnfitLog: a known column is in the wrong position.
     """
     keys = [*map(to_key, taken)]
     present, all_known = set(keys), set(map(to_key, known))
@@ -583,7 +583,7 @@ def _describe_left_out(table: Table, by_reason: dict[str, list[int]]) -> list[st
 
 
 def _is_rising(values: Array) -> bool:
-    """Return whether a column is a clock, or counts the rows or the takes."""
+    """Return whether a column's values nearly always rise, like a time stamp or a counter."""
     steps = np.diff(values)
     ups, downs = np.count_nonzero(steps > 0), np.count_nonzero(steps < 0)
     counts = ups > 2 and 2 * np.count_nonzero(steps == 1) > ups  # some may be discarded

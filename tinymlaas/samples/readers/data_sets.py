@@ -161,7 +161,7 @@ def choose_split(folder: Path, notes: list[str], *, training: bool) -> Split:
 
 
 def strip_split(stem: str) -> str:
-    """Return a file's name without the split that it begins or ends with."""
+    """Remove a word such as ``train`` or ``test`` from the start or the end of a file's name."""
     found = _SPLIT_IN_NAME.search(stem)
     # Only a separate word counts: the "test" in "contest" stays.
     return _SPLIT_IN_NAME.sub("", stem) if found and not found[0].isalnum() else stem

@@ -148,7 +148,7 @@ def reconsider_folders(
 
 
 def _suggest_pattern(folder: Path, names: Mapping[Path, str]) -> str | None:
-    """Return the pattern that reads `names` as the files' classes, if they look like classes."""
+    """Suggest a pattern such as ``{group}/{label}_*`` if the files' `names` look like classes."""
     # Numbers and single letters, as in a.wav and b.wav, only count the files.
     if any(re.search(r"\d|^.$", name) or _names_no_class(name) for name in {*names.values()}):
         return None

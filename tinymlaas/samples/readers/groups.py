@@ -16,7 +16,7 @@ from tinymlaas.models.arrays import Array
 
 
 class Groups(NamedTuple):
-    """The group of each sample, as `numbers` that are indices into `names`."""
+    """Each sample's person, machine or recording, as `numbers` that are indices into `names`."""
 
     numbers: Array
     names: tuple[str, ...]
@@ -43,22 +43,23 @@ def number_groups(values: Array) -> Groups:
 
 
 def find_stretches(groups: Array | None, count: int) -> list[tuple[int, int]]:
-    """Return the first row and the end of each stretch of `count` rows that has one group."""
+    """Split `count` rows wherever `groups` changes; return each part's start and end."""
     changes = [] if groups is None else (np.flatnonzero(groups[1:] != groups[:-1]) + 1).tolist()
     return list(pairwise([0, *changes, count]))
 
 
 def number_recordings(groups: Array | None, takes: Array | None) -> Array | None:
-    """Return a value for each row that changes wherever its group or its take does."""
+    """Return a recording id for each row, from its group (such as a person) and its repetition."""
     if groups is None or takes is None:
         return takes if groups is None else groups
     return np.asarray(number_groups(groups).numbers * (takes.max() + 1) + takes)
 
 
 def find_window_starts(groups: Array | None, takes: Array | None, count: int, length: int) -> Array:
-    """Return the first row of each consecutive window. No window crosses a group or a take.
+    """Return the first row of each window of `length` rows; the windows do not overlap.
 
-    If every take is shorter than a window, takes are ignored.
+    No window spans two `groups` (people or machines) or two `takes` (repetitions of a gesture). If
+    every take is shorter than a window, takes are ignored.
     """
     stretches = find_stretches(number_recordings(groups, takes), count)
     if all(end - first < length for first, end in stretches):

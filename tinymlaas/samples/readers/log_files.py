@@ -177,7 +177,10 @@ def _iter_files(packed: Arrays, name: str) -> Iterator[tuple[str, Array]]:
 def _infer_signal(
     file: LogFile, spec: TensorSpec, signal: ColumnSelection, gaps: bool
 ) -> ColumnSelection:
-    """Return `signal` with the width of a reading, if the log's rows are not whole samples."""
+    """Infer how many values a log has for each time step, and return `signal` with that `width`.
+
+    `signal` is unchanged if it has a width already, or if each row is a whole input of the model.
+    """
     if signal.width or (table := peek_table(file.data, signal, gaps=gaps)) is None:
         return signal
     with suppress(UnfitLog):  # reading it says why
@@ -198,7 +201,7 @@ def _infer_signal(
 def _cut_log(
     log: Log, spec: TensorSpec, window: Window | None, notes: FileNotes
 ) -> tuple[Array, Array]:
-    """Return a log's samples, and the row that ends each."""
+    """Cut a log into the model's inputs; return them, and the index of each one's last row."""
     count, width = log.rows.shape
     if width == spec.size and window is None:
         return log.rows, np.arange(count)
@@ -221,7 +224,10 @@ def _cut_log(
 
 
 def _join_labels(labels: Sequence[Array | None]) -> tuple[dict[str, Array], str]:
-    """Return the labels of all logs as arrays by name, and why they may be of no use."""
+    """Concatenate the labels of all logs; there are none if any log lacks them.
+
+    Also returns the explanation to show if the labels turn out to be unusable.
+    """
     known = [each for each in labels if each is not None]
     if len(known) < len(labels):
         return {}, "only some of its logs have a column of labels" if known else ""

@@ -42,7 +42,10 @@ class LogFile:
 
 @dataclass(frozen=True)
 class Log:
-    """The `rows` of one log, and the label, group and take of each, as far as they are stated."""
+    """The `rows` of a sensor's log, with what is known about each.
+
+    `labels` has each row's class, `groups` its person or machine, and `takes` its repetition.
+    """
 
     name: str
     rows: Array

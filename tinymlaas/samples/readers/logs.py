@@ -103,7 +103,7 @@ def describe_use_by_position(taken: Sequence[str], known: Sequence[str]) -> list
 def _best_time_column(
     table: Table, found: ColumnRoles, rate: float | None
 ) -> tuple[str, LogTiming]:
-    """Return the heading of the clearest column of time stamps, and what it shows."""
+    """Choose a log's time column, preferably one with a unit; return its heading and its timing."""
     clocks = [(table.columns[at], table.values[:, at]) for at in found.times]
     stamps = [(heading, column, headings.time_unit(heading)) for heading, column in clocks]
     if (clock := table.clock) is not None and not clock.unreadable:

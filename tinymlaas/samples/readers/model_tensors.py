@@ -147,7 +147,10 @@ class ModelTensors:
         return replace(found, width=width, rate=self.rate)
 
     def log_signal(self, cut: CutSettings) -> ColumnSelection:
-        """Return what to read from each log of a folder; only the logs may show the width."""
+        """Return the columns and the rate to read from each sensor log of a folder.
+
+        The number of values in a time step is left open if the model does not determine it.
+        """
         step = None
         if cut.window or cut.stream:
             step = self.inputs[0].size // (cut.window.hop if cut.window else 1)

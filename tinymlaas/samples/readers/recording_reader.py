@@ -238,7 +238,9 @@ class RecordingReader:
 
 
 def split_log(log: Log, axes: int, options: ReadOptions) -> Iterator[Recording]:
-    """Yield a recording for each group and take of a log, or for each row if that is a window.
+    """Split a log into recordings wherever the person, the machine or the repetition changes.
+
+    If each row is a whole sample, each row becomes a recording.
 
     Raises:
         UsageError: its labels are not of the kind that the `options` ask for, or it is too long.
@@ -281,7 +283,7 @@ def _read_values(log: Log) -> Array:
 
 
 def _is_constant(values: Array | None) -> bool:
-    """Return whether one value of a file stands for all its rows, which need not be compared."""
+    """Return whether `values` is None, or a single value that NumPy has broadcast to all rows."""
     return values is None or not values.strides[0]
 
 

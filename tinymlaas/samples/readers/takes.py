@@ -37,9 +37,9 @@ def _is_mark(line: str) -> bool:
 
 
 def number_takes(lines: Sequence[str], row_lines: Array, marks: Sequence[int]) -> Array | None:
-    """Return the take of each row, or None if the log is one recording.
+    """Return which repetition of a gesture each row belongs to; None if the log has only one.
 
-    `row_lines` and `marks` are the numbers of the lines that have rows and had marks.
+    `row_lines` are the line numbers of the rows, and `marks` those of separators such as ``-,-,-``.
     """
     if marks:
         takes = np.searchsorted(marks, row_lines)
@@ -52,7 +52,7 @@ def number_takes(lines: Sequence[str], row_lines: Array, marks: Sequence[int]) -
 
 
 def _keep_regular_starts(starts: list[int], rows: int) -> list[int]:
-    """Filter the rows that follow an empty line (`starts`) to those that really begin a take."""
+    """Return those rows after an empty line (`starts`) that really begin a new repetition."""
     lengths = np.diff([0, *starts, rows])
     usual = int(np.bincount(lengths, lengths).argmax())
     is_stray = lengths[:-1] + lengths[1:] == usual

@@ -22,7 +22,7 @@ class UnknownCategory(ValueError):
 
 @dataclass(frozen=True)
 class TextColumns:
-    """A model's special `columns`, and the `headings` of all its columns, if they are known."""
+    """A model's categorical or unused `columns`, and the `headings` of all columns, if known."""
 
     columns: Sequence[InputColumn] = ()
     headings: Sequence[str] = ()
