@@ -64,7 +64,7 @@ class Parts:
 
 
 def class_of(recording: Recording) -> int:
-    """Return the class of a recording of `Parts`."""
+    """Return the class number of a recording that has only one class; 0 if it is unlabelled."""
     return 0 if recording.labels is None else int(recording.labels[0])
 
 
@@ -172,12 +172,15 @@ def split_into_folds(parts: Parts, seed: int) -> tuple[Parts, list[Parts]]:
 
 
 def _count_groups(recordings: Iterable[Recording]) -> Counter[int]:
-    """Return in how many groups each class occurs."""
+    """Count, for each class, the groups (people, machines or files) in which it occurs."""
     return Counter(number for number, _ in {(class_of(x), x.group) for x in recordings})
 
 
 def _split_by_label(recording: Recording, data: DataSet) -> Iterator[Recording]:
-    """Yield the stretches of one class. A window that the user has cut stays whole."""
+    """Cut a recording wherever its label changes, and yield the parts that are long enough.
+
+    A window that the user has cut stays whole.
+    """
     labels, count = recording.labels, len(recording.readings)
     if not np.isfinite(recording.readings).all():
         raise UsageError(f"{recording.file}: holds NaN or infinity: fill in its missing values")
@@ -280,7 +283,7 @@ def _check_shapes(request: Request, axes: int, outputs: int) -> None:
 def _divide_single_groups(
     recordings: Sequence[Recording], data: DataSet
 ) -> tuple[list[Recording], list[int]]:
-    """Subdivide the group of each class that has only one, so that some can be held out.
+    """Split up each class that comes from only one person or file, so that a part can be held out.
 
     Returns the recordings, and the classes whose new groups are known to be correlated.
     """

@@ -1,4 +1,4 @@
-"""Lists the designs that the search compares for windows of one length."""
+"""Lists the combinations of features, kind of model and size that training tries."""
 
 from __future__ import annotations
 
@@ -23,7 +23,10 @@ _MIN_INT8_STEPS = 2  # from one reading to the next, in a usual window
 
 
 def list_designs(data: DataSet, x: Array, outputs: int, *, probing: bool = False) -> list[Design]:
-    """Return the designs for the windows `x`; with `probing`, only two that are quick to fit."""
+    """Return the combinations of features, kind of model and size to try on the windows `x`.
+
+    With `probing`, only a few are returned that are quick to train.
+    """
     spectra, mel = propose_spectra(data, x), propose_mel(data, x)
     if probing:
         spectra, mel = spectra[-1:], mel[:1]

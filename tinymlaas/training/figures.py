@@ -1,4 +1,7 @@
-"""Measures a trained model on the test windows, with intervals that allow for their groups."""
+"""Measures a trained model's quality on held-out data, with confidence intervals.
+
+The intervals take into account that windows from the same person or recording are alike.
+"""
 
 from __future__ import annotations
 
@@ -48,7 +51,9 @@ def balanced_accuracy(right: Array, labels: Array, dependence: Dependence) -> In
 
 
 def join_tests(tests: Sequence[tuple[Array, Windows]]) -> tuple[Array, Windows]:
-    """Join the outputs and windows of several folds, in the order of their groups.
+    """Merge the test results of all cross-validation folds into one set of outputs and windows.
+
+    They are sorted so that the windows of each person, machine or recording stay together.
 
     The readings are left out, since each fold has chosen its own length of window.
     """

@@ -67,7 +67,7 @@ class _Bank:
 
 
 def add_average(graph: Graph, x: Tensor, length: int, name: str = "AVERAGE_POOL_2D") -> Tensor:
-    """Append the means of `length` successive steps of `x`, [1, steps, 1, channels]."""
+    """Add a pooling layer to `graph` that shortens `x` [1, steps, 1, channels] `length` times."""
     if length == 1:
         return x
     options = {"filter_height": length, "filter_width": 1, "stride_h": length, "stride_w": 1}

@@ -1,4 +1,4 @@
-"""Divides samples into the folds of a cross-validation, in whole groups."""
+"""Divides samples into cross-validation folds, keeping each person or recording in one fold."""
 
 from __future__ import annotations
 
@@ -11,7 +11,10 @@ Fold = tuple[Array, Array]
 
 
 def make_folds(labels: Array, groups: Array, count: int, seed: int) -> list[Fold]:
-    """Return up to `count` folds, with each class spread as evenly as its groups allow."""
+    """Return up to `count` cross-validation folds, with the classes spread evenly over them.
+
+    Samples with the same value in `groups`, such as one person's, stay in one fold.
+    """
     names, groups = np.unique(groups, return_inverse=True)
     shares = np.zeros((len(names), labels.max() + 1))
     np.add.at(shares, (groups, labels), 1 / np.bincount(labels)[labels])

@@ -23,7 +23,7 @@ _MIN_MEL_RATE, _FRAME_SECONDS, _MIN_FRAME, _MAX_FRAMES = 2000, 0.032, 128, 96
 
 
 def propose_spectra(data: DataSet, x: Array) -> list[Keys]:
-    """Return motion front ends for the windows `x`, the coarsest first."""
+    """Return settings of spectral features to try on the motion windows `x`, the coarsest first."""
     _, window, axes = x.shape
     resolution = _choose_resolution(data, np.abs(x).max(axis=(0, 1)))
     if window > _MAX_MOTION_WINDOW or not 1e-9 <= resolution.min() <= resolution.max() <= 1e6:

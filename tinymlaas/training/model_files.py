@@ -91,7 +91,7 @@ class Scaler:
 
 
 def run_graph(graph: Graph, inputs: Array) -> Array:
-    """Return the first output of a `graph` with float ends, a row for each of `inputs`."""
+    """Run a `graph` with float inputs and outputs; return its first output for each of `inputs`."""
     shape, (output, *_) = graph.inputs[0].shape, graph.outputs
     results = np.empty((len(inputs), output.nbytes // FLOAT.itemsize), FLOAT)
     samples = ([each.reshape(shape)] for each in inputs)
@@ -134,7 +134,7 @@ def complete_graph(graph: Graph, scaler: Scaler, calibration: Array | None = Non
 def write_graph(
     graph: Graph, scaler: Scaler, calibration: Array | None = None, output: str = PROBABILITIES
 ) -> ModelFile:
-    """Return the file of the `complete_graph`."""
+    """Return `graph` as a TFLite file with input scaling; as int8 if `calibration` is given."""
     whole = complete_graph(graph, scaler, calibration)
     return ModelFile(to_tflite.write(whole, [INPUT, output]), graph.inputs[0].shape)
 
@@ -179,7 +179,10 @@ def has_fpu(target: CapabilityClass) -> bool:
 
 
 def estimate_needs(file: ModelFile, design: Design, request: Request) -> Needs:
-    """Ask our compiler what the module of `file` needs on the board; a stream, for one hop."""
+    """Estimate the cycles, flash and RAM that the model `file` needs on the requested board.
+
+    For a streaming model, the cycles are those of one call.
+    """
     how, target = switches.parse({}), request.target
     program = pipeline.to_program(pipeline.to_graph(file.data, file.format, how), how)
     feeds = TensorSpec(name=INPUT, shape=file.shape, dtype=DType.FLOAT32)

@@ -155,7 +155,7 @@ class _Search:
         self.trials: list[_Trial] = []
 
     def cut_pool(self, length: int, most: int | None = None) -> Pool:
-        """Return the training windows of `length`; for a trial, about `most` of them."""
+        """Cut the training recordings into windows of `length`; keep about `most`, if given."""
         cut = cut_training_windows(self._parts.training, length)
         pool = Pool(cut.x, cut.labels, cut.groups, self._request.seed, cut.values)
         if most is None:
@@ -207,7 +207,7 @@ class _Search:
     def _compare(
         self, trials: list[_Trial], start: float, end: float, *, repeat: bool = False
     ) -> list[_Trial]:
-        """Cross-validate `trials` of one pool, and drop after each fold those that cannot win.
+        """Cross-validate candidate models on the same windows; drop hopeless ones after each fold.
 
         With `repeat` and few windows, the best are validated again in other folds.
         """
@@ -294,7 +294,7 @@ class _Search:
         return trials
 
     def _run_folds(self, trial: _Trial, folds: Sequence[Fold]) -> None:
-        """Run those of the `folds` that `trial` has not had yet."""
+        """Train and score a candidate model on the `folds` that it has not yet been run on."""
         for fit, held in folds[trial.folds_done :]:
             self._run_fold(trial, fit, held)
             trial.folds_done += 1

@@ -69,7 +69,7 @@ def _measure_lengths(recordings: Sequence[Recording], quantile: float) -> dict[i
 
 
 def describe_unequal_takes(data: DataSet, length: int) -> list[str]:
-    """Return a note if one class's takes are much shorter than those of another.
+    """Return a note if one class's recordings are much shorter than those of another.
 
     `cut_training_windows` then shortens the other classes' windows to match.
     """
@@ -128,7 +128,10 @@ def cut_test_windows(parts: Parts, length: int) -> Windows:
 
 
 def _find_shortest_testable(parts: Parts, length: int) -> int:
-    """Return the readings that an anomaly needs: unusual padding would itself seem anomalous."""
+    """Return the minimum length, in readings, of an anomalous recording that can be tested.
+
+    A shorter one needs more padding than the normal recordings, which would itself seem anomalous.
+    """
     return min(length, *_measure_lengths(parts.training.recordings, 0.1).values())
 
 
@@ -211,7 +214,9 @@ class Pool:
 
     @cached_property
     def folds(self) -> list[Fold]:
-        """The rows to fit on and those to hold out, in whole groups, for each fold.
+        """The training rows and the held-out rows of each cross-validation fold.
+
+        The windows of one group (a person, machine or recording) are never separated.
 
         Raises:
             UsageError: all windows are of one group.

@@ -1,4 +1,4 @@
-"""Finds where something happens in a take that has one label for all its readings."""
+"""Finds where the event, such as a spoken word, lies in a recording with only one label."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ def _measure_envelope(readings: Array, block: int) -> Array:
 
 
 def find_active_part(readings: Array) -> tuple[int, int]:
-    """Return the start and the end of a take's event, without the quiet before and after it."""
+    """Return the start and end of the event in a recording, without the quiet around it."""
     block = max(len(readings) // _ENVELOPE_BLOCKS, _MIN_BLOCK_READINGS)
     if len(readings) <= block:
         return 0, len(readings)
@@ -40,9 +40,9 @@ def find_active_part(readings: Array) -> tuple[int, int]:
 
 
 def find_repetitions(readings: Array, rate: float) -> list[tuple[int, int]]:
-    """Return the start and the end of each burst, if a long take has several between pauses.
+    """Return the start and end of each event, if a long recording has several between pauses.
 
-    An example is ten seconds in which someone says a word five times. Any other take gives [].
+    An example is ten seconds in which someone says a word five times. Other recordings give [].
     """
     block = max(round(_BLOCK_SECONDS * rate), _MIN_BLOCK_READINGS)
     if len(readings) <= max(_MAX_EVENT_SECONDS * rate, block):

@@ -37,7 +37,7 @@ _BANDS = 32
 
 
 def readings_per_step(design: Design) -> int:
-    """Return how many readings make one step of the network's input."""
+    """Return the sensor readings between two frames of features; 1 if the model has no features."""
     return int(design.features["hop"]) if design.features else 1
 
 
@@ -107,7 +107,10 @@ def list_designs(request: Request, data: DataSet, events: Sequence[Event]) -> li
 
 
 def _choose_window(events: Sequence[Event], rate: float, *, is_sound: bool) -> float:
-    """Return the readings that hold nearly every event, except those of lasting classes."""
+    """Return a window length, in readings, that is long enough for nearly every event.
+
+    Classes whose events typically exceed the longest allowed window are ignored.
+    """
     usual, longest = (rate * each for each in (_SOUND_SECONDS if is_sound else _MOTION_SECONDS))
     brief = [each for each in _group_lengths(events).values() if np.median(each) <= longest]
     wanted = max((_ROOM * float(np.quantile(each, 0.9)) for each in brief), default=usual)

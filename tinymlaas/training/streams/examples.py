@@ -162,7 +162,7 @@ class Examples:
         return self._vary_sound(x, at_rest) if self._is_sound else self._vary_motion(x, at_rest)
 
     def _cut_windows(self, starts: Array) -> Array:
-        """Return the windows at `starts`, each half of which is played at a speed of its own."""
+        """Cut training windows at `starts`; for brief events, randomly stretch each half."""
         most = _MAX_LOG_SPEED if self._are_brief else 0
         speeds = np.exp(self._uniform(-most, most, len(starts), 2))
         offsets = np.arange(self._steps) - self._steps // 2
@@ -222,7 +222,10 @@ class Examples:
         return np.asarray(np.log(x + LOG_OFFSET))
 
     def _draw_gains(self, decibels: tuple[int, int], count: int, chance: float = 1.0) -> Array:
-        """Return factors of energy within `decibels` with that `chance`, and otherwise 0."""
+        """Return `count` random power gains in the range `decibels`.
+
+        Each is kept with the probability `chance`, and is otherwise 0.
+        """
         gains = 10 ** (self._uniform(decibels[0], decibels[1], count, 1, 1) / 10)
         return np.asarray(gains * (self._random.random(gains.shape) < chance))
 

@@ -60,7 +60,7 @@ class Tally:
 
 
 def score_stream(run: Callable[[Array], Array], stream: Stream, design: Design) -> Stream:
-    """Return `stream` with a row of scores for each hop as its values.
+    """Slide the model's window over `stream`; return a copy whose values are the model's scores.
 
     `run` is the model. It takes windows as [count, steps, channels].
     """

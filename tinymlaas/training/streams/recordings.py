@@ -69,7 +69,7 @@ def find_runs(recording: Recording) -> list[tuple[int, int, int]]:
 
 
 def is_continuous(recording: Recording) -> bool:
-    """Return whether `recording` is a log in which the label changes, and not a single take."""
+    """Return whether the label changes within `recording`."""
     return len(find_runs(recording)) > 1
 
 
@@ -111,7 +111,7 @@ def split_for_stream(request: Request) -> StreamSplit:
 
 
 def _label_repetitions(data: DataSet, notes: list[str]) -> DataSet:
-    """Turn each take that repeats its event into a log, with background between the events."""
+    """Relabel each recording that repeats its event, so that the pauses count as background."""
     recordings = list(data.recordings)
     counts = []
     for at, take in enumerate(recordings):
@@ -166,7 +166,9 @@ def _renumber(recording: Recording, numbers: Sequence[int]) -> Recording:
 
 
 def hold_out(request: Request, data: DataSet, *, may_fold: bool = False) -> StreamSplit:
-    """Split `data` as any training does, but keep a continuous log whole if it is on one side.
+    """Split `data` into training and test recordings for a detector of events.
+
+    A recording with several labels is put together again if all its parts land in the same set.
 
     With `may_fold`, a small data set is divided into folds, unless the user has given a test.
 
@@ -236,7 +238,7 @@ def _hash_events(recordings: Iterable[Recording]) -> set[str]:
 
 
 def _divide_log(log: Recording) -> Iterator[Recording]:
-    """Yield parts of a continuous log, each a group of its own, without cutting an event."""
+    """Cut a long recording between its events, into parts that can be held out separately."""
     runs = find_runs(log)
     cuts = [(start + end) // 2 for start, end, label in runs[1:-1] if label == BACKGROUND]
     cuts = cuts or [start for start, _, _ in runs[1:]]

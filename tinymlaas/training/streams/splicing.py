@@ -1,4 +1,4 @@
-"""Joins takes into streams such as a device would see, and lists their events."""
+"""Joins short recordings into continuous signals such as a device sees, and lists their events."""
 
 from __future__ import annotations
 
@@ -74,7 +74,7 @@ class Stream:
 
 
 def find_events(recording: Recording) -> list[Event]:
-    """Return the events that a log's labels mark, or the one that a take holds."""
+    """Return the events that a recording's labels mark. A clip with one label has at most one."""
     runs = [run for run in find_runs(recording) if run[2] != BACKGROUND]
     if is_continuous(recording):
         return [Event(label, start, end, start, end) for start, end, label in runs]
@@ -84,10 +84,11 @@ def find_events(recording: Recording) -> list[Event]:
 def make_streams(
     data: DataSet, window: int, random: np.random.Generator, *, rests: bool, for_training: bool
 ) -> Iterator[Stream]:
-    """Yield streams that hold each recording once: logs as they are, and takes in random order.
+    """Yield continuous signals that together hold each recording once.
 
-    With `rests`, a sensor at rest is simulated between some takes. A test stream gets such rest
-    only between two events.
+    A recording whose label changes stays as it is. Clips with one label are joined in random order.
+    With `rests`, a sensor at rest is simulated between some clips; for a test, only between two
+    events.
     """
     takes = []
     for each in data.recordings:
@@ -118,7 +119,7 @@ def _is_event(take: Recording) -> bool:
 def _join(
     takes: Sequence[Recording], gaps: Sequence[int], margin: int, *, is_audio: bool
 ) -> Stream:
-    """Return the stream of `takes`, each after its gap."""
+    """Join the recordings `takes` into one signal, with `gaps[i]` readings of rest before each."""
 
     def make_rest(before: Array, after: Array, count: int) -> Array:
         if is_audio or not count:
