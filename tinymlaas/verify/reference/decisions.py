@@ -57,7 +57,7 @@ def is_saturated(scores: Array) -> bool:
 def find_decision_output(
     summary: ModelSummary, outputs: Sequence[Array], named: int = 0
 ) -> int | None:
-    """Return the index of the output that clearly holds class or detector scores, or None.
+    """Return the index of the output with the class scores or a single yes/no score, or None.
 
     An output qualifies if it is a probability in all `outputs`, or if its size equals `named`, the
     number of class names. Tree models give None: their test inputs are chosen to cover leaves.

@@ -41,7 +41,7 @@ def _find_arithmetic_types(summary: ModelSummary) -> set[DType]:
 
 
 def has_quantised_layers(summary: ModelSummary) -> bool:
-    """Return whether any layer of a TFLite model rounds its result to integer steps."""
+    """Return whether any layer of a TFLite model computes a quantised output."""
     if summary.format is not ModelFormat.TFLITE:
         return False
     quantises = any(use.name == "QUANTIZE" for use in summary.operators)
@@ -54,7 +54,7 @@ def is_mixed_tflite(summary: ModelSummary) -> bool:
 
 
 def choose_reference_type(summary: ModelSummary) -> DType:
-    """Return the type by which a model's reference is chosen: int8 or int16 if any layer has it."""
+    """Return the data type that selects the reference runtime: int8 or int16 if a layer has it."""
     if has_quantised_layers(summary) and summary.dtype not in QUANTISED_TYPES:
         for use in summary.operators:
             if use.dtype in (DType.INT8, DType.INT16):

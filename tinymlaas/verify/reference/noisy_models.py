@@ -166,7 +166,7 @@ def make_noisy_weights(data: bytes, form: ModelFormat, count: int) -> Iterator[b
 
 
 def _insert_mul(tree: Any, graph: Any, index: int, operand: int = 0) -> Any:
-    """Multiply an operator's input by a new constant of its shape; return that, without data."""
+    """Insert a MUL before an operator's input; return its factor tensor, which has no data yet."""
     from ai_edge_litert import schema_py_generated as schema
 
     inputs = [*map(int, graph.operators[index].inputs)]

@@ -59,7 +59,7 @@ def find_telling_start(summary: ModelSummary, outputs: Sequence[Array]) -> int:
 
 
 class SequenceSearch:
-    """Searches for episodes by trying them in a reference runtime, one after the other."""
+    """Searches for input sequences that make a stateful model predict each of its classes."""
 
     def __init__(
         self, summary: ModelSummary, drawing: InputGenerator, run: Callable[[Sample], list[Array]]
@@ -70,9 +70,9 @@ class SequenceSearch:
         self.calls = 0
 
     def choose(self, count: int) -> list[Sample]:
-        """Return `count` calls: episodes in which each class wins, if found, and then random ones.
+        """Return `count` consecutive test inputs: runs that make each class win, then random ones.
 
-        They end before an episode that the reference refuses.
+        There are fewer if the reference runtime fails on one of the runs.
         """
         points = [episode.points for episode in self._search()] if count >= _CALLS else []
         while sum(map(len, points)) < count:
@@ -84,7 +84,10 @@ class SequenceSearch:
         return samples
 
     def _search(self) -> list[_Episode]:
-        """Return the best episode for each class, and then some of the steps that led to them."""
+        """Search by hill climbing for a short input sequence that makes each class win.
+
+        Returns the best sequence for each class, followed by some intermediate ones.
+        """
         pool = [each for _ in range(_STARTS) if (each := self._try(self._draw_episode()))]
         if not pool or len(pool[0].margins) > MAX_SOUGHT_CLASSES:
             return []
@@ -109,7 +112,7 @@ class SequenceSearch:
         return list({id(each): each for each in (*best[::-1], *way)}.values())
 
     def _draw_episode(self) -> Array:
-        """Return points that stay at random inputs or glide between them, with some noise."""
+        """Return a short, noisy input sequence that rests at or glides between random values."""
         drawing, parts = self._drawing, list[Array]()
         end = drawing.generate_typical_input()
         while sum(map(len, parts)) < _CALLS:
@@ -135,7 +138,10 @@ class SequenceSearch:
         return found if all(np.isfinite(each).all() for each in floats) else None
 
     def _try(self, points: Array) -> _Episode | None:
-        """Run an episode. Its first half does not count, as that depends on the one before."""
+        """Run the model on the input sequence `points` and record its response; None if it fails.
+
+        The first half of the outputs is ignored, since it depends on the previous sequence.
+        """
         self.calls += len(points)
         ran = [self._try_call(sample) for sample in self._drawing.to_samples(points)]
         late = [each for each in ran[_CALLS // 2 :] if each is not None]

@@ -1,4 +1,4 @@
-"""Compares a module's outputs and taps with the reference's, each by its own rule."""
+"""Compares a module's outputs and intermediate tensors (taps) with the reference's."""
 
 from __future__ import annotations
 
@@ -62,7 +62,9 @@ def compare_stepwise(
     inputs: Samples,
     shown: Samples,
 ) -> StepwiseResult:
-    """Compare the outputs and `taps` that a module has `shown` for a sequence of `inputs`.
+    """Compare a module's outputs and intermediate tensors (`taps`) with the reference's.
+
+    `shown` has the module's values for each of the consecutive `inputs`.
 
     Raises:
         UnsupportedModel: the reference cannot run the model in stretches.
@@ -137,7 +139,10 @@ class _Comparison:
         self.inconclusive = np.zeros(len(inputs), bool)
 
     def check_tensor(self, position: int) -> Numerics:
-        """Return a tensor's errors, which exceed their tolerance only if it breaks its rule."""
+        """Compare one of the module's tensors with the reference's, and return its errors.
+
+        The errors exceed the returned tolerance only if rounding cannot explain them.
+        """
         rule = self._model.rules[position]
         got = np.stack([sample[position] for sample in self._shown])
         values = np.stack([each.values[position] for each in self._expected])
@@ -181,7 +186,7 @@ class _Comparison:
 
     @cached_property
     def _leeway(self) -> _Leeway:
-        """The extra tolerance, measured by runs with noise only when a tensor breaks its rule."""
+        """The extra tolerance for rounding, measured with noise once a tensor exceeds its own."""
         count = len(self._inputs)
         tensors = {position: np.zeros(count) for position in self._model.rules}
         hidden = {key: np.full(count, _MIN_TIE_STEPS) for key in self._expected[0].hidden}

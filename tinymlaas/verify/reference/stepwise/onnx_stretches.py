@@ -1,4 +1,4 @@
-"""Splits a quantised ONNX model at the module's taps, and derives each tensor's tolerance.
+"""Splits a quantised ONNX model at the tensors that its module exposes, and derives tolerances.
 
 ONNX defines its quantised layers in floats, so there are no exact bits for an integer kernel.
 """
@@ -44,7 +44,7 @@ class OnnxStretches:
     def __init__(
         self, data: bytes, summary: ModelSummary, taps: Sequence[Tap], sample: Sequence[Array]
     ) -> None:
-        """Load a static model, for a module that shows its outputs and `taps`.
+        """Load a static model, to check a module's outputs and intermediate tensors (`taps`).
 
         A valid `sample` is run to find the types and shapes of the model's tensors.
         """

@@ -78,7 +78,7 @@ class Expected:
 
 
 class Stretches(Protocol):
-    """A model that is cut at the quantised tensors which a module shows.
+    """A reference model that runs in segments, each starting from the module's quantised tensors.
 
     Attributes:
         rules: One for each tensor to compare, by its position among the module's outputs and taps.
@@ -89,7 +89,7 @@ class Stretches(Protocol):
     ties_persist: bool
 
     def run(self, inputs: Samples, shown: Samples, noise: int | None = None) -> list[Expected]:
-        """Run a sequence of `inputs`, for each of which the module has `shown` outputs and taps.
+        """Return the expected tensors for consecutive `inputs`, given the module's own (`shown`).
 
         With `noise`, floats are disturbed by the pattern of that number; see `draw_factors`.
         """

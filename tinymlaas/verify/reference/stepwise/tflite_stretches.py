@@ -1,4 +1,4 @@
-"""Splits a TFLite model at the module's taps, and derives each tensor's tolerance."""
+"""Splits a TFLite model at the tensors that its module exposes, and derives their tolerances."""
 
 from __future__ import annotations
 
@@ -43,7 +43,7 @@ class TfliteStretches:
     def __init__(
         self, data: bytes, summary: ModelSummary, taps: Sequence[Tap], promises: Promises
     ) -> None:
-        """Load a static model, for a module that shows its outputs and `taps`."""
+        """Load a static model, to check a module's outputs and intermediate tensors (`taps`)."""
         self._graphs = read_tflite(data).graphs
         self._graph = self._graphs[0]
         self._summary = summary
