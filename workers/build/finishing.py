@@ -1,4 +1,4 @@
-"""Adds a job's facts to the module that has won its race, and signs it with its image."""
+"""Adds a job's details, such as its limits, to the winning module, and signs that module."""
 
 from __future__ import annotations
 

@@ -20,7 +20,7 @@ from tinymlaas.verify.sample_errors import max_differences
 
 
 def unfilled_warning(summary: ModelSummary, hops: int) -> str:
-    """Return a warning if too few `hops` were tested to fill a streaming model's window."""
+    """Return a warning if a streaming model was tested on too few calls to fill its window."""
     window = window_of(summary.stream, summary.front_end)
     if window is None or hops > window.hops:
         return ""
@@ -50,7 +50,11 @@ def flat_outputs(
 def name_unseen_classes(
     summary: ModelSummary, outputs: Sequence[Array], names: Sequence[str]
 ) -> tuple[tuple[UnseenClass, ...], bool]:
-    """Return the classes that win in no sample of `outputs`, and whether they are a detector's."""
+    """Return the classes that the model never predicts in `outputs`, and a flag.
+
+    The flag is true if there is such a class and the model outputs a single yes/no score. Class 0
+    then means "no", and class 1 "yes".
+    """
     if (number := find_decision_output(summary, outputs, len(names))) is None:
         return (), False
     spec = summary.outputs[number]
