@@ -77,7 +77,7 @@ class WakeSender:
 
 
 class WakeListener(Reconnector):
-    """Receives the wakes of one tenant for as long as it `is_ready`."""
+    """Receives notifications (wakes) that the store has news for one tenant's device server."""
 
     def __init__(self, url: str, names: Names, tenant: str) -> None:
         """Check the URL; `open` connects. Raises BrokerError for a malformed URL."""
@@ -87,7 +87,7 @@ class WakeListener(Reconnector):
         self._woken = threading.Event()
 
     def take_wake(self) -> bool:
-        """Return whether a wake has come since the last call, or may have been missed."""
+        """Return whether a notification has come since the last call, or may have been missed."""
         woken = self._woken.is_set()
         if woken:
             self._woken.clear()
