@@ -42,22 +42,22 @@ class Lane:
         self.average: float | None = None
 
     def has_waiting(self) -> bool:
-        """Return whether any action may be waiting."""
+        """Return whether any task may be waiting in this queue."""
         return bool(self.ready or self.groups)
 
     def add(self, job: FarmJob, digest: str) -> None:
-        """Queue an action in the group of `job`."""
+        """Queue the task `digest` with the other waiting tasks of `job`."""
         group = self.groups.setdefault(job.key, [])
         group.append(digest)
         self.queue.push(job.tenant, job.priority, job.key, len(group))
 
     def discard(self, job: FarmJob) -> None:
-        """Remove the group of `job`, if it has one."""
+        """Remove the tasks of `job` from the fair queue, if it has any."""
         if self.groups.pop(job.key, None) is not None:
             self.queue.discard(job.tenant, job.priority, job.key)
 
     def pop(self) -> str | None:
-        """Remove and return the next action in fair order, or None if none waits."""
+        """Remove the next task in fair order and return its digest; None if none waits."""
         while not self.ready:
             key = self.queue.pop()
             if key is None:

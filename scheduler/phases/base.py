@@ -98,7 +98,7 @@ class JobPhase:
     def on_stored_outcomes_read(
         self, outcomes: Mapping[str, Outcome], races: Sequence[RaceRecord]
     ) -> None:
-        """Take the store's answer to `ReadOutcomes`."""
+        """Handle the cached build results and past rankings that `ReadOutcomes` has read."""
 
     def is_waiting(self) -> bool:
         """Return whether the phase is not over yet."""

@@ -122,7 +122,7 @@ class BuildCandidates(BudgetedPhase):
     def on_stored_outcomes_read(
         self, outcomes: Mapping[str, Outcome], races: Sequence[RaceRecord]
     ) -> None:
-        """Apply the stored builds, and request the others in the order that `races` suggest."""
+        """Use the cached builds, and request the others, ordered by past rankings (`races`)."""
         plan = self.plan
         timed = any(each.report.machine in NATIVE_MACHINES for each in outcomes.values())
         if timed and not self._has_looked_up(_all_builds(plan)):

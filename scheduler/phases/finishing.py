@@ -207,7 +207,7 @@ def _find_pace(row: CandidateRow, winner: CandidateReport) -> TimeLimit | None:
 
 
 def _list_steps(plan: Plan, row: CandidateRow) -> tuple[OriginStep, ...]:
-    """Return the steps from the order's model to the one that `row` was built from."""
+    """Return the quantisation, compression or distillation that made `row`'s model, if any."""
     assert row.build is not None  # noqa: S101 - for the type checker: the caller has asked
     made = candidate_of(row.build).source_digest
     if row.compression is not None and row.compressed_by is not None:

@@ -150,7 +150,7 @@ class Lifecycle:
             self._plan_again(job)
 
     def discard_candidates(self, pool: str) -> None:
-        """Plan again each job with a candidate of `pool`, as soon as the store has answered it."""
+        """Plan again each job that has a candidate of `pool`, once its read of the store ends."""
         for job in self._shared.turns.planned_jobs():
             builds = (row.build or row.need for row in plan_of(job).table)
             if any(build is not None and build.pool == pool for build in builds):

@@ -125,7 +125,9 @@ class ListCandidates(JobPhase):
     def _take_model_forms(
         self, board: DeviceProfile
     ) -> list[tuple[Inspection, QuantisationReport | None]]:
-        """Return the original and its quantised forms, and drop their inspections from the plan.
+        """Return the original and the quantised models' inspections, each with its report.
+
+        The inspections are removed from the plan.
 
         Raises:
             UsageError: the order's features do not go with the model.

@@ -44,7 +44,7 @@ class CheckOrder(JobPhase):
         self.read_store(ReadOrderFacts(self.job.key, self.plan.order, repair=self.job.repairs > 0))
 
     def on_order_facts_read(self, facts: OrderFacts) -> None:
-        """Take the store's answer."""
+        """Keep the model's cached inspection; reject the job if the store lacks a file."""
         self.plan.model.given = facts.inspection
         if facts.missing:
             reason = f"not in the store: {', '.join(facts.missing)}; upload it first"
@@ -182,7 +182,10 @@ class PrepareModel(JobPhase):
             self._continue_without_int8_weights(end)
 
     def _continue_without_int8_weights(self, end: TaskEnd) -> None:
-        """Report a failure. A refusal is not reported, since nobody asked for int8 weights."""
+        """Go on without the variant with int8 weights, and report why making it failed.
+
+        A refusal is not reported, since the user did not ask for this variant.
+        """
         if not end.refused:
             self._report_missing_form(end, int8_weights=True)
 

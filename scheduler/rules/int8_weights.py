@@ -37,7 +37,7 @@ def should_race_int8_weights(order: CompileOrder, report: QuantisationReport) ->
 def explain_int8_weights(
     own: QuantisationReport, integers: QuantisationReport
 ) -> QuantisationReport:
-    """Add to the `own` report on int8 weights why they race.
+    """Add to the report `own` a note on why a variant with only int8 weights was built.
 
     For a model without state, the warnings on plain int8 are kept, because they say how its
     calibration could be better. They are marked, so that nobody takes them for this module's.

@@ -1,4 +1,4 @@
-"""Narrows a race to the candidates whose weights can be replaced, or says why there is none."""
+"""Limits a job to the candidates whose weights can be replaced, or says why there is none."""
 
 from __future__ import annotations
 

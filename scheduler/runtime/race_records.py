@@ -1,4 +1,4 @@
-"""Reads and writes the records of past races; `rules.race_history` makes and uses them."""
+"""Reads and writes how candidates ranked in past jobs; see `rules.race_history`."""
 
 from __future__ import annotations
 

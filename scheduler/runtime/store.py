@@ -150,7 +150,9 @@ class FarmStore:
     def read_facts(
         self, tenant: str, job_id: str, order: CompileOrder, service: str, repair: bool = False
     ) -> OrderFacts:
-        """Return the store's facts about an order, and have its files copied for the workers.
+        """Look up an order's missing files, cached inspection and earlier job record.
+
+        Its files are also copied for the workers.
 
         A tenant learns what is known of a file only if it has uploaded exactly that content.
         """
