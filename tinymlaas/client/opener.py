@@ -38,7 +38,10 @@ class Response(io.BufferedReader):
 
 
 class _ArrivedBytes(io.RawIOBase):
-    """Gives out what has arrived. urllib3's own `readinto` would hold back a stream's events."""
+    """Reads a response's bytes as soon as they arrive, so that no streamed event is delayed.
+
+    urllib3's own `readinto` would hold them back.
+    """
 
     def __init__(self, response: urllib3.BaseHTTPResponse, route: Route) -> None:
         self._response, self._route = response, route

@@ -438,5 +438,5 @@ def _with_training(done: CompileOutcome, job: TrainingJob) -> CompileOutcome:
 
 
 def features_path(model: Path) -> Path:
-    """Return where the front end of the trained `model` is written."""
+    """Return the path of the ``.features.toml`` file beside the trained `model`."""
     return model.with_suffix(".features.toml")
