@@ -112,7 +112,7 @@ def _decode_named_task(work: NamedTask) -> tuple[TaskKind[Any, Any], Model]:
 
 
 def logged_name(work: Work) -> str:
-    """Return what logs and traces call the task in a message."""
+    """Return the name of the task `work` for logs and traces."""
     return work.name if isinstance(work, NamedTask) else work.kind
 
 
@@ -165,7 +165,7 @@ def has_result_of_other_kind(kind: TaskKind[Any, Any], end: TaskEnd) -> bool:
 
 
 def infer_label(end: TaskEnd) -> str:
-    """Return the label in metrics for a task that no job waits for, judging by its result."""
+    """Guess a task's metric label, such as ``build``, from its result if no job waits for it."""
     if end.pool == PREPARE_POOL:
         if end.training is not None:
             return "train"
