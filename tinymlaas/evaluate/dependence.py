@@ -51,7 +51,7 @@ class Dependence:
 
     @staticmethod
     def of(groups: Array | None, overlap: float, labels: Array | None) -> Dependence:
-        """Return the dependence of samples that have these `labels`, if any."""
+        """Build a `Dependence`, and detect if the `labels` are sorted or come in long runs."""
         if labels is None or labels.ndim != 1 or not len(labels):
             return Dependence(groups, overlap)
         runs = _number_runs(labels[1:] != labels[:-1])
@@ -111,7 +111,10 @@ class Dependence:
         return np.asarray(groups * min(groups.max() + 1, _FOLDS) // (groups.max() + 1))
 
     def _number_groups(self) -> tuple[Array | None, float]:
-        """Return the groups, numbered from 0, and the mean size of a sample's group."""
+        """Return each sample's person or recording as a number from 0, and their mean size.
+
+        The mean is taken over samples. With fewer than two such groups, the result is (None, 1).
+        """
         if self.groups is not None:
             _, numbers, sizes = np.unique(self.groups, return_inverse=True, return_counts=True)
             if len(sizes) > 1:
@@ -137,7 +140,10 @@ def _variance_ratio(sums: Array, residuals: Array, clusters: float) -> float:
 
 
 def _allow_for_few(clusters: float) -> float:
-    """Return the factor for a variance from few clusters (Korn and Graubard, 1998)."""
+    """Return the factor that enlarges a variance if it was estimated from few `clusters`.
+
+    See Korn and Graubard, 1998.
+    """
     return (student_t(max(clusters, 2.0)) / Z) ** 2
 
 
