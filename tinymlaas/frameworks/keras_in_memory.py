@@ -197,7 +197,7 @@ class _LiveModel(KerasModel):
             ) from None
 
     def _find_inputs(self, example: object, samples: UserSamples) -> tuple[Any, list[Any]]:
-        """Return the model's argument, and the name, shape and type of each tensor in it."""
+        """Return how the model's inputs are nested, and each one's name, shape and type."""
         model, nest = self.object, self._tf.nest
         if _is_functional(model):
             structure = getattr(model, "input", None)
@@ -265,7 +265,10 @@ class _LiveModel(KerasModel):
             return super()._call_model(*inputs)
 
     def name_layers(self, frozen: Any = None) -> tuple[tuple[str, str], ...]:
-        """Return the `Conversion.layer_names`; a subclassed model needs its `frozen` function."""
+        """Return pairs of a tensor name pattern and the Keras layer that it belongs to.
+
+        A subclassed model needs its `frozen` function for that.
+        """
         if _is_functional(self.object):
             return keras_names.name_layers(self.object, _list_output_layers(self.object))
         outputs = frozen.outputs[: len(self.boundary.outputs)]  # taking gradients appends others

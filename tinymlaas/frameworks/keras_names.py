@@ -14,7 +14,7 @@ _NUMBER = re.compile(r"_\d+$")
 
 
 def name_layers(model: Any, output_layers: Sequence[str]) -> tuple[tuple[str, str], ...]:
-    """Return the `Conversion.layer_names` of a Keras model, for `find_layer`.
+    """Return pairs of a tensor name pattern and its Keras layer's name, for `find_layer`.
 
     `output_layers` has the layer of each output, or else the name of its tensor in TensorFlow.
     """

@@ -28,7 +28,7 @@ def is_model(given: object) -> bool:
 
 
 def find_input_structure(model: Any, example: object) -> Any:
-    """Return a model's argument, with a tuple of dimensions or an array in place of each tensor.
+    """Return a Keras model's nested inputs, with a shape or an array in place of each tensor.
 
     That is the `example`, or else what a subclassed model was built with; None if there is neither.
     """

@@ -38,7 +38,7 @@ class InputRange:
     spread: Array
 
     def place(self, standard: Array) -> Array:
-        """Return the input that the model scales to `standard`."""
+        """Undo the model's normalisation: return centre + spread × `standard`."""
         return np.asarray(self.centre + self.spread * standard, standard.dtype)
 
 

@@ -18,7 +18,9 @@ _WEIGHTED = re.compile("linear|conv|lstm|gru|rnn|matmul|attention")
 
 
 def differentiate(module: Any, example: Arguments, *, front: bool = False) -> Differentiable:
-    """Return a `module` as a function of arrays like those of `example`, with its gradient.
+    """Wrap a PyTorch `module` as a NumPy function that returns outputs and a backward pass.
+
+    Its inputs are like those of `example`.
 
     With `front`, its outputs are what the layers with weights receive.
     """

@@ -18,7 +18,7 @@ _SCALING = frozenset(
 
 
 def differentiate(tf: Any, function: Callable[..., Sequence[Any]]) -> Differentiable:
-    """Return a TensorFlow `function` of tensors as one of arrays, with its gradient."""
+    """Wrap a TensorFlow `function` as a NumPy one that returns outputs and a backward pass."""
 
     def call(inputs: Sequence[Array]) -> tuple[list[Array], Backward]:
         tensors = [tf.constant(each) for each in inputs]

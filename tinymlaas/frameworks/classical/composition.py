@@ -317,7 +317,7 @@ def place_threshold(threshold: Threshold) -> float:
 
 
 def _open(model: Any, source: Source) -> tuple[Unwrapped, Source]:
-    """Unwrap `model`, and return it with the input of its last step."""
+    """Flatten `model` into steps; return them, and `source` extended by all but the last."""
     found = unwrap(model)
     if type(found.last).__name__ == "_ConstantPredictor":
         raise UnsupportedModel("a class is missing from its training rows: fit it with all classes")
@@ -325,7 +325,7 @@ def _open(model: Any, source: Source) -> tuple[Unwrapped, Source]:
 
 
 def _list_sources(ensemble: Any, source: Source) -> list[tuple[Any, Source]]:
-    """Return each member of `ensemble` with its input."""
+    """Return each estimator of `ensemble`, with `source` narrowed to the columns that it uses."""
     found = []
     for member, places in list_members(ensemble):
         steps = source.steps

@@ -38,7 +38,7 @@ def as_written(values: Array) -> Array:
 
 
 def list_origins(rows: Array) -> Iterator[Array]:
-    """Yield tables that the user's data may have been before it was rounded to float32 `rows`."""
+    """Yield guesses of the user's original data, before it was rounded to the float32 `rows`."""
     yield (written := as_written(rows))
     yield rows
     short = np.char.mod(f"%.{_MAX_WRITTEN_DIGITS}g", written).astype(float) == written

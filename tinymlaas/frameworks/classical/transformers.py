@@ -138,7 +138,7 @@ def _add_inverse_power(nodes: Builder, step: Any, row: str, at: int) -> str:
 
 
 def _add_quantile(nodes: Builder, step: Any, row: str, at: int) -> str:
-    """Interpolate between the quantiles, which lie at equal steps from 0 to 1."""
+    """Add ONNX nodes that invert a QuantileTransformer for column `at`, by interpolation."""
     values = step.quantiles_[:, at]
     share = nodes.add("Clip", add_columns(nodes, row, [at]), *map(nodes.constant, (0.0, 1.0)))
     place = _add_line(nodes, share, len(values) - 1, 0)
