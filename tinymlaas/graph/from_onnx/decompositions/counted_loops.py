@@ -95,7 +95,7 @@ def roll_loop(node: Node, walk: Rewriter, rewrites: Mapping[str, Rewrite]) -> No
 
 
 def serialise_body(graph: Any, walk: Rewriter) -> bytes:
-    """Return a `ROLLED_BODY` of the model in `walk` as an ONNX file."""
+    """Return the loop body `graph` as an ONNX file of its own, with the opsets of `walk`."""
     from onnx.helper import make_model
 
     return bytes(make_model(graph, opset_imports=walk.opsets).SerializeToString())
@@ -143,7 +143,7 @@ def _fold_known_nodes(body: Any, known: _Known, walk: Rewriter) -> _Known:
 
 
 def _selects_current_row(node: Node, turns: Sequence[_Known]) -> bool:
-    """Return whether `node` is a Gather of row t in each turn t."""
+    """Return whether `node` is a Gather that reads row t in each iteration t of its loop."""
     if node.op_type != "Gather" or attributes(node).get("axis"):
         return False
     places = (known.get(node.input[1]) for known in turns)
