@@ -49,7 +49,7 @@ def round_rows(rows: Array) -> Array:
 
 
 def split_rounded_rows(rows: Array) -> tuple[Array, Array] | None:
-    """Return the int8 steps and the scales of rows that `round_rows` made; None for others."""
+    """Recover int8 weights and row scales from floats that `round_rows` made; None for others."""
     exact, scales = _divide_by_scales(rows)
     steps = np.rint(exact)
     # A switched-off channel may have subnormal weights, which are too coarse to be multiples.

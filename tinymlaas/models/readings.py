@@ -24,12 +24,12 @@ _INPUT_TYPES = (DType.FLOAT32, DType.INT8, DType.UINT8, DType.INT16)
 
 
 def encode_readings(readings: Readings | None) -> str:
-    """Return the text that embeds `readings` in a model file; empty for None."""
+    """Return the metadata that stores a sensor's axes and rate in a model file; empty for None."""
     return _MARK + json.dumps(readings.model_dump_json()) if readings else ""
 
 
 def read_trained_readings(model: bytes) -> Readings | None:
-    """Return the readings that are embedded in a model file, if there are any.
+    """Return the sensor's axes, window length and rate from a model file's metadata, or None.
 
     Raises:
         InvalidModel: the mark is damaged.
@@ -43,7 +43,9 @@ def read_trained_readings(model: bytes) -> Readings | None:
 
 
 def find_readings(summary: ModelSummary, model: bytes, sensor: Sensor | None) -> Readings | None:
-    """Return the readings that the module of `model` takes; None if nothing says that it takes any.
+    """Describe the sensor data in a module's first input: its axes, time steps and rate.
+
+    The result is None if nothing shows that the input is a sensor's signal.
 
     Raises:
         InvalidModel: the model's mark is damaged.
@@ -66,7 +68,7 @@ def find_readings(summary: ModelSummary, model: bytes, sensor: Sensor | None) ->
 
 
 def _find_layout(summary: ModelSummary, trained: Readings | None, columns: int) -> Readings | None:
-    """Return the counts and the order of the first input's readings, and the rate of features."""
+    """Work out the sensor axes, time steps and memory order of the first input; None if unknown."""
     spec = summary.inputs[0]
     if isinstance(summary.front_end, FrontEnd):
         features = summary.front_end.features.definition

@@ -105,7 +105,7 @@ def _rescale_to_q4(node: Node, x: Array) -> tuple[Array, Array]:
 
 
 def _rescale_for_table(node: Node, x: Array, exact_exponents: tuple[int, ...]) -> Any:
-    """Return int16 steps in units of 2^-12 / 3, which `sigmoid_table` takes."""
+    """Rescale the int16 inputs `x` to units of 2^-12 / 3, which `sigmoid_table` takes."""
     require(abs(math.log2(node.output.scale) + 15) < 1e-3, "with this output scale")
     scale = node.input(0).scale
     for exponent in exact_exponents:

@@ -122,7 +122,7 @@ def _prepare_batch_to_space(node: Node) -> Kernel:
 
 
 def _read_resizing(node: Node, axis: int) -> tuple[int, int]:
-    """Return the lengths of input and output whose ratio is the step along `axis`."""
+    """Return a resize's input and output lengths on `axis`; 1 less each if it aligns corners."""
     old, new = node.input(0).shape[axis], node.output.shape[axis]
     return (old - 1, new - 1) if node.option("alignCorners") and new > 1 else (old, new)
 

@@ -26,7 +26,7 @@ def choose_exact_type(x: Tensor, terms: int) -> type[np.floating[Any]]:
 
 
 def per_tensor_multiplier(x: Tensor, weights: Tensor, output_scale: float) -> Multiplier:
-    """Return the factor of a product whose `weights` have one scale."""
+    """Return input scale × weight scale / `output_scale` as a fixed-point multiplier."""
     return Multiplier.from_real(x.scale * weights.scale / output_scale)
 
 

@@ -47,7 +47,10 @@ def _saturate_int16(values: Any) -> Any:
 
 
 def _make_gate_product(node: Node, source: int, weights: range, bias: Any) -> Kernel:
-    """Return a function that computes one input's share of all four gates, in units of 2^-12."""
+    """Return a function that multiplies an LSTM's input or state by all four gates' weights.
+
+    It adds `bias`, and gives int16 values in units of 2^-12.
+    """
     x, tensors = node.input(source), [node.input(number) for number in weights]
     require(all(each.type == "int8" for each in tensors), "with weights that are not int8")
     matrices = np.stack([each.subtract_zero_point(each.constant).T for each in tensors])
