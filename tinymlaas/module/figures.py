@@ -16,7 +16,10 @@ def report_module(
     coverage: Coverage | None,
     own_arithmetic: OwnArithmetic | None,
 ) -> CandidateReport:
-    """Return the report of a built module, without what only its job or its board knows."""
+    """Return a candidate's report with the sizes, instructions and errors of a built module.
+
+    Figures that depend on the job or the board are left out.
+    """
     found = manifest.verification
     on_host = found is not None and found.level is Level.HOST  # not measured on the module itself
     unproven = found is None or on_host or found.machine == OTHER_CORE or own_arithmetic

@@ -126,7 +126,7 @@ def _beside(path: Path, suffix: str) -> Path:
 
 
 def encode_members(record: ModuleRecord) -> dict[str, bytes]:
-    """Return the members from which earlier versions read what `record` says."""
+    """Return the archive files, by path, from which older versions read the facts in `record`."""
     facts = dict(record)
     if record.sensor is not None:  # they know no columns of labels and groups
         facts["sensor"] = Sensor(columns=record.sensor.columns, rate=record.sensor.rate)

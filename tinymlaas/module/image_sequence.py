@@ -54,7 +54,7 @@ def with_sequence(image: Image, bounds: Sequence[float], calls: Sequence[bytes])
 
 
 def fit_sequence(image: Image, slot_bytes: int) -> Image:
-    """Return an unsigned `image` with only as many calls in its test sequence as fit a slot."""
+    """Shorten an unsigned image's stored test sequence so that the image fits `slot_bytes`."""
     excess = HEADER_BYTES + len(image.content) - slot_bytes
     selftest = image.selftest - HEADER_BYTES
     if excess <= 0 or not image.content.endswith(_MARKER, 0, selftest):

@@ -31,7 +31,7 @@ def read_record(archive: Archive, path: Path | None = None) -> ModuleRecord:
 
 
 def has_job_facts(archive: Archive) -> bool:
-    """Return whether a job has completed the record; a scheduler of an earlier version does not."""
+    """Return whether a module's record has its job's details, which older schedulers omit."""
     return has_record(archive) and read_record(archive).job_facts != JobFacts()
 
 

@@ -88,7 +88,7 @@ def linked_weights(archive: Archive) -> Image:
 
 
 def describe_weights(archive: Archive, constants: bytes) -> Image:
-    """Return the image of an updatable module's `constants`, up to its self-test.
+    """Return a weights image with an updatable module's `constants`, still without a self-test.
 
     Raises:
         UsageError: the module is not updatable, or an image cannot hold its detector's settings.

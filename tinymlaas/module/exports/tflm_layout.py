@@ -87,7 +87,7 @@ def make_common_files() -> dict[str, bytes]:
 
 
 def skip_if_agent_has_unit(unit: bytes, name: str) -> bytes:
-    """Wrap a C file of the updatable module `name`, so that a firmware gets it only once."""
+    """Wrap the C file `unit` in an #if that skips it if the agent already has module `name`."""
     return _UNLESS_AGENT.format(name=name).encode() + unit + b"\n#endif\n"
 
 
@@ -97,7 +97,7 @@ def format_module_id(archive: Archive) -> str:
 
 
 def interface_facts(archive: Archive, sources: Mapping[str, bytes]) -> dict[str, object]:
-    """Return the variables that only this export's templates have.
+    """Return the template variables that are specific to the export for TFLM's interface.
 
     Raises:
         UsageError: a tensor has too many dimensions.
