@@ -175,7 +175,10 @@ class _ClipFeatures:
             progress.end(self._name, "done")
 
     def _keep_clips(self, recording: Recording, last_steps: Array) -> Array:
-        """Note the clips that end at these steps; return a mask of those that have a label."""
+        """Record the labels of the clips that end at `last_steps`; return a mask of those to keep.
+
+        In a labelled recording, clips without a label are dropped.
+        """
         import numpy as np
 
         labels, kept = None, np.ones(len(last_steps), bool)

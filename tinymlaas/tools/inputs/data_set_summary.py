@@ -39,7 +39,7 @@ _BOOSTER_TEXT = re.compile(rb"(\xef\xbb\xbf)?\s*(tree\s*\n|booster\[)")  # Light
 
 
 class _Share(NamedTuple):
-    """The readings that one recording has of one class."""
+    """How many readings of one class a recording has, with the recording's split and group."""
 
     split: str
     label: str

@@ -139,7 +139,7 @@ def pack_as_file(
 
 
 def _read_own_front_end(folder: Path) -> bytes:
-    """Return the front end's kernel in an earlier export, if that was made with --features."""
+    """Return the feature extraction C of an earlier export with --features; otherwise b""."""
     file = folder / FRONT_END_KERNEL_PATH
     kernel = read_input(file, "front end", MAX_FILE_BYTES) if file.is_file() else b""
     return kernel if kernel.startswith(_OWN_SETTINGS.rstrip()) else b""

@@ -14,7 +14,9 @@ from tinymlaas.tools.outputs.delivery import write_file
 
 
 def write_side_files(archive: Archive, facts: JobFacts, module: Path) -> None:
-    """Write `facts` beside `module` unless its record has the job's, and remove outdated files.
+    """Write a job's `facts` to files beside `module`, unless the module's record has them.
+
+    Outdated side files are removed.
 
     Raises:
         UsageError: a file cannot be written.
