@@ -65,7 +65,7 @@ class FormFolder:
         return UploadFile(self._file, filename=f"{self._choose_name()}.zip")
 
     def _choose_name(self) -> str:
-        """Return the name of the folder around all files, or else of the model among them."""
+        """Name the upload after its files' common folder, or else its model file or its field."""
         tops = {path.removeprefix("./").partition("/")[0] for path in self._paths}
         if len(tops) == 1:
             return tops.pop()
