@@ -29,12 +29,12 @@ class ArenaView(Model):
 
     @staticmethod
     def from_members(members: Mapping[str, bytes]) -> ArenaView:
-        """Return the view that an archive holds, or an empty one."""
+        """Read the list of checkable tensors from an archive's files; empty if it has none."""
         stored = members.get(VISIBLE_PATH)
         return ArenaView() if stored is None else parse_stored(stored, ArenaView)
 
     def to_members(self) -> dict[str, bytes]:
-        """Return the archive's member for this view; none if it is empty."""
+        """Return this list of tensors as a JSON file for the archive, by path; {} if empty."""
         return {VISIBLE_PATH: self.model_dump_json().encode()} if self.tensors else {}
 
     def samples_to_show(self, inner: InnerTensors, target: CapabilityClass) -> Sequence[int]:

@@ -27,7 +27,9 @@ from tinymlaas.workers.build.stored_image import StoredImage, store_device_image
 
 
 def finish(work: FinishTask, action: str, bench: BuildTools) -> Outcome:
-    """Store the module with the job's facts, or find it stored; return the outcome of `action`.
+    """Add the job's details to the winning module's record, then sign and store the module.
+
+    An outcome that is already stored for `action` is reused.
 
     If making the image fails, the module is delivered without one, and the next job tries again.
 
@@ -87,7 +89,7 @@ def _pack_and_sign(work: FinishTask, action: str, bench: BuildTools) -> tuple[Ou
 
 
 def _with_headings(facts: JobFacts, archive: Archive, bench: BuildTools) -> JobFacts:
-    """Add the headings of the job's first table, unless the module knows its columns already."""
+    """Add the column headings of the job's sample table to `facts`, if the module needs them."""
     sensor = read_record(archive).sensor
     if (sensor and sensor.columns) or any(split_name(x.spec) for x in archive.manifest.inputs):
         return facts.model_copy(update={"headings": ()})

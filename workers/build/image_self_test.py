@@ -69,7 +69,10 @@ def make_self_test(
 
 
 def generate_first_calls(manifest: ModuleManifest) -> list[list[Array]]:
-    """Return the inputs that the first seed gives: one sample, or a sequence to fill a state."""
+    """Generate the pseudo-random inputs of a module's self-test from its default seed.
+
+    That is one sample, or a sequence of samples if the model has state.
+    """
     inputs = [each.spec for each in manifest.inputs]
     count = max(min(_MAX_CALLS, _count_affordable_seeds(manifest)), 1) if manifest.stateful else 1
     arrays = iter(generate_self_test_inputs(first_seed(manifest), inputs * count))
@@ -139,7 +142,7 @@ def _rate(specs: Sequence[TensorSpec], outputs: Outputs) -> float:
 
 
 def _count_affordable_seeds(manifest: ModuleManifest) -> int:
-    """Return how many seeds one round may try."""
+    """Return how many self-test inputs may be tried at once, given the cost of an inference."""
     elements = sum(each.spec.size for each in (*manifest.inputs, *manifest.outputs))
     measured = manifest.verification.instructions if manifest.verification else None
     cost = (measured or manifest.footprint.flash_bytes) * record_of(manifest.target.core).slowness

@@ -54,7 +54,9 @@ def measure_golden_tolerance(
 def measure_rerun_tolerance(
     files: ModelFiles, expected: Vectors, got: Sequence[Array], golden: Vectors
 ) -> float:
-    """Return the tolerance for the `golden` outputs of a module that was verified in stretches.
+    """Return the tolerance for later checks of a module against its stored `golden` outputs.
+
+    This is for modules that were verified in segments between their quantised tensors.
 
     Another C compiler, or an image's own math.h, may round a float to the next step. The measure
     is how far noise moves these outputs, or how far what the module `got` is from `expected`.

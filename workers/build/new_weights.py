@@ -139,7 +139,7 @@ def make_new_weights(
 
 
 def _describe_model(stored: Archive, job: CandidateJob, model: bytes) -> ModuleRecord:
-    """Return the stored module's record with what a new `model` changes."""
+    """Return the stored module's record with the classes, scales and so on of a new `model`."""
     first, own = read_record(stored), class_names.read_embedded(model)
     classes = class_names.UserClassNames.from_names(job.classes, own) or class_names_of(first)
     code = require_updatable(stored)

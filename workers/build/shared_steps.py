@@ -26,7 +26,7 @@ _MAX_RESULT_BYTES = 64 << 20  # a larger one is computed for each board
 def share_steps(
     store: ObjectStore, pool: str, model_digest: str, target: CapabilityClass
 ) -> Iterator[None]:
-    """Answer the block's calls of `call_shared` from `store`, and add their new results to it.
+    """Within the context, cache the results of sandbox calls (`call_shared`) in `store`.
 
     They are added only if the block ends normally or with a `Rejection`. A failure may come from
     one of them, such as a run on a full disk, and has to be tried again.

@@ -43,7 +43,7 @@ def load_module(
 
 
 def _says_less(statement: Statement, outcome: Outcome, image: StoredImage | None) -> bool:
-    """Return whether a stored statement lacks the image or the sandbox that its module has now."""
+    """Return whether a signed provenance omits the device image or sandbox that its module has."""
     if statement.image_digest is None and image is not None and image.digest is not None:
         return True
     stated = statement.predicate.build_definition.internal_parameters.sandbox

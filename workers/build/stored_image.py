@@ -79,7 +79,7 @@ def store_device_image(module: bytes, job: CandidateJob, bench: BuildTools) -> S
 
 
 def _link_micropython_glue(archive: Archive, made: image.Image, bench: BuildTools) -> str:
-    """Return the encoded glue, or nothing if there can be none; the image is good without it."""
+    """Link and encode the function through which MicroPython calls the image; "" if that fails."""
     from tinymlaas.workers.build.device_image import link_glue
 
     try:

@@ -52,7 +52,7 @@ def split_off_weights(
 def describe_code(
     code_id: str, job: CandidateJob, model: bytes, *, has_test_sequence: bool
 ) -> UpdatableCode:
-    """Return what a record says of the code with `code_id`, for the `model` of a `job`."""
+    """Return the part of an updatable module's record that later weights are checked against."""
     summary, decision = job.task.summary, class_names.read_decision(model)
     return UpdatableCode(
         code_id=code_id,

@@ -122,7 +122,7 @@ def _cycles_each(work: Work, board: DeviceProfile | None) -> float:
 
 
 def _name_slowest(own: ModuleWork, new: ModuleWork) -> str:
-    """Return the end of a sentence that names the layer that adds most cycles, if one does."""
+    """Return a text like ", chiefly in CONV_2D" for the layer that new weights slow most, or ""."""
     before = {each.function: each.work.cycles for each in own.layers}
     added = [(each.work.cycles - before[each.function], each.operator) for each in new.layers]
     cycles, operator = max(added, default=(0, ""))
