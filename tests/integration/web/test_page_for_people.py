@@ -327,6 +327,11 @@ def test_the_job_list_follows_unfinished_jobs(page, client: Client):
     await_jobs(page, [])
 
 
+def test_auto_stays_selected_when_the_farms_compilers_are_listed(page):
+    until(lambda: page.find_elements(By.CSS_SELECTOR, "#compiler [value=all] + option"))
+    assert page.find_element(By.ID, "compiler").get_attribute("value") == "auto"
+
+
 def test_a_hint_links_to_the_field_that_it_names(page):
     drop(page, model(), "m.onnx")
     press(page, "nucleo-l4r5zi")

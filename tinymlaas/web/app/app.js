@@ -51,7 +51,8 @@ async function listCompilers() {
     const kernels = description?.kernels.length > 1 ? description.kernels : [];
     return [pool, ...kernels.map((each) => `${pool}/${each}`)].map((name) => new Option(name));
   });
-  $("compiler").replaceChildren(...[...$("compiler").options].slice(0, 2), ...names);
+  $("compiler").length = 2; // inserting "auto" and "all" again would select the latter
+  $("compiler").append(...names);
 }
 
 // A repeated job is shown beside the `earlier` one, and those that this was being compared with.
