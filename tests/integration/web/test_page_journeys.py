@@ -200,7 +200,8 @@ def test_one_model_is_compared_on_three_boards_and_repeated(page, tmp_path):
         assert row["flash"].startswith(f"{module.manifest.footprint.flash_bytes:,} B")
         listed = next(each for each in rows(page, "jobs") if each["name"] == f"net on {board}")
         assert all(row[key].startswith(listed[key]) for key in ("time", "flash", "RAM", "accuracy"))
-    assert [*map(sum, read_matrix(page))] == np.bincount(samples["labels"]).tolist()
+    _, counts = np.unique(samples["labels"], return_counts=True)
+    assert [*map(sum, read_matrix(page))] == counts.tolist()
     assert "recall of class" not in text(page)
     assert "conv" in shown(page, "layers").lower()
 
@@ -233,7 +234,13 @@ def test_every_export_equals_that_of_the_command_line(page, tmp_path):
     home.mkdir()
     user = Cli(home, home / "cache")
     ran = user(
-        "export", module, "--as", ",".join(systems), "--keyring", keyring, "--json", cwd=home
+        "export",
+        module,
+        "--as",
+        ",".join(systems),
+        "--json",
+        cwd=home,
+        TINYMLAAS_KEYRING=str(keyring),
     )
     assert ran.status == 0, ran.err
     for number, written in enumerate(ran.json["exports"]):
