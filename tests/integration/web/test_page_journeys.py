@@ -239,6 +239,8 @@ def test_every_export_equals_that_of_the_command_line(page, tmp_path):
         "--as",
         ",".join(systems),
         "--json",
+        "-o",
+        home,
         cwd=home,
         TINYMLAAS_KEYRING=str(keyring),
     )
