@@ -93,5 +93,5 @@ def _extract_payload(data: bytes) -> bytes:
         raise SigningRefused("it is not a DSSE-encoded provenance statement")
     payload = data[len(_HEAD) :].partition(b" ")[2]
     if dsse.pae(PAYLOAD_TYPE, payload) != data:
-        raise SigningRefused("its DSSE encoding is malformed")
+        raise SigningRefused("the data to sign is refused, because its DSSE encoding is malformed")
     return payload

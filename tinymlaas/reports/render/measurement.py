@@ -26,7 +26,7 @@ def measurement_rows(found: Measurement, cycles: int | None) -> Iterator[tuple[s
         yield "first run", f"{found.first_run_cycles:,} cycles, with cold caches"
     yield "ran from", _PLACES[found.place].format(found.address or 0)
     if found.unsteady:
-        yield "model", "not compared, since the counts are unsteady"
+        yield "model", "modelled cycles are not compared, since repeated runs took different times"
     elif found.modelled_cycles is not None and cycles:
         error = _format_prediction_error(found.modelled_cycles, cycles)
         caveat = "; only a run from flash can calibrate the modelled time" * (

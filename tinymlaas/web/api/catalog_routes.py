@@ -54,7 +54,7 @@ def _text_field(description: str) -> Any:
 
 class _BoardQuery(Model):
     board: str = _text_field(
-        "Only what a job with this board, part number or core is compiled for."
+        "A board, part number or core. Only the profile that a job would use for it is returned."
     )
     clock: str = _text_field("The job's `clock`, such as 80MHz.")
     flash_size: str = _text_field("The job's `flash_size`, such as 512k.")
