@@ -4,7 +4,8 @@
     python benchmarks/train.py --cost [WINDOWS]
 
 DATA is a folder or file that `tinymlaas inspect` reads; a detector learns the class NORMAL.
-The baseline gets the same windows of the same split. MiniROCKET needs `pip install aeon`,
+The baseline gets the same windows of the same split. Give a small set a test split, or the search
+is tested on all its groups and the baseline on a quarter. MiniROCKET needs `pip install aeon`,
 which may be in another environment. A detector is compared with the better of two forests.
 `--shuffle` shuffles the recordings' labels, and runs no baseline.
 

@@ -26,7 +26,7 @@ _CAVEATS = {
     ),
     "parts": (
         "unproven",
-        "a class has only one recording or group, which was divided for training and test. The "
+        "the test uses parts of the same recording or group that the model learnt from. The "
         "model may do much worse on new recordings",
     ),
 }

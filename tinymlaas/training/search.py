@@ -56,6 +56,7 @@ _FITS: dict[str, Callable[[Design, Pool, Array, float], Fitted]] = {
 _PROBE_WINDOWS, _SEARCH_WINDOWS, _FILTER_WINDOWS = 800, 2000, 4000
 _MAX_SEARCH_VALUES = 1 << 23
 _TRIAL_EFFORT = 0.2  # of a network's whole training
+_NETWORK_CREDIT = 0.05  # the share of a trial's errors that full training is assumed to remove
 _DOUBLING = 0.003  # of the score is worth twice the cycles
 _HOPELESS = 0.03  # of the score behind the leader, beside chance
 _FEW_WINDOWS = 150  # with fewer, one cross-validation is too much a matter of luck
@@ -108,8 +109,12 @@ class _Trial:
         return bool((self.results == 1).all())
 
     def rate(self, doubling: float) -> float:
-        """Return the score minus a penalty of `doubling` for each doubling of the cycles."""
-        return self.score - doubling * log2(max(self.cycles, 1))
+        """Return the score minus a penalty of `doubling` for each doubling of the cycles.
+
+        A network gets a small credit, because its trial had only a part of the full training.
+        """
+        credit = _NETWORK_CREDIT * (1 - self.score) * (self.design.family in networks.FAMILIES)
+        return self.score + credit - doubling * log2(max(self.cycles, 1))
 
     def rate_by_margins(self, doubling: float) -> float:
         """Return a smoothed `rate`, in which a narrowly right or wrong answer counts about half."""
