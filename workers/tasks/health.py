@@ -54,7 +54,7 @@ class MachineHealth:
         self._working_compilers = list(filter(_can_compile, compilers))
         for path in set(compilers) - set(self._working_compilers):
             # Some compilers find their headers only with flags, so this is no reason to pause.
-            _log.info("%s does not compile a trivial function, and will not be checked", path)
+            _log.info("health checks skip %s, which compiles nothing without flags", path)
 
     def check(self, *, thorough: bool = False) -> Fault | None:
         """Check the machine, and return the fault that it had, even if that is now repaired.

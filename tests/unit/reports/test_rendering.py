@@ -133,6 +133,14 @@ def test_the_queue_fits_a_terminal_of_80_columns() -> None:
     assert "pool.tvm.XQ" not in text
 
 
+def test_the_queue_says_why_workers_are_paused() -> None:
+    pool = PoolQueue(pool="tvm", paused={"the disk is full": 2})
+    report = QueueReport(pools=(pool,), scheduler=True, unread=0, dead={})
+    file = io.StringIO()
+    Console(file=file, width=80).print(render_jobs.render_queue_report(report))
+    assert "Pool tvm has 2 paused workers, because the disk is full" in file.getvalue()
+
+
 def test_running_job_shows_its_stage_and_no_queue_position() -> None:
     begun = RUNS.model_copy(
         update={"position": 0, "waits_for": ("pool tvm, which is working on it",)}

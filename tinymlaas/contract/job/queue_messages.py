@@ -74,6 +74,13 @@ class PoolQueue(Model):
     missing_kernels: dict[str, str] = omittable({})
     paused: dict[str, Count] = omittable({})
 
+    def describe_pauses(self) -> list[str]:
+        """Return a sentence for each reason for which workers of the pool are paused."""
+        return [
+            f"Pool {self.pool} has {count} paused worker{'s' * (count != 1)}, because {reason}"
+            for reason, count in self.paused.items()
+        ]
+
 
 class QueueOverview(Model):
     """The active scheduler's counts of jobs, updated once a second."""

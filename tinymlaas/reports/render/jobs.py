@@ -18,6 +18,7 @@ from tinymlaas.contract.results.report import CompileResult, ResultStatus
 from tinymlaas.contract.results.store_report import StoreReport
 from tinymlaas.reports import report_text
 from tinymlaas.reports.render.table import Table
+from tinymlaas.reports.terminal import printable
 
 _UNFINISHED = (JobState.QUEUED, JobState.PLANNING, JobState.COMPILING)
 
@@ -149,6 +150,7 @@ def render_queue_report(report: QueueReport) -> RenderableType:
     parts: list[RenderableType] = []
     if report.scheduler:
         parts += [_tenants_table(report), _pools_table(report)]
+        parts += [Text(printable(x)) for pool in report.pools for x in pool.describe_pauses()]
     parts.append(Text(f"unread      {report.unread:,} requests that no scheduler has taken"))
     for name, count in report.dead.items():
         if count:

@@ -38,11 +38,7 @@ def overview_values(view: FarmView) -> dict[str, Any]:
         for pool in view.pools
         for each in describe_missing_kernels(pool.missing_kernels)
     ]
-    limitations += [
-        f"Pool {pool.pool} has {count} paused worker{'s' * (count != 1)}, because {reason}"
-        for pool in view.pools
-        for reason, count in pool.paused.items()
-    ]
+    limitations += [line for pool in view.pools for line in pool.describe_pauses()]
     return {"view": view, "counts": counts, "limitations": limitations}
 
 
