@@ -16,7 +16,7 @@ from tinymlaas.compiler.lower.unsigned import has_uint8_weights
 from tinymlaas.compiler.passes.front_end import prepend_feature_extraction
 from tinymlaas.compiler.passes.fusion import drop_unread
 from tinymlaas.compiler.passes.int8_weights import mark_int8_weights
-from tinymlaas.compiler.passes.state_in_place import update_state_in_place
+from tinymlaas.compiler.passes.state_in_place import read_state_in_place, update_state_in_place
 from tinymlaas.compiler.passes.state_parts import split_states
 from tinymlaas.compiler.passes.summation_order import keep_summation_order
 from tinymlaas.compiler.passes.table import optimise
@@ -163,6 +163,8 @@ def add_stream_and_features(
         from tinymlaas.compiler.stream import make_streaming  # imported late: few jobs stream
 
         program = make_streaming(program, summary.stream, placed=placed, updatable=updatable)
-    if not placed:
-        program = update_state_in_place(split_states(program) if split else program)
+    if split and not placed:
+        program = read_state_in_place(update_state_in_place(split_states(program)))
+    elif not placed:
+        program = update_state_in_place(program)
     return prepend_feature_extraction(program, summary.front_end)

@@ -12,7 +12,7 @@ import numpy as np
 
 from tinymlaas.compiler.layers import MoveLayer, ReshapeLayer, ScatterLayer
 from tinymlaas.compiler.layers.evaluation import evaluate
-from tinymlaas.compiler.layers.float32 import BinaryF32Layer
+from tinymlaas.compiler.layers.float32 import BinaryF32Layer, RecurrentF32Layer
 from tinymlaas.compiler.layers.history import HistoryLayer, history_init_steps
 from tinymlaas.compiler.layers.indexing import ScatterNdLayer
 from tinymlaas.compiler.layers.steps import Program, Step
@@ -34,6 +34,24 @@ def update_state_in_place(program: Program) -> Program:
                 or program
             )
     return program
+
+
+def read_state_in_place(program: Program) -> Program:
+    """Let each LSTM and GRU read its state directly, since reshaping a state would copy it."""
+    state_of: dict[int, int] = {}  # for each reshape that still equals a state
+    steps = list(program.steps)
+    changed = False
+    for at, step in enumerate(program.steps):
+        if isinstance(step.layer, RecurrentF32Layer) and state_of.keys() & step.inputs[1:]:
+            states = (state_of.get(number, number) for number in step.inputs[1:])
+            steps[at] = replace(step, inputs=(step.inputs[0], *states))
+            changed = True
+        elif _is_view(program, step):
+            source = state_of.get(step.inputs[0], step.inputs[0])
+            if program.values[source].persistent:
+                state_of[step.outputs[0]] = source
+        state_of = {view: state for view, state in state_of.items() if state not in step.outputs}
+    return drop_unread(replace(program, steps=tuple(steps))) if changed else program
 
 
 class _StateUpdate:

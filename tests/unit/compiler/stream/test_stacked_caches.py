@@ -107,6 +107,20 @@ def test_caches_that_depend_on_each_other_keep_their_results(build, tmp_path: Pa
     checked(build, tmp_path)
 
 
+def test_an_lstm_reads_its_state_without_a_copy(tmp_path: Path) -> None:
+    def lstm(n: Net) -> tuple[str, str]:
+        n.inputs["cache"] = (2, 1, 16)
+        weights = n.weights(1, 64, CHANNELS), n.weights(1, 64, 16)
+        states = [n("Gather", "cache", [at]) for at in (0, 1)]
+        x = n("Reshape", "x", [1, 1, CHANNELS])
+        y, h, c = n("LSTM", x, *weights, "", "", *states, results=3, hidden_size=16)
+        return y, n("Concat", h, c, axis=0)
+
+    checked(lstm, tmp_path)
+    (source,) = tmp_path.rglob("model.c")
+    assert source.read_text().count("memmove(out, in, 64u)") == 2  # which store the next state
+
+
 @pytest.mark.parametrize("earlier_release", [False, True])
 def test_an_updatable_module_takes_new_weights(earlier_release: bool) -> None:
     n = Net(1, CHANNELS, 1)
