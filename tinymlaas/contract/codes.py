@@ -58,7 +58,7 @@ class Code(Enum):
     )
     FEW_INT8_WEIGHTS = (
         "only {share:.0%} of the weights became int8, because only dense, recurrent and pointwise "
-        "layers are rounded. To quantise all layers, use --calibration without --int8-weights"
+        "layers with at least 16 inputs and 256 weights are rounded"
     )
     INT8_WEIGHTS_MAY_FIT = (
         "with --int8-weights the model may fit: its dense and recurrent layers then take a quarter "

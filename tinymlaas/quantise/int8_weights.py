@@ -16,7 +16,7 @@ from tinymlaas.models.tflite.schema import IDENTIFIER
 from tinymlaas.quantise.rounded_inputs import add_input_rounding
 from tinymlaas.quantise.source_model import ModelInterface
 
-_MIN_ROUNDED_SHARE = 0.5
+_MIN_ROUNDED_SHARE = 0.9
 _NO_LAYER = (
     "int8 weights need a dense, recurrent or pointwise float layer with at least "
     f"{MIN_INPUTS} inputs and {MIN_WEIGHTS} weights, and the model has none: leave out "
