@@ -226,7 +226,9 @@ class _Search:
         for number in range(len(folds)):
             for at, trial in enumerate(trials):
                 done = (number + at / len(trials)) / len(folds)
-                what = f"trying {trial.design.name} on {trial.design.window:,} readings"
+                what = f"trying {trial.design.name}"
+                if trial.design.window > 1:
+                    what += f" on {trial.design.window:,} readings"
                 self._progress(what, start + (end - start) * done)
                 self._run_folds(trial, folds[: number + 1])
             if not (trials := [each for each in trials if each.fits]):
