@@ -20,7 +20,7 @@ DIGITS = Path(__file__).parents[1] / "digits"
 MODELS = (DIGITS / "digits_int8.tflite", DIGITS / "digits.onnx")
 BOARD = "nucleo-l4r5zi"
 DEADLINE_SECONDS = 3600  # the first build of TFLM takes minutes
-ROW = "  {:<36}{:<10}{:>10}{:>10}{:>8}"
+ROW = "  {:<41}{:<10}{:>10}{:>10}{:>8}"
 
 
 def publish(channel, model, reply_queue):
@@ -72,8 +72,9 @@ def run_jobs():
 def name_of(candidate):
     kernels = candidate["kernels"]
     name = candidate["compiler"] + ("" if kernels in ("", "generated") else f"/{kernels}")
-    objective = candidate["options"].get("objective")
-    return f"{name}, for {objective}" if objective else name
+    options = candidate["options"]
+    name += f", for {options['objective']}" if "objective" in options else ""
+    return name + (", generic" if options.get("specialise") == "off" else "")
 
 
 def print_race(model, event):
