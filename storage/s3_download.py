@@ -36,7 +36,15 @@ class UserBucket:
             Bucket=self._name, Prefix=prefix
         )
         listed = (each["Key"] for page in pages for each in page.get("Contents", ()))
-        keys = [*islice(listed, MAX_OBJECTS + 1)]
+        try:
+            keys = [*islice(listed, MAX_OBJECTS + 1)]
+        except self._client.exceptions.ClientError as error:
+            if error.response["Error"]["Code"] != "AccessDenied":
+                raise
+            raise UsageError(
+                "your credentials may not list it as a folder (s3:ListBucket): give the address "
+                "of the model's file"
+            ) from None
         if len(keys) > MAX_OBJECTS:
             raise UsageError(f"it has more than {MAX_OBJECTS:,} objects: name the model's folder")
         return [key for key in keys if not key.endswith("/")]
@@ -72,5 +80,5 @@ def open_user_bucket(name: str) -> Iterator[UserBucket]:
     except (exceptions.ClientError, exceptions.BotoCoreError, ValueError) as error:
         raise UsageError(
             f"{str(error).rstrip('.')}; check the address, and that AWS_ENDPOINT_URL and the "
-            "credentials of AWS are yours (a farm's file env replaces them, env.no-aws does not)"
+            "credentials of AWS are yours (a farm's file env replaces the key, env.no-aws does not)"
         ) from None
