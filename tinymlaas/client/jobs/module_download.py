@@ -26,7 +26,7 @@ from tinymlaas.signing.provenance import LOCAL_BUILDER, envelope_name, pool_buil
 from tinymlaas.signing.trust import Trust
 from tinymlaas.signing.verify import TrustedKey, VerifiedModule, trusted_key, verify_module
 from tinymlaas.storage import keys
-from tinymlaas.storage.port import ObjectNotFound
+from tinymlaas.storage.port import ObjectDamaged, ObjectNotFound
 from tinymlaas.system import tool_paths
 from tinymlaas.system.host import is_linux
 from tinymlaas.targets.core_record import CoreFamily
@@ -84,6 +84,10 @@ def load(read: Read, job: JobStatus, trust: Trust, order: CompileOrder | None = 
     except ObjectNotFound:
         raise NoModule(
             f"the module of job {job.job_id} is no longer in the store: submit it again"
+        ) from None
+    except ObjectDamaged:
+        raise ObjectDamaged(
+            f"the module of job {job.job_id} is damaged in the store: submit the job with a new id"
         ) from None
     verified = verify_module(archive, envelope, trust.trusted, threshold=trust.threshold)
     name = verified.manifest.name

@@ -31,6 +31,7 @@ READS, DOWNLOADS = 6, 4  # at a time
 _END_BYTES, _TAIL_BYTES = 8 << 20, 1 << 20  # cache sizes
 _WAIT_SECONDS = 2.0
 _MAX_LOG_BYTES = 8 << 20
+_MAX_BUFFERED_BYTES = 2 << 20  # of a module that is checked before its download begins
 _TAIL = 16_000  # bytes of a log that a page shows
 _MODULE = re.compile(r"tenants/[a-z0-9-]+/modules/([0-9a-f]{64})/module\.zip")
 _BOARD = re.compile(r"[A-Za-z0-9][A-Za-z0-9_.-]{0,63}")
@@ -126,8 +127,8 @@ class Records:
     def read_module(self, end: JobEnd) -> Download | None:
         """Return a job's module archive, None if it has none (any more).
 
-        The bytes are hashed on the way: the last piece is held back until they match the key's
-        digest, so a damaged archive never arrives whole.
+        A small archive is checked first, so that damage gets an error as the answer. A large one is
+        hashed on the way, and its last piece is sent only if the digest matches.
 
         Raises:
             Busy: too many downloads are under way.
@@ -141,13 +142,16 @@ class Records:
             raise Busy
         try:
             length, pieces = self._store.pieces(key)
+            pieces = _verify_chunks(pieces, digest)
+            if length <= _MAX_BUFFERED_BYTES:
+                pieces = iter(list(pieces))
         except ObjectNotFound:
             self._sending.release()
             return None
         except BaseException:
             self._sending.release()
             raise
-        sent = ChunkStream(_verify_chunks(pieces, digest), self._sending.release)
+        sent = ChunkStream(pieces, self._sending.release)
         return Download(f"{_download_name(end)}.zip", length, sent)
 
     def read(self, key: keys.Key, most: int) -> bytes | None:
@@ -262,7 +266,7 @@ def _verify_chunks(pieces: Iterator[bytes], digest: str) -> Iterator[bytes]:
         last = piece
     if hashed.hexdigest() != digest:
         raise ObjectDamaged(
-            f"module {digest[:12]}… is damaged in the store: the download was aborted"
+            f"module {digest[:12]}… is damaged in the store: send its job again with a new id"
         )
     yield last
 

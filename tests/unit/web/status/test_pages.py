@@ -375,11 +375,14 @@ def test_concurrent_downloads_are_limited_and_slots_released() -> None:
     assert again == [200] * 4 + [503]
 
 
-def test_damaged_download_is_aborted_before_its_end() -> None:
+def test_damaged_download_is_refused_or_aborted(monkeypatch: pytest.MonkeyPatch) -> None:
     farm = ready()
     key = keys.tenant_copy("acme", keys.module_archive(sha256(ARCHIVE)))
     farm.store._objects[key] = ARCHIVE[:-1] + b"!"
     farm.store.get = farm.store._objects.__getitem__  # type: ignore[method-assign, assignment]
+    for _ in range(5):  # more than the slots for downloads
+        assert farm.get("/jobs/acme/done-1/module.zip").status == 502
+    monkeypatch.setattr("tinymlaas.web.status.records._MAX_BUFFERED_BYTES", 0)
     found = farm.get("/jobs/acme/done-1/module.zip")
     assert not isinstance(found.body, bytes)
     sent: list[bytes] = []
