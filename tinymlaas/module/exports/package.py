@@ -165,6 +165,8 @@ def make_files(
         files[NOTICE_PATH] = add_micro_notice(files[NOTICE_PATH])
     tests = {f"{manifest.name}_{file}": rendered(file) for file in ("self_test.h", "golden.h")}
     headers = files_under(archive, "include/") | tests
+    if facts.get("rescales_readings"):
+        headers[f"{manifest.name}.h"] += rendered("tflm/readings.h")
     files |= {f"{system.headers}/{file}": content for file, content in headers.items()}
     files |= {f"lib/{path}": content for path, content in libraries.items()}
     files |= {f"extras/{path}": content for path, content in extras.items()}

@@ -112,10 +112,14 @@ def interface_facts(archive: Archive, sources: Mapping[str, bytes]) -> dict[str,
             )
     # The interface of a module without an init of its own has a setup that ignores the arena.
     needs_no_setup = b"(void)arena;" in sources[f"{manifest.name}_module.c"]
+    is_updatable = read_record(archive).updatable is not None
+    header = archive.members[f"include/{manifest.name}.h"]
+    has_helper = f"_INPUT0_TYPE {manifest.name}_quantise_reading(".encode() in header
     return {
         "tensors": tensors,
         "max_rank": _MAX_RANK,
         "keeps_arena": manifest.stateful or not needs_no_setup,
-        "is_updatable": read_record(archive).updatable is not None,
+        "is_updatable": is_updatable,
+        "rescales_readings": is_updatable and has_helper and bool(tensors[0].spec.quantization),
         "module_id": format_module_id(archive),
     }
