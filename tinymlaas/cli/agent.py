@@ -140,5 +140,6 @@ def _write_esp32_component(
     if component.table_source:
         output.line(f"the partitions stay as in {component.table_source}:")
     else:
+        output.line("if the offset below is taken in your table, choose a free multiple of 64 KiB")
         output.line(f"add this line to the partition table (see {folder / 'README.md'}):")
     output.line(component.table.line)

@@ -214,7 +214,11 @@ def _choose_table(
             raise
         former = None  # ESP-IDF reads more than we do, such as environment variables
         warnings.append(f"your project's partition table was not checked: {error}")
-    obstacle = needs.find_obstacle(former) if former else "it has no partition tinymlaas"
+    missing = (
+        f"it has no partition tinymlaas; add one of at least {needs.min_partition_bytes:,} B, or "
+        "rename a spare data partition"
+    )
+    obstacle = needs.find_obstacle(former) if former else missing
     if former and not obstacle:
         warnings.extend(f"{path}: {risk}" for risk in needs.list_risks(former))
         return former, path

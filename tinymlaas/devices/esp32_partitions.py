@@ -76,6 +76,11 @@ class FlashNeeds:
         """The smallest flash area, in bytes, that can hold one image of the weights."""
         return _round_up(self.image_bytes, _SECTOR_BYTES)
 
+    @property
+    def min_partition_bytes(self) -> int:
+        """The smallest partition that holds the journal and both slots."""
+        return _JOURNAL_BYTES + 2 * self.min_slot_bytes
+
     def can_map(self, size: int) -> bool:
         """Return whether a partition of `size` can be mapped beside the firmware's constants."""
         needed = size + self.module_bytes + _BASE_CONSTANT_BYTES
@@ -88,7 +93,7 @@ class FlashNeeds:
                 f"it is for {table.flash_megabytes} MB of flash, and the board has "
                 f"{self.flash_bytes >> 20} MB (--flash-size gives another size)"
             )
-        if table.size < (needed := _JOURNAL_BYTES + 2 * self.min_slot_bytes):
+        if table.size < (needed := self.min_partition_bytes):
             return f"its partition tinymlaas has {table.size:,} B, and needs {needed:,} B"
         if min(table.app_sizes, default=0) < self.module_bytes + MIN_SYSTEM_FLASH_BYTES:
             return f"an app partition is too small for ESP-IDF and a {self.module_bytes:,} B module"
@@ -131,7 +136,7 @@ def plan_partitions(needs: FlashNeeds) -> PartitionTable:
             return PartitionTable(text, line, offset, size, (app_bytes,) * apps, end)
     lack = f"a firmware and two images of {needs.image_bytes:,} bytes do not fit"
     way_on = "quantise the model or make it smaller"
-    is_mappable = needs.can_map(_round_up(_JOURNAL_BYTES + 2 * needs.min_slot_bytes, _PAGE_BYTES))
+    is_mappable = needs.can_map(_round_up(needs.min_partition_bytes, _PAGE_BYTES))
     if not is_mappable or needs.flash_bytes >> 20 >= _MAX_MEGABYTES:
         raise ExportTooLarge(f"{lack} the flash that the chip can map: {way_on}")
     raise ExportTooLarge(
@@ -174,6 +179,11 @@ def read_partitions(path: Path) -> PartitionTable | None:
         is_app = kind in ("app", "0", "0x00")
         start = _round_up(end, _PAGE_BYTES if is_app else _SECTOR_BYTES)
         start = _parse_number(offset, where) if offset else start
+        if start < end and kind not in ("bootloader", "partition_table"):
+            raise UsageError(
+                f"{where}: the partition {name[:20]!r} overlaps an earlier one, which ends at "
+                f"{end:#x}: move it, or shrink the earlier one"
+            )
         end = max(end, start + length)
         if name == "tinymlaas":
             own = (line, start, length)

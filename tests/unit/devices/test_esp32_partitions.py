@@ -71,6 +71,9 @@ def test_table_may_leave_out_offsets_and_have_units(tmp_path: Path) -> None:
     assert not needs(28_672, 4).find_obstacle(table)
     assert "has 65,536 B, and needs 73,728 B" in needs(28_673, 4).find_obstacle(table)
     assert "is for 4 MB of flash" in needs(1, 2).find_obstacle(table)
+    path.write_text("factory,app,factory,64K,2M\ntinymlaas,data,undefined,1M,64K")
+    with pytest.raises(UsageError, match="line 2: the partition 'tinymlaas' overlaps"):
+        read_partitions(path)
     path.write_text("nvs, data\n")
     with pytest.raises(UsageError, match="line 1: write offset and size"):
         read_partitions(path)
