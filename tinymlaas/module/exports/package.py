@@ -161,8 +161,7 @@ def make_files(
     files = {path.format(**names): rendered(template) for path, template in templates.items()}
     files |= legal_files(archive, facts)
     if system is TFLM:
-        files |= make_common_files()
-        files[NOTICE_PATH] = add_micro_notice(files[NOTICE_PATH])
+        files |= make_common_files() | {NOTICE_PATH: add_micro_notice(files[NOTICE_PATH])}
     tests = {f"{manifest.name}_{file}": rendered(file) for file in ("self_test.h", "golden.h")}
     headers = files_under(archive, "include/") | tests
     if facts.get("rescales_readings"):
