@@ -108,6 +108,10 @@ class FairQueue(Generic[K]):
         for priority in sorted(lane.levels, reverse=True) if lane else ():
             yield from lane.levels[priority] if lane else ()
 
+    def has_other_tenants(self, tenant: str) -> bool:
+        """Return whether any tenant besides this one has waiting keys."""
+        return any(each != tenant for each in self._lanes)
+
     def tenant_count(self) -> int:
         """Return the number of tenants that have waiting keys."""
         return len(self._lanes)
@@ -175,7 +179,33 @@ class PlanningQueue:
         most = self._policy.planned
         total = len(self._planned)
         room = total < most if self._by_tenant[tenant] else total < 2 * most
-        return room and self._by_level[tenant, priority] < max(self._policy.lookahead, self.workers)
+        return room and self._by_level[tenant, priority] < self._max_lookahead()
+
+    def _max_lookahead(self) -> int:
+        return max(self._policy.lookahead, self.workers)
+
+    def list_surplus_jobs(self) -> list[FarmJob]:
+        """Return the planned jobs that hold up other tenants, the newest first.
+
+        When a pool gets its first worker, all jobs that were parked for it count as planned at
+        once. They would fill the limits, and the store's queue, ahead of tenants that still wait.
+        """
+        limit = self._max_lookahead()
+        surplus = Counter(
+            {
+                (tenant, priority): count - limit
+                for (tenant, priority), count in self._by_level.items()
+                # A smaller surplus is normal while the number of workers falls.
+                if count > 2 * limit and self.queue.has_other_tenants(tenant)
+            }
+        )
+        found = []
+        jobs = self._planned.values() if surplus else ()
+        for job in sorted(jobs, key=lambda job: job.received, reverse=True):
+            if surplus[job.tenant, job.priority]:
+                surplus[job.tenant, job.priority] -= 1
+                found.append(job)
+        return found
 
     def mark_planned(self, job: FarmJob) -> None:
         """Count `job` as planned."""

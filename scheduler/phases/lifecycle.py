@@ -1,11 +1,12 @@
 """Moves each job through its phases. This is the only place that says which follows which.
 
 A job's files are stored, and it is queued. When its turn comes, it gets a plan and passes through
-`SEQUENCE`. There are six other transitions:
+`SEQUENCE`. There are seven other transitions:
 
 - After new times from a board it goes back, since the winner may have changed (`next_phase`).
 - If a task meets a worker of another version, it is queued again (`Lifecycle.replan`).
 - So it is if a worker contradicts its pool's stored description (`discard_candidates`).
+- So it is if its tenant has too many planned jobs after a pool was away (`_requeue_surplus`).
 - If a stored object is lost, even while the job ends, it is queued again (`Lifecycle.repair`).
 - If a worker finds that a file must be unpacked, the job is queued again, and begins with that.
 - Any phase, a cancellation or a deadline may end it (`job_end`).
@@ -221,7 +222,19 @@ class Lifecycle:
                 self._advance(job)
                 if job.plan is not None:
                     _present_phase(job).park_if_no_workers()
+        self._requeue_surplus()
         self.plan_waiting_jobs()
+
+    def _requeue_surplus(self) -> None:
+        """Let jobs that were planned out of turn wait again, unless a worker has begun them."""
+        turns = self._shared.turns
+        for job in turns.list_surplus_jobs():
+            plan = plan_of(job)
+            if not (plan.progress or plan.reads_store) and job.until is None:
+                with self._shared.current.mark_in_progress(job.key):
+                    job.replans = max(job.replans, 1)  # its time in the queue is already recorded
+                    self._plan_again(job)
+                    turns.queue.move_to_front(job.tenant, job.priority, job.key)
 
 
 def _present_phase(job: FarmJob) -> JobPhase:
