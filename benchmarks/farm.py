@@ -133,7 +133,9 @@ def _endurance(jobs: int) -> list[Figure]:
     with guardian.scratch_folder("farm") as folder:
         policy = folder / "policy.toml"
         policy.write_text(endurance.POLICY)
-        with farm(folder / "farm", [cold.COMPILER], TINYMLAAS_POLICY=str(policy)) as running:
+        with farm(
+            folder / "farm", [cold.COMPILER], keep_bucket=True, TINYMLAAS_POLICY=str(policy)
+        ) as running:
             return endurance.endurance(running, jobs)
 
 

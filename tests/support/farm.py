@@ -151,18 +151,20 @@ def farm(
     workers: int = 1,
     schedulers: int = 1,
     prefix: str | None = None,
+    keep_bucket: bool = False,
     **variables: str,
 ) -> Iterator[RunningFarm]:
     """Run `schedulers` schedulers, and `workers` workers of each of `pools` and of "prepare".
 
     `compilers` are folders of compilers from outside; `variables` are set for all processes. What
     still runs at the end is ended (SIGTERM, then SIGKILL), whatever the test has done to it.
+    With `keep_bucket` the objects go only with the server's folder, which is far quicker for many.
     """
     folder.mkdir(parents=True, exist_ok=True)
     wanted = [*dict.fromkeys([*pools, PREPARE_POOL])]
     names = Names(prefix if prefix is not None else f"t{secrets.token_hex(4)}.")
     environment = _environment(folder, names, wanted, compilers) | variables
-    with _bucket(environment) as store, _queues(environment, names, wanted):
+    with _bucket(environment, keep_bucket) as store, _queues(environment, names, wanted):
         started = RunningFarm(environment, folder, names, store)
         try:
             for _ in range(schedulers):
@@ -201,7 +203,7 @@ def _environment(
 
 
 @contextlib.contextmanager
-def _bucket(environment: Mapping[str, str]) -> Iterator[S3Store]:
+def _bucket(environment: Mapping[str, str], keep: bool = False) -> Iterator[S3Store]:
     """Make the bucket; the store is opened with the variables that the servers get."""
     before = dict(os.environ)
     os.environ.update({k: v for k, v in environment.items() if k.startswith("AWS_")})
@@ -214,8 +216,9 @@ def _bucket(environment: Mapping[str, str]) -> Iterator[S3Store]:
     try:
         yield store
     finally:
-        running.empty(store)
-        store.client.delete_bucket(Bucket=store.bucket)
+        if not keep:
+            running.empty(store)
+            store.client.delete_bucket(Bucket=store.bucket)
 
 
 @contextlib.contextmanager
