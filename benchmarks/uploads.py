@@ -33,7 +33,7 @@ import resource, shutil, time
 from tinymlaas.workers.build.unpacked_files import read_upload
 read_upload(data, task)
 peak = resource.getrusage(resource.RUSAGE_SELF).ru_maxrss << 10
-print(time.process_time(), (peak + shutil.disk_usage(".").used) >> 20, flush=True)
+print("measured", time.process_time(), (peak + shutil.disk_usage(".").used) >> 20, flush=True)
 """
 
 
@@ -55,7 +55,7 @@ def measure(role: FileRole, write: Callable[[Path, int], None], scale: int) -> s
             what="unpacking",
             log=log,
         )
-        seconds, mebibytes = log.read_text().split()
+        seconds, mebibytes = log.read_text().rpartition("measured")[2].split()[:2]
     return f"{len(data) / 2**20:.1f} MiB zipped: {float(seconds):.1f} s, {mebibytes} MiB"
 
 
