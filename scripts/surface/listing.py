@@ -86,7 +86,9 @@ def _keeps(fact: str, before: Any, now: Any) -> bool:  # noqa: PLR0911 - a table
     if fact == "yields":
         return "any" in (before or ()) or set(now or ()) <= set(before or ())
     if fact == "order":
-        return bool((now or [])[: len(before or ())] == (before or []))
+        # The #endif that ends a C struct is no field, and joins the next field that is appended.
+        fields = [each for each in before or () if each != "#endif "]
+        return bool((now or [])[: len(fields)] == fields)
     if fact in UPPER_BOUNDS:
         return now is None or (before is not None and now >= before)
     if fact in LOWER_BOUNDS:
