@@ -158,5 +158,5 @@ def _call(name: str, function: Any) -> str:
 def _about(thing: Any) -> str:
     """Return a docstring as Markdown, with its sections as lists."""
     text = re.sub(r"\n {8}", " ", inspect.getdoc(thing) or "").replace("``", "`")
-    text = re.sub(r"^(Args|Raises):$", r"\1:\n", text, flags=re.M)
+    text = re.sub(r"^(Args|Attributes|Raises):$", r"\1:\n", text, flags=re.M)
     return re.sub(r"^ {4}(\w+):", r"- `\1`:", text, flags=re.M)

@@ -170,6 +170,10 @@ def render(model: type[Model]) -> str:
     for each in schema.get("$defs", {}).values() if issubclass(model, Event) else ():
         for field in each.get("properties", {}).values():
             field.pop("discriminator", None)
+    if model in (JobChanged, JobEnded):  # only a request may leave a file's digest out
+        payload = schema["$defs"]["Payload"]
+        del payload["if"]
+        payload["required"] = payload.pop("else")["required"]
     return json.dumps(schema, indent=2, sort_keys=True) + "\n"
 
 

@@ -7,6 +7,7 @@ from enum import StrEnum
 from typing import Annotated, ClassVar, Literal
 
 from pydantic import Field
+from pydantic.json_schema import SkipJsonSchema
 
 from tinymlaas.contract import patterns
 from tinymlaas.contract.additions import Fields
@@ -151,7 +152,7 @@ class QuantiseTask(Model):
 
     kind: Literal["quantise"] = "quantise"
     model: ModelFile
-    samples: ModelFile | None = omittable(None)
+    samples: ModelFile | SkipJsonSchema[None] = omittable(None)  # left out, and never null
     activations: Activations
     shapes: dict[TensorName, Shape] = {}
     signature: TensorName | None = omittable(None)

@@ -392,13 +392,13 @@ class Options:
         None, "Room for later trees or support vectors, such as 64k; default: 50% extra.",
         "BYTES", MODEL, parse_memory, needs="updatable", affects="build", wire_type=int,
     )
+    groups: Any = None
+    """In Python, the person, machine or recording of each sample of `data` or `calibration`."""
     int8_weights: bool = _option(
         False, "Quantise only the weights, and keep float state; needs no samples.",
         "", INTEGERS, on_off, affects="model", wire_type=bool, label="Only int8 weights",
     )
     # fmt: on
-    groups: Any = None
-    """In Python, the person, machine or recording of each sample of `data` or `calibration`."""
 
     def criteria(self) -> Criteria:
         """Return what the options say about evaluating the model; they must be `checked`."""
