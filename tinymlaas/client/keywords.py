@@ -69,5 +69,5 @@ class Keywords(TypedDict, total=False):
     file_pattern: str | None
     updatable: bool
     capacity: int | str | None
-    groups: Samples | None
     int8_weights: bool
+    groups: Samples | None
