@@ -18,7 +18,10 @@ _Place = tuple[str | int, ...]
 
 
 def check_understood(parsed: BaseModel, value: object) -> None:
-    """Check that the model `parsed` knows each field that its JSON `value` marks as required.
+    """Check that the pydantic object `parsed` has each field that its writer marked as essential.
+
+    `value` is the JSON that it was parsed from. Any object in it may list such fields under the key
+    ``must_understand``.
 
     Raises:
         ValidationError: it lacks one; `needs_upgrade` recognises this error.
@@ -32,7 +35,7 @@ def check_understood(parsed: BaseModel, value: object) -> None:
 
 
 def needs_upgrade(error: ValidationError) -> bool:
-    """Return whether the data is sound, and only requires a field that this version lacks."""
+    """Return whether `error` says that the data needs a field that only a newer tinymlaas knows."""
     return error.errors(include_url=False, include_input=False)[0]["type"] == _ERROR_TYPE
 
 

@@ -62,10 +62,11 @@ class Yardstick(NamedTuple):
 
 
 class AnswerPool:
-    """The comparisons of several devices, each weighted by its number of independent inputs.
+    """Sums up what devices saw when they ran the new and the former module on the same inputs.
 
-    Three arrays count, by class, the inputs on which the former module was confident: `former` by
-    that module's answer, `new` by the new module's, and `kept` where the two agree.
+    Its methods test the sums against a rollout's limits. Each device is weighted by its number of
+    independent inputs. Three arrays count, by class, the inputs on which the former module was
+    confident: `former` by its answer, `new` by the new module's, and `kept` where the two agree.
     """
 
     def __init__(
@@ -121,7 +122,11 @@ class AnswerPool:
         return limit * (1 + self._doubt / 2) + explained * (1 + 2 * math.sqrt(self._doubt))
 
     def compare_failures(self, limits: Mapping[Signal, float], min_devices: int) -> Findings:
-        """Compare how often the new module fails on inputs that the former one answers."""
+        """Report a defect if the new module fails on too many inputs that the former one answers.
+
+        That takes a share above the limit for errors, three failures, and `min_devices` that have
+        one.
+        """
         failed = sum(each.failed for each in self._all)
         share = failed / max(failed + self.inputs, 1)
         # Three errors are enough without a statistical test, as in a device's trial period.
@@ -157,9 +162,12 @@ class AnswerPool:
         return (Difference(Signal.CLASSES, words, proven=True, defect=True),)
 
     def compare_classes(self, limits: Mapping[Signal, float], counted: Sequence[int]) -> Findings:
-        """Compare the two modules' predicted classes, on all inputs and on the confident ones.
+        """Find the ways in which the new module's predicted classes differ by more than `limits`.
 
-        `counted` has the new module's class counts over all its inferences.
+        It checks the share of changed answers, among all inputs and among the confident ones, and
+        how many inputs each class has lost or gained. If nearly all inputs had one class, the
+        result says that evidence is missing. For a model that is seldom confident, that is decided
+        from `counted`, the new module's class counts over all its inferences.
         """
         total, sure = self.situations, self.former.sum()
         # The share of the inputs that each class gets rightly, and did not get before.
@@ -203,7 +211,7 @@ class AnswerPool:
         """Check whether the new module's output values differ too much from the former module's.
 
         It compares their standard deviations, and measures their difference in units of the former
-        one.
+        one. If the former module's values hardly varied, the result also asks for more inputs.
         """
         if (limit := limits.get(Signal.VALUES)) is None:
             return Findings()

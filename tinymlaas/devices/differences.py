@@ -49,7 +49,10 @@ class Findings:
 
 
 def count_situations(inputs: float, seconds: float) -> float:
-    """Estimate how many of a device's inputs are independent; consecutive ones are alike."""
+    """Estimate how many of the `inputs` that a device saw in `seconds` are independent.
+
+    Consecutive inputs are alike, so at most three count, plus one for every 30 seconds.
+    """
     return min(inputs, _FIRST_SITUATIONS + int(max(seconds, 0) / _SITUATION_SECONDS))
 
 

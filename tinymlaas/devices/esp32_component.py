@@ -68,7 +68,7 @@ _COMPONENT = BuildSystem(
 
 @dataclass(frozen=True)
 class Hardware:
-    """What the user says of the devices, beyond what the module knows.
+    """The user's options that describe the ESP32 devices for which a component is generated.
 
     Attributes:
         board: Their board, if it is not the module's.
@@ -98,12 +98,15 @@ class Component:
     warnings: tuple[str, ...]
 
     def write(self, folder: Path, keys_header: str) -> None:
-        """Write it into a new `folder`. Raises Failure if that holds something."""
+        """Write the files, and `keys_header` as keys.h, to `folder`.
+
+        Raises Failure if the folder is not empty.
+        """
         write_to_new_folder(self.files | {"src/tinymlaas/keys.h": keys_header.encode()}, folder)
 
 
 def find_project_partitions(folder: Path) -> Path | None:
-    """Return the partition table of the project that has `folder` among its components."""
+    """Return the partitions.csv of the project that contains the component `folder`, or None."""
     parent = folder.resolve().parent
     project = parent.parent if parent.name in ("components", "lib") else parent
     table = project / "partitions.csv"
@@ -111,7 +114,7 @@ def find_project_partitions(folder: Path) -> Path | None:
 
 
 def make_component(archive: Archive, hardware: Hardware) -> Component:
-    """Return the component for an updatable module.
+    """Generate an ESP-IDF component with a module, the update agent, and a partition table.
 
     Raises:
         UsageError: the module is not updatable, is for another chip, or does not fit.
@@ -205,7 +208,11 @@ def _plan_arena(
 def _choose_table(
     needs: FlashNeeds, hardware: Hardware, warnings: list[str]
 ) -> tuple[PartitionTable, Path | None]:
-    """Return the user's partition table and its path if the module fits it, or else a new table."""
+    """Return the user's partition table and its path if the module fits it, or else a new table.
+
+    A new table has the path None. Risks are appended to `warnings`. A table that was given with
+    ``--partitions`` is never replaced: UsageError is raised if it is malformed or does not fit.
+    """
     path = hardware.partitions or hardware.project_partitions
     try:
         former = read_partitions(path) if path else None

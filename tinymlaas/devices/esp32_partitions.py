@@ -31,7 +31,7 @@ _NUMBER = re.compile(r"(0x[0-9a-f]{1,8}|0|[1-9][0-9]{0,9})([km]?)")
 
 @dataclass(frozen=True)
 class PartitionTable:
-    """A table that has the agent's partition.
+    """An ESP32 partition table with the partition ``tinymlaas``, where the agent stores weights.
 
     Attributes:
         text: The whole CSV file.
@@ -57,7 +57,7 @@ class PartitionTable:
 
 @dataclass(frozen=True)
 class FlashNeeds:
-    """What a table must hold, and the flash that it must fit, in bytes.
+    """The sizes in bytes that decide whether an ESP32 partition table suits a module and a board.
 
     Attributes:
         image_bytes: An image of the module's weights.
@@ -102,7 +102,7 @@ class FlashNeeds:
         return ""
 
     def list_risks(self, table: PartitionTable) -> Iterator[str]:
-        """Yield warnings about a user's table in which `find_obstacle` has found nothing."""
+        """Yield a warning if `table` has a tight app partition, or a misaligned one for weights."""
         if (left := min(table.app_sizes) - self.module_bytes) < _MIN_NETWORK_APP_BYTES:
             yield (
                 f"an app partition has only {left:,} B beside the module, which may be too little "
@@ -116,7 +116,10 @@ class FlashNeeds:
 
 
 def plan_partitions(needs: FlashNeeds) -> PartitionTable:
-    """Return the best table that fits the board. Raises ExportTooLarge if there is none."""
+    """Return a partition table with room for the firmware and for two images of the weights.
+
+    It has two app partitions if they fit, and else one. Raises ExportTooLarge if nothing fits.
+    """
     for apps, slot_bytes, megabytes in _list_layouts(needs):
         size = _round_up(_JOURNAL_BYTES + 2 * slot_bytes, _PAGE_BYTES)
         free = (megabytes << 20) - BOOT_BYTES - size - _CORE_DUMP_BYTES
@@ -162,7 +165,10 @@ def _list_layouts(needs: FlashNeeds) -> Iterator[tuple[int, int, int]]:
 
 
 def read_partitions(path: Path) -> PartitionTable | None:
-    """Read a table; None if it lacks the agent's partition. Raises UsageError if malformed."""
+    """Read an ESP-IDF partitions.csv; return None if it has no partition named ``tinymlaas``.
+
+    Raises UsageError if it is malformed.
+    """
     text = read_input(path, "partition table", _MAX_FILE_BYTES).decode("utf-8-sig", "replace")
     end = _FIRST_OFFSET
     ota_sizes = []

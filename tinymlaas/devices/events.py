@@ -53,7 +53,7 @@ class EventVerdict:
 
 
 class ClassHistory:
-    """The classes that updated devices have counted under the former module and under the new."""
+    """Compares how often devices predicted each class before and after an update."""
 
     def __init__(self, counters: Sequence[tuple[Counters, Counters]]) -> None:
         """Take each device's counters before and after; those without classes are left out."""
@@ -77,7 +77,10 @@ class ClassHistory:
         self._hourly = [hourly @ each for each in shares]
 
     def find_dead_output(self) -> Difference | None:
-        """Return a defect if the new module has given one class for half a day, unlike before."""
+        """Return a defect if the new module gives only one class, and the former one gave several.
+
+        The defect is marked as proven once that has lasted for half a day.
+        """
         varied = 1 - self._was.max() > LIMITS[Signal.CLASSES] / 2
         missed = self._situations * (1 - self._was.max())
         if not varied or missed < MIN_SITUATIONS or np.count_nonzero(self._is) != 1:
@@ -86,7 +89,10 @@ class ClassHistory:
         return Difference(Signal.CLASSES, words, self._seconds >= FULL_WATCH_SECONDS, defect=True)
 
     def describe_unmet_class(self, pool: AnswerPool) -> str:
-        """Name a usually frequent class that never occurred while both modules were compared."""
+        """Name a usually frequent class that never occurred while both modules were compared.
+
+        The result is a sentence. It is empty if there is no such class, or devices still compare.
+        """
         unmet = np.flatnonzero((self._was >= _RARE) & (pool.former < 1))
         if pool.is_running or not (len(unmet) and pool.former.any()):
             return ""
@@ -98,7 +104,9 @@ class ClassHistory:
         """Compare the rate of each rare class before and after the update.
 
         A rate may change by a factor of 1 / (1 - `limit`)³, so by 8 for a limit of 0.5. `pool` has
-        both modules' answers to the same inputs, if the devices run both.
+        both modules' answers to the same inputs, if the devices run both. `expected` is the change
+        that labelled samples predict, which is allowed too. The verdict is empty unless one class
+        dominated before the update, as a detector's background does.
         """
         if self._was.max() < _BACKGROUND:
             return EventVerdict()

@@ -80,7 +80,7 @@ _ALIAS = """\
 
 
 def read_updatable_module(path: Path) -> Archive:
-    """Return the archive of a module whose signature has been verified.
+    """Read the updatable module at `path`, verify its signature, and return its archive.
 
     Raises:
         UsageError: it is missing, or was not compiled with ``--updatable``.
@@ -126,10 +126,11 @@ def code_sources(archive: Archive) -> dict[str, bytes]:
 
 
 def compute_linked_id(linked: Image, constants: bytes) -> bytes:
-    """Return the agent's ``struct linked_id``, which tells linked weights apart.
+    """Return an 8-byte fingerprint of a module's code and of the weights built into the firmware.
 
-    It covers scales, class names and thresholds too. Devices drop their downloaded weights when it
-    changes, so every later release must give the same bytes for the same module.
+    This is the agent's ``struct linked_id``. It covers the `constants`, and the scales, class names
+    and thresholds in `linked`. Devices drop their downloaded weights when it changes, so every
+    later release must give the same bytes. Raises ValueError if `linked` is an image of code.
     """
     if linked.code_id is None:
         raise ValueError("only an image of weights can be linked")

@@ -35,7 +35,7 @@ class Wakes(Protocol):
 
 
 class NoWakes(Wakes):
-    """Stands in for the broker on a laptop, where polling a folder is free."""
+    """A notification channel that does nothing, for a laptop, where polling a folder is free."""
 
 
 @dataclass(frozen=True)
@@ -109,7 +109,11 @@ class Pace:
         return Look(now, reports, self._woken or now - self._keys >= every.keys)
 
     def on_looked(self, look: Look, *, new_orders: bool) -> None:
-        """Record a read of the inbox, in which a client may have left `new_orders` or commands."""
+        """Record that the poll `look` is done, which restarts the timers of what it has read.
+
+        If it found `new_orders`, also note whether a notification announced them: polls can be
+        rarer then.
+        """
         if new_orders:
             self._clients_wake = self._woken and math.isfinite(self._inbox)
         self._woken, self._inbox = False, look.began
@@ -130,7 +134,10 @@ class Pace:
 
     @property
     def lease_seconds(self) -> float:
-        """For how much longer than usual the server may stay silent after its next heartbeat."""
+        """For how much longer than usual the server may stay silent after its next heartbeat.
+
+        That is ten minutes if no device is connected and clients can wake the server, and else 0.
+        """
         return _LEASE_SECONDS if self._wakes.is_ready and not self._activity.connected else 0.0
 
     @property

@@ -13,7 +13,7 @@ _MAX_SECONDS = 14 * 86_400.0  # a device that has idled for months must not hold
 
 
 class Patience:
-    """Follows each device's pace: how often it infers, and how long it may stay silent."""
+    """Computes the extra seconds that a rollout waits for devices that sleep or seldom infer."""
 
     def __init__(self) -> None:
         """Start with no known devices; `note_report` adds them."""
@@ -31,7 +31,7 @@ class Patience:
                 self._relayed.add(name)
 
     def allow_for_reports(self, names: Iterable[str]) -> float:
-        """Return the seconds within which all of these devices report."""
+        """Return the longest time, in seconds, that one of the named devices may stay silent."""
         return max((self._silences.get(name, 0.0) for name in names), default=0.0)
 
     def allow_for_update(self, name: str, progress: DeviceProgress) -> float:

@@ -10,10 +10,13 @@ from tinymlaas.system.routes import Pools, Route, format_status
 
 
 class TraceSession(requests.Session):  # type: ignore[misc]
-    """Sends to the collector by a `Route`. `failure` says why the last request has failed."""
+    """An HTTP session that sends traces with the proxy and the certificates of a `Route`.
+
+    `failure` says why the last request has failed, and is empty after a success.
+    """
 
     def __init__(self, route: Route) -> None:
-        """Raise UsageError if a certificate's file cannot be used."""
+        """Send all requests by `route`. Raises UsageError if a certificate cannot be used."""
         super().__init__()
         self.failure = ""
         self._route = route
@@ -38,7 +41,7 @@ class TraceSession(requests.Session):  # type: ignore[misc]
         return response
 
     def rebuild_proxies(self, _: requests.PreparedRequest, proxies: Any) -> Any:
-        """Keep the route after a redirect; `requests` would add a proxy's login to the request."""
+        """Return `proxies` unchanged on a redirect; `requests` would add the proxy's login."""
         return proxies
 
 

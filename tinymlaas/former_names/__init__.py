@@ -11,7 +11,10 @@ from types import ModuleType
 
 
 def stand_in_for(name: str, shim: ModuleType) -> None:
-    """Make the module `shim` behave as the user's package `name`, or else as ours of that name."""
+    """Make ``import name`` give the user's package if there is one, and else ``tinymlaas.name``.
+
+    `shim` is our top-level module of that name. If it runs as ``__main__``, so does the package.
+    """
     own = _find_users_package(name)
     if own is None or (shim.__name__ == "__main__" and not _is_runnable(own)):
         name = f"tinymlaas.{name}"

@@ -53,9 +53,9 @@ def convert_and_inspect(
 
 
 def compare_on_samples(data: bytes, samples: UserSamples) -> int:
-    """Compare a model with its conversion on the user's `samples`; runs in the sandbox.
+    """Convert the Keras or SavedModel file `data` to TFLite, and compare the two on `samples`.
 
-    Returns on how many.
+    Returns the number of samples that were compared. It runs in the sandbox.
 
     Raises:
         UnsupportedModel: the two differ.
@@ -70,7 +70,9 @@ class ConvertedModel:
     remarks: tuple[str, ...] = ()
 
     def __init__(self, data: bytes, name: str, shapes: Shapes, scratch: Path) -> None:
-        """Load the Keras or SavedModel file `data`; `scratch` is a folder to unpack it in.
+        """Load the Keras or SavedModel file `data`, convert it to TFLite, and compare the two.
+
+        `scratch` is a folder to unpack it in. A model that is already quantised is refused.
 
         Raises:
             Rejection: see `KerasModel` and `SavedModel`.
@@ -93,7 +95,10 @@ class ConvertedModel:
         return self._model.run(inputs)
 
     def graph(self) -> Graph:
-        """Convert the Keras or TensorFlow model into a float graph of TFLite operators."""
+        """Convert the Keras or TensorFlow model into a float graph of TFLite operators.
+
+        Loops that have no integer form are unrolled. Raises UnsupportedModel if one remains.
+        """
         with suppress(UnsupportedModel):  # as for a loop that has no integer form
             graph = from_tflite.read(self._converted.model)
             return to_float(graph.apply_rule(fused_lstm_to_loop))[0]

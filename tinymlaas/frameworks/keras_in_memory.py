@@ -48,7 +48,10 @@ _LIBRARIES = ("keras", "tf_keras")
 
 
 def convert_model(model: Any, example: object, samples: UserSamples) -> Conversion:
-    """Return a Keras model as its ``.keras`` file or as TFLite, and leave it as it was.
+    """Turn a Keras model in memory into a file to compile, and check that file against the model.
+
+    It is a ``.keras`` file if saving preserves the model, and else TFLite. `example` is an input
+    that shows the shapes, or None. The model is not changed.
 
     Raises:
         UsageError: it has no weights yet, or the shapes of its inputs are not known.
@@ -110,7 +113,11 @@ def _save_and_load(model: Any, keras: Any) -> tuple[bytes, Any]:
 
 
 def _save_for_tensorflow(model: Any, keras: Any, *, is_plain: bool) -> Conversion:
-    """Return the file of a model on the back end of JAX or PyTorch, which cannot be traced here."""
+    """Save a Keras model that runs on JAX or PyTorch as a ``.keras`` file, for later conversion.
+
+    Raises UnsupportedModel if saving changes its results, or unless it `is_plain`: without custom
+    code or an example input. Those need tracing, which only TensorFlow's back end can do.
+    """
     advice = (
         "build it with KERAS_BACKEND=tensorflow, load its weights with load_weights, and pass that"
     )
@@ -173,7 +180,7 @@ def _list_output_layers(model: Any) -> list[str]:
 
 
 class _LiveModel(KerasModel):
-    """The Keras model `object` that the user holds, of any class."""
+    """Wraps a user's Keras model in memory (`object`), so that it can be run and converted."""
 
     def __init__(self, model: Any, reference: str, example: object, samples: UserSamples) -> None:
         import tensorflow as tf
@@ -197,7 +204,11 @@ class _LiveModel(KerasModel):
             ) from None
 
     def _find_inputs(self, example: object, samples: UserSamples) -> tuple[Any, list[Any]]:
-        """Return how the model's inputs are nested, and each one's name, shape and type."""
+        """Return how the model's inputs are nested, and each one's name, shape and type.
+
+        They come from the model, the `example` or the first sample. Raises UsageError if none tells
+        them, or if the example has the wrong number of inputs.
+        """
         model, nest = self.object, self._tf.nest
         if _is_functional(model):
             structure = getattr(model, "input", None)
@@ -244,7 +255,11 @@ class _LiveModel(KerasModel):
         ]
 
     def _name_outputs(self) -> Sequence[tuple[str, str]]:
-        """Name the outputs as the user has; Keras's numbers for them depend on earlier cells."""
+        """Return (name in the exported file, name that the user knows) for each output.
+
+        Names are dictionary keys or layer names, or else ``output_0`` and so on. Keras's own tensor
+        numbers are avoided, since they depend on what the process has built before.
+        """
         count = len(self._tf.nest.flatten(self._result))
         if isinstance(self._result, Mapping) and len(self._result) == count:
             return [(str(key), str(key)) for key in sorted(self._result)]
@@ -316,7 +331,10 @@ def _compute_in_float32(model: Any) -> Iterator[None]:
 
 @contextlib.contextmanager
 def _leave_no_trace() -> Iterator[None]:
-    """Hide the converter's warnings, and keep the seed from which Keras draws new weights."""
+    """Silence warnings and stdout in the block, and restore the state of `random` after it.
+
+    Keras seeds new weights from that state, so a conversion must not change it.
+    """
     state, level = random.getstate(), logging.root.manager.disable
     logging.disable(logging.WARNING)
     try:

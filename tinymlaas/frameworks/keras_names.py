@@ -29,9 +29,10 @@ def name_layers(model: Any, output_layers: Sequence[str]) -> tuple[tuple[str, st
 
 
 def find_layer(tensor: str, names: Mapping[str, str], outputs: Sequence[str]) -> str:
-    """Return the path of the layer that computes `tensor`; empty if it is none of the `names`.
+    """Return the Keras layer that computes `tensor`, as in ``block.dense``; empty if unknown.
 
-    `outputs` are the model's, whose names have no scopes.
+    `names` comes from `name_layers`. The model's `outputs` have no scopes in their names, so they
+    are looked up by position.
     """
     if tensor in outputs:
         return names.get(f"/output {outputs.index(tensor)}", "")

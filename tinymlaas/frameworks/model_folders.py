@@ -97,7 +97,10 @@ def _search(folder: Path, name: str, limit: int) -> Path:
 
 
 def _list_model_files(folder: Path, name: str) -> dict[Path, ModelKind]:
-    """Return the files whose names suggest a model. Hidden ones are left out."""
+    """Return the files below `folder` whose names suggest a model, without hidden ones.
+
+    Raises UsageError, which calls the folder `name`, if it has too many files.
+    """
     found = {}
     seen = 0
     for parent, folders, files in os.walk(folder):
@@ -116,7 +119,10 @@ def _list_model_files(folder: Path, name: str) -> dict[Path, ModelKind]:
 
 
 def _read_mlflow_path(mlmodel: Path, name: str) -> Path:
-    """Return the file or folder that MLflow's file ``MLmodel`` names as the model."""
+    """Return the file or folder that MLflow's file ``MLmodel`` names as the model.
+
+    Raises UsageError, which calls the folder `name`, if it is damaged or names nothing inside it.
+    """
     import yaml
 
     text = read_input(mlmodel, "file", MAX_MLMODEL_BYTES)

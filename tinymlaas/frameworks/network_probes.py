@@ -82,9 +82,11 @@ def _is_scaling(found: InputRange, slope: Array) -> bool:
 
 
 def search_classes(model: Differentiable, calls: Calls, outputs: Calls) -> Calls:
-    """Return an input for each class, which gives that class unless the search has failed.
+    """Search by gradient ascent for an input of each class, for up to 32 classes.
 
-    It starts from the `calls`, for which the model gave `outputs`, and climbs the class's score.
+    It starts from the inputs `calls`, for which the model gave `outputs`. It returns the new
+    inputs, even those that missed their class; none if the model has no class scores or no
+    gradients.
     """
     place = next((at for at, y in enumerate(outputs[0]) if _is_float(y) and _is_row(y)), None)
     if place is None:
@@ -172,5 +174,5 @@ def _are_probabilities(rows: Array) -> bool:
 
 
 def _to_class_scores(rows: Array, threshold: float) -> Array:
-    """Return a score for each class; a single number decides between two, at `threshold`."""
+    """Expand one column into two class scores that tie at `threshold`; keep wider `rows` as is."""
     return np.hstack([threshold - rows, rows - threshold]) if rows.shape[1] == 1 else rows

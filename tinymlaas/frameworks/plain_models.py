@@ -80,7 +80,10 @@ class _ExternalWeights:
         return data
 
     def _open(self, name: str) -> tuple[int, int]:
-        """Return a descriptor of the file `name` beside the model, and its size."""
+        """Return a descriptor of the file `name` beside the model, and its size.
+
+        Raises UsageError unless it is a readable, regular file in the model's own folder.
+        """
         says = f"the model {self._model} keeps weights in {name[:200]!r} (external data)"
         if Path(name).name != str(Path(name)) or "\\" in name or "\0" in name or name == "..":
             raise UsageError(f"{says}, and only files in its own folder are read: {_ONE_FILE}")

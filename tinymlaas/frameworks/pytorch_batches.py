@@ -18,7 +18,7 @@ _TOLERANCE = 1e-4  # of an output's largest value
 
 
 def warn_of_mixed_rows(module: Any, example: Arguments) -> tuple[str, ...]:
-    """Return a warning if `module` mixes rows, so that one sample gets other answers than a batch.
+    """Return a warning if `module`'s output for one sample depends on the others in its batch.
 
     The example is run twice as the second half of a batch, behind different rows.
     """

@@ -33,7 +33,10 @@ def list_input_shapes(model: Any, example: object) -> list[tuple[int, ...] | Non
 
 
 def make_arguments(module: Any, example: object, samples: UserSamples) -> Arguments:
-    """Return the arguments that `example` stands for, or else the first of the `samples`.
+    """Return the positional and keyword tensors with which to trace a PyTorch `module`.
+
+    They come from `example`. Without one, the first of the `samples` is tried in several layouts
+    and types, until the module accepts it.
 
     Raises:
         UsageError: there is neither, or the module does not accept the sample.

@@ -79,6 +79,6 @@ def _record_layer_inputs(run: Callable[[], object]) -> list[Any]:
 
 
 def to_arrays(nested: object) -> list[Array]:
-    """Return copies of the tensors in tuples and dictionaries, with all floats as float32."""
+    """Return the PyTorch tensors in `nested` as a flat list of NumPy copies, floats as float32."""
     tensors = (x.float() if x.is_floating_point() else x for x in list_tensors(nested))
     return [np.array(x.detach().cpu().numpy()) for x in tensors]

@@ -51,7 +51,10 @@ class TensorFlowModel(Protocol):
 
 
 class ComparedConversion:
-    """A model with its TFLite conversion (`inspected`) and its `frozen` function, to compare."""
+    """Converts a Keras or TensorFlow model to TFLite, and can check that both compute the same.
+
+    `inspected` is the TFLite model, and `frozen` the TensorFlow function that it was made from.
+    """
 
     def __init__(self, model: TensorFlowModel, name: str, *, unrolled: bool = False) -> None:
         """Convert a model, with its recurrent layers as loops if possible and not `unrolled`.

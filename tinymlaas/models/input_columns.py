@@ -25,7 +25,7 @@ def encode_columns(columns: Sequence[InputColumn]) -> str:
 
 
 def read_embedded(data: bytes) -> tuple[InputColumn, ...]:
-    """Return the columns that are embedded in a model file.
+    """Return the text columns and unused columns that a model file's metadata lists, if any.
 
     Raises:
         InvalidModel: the mark is damaged.

@@ -28,7 +28,10 @@ _STEP_TOLERANCE = 1e-4  # for float32's rounding, also of a normalisation that w
 
 
 def suits_int8(rows: Array) -> bool:
-    """Return whether a matrix of [output, input] weights is large enough to store as int8."""
+    """Return whether [output, input] weights are finite float32, and of a size that suits int8.
+
+    That is 16 to 65,536 inputs, and at least 256 weights.
+    """
     is_large = MIN_INPUTS <= rows.shape[1] <= MAX_INPUTS and rows.size >= MIN_WEIGHTS
     return bool(is_large and rows.dtype == np.float32 and np.isfinite(rows).all())
 
@@ -67,9 +70,10 @@ def _divide_by_scales(rows: Array) -> tuple[Array, Array]:
 def change_matrices(
     data: bytes, format: ModelFormat, change: Callable[[Array], Array], mark: str = ""
 ) -> bytes | None:
-    """Apply `change` to the rows of each dense, recurrent or pointwise layer that suits int8.
+    """Return the model file `data` with `change` applied to each weight matrix that suits int8.
 
-    Returns the static model `data` with these weights and the `mark`; None if no layer suits.
+    These are the [output, input] matrices of dense, recurrent and pointwise layers. `mark` is
+    appended to the model's description. The result is None if no matrix suits.
     """
 
     def change_if_suitable(rows: Array) -> Array | None:

@@ -87,7 +87,11 @@ def _find_layout(summary: ModelSummary, trained: Readings | None, columns: int) 
 
 
 def _find_layout_of_columns(summary: ModelSummary, columns: int) -> Readings | None:
-    """Return the layout of an input that holds rows of a log with so many `columns`."""
+    """Work out how the first input holds the time steps of a sensor with `columns` axes.
+
+    The result is None if its shape does not fit, if it is one table row, or if there are more
+    inputs.
+    """
     spec = summary.inputs[0]
     is_table_row = columns == spec.size and summary.stream is None
     if not columns or spec.size % columns or is_table_row or len(summary.inputs) > 1:

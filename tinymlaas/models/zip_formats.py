@@ -58,7 +58,7 @@ def is_skops_file(data: bytes | mmap) -> bool:
 
 
 def _list_members(data: bytes | mmap) -> list[bytes]:
-    """Return the first names in a ZIP file's directory; none if it has no directory."""
+    """Return the names of up to 10,000 members of a ZIP file; none if it has no directory."""
     end = data.rfind(_DIRECTORY_END, max(len(data) - _MAX_END_BYTES, 0))
     if end < 0:
         return []

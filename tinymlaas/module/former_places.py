@@ -64,7 +64,10 @@ class _TaskFile(OutputTask):
 
 
 def read_facts(archive: Archive, path: Path | None) -> ModuleRecord:
-    """Collect the record of a module that holds none; see `record.read_record`."""
+    """Build the record of an older module, without ``record.json``, from its other files.
+
+    These are members of `archive` and, if the module's `path` is given, the files beside it.
+    """
     members = archive.members
     facts: dict[str, Any] = {
         name: _parse_member(archive, member, kind)
@@ -95,7 +98,11 @@ def _parse_member(archive: Archive, member: str, kind: type[M]) -> M:
 
 
 def read_side_files(archive: Archive, path: Path) -> dict[str, Any]:
-    """Read the facts in the side files of the module at `path`; skip those of another module."""
+    """Read the headings, task and board from files beside a module, such as ``PATH.task.json``.
+
+    The result has fields of its record. Files that belong to another module are skipped, and a
+    damaged one is an error.
+    """
     facts: dict[str, Any] = {}
     columns = _parse_side_file(_beside(path, _COLUMNS), _ColumnFile, "--columns")
     if columns is not None and columns.archive == archive.digest:

@@ -21,14 +21,17 @@ _MAX_INSTRUCTIONS = 100_000_000  # a device runs all calls without a pause
 
 
 def count_sequence_bytes(manifest: ModuleManifest) -> int:
-    """Return the most bytes that the calls of a module's test sequence may take."""
+    """Return the byte budget for the inputs and outputs that an image stores to test its state.
+
+    It is a quarter of the module's flash, but from 4 to 16 KiB; 0 for a module without state.
+    """
     if not manifest.stateful:
         return 0
     return min(max(manifest.footprint.flash_bytes // 4, _MIN_BYTES), _MAX_BYTES)
 
 
 def count_sequence_calls(manifest: ModuleManifest) -> int:
-    """Return the most calls that a module's test sequence may have."""
+    """Return how many inferences an image's stored test may have, within its bytes and run time."""
     call_bytes = sum(each.spec.nbytes for each in (*manifest.inputs, *manifest.outputs))
     measured = manifest.verification.instructions if manifest.verification else None
     instructions = measured or manifest.footprint.flash_bytes

@@ -31,7 +31,7 @@ TYPECODES = {
 
 @dataclass(frozen=True)
 class Glue:
-    """The linked code of `generate_glue`, and the offsets of `GLUE_SYMBOLS` in it."""
+    """The machine code through which MicroPython calls a module, and its symbols' byte offsets."""
 
     content: bytes
     offsets: Sequence[int]
@@ -42,7 +42,7 @@ class Glue:
 
     @staticmethod
     def decode(text: str) -> Glue:
-        """Read what `encode` has written."""
+        """Parse a text of offsets and then base64 code, separated by spaces, into a `Glue`."""
         *offsets, content = text.split()
         return Glue(base64.b64decode(content), [int(each) for each in offsets])
 
@@ -66,5 +66,5 @@ def generate_glue(archive: Archive, made: image.Image) -> bytes:
 
 
 def count_array_bytes(spec: TensorSpec) -> int:
-    """Return the size of the array that stands for a tensor in MicroPython."""
+    """Return the bytes of a tensor's MicroPython array, in which float16 is held as float32."""
     return spec.size * struct.calcsize(f"<{TYPECODES[spec.dtype]}")

@@ -14,9 +14,9 @@ from tinymlaas.module.archive_layout import TRAINED_MODEL_PATH
 
 
 def read_record(archive: Archive, path: Path | None = None) -> ModuleRecord:
-    """Return what a module means and where it came from, whichever version has built it.
+    """Return a module's metadata, such as its classes and origin, whichever version has built it.
 
-    `path` is the module's file. The job's facts lie beside it if the module holds none.
+    `path` is the module's file. If the archive lacks the job's part, files beside it are read.
 
     Raises:
         VerificationError: the record is damaged, or has a required field that is unknown here.
@@ -36,12 +36,12 @@ def has_job_facts(archive: Archive) -> bool:
 
 
 def has_record(archive: Archive) -> bool:
-    """Return whether a module holds its record; those of earlier versions do not."""
+    """Return whether a module's archive has ``record.json``; those of earlier versions do not."""
     return RECORD_PATH in archive.members
 
 
 def class_names_of(record: ModuleRecord) -> UserClassNames:
-    """Return the names of a module's classes; labels may also use the model's own."""
+    """Return a module's class names, with the model's original ones in the attribute `own`."""
     names = UserClassNames(record.classes)
     names.own = record.own_classes
     return names

@@ -37,7 +37,11 @@ def measure_sensitivity(specs: Sequence[TensorSpec], answer: Answer) -> float:
 
 
 def _find_shares(spec: TensorSpec, values: Sequence[float]) -> Iterable[float]:
-    """Return where each value lies in its range. Floats from 0 to 1 are taken for probabilities."""
+    """Return where each output value lies in its type's range, from 0 to 1.
+
+    Floats that all lie from 0 to 1 are returned as they are. Otherwise each nonzero float gives
+    0.5. Types that hold class numbers give nothing.
+    """
     if spec.dtype in _ENDS:
         low, high = _ENDS[spec.dtype]
         return ((value - low) / (high - low) for value in values)
@@ -51,7 +55,12 @@ def _find_shares(spec: TensorSpec, values: Sequence[float]) -> Iterable[float]:
 def choose_samples(
     specs: Sequence[TensorSpec], answers: Sequence[Answer], sample_bytes: int, most: int
 ) -> list[int]:
-    """Return the numbers of one or, if `most` allows, two samples for a module without state."""
+    """Return the indices of one or two samples for the self-test of a module without state.
+
+    `answers` has each sample's outputs, `sample_bytes` is the flash that a sample takes, and `most`
+    is the largest number of samples allowed. One sample has the least saturated answer. The other
+    has the answer furthest from it, and is left out if samples are large and the first suffices.
+    """
     sensitivities = [measure_sensitivity(specs, answer) for answer in answers]
     best = sensitivities.index(max(sensitivities))
     if most < 2 or (sample_bytes > _SMALL_SAMPLE_BYTES and sensitivities[best] >= SENSITIVE):
@@ -76,7 +85,10 @@ def count_calls(specs: Sequence[TensorSpec], answers: Sequence[Answer]) -> int:
 
 
 def _measure_distances(answers: Sequence[Answer], origin: int) -> list[float]:
-    """Return how far each answer is from the one at `origin`, in shares of the outputs' ranges."""
+    """Return how far each answer is from `answers[origin]`, as a sum over the outputs.
+
+    Each output adds its largest absolute difference, scaled so that the furthest answer gets 1.
+    """
     distances = [0.0] * len(answers)
     for samples in zip(*answers, strict=True):
         gaps = [

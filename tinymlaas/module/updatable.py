@@ -43,7 +43,7 @@ def compute_code_id(compiled: Compiled, files: Mapping[str, bytes], target: Capa
 
 
 def require_updatable(archive: Archive) -> UpdatableCode:
-    """Return what the record says of a module's code.
+    """Return the code id and the build settings of a module that was compiled as updatable.
 
     Raises:
         UsageError: its weights cannot be replaced.
@@ -62,7 +62,7 @@ def read_layout(archive: Archive) -> WeightsLayout:
 
 
 def read_capacity(archive: Archive) -> int | None:
-    """Return an updatable module's bytes for trees or support vectors; None if it has neither."""
+    """Return the bytes that an updatable module reserves for trees or support vectors, or None."""
     stated = (each.parameters.get("capacity") for each in read_layout(archive).packed)
     return max((each for each in stated if isinstance(each, int)), default=None)
 
@@ -79,7 +79,9 @@ def _read_member(archive: Archive, path: str) -> bytes:
 
 
 def linked_weights(archive: Archive) -> Image:
-    """Describe the weights of an updatable module as an image without constants and self-test.
+    """Return an image with only the metadata of an updatable module's built-in weights.
+
+    It has the code id, scales, class names and thresholds, but no weight values and no self-test.
 
     Raises:
         UsageError: the module is not updatable.

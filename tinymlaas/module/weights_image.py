@@ -51,7 +51,8 @@ def with_weights(
 ) -> Image:
     """Return the image `made` with `weights` as its content. The caller appends the self-test.
 
-    `tensors` and `steps` are as for `encode_tensor_table`.
+    `tensors` are the inputs and outputs. `steps` has the real value of one integer step on each of
+    a sensor's axes.
     """
     constants = _pad(weights.constants)
     names = _pad(b"".join(_encode_name(each) for each in weights.class_names))

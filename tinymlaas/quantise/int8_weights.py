@@ -33,13 +33,16 @@ class RoundedModel:
     warnings: tuple[str, ...]
 
     def open_runtime(self) -> Reference:
-        """Load the model so that it computes as its module will, with 16-bit inputs."""
+        """Return a runtime that rounds each int8 layer's input to 16 bits, as the module will."""
         format = self.summary.format
         return open_reference(add_input_rounding(self.model, format), format)
 
 
 def round_weights(data: bytes, boundary: ModelInterface) -> RoundedModel:
-    """Round the weights of a float ONNX or TFLite file with static shapes.
+    """Round the large weight matrices of a static float ONNX or TFLite file to int8 precision.
+
+    They are still stored as floats. The result warns if less than half of the weights were rounded.
+    `boundary` supplies the metadata that a TFLite file would otherwise lose.
 
     Raises:
         UnsupportedModel: no layer would gain from int8 weights.

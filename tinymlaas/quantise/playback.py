@@ -83,7 +83,8 @@ class Playback:
         """Return a playback that costs about `max_work`, and the rows of `judged` that it keeps.
 
         The longest file shows drift best, so it is always played. The others are taken from all
-        over the folder, which may be sorted by class. A file is cut if it does not fit.
+        over the folder, which may be sorted by class. A file is cut if it does not fit. `max_work`
+        is in multiply-accumulates. The budget is never less than `MIN_CALLS` calls.
         """
         lengths = np.array([*map(len, self.files)])
         starts = np.cumsum(lengths) - lengths
@@ -132,7 +133,10 @@ def read_playback(
     *,
     every_call: bool = False,
 ) -> Playback:
-    """Read a recording for a `module` with state; see `network_inputs.read_calls`.
+    """Read a recording, and cut it into the successive calls of a `module` with state.
+
+    The arguments are those of `network_inputs.read_calls`, which also chooses the calls to
+    evaluate.
 
     Raises:
         UsageError: the file does not go with the module's inputs.

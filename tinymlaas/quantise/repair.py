@@ -117,7 +117,7 @@ def quantise_and_repair(
 
 
 def _evaluate(source: FloatModel, graph: Graph, judges: Judges) -> EvaluatedModel:
-    """Write a quantised graph to a file, and evaluate that."""
+    """Encode the quantised `graph` as TFLite, run it, and compare it with the float model."""
     model = write_quantised_tflite(source, graph)
     summary = summarise(model, ModelFormat.TFLITE)
     run = partial(run_integer_model, model, summary)

@@ -23,7 +23,10 @@ _OPSET_WITH_AXES_INPUT = 18
 
 
 def add_input_rounding(data: bytes, format: ModelFormat) -> bytes:
-    """Return the model with operators that round the input of each layer with int8 weights."""
+    """Return the model with operators that round the input of each layer with int8 weights.
+
+    Each input vector is rounded to 16 bits of its largest magnitude, as a module's kernels do.
+    """
     if format is ModelFormat.ONNX:
         from tinymlaas.models.onnx.graph import parse_onnx
 
@@ -64,7 +67,7 @@ def _edit_onnx_graph(graph: Any, opset: int) -> None:
 
 
 def _round_in_onnx(layer: Any, opset: int) -> Iterator[Any]:
-    """Yield the nodes that round the first input of `layer`."""
+    """Yield ONNX nodes that round each vector of `layer`'s input to 16 bits of its peak."""
     from onnx.helper import make_node
 
     def make(operator: str, inputs: str, output: str, **attributes: Any) -> Any:
@@ -90,7 +93,10 @@ def _round_in_onnx(layer: Any, opset: int) -> Iterator[Any]:
 
 
 def _round_in_tflite(tree: Any, graph: Any, source: int, taps: int) -> int:
-    """Append operators that round tensor `source` in vectors of `taps`; return their result."""
+    """Append operators that round each vector of tensor `source` to 16 bits of its peak.
+
+    A vector has `taps` elements. Returns the index of the rounded tensor.
+    """
     from ai_edge_litert import schema_py_generated as schema
 
     def add_tensor() -> int:

@@ -20,9 +20,10 @@ _THROUGH = " to "  # joins the first and the last operator of layers that run as
 def rename_layers(
     profile: ModuleProfile, result: CompileResult, own: Mapping[str, str], manifest: ModuleManifest
 ) -> ModuleProfile:
-    """Return the `profile` of the winner of `result`, with the user's names where they are known.
+    """Return the chosen candidate's `profile`, with layers named as in the user's own model.
 
-    `own` is `Conversion.layer_names`. Successive operators of one layer become one row.
+    `own` maps the converted file's names to the user's. Successive operators of one layer become
+    one row. The profile of a compressed model is returned unchanged.
     """
     chosen = result.candidates[result.chosen or 0]
     if chosen.compression is not None:  # another network, whose operators have other numbers

@@ -45,7 +45,10 @@ def variants_to_estimate(compiler: CompilerDescription, task: CompileTask) -> li
 
 
 def needs_much_ram(summary: ModelSummary, target: CapabilityClass) -> bool:
-    """Return whether a CNN needs so much RAM that computing it in strips of rows is worth a try."""
+    """Return whether a CNN needs so much RAM that computing it in strips of rows is worth a try.
+
+    That is more than 24 KiB, or more than half of the `target`'s RAM.
+    """
     room = target.capacity(MemoryKind.RAM)
     if room is None or not _has_operator(summary, "conv"):
         return False

@@ -9,7 +9,10 @@ _MAX_CHARS, _MAX_WILDCARDS = 200, 6
 
 
 def parse_file_pattern(value: object) -> str:
-    """Return a checked pattern, with forward slashes; raise ValueError with advice."""
+    """Check a pattern such as ``{group}/{label}_*.csv``, and return it with forward slashes.
+
+    Raises ValueError if it is empty, too long or ambiguous.
+    """
     text = value.strip().replace("\\", "/") if isinstance(value, str) else ""
     parts = _split(text)
     wild, plain = parts[1::2], parts[::2]

@@ -37,28 +37,28 @@ _RESERVED_SECTIONS = (
 
 
 def parse_bytes(value: object) -> int:
-    """Return a size such as ``512k`` in bytes."""
+    """Return a size such as ``512k`` in bytes. Raises ValueError above 1 TiB."""
     if (number := quantities.parse_size(value)) > _MAX_SIZE_BYTES:
         raise ValueError(f"no board has more than {_MAX_SIZE_BYTES:,} bytes")
     return number
 
 
 def parse_memory(value: object) -> int:
-    """Return the size of a board's memory in bytes; a tiny one probably lacks its unit."""
+    """Return a size such as ``512k`` in bytes. Raises ValueError below 256: the unit is missing."""
     if (number := parse_bytes(value)) < _MIN_MEMORY_BYTES:
         raise ValueError(f"that is {number} bytes; write a size as in 512k or 2M")
     return number
 
 
 def parse_accuracy(value: object) -> float:
-    """Return an accuracy such as ``95%`` as a share."""
+    """Return an accuracy such as ``95%`` as 0.95. Raises ValueError above 100%."""
     if (number := parse_share(value)) > 1:
         raise ValueError("write at most 1 or 100%, as in 0.95 or 95%")
     return number
 
 
 def parse_accuracy_loss(value: object) -> float:
-    """Return a loss of accuracy such as ``1%`` as a share below 1."""
+    """Return a loss of accuracy such as ``1%`` as 0.01. Raises ValueError for 100% or more."""
     if (number := parse_share(value)) >= 1:
         raise ValueError("write less than 1 or 100%: one point of accuracy is 0.01 or 1%")
     return number
@@ -71,7 +71,10 @@ def _cap_size(items: Any) -> Any:
 
 
 def _name_pairs(value: object, split: Callable[[str, str], tuple[str, str, str]]) -> dict[Any, Any]:
-    """Return a mapping, or one or several ``NAME=VALUE``, as a dictionary."""
+    """Return a mapping, or one or several ``NAME=VALUE``, as a dictionary.
+
+    `split` is `str.partition` or the like. Raises ValueError for a repeated name or too many pairs.
+    """
     if isinstance(value, Mapping):
         return dict(_cap_size(value))
     found: dict[Any, Any] = {}
@@ -100,7 +103,7 @@ def parse_shapes(value: object) -> dict[str, tuple[int, ...]]:
 
 
 def parse_choice(value: object) -> str:
-    """Return the choice of compilers in lower case."""
+    """Return ``auto``, ``all`` or a compiler's name in lower case, or raise ValueError."""
     choice = value.strip().lower() if isinstance(value, str) else ""
     if not re.fullmatch(COMPILER_CHOICE, choice):
         raise ValueError(
@@ -126,7 +129,10 @@ def parse_compiler_options(value: object) -> dict[str, str]:
 
 
 def read_labels(value: object) -> dict[str, str]:
-    """Read a job's labels; their names are taken in either case."""
+    """Parse a job's tags, such as ``branch=main``, into a dictionary with lower-case keys.
+
+    Raises ValueError if one is malformed, repeated or too long, or if there are too many.
+    """
     given = _name_pairs(value, str.partition)
     found = _name_pairs(
         [(str(name).strip().lower(), each) for name, each in given.items()], str.partition
@@ -156,7 +162,10 @@ def is_class_name_list(labels: object) -> bool:
 
 
 def holds_truth(labels: Any, samples: Any) -> bool:
-    """Return whether `labels` holds the ground truth for `samples`, like scikit-learn's ``y``."""
+    """Guess whether `labels` is the ground truth for `samples`, and not a list of class names.
+
+    It is if it has several dimensions, floats or many repeats. A list must have one item a sample.
+    """
     if isinstance(labels, list) and tuple(getattr(samples, "shape", ()))[:1] == (len(labels),):
         values = labels
     elif len(getattr(labels, "shape", ())) == 1 and hasattr(labels, "tolist"):
@@ -181,7 +190,7 @@ def parse_name(value: object) -> str:
 
 
 def parse_hop(value: object) -> int:
-    """Return a stream's hop, a positive count."""
+    """Parse the number of new time steps in each streaming call, which must be positive."""
     if not (number := parse_count(value, 2**31 - 1)):
         raise ValueError(
             "a hop has at least one step of time: the new input of each streaming call"
@@ -203,7 +212,7 @@ def parse_state_pairs(value: object) -> dict[str, str]:
 
 
 def parse_columns(value: object) -> tuple[str, ...]:
-    """Read the headings or numbers of a table's columns."""
+    """Parse ``x,y,z``, ``2,3,4`` or a list into a tuple of texts that select a table's columns."""
     from tinymlaas.contract.front_ends.sensor import MAX_COLUMNS
 
     given = value.split(",") if isinstance(value, str) else value
@@ -215,14 +224,14 @@ def parse_columns(value: object) -> tuple[str, ...]:
 
 
 def parse_column(value: object) -> str:
-    """Read the heading or the number of one column."""
+    """Return a column's heading or number as text. Raises ValueError if it is empty or too long."""
     if type(value) not in (str, int) or not 0 < len(name := str(value).strip()) <= 200:
         raise ValueError("write a heading as in activity, or a column's number from 1")
     return name
 
 
 def parse_objective(value: object) -> Objective | dict[Objective, float]:
-    """Return one objective, or the weights of several."""
+    """Parse ``latency`` into an `Objective`, or ``latency=2,ram=1`` into weights by objective."""
     text = str(value).lower().replace(" ", "")
     weighted = isinstance(value, Mapping) or "=" in text
     parts = value if isinstance(value, Mapping) else text.split(",")
@@ -258,7 +267,10 @@ def parse_output_meanings(value: object) -> dict[str, str] | None:
 
 
 def parse_metric_limits(value: object) -> dict[str, float] | None:
-    """Read limits on metrics, by ``METRIC`` or ``METRIC:CLASS``."""
+    """Parse limits such as ``recall:fault=90%`` into ``{"recall:fault": 0.9}``; None for no limits.
+
+    Raises ValueError for a metric that is unknown, is not measured on samples, or has no classes.
+    """
     from tinymlaas.contract.models.evaluation import SAMPLE_METRICS, MetricName
 
     found = []
@@ -285,7 +297,10 @@ def parse_metric_limits(value: object) -> dict[str, float] | None:
 
 
 def parse_detector_settings(value: object) -> dict[str, Any]:
-    """Read a detector's settings. `ignore` may be repeated, and a class's name may have commas."""
+    """Parse ``threshold=0.8,smooth=3,ignore=silence`` or a mapping into a detector's settings.
+
+    `ignore` may be repeated, and a class's name may have commas. Raises ValueError if one is wrong.
+    """
     from pydantic import ValidationError
 
     from tinymlaas.contract.front_ends.stream import Detector, HeaderDetector
@@ -318,7 +333,10 @@ def parse_activation_type(value: Any) -> Activations:
 
 
 def parse_section_name(value: object) -> str:
-    """Read the name of a linker section for constants. It goes into C, so it must be plain."""
+    """Return the name of the weights' linker section, such as ``.qspi_flash``.
+
+    Raises ValueError if it is not safe to put into C, or if toolchains reserve it, like ``.text``.
+    """
     if not isinstance(value, str) or not re.fullmatch(r"\.?[A-Za-z_][A-Za-z0-9_.]{0,62}", value):
         raise ValueError("write a name as in .qspi_flash, of up to 63 letters, digits, _ and .")
     if re.match(_RESERVED_SECTIONS, value):

@@ -55,7 +55,7 @@ _WITH_CLASSES = {None, Meaning.PROBABILITIES, Meaning.LOGITS}
 
 
 class RolloutSource(OrderSource, Protocol):
-    """What the comparison needs of a fleet, in the store or over HTTP."""
+    """Reads a fleet's earlier rollouts and their images, from the object store or over HTTP."""
 
     def status(
         self, rollout_id: str, *, after: str | None = None, limit: int | None = None
@@ -151,7 +151,11 @@ def check_before_start(
 def _find_running_image(
     fleet: RolloutSource, candidates: Sequence[Candidate], devices: Iterable[DeviceFacts]
 ) -> tuple[Candidate, _Running]:
-    """Find the image that most `devices` run; return the candidate that replaces it, and it."""
+    """Find the image that most `devices` run; return the candidate that replaces it, and it.
+
+    Raises `_NotCompared` if no device runs one or it is not stored, and UsageError if the candidate
+    is weights without their module.
+    """
     by_kind = {find_kind(each.image): each for each in candidates}
     running = [facts for facts in devices if facts.version and find_kind(facts) in by_kind]
     if not running:
@@ -175,9 +179,11 @@ def _find_running_image(
 def match_outputs(
     new: Image, running: Image, names: Sequence[str], former_names: Sequence[str]
 ) -> list[int] | None:
-    """Return the new number of each former class, or None if the outputs correspond as they are.
+    """Return the index in the `new` image of each class of the `running` one; None if unchanged.
 
-    Types may differ, since both modules are run on real numbers.
+    Classes are matched by name if both lists of names are complete, and else by index. Raises
+    `_NotCompared` if the tensors' sizes differ in more than the number of classes. Types may
+    differ.
     """
     sizes, former = ([each.spec.size for each in image.decode_tensors(i)] for i in (new, running))
     at = new.inputs
@@ -239,7 +245,11 @@ def _compare_images(
     plan: RolloutPlan,
     places: Sequence[int] | None,
 ) -> tuple[SampleVerdict, Samples]:
-    """Run the new and the running image on `data`; return the verdict and the samples used."""
+    """Run the new and the running image on `data`; return the verdict and the samples used.
+
+    `places` has the new index of each former class. Raises `_NotCompared` if the two cannot be
+    compared here, and Rejection if the new image gives NaN or infinity.
+    """
     new = candidate.image
     if candidate.ends is not None and not new.stateless:
         raise _NotCompared("the model keeps state, so only devices compare it")
@@ -276,7 +286,10 @@ def _compare_images(
 
 
 def choose_rows(count: int, most: int, labels: Array | None) -> Array:
-    """Choose up to `most` evenly spaced samples, and up to `most` more from rare classes."""
+    """Return the sorted indices of up to `most` evenly spaced samples out of `count`.
+
+    With `labels`, up to `most` more are added from classes that would get too few.
+    """
     rows = np.unique(np.linspace(0, count - 1, most).astype(int))
     if labels is None or labels.ndim != 1:
         return rows
@@ -288,7 +301,10 @@ def choose_rows(count: int, most: int, labels: Array | None) -> Array:
 
 
 def _load_some_samples(data: GivenSamples, ends: ModelTensors, *, in_order: bool) -> Samples:
-    """Load the samples to run; for a module with state, ones that follow each other `in_order`."""
+    """Load a limited number of samples from `data`, for a model with the tensors `ends`.
+
+    They are the first ones if `in_order`, as state requires, and else spread over the whole data.
+    """
     size = max(ends.sample_bytes, 1)
     wanted = min(max(MAX_SAMPLES, _MAX_LABELLED_BYTES // size), MAX_LABELLED_SAMPLES)
     if isinstance(data, str | PathLike):
@@ -313,7 +329,10 @@ def _load_some_samples(data: GivenSamples, ends: ModelTensors, *, in_order: bool
 def _run_image(
     made: Image, real: list[list[Array]], ends: ModelTensors, code: Archive | None
 ) -> list[Array]:
-    """Run an image on real-valued inputs; return dequantised outputs with the shapes in `ends`."""
+    """Run an image on real-valued inputs; return dequantised outputs with the shapes in `ends`.
+
+    An image of weights runs in the updatable module `code`.
+    """
     from tinymlaas.workers.build.device_image import run_image
     from tinymlaas.workers.build.image_of_weights import run_weights_image
 

@@ -21,7 +21,7 @@ SEARCHED_ROLLOUTS = 200
 
 
 class OrderSource(Protocol):
-    """A fleet, in the store or over HTTP."""
+    """Reads a fleet's earlier rollouts, and collects warnings for the user in `remarks`."""
 
     remarks: list[str]
 
@@ -64,7 +64,11 @@ def measure_room(new: Image, former_arena_bytes: int) -> int:
 def warn_of_uncompared_devices(
     fleet: OrderSource, made: Sequence[Image], devices: Iterable[DeviceFacts], plan: RolloutPlan
 ) -> None:
-    """Add a remark for each reason why some of the `devices` cannot compare both modules."""
+    """Warn in `fleet.remarks` of devices that cannot compare the new images (`made`) with theirs.
+
+    Such devices lack RAM, or their module has other inputs or outputs. It also warns if the classes
+    were reordered and the `plan` does not allow that, since devices would reject the update.
+    """
     by_kind = {find_kind(each): each for each in made}
     running = [facts for facts in devices if facts.version and find_kind(facts) in by_kind]
     kinds = {(each.version, find_kind(each), each.arena_bytes): each for each in running}

@@ -83,7 +83,10 @@ def with_limits(
     modules: Modules,
     allowed: Sequence[str] = WEIGHTS_LIMITS,
 ) -> Options:
-    """Return a rollout's `options` with the user's `limits` for the weights of `modules`.
+    """Return a rollout's `options` with `limits` for new weights, such as a minimum accuracy.
+
+    `modules` are the updatable modules that get the weights. If there are any, samples that come
+    from an iterator are collected, so that they can be read again.
 
     Raises:
         TypeError: a keyword is no such limit.

@@ -57,10 +57,11 @@ def judge_samples(
     *,
     accepts_worse: bool = False,
 ) -> SampleVerdict:
-    """Judge two modules' outputs, each with the samples along its first axis.
+    """Decide whether the new module's outputs (`after`) are worse than or differ from `before`.
 
-    If their classes differ, `places` has the new number of each former class. With
-    `accepts_worse`, the new module's mistakes are expected too.
+    Each array has the samples along its first axis. With labels, the verdict also predicts the
+    change that devices will see, which includes new mistakes only with `accepts_worse`. If the
+    classes differ, `places` has the new index of each former class.
     """
     former, new = list(before), list(after)
     if places is not None:
@@ -114,7 +115,7 @@ def match_classes(former: Sequence[str], new: Sequence[str]) -> list[int]:
 
 
 def _move_classes(scores: Array, places: Sequence[int], width: int) -> Array:
-    """Reorder class scores into the new module's numbering; added classes never win."""
+    """Return `width` columns with column i of `scores` at `places[i]`; the others never win."""
     moved = np.full((len(scores), width), 2 * min(scores.min(), 0.0), scores.dtype)
     moved[:, list(places)] = scores.reshape(len(scores), -1)
     return moved
@@ -153,7 +154,10 @@ def _harmonic_mean(one: float, other: float) -> float:
 
 
 def _differs(metric: Metric, evaluation: Evaluation) -> bool:
-    """Return whether even the low end of a metric's interval is beyond what retraining explains."""
+    """Return whether `metric` shows the two modules to differ by more than retraining explains.
+
+    The low end of its confidence interval decides.
+    """
     output = next(each for each in evaluation.outputs if each.output == metric.output)
     if metric.loss and metric.loss.low > _RETRAINING_FACTOR * damage_threshold(metric):
         return True

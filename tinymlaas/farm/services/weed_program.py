@@ -47,7 +47,7 @@ _BEFORE_RECORDS = WeedVersion("8000GB", (4, 48))  # wrote all folders that have 
 
 
 def find_program() -> str:
-    """Return the `weed` that the user has named, or else pip's, or else one on the path.
+    """Return the path of SeaweedFS's `weed`: from $TINYMLAAS_WEED, beside Python, or on the PATH.
 
     Raises:
         Failure: there is none.
@@ -104,7 +104,8 @@ def claim_folder(program: str, folder: Path, *, has_data: bool) -> None:
 def _find_writer(record: Path, version: WeedVersion) -> WeedVersion:
     """Read from the file `record` which SeaweedFS version last wrote a data folder.
 
-    An older folder has no record. Its build type may then be taken from the current `version`.
+    Without that file, 4.48 is assumed. Its build type is that of the current `version`, unless the
+    user has named the program. Raises Failure if the file is damaged.
     """
     if not record.exists():
         if os.environ.get(PROGRAM_VARIABLE):

@@ -65,7 +65,7 @@ class TextColumn:
         self.values = list(dict.fromkeys((*self.values, *known)))
 
     def encode(self, values: Iterable[Any]) -> list[float]:
-        """Return the code of each of `values`."""
+        """Return the index of each text in `values`: -1 if it is unknown, NaN if it is missing."""
         codes = {each: code for code, each in enumerate(self.values)}
         return [
             np.nan if each is None or _is_nan(each) else codes.get(each, UNKNOWN_CATEGORY)
@@ -73,7 +73,7 @@ class TextColumn:
         ]
 
     def decode(self, codes: Array) -> Array:
-        """Return the text of each of `codes`; any other number is an unknown text."""
+        """Return the text of each code; NaN gives `missing`, and other numbers an unknown text."""
         table = np.array([*self.values, _UNKNOWN_TEXT, self.missing], object)
         known = np.isin(codes, np.arange(len(self.values)))
         return np.asarray(
@@ -98,7 +98,7 @@ class NumberedModel:
     dropped: Sequence[int] = ()
 
     def describe_columns(self, names: Sequence[str]) -> list[InputColumn]:
-        """Return the columns that do not hold plain numbers; `names` are those of all, if known."""
+        """Describe the text columns and the unused ones. `names` has all headings, or is empty."""
         found = []
         for place in sorted((*self.texts, *self.dropped)):
             column = self.texts.get(place, TextColumn(takes_unknown=False))
@@ -140,7 +140,11 @@ def number_categories(model: Any, count: int) -> NumberedModel:
 
 
 def prepare_step(step: Any, texts: Mapping[int, TextColumn] | None = None) -> None:
-    """Add the attribute that our converter needs: an imputer's `missing_`, an encoder's table."""
+    """Prepare a SimpleImputer or an encoder for conversion, in place; leave other steps alone.
+
+    An imputer gets numeric fill values and `missing_`, an encoder its tables in `lookups_`. `texts`
+    has the categories of the step's text inputs, by position.
+    """
     if is_kind(step, "SimpleImputer") and not hasattr(step, "missing_"):
         _number_imputer(step, texts or {})
     elif is_kind(step, *ENCODERS) and not hasattr(step, "lookups_"):
@@ -164,7 +168,10 @@ def _add_tree_categories(found: NumberedModel, step: Any, sources: Sources) -> N
 
 
 def _number_imputer(imputer: Any, texts: Mapping[int, TextColumn]) -> None:
-    """Make a SimpleImputer's fill values numeric, and set `missing_` to each column's marker."""
+    """Make a SimpleImputer's fill values numeric, and set `missing_` to each column's marker.
+
+    `texts` gives the codes of text columns. Raises UnsupportedModel for a text in any other column.
+    """
     fills, marker = list(imputer.statistics_), imputer.missing_values
     missing = [float(marker) if isinstance(marker, int | float | np.number) else np.nan] * len(
         fills

@@ -43,7 +43,7 @@ class Source:
 
 
 def is_composite(model: Unwrapped) -> bool:
-    """Return whether `model` needs a `Composer`."""
+    """Return whether `model` is an ensemble, or has a decision threshold or target transform."""
     return bool(model.threshold or model.targets or _is_ensemble(model.last))
 
 
@@ -61,7 +61,7 @@ class Composer:
     """
 
     def __init__(self, nodes: Builder) -> None:
-        """Write into `nodes`."""
+        """Start a composer that appends its ONNX nodes to `nodes`."""
         self.nodes, self.has_threshold = nodes, False
         self._written: dict[tuple[Any, ...], Sequence[str]] = {}
         self._exported: dict[tuple[Any, ...], tuple[Unwrapped, list[str]]] = {}
@@ -112,7 +112,7 @@ class Composer:
         return self._average(shares, getattr(last, "_weights_not_none", None))
 
     def add_decisions(self, model: Any, source: Source) -> str:
-        """Add a classifier's `decision_function`: one value for two classes."""
+        """Add ONNX nodes for a classifier's `decision_function`; two classes share one value."""
         found, inner = _open(model, source)
         last = found.last
         if is_kind(last, "StackingClassifier"):
@@ -129,7 +129,7 @@ class Composer:
         return add_columns(self.nodes, scores, [0 if is_kind(last, "BaseSVC") else -1])
 
     def add_values(self, model: Any, source: Source) -> str:
-        """Add a regressor's `predict`."""
+        """Add ONNX nodes for a regressor's `predict`, undoing any transformation of its target."""
         found, inner = _open(model, source)
         last = found.last
         if not _is_ensemble(last):
@@ -277,7 +277,10 @@ class Composer:
         return self._exported[key][1]
 
     def _copy_graph(self, proto: Any, x: str) -> list[str]:
-        """Add the nodes of `proto` that are not there yet; return the names of its outputs."""
+        """Copy the ONNX model `proto` with `x` as its input, and return its outputs' new names.
+
+        A node that was already written with the same inputs is reused.
+        """
         from onnx import helper
 
         graph = proto.graph
@@ -317,7 +320,10 @@ def place_threshold(threshold: Threshold) -> float:
 
 
 def _open(model: Any, source: Source) -> tuple[Unwrapped, Source]:
-    """Flatten `model` into steps; return them, and `source` extended by all but the last."""
+    """Flatten `model` into steps; return them, and `source` extended by all but the last.
+
+    Raises UnsupportedModel if it predicts a constant, because its training rows lacked a class.
+    """
     found = unwrap(model)
     if type(found.last).__name__ == "_ConstantPredictor":
         raise UnsupportedModel("a class is missing from its training rows: fit it with all classes")

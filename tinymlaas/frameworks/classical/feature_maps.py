@@ -70,7 +70,10 @@ def _add_polynomial(nodes: Builder, x: str, coefficients: list[str]) -> str:
 
 
 def add_splines(nodes: Builder, step: Any, at: int, x: str) -> str:
-    """Add what a SplineTransformer makes of its column `at`, whose value is `x`."""
+    """Add ONNX nodes for a SplineTransformer's features of column `at`; return the result's name.
+
+    `x` names the tensor with that column's value.
+    """
     spline, degree = step.bsplines_[at], step.degree
     knots = spline.t[degree : len(spline.t) - degree]
     low, high = map(nodes.constant, knots[[0, -1]])

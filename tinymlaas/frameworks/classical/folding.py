@@ -30,9 +30,10 @@ _INPUTS = "_tinymlaas_inputs"
 
 
 def fold_scalers(model: Any) -> None:
-    """Change a pipeline that ends in trees, so that its last scalers are in their thresholds.
+    """Merge the scalers before a pipeline's final trees into the trees' thresholds, in place.
 
-    Identity steps take their places. The result is only for `sklearn_export.export_estimator`.
+    Identity steps take the scalers' places. Other models are left alone. The changed pipeline is
+    only for `sklearn_export.export_estimator`, which may still have to move the thresholds.
     """
     if len(getattr(model, "steps", ())) < 2 or not _can_fold(last := model.steps[-1][1]):
         return
@@ -74,7 +75,7 @@ def is_scaler(step: Any) -> bool:
 
 
 def find_inputs(model: Any) -> TreeInputs | None:
-    """Return what `fold_scalers` has found out about the inputs of the trees `model`."""
+    """Return the scaling and exact columns that `fold_scalers` noted on a tree model, or None."""
     return getattr(model, _INPUTS, None)
 
 

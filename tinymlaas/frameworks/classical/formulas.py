@@ -106,9 +106,9 @@ def is_users_transformer(step: Any) -> bool:
 
 
 def find_formulas(step: Any, width: int) -> list[Formula] | None:
-    """Return each result of the transformer `step` for a row of `width` values.
+    """Trace the transformer `step` on `width` symbolic inputs; return a formula for each output.
 
-    None if it does more than arithmetic, such as a comparison or a sort.
+    The result is None if it does more than arithmetic, such as a comparison or a sort.
 
     Raises:
         UnsupportedModel: it treats single values specially, which no generated input would hit.
@@ -140,9 +140,9 @@ def _call_on_symbols(step: Any, width: int) -> list[Formula] | None:
 
 
 def add_formulas(nodes: Builder, formulas: Sequence[Formula], x: str) -> str:
-    """Add the `formulas` of the row `x`; return the name of the row of their results.
+    """Add ONNX nodes that evaluate `formulas` on the row `x`; return the result row's name.
 
-    Neighbours with the same operator share one node.
+    Adjacent formulas with the same operator share one node.
     """
     written: dict[tuple[int, ...], str] = {}
 

@@ -21,12 +21,15 @@ def is_mixture(model: Any) -> bool:
 
 
 def is_envelope(model: Any) -> bool:
-    """Return whether `model` finds outliers by their Mahalanobis distance."""
+    """Return whether `model` is scikit-learn's outlier detector `EllipticEnvelope`."""
     return is_kind(model, "EllipticEnvelope")
 
 
 def write_mixture(nodes: Builder, model: Any, x: str) -> tuple[str, str, str]:
-    """Add a mixture's ``predict``, ``predict_proba`` and ``score_samples`` of the row `x`."""
+    """Add ONNX nodes that apply a Gaussian mixture to the row `x`.
+
+    Returns the tensor names of ``predict``, ``predict_proba`` and ``score_samples``.
+    """
     means, factors = model.means_, model.precisions_cholesky_
     if model.covariance_type == "tied":
         factors = np.array([factors] * len(means))
@@ -43,7 +46,10 @@ def write_mixture(nodes: Builder, model: Any, x: str) -> tuple[str, str, str]:
 
 
 def write_envelope(nodes: Builder, model: Any, x: str) -> tuple[str, str]:
-    """Add an envelope's ``predict`` and ``decision_function`` of the row `x`."""
+    """Add ONNX nodes that apply an `EllipticEnvelope` to the row `x`.
+
+    Returns the tensor names of ``predict`` (-1 for an outlier, else 1) and ``decision_function``.
+    """
     precision = np.asarray(model.get_precision(), float)
     # Cholesky's factor does not exist if a column is constant or follows from others.
     units = np.sqrt(np.abs(np.diagonal(precision))).clip(1e-150)

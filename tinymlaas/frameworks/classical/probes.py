@@ -25,9 +25,10 @@ _Compute = Callable[[Array], Array]
 
 
 def generate_rows(features: Sequence[Feature]) -> Iterator[tuple[str, Array]]:
-    """Yield float32 rows of several kinds, each with its description; always the same ones.
+    """Yield batches of float32 test inputs from a fixed seed, each as (description, rows).
 
-    A library may refuse a kind, as most refuse missing values.
+    They have ordinary, positive, zero, missing or large values, or values around trees' thresholds.
+    A library may refuse a batch, as most refuse missing values.
     """
     random = np.random.default_rng(0)
 
@@ -118,7 +119,10 @@ def _climb(
     labels: Sequence[int],
     label: int,
 ) -> None:
-    """Vary the rows with the best `score` for `label`, until the `pool` has one with that label."""
+    """Search for an input that is predicted as `label`, by mutating the rows that `score` best.
+
+    All rows that are tried are added to `pool`. The search gives up after 24 generations.
+    """
     rows, place = pool.join()[0], labels.index(label)
     spreads = np.array([0 if each.categories else each.spread for each in features])
     for _ in range(_GENERATIONS):

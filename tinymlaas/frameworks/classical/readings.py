@@ -25,7 +25,7 @@ Scaling = Callable[[Array], Array]
 
 
 def round_down(values: Any) -> Any:
-    """Return the largest float32 numbers that are at most `values`: they split inputs alike."""
+    """Round `values` down to float32. As thresholds, they then split float32 inputs as before."""
     wide = np.clip(values, -LARGEST, LARGEST)
     near = wide.astype(np.float32)
     return np.where(near > wide, _step(near, -1), near)
@@ -50,10 +50,11 @@ def list_origins(rows: Array) -> Iterator[Array]:
 def place_thresholds(
     thresholds: Array, scale: Scaling | None, *, double: bool, data_side: int
 ) -> Array:
-    """Return, for each of a matrix of `thresholds`, the largest float32 input that goes left.
+    """Convert trees' `thresholds` into float32 ones that apply to a module's unscaled inputs.
 
-    The library applies `scale`, and compares in float64 if `double`, or else in float32.
-    `data_side` is as in `TreeModel`.
+    Each result is the largest input that takes the left branch; each column is one feature. The
+    training library applies `scale`, and compares in float64 if `double`, or else in float32. If a
+    training value lies at the threshold, `data_side` is its branch: -1 left, 1 right.
     """
     if scale is None and not double:
         return np.asarray(round_down(thresholds))
@@ -106,6 +107,6 @@ def _step(values: Array, side: int) -> Array:
 
 
 def _lean(values: Array, side: int) -> Array:
-    """Return the float64 numbers furthest to one `side` that still round to `values`."""
+    """Move float32 `values` down (`side` -1) or up (1) in float64, by just under half a step."""
     wide = values.astype(float)
     return np.asarray(wide + _WITHIN_ROUNDING * (_step(values, side) - wide))

@@ -104,7 +104,7 @@ def add_inverse(nodes: Builder, transformer: Any, x: str) -> str:
 
 
 def add_columns(nodes: Builder, x: str, places: Any) -> str:
-    """Add the selection of the columns at `places` from the row `x`."""
+    """Add an ONNX Gather of the columns at `places` of the row `x`; return its result's name."""
     return nodes.add("Gather", x, nodes.constant(places, np.int64), axis=1)
 
 
@@ -201,7 +201,10 @@ def _list_indicated_columns(imputer: Any) -> list[int]:
 def _parse_column_transformer(
     scope: Any, model: Any, inputs: Any, custom_parsers: Any = None
 ) -> Any:
-    """Give skl2onnx the width of the input, which it knows only for a pipeline's first step."""
+    """Run skl2onnx's parser of a ColumnTransformer, after setting the width of its input.
+
+    skl2onnx knows that width only for a pipeline's first step.
+    """
     from skl2onnx._parse import _parse_sklearn_column_transformer
 
     inputs[0].type.shape = [1, model.n_features_in_]

@@ -109,7 +109,7 @@ def list_members(step: Any) -> list[tuple[Any, list[int] | None]]:
 
 
 def select_columns(places: Sequence[int], count: int) -> Any:
-    """Return a fitted step that keeps the columns at `places`, of `count`."""
+    """Return a fitted transformer that takes `count` columns, and keeps those at `places`."""
     from sklearn.compose import ColumnTransformer
 
     return ColumnTransformer([(_KEPT, "passthrough", list(places))]).fit(np.zeros((1, count)))

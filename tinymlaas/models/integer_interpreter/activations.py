@@ -61,7 +61,7 @@ def _elu(node: Node, x: Array) -> Any:
 
 
 def _hard_swish(node: Node, x: Array) -> Any:
-    """Multiply x by (x + 3) / 6, limited to 0 and 1; both have 16 bits."""
+    """Compute x · clamp((x + 3) / 6, 0, 1) in 16-bit fixed point, as TFLM's int8 kernel does."""
     fine, fine_scale = x << 7, node.input(0).scale / 128
     to_output = Multiplier.from_real(fine_scale / node.output.scale)
     to_thirds = Multiplier.from_real(fine_scale / (3 / 2**15))
@@ -105,7 +105,11 @@ def _rescale_to_q4(node: Node, x: Array) -> tuple[Array, Array]:
 
 
 def _rescale_for_table(node: Node, x: Array, exact_exponents: tuple[int, ...]) -> Any:
-    """Rescale the int16 inputs `x` to units of 2^-12 / 3, which `sigmoid_table` takes."""
+    """Rescale the int16 inputs `x` to units of 2^-12 / 3, which `sigmoid_table` takes.
+
+    An input scale of 2^e, with e in `exact_exponents`, needs no rounding. Raises
+    `NotImplementedForm` unless the output's scale is 2^-15.
+    """
     require(abs(math.log2(node.output.scale) + 15) < 1e-3, "with this output scale")
     scale = node.input(0).scale
     for exponent in exact_exponents:

@@ -38,7 +38,7 @@ def _prepare_unquantised(combine: np.ufunc, node: Node) -> Kernel:
 
 
 def _make_aligner(tensor: Tensor, factor: Any, bits: int) -> Callable[[Array], Any]:
-    """Return a function that shifts an input left by `bits`, and rescales it by `factor`."""
+    """Return a function that computes ((x − `tensor`'s zero point) << `bits`) · `factor`."""
     rescale = Multiplier.from_real(factor)
     return lambda values: rescale(tensor.subtract_zero_point(values) << bits)
 

@@ -76,14 +76,14 @@ class Multiplier:
         return cls(mantissa * (exponent >= -31), exponent * (exponent >= -31))
 
     def __call__(self, values: Any) -> Any:
-        """Multiply integers of 32 bits. This rounds twice: the product, and then the shift."""
+        """Multiply 32-bit `values` by this factor. Like TFLM, it rounds twice."""
         if self._left is not None:
             values = np.left_shift(values, self._left, dtype=np.int64).astype(np.int32)
         high = multiply_high(values, self.mantissa)
         return (high + self._half - ((high < 0) & self._shifts)) >> self._right
 
     def multiply_wide(self, values: Any) -> Any:
-        """Multiply integers of 48 bits. This keeps 15 bits of the mantissa, and rounds once."""
+        """Multiply 48-bit `values` by this factor, cut to 15 bits; round once, and return int32."""
         bits = 15 - self.exponent
         return ((values * self.short_mantissa + (1 << bits >> 1)) >> bits).astype(np.int32)
 

@@ -77,7 +77,7 @@ def _make_initial_state(tensor: Tensor) -> Array:
 
 
 class Interpreter:
-    """A static, checked int8 or int16 TFLite model that is ready to run."""
+    """Runs an int8 or int16 TFLite model with static shapes in NumPy, bit for bit as TFLM does."""
 
     def __init__(self, data: bytes) -> None:
         """Read the model, and prepare its operators.

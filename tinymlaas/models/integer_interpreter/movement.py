@@ -95,7 +95,10 @@ def _to_image(values: Array) -> Array:
 
 
 def _prepare_space_to_batch(node: Node) -> Kernel:
-    """Prepare a SPACE_TO_BATCH_ND. TFLM pads with 0 instead, so a static file has no margins."""
+    """Return the kernel of a SPACE_TO_BATCH_ND, which pads with the zero point.
+
+    TFLM pads with 0 instead, so the static files that we prepare have no padding in this operator.
+    """
     down, across, margins = _read_blocks(node)
 
     def run(values: Array, *_: Array) -> Array:

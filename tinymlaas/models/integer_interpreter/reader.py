@@ -36,7 +36,7 @@ class Tensor:
 
     @property
     def scale(self) -> float:
-        """The scale of a tensor that has one for all channels."""
+        """The tensor's scale. Raises `NotImplementedForm` unless it has one positive scale."""
         require(self.scales.size == 1 and self.scales[0] > 0, "without one positive scale")
         return float(self.scales[0])
 
@@ -48,7 +48,7 @@ class Tensor:
 
     @property
     def constant(self) -> Array:
-        """The values of a tensor that must be known before an inference."""
+        """The tensor's constant values. Raises `NotImplementedForm` if it has none."""
         if self.data is None:
             raise NotImplementedForm("with a computed tensor in place of a constant")
         return self.data
@@ -73,7 +73,7 @@ class Node:
         return self.outputs[0]
 
     def input(self, number: int) -> Tensor:
-        """Return an input that may not be omitted."""
+        """Return the input at index `number`. Raises `NotImplementedForm` if it is omitted."""
         if (tensor := self.optional_input(number)) is None:
             raise NotImplementedForm(f"without input {number}")
         return tensor
@@ -87,7 +87,10 @@ class Node:
         return getattr(self.options, name, default)
 
     def require_types(self, types: tuple[str, ...], *inputs: int) -> None:
-        """Require that the output and the given `inputs` have the same type, one of `types`."""
+        """Raise `NotImplementedForm` unless the output and some inputs share one of `types`.
+
+        `inputs` are their indices. An int16 tensor must also have the zero point 0.
+        """
         for tensor in (*map(self.input, inputs), self.output):
             require(tensor.type in types and tensor.type == self.output.type, f"in {tensor.type}")
             require(tensor.type != "int16" or not tensor.zero_point, "with a zero point in int16")

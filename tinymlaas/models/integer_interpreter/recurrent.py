@@ -49,7 +49,8 @@ def _saturate_int16(values: Any) -> Any:
 def _make_gate_product(node: Node, source: int, weights: range, bias: Any) -> Kernel:
     """Return a function that multiplies an LSTM's input or state by all four gates' weights.
 
-    It adds `bias`, and gives int16 values in units of 2^-12.
+    `source` and `weights` are indices among the node's inputs. The function adds `bias`, and gives
+    int16 values in units of 2^-12.
     """
     x, tensors = node.input(source), [node.input(number) for number in weights]
     require(all(each.type == "int8" for each in tensors), "with weights that are not int8")

@@ -20,7 +20,7 @@ _TABLE_STEPS = 512
 
 
 def _prepare_pool(node: Node, *, average: bool) -> Kernel:
-    """Prepare a pool; like TFLM's, it takes the input's quantisation for the output's."""
+    """Return the kernel of an `average` or a max pool. Like TFLM's, it does not rescale."""
     node.require_types(QUANTISED, 0)
     size = node.option("filterHeight"), node.option("filterWidth")
     limits = fixed.activation_limits(node.output, node.option("fusedActivationFunction"))
@@ -119,7 +119,8 @@ def _make_softmax_int16(factor: float) -> Kernel:
 def _tabulate(function: Callable[[Array], Any], span: int, zero_point: int) -> Array:
     """Build the int16 lookup table of `function`, computed in float32 as TFLM does.
 
-    Each entry is offset by half the interpolation error at the middle of its segment.
+    Each entry is offset by half the interpolation error at the middle of its segment. The int16
+    inputs cover a real range of width `span`, in which `zero_point` stands for 0.
     """
     ends, levels = np.array([-(2**15), 2**15 - 1], np.float32), np.float32(65535)
     first, last = np.float32(span) / levels * (ends - np.float32(zero_point))

@@ -34,7 +34,10 @@ class Windows:
     """
 
     def __init__(self, node: Node, size: Sequence[int], dtype: Any, padding: int = 0) -> None:
-        """Lay out windows of `size` over the first input of `node`."""
+        """Allocate the buffer for `node`'s first input, filled with the value `padding`.
+
+        `size` is a window's height and width.
+        """
         batch, *lengths, channels = node.input(0).shape
         dilations = node.option("dilationHFactor", 1), node.option("dilationWFactor", 1)
         spans = [(taps - 1) * step + 1 for taps, step in zip(size, dilations, strict=True)]

@@ -15,7 +15,7 @@ _INITIAL_STATE = 5  # among the inputs of LSTM, GRU and RNN
 
 
 def refuse_random_outputs(graph: Any) -> None:
-    """Refuse a model that samples its outputs, as a policy for training does.
+    """Refuse an ONNX graph if one of its outputs depends on a random-number operator.
 
     Raises:
         UnsupportedModel: it does; names the outputs that can be compiled.
@@ -48,7 +48,7 @@ def warn_of_swapped_batch(graph: Any, shapes: Mapping[str, tuple[int, ...]]) -> 
 
 
 def _find_dependent(graph: Any, names: Collection[str]) -> set[str]:
-    """Return `names`, and the values that are computed from their elements."""
+    """Return the tensors `names`, and all that depend on their values, not just on their shapes."""
     found = set(names)
     for node in graph.node:
         if node.op_type not in ("Shape", "Size") and not found.isdisjoint(node.input):

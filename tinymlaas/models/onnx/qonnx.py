@@ -112,7 +112,11 @@ def _write_weights(real: Array, grid: _Grid, output: str, nodes: Builder) -> Non
 
 
 def _write_activation(x: str, grid: _Grid, output: str, nodes: Builder) -> None:
-    """Round a computed tensor: as Brevitas's own QCDQ export does if possible, or else in float."""
+    """Add nodes that round the tensor `x` to the values of `grid`, into the float tensor `output`.
+
+    They are QuantizeLinear, Clip and DequantizeLinear if possible, as in Brevitas's QCDQ export,
+    and else float arithmetic.
+    """
     dtype = np.int8 if grid.low < 0 else np.uint8
     is_plain = grid.rounding == "Round" and grid.scale.size == 1 and not grid.zero.any()
     if is_plain and grid.high <= np.iinfo(dtype).max:

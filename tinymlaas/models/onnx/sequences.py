@@ -28,9 +28,10 @@ _MAX_LENGTH = 4096
 
 
 def unpack_sequences(graph: Any, shapes: Mapping[str, tuple[int, ...]], nodes: Builder) -> bool:
-    """Rewrite the `OPERATORS` of `graph` whose operands are known; return whether there were any.
+    """Replace sequence operators in `graph` by plain tensor ones; return whether it has changed.
 
-    Each sequence becomes a SequenceConstruct, which is unused once all its readers are rewritten.
+    Only those with known shapes and constant positions are replaced. Each sequence becomes a
+    SequenceConstruct, which is unused once all its readers are rewritten.
     """
     from onnx import numpy_helper
 
@@ -60,7 +61,10 @@ def unpack_sequences(graph: Any, shapes: Mapping[str, tuple[int, ...]], nodes: B
 
 
 def _split(node: Any, shape: tuple[int, ...], split: Any, nodes: Builder) -> bool:
-    """Rewrite a SplitToSequence as slices; `split` is its second input's value, or None."""
+    """Rewrite a SplitToSequence as slices; `split` is its second input's value, or None.
+
+    Returns False, and adds nothing, if the axis is invalid or there are no or too many parts.
+    """
     axis = attributes(node).get("axis", 0)
     if not -len(shape) <= axis < len(shape):
         return False
@@ -81,7 +85,10 @@ def _split(node: Any, shape: tuple[int, ...], split: Any, nodes: Builder) -> boo
 
 
 def _use(node: Any, tensors: list[str], position: int | None, nodes: Builder) -> bool:
-    """Rewrite a node that reads or changes the sequence of `tensors`."""
+    """Rewrite a node such as SequenceAt on the known `tensors`; return whether that was possible.
+
+    `position` is the node's index into the sequence, or None for its end.
+    """
     output = node.output[0]
     at = -1 if position is None else position
     exists = -len(tensors) <= at < len(tensors)

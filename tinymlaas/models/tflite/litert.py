@@ -24,8 +24,9 @@ def open_interpreter(
     """Return an interpreter on one thread, with its tensors allocated.
 
     No two tensors share memory. Otherwise LiteRT lets an operator overwrite the result of a
-    RESHAPE, although the input of that RESHAPE has the same memory and is still to be read, as in
-    a residual block. An interpreter for `shapes_only` needs less memory, and must not be run.
+    RESHAPE, although the input of that RESHAPE has the same memory and is still to be read, as in a
+    residual block. An interpreter for `shapes_only` needs less memory, and must not be run. `data`
+    is the TFLite file, and `kernels` a name in LiteRT's `OpResolverType`.
 
     Raises:
         RuntimeError, ValueError: LiteRT refuses the model, or the `input_shapes` (by tensor index).

@@ -26,7 +26,9 @@ def has_open_loop(graph: TfliteGraph) -> bool:
 
 
 def set_shapes_by_running(data: bytes, inputs: Mapping[int, Shape]) -> bytes:
-    """Return the model with the shapes that all its subgraphs have for `inputs`, by tensor index.
+    """Run the TFLite model `data` once on zeros; return it with all the shapes of that run fixed.
+
+    `inputs` has the shape of each input, by tensor index.
 
     Raises:
         UnsupportedModel: LiteRT cannot run the model with these shapes.

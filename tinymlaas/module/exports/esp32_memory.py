@@ -58,7 +58,10 @@ class RamUse:
     static_bytes: int
 
     def count_free_bytes(self, *, wifi: bool = False, arduino: bool = False) -> int:
-        """Return the static RAM that is left in the chip; negative if there is too little."""
+        """Return the bytes of internal RAM left beside the package and ESP-IDF; may be negative.
+
+        `wifi` and `arduino` also subtract what Wi-Fi and Arduino's core take.
+        """
         board = self.board
         wifi = wifi and board.idf_target not in _WITHOUT_WIFI
         system = _WIFI_DATA_BYTES if wifi else _MIN_DATA_BYTES
@@ -70,7 +73,7 @@ class RamUse:
 
     @property
     def fits_psram(self) -> bool:
-        """Whether the arena can be allocated from the heap, if it is placed in PSRAM.
+        """Whether the arena fits into the PSRAM's heap; True for a board without PSRAM.
 
         ESP-IDF's allocator (TLSF) rounds a request up, and a free block down, to a size class.
         """
@@ -81,7 +84,10 @@ class RamUse:
         return self.static_bytes + (0 if self.board.psram_bytes else self.arena_bytes)
 
     def require_room(self, what: str, manifest: ModuleManifest, *, arduino: bool = False) -> None:
-        """Raise ExportTooLarge if no firmware can have this package, which messages call `what`."""
+        """Raise ExportTooLarge if the RAM or PSRAM is too small even with a minimal firmware.
+
+        `what` names the package in the message. With `arduino`, that firmware is a sketch.
+        """
         if not self.fits_psram:
             raise ExportTooLarge(
                 f"{what} needs an arena of {self.arena_bytes:,} B, which a heap in "
@@ -96,7 +102,10 @@ class RamUse:
             )
 
     def describe_shortage(self, what: str, manifest: ModuleManifest, *, arduino: bool) -> str:
-        """Return a note if the package leaves too little for a usual firmware, and else ""."""
+        """Return a warning if too little RAM is left for a firmware with Wi-Fi, and else "".
+
+        `what` names the package in the warning. With `arduino`, that firmware is a sketch.
+        """
         if self.count_free_bytes(wifi=True, arduino=arduino) >= 0:
             return ""
         firmware = "a firmware" if self.count_free_bytes(wifi=True) < 0 else "an Arduino sketch"
@@ -131,7 +140,10 @@ def find_board(archive: Archive) -> Esp32Board | None:
 def require_room(
     board: Esp32Board, archive: Archive, system: BuildSystem, *, copies_inputs: bool
 ) -> None:
-    """Raise ExportTooLarge if the export for `system` cannot be built into any firmware."""
+    """Raise ExportTooLarge if the export for `system` exceeds the ESP32 `board`'s RAM or flash.
+
+    A minimal firmware is assumed. With `copies_inputs`, RAM for a copy of the inputs counts too.
+    """
     manifest = archive.manifest
     what = _name_export(archive, system)
     room = min(board.flash_bytes - BOOT_BYTES, board.mapped_bytes or board.flash_bytes)
@@ -150,7 +162,11 @@ def require_room(
 
 
 def check_memory(board: Esp32Board, archive: Archive, system: BuildSystem) -> MemoryCheck:
-    """Return what the user must know about the memory of an export that was not refused."""
+    """Return warnings if an ESP32 export leaves little RAM, or needs a larger app partition.
+
+    The result's `fits` is false if the chip's own RAM is too small. Build systems without ESP-IDF
+    get no warnings.
+    """
     if not system.uses_esp_idf:
         return MemoryCheck()
     manifest = archive.manifest

@@ -36,7 +36,10 @@ _PLACEMENT = b"""\
 
 
 def place_weights(manifest: ModuleManifest, sources: Mapping[str, bytes]) -> dict[str, bytes]:
-    """Return `sources` with weights that stay in a Teensy 4's flash, unless they have a section."""
+    """Return `sources` with a macro on each weight array that keeps it in a Teensy 4's flash.
+
+    Nothing changes for a module for another core, or if the weights already have that macro.
+    """
     placed = {
         file: (_PLACEMENT + text).replace(b"\nstatic const ", b"\n%b static const " % _MACRO)
         for file, text in sources.items()
@@ -51,7 +54,10 @@ def needs_second_ram(manifest: ModuleManifest, files: Mapping[str, bytes]) -> bo
 
 
 def check_memory(manifest: ModuleManifest, files: Mapping[str, bytes]) -> MemoryCheck:
-    """Check the package with these `files` against Teensyduino's two RAMs."""
+    """Return whether an export's `files` fit a Teensy 4's two RAMs of 512 KiB, with any advice.
+
+    A module for another chip always passes.
+    """
     if not _is_for_teensy(manifest):
         return MemoryCheck()
     arena, free = manifest.arena.size, _count_free_bytes(manifest, files)

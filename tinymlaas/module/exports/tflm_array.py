@@ -18,10 +18,11 @@ _INITIALISER = re.compile(rb"\{([^{}]*+)\}")
 
 
 def replace_array(source: bytes, file: str, manifest: ModuleManifest) -> bytes:
-    """Return the C or C++ `source` with the module's key in place of its model's bytes.
+    """Return the C or C++ `source` with its TFLite array's bytes replaced by a module's macro.
 
-    All else stays, so the array keeps its name, type, linkage and namespace. A number that is the
-    model's length becomes the key's. A file that was rewritten before is returned as it is.
+    The macro, ``NAME_TFLM_MODEL``, identifies the compiled module, and its header gets included.
+    Numbers that equal the model's length become ``NAME_TFLM_MODEL_BYTES``. All else stays. A source
+    that was rewritten before is returned as it is. `file` is its name for messages.
 
     Raises:
         UsageError: `source` has no model, or one with other inputs or outputs than the module.
@@ -59,7 +60,7 @@ def _count(elements: bytes) -> int:
 
 
 def _check_same_interface(model: bytes, file: str, manifest: ModuleManifest) -> None:
-    """Refuse a module whose tensors the application would fill or read wrongly.
+    """Raise UsageError if `model` and the module differ in input or output types or shapes.
 
     Scales may differ, as after training again: applications read them from the tensors.
     """

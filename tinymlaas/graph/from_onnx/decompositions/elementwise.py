@@ -16,7 +16,10 @@ from tinymlaas.models.onnx.node_fields import Node, attributes, input_at
 
 
 def dropout(node: Node, walk: Rewriter) -> None:
-    """Replace Dropout by the identity, and its mask by ones (ONNX Dropout-13)."""
+    """Replace Dropout by the identity, and its mask by ones (ONNX Dropout-13).
+
+    Raises UnsupportedModel if it may be in training mode, where it drops values at random.
+    """
     if input_at(node, 2):
         training = walk.constant(node.input[2])
         ratio = 0.5 if not node.input[1] else walk.constant(node.input[1])
@@ -82,7 +85,7 @@ def sign(node: Node, walk: Rewriter) -> None:
 
 
 def clip(node: Node, walk: Rewriter) -> None:
-    """Rewrite Clip as comparisons, for bounds that are computed. A NaN is no bound."""
+    """Rewrite Clip as comparisons and Where, so its bounds may be computed. NaN bounds nothing."""
     x = node.input[0]
     for position, beyond in ((1, "Less"), (2, "Greater")):
         if bound := input_at(node, position):

@@ -43,7 +43,10 @@ def _add_mean_and_variance(walk: Rewriter, x: str, axes: Sequence[int]) -> tuple
 def _standardise(
     node: Node, walk: Rewriter, x: str, axes: Sequence[int], epsilon: float = 1e-5
 ) -> tuple[str, str, str]:
-    """Return `x` with mean 0 and deviation 1, its mean, and the reciprocal of its deviation."""
+    """Add nodes that normalise `x` over `axes`; return the result, the mean and 1 / deviation.
+
+    `epsilon` is added to the variance, unless `node` has its own.
+    """
     op = walk.add_op
     mean, centred, variance = _add_mean_and_variance(walk, x, axes)
     least = add_scalar_like(walk, x, attributes(node).get("epsilon", epsilon))
@@ -55,7 +58,7 @@ def _standardise(
 
 
 def layer_normalization(node: Node, walk: Rewriter) -> None:
-    """Replace LayerNormalization, whose further outputs are the mean and 1 / deviation."""
+    """Rewrite LayerNormalization as means and arithmetic, with its optional statistics outputs."""
     x, rank = node.input[0], len(walk.shape(node.input[0]))
     axes = range(attributes(node).get("axis", -1) % rank, rank)
     result, *statistics = _standardise(node, walk, x, axes)
@@ -69,7 +72,7 @@ def layer_normalization(node: Node, walk: Rewriter) -> None:
 
 
 def group_normalization(node: Node, walk: Rewriter) -> None:
-    """Replace GroupNormalization, or InstanceNormalization, which has a group for each channel."""
+    """Rewrite GroupNormalization or InstanceNormalization as reshapes, means and arithmetic."""
     x, shape = node.input[0], walk.shape(node.input[0])
     (batch, channels, *rest), groups = shape, attributes(node).get("num_groups", shape[1])
     affine = list(zip(("Mul", "Add"), node.input[1:], strict=True))
@@ -90,7 +93,7 @@ def group_normalization(node: Node, walk: Rewriter) -> None:
 
 
 def mean_variance_normalization(node: Node, walk: Rewriter) -> None:
-    """Replace MeanVarianceNormalization. Its definition adds 1e-9 to the deviation."""
+    """Rewrite MeanVarianceNormalization as (x − mean) / (standard deviation + 1e-9)."""
     x, axes = node.input[0], attributes(node).get("axes", (0, 2, 3))
     if walk.for_tflite:  # there is an integer kernel only for a division by the root itself
         set_output(node, walk, _standardise(node, walk, x, axes, 1e-18)[0])
@@ -101,7 +104,7 @@ def mean_variance_normalization(node: Node, walk: Rewriter) -> None:
 
 
 def batch_normalization(node: Node, walk: Rewriter) -> None:
-    """Replace a BatchNormalization whose statistics are not constants."""
+    """Rewrite BatchNormalization as arithmetic if it is training, or has computed parameters."""
     if attributes(node).get("training_mode"):
         _batch_normalization_in_training(node, walk)
         return
@@ -119,7 +122,8 @@ def batch_normalization(node: Node, walk: Rewriter) -> None:
 def _batch_normalization_in_training(node: Node, walk: Rewriter) -> None:
     """Replace batch normalisation in training mode (ONNX BatchNormalization-14).
 
-    Its statistics are those of this batch, over all axes except the channels'.
+    Its statistics are those of this batch, over all axes except the channels'. The further outputs
+    are the running mean and variance, updated with the node's momentum.
     """
     attrs = attributes(node)
     x, scale, bias, old_mean, old_var = node.input

@@ -52,8 +52,9 @@ def affine_grid(node: Node, walk: Rewriter) -> None:
 
 
 def einsum(node: Node, walk: Rewriter) -> None:
-    """Rewrite Einsum as matrix products from left to right, summing out indices no
-    longer needed.
+    """Rewrite Einsum as matrix products from left to right, summing out unneeded indices.
+
+    Raises UnsupportedModel if an operand repeats an index, as in ``ii->i``.
     """
     given, arrow, wanted = attributes(node)["equation"].replace(" ", "").partition("->")
     ranks = [len(walk.shape(name)) for name in node.input]

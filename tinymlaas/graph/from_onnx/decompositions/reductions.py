@@ -41,8 +41,9 @@ def reduced_axes(node: Node, walk: Rewriter) -> list[int]:
 
 
 def global_pool(node: Node, walk: Rewriter) -> None:
-    """Rewrite a global pool as a reduction, which needs no axis order and has its own
-    output scale.
+    """Rewrite GlobalMaxPool or GlobalAveragePool as a ReduceMax or ReduceMean over spatial axes.
+
+    A reduction needs no particular axis order, and has its own output scale.
     """
     x, kind = node.input[0], "ReduceMax" if node.op_type == "GlobalMaxPool" else "ReduceMean"
     set_output(node, walk, reduce(walk, kind, x, range(2, len(walk.shape(x)))))

@@ -44,7 +44,10 @@ def grid_sample(node: Node, walk: Rewriter) -> None:
 
 
 def _constant_neighbours(node: Node, walk: Rewriter, grid: Array) -> tuple[str, str]:
-    """Return the pixels [point, neighbour] to read, and their weights [point, neighbour, 1]."""
+    """Add constants with the pixels that GridSample reads for a fixed `grid`, and their weights.
+
+    Returns their names. The shapes are [point, neighbour] and [point, neighbour, 1].
+    """
     batch, _, *sizes = walk.shape(node.input[0])
     points = grid.reshape(-1, len(sizes))
     places = np.repeat(np.arange(batch), len(points) // batch)[:, None]
@@ -57,7 +60,10 @@ def _constant_neighbours(node: Node, walk: Rewriter, grid: Array) -> tuple[str, 
 
 
 def _computed_neighbours(node: Node, walk: Rewriter) -> tuple[str, str]:
-    """Add nodes that compute the results of `_constant_neighbours` at run time."""
+    """Add nodes that find the pixels that GridSample reads for a computed grid, and their weights.
+
+    Returns their names. The shapes are [point, neighbour] and [point, neighbour, 1].
+    """
     (batch, _, *sizes), op = walk.shape(node.input[0]), walk.add_op
     points = reshape(walk, node.input[1], [-1, 1, len(sizes)])
     count = walk.shape(points)[0]
@@ -72,7 +78,11 @@ def _computed_neighbours(node: Node, walk: Rewriter) -> tuple[str, str]:
 
 
 def _computed_taps(node: Node, walk: Rewriter, size: int, along: str) -> tuple[str, str]:
-    """Return the int32 indices and the weights, [point, 1, tap], for an axis of length `size`."""
+    """Add nodes for the int32 indices and the weights with which GridSample interpolates one axis.
+
+    `along` names the grid coordinates on an axis of length `size`. Both results have the shape
+    [point, 1, neighbour].
+    """
     given = attributes(node)
 
     def op(name: str, *operands: str | float) -> str:

@@ -120,7 +120,7 @@ def _only_if(*conditions: _Condition) -> Rewrite:
 
 
 def _first_of(first: Rewrite, second: Rewrite) -> Rewrite:
-    """Return a rewrite that applies `second` to the nodes that `first` keeps."""
+    """Return a rewrite that tries `first`, and applies `second` if that left the node unchanged."""
 
     def rewrite(node: Node, walk: Rewriter) -> None:
         if not walk.try_rewrite(first, node):

@@ -101,7 +101,10 @@ def has_computed_bias(node: Node, walk: Rewriter) -> bool:
 
 
 def convolution(node: Node, walk: Rewriter) -> None:
-    """Rewrite a Conv or ConvTranspose whose bias or weights are computed at run time."""
+    """Rewrite a Conv or ConvTranspose whose bias or weights are computed at run time.
+
+    Such a bias becomes a separate Add, and such weights a MatMul with a copy of all windows.
+    """
     if has_computed_bias(node, walk):
         result = walk.add_op(node.op_type, *node.input[:2], **attributes(node))
     elif not is_constant(walk, node.input[1]):
@@ -130,7 +133,8 @@ def is_sparse_without_stride(node: Node, walk: Rewriter) -> bool:
 def transposed_convolution(node: Node, walk: Rewriter) -> None:
     """Rewrite a ConvTranspose as a Conv with mirrored weights, which has groups and dilations.
 
-    A stride becomes zeros between the input's elements.
+    A stride becomes zeros between the input's elements. A node with computed weights or a computed
+    bias is left to `convolution`.
     """
     weights = walk.constant(node.input[1])
     if weights is None or has_computed_bias(node, walk):
@@ -230,7 +234,10 @@ def _sum_windows(walk: Rewriter, x: str, axis: int, taps: Array) -> str:
 
 
 def max_pool(node: Node, walk: Rewriter) -> None:
-    """Rewrite MaxPool as a Gather and a ReduceMax for each spatial axis."""
+    """Rewrite MaxPool as a Gather and a ReduceMax for each spatial axis.
+
+    A node whose indices are used is kept. Raises UnsupportedModel if a window has only padding.
+    """
     if count_used_outputs(node) > 1:
         return
     x = node.input[0]
