@@ -10,6 +10,7 @@ from tinymlaas.models.onnx.graph import iter_messages
 from tinymlaas.models.onnx.operator_sets import walk_nodes
 
 _FLOAT = 1
+_DOUBLE = 11
 _OTHERS = {10: "float16", 11: "float64", 16: "bfloat16"}  # by their numbers in onnx.TensorProto
 _TYPE_ATTRIBUTES = ("to", "dtype", "output_dtype", "stash_type")
 
@@ -33,8 +34,32 @@ def convert_weights_to_float32(model: Any) -> str:
     return " and ".join(kinds)
 
 
+def narrow_cast_doubles(model: Any) -> bool:
+    """Store as float32 each float64 constant that is only cast to float32; True if any was.
+
+    PyTorch writes some of Python's numbers so. The model's results stay the same.
+    """
+    graph = model.graph
+    tensors = {each.name: each for each in graph.initializer}
+    for node in graph.node:
+        if node.op_type == "Constant" and node.attribute and node.output:
+            tensors[node.output[0]] = node.attribute[0].t
+    doubles = {name for name, tensor in tensors.items() if tensor.data_type == _DOUBLE}
+    doubles -= {each.name for each in (*graph.input, *graph.output)}
+    for node in walk_nodes(graph.node) if doubles else ():
+        is_to_float = any(each.name == "to" and each.i == _FLOAT for each in node.attribute)
+        if node.op_type != "Cast" or not is_to_float:
+            doubles -= set(node.input)
+    for name in doubles:
+        convert_to_float32(tensors[name])
+    for value in graph.value_info:
+        if value.name in doubles:
+            convert_to_float32(value)
+    return bool(doubles)
+
+
 def convert_to_float32(model: Any) -> None:
-    """Change every float16, bfloat16 and float64 of a ``ModelProto`` to float32, in place."""
+    """Change every float16, bfloat16 and float64 of a model or its part to float32, in place."""
     from onnx import numpy_helper
 
     for each in list(iter_messages(model)):

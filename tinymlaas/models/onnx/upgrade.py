@@ -55,6 +55,7 @@ def upgrade_model(data: bytes) -> StaticModel:
         # onnxruntime has few kernels for these types, so the converted model is the reference.
         right, notes = _serialise(model), (*notes, Code.COMPUTED_IN_FLOAT32(types=kinds))
     opset, changed = default_opset(model), lower_version_numbers(model) or bool(notes)
+    changed |= float_types.narrow_cast_doubles(model)
     raised = raise_opset(model)
     if raised is not model:
         note = f"the model uses ONNX opset {opset}: converted to {OPSET}, with the same results"

@@ -34,3 +34,16 @@ def test_weights_that_are_only_stored_as_float16_leave_the_model_unchanged() -> 
     nodes = [cast, helper.make_node("MatMul", ["x", "wide"], ["y"])]
     data = make_model(nodes, TensorProto.FLOAT16, TensorProto.FLOAT)
     assert inspect(data, "m").model == data
+
+
+@pytest.mark.parametrize("source", ["w", "constant"])
+def test_float64_that_is_only_cast_to_float32_is_accepted(source: str) -> None:
+    value = helper.make_tensor("", TensorProto.DOUBLE, (2, 2), WEIGHTS.ravel().tolist())
+    nodes = [
+        helper.make_node("Constant", [], ["constant"], value=value),
+        helper.make_node("Cast", [source], ["narrow"], to=TensorProto.FLOAT),
+        helper.make_node("MatMul", ["x", "narrow"], ["y"]),
+    ]
+    found = inspect(make_model(nodes, TensorProto.DOUBLE, TensorProto.FLOAT), "m")
+    x = np.array([[0.25, 3.0]], np.float32)
+    np.testing.assert_array_equal(OnnxReference(found.model).run([x])[0], x @ WEIGHTS)
