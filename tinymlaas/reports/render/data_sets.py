@@ -41,10 +41,10 @@ def list_class_rows(found: DataSetSummary) -> Iterator[Sequence[str]]:
 
 def _to_cells(part: DataSetPart, rate: float | None) -> tuple[str, ...]:
     amount = f"{part.readings / rate:,.1f}" if rate else f"{part.readings:,}"
-    label = part.label[:40] or "(none)"
+    label = part.label or "(none)"
     return label, part.split, f"{part.recordings:,}", f"{part.groups:,}", amount
 
 
 def _list_names(names: Sequence[str]) -> str:
-    shown = ", ".join(each[:60] for each in names[:_LISTED_NAMES])
+    shown = ", ".join(names[:_LISTED_NAMES])
     return f"{len(names):,}: {shown}{', …' if names[_LISTED_NAMES:] else ''}" if names else "none"
