@@ -32,7 +32,9 @@ _log = logging.getLogger(__name__)
 
 
 class FinisherQueue(Reconnector):
-    """A scheduler's connection to the finishers' queue. Any thread may use it.
+    """The RabbitMQ queue by which the active scheduler gives storage work to standby replicas.
+
+    A replica that takes such work is called a finisher. Any thread may use this object.
 
     Attributes:
         finishers: How many replicas take work from this scheduler; 0 on a standby.
@@ -90,9 +92,9 @@ class FinisherQueue(Reconnector):
             del self._waiting[name]
 
     def _await_answer(self, answers: queue.SimpleQueue[bytes]) -> bytes:
-        """Wait for a finisher's answer, for about `FINISHER_SECONDS` at most.
+        """Wait about `FINISHER_SECONDS` at most for a standby's answer; empty if none comes.
 
-        The wait ends sooner if no finisher has recently answered any work.
+        If no standby has recently answered any work, the wait ends sooner and delegation pauses.
         """
         deadline = time.monotonic() + FINISHER_SECONDS
         while time.monotonic() < deadline:
@@ -142,7 +144,7 @@ class FinisherQueue(Reconnector):
         self._declare_work_queue(self._channel, self._on_consumers_counted)
 
     def _on_consumers_counted(self, frame: Any) -> None:
-        """Start or stop taking work, as this scheduler's role requires."""
+        """Take work only while on standby, update the count of finishers, and poll again soon."""
         if not self._channel.is_open:
             return
         is_standby = self._is_standby()
@@ -187,9 +189,10 @@ class FinisherQueue(Reconnector):
         self._threads.submit(lambda: self.call_on_io_thread(partial(send, self._try_work(body))))
 
     def _try_work(self, body: bytes) -> bytes:
-        """Return the answer to one piece of work. Work that fails goes back to its sender.
+        """Do a piece of work and return its answer. After an error the answer is empty.
 
-        If the sender meets the same error, it tells the job's clients and the operator.
+        The sender then does the work itself, and reports the error if it meets it too. After a
+        StoreError, this replica takes no work for a while.
         """
         try:
             return self._perform(body)

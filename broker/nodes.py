@@ -155,7 +155,10 @@ def run_loop_until(loop: Any, done: Callable[[], object]) -> None:
 
 
 def _log_in(parameters: Any, limits: Limits) -> Any:
-    """Return a connection that has answered its first ping, or the exception that ended it."""
+    """Connect and log in with pika; return the connection, or the exception that ended it.
+
+    The connection gets a watchdog with `limits`. If those ask for pings, it must answer the first.
+    """
     from pika.adapters.select_connection import IOLoop
 
     loop, ends = IOLoop(), list[Any]()

@@ -31,10 +31,10 @@ class Limits:
 
 
 class Watchdog:
-    """Watches one open connection of `connection_class`, on the thread that runs its loop.
+    """Aborts a RabbitMQ connection if its node does not answer a ping or request in time.
 
-    It counts turns of its timer, not the clock's time: while this process is suspended or busy, it
-    could not have read an answer.
+    It runs on the connection's I/O thread. It counts turns of its timer, not the clock's time:
+    while this process is suspended or busy, it could not have read an answer.
     """
 
     def __init__(self, connection: Any, limits: Limits) -> None:

@@ -18,7 +18,7 @@ class UserBucket:
     """A bucket that boto3 reaches by its usual endpoint, region and credentials."""
 
     def __init__(self, client: Any, name: str) -> None:
-        """Use `open_user_bucket`."""
+        """Read the bucket `name` with a botocore `client`; `open_user_bucket` makes both."""
         self._client = client
         self._name = name
 
@@ -52,7 +52,7 @@ class UserBucket:
 
 @contextmanager
 def open_user_bucket(name: str) -> Iterator[UserBucket]:
-    """Yield the bucket `name`.
+    """Yield a reader of the S3 bucket `name`, with the user's own AWS endpoint and credentials.
 
     Raises:
         UsageError: boto3 or credentials are missing, or the server refuses a request.

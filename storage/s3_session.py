@@ -33,7 +33,7 @@ class RefusedOnTheWay(exceptions.BotoCoreError):  # type: ignore[misc]
 
 
 class RoutedSession(Session):  # type: ignore[misc]
-    """A botocore session whose clients connect by `tinymlaas.system.routes`."""
+    """A botocore session whose clients use tinymlaas's proxy and CA settings."""
 
     def load_secrets(self, *, for_farm: bool = True) -> None:
         """Load the S3 credentials from environment variables, or from the files that these name.
@@ -49,14 +49,14 @@ class RoutedSession(Session):  # type: ignore[misc]
         provider.environ = own or with_secrets(os.environ, AWS_SECRETS)
 
     def route_to(self, url: str) -> Route:
-        """Return the route to an endpoint. Raises UsageError if the proxy's URL is malformed."""
+        """Return the proxy and CAs for `url`. Raises UsageError if the proxy's URL is malformed."""
         bundle = self.get_config_variable("ca_bundle")
         setting = _CA_VARIABLE if _CA_VARIABLE in os.environ else "ca_bundle of the AWS profile"
         named = {setting: bundle, tls.REQUESTS_VARIABLE: os.environ.get(tls.REQUESTS_VARIABLE)}
         return find_route(url, tls.read_library_settings(named, _PUBLIC_CAS))
 
     def create_client(self, *arguments: Any, **more: Any) -> Any:
-        """Create a client, as botocore does itself for the token service."""
+        """Create a client that uses our proxy and CAs. botocore's token service calls this too."""
         client = super().create_client(*arguments, **more)
         # botocore has no public way to give a client a TLS context.
         endpoint = client._endpoint

@@ -21,7 +21,7 @@ _MIN_PAUSE_SECONDS = 5.0  # between two roll calls of a pool, since all its work
 
 
 class Descriptions:
-    """The descriptions of each pool's workers, by their digests."""
+    """Caches the compiler descriptions of each pool's workers, so heartbeats can omit them."""
 
     def __init__(self, effects: list[Effect]) -> None:
         """Start with no description. Roll calls are appended to `effects`."""
@@ -32,7 +32,9 @@ class Descriptions:
     def complete(self, standing: WorkerStanding, now: float) -> WorkerStanding | None:
         """Return a worker's heartbeat with the cached compiler description filled in.
 
-        The result is None if the heartbeat names a description that is not cached.
+        The result is None if the heartbeat names a description that is not cached. A full
+        heartbeat's description is added to the cache. Now and then, the pool is told which ones are
+        cached.
         """
         digest, pool = standing.description_digest, standing.pool
         if digest is None:  # the worker has no compiler, or is of an earlier version

@@ -20,7 +20,7 @@ _SMOOTHING = 0.2  # weight of the latest task in an average duration
 
 
 def moving_average(before: float | None, seconds: float) -> float:
-    """Return an average duration after one more task."""
+    """Update the exponential average `before` with a task that took `seconds`; None starts it."""
     return seconds if before is None else before + _SMOOTHING * (seconds - before)
 
 

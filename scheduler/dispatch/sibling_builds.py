@@ -14,7 +14,10 @@ from tinymlaas.scheduler.work_items import WorkItem
 
 
 class SiblingBuilds:
-    """Tracks one pool's builds that wait for a sibling: the same build for another memory map."""
+    """Holds a build back while its sibling runs, so that it can reuse that one's cached steps.
+
+    A sibling is the same build for a board that differs only in its memory map.
+    """
 
     def __init__(self, out: Set[str]) -> None:
         """Start with no waiting build. `out` is the pool's live set of the tasks sent to it."""
@@ -49,7 +52,7 @@ class SiblingBuilds:
             yield from self._held.pop(first)
 
     def forget(self, action: str) -> None:
-        """Drop what is known of an action that is no longer pending."""
+        """Stop holding further builds back for the task with the digest `action`."""
         if (family := self._families.pop(action, None)) is not None:
             del self._first[family]
 

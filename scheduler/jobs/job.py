@@ -72,7 +72,10 @@ class FarmJob:
         self.key = self.tenant, self.job_id
 
     def merge_redelivery(self, other: FarmJob) -> None:
-        """Merge a repeated delivery of a job's request, dropping tokens of closed connections."""
+        """Add the reply queues, submission ids and ack token of a repeated request to this job.
+
+        Ack tokens of closed connections are dropped.
+        """
         (token,) = other.tokens
         self.replies = tuple(dict.fromkeys(self.replies + other.replies))[-_REPLIES:]
         self.sendings = tuple(dict.fromkeys(self.sendings + other.sendings))[-_REPLIES:]

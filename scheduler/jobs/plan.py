@@ -102,8 +102,10 @@ class CandidateRow:
         return with_estimated_time(report.model_copy(update=self._traced), self.board)
 
     def record(self, report: CandidateReport) -> None:
-        """Record a candidate's report, adding its time on the board and its
-        quantisation results.
+        """Mark this candidate as finished, and keep its `report`.
+
+        Where they apply, the report gains the estimated time on the board, the CPU load, the
+        results of quality checks, and how the model was quantised or compressed.
         """
         self.build = self.need or self.build
         self.need = self.built = None

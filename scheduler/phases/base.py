@@ -120,7 +120,7 @@ class JobPhase:
         return self.job.until is not None and self.shared.clock.seconds() >= self.job.until
 
     def read_store(self, request: Effect) -> None:
-        """Wait for the store's answer to `request`."""
+        """Queue a read of the object store. The job stays in this phase until the answer comes."""
         self.plan.reads_store = True
         self.shared.effects.append(request)
 
@@ -145,7 +145,7 @@ class JobPhase:
         self.plan.wants.clear()
 
     def update_public_state(self) -> None:
-        """Let clients see this phase's `state`."""
+        """Make this phase's `state` the one that clients see; record how long the last took."""
         if self.job.state is not self.state:
             self.shared.ending.record_stage_duration(self.job, self.job.state)
             self.job.state = self.state

@@ -144,7 +144,7 @@ class TimeOnBoard(JobPhase):
             self.abandon_tasks()
 
     def _continue_without_board(self, attempt: _Attempt, outcome: TimingOutcome, why: str) -> None:
-        """Use the stored times if they include the winner's, or else give up."""
+        """Use earlier jobs' times if they include the winner's; else note `why` it is not timed."""
         if attempt.task.modules[0] not in attempt.stored:
             self._give_up(outcome, why)
             return
@@ -249,8 +249,9 @@ def _board_of_plan(plan: Plan) -> DeviceProfile | None:
 
 
 def _shortlist_modules(plan: Plan) -> list[str]:
-    """Return the digests of the modules to time on a board, best first; none if the best
-    is timed.
+    """Return the digests of the modules to time on a real board, the best first.
+
+    There are none if the best has been timed, and only one if speed is not an objective.
     """
     reports = plan.reports()
     contenders = rank(reports, *_ranking_rules(plan)).contenders or _too_slow_by_estimate(plan)
@@ -263,7 +264,10 @@ def _shortlist_modules(plan: Plan) -> list[str]:
 
 
 def _too_slow_by_estimate(plan: Plan) -> Sequence[int]:
-    """Return the fastest candidates that miss a time limit only by estimate, to try on a board."""
+    """Return the indices of the fastest candidates when time limits are ignored.
+
+    A real board may show that they are fast enough. There are none once any has been timed on one.
+    """
     reports, race = plan.reports(), plan.order.race
     if any(each.on_board for each in reports):
         return ()

@@ -219,7 +219,7 @@ class BuildCandidates(BudgetedPhase):
 
 
 class TimeOnWorker(JobPhase):
-    """Has the candidates that run on a worker's own processor timed together."""
+    """The phase in which a worker times the candidates that run on its own processor."""
 
     state = JobState.COMPILING
 

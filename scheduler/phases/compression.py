@@ -55,9 +55,7 @@ _CALIBRATED = (
 
 
 def failure_reasons(end: TaskEnd) -> tuple[str, ...]:
-    """Return why a ``--max-loss`` task has no result; if it gave no reason, its worker is
-    too old.
-    """
+    """Return why a ``--max-loss`` task failed; by default, that its workers are too old."""
     return end.reasons or (f"the workers of pool {end.pool} are too old for --max-loss",)
 
 
@@ -78,7 +76,7 @@ class Compress(BudgetedPhase):
     made_by: dict[str, Model] = field(default_factory=dict)  # the task, by the compressed model
 
     def start(self) -> None:
-        """Take steps until one needs a worker, or none is left."""
+        """Request the next loss measurement, compression or build, unless tasks are pending."""
         while not self.plan.wants and (tasks := self._take_step()) is not None:
             self.wait_for_all(tasks)
 
@@ -89,7 +87,10 @@ class Compress(BudgetedPhase):
             self.start()
 
     def _take_step(self) -> list[AwaitedTask] | None:
-        """Take one step, and return its tasks; None if no step is left."""
+        """Return the next tasks: measure the winner's loss, build a variant, or compress again.
+
+        An empty list means that the caller should ask again. None means that the phase is over.
+        """
         plan = self.plan
         order = plan.order
         rows = [row for row in plan.table if row.report is not None]
@@ -322,7 +323,10 @@ def _evaluates_on_calibration_data(order: CompileOrder) -> bool:
 
 
 def _apply_measured_loss(plan: Plan, end: TaskEnd) -> None:
-    """Add the measured loss to a candidate's report; a crash or a wrong output fails it."""
+    """Add the measured loss to a candidate's report; a crash or a wrong output fails it.
+
+    If the candidate then misses a limit, others that compute the same bits get its loss too.
+    """
     (row,) = plan.rows_by_judge.pop(end.action)
     report, found = row.report, end.loss
     assert report is not None  # noqa: S101 - for the type checker

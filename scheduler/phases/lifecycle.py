@@ -178,7 +178,7 @@ class Lifecycle:
         return True
 
     def on_order_facts_read(self, job: FarmJob, facts: OrderFacts) -> None:
-        """Pass on the answer to `ReadOrderFacts`."""
+        """Tell the job's phase what the store knows of its files, and move the job on."""
         phase: CheckOrder = plan_of(job).runner
         phase.on_order_facts_read(facts)
         self._advance(job)
@@ -186,12 +186,12 @@ class Lifecycle:
     def on_stored_outcomes_read(
         self, job: FarmJob, outcomes: Mapping[str, Outcome], races: Sequence[RaceRecord]
     ) -> None:
-        """Pass on the answer to `ReadOutcomes`."""
+        """Give cached builds and past rankings to the job's phase, and move the job on."""
         _present_phase(job).on_stored_outcomes_read(outcomes, races)
         self._advance(job)
 
     def on_times_read(self, job: FarmJob, action: str, stored: Mapping[str, BoardTime]) -> None:
-        """Pass on the answer to `ReadBoardTimes`."""
+        """Give the `stored` board timings for the task `action` to the job's phase, and move on."""
         phase: TimeOnBoard = plan_of(job).runner
         phase.on_stored_times_read(action, stored)
         self._advance(job)
@@ -201,7 +201,11 @@ class Lifecycle:
         _present_phase(job).on_task_begun()
 
     def on_task_end(self, job: FarmJob, need: WorkItem, end: TaskEnd) -> None:
-        """Pass a task's end to the function that waits for it."""
+        """Pass a task's result to the callback that waits for it, and move the job on.
+
+        The job is planned again instead if the worker has another version, a file must first be
+        unpacked, or a stored object is unusable.
+        """
         on_end = plan_of(job).wants.pop(need.action)
         # A new plan does not help if it is the worker's board that does not fit.
         if end.status is TaskStatus.STALE and need.kind.board(need.work) is None:
@@ -215,7 +219,7 @@ class Lifecycle:
             self._advance(job)
 
     def tick(self) -> None:
-        """Check the time limits of all planned jobs, and whether their pools have workers."""
+        """Check planned jobs' time limits and pools, move them on, and plan waiting jobs."""
         for job in self._shared.turns.planned_jobs():
             with self._shared.current.mark_in_progress(job.key):
                 _present_phase(job).tick()

@@ -43,7 +43,7 @@ class WaitForPools(JobPhase):
     """
 
     def start(self) -> None:
-        """Tell clients if the job has to wait."""
+        """If the job must wait for a pool, free its planning slot and tell its clients."""
         if self.is_waiting():
             self.park_if_no_workers()
             self.shared.status.publish_change(self.job)
@@ -60,10 +60,10 @@ class WaitForPools(JobPhase):
 
 
 class ListCandidates(JobPhase):
-    """Fills the job's table, and holds back the candidates that may turn out to be needless."""
+    """The phase that lists the builds a job may need, and postpones those that may be needless."""
 
     def start(self) -> None:
-        """Fill the table, and end the job if there is nothing to build."""
+        """Fill the job's table of candidates, and end the job if there is nothing to build."""
         plan = self.plan
         pools = self.shared.pools
         missing = pools.missing_pools_for(plan.order.compiler)
@@ -84,7 +84,13 @@ class ListCandidates(JobPhase):
             self.shared.ending.end_with_best_candidate(self.job)
 
     def _make_table(self, missing_pools: list[str]) -> list[CandidateRow]:
-        """Return the candidates and rejections for the original and the quantised model."""
+        """Return the candidates and rejections for the original and the quantised model.
+
+        Each of `missing_pools`, which have had no worker yet, gets a row that says so.
+
+        Raises:
+            Rejection: no pool has described its compiler, or the order cannot be built.
+        """
         plan = self.plan
         order = plan.order
         described = self.shared.pools.all_compilers()

@@ -55,7 +55,7 @@ class UnpackFiles(JobPhase):
     """The phase in which workers unpack uploads, such as ZIP files. The results replace them."""
 
     def start(self) -> None:
-        """Request a task for each file."""
+        """Request an unpacking task for each of the order's files."""
         work_item = self.shared.pools.work_item
         tasks = list_unpack_tasks(self.plan.order)
         self.wait_for_all([(work_item(x), partial(self._on_unpacked, x.role)) for x in tasks])
@@ -117,7 +117,7 @@ class PrepareModel(JobPhase):
     """
 
     def start(self) -> None:
-        """Request the tasks that need only the model as given."""
+        """Request the model's inspection, quantisation and reference outputs, as far as needed."""
         order = self.plan.order
         work_item = self.shared.pools.work_item
         tasks: list[AwaitedTask] = []
@@ -190,7 +190,10 @@ class PrepareModel(JobPhase):
             self._report_missing_form(end, int8_weights=True)
 
     def _continue_unquantised(self, end: TaskEnd) -> None:
-        """Go on with only the original model, and record why quantisation failed."""
+        """Record why quantisation failed, and go on with the original model.
+
+        The job ends instead if its order allows only a quantised model.
+        """
         plan = self.plan
         if not plan.order.float_races:
             _fail_job(self, end)
@@ -217,7 +220,7 @@ class CompareWithFramework(JobPhase):
     """Has a model of Keras or TensorFlow compared with its conversion, if there are samples."""
 
     def start(self) -> None:
-        """Request the comparison."""
+        """Have a worker compare the converted model with the original, if there are samples."""
         if (task := make_compare_task(self.plan.order)) is not None:
             self.wait_for(self.shared.pools.work_item(task), self._on_compared)
 

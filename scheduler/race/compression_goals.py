@@ -67,9 +67,9 @@ def next_goal(
     rounds_done: int,
     last: CompressedForm | None,
 ) -> Goal | None:
-    """Return the size limits to compress for; a later round tightens them if estimates were low.
+    """Return the limits for the next round of compression; None if no round should follow.
 
-    `last` is the form that was built last.
+    A later round tightens those limits that `last`, the compressed model built last, has exceeded.
     """
     limits = plan.order.race.limits
     reports = plan.reports()

@@ -49,7 +49,8 @@ def _estimate_in_ram(row: CandidateRow, max_ram: int | None) -> tuple[int, int] 
     """Return a candidate's cycles with its weights in RAM, and the bytes that would move there.
 
     Its reads of flash are taken to be spread evenly over all constants. The arrays are chosen as
-    the compiler chooses them: the largest first, as far as they fit.
+    the compiler chooses them: the largest first, as far as they fit the board's RAM and `max_ram`
+    bytes. The result is None if none fits, or if the candidate has no trace of its flash reads.
     """
     report = row.report
     work = row.work

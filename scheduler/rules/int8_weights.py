@@ -39,8 +39,9 @@ def explain_int8_weights(
 ) -> QuantisationReport:
     """Add to the report `own` a note on why a variant with only int8 weights was built.
 
-    For a model without state, the warnings on plain int8 are kept, because they say how its
-    calibration could be better. They are marked, so that nobody takes them for this module's.
+    `integers` is the fully int8 model's report. For a model without state, its warnings are copied,
+    because they say how the calibration could be better. They are marked, so that nobody takes them
+    for this module's.
     """
     has_state = integers.evaluation is not None and integers.evaluation.with_state
     others = () if has_state else integers.warnings

@@ -69,7 +69,10 @@ def to_compile_order(order: CompileOrder, trained: TrainedModel) -> CompileOrder
 
 
 def list_shortfalls(report: TrainingReport, least: float | None) -> tuple[str, ...]:
-    """Return why a trained model is not good enough; `least` is the minimum accuracy."""
+    """Return why a trained model is rejected: it learnt nothing, or its accuracy is too low.
+
+    `least` is the minimum accuracy, from 0 to 1. For a stream, it applies to the events found.
+    """
     reasons = []
     if not report.learnt:
         score = report.balanced_accuracy or report.auc or report.r2

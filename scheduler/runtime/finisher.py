@@ -48,7 +48,10 @@ _MAX_ENVELOPES = 64  # copied for a tenant if the signers are not known
 
 
 class Finisher:
-    """Performs `Work` on an object store. It is thread-safe."""
+    """Does the scheduler's writes to the object store: uploads, results, history and rankings.
+
+    It is thread-safe.
+    """
 
     def __init__(
         self,
@@ -167,7 +170,9 @@ class Finisher:
             return None
 
     def _deliver_module(self, work: StoreResult, digest: str) -> dict[str, int]:
-        """Make sure that the tenant has an intact module. Return the archive's size by its path.
+        """Copy a module's archive, image and signatures to the tenant, unless it has them intact.
+
+        The result maps the path of the tenant's archive to its size in bytes.
 
         Raises:
             ObjectUnusable: the archive, its image or every envelope cannot be used.
@@ -206,9 +211,10 @@ class Finisher:
     def _read_module(
         self, copy: keys.ModuleCopy, envelopes: Sequence[keys.Key]
     ) -> dict[keys.Key, bytes]:
-        """Return those `envelopes` that are intact, the image that they name, and the archive.
+        """Read a module's intact signature `envelopes`, its image and its archive, by key.
 
-        The archive comes last, so that a copy has its signatures and its image once it has that.
+        They are read from `copy`. The archive comes last, so that a copy written in this order is
+        complete once it has the archive.
 
         Raises:
             ObjectUnusable: the archive, its image or every envelope cannot be used.

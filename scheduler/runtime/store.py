@@ -67,7 +67,7 @@ _Signers = Callable[[str], Collection[str]]
 
 
 class _RefusingStore:
-    """An `ObjectStore` that refuses every call."""
+    """A stand-in for an `ObjectStore` that raises `CacheMiss` on any use."""
 
     def __getattr__(self, name: str) -> Any:
         raise CacheMiss
@@ -78,7 +78,10 @@ def _refuse_work(work: Work) -> Receipt:
 
 
 class FarmStore:
-    """Implements `scheduler.ports.SchedulerStore` with an object store."""
+    """The scheduler's cached access to stored uploads, build results and job records.
+
+    It implements `scheduler.ports.SchedulerStore`.
+    """
 
     def __init__(
         self,
@@ -124,9 +127,7 @@ class FarmStore:
         self._races = RecentValues[str, list[RaceRecord]](_RACE_BYTES, seconds, now)
 
     def cache_only_view(self) -> FarmStore:
-        """Return a copy that answers only from the cache. It raises `CacheMiss` if it would
-        have to ask the store.
-        """
+        """Return a copy that shares the cache, and raises `CacheMiss` instead of doing I/O."""
         found = copy.copy(self)
         found._store = _RefusingStore()
         found._finish = _refuse_work
@@ -152,7 +153,8 @@ class FarmStore:
     ) -> OrderFacts:
         """Look up an order's missing files, cached inspection and earlier job record.
 
-        Its files are also copied for the workers.
+        Its files are also copied for the workers. `service` is the workers' version. With `repair`,
+        a cached inspection is ignored and the files are copied again.
 
         A tenant learns what is known of a file only if it has uploaded exactly that content.
         """
@@ -240,9 +242,7 @@ class FarmStore:
     def read_board_times(
         self, pool: str, modules: Sequence[str], conditions: TimingConditions
     ) -> Mapping[str, BoardTime]:
-        """Return the stored timings of `modules` that were measured on the real boards
-        of `pool`.
-        """
+        """Return the stored times of `modules` on the real boards of `pool`, by module digest."""
         return read_board_times(self._store, pool, modules, conditions)
 
     def _read_timings(self, pool: str, modules: Sequence[str]) -> Times | None:
@@ -318,9 +318,7 @@ class FarmStore:
         self._store.put_if_absent(key, data)
 
     def read_race_records(self, core: str) -> Sequence[RaceRecord]:
-        """Return how candidates ranked in past jobs for a kind of CPU core; empty if the store
-        fails.
-        """
+        """Return how candidates ranked in past jobs on this kind of core; empty on a StoreError."""
         found = self._races.get(core)
         if found is None:
             try:
@@ -337,8 +335,12 @@ class FarmStore:
     def save_final(self, record: JobEnded, log: bytes | None = None, body: bytes = b"") -> JobEnded:
         """Store a job's final record unless it has one, and return the record that is stored.
 
-        The job's log and module are first copied to the tenant's folder. After a StoreError, call
-        this again.
+        The job's log and module are first copied to the tenant's folder. `log` is the log's content
+        if no worker has stored it, and `body` the record's JSON if it is already encoded. After a
+        StoreError, call this again.
+
+        Raises:
+            ModuleLost: the module is missing or damaged, and the job has no earlier record.
         """
         end = record.data
         rotations = self._rotations

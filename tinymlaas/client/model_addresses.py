@@ -97,7 +97,10 @@ class _DownloadFolder:
 
 
 def _download_weights(model: Path, download: Callable[[str], object]) -> None:
-    """Call `download` with the name of each file in which an ONNX `model` keeps weights."""
+    """Call `download` with the name of each file in which an ONNX `model` keeps weights.
+
+    Files in other folders are skipped. More than `MAX_OBJECTS` files raise UsageError.
+    """
     names = set[str]()
 
     def note(wanted: ExternalRange) -> bytes:
@@ -155,7 +158,14 @@ def _download_from_web(url: SplitResult, files: _DownloadFolder) -> Path:
 
 
 def _get(given: SplitResult, name: str, files: _DownloadFolder) -> Path:
-    """Save the file at the URL `given` as `name`. Only that URL's server gets the login."""
+    """Download the URL `given` into `files` as `name`, following redirects to https://.
+
+    Only the first URL's server gets the login.
+
+    Raises:
+        UsageError: the server refuses or redirects wrongly, or the file is too large.
+        RetryableFailure: the server does not answer, or has a temporary error.
+    """
     url = given
     for _ in range(MAX_REDIRECTS + 1):
         is_same_server = (url.hostname, url.port) == (given.hostname, given.port)

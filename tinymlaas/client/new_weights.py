@@ -198,7 +198,12 @@ def check_ready_weights(
 
 
 def _as_first_job(module: Archive, record: ModuleRecord, given: Options) -> Options:
-    """Return the options that `module` was compiled with, plus the `given` samples and classes."""
+    """Return the options that `module` was compiled with, plus the `given` samples and classes.
+
+    Raises:
+        UsageError: `given` has a detector or features that the module lacks, or has no calibration
+            samples for the module's anomaly threshold.
+    """
     manifest = module.manifest
     code = require_updatable(module)
     if record.anomaly_threshold is not None and given.calibration is None:
@@ -241,7 +246,10 @@ def _as_first_job(module: Archive, record: ModuleRecord, given: Options) -> Opti
 
 
 def _has_new_names(own: Sequence[str], first: ModuleRecord) -> bool:
-    """Return whether a new model's `own` class names differ from those of the first model."""
+    """Return whether a new model's `own` class names differ from those of the first model.
+
+    Names that are all numbers never count as new.
+    """
     are_numbers = all(each.lstrip("+-").isdecimal() for each in own)
     return not are_numbers and tuple(own) != (first.own_classes or first.classes)
 
@@ -272,7 +280,14 @@ def _open_workbench(progress: Progress) -> BuildTools:
 def _prepare(
     order: CompileOrder, record: ModuleRecord, bench: BuildTools, *, is_quantised: bool
 ) -> _Prepared:
-    """Inspect the new model. If it is float and the module is quantised, quantise it first."""
+    """Inspect the new model. If it is float and the module is quantised, quantise it first.
+
+    A model converted from Keras or TensorFlow is also compared with its original on any samples.
+
+    Raises:
+        Rejection: the model is not accepted, needs calibration samples, or is damaged by
+            quantisation.
+    """
     service = service_digest()
 
     def inspect(quantised: str | None = None) -> Inspection:
@@ -312,7 +327,7 @@ def _quantise(
 
 
 def _judge_quantised(quantised: QuantisationOutcome, order: CompileOrder) -> tuple[str, ...]:
-    """Refuse a model that quantising has damaged, as a compile job does; return warnings."""
+    """Return a quantised model's warnings; raise Rejection if it breaks the default loss limits."""
     from tinymlaas.evaluate.limits import check_by_default
 
     report, accepts = quantised.report, order.race.limits.accept_loss

@@ -66,10 +66,12 @@ def open_url(
     timeout: float,
     body: Iterable[bytes] | None = None,
 ) -> Iterator[Response]:
-    """Yield the response, whatever its status. No redirect is followed: it would get the token.
+    """Send one HTTP request by `route`, and yield the response, whatever its status.
+
+    `timeout` is in seconds. No redirect is followed, since its target would get the token.
 
     Raises:
-        Unreachable: also while the response is read.
+        Unreachable: the connection fails, before or while the response is read.
         UsageError: a certificate's file cannot be used.
     """
     # urllib3 would resolve a name such as ".." in the path, and so address another resource.

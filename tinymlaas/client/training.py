@@ -182,9 +182,11 @@ def prepare_training(
     directory: Path,
     tell: Callable[[Iterable[str]], None],
 ) -> TrainingJob:
-    """Read, check and pack recordings. `tell` gets their problems, and how they were read.
+    """Read, check and pack the recordings in `source`, and return a job that is ready to submit.
 
-    `asked` has fields of `Training`. The design of the module `earlier` is kept.
+    `asked` has fields of `Training`. `axes` is the number of values in a reading, if each row is a
+    window. The architecture of the module `earlier` is kept. `tell` is called with notes on the
+    recordings' problems and on how they were read.
 
     Raises:
         UsageError: the recordings or an argument are not acceptable.
@@ -283,6 +285,9 @@ def _follow_module(
     """Return `options`, `asked` and `board`, adjusted to retrain `module` (``--for``).
 
     The module's architecture is kept. Its options fill in those that the user has not given.
+
+    Raises:
+        UsageError: the module was not made by ``train``, or `asked` contradicts its training.
     """
     from tinymlaas.tools.running.profiles import board_of
 
@@ -319,7 +324,11 @@ def _follow_module(
 
 
 def _follow_stream(report: TrainingReport, path: Path, asked: dict[str, Any]) -> dict[str, Any]:
-    """Return the ``stream`` and ``background`` settings for retraining the module at `path`."""
+    """Return the ``stream`` and ``background`` settings for retraining the module at `path`.
+
+    Raises:
+        UsageError: `asked` has a stream that the module lacks, or another hop.
+    """
     given = asked.get("stream")
     if report.stream is None:
         if given:

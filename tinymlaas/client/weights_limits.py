@@ -125,7 +125,10 @@ def judge_weights(
 def _check_numbers(
     module: Archive, figures: Figures, limits: Limits, stated: Limits
 ) -> list[Findings]:
-    """Check new weights against the limits on accuracy, error, RAM and instructions."""
+    """Check new weights against the limits on accuracy, error, RAM and instructions.
+
+    A limit without a measurement gives a warning, or an error if the user has just `stated` it.
+    """
     report = CandidateReport(
         compiler=NATIVE,
         kernels="",
@@ -159,7 +162,10 @@ def _check_numbers(
 def _check_metric(
     limit: MetricLimit, figures: Figures, record: ModuleRecord, stated: Limits
 ) -> Findings:
-    """Check one ``--limit``."""
+    """Check new weights against one ``--limit`` on a metric, such as a class's recall.
+
+    A limit without a measurement gives a warning, or an error if the user has just `stated` it.
+    """
     written = f"--limit {limit.subject}={limit.bound:g}"
     quantised = figures.quantisation
     checks = QualityChecks(

@@ -139,8 +139,9 @@ class BuiltModule:
 
     @property
     def optimises_for_size(self) -> bool:
-        """Whether the C compiler should optimise for size. Integer kernels control their
-        own size.
+        """Whether to compile for size: flash is the objective, and a layer is float or external.
+
+        Integer kernels control their own size.
         """
         loops = any(
             isinstance(each, FloatLayer | ExternalCallLayer) for each in all_layers(self.program)
@@ -162,9 +163,7 @@ class BuiltModule:
         return (_UNVERIFIED_KERNELS,) if chooses else ()
 
     def code_digest(self) -> str:
-        """Return a SHA-256 of the module's C, compiler flags, constants and
-        input/output offsets.
-        """
+        """Return a SHA-256 of the module's C, flags, constants and input and output offsets."""
         ends = [self.layout.values[n] for n in (*self.program.inputs, *self.program.outputs)]
         facts = (self.source, self.cflags, self.optimises_for_size, self.arena_bytes, ends)
         digest = hashlib.sha256(repr(facts).encode())
@@ -183,7 +182,7 @@ class BuiltModule:
         return folder / MODEL_FILE
 
     def to_record(self, task: CompileTask, compiler: str, version: str) -> Compiled:
-        """Return ``compiled.json`` for the files of `write`.
+        """Describe the module for ``compiled.json``: its files, tensors, arena, flags and notes.
 
         Raises:
             UnsupportedModel: an input or output is not what the task's summary says.

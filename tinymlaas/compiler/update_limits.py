@@ -13,7 +13,7 @@ WAY_ON = "compile without --updatable"
 
 
 def find_conflicts(target: CapabilityClass, switches: Switches) -> Iterator[str]:
-    """Yield a reason for each option, and for a core, with which no module is updatable."""
+    """If an updatable module is asked for, yield a message for each option or core in its way."""
     if not switches.updatable:
         return
     if family_of(target.core) is CoreFamily.AVR:

@@ -35,7 +35,10 @@ _PRICED_AS = {
 
 
 def comparable_cycles(built: BuiltModule, target: CapabilityClass) -> int:
-    """Estimate the cycles of the layers that have a cost model, without waits for memory."""
+    """Estimate the cycles of the layers that have a cost model, without waits for memory.
+
+    It serves only to compare variants of one model, and is 0 for 8-bit, 16-bit and hosted cores.
+    """
     if record_of(target.core).small or target.core.hosted:
         return 0
     return round(sum(_price_layer(each, built, target) for each in list_priced_layers(built)))

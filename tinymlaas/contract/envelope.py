@@ -21,7 +21,10 @@ Traceparent = Annotated[str, Field(pattern=r"^00-[0-9a-f]{32}-[0-9a-f]{16}-[0-9a
 
 
 def _accept_json_media_type(value: object) -> object:
-    """Accept any JSON media type (RFC 9110, 8.3.1). A missing type means JSON too."""
+    """Map a missing or UTF-8 JSON media type to ``application/json``; leave others unchanged.
+
+    See RFC 9110, 8.3.1.
+    """
     if value is None:
         return _JSON
     kind, *parameters = str(value).lower().replace(" ", "").split(";")
@@ -83,7 +86,7 @@ class ExtendedEvent(Event):
     additions: str | None = omittable(None)
 
     def to_json(self) -> bytes:
-        """Return the message as JSON."""
+        """Return the message as JSON, with the `NEWER` fields moved from `data` to `additions`."""
         newer = extract(self.data, self.NEWER)
         if newer is None:
             return super().to_json()

@@ -30,7 +30,7 @@ def is_killed_from_outside(status: int | None) -> bool:
 
 
 def raise_if_machine_fault(name: str, status: int, stderr: str = "") -> None:
-    """Check how the process called `name` has ended.
+    """Raise if the exit `status` or `stderr` of the process `name` blames the machine.
 
     Raises:
         MachineFault: it or its child got a signal from outside, or a part of it is missing.

@@ -18,6 +18,9 @@ def pack_conv(layer: ConvolutionF32, *, block: int, groups: int, int8: bool) -> 
     """Pack a float convolution's weights, group by group, in blocks of `block` channels.
 
     With `int8`, the weights are stored as int8 with one scale for each channel.
+
+    Raises:
+        DoesNotFit: `int8` is set, but the weights are not multiples of such a scale.
     """
     rows, scales = layer.weights.reshape(len(layer.weights), -1), layer.scales
     if int8:
@@ -32,8 +35,8 @@ def pack_conv(layer: ConvolutionF32, *, block: int, groups: int, int8: bool) -> 
 def pack_sliding_conv(layer: ConvolutionF32, *, block: int, columns: int) -> dict[str, Array]:
     """Pack a float convolution for the sliding kernel, in blocks of `block` output channels.
 
-    Each filter is ordered [row, input channel, column]. If the channels do not fill the last block,
-    it overlaps the previous one.
+    Each filter is `columns` wide, and is ordered [row, input channel, column]. If the channels do
+    not fill the last block, it overlaps the previous one.
     """
     channels, depth = len(layer.weights), layer.weights.shape[3]
     rows = layer.weights.reshape(channels, -1, columns, depth).swapaxes(2, 3).reshape(channels, -1)

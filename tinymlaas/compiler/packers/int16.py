@@ -26,7 +26,7 @@ def rows_of(layer: ConvolutionS16) -> Int8:
 
 
 def sums_fit_int32(layer: ConvolutionS16) -> bool:
-    """Return whether a layer's sums fit 32 bits for any input."""
+    """Return whether a layer's sums fit 32 bits for any input, and its scales suit such sums."""
     scaling, reach = layer.scaling, np.abs(rows_of(layer).astype(np.int64)).sum(axis=1) << 15
     fits = bool(np.all(reach + np.abs(scaling.bias) < 1 << 31))
     return fits and not scaling.short and bool(np.all(scaling.shifts >= _MIN_SHIFT_BITS))

@@ -29,9 +29,10 @@ class Int8Packer:
     """Packs an int8 layer for a fast kernel, or else for the slower general routine.
 
     Attributes:
-        lay_out: Takes a folded layer and returns its arrays: ``weights``, perhaps ``params``, and
-            any others. It returns None if the fast kernel cannot compute the layer.
-        any_scale: Whether `lay_out` also accepts layers that are not `FoldedLayer.narrow`.
+        lay_out: Takes a layer whose bias includes the input's zero point. It returns the fast
+            kernel's arrays by name, or None if that kernel cannot compute the layer.
+        any_scale: Whether `lay_out` is also tried on layers with extreme scales or sums, which
+            otherwise go straight to the general routine.
     """
 
     lay_out: Layout
@@ -54,7 +55,7 @@ class Int8Packer:
 
 
 def int8_packer(name: str, *, any_scale: bool = False) -> Callable[[Layout], Int8Packer]:
-    """Register a function ``(folded, **parameters) -> arrays or None`` as the packer `name`."""
+    """Return a decorator that wraps a layout function in an `Int8Packer`, registered as `name`."""
     return lambda lay_out: packer(name)(Int8Packer(lay_out, any_scale))
 
 
@@ -71,7 +72,7 @@ def blank_layer(channels: int, taps: int) -> FoldedLayer:
 
 
 def _fold_with_constant_channels(layer: Weighted) -> FoldedLayer:
-    """Fold a layer's bias, and clear the weights and scale of channels with a constant output.
+    """Move the input's zero point into the bias, and clear channels whose output is constant.
 
     Training can leave such channels with a huge bias, which no fast kernel could handle.
     """

@@ -35,8 +35,9 @@ def order_taps(weights: Int8, run: int) -> Int8:
 def lay_out_conv(words: Words, numbers: Array, wrapped: Array | None) -> Words:
     """Interleave packed weights (`words`) and rescaling `numbers` in blocks of two channels.
 
-    If `wrapped` is given, each block is followed by its corrections. A correction addresses its
-    input by a byte offset from the end of the four pixels' inputs.
+    `wrapped` marks the −128 weights that overflow when packed. If it is given, each block is
+    followed by corrections for them. A correction addresses its input by a byte offset from the end
+    of the four pixels' inputs.
     """
     stream = interleave(2, words, as_words(numbers)[:, None])
     if wrapped is None:
@@ -72,6 +73,7 @@ def pack_conv(folded: FoldedLayer, *, run: int, corrections: int) -> Arrays | No
     """Pack an int8 convolution for the dual MAC; None if its scales or weights do not suit that.
 
     Some weights of −128 need a correction at run time. Room is reserved for `corrections` of them.
+    `run` is the number of a window's inputs that are contiguous in memory.
     """
     if (scale := _fit_with_sign(folded, 8)) is None:
         return None
@@ -82,7 +84,11 @@ def pack_conv(folded: FoldedLayer, *, run: int, corrections: int) -> Arrays | No
 
 @int8_packer("conv-dual-mac-parts/1")
 def pack_conv_in_parts(folded: FoldedLayer, *, run: int, corrections: int) -> Arrays | None:
-    """Pack a convolution whose rows are too long for one 24-bit sum, and are summed in parts."""
+    """Pack a convolution whose rows are too long for one 24-bit sum, and are summed in parts.
+
+    `run` inputs of a window are contiguous in memory. The result is None if more than `corrections`
+    weights of −128 need a correction at run time.
+    """
     weights = order_taps(folded.weights, run)
     words = pairs.split_into_parts(weights, for_any_weights=True).words
     return _with_corrections(words, folded.params(), weights, corrections)
@@ -118,14 +124,14 @@ def pack_dense(folded: FoldedLayer, *, in_parts: bool, corrections: int) -> Arra
 
 @int8_packer("depthwise-dual-mac/1", any_scale=True)
 def pack_depthwise(folded: FoldedLayer) -> Arrays | None:
-    """Store a 3×3 depthwise layer."""
+    """Pack a 3×3 int8 depthwise layer for the dual MAC; None if it cannot be rescaled exactly."""
     scale = _fit_with_sign(folded, 2)
     return scale and {"weights": lay_out_depthwise(folded.weights, *scale)}
 
 
 @int8_packer("conv-winograd/1", any_scale=True)
 def pack_winograd(folded: FoldedLayer) -> Arrays | None:
-    """Store a 3×3 convolution for Winograd's transform."""
+    """Pack a 3×3 convolution's Winograd-transformed weights; None if no rescaling is exact."""
     scale = fit_scale(folded, 2, signed=True)
     return scale and {"weights": lay_out_winograd(folded.weights, *scale)}
 
@@ -133,7 +139,8 @@ def pack_winograd(folded: FoldedLayer) -> Arrays | None:
 def _fit_with_sign(folded: FoldedLayer, bits: int) -> tuple[Array, Array] | None:
     """Return each channel's bias and rescaling parameters (`fit_scale`), with a flag in the shift.
 
-    256 is subtracted from each shift if the kernel must correct the rounding of negative sums.
+    256 is subtracted from each shift if the kernel must correct the rounding of negative sums. Sums
+    are scaled by 2^`bits`. The result is None if no parameters are exact.
     """
     scale = fit_scale(folded, bits, signed=folded.signed)
     return scale and (scale[0], scale[1] - [0, 0, 256 * folded.signed])

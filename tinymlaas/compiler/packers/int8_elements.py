@@ -43,9 +43,10 @@ def pack_weighted_sum(layer: AddLayer | ElementwiseLayer) -> dict[str, Array]:
 
 @packer("product/1")
 def pack_product(layer: ElementwiseLayer) -> dict[str, Array]:
-    """Pack a MUL or a SQUARED_DIFFERENCE for a kernel that only shifts right.
+    """Pack the bounds, zero points and scales of an int8 MUL or SQUARED_DIFFERENCE.
 
-    An input's factor of 1/2 is stored as 1/4, and the input is doubled.
+    The fast kernel only shifts right. So an input's factor of 1/2 is stored as 1/4, and the input
+    is doubled. Any other factor of 1/2 or more sets a flag that selects the general kernel.
     """
     *inputs, output = zip(layer.multipliers, layer.shifts, strict=True)
     unit = 1 << layer.left_shift
@@ -72,7 +73,10 @@ def pack_sum_s16(layer: ElementwiseLayer) -> dict[str, Array]:
 
 
 def weighted_sum_factors(layer: AddLayer | ElementwiseLayer) -> dict[str, int] | None:
-    """Return factors, offset and shift of one weighted sum that equals `layer` for all inputs."""
+    """Express an int8 ADD or SUB as ``(first * x + second * y + offset) >> shift``.
+
+    The result has these four numbers by name, or is None if no exact ones are found.
+    """
     sizeless = replace(as_elementwise_layer(layer), shape=(), strides=((), ()))
     return _search_exact_factors(sizeless)  # the strips of a layer share the search
 

@@ -43,8 +43,7 @@ _SHIFTS = range(-22, 7)  # of a gate; with these 256 times its sum is rescaled i
 
 @dataclass(frozen=True, eq=False)
 class GateWeights:
-    """The weights, biases and scales that an LSTM's gates apply to the input or to the hidden
-    state.
+    """The weights, biases and scales of an LSTM's gates, for its input or for its hidden state.
 
     Arrays are indexed [unit, gate, …].
     """
@@ -73,7 +72,7 @@ def sides_of(layer: LstmLayer) -> list[GateWeights]:
 
 
 def has_usual_scales(layer: LstmLayer) -> bool:
-    """Return whether the specialised kernels compute `layer` exactly."""
+    """Return whether an LSTM's scales and sums are within the specialised kernels' exact range."""
     sides = sides_of(layer)
     shifts = np.array([[shift for _, shift in side.factors] for side in sides])
     usual = layer.cell_power in _CELL_POWERS and layer.output_factor[1] < 0

@@ -35,7 +35,7 @@ def pack_compact(
     """Pack a layer's weights and its rescaling parameters as two arrays.
 
     Args:
-        folded: The layer.
+        folded: The int8 layer, whose bias includes the input's zero point.
         order: ``rows`` stores one channel after another. ``runs`` interleaves four channels, `run`
             weights at a time. ``blocks`` interleaves them weight by weight, and pads the last
             block.

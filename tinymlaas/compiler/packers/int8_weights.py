@@ -37,7 +37,11 @@ def count_dropped_bits(taps: int) -> int:
 
 @packer("dense-int8-weights/1")
 def pack_dense(layer: ConvolutionF32, *, tile: Tile) -> dict[str, Array]:
-    """Pack a float dense layer as int8 weights in blocks of shape `tile`, scales and biases."""
+    """Pack a float dense layer as int8 weights in blocks of shape `tile`, scales and biases.
+
+    Raises:
+        DoesNotFit: a row's weights are not int8 multiples of one scale.
+    """
     weights, scales = _pack_matrix(layer.weights.reshape(len(layer.weights), -1), Tile(*tile))
     return {"weights": weights, "scales": scales, "bias": layer.bias}
 

@@ -42,7 +42,10 @@ def pack_int8(
 
 
 def _lay_out(runs: Array, params: Array, width: int, *, depthwise: bool) -> Arrays:
-    """Lay out weights [channel, run, tap]. Integers are widened if `depthwise`, else paired."""
+    """Interleave the weights `runs` [channel, run, tap] and `params` in blocks of `width` channels.
+
+    Integer weights become int16 if `depthwise`, and otherwise stay adjacent in pairs.
+    """
     integer = runs.dtype.kind == "i"
     together = 2 if integer and not depthwise else 1
     runs = np.pad(runs, ((0, 0), (0, 0), (0, runs.shape[2] % together)))
@@ -54,8 +57,8 @@ def _lay_out(runs: Array, params: Array, width: int, *, depthwise: bool) -> Arra
 def pack_quads(folded: FoldedLayer, *, runs: int, offset: int) -> Arrays | None:
     """Pack an int8 layer for a SIMD kernel that multiplies four weights of a channel at once.
 
-    Each channel gets two biases: one for int16 inputs, and one for bytes with `offset` added. The
-    result is None if the layer's sums are too large.
+    A window has `runs` contiguous parts. Each channel gets two biases: one for int16 inputs, and
+    one for bytes with `offset` added. The result is None if the layer's sums are too large.
     """
     if (scales := simd_requantisation(folded)) is None:
         return None
@@ -72,9 +75,10 @@ def pack_quads(folded: FoldedLayer, *, runs: int, offset: int) -> Arrays | None:
 
 
 def simd_requantisation(folded: FoldedLayer) -> tuple[Array, Array] | None:
-    """Return the multipliers and right shifts for SIMD requantisation; None if sums exceed 29 bits.
+    """Return each channel's multiplier and right shift for SIMD requantisation.
 
-    A channel with a longer shift always gives zero, so it gets the multiplier 0.
+    The result is None if a scale is extreme, or a sum can exceed 29 bits. A channel with a longer
+    shift always gives zero, so it gets the multiplier 0.
     """
     reach = np.abs(folded.bias.astype(np.int64))
     reach += 128 * np.abs(folded.weights.astype(np.int64)).sum(axis=1)

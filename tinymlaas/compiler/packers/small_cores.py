@@ -10,7 +10,10 @@ from tinymlaas.models.arrays import Array
 
 
 def encode_filters(layer: Weighted) -> Array:
-    """Return the bytes of each filter as ``nn_filter_s8`` reads them."""
+    """Return a row of bytes for each output channel: its weights, bias, multiplier and shift.
+
+    This is the layout that ``nn_filter_s8`` reads. The bias includes the input's zero point.
+    """
     quant, rows = layer.quant, rows_of(layer)
     bias = layer.bias - quant.input_zero_point * rows.sum(axis=1, dtype=np.int64)
     numbers = np.stack(np.broadcast_arrays(bias, quant.multipliers, quant.shifts), axis=1)

@@ -19,6 +19,9 @@ def pack_support_vectors(layer: SvmLayer, *, capacity: int | None) -> dict[str, 
     """Pack an SVM's support vectors and then its coefficients, padded to `capacity` bytes.
 
     The array ``middle`` holds the index of the first coefficient.
+
+    Raises:
+        DoesNotFit: they take more than `capacity` bytes. None means no limit and no padding.
     """
     words = np.concatenate([layer.vectors.ravel(), layer.coefficients.ravel()])
     return {

@@ -88,7 +88,10 @@ def link_fields(features: int) -> tuple[int, int]:
 
 
 def describe_scores(ensemble: Ensemble) -> str:
-    """Return how the votes become scores and a class, as far as the kernel depends on that."""
+    """Say in words how an ensemble combines its votes, such as "the sum of all votes".
+
+    New trees suit an updatable module's kernel only if this text is the same.
+    """
     words = f"the {ensemble.aggregate} of {'the given' if ensemble.counts_absence else 'all'} votes"
     if ensemble.decision:
         words += (
@@ -112,6 +115,9 @@ def pack_trees(
     The other arguments describe the kernel. `scores` says how it combines votes (see
     `describe_scores`). It has scratch for `key_room` features converted to integers. With `rounds`,
     it can add votes that are rounded to integers.
+
+    Raises:
+        DoesNotFit: the trees are too large, or combine their votes otherwise than `scores` says.
     """
     ensemble = layer.ensemble
     if describe_scores(ensemble) != scores:
@@ -243,7 +249,10 @@ class _TreeWriter:
         return len(next(iter(self.coding.entries.values()))[0])
 
     def write(self, trees: Sequence[Sequence[_Test]], columns: Sequence[int]) -> tuple[Array, int]:
-        """Encode all `trees` in one int32 array; also return where the first one's header is."""
+        """Encode all `trees` in one int32 array; also return where the first one's header is.
+
+        `columns` has the index of the score that each tree adds to.
+        """
         words, origins = list[int](), list[int]()
         for tree, column in zip(trees, columns, strict=True):
             places = dict[_Test | Leaf, int]({test: at for at, test in enumerate(tree, 1)})

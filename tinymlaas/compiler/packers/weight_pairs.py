@@ -58,7 +58,10 @@ class Parts:
 
 
 def split_into_parts(weights: Int8, *, for_any_weights: bool = False) -> Parts:
-    """Split the rows of `weights` into parts whose dot products fit 24 bits, and pack them."""
+    """Split the rows of `weights` into parts whose dot products fit 24 bits, and pack them.
+
+    With `for_any_weights`, the split depends only on the rows' length, so later weights fit it too.
+    """
     padded = pad_taps(weights, 4)
     length = padded.shape[1]
     count = 1 if not for_any_weights and sums_fit_24_bits(padded) else -(-length // _MAX_PART_TAPS)
@@ -86,7 +89,7 @@ def is_mostly_wrapped(wrapped: Array) -> bool:
 
 
 def room_for_corrections(weights: Int8) -> int:
-    """Return how many corrections an updatable module allows a layer of this shape.
+    """Return for how many −128 weights an updatable layer reserves run-time corrections.
 
     Quantisers that use −128 give it to one weight of a channel, or to the few that they clip.
     """

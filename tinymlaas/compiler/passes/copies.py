@@ -21,7 +21,7 @@ def list_positions(value: Value) -> Array:
 
 
 def is_copy(program: Program, step: Step) -> bool:
-    """Return whether each element of the step's temporary result is an element of an input."""
+    """Return whether a step only copies its inputs' elements, into a tensor that is not state."""
     layer = step.layer
     result = program.values[step.outputs[0]]
     if result.persistent or any(program.values[n].dtype != result.dtype for n in step.inputs):
@@ -58,7 +58,10 @@ class CopyTracer:
         self.copies = {step.outputs[0]: step for step in program.steps if is_copy(program, step)}
 
     def trace(self, number: int, positions: Array) -> Iterator[tuple[int, Array]]:
-        """Yield tensor `number`, then each earlier tensor with its elements at `positions`."""
+        """Follow the elements at `positions` of tensor `number` back through copying steps.
+
+        It yields that tensor and each earlier one that holds them all, with their positions in it.
+        """
         found: tuple[int, Array] | None = (number, positions)
         while found is not None:
             yield found

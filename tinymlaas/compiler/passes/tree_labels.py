@@ -36,7 +36,7 @@ def regularise_trees(program: Program) -> Program:
 
     An updatable module needs that. Converters omit the addition of base values if these are 0, and
     the label table if the classes are 0, 1, 2 and so on. This pass moves the addition into the
-    trees' layer, and adds a missing table.
+    trees' layer, and adds a missing table. It also rewrites an isolation forest's 2^x with exp.
     """
     ensembles = [step for step in program.steps if isinstance(step.layer, TreesLayer)]
     for step in ensembles:

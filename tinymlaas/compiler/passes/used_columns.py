@@ -42,7 +42,7 @@ class _Span(NamedTuple):
 
 
 def crop_convolutions(program: Program) -> Program:
-    """Return `program` without the pixels of convolutions that no step reads."""
+    """Shrink each convolution to the output rows and columns that a later slice keeps."""
     readers = _find_only_readers(program)
     # Backwards, since a cropped convolution uses less of the one before it.
     for step in reversed(program.steps):
@@ -93,7 +93,11 @@ def _find_span(layer: _Convolution, axis: int, used: Array) -> _Span:
 def _crop(
     program: Program, step: Step, layer: _Convolution, followers: list[Step]
 ) -> Program | None:
-    """Return `program` with a smaller convolution for `step`; None if that gains too little."""
+    """Return `program` with the convolution `step` shrunk to the pixels that `followers` keep.
+
+    `followers` are the copies and activations after it. The result is None if that gains too
+    little, or if the kept elements lack regular strides.
+    """
     result = followers[-1].outputs[0]
     positions = list_positions(program.values[result])
     for each in reversed(followers):

@@ -17,7 +17,7 @@ from tinymlaas.contract.module.weights_layout import LayerSignature
 
 
 def renumber(program: Program) -> Program:
-    """Return `program` with its tensors numbered by first use, and each constant read only once.
+    """Renumber a program's tensors by first use, and give each use of a constant its own tensor.
 
     Exporters number tensors as they like, and store equal constants once.
     """
@@ -64,9 +64,10 @@ def describe_interface(program: Program) -> dict[str, str]:
 def describe_layer(
     place: str, program: Program, step: Step, *, trained: tuple[str, ...] | None = None
 ) -> LayerSignature:
-    """Return a step's `LayerSignature`. Of the `trained` fields it has only shapes and types.
+    """Describe a step's architecture, so that a retrained model can be compared with it.
 
-    Fields with their default value are omitted, so that a later version can add fields.
+    Of the `trained` fields, only shapes and types are kept. Fields with their default value are
+    omitted, so that a later version can add fields.
     """
     layer = step.layer
     trained = trained_fields(layer) if trained is None else trained

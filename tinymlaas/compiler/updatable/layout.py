@@ -38,6 +38,9 @@ def lay_out_block(
 ) -> Block:
     """Join an updatable module's `constants` into one aligned block, and record its layout.
 
+    Fixed constants are left out. `entry` is the prefix of the constants' C names. The compiler's
+    `options` are recorded in the layout.
+
     Raises:
         Failure: the encoder would not give a kernel the constants that it was written with.
     """

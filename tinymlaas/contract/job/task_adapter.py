@@ -58,7 +58,7 @@ _RESULT_FIELDS = {"result"}.union(*_RELEASED.values())
 
 
 def encode_task(task: Model) -> Work:
-    """Return the form that `task` has in a message."""
+    """Convert `task` to its wire type: one that older workers know, or else a `NamedTask`."""
     match task:
         case TrainTask():
             return InspectTask(model=task.recordings, training=task.goal)
@@ -79,7 +79,10 @@ def encode_task(task: Model) -> Work:
 
 
 def decode_task(work: Work) -> tuple[TaskKind[Any, Any], Model]:
-    """Return the kind and the inputs of the task in a message."""
+    """Return the kind and the inputs of the task in a message.
+
+    An unknown or malformed `NamedTask` gets a kind without a handler, so its worker fails it.
+    """
     task: Model = work
     match work:
         case InspectTask(training=TrainingGoal() as goal):

@@ -48,7 +48,7 @@ def _none(_: object) -> None:
 
 @dataclass(frozen=True, eq=False)
 class TaskKind(Generic[Inputs, Result]):
-    """One kind of work.
+    """Declares a kind of worker task, such as a build: its types, scheduling and labels.
 
     Attributes:
         name: identifies the kind.
@@ -89,7 +89,7 @@ KINDS: dict[type[Model], TaskKind[Any, Any]] = {}
 
 
 def declare(kind: TaskKind[Inputs, Result]) -> TaskKind[Inputs, Result]:
-    """Add `kind` to `KINDS`, and return it."""
+    """Add `kind` to `KINDS` and return it; raise ValueError if its name or input type is taken."""
     if kind.inputs in KINDS or any(each.name == kind.name for each in KINDS.values()):
         raise ValueError(f"another kind of work has the name or the inputs of {kind.name}")
     KINDS[kind.inputs] = kind

@@ -13,7 +13,10 @@ from tinymlaas.compiler.packers.support_vectors import pack_support_vectors
 
 
 def svm_kernel(layer: SvmLayer, prefix: str, capacity: int | None, **facts: object) -> KernelCode:
-    """Return the kernel of an SVM. In an updatable module its vectors get `capacity` bytes."""
+    """Return an SVM's C kernel. `facts` are further variables for its template.
+
+    An updatable module reserves `capacity` bytes for a non-linear SVM's support vectors.
+    """
     grows = is_updatable() and layer.kernel != "linear"
     code = render_kernel("classical/svm", layer, prefix, in_place=False, grows=grows, **facts)
     code = replace(code, scratch_bytes=layer.scratch_bytes)

@@ -63,7 +63,7 @@ class StandIn(FoldedLayer):
 
     @property
     def arguments(self) -> tuple[str, ...]:
-        """The C variables that the kernel passes to a shared function."""
+        """The names of the output's zero point and bounds that shared C functions get."""
         return _OUTPUT_ARGUMENTS[self.family]
 
     @property

@@ -148,9 +148,10 @@ def _store_arrays(code: KernelCode, layer: Layer, numbers: tuple[Constant, ...])
 
 
 def mask_fields(layer: _Layer, prefix: str) -> tuple[_Layer, tuple[Constant, ...]]:
-    """Return `layer` with its trained fields masked, and the constants that hold their numbers.
+    """Return a copy of `layer` with placeholders for trained values, and constants for its scalars.
 
-    Unless the module is updatable, that is the layer itself and no constant.
+    Each scalar becomes a C expression that reads a constant whose name begins with `prefix`. Unless
+    the module is updatable, the result is the layer itself and no constant.
     """
     trained = trained_fields(layer)
     if not is_updatable() or not trained or unmasked(layer) is not layer:

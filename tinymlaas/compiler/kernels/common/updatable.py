@@ -45,7 +45,7 @@ def const_qualifiers() -> str:
 
 
 def unmasked(layer: _Layer) -> _Layer:
-    """Return the layer with its values, if `masked_fields` has hidden them."""
+    """Return the real layer behind a copy whose trained values are hidden, or else `layer`."""
     return getattr(layer, ORIGINAL, layer)
 
 
@@ -67,7 +67,10 @@ def packed_constants(
 
 
 def is_usable(code: KernelCode, layer: Layer) -> bool:
-    """Return whether the module that is being built may compute `layer` with `code`."""
+    """Return False if the module is updatable, and `code` could not take new values of `layer`.
+
+    It can if it gets those values, and all constants that are not fixed, from packers of `layer`.
+    """
     if not is_updatable():
         return True
     packings = [each.packing for each in code.constants if not each.fixed]
@@ -76,7 +79,10 @@ def is_usable(code: KernelCode, layer: Layer) -> bool:
 
 
 def if_usable(code: KernelCode | None, layer: Layer) -> KernelCode | None:
-    """Return `code`, or decline it if it would keep trained values in an updatable module's C."""
+    """Return `code`, or None if it would keep trained values in an updatable module's C.
+
+    In such a module, the constants of a layer without trained values are marked as fixed.
+    """
     if code and is_updatable() and not trained_fields(layer):
         return replace(code, constants=tuple(replace(each, fixed=True) for each in code.constants))
     if code is None or is_usable(code, layer):

@@ -71,7 +71,10 @@ def tiled_arrays(
 
 
 def write_product(machine: CoreTraits, shape: tuple[int, ...], calls: int) -> Product:
-    """Return the product for a matrix of `shape` that is called `calls` times in an inference."""
+    """Generate the C function that multiplies an int8 matrix of `shape` by a float vector.
+
+    `calls` is how often an inference calls it. With more work, its loops are unrolled further.
+    """
     rows, taps = shape
     family = _name_family(machine)
     tile = _TILES[family]

@@ -20,7 +20,7 @@ _MAX_LOOP_BYTES = 240  # a hardware loop reaches 256, and the assembler may alig
 
 @cache
 def base_snippets() -> tuple[Snippet, ...]:
-    """Return the types, and the macros that decide whether the C compiler gets the assembly."""
+    """Return the C that all vector kernels need: types, and macros that enable the assembly."""
     return types_snippet(), render_shared("common/pie/fast_switch", _SWITCH)
 
 

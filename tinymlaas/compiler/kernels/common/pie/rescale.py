@@ -53,6 +53,7 @@ def _rescale_pixel(*, signed: bool) -> list[str]:
     """Return the assembly that rescales one pixel's eight accumulators to int8.
 
     It expects the multiplier's digits in q5 to q7, −2^15 in q4, and the biases in q2 and q3.
+    `signed` adds the rounding of negative sums, which a ReLU does not need.
     """
     mac, load, down = "ee.vmulas.s16.qacc", "ee.vmulas.s16.qacc.ld.ip", "ee.srcmb.s16.qacc"
     sign = [  # turns the 1 in q2 into −1 for sums below 1
