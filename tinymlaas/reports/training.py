@@ -113,7 +113,11 @@ def _make_event_table(stream: StreamReport) -> Table:
 
 
 def list_training_tables(report: TrainingReport, board: DeviceProfile | None) -> list[Table]:
-    """Return the candidates' scores against their times, and the confusion matrix."""
+    """Return a table of the candidates' scores and costs, and one of the results by class.
+
+    The second is the confusion matrix, or a stream's events and false alarms. The `board`'s clock
+    converts cycles to milliseconds. Empty tables are left out.
+    """
     hertz = board.clock_hz if board else None
     score = "R²" if report.mae else "AUC" if report.false_alarms else "balanced"
     rows = [

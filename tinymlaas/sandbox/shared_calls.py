@@ -65,10 +65,11 @@ def call_shared(
     key: PartialKey[_Result] | None = None,
     **job: Unpack[JobOptions],
 ) -> _Result:
-    """Return what `sandbox.call` would, from the cache if it has the result. Raises as that does.
+    """Run `function` as `sandbox.call` does, unless the cache of `use_cache` has its result.
 
     `tools` are the versions of the programs that the job runs. The arguments must be of the types
-    that `encoder` takes, which excludes paths: the content of a file would not be in the key.
+    that `encoder` takes, which excludes paths: the content of a file would not be in the key. `key`
+    replaces the arguments in the cache key.
     """
     cache = _cache.get()
     if cache is None:

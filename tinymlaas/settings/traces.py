@@ -13,7 +13,10 @@ _PREFIXES = ("OTEL_EXPORTER_OTLP_TRACES_", "OTEL_EXPORTER_OTLP_")
 
 
 def route_to_collector() -> Route:
-    """Return the route to the collector. Raises UsageError if the proxy's URL is malformed."""
+    """Return the address, proxy and TLS settings for the OpenTelemetry collector.
+
+    They come from the environment. Raises UsageError if the proxy's URL is malformed.
+    """
     from requests.certs import where  # type: ignore[import-untyped]
 
     def read(*names: str) -> str | None:

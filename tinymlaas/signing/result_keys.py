@@ -91,11 +91,11 @@ class WorkerResultSigner:
 
     @property
     def public_key(self) -> PublicKey:
-        """See `Signer.public_key`."""
+        """The public half of the key in use: the pool's, or else this machine's."""
         return self._signer.public_key
 
     def sign(self, data: bytes) -> bytes:
-        """See `Signer.sign`."""
+        """Return the signature of `data` by the pool's signer, or else by this machine's key."""
         return self._signer.sign(data)
 
     def find_missing_step(self) -> str | None:

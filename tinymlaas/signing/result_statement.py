@@ -46,14 +46,17 @@ def parse_result_statement(data: bytes) -> Key | None:
 
 
 def join_result(key: Key, result: AttestedResult) -> bytes:
-    """Return the object to store under `key`. JSON content must be an object with a member."""
+    """Return a result's content with its signature appended, ready to be stored under `key`.
+
+    JSON content must be an object with at least one member.
+    """
     body = result.content.removesuffix(_closing_brace(key))
     signature = base64.b64encode(result.signature)
     return b'%b,"attestation":"%b:%b"}' % (body, result.key_id.encode(), signature)
 
 
 def split_result(key: Key, data: bytes) -> AttestedResult | None:
-    """Undo `join_result`. Returns None if `data` does not end with a signature."""
+    """Split stored `data` into content, key id and unverified signature; None if it is unsigned."""
     found = _ATTESTATION.search(data, max(0, len(data) - MAX_ATTESTATION_BYTES))
     if found is None:
         return None

@@ -14,14 +14,14 @@ from tinymlaas.storage.port import ObjectDamaged, ObjectNotFound, ObjectStore, O
 
 
 class StoredEnvelope(NamedTuple):
-    """A module's envelope as it is stored, and the verified statement in it."""
+    """A module's signed provenance (a DSSE envelope) as stored, and its verified statement."""
 
     data: bytes
     statement: Statement
 
 
 def check_envelope(key: keys.Key, envelope: bytes, signer: PublicKey | None) -> Statement:
-    """Return the statement in the `envelope` that is stored under `key`.
+    """Return the provenance in a DSSE `envelope`, checking that it is for the module of `key`.
 
     The signature is verified if the `signer` is known.
 
@@ -44,7 +44,7 @@ def check_envelope(key: keys.Key, envelope: bytes, signer: PublicKey | None) -> 
 
 
 def find_envelope(store: ObjectStore, archive: str, signer: PublicKey) -> StoredEnvelope | None:
-    """Return the envelope by `signer` of the module with the digest `archive`.
+    """Load and verify the provenance that `signer` signed for the module with digest `archive`.
 
     Returns None if there is none, or if the envelope or the image that it names cannot be used.
 

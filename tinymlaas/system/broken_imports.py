@@ -21,7 +21,7 @@ _MAX_CHAINED_ERRORS = 20
 
 
 class BrokenImport(NamedTuple):
-    """The top-level module of a `library`, and the first line of the error that it raised."""
+    """An installed `library` that fails to import, and the first line of its error as `cause`."""
 
     library: str
     cause: str
@@ -39,7 +39,7 @@ def report_broken_imports() -> Iterator[None]:
 
 
 def find_broken_import(error: BaseException) -> BrokenImport | None:
-    """Return the library of an extra whose import raised `error`, or an error that led to it."""
+    """Return the optional library whose import raised `error` or one of its causes; else None."""
     link: BaseException | None = error
     for _ in range(_MAX_CHAINED_ERRORS):
         if link is None:
@@ -74,7 +74,7 @@ def explain_broken_import(broken: BrokenImport) -> str:
 
 
 def _list_working_versions(extra: str) -> list[str]:
-    """Return the packages of `extra` and NumPy, from our lower bounds to the tested versions."""
+    """Return pip requirements for NumPy and the packages of `extra`, capped at tested versions."""
     from importlib.metadata import PackageNotFoundError, requires
 
     from packaging.requirements import Requirement

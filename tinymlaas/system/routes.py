@@ -70,7 +70,7 @@ class Route:
         return why if self.proxy is None else f"{why} (through {self.proxy})"
 
     def explain_answer(self, status: int, headers: Mapping[str, str], body: bytes) -> str | None:
-        """Return who has sent an error that is not in the server's own format, and what to change.
+        """Explain an HTTP error response that comes from a proxy or an ingress, and how to fix it.
 
         The result is None if nothing points to a proxy or an ingress.
         """
@@ -97,7 +97,7 @@ class Route:
 
 
 class Pools:
-    """urllib3's pools of connections for a route; renewed certificate files give new ones."""
+    """Holds urllib3's connection pools for a route, and replaces them when certificates change."""
 
     def __init__(self, route: Route, pool_classes: Any = None, **options: Any) -> None:
         """Create the pools with `options`. Raises UsageError if a certificate's file is bad."""
@@ -106,7 +106,7 @@ class Pools:
         self._manager = self._create_manager()
 
     def current(self) -> urllib3.PoolManager:
-        """Return the pools for the next request."""
+        """Return the pool manager, after creating a new one if a certificate file has changed."""
         with contextlib.suppress(UsageError):  # a certificate is renewed, and its key not yet
             if (context := self._current_context()) is not self._context:
                 self._context = context
@@ -139,7 +139,7 @@ class Pools:
 def find_route(
     url: str, trust: tls.TlsSettings, environment: Mapping[str, str] = os.environ
 ) -> Route:
-    """Return the route to the server of `url`.
+    """Return how to reach `url`: its origin, the proxy that `environment` sets, and `trust`.
 
     Raises:
         UsageError: `url` or the proxy's URL is malformed. Neither is quoted.

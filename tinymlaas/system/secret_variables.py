@@ -32,12 +32,14 @@ _MAX_SECRET_BYTES = 1 << 20
 
 
 def is_set(name: str, environment: Mapping[str, str]) -> bool:
-    """Return whether the secret `name` is given in either way. No file is opened."""
+    """Return whether the variable `name` or its ``_FILE`` variant is set. No file is opened."""
     return any(environment.get(each, "").strip() for each in (name, name + FILE_SUFFIX))
 
 
 def with_secrets(environment: Mapping[str, str], names: Iterable[str] = SECRETS) -> dict[str, str]:
-    """Return `environment` with each of these secrets in its own variable, and no file named.
+    """Return a copy of `environment` in which each secret's ``NAME_FILE`` is read into ``NAME``.
+
+    The ``NAME_FILE`` variables are set to "".
 
     Raises:
         UsageError: see `read_secret`.
@@ -64,7 +66,9 @@ def read_store_credentials(environment: Mapping[str, str]) -> dict[str, str]:
 
 
 def read_secret(name: str, environment: Mapping[str, str]) -> str:
-    """Return the secret `name` without surrounding white space, or "". Its file takes precedence.
+    """Read a secret from the file that ``NAME_FILE`` names, or else from the variable `name`.
+
+    White space around it is removed. The result is "" if neither is set.
 
     Raises:
         UsageError: the file cannot be read, or is empty.

@@ -87,7 +87,7 @@ def _find_part_by_addresses(target: CapabilityClass, flash: int, ram: int) -> fa
 
 
 def _find_flash_bytes(part: families.Part, length: int, profile: DeviceProfile | None) -> int:
-    """Return the size of the flash chip, of which a module may use `length` bytes."""
+    """Infer the bytes of a board's whole flash chip from the `length` that a module may use."""
     whole = 1 << (length - 1).bit_length()
     if length < max(whole, FLASH_MEGABYTES[0] << 20) - BOOT_BYTES:  # a partition, or what is free
         return max(whole, part.flash_kib << 10)

@@ -90,9 +90,10 @@ def readings_code(
     graph_scale: Quantization | None,
     in_use: WeightsInUse,
 ) -> str:
-    """Return the header's macros and functions for `readings`; empty for None.
+    """Return the header's C that tells firmware how to put sensor readings into the input.
 
-    `graph_scale` is the first input's scale if only an ONNX model's operators state it.
+    `graph_scale` is the first input's scale if only an ONNX model's operators state it. The code
+    gives the axes, window, rate and quantisation. It is empty if `readings` is None.
     """
     if readings is None:
         return ""

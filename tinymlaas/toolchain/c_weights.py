@@ -142,7 +142,10 @@ class WeightsInUse:
         )
 
     def guard(self, helpers: str) -> str:
-        """Wrap the inline C `helpers` in a guard that omits them where they would not compile."""
+        """Wrap an updatable module's inline C `helpers` in an ``#if``; leave other modules' alone.
+
+        It omits them if firmware includes the device agent without defining ``NAME_WEIGHTS``.
+        """
         if not (self.can_change and helpers):
             return helpers
         return _HELPERS.format(upper=self.name.upper(), helpers=helpers)

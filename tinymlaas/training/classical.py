@@ -39,7 +39,10 @@ _FEW_COLUMNS = 10  # of a table; a split tries at least so many
 
 
 def fit_linear(design: Design, pool: Pool, rows: Array, effort: float) -> Fitted:
-    """Fit a logistic regression to the `rows` of `pool`, or a ridge regression to its values."""
+    """Fit a logistic regression to the `rows` of `pool`, or a ridge for a regression task.
+
+    `effort` is not used.
+    """
     if pool.values is not None:
         return _fit_ridge(pool.inputs(design), pool.values, rows)
     inputs, labels = pool.inputs(design), pool.labels[rows]
@@ -77,7 +80,10 @@ def _fit_ridge(inputs: Array, values: Array, rows: Array) -> Fitted:
 
 
 def fit_forest(design: Design, pool: Pool, rows: Array, effort: float) -> Fitted:
-    """Fit extremely randomised trees, whose leaves are limited, to the `rows` of `pool`."""
+    """Fit an extra-trees classifier or regressor of `design.size` trees to the `rows` of `pool`.
+
+    The number of leaves is limited, to keep the module small. `effort` is not used.
+    """
     x = pool.inputs(design).reshape(len(pool.x), -1)
     share = min(0.3, 3 / x.shape[1] ** 0.5)
     if design.features is None or pool.values is not None:

@@ -69,7 +69,11 @@ def class_of(recording: Recording) -> int:
 
 
 def split_recordings(request: Request) -> Parts:
-    """Use the user's test split, or else keep about a quarter apart, in whole groups.
+    """Clean the request's recordings, and split them into a training set and a test set.
+
+    Recordings are cut where their label changes, and duplicates are dropped. The user's test split
+    is used, or else about a quarter is held out, in whole groups (people, machines or files). The
+    result's notes warn of data that would make the test misleading.
 
     Raises:
         UsageError: nothing can be learnt from the recordings.
@@ -179,7 +183,8 @@ def _count_groups(recordings: Iterable[Recording]) -> Counter[int]:
 def _split_by_label(recording: Recording, data: DataSet) -> Iterator[Recording]:
     """Cut a recording wherever its label changes, and yield the parts that are long enough.
 
-    A window that the user has cut stays whole.
+    A window that the user has cut stays whole. Unlabelled parts of a labelled data set are dropped.
+    Raises UsageError for NaN or infinity.
     """
     labels, count = recording.labels, len(recording.readings)
     if not np.isfinite(recording.readings).all():
@@ -246,7 +251,13 @@ def _drop_duplicates(recordings: Sequence[Recording], notes: list[str]) -> list[
 def _choose_classes(
     request: Request, training: Sequence[Recording], notes: list[str]
 ) -> tuple[dict[int, int], tuple[str, ...], bool]:
-    """Return each class's new number, the new names, and whether the model is a detector."""
+    """Choose the classes to learn: those in `training`, or "normal" and "anomaly" for a detector.
+
+    Returns a map from old to new class numbers, the new names, and whether it is a detector.
+
+    Raises:
+        UsageError: a table has only one class, or the normal class is not in `training`.
+    """
     if request.data.has_values:  # a regression is split like a single class
         return {0: 0}, ("the data",), False
     names, trained = request.data.classes or ("normal",), sorted(set(map(class_of, training)))

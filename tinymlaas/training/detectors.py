@@ -101,7 +101,7 @@ class Detector:
 
 
 def fit_detector(design: Design, pool: Pool, rows: Array) -> Detector:
-    """Fit a detector to the `rows` of `pool`, which are normal."""
+    """Fit an anomaly detector to the normal windows at `rows`: k-means centres and a whitening."""
     inputs = pool.inputs(design)[rows]
     scaler = Scaler.fit(inputs)
     x = run_graph(_build_summary(design, inputs.shape[1:]), scaler.apply(inputs)).astype(np.float64)
@@ -120,7 +120,7 @@ def fit_detector(design: Design, pool: Pool, rows: Array) -> Detector:
 
 
 def choose_limit(distances: Array) -> float:
-    """Return the distance that a share `FALSE_ALARMS` of new normal windows should exceed.
+    """Return the anomaly threshold: a distance that a share `FALSE_ALARMS` of normal data exceeds.
 
     Too few `distances` cannot show that quantile, so a prediction bound extrapolates it. The bound
     uses cube roots, which are nearly normal for sums of squares (Wilson and Hilferty, 1931).

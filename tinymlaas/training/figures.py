@@ -34,7 +34,8 @@ def _share(hits: Array, rows: Array, dependence: Dependence) -> Interval | None:
 def balanced_accuracy(right: Array, labels: Array, dependence: Dependence) -> Interval:
     """Return the mean of the classes' recalls, with its confidence interval.
 
-    Rare classes and correlated errors widen the interval.
+    Rare classes and correlated errors widen the interval. `right` marks the samples that were
+    classified correctly.
     """
     weights = balance_weights(labels)
     count = len(right) ** 2 / float(weights @ weights)  # Kish's effective size
@@ -86,7 +87,11 @@ def _measure_regression(outputs: Array, values: Array, test: Windows) -> dict[st
 
 
 def measure_model(outputs: Array, test: Windows) -> dict[str, Any]:
-    """Return the fields of a `TrainingReport` for a model's `outputs` on the `test` windows."""
+    """Score a model's `outputs` on the `test` windows; return the fields of a `TrainingReport`.
+
+    A classifier gets accuracies, an anomaly detector false alarms and AUC, and a regression MAE and
+    R². The field ``learnt`` says whether the model is better than guessing.
+    """
     sizes = {"test_windows": len(outputs), "test_groups": len(np.unique(test.groups))}
     if test.values is not None:
         return sizes | _measure_regression(outputs, test.values, test)

@@ -110,7 +110,11 @@ def _build_counts(banks: Sequence[_Bank], shape: tuple[int, ...]) -> tuple[Graph
 
 
 def _draw_banks(x: Array, few: bool, random: np.random.Generator) -> list[_Bank]:
-    """Draw filters for scales from a few steps to the whole window; `x` are typical inputs."""
+    """Return a bank of random filters for each time scale, from a few steps to the whole window.
+
+    The typical inputs `x` set their thresholds. `few` is for small models: filters are applied at
+    fewer positions, and not to the differences between steps.
+    """
     _, steps, channels = x.shape
     taps = 9 if channels <= _MAX_MIXED and steps >= 16 else 5 if channels <= 16 else 3
     spacings = np.unique(np.geomspace(1, max((steps - 1) / (taps - 1), 1), _SCALES).astype(int))
@@ -139,7 +143,10 @@ def _draw_banks(x: Array, few: bool, random: np.random.Generator) -> list[_Bank]
 
 
 def _draw_weights(patches: Array, count: int, random: np.random.Generator) -> Array:
-    """Return filters [count, taps, channels] of whole numbers, which int8 holds exactly."""
+    """Return random filters [count, taps, channels] of whole numbers, which int8 holds exactly.
+
+    A third are whitened `patches` of the signal, and the others are random patterns.
+    """
     _, taps, channels = patches.shape
     rows, half = patches.reshape(len(patches), -1).astype(np.float64), count // _PATCHES
     variances, axes = np.linalg.eigh(rows.T @ rows / len(rows))
@@ -210,7 +217,7 @@ def _solve_dual(gram: Array, labels: Array, classes: int, penalty: float) -> Arr
 
 
 def _fit_ridge(x: Array, labels: Array, classes: int, penalty: float) -> tuple[Array, Array]:
-    """Return the weights [classes, features] and the bias."""
+    """Fit a class-balanced ridge classifier; return its weights [classes, features] and bias."""
     unit = float(np.einsum("ij,ij->", x, x, dtype=np.float64)) / len(x) or 1.0
     if len(x) <= x.shape[1]:
         dual = _solve_dual(x @ x.T, labels, classes, penalty)
@@ -224,7 +231,7 @@ def _fit_ridge(x: Array, labels: Array, classes: int, penalty: float) -> tuple[A
 
 
 def _tune_ridge(x: Array, pool: Pool, step: int) -> tuple[float, float, float]:
-    """Choose the ridge's penalty and score factor; return the best Brier score with both.
+    """Cross-validate the ridge; return the best Brier score, its penalty and its logit scale.
 
     `x` has every `step`-th row of `pool`.
     """
@@ -243,7 +250,11 @@ def _tune_ridge(x: Array, pool: Pool, step: int) -> tuple[float, float, float]:
 
 
 def fit_filters(design: Design, pool: Pool, rows: Array, effort: float) -> Fitted:
-    """Fit the classifier to the `rows` of `pool`, halving the filters until few enough are left."""
+    """Fit a ridge classifier on random convolution filters to the `rows` of `pool`.
+
+    The less useful half of the filters is dropped repeatedly, until about `design.size` are left.
+    `effort` is not used.
+    """
     few = design.size <= _FEW_FILTERS
     key = "filters", str(design.features), design.int8, few
     features = pool.compute_once(key, lambda: _Features(design, few, pool))

@@ -40,7 +40,8 @@ def propose_spectra(data: DataSet, x: Array) -> list[Keys]:
 def _choose_resolution(data: DataSet, peaks: Array) -> Array:
     """Return the real value of one int16 step, for each axis.
 
-    That is the sensor's resolution if it is known and fits. Otherwise it is a power of two.
+    That is the sensor's resolution if it is known and fits. Otherwise it is a power of two. `peaks`
+    has each axis's largest magnitude.
     """
     known = 1 / _STEPS if data.is_audio else data.resolution
     if known and peaks.max() <= known * _STEPS:

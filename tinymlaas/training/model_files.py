@@ -32,7 +32,7 @@ _MAX_CALIBRATION, _MAX_SCALER_VALUES = 128, 1 << 20
 
 @dataclass(frozen=True)
 class ModelFile:
-    """A model whose one float32 input has `shape`."""
+    """A trained model as the bytes of a TFLite or ONNX file, with its float32 input's `shape`."""
 
     data: bytes
     shape: tuple[int, ...]
@@ -59,7 +59,10 @@ class Fitted:
 
 @dataclass(frozen=True)
 class Scaler:
-    """Gives each channel mean 0 and variance 1; nearly all results are from `low` to `high`."""
+    """Standardises a model's inputs to mean 0 and variance 1 in each channel.
+
+    Nearly all scaled values lie from `low` to `high`, which is the range for int8 quantisation.
+    """
 
     mean: Array
     factor: Array

@@ -69,7 +69,10 @@ def _generate(design: Design, steps: int, channels: int) -> network.Network:
 
 
 def fit_network(design: Design, pool: Pool, rows: Array, effort: float) -> Fitted:
-    """Train a network on the `rows` of `pool`, for the share `effort` of a whole training."""
+    """Train a small convolutional classifier on the `rows` of `pool`, with augmentation.
+
+    `effort` scales the number of training steps; 1 is a full training.
+    """
     inputs = pool.inputs(design)
     scaler = Scaler.fit(inputs[rows])
     x = scaler.apply(inputs[rows], int8=design.int8)

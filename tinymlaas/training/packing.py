@@ -26,7 +26,7 @@ _CHUNK_ROWS = 1 << 16
 
 
 def pack_data_set(data: DataSet) -> bytes:
-    """Return the file of `data`. Readings that came from 16-bit integers are stored as such."""
+    """Serialise a data set for a training job. Readings are stored as int16 if that is exact."""
     names: dict[str, int] = {}
     rows, changing = [], [np.zeros(0, np.int32)]
     for each in data.recordings:

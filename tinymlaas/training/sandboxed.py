@@ -42,7 +42,7 @@ class TrainedFiles:
 def train(
     packed: bytes, goal: TrainingGoal, log: Path, progress: Progress, seconds: float
 ) -> TrainedFiles:
-    """Train a model on the `packed` recordings in the sandbox.
+    """Train a model on the `packed` recordings in the sandbox, for at most `seconds`.
 
     Raises:
         Rejection: nothing can be learnt from them, or no model is within the limits.
@@ -102,7 +102,13 @@ def make_request(data: DataSet, goal: TrainingGoal) -> Request:
 
 
 def train_in_process(packed: bytes, goal: TrainingGoal) -> TrainedFiles:
-    """Train a model in this process, and print how far it has come."""
+    """Train a model on the `packed` recordings; return it with its report and samples to verify.
+
+    This is the sandbox's side of `train`. Progress is printed to standard output.
+
+    Raises:
+        UsageError: the recordings or options cannot be used, or no model meets the limits.
+    """
     from tinymlaas.training.search import train_model
     from tinymlaas.training.streams.search import train_detector
 

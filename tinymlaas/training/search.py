@@ -160,7 +160,7 @@ class _Search:
         self.trials: list[_Trial] = []
 
     def cut_pool(self, length: int, most: int | None = None) -> Pool:
-        """Cut the training recordings into windows of `length`; keep about `most`, if given."""
+        """Cut the training data into windows of `length` readings; keep about `most` windows."""
         cut = cut_training_windows(self._parts.training, length)
         pool = Pool(cut.x, cut.labels, cut.groups, self._request.seed, cut.values)
         if most is None:
@@ -170,7 +170,11 @@ class _Search:
         )
 
     def rank_designs(self) -> list[_Trial]:
-        """Return the designs that fit, the best first; shorter windows are tried if none does."""
+        """Cross-validate candidate models; return those within the limits, the best first.
+
+        If none fits, the window is halved unless the user has fixed it. If the request has a
+        design, only that is tried; UsageError is raised if this version does not know its kind.
+        """
         request, data = self._request, self._parts.training
         if (kept := request.design) is not None:
             if kept.family not in (detectors.FAMILIES if self._parts.is_detector else _FITS):
@@ -214,7 +218,9 @@ class _Search:
     ) -> list[_Trial]:
         """Cross-validate candidate models on the same windows; drop hopeless ones after each fold.
 
-        With `repeat` and few windows, the best are validated again in other folds.
+        With `repeat` and few windows, the best are validated again in other folds. Returns those
+        within the limits, ranked by score and speed. Progress is reported from the fraction `start`
+        to `end`.
         """
         self.trials += trials
         pool = trials[0].pool
@@ -270,7 +276,11 @@ class _Search:
     def _break_tie(
         self, ranked: list[_Trial], folds: Sequence[Fold], doubling: float
     ) -> list[_Trial]:
-        """Prefer a close rival to the leader if its margins are larger; few windows often tie."""
+        """Move a model that ties with the first of `ranked` to the front, if it is more confident.
+
+        Confidence is the true class's lead over the next one. `doubling` is the score that a model
+        loses for twice the cycles.
+        """
         leader, *others = ranked
         rivals = [
             each
@@ -288,7 +298,10 @@ class _Search:
         return ranked
 
     def _drop_needless(self, trials: list[_Trial], folds: Sequence[Fold]) -> list[_Trial]:
-        """Drop the `trials` that exceed a limit, or are slower than one with a perfect score."""
+        """Drop the `trials` that exceed a limit, or are slower than one with a perfect score.
+
+        To find that one, they are run on the `folds`, fastest first, each until its first mistake.
+        """
         for each in trials:
             if needs := self._needs.get((each.design.name, each.design.window)):
                 self._set_needs(each, needs)
@@ -367,7 +380,10 @@ class _Search:
 
 
 def train_model(request: Request, progress: Progress = lambda what, share: None) -> Result:
-    """Return the cheapest model that is about as good as the best, with its figures.
+    """Search for a window, features and a model within the limits; then train and test it.
+
+    Of models that score about equally, the fastest wins. With too few people or recordings for a
+    test set, nested cross-validation gives the figures.
 
     Raises:
         UsageError: nothing can be learnt from the recordings; see `split_recordings`.

@@ -34,7 +34,7 @@ _T = TypeVar("_T")
 
 
 def propose_lengths(parts: Parts) -> list[int]:
-    """Return the lengths of window that are worth comparing, the shortest first."""
+    """Return the window lengths to try, in readings, from the rate and the recordings' lengths."""
     data, are_clips = parts.training, parts.are_clips
     # A detector can only be tested with takes of anomalies that fill its window.
     anomalies = [x for x in parts.test.recordings if parts.is_detector and class_of(x)]
@@ -184,7 +184,10 @@ def balance_weights(labels: Array) -> Array:
 
 @dataclass(frozen=True, eq=False)
 class Pool:
-    """Windows `x` to learn from, with their `labels` and `groups`; for a regression, `values`."""
+    """The training windows `x` with their `labels` and `groups`, and a cache of their features.
+
+    A group is a person, machine or recording. `values` are a regression's targets.
+    """
 
     x: Array
     labels: Array
@@ -194,7 +197,7 @@ class Pool:
     _results: dict[Hashable, Any] = field(default_factory=dict, init=False)
 
     def subsample(self, count: int) -> Pool:
-        """Return a pool of up to `count` of the windows."""
+        """Return a pool of up to `count` random windows; the commonest classes lose some first."""
         if count >= len(self.x):
             return self
         rows = draw_balanced(self.labels, count, self.seed)

@@ -89,7 +89,10 @@ def _pack_and_sign(work: FinishTask, action: str, bench: BuildTools) -> tuple[Ou
 
 
 def _with_headings(facts: JobFacts, archive: Archive, bench: BuildTools) -> JobFacts:
-    """Add the column headings of the job's sample table to `facts`, if the module needs them."""
+    """Add the column headings of the job's sample table to `facts`, if the module needs them.
+
+    If the module already names its columns, the headings are cleared instead.
+    """
     sensor = read_record(archive).sensor
     if (sensor and sensor.columns) or any(split_name(x.spec) for x in archive.manifest.inputs):
         return facts.model_copy(update={"headings": ()})

@@ -59,16 +59,21 @@ def run_with_self_test(
     thorough: bool = False,
     shown: Sequence[int] = (),
 ) -> tuple[RunResult, Outputs]:
-    """Run a module on `samples`; also return its answers to the first inputs of a self-test."""
+    """Simulate the module `bound` on `samples` and, after a reset, on its self-test's inputs.
+
+    Returns the run for `samples`, and the self-test's outputs. `shown` has the indices of the
+    samples after which the arena is dumped.
+    """
     count, inputs = len(samples), [*samples, *generate_first_calls(bound.manifest)]
     ran = run_archive(bound, inputs, cache, thorough=thorough, shown=shown, resets=[count])
     return replace(ran, outputs=ran.outputs[:count]), ran.outputs[count:]
 
 
 def pack_weights(bound: Archive, cache: Path, ran: RunResult, tested: Outputs) -> Image:
-    """Pack verified weights into an image. `bound` is the result of `with_constants`.
+    """Return the unsigned image that brings a module's weights to devices, with a self-test.
 
-    `ran` and `tested` come from `run_with_self_test`, on samples that begin with the golden ones.
+    `bound` is the module with those weights, from `with_constants`. `ran` and `tested` come from
+    `run_with_self_test`, on samples that begin with the golden ones.
     """
     manifest, rounds = bound.manifest, require_updatable(bound).has_floats
     made = describe_weights(bound, read_constants(bound))
@@ -92,7 +97,10 @@ def pack_weights(bound: Archive, cache: Path, ran: RunResult, tested: Outputs) -
 def run_weights_image(
     made: Image, code: Archive, samples: list[list[Array]], cache: Path
 ) -> RunResult:
-    """Run an image of weights with the module `code`. Raises as `run_archive` does."""
+    """Simulate the module `code` on `samples`, with the weights in the image `made`.
+
+    An image without weights selects the module's own. Raises as `run_archive` does.
+    """
     constants = decode_weights(made).constants if made.setup else read_constants(code)
     shapes = [each.spec.shape for each in code.manifest.inputs]
     shaped = [[x.reshape(shape) for x, shape in zip(s, shapes, strict=True)] for s in samples]

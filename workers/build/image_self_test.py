@@ -100,9 +100,10 @@ def add_test_sequence(
     *,
     rounds_otherwise: bool = False,
 ) -> Image:
-    """Return `image` with as many golden `inputs` as fit, and the module's verified `answers`.
+    """Add a self-test of consecutive `inputs` and expected `answers` to a stateful module's image.
 
-    The image of a module without state stays as it is.
+    As many calls are added as fit. The image of a module without state is returned unchanged.
+    `rounds_otherwise` widens the tolerance, for code that the firmware's own C compiler builds.
     """
     count = min(count_sequence_calls(manifest), len(inputs))
     answers = list(takewhile(_is_finite, answers[:count]))
@@ -117,7 +118,10 @@ def add_test_sequence(
 
 
 def _find_bound(values: Array, manifest: ModuleManifest, rounds_otherwise: bool) -> float:
-    """Return the self-test's tolerance for an output that has these `values` in a sequence."""
+    """Return the self-test's absolute tolerance for an output that takes these `values`.
+
+    `rounds_otherwise` widens it, for code that the firmware's own C compiler builds.
+    """
     if values.dtype != np.float32:
         return _OWN_BUILD_STEPS_TOLERANCE * 256.0**values.itemsize if rounds_otherwise else 0.0
     share = _FLOAT_TOLERANCE

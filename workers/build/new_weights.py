@@ -94,7 +94,7 @@ def make_new_weights(
     normal: UserFile | None = None,
     max_seconds: float | None = None,
 ) -> NewWeights:
-    """Return the weights of the job's model for the `stored` module.
+    """Encode the job's model as new weights for the `stored` module; verify and pack them.
 
     They are also verified on the user's `samples`. The `normal` ones set an anomaly threshold.
     `max_seconds` replaces the module's limit on the time.
@@ -251,6 +251,9 @@ def _verify(
     """Run the module on generated inputs, and compare its outputs and arena with the reference.
 
     Also return its answers to the inputs of the image's self-test, which take the same run.
+
+    Raises:
+        Failure: the module's results differ from the reference's.
     """
 
     def say(what: str) -> None:

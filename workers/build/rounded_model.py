@@ -31,7 +31,9 @@ from tinymlaas.workers.build.task_keys import make_result_key
 
 
 def round_without_samples(model: bytes, name: str, task: QuantiseTask) -> Quantised:
-    """Return the file `model` with int8 weights. This runs inside the sandbox.
+    """Round a float `model`'s weights to int8; return it with a report that has no accuracy.
+
+    This runs inside the sandbox. `name` is the model's file name.
 
     Raises:
         Rejection: it is no valid float model, or has no layer that suits int8 weights.
@@ -70,7 +72,10 @@ def round_without_samples(model: bytes, name: str, task: QuantiseTask) -> Quanti
 def round_with_cache(
     model: bytes, name: str, task: QuantiseTask, seconds: float, bench: BuildTools
 ) -> QuantisationOutcome:
-    """Return the stored result of `task`, or run `round_without_samples` and store its result."""
+    """Round a `model`'s weights to int8 in the sandbox and store it, or reuse the stored result.
+
+    `seconds` is the time limit. Raises Rejection if the model does not suit int8 weights.
+    """
 
     def compute() -> QuantisationOutcome:
         bench.progress.stage(WHO, "rounding the weights to int8")

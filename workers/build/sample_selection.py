@@ -22,9 +22,10 @@ def count_user_samples(task: CompileTask) -> int:
 
 
 def select_samples(files: ModelFiles, samples: list[list[Array]], most: int) -> list[list[Array]]:
-    """Return up to `most` samples in their order: evenly spread, but with the rare cases.
+    """Choose up to `most` of the user's `samples` to verify a module on, keeping their order.
 
-    Of a model with state they are parts of the recording, each with successive samples.
+    They are evenly spread, but include those for which the model predicts a rare class or activates
+    rarely used channels. A model with state gets runs of consecutive samples.
     """
     if len(samples) <= most:
         return samples

@@ -38,7 +38,7 @@ def share_kernel_objects(
 
 
 class _StoredObjects:
-    """A `ResultCache` in the store, which authenticates each object for its key."""
+    """Caches a kernel library's compiled object files in the store, for all workers of a pool."""
 
     def __init__(self, store: ObjectStore, pool: str) -> None:
         self._store = store

@@ -51,7 +51,7 @@ def share_steps(
 
 
 class _StoredResults:
-    """A `ResultCache` in the store, which authenticates each result for its key."""
+    """Caches the results of one model's sandbox calls in the store; `commit` writes new ones."""
 
     def __init__(self, store: ObjectStore, pool: str, model_digest: str) -> None:
         self._store, self._pool, self._model = store, pool, model_digest

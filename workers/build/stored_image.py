@@ -44,7 +44,10 @@ class StoredImage:
 
 
 def store_device_image(module: bytes, job: CandidateJob, bench: BuildTools) -> StoredImage:
-    """Make and store the device image of the archive `module`, or say why there is none."""
+    """Make and store the device image of the archive `module`, or say why there is none.
+
+    On a laptop nothing is made. Faults of the store, the signer or this machine are raised.
+    """
     if bench.pool == keys.LOCAL_POOL:  # a laptop links an image when it needs one
         return StoredImage()
     from tinymlaas.module.image_layers import encode_entries

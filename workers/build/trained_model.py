@@ -23,7 +23,7 @@ def list_library_versions() -> list[str]:
 def train_model(
     recordings: bytes, goal: TrainingGoal, seconds: float, bench: BuildTools
 ) -> TrainedModel:
-    """Train a model in the sandbox, and store it with its calibration samples.
+    """Train a model in the sandbox, and store it with samples to verify its module on.
 
     Raises:
         Rejection: nothing can be learnt from the recordings, or no model is within the limits.

@@ -42,7 +42,9 @@ def needs_unpacking(data: bytes, role: str, name: str = "") -> bool:
 
 
 def unpack_upload(task: UnpackTask, bench: BuildTools) -> UnpackedFile:
-    """Unpack the file of `task` if it needs that, and store the result.
+    """Convert an uploaded ZIP file, C array or recording to the file that jobs read; store that.
+
+    The work is done in the sandbox. The result is empty if the upload can be used as it is.
 
     Raises:
         Rejection: it cannot be read, exceeds a limit, or holds a model that a farm does not load.
@@ -71,7 +73,11 @@ def unpack_upload(task: UnpackTask, bench: BuildTools) -> UnpackedFile:
 
 
 def read_upload(data: bytes, task: UnpackTask) -> _Content:
-    """Unpack an upload into the working folder, and read it from there."""
+    """Unpack an upload into the working folder; return its model or samples as one file's bytes.
+
+    Raises:
+        UsageError: it cannot be read, or the result is too large for a farm.
+    """
     name = task.file.filename
     if is_zipped_folder(data, name):
         path = unzip(data, name, Path(), FARM_LIMITS)
@@ -96,6 +102,9 @@ def _name_by_content(data: bytes, name: str) -> Path:
     """Return a file name whose suffix matches the format of `data`.
 
     The readers choose by suffix, but an upload may have come without a name.
+
+    Raises:
+        UsageError: `name` ends in ``.zip``, but `data` is not a ZIP file.
     """
     path = Path(Path(name).name)
     if is_zip(data):

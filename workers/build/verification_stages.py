@@ -111,7 +111,10 @@ class VerificationStages:
         announce: Callable[[str], None],
         pool: str,
     ) -> None:
-        """`store` caches reference outputs per `pool`, `cache` objects."""
+        """Prepare to verify the module of `job`; `announce` is called with each stage's name.
+
+        `store` keeps reference outputs for the `pool`, and the folder `cache` compiled objects.
+        """
         self._job = job
         self._task = job.task
         self._compiler = compiler
@@ -129,7 +132,7 @@ class VerificationStages:
         self._joined = self._reference_lock is not own
 
     def use_calibration(self, files: ModelFiles, samples: list[list[Array]]) -> None:
-        """Check the module on some of the `samples` that its compiler calibrates with."""
+        """Compute reference outputs for some calibration `samples`, for `run` to verify on."""
         self._calibration_samples = len(samples)
         tried = samples[: budget.user_count(self._task)]
         self._calibrated = reference_for_user_samples(files, tried)
@@ -151,7 +154,7 @@ class VerificationStages:
         unlinkable: str | None,
         classes: tuple[str, ...],
     ) -> Evidence:
-        """Link and run the module, as far as that can be done for its target.
+        """Link the module, run it and compare it with the reference, as far as its target allows.
 
         `unlinkable` says why it cannot be linked, if so. `classes` are the names of its classes.
 
@@ -362,7 +365,7 @@ def to_utf8(name: str) -> str:
 
 
 def archive_members(library: Library, task: CompileTask) -> dict[str, bytes]:
-    """Return the members of a module's archive that hold its code."""
+    """Return a module's sources, header and compiled library, by their paths in its archive."""
     members = {f"src/{path}": content for path, content in library.sources.items()}
     members[header_path(task.name)] = library.header
     members[simulator_library(task.name, task.target.core)] = library.library

@@ -78,9 +78,14 @@ def _compare_time(
     limit: TimeLimit | None,
     stated: str = "",
 ) -> list[str]:
-    """Check the new weights' inference time against `limit`.
+    """Estimate the inference time with new weights; return a note if it is over 10% longer.
 
-    `stated` is the user's option that set the limit, if there is one.
+    `stored` is the module, `bound` the same with the new weights, and `ran` the run of that.
+    `stated` is the user's option that set `limit`, if any. A limit that cannot be checked gives a
+    note too.
+
+    Raises:
+        Rejection: the time exceeds `limit`.
     """
     verified = stored.manifest.verification
     if not (verified and verified.instructions and ran.instructions):

@@ -76,7 +76,11 @@ def handles(
 
 
 def run_handler(task: PoolTask, bench: BuildTools) -> dict[str, object]:
-    """Do the work of `task`, and return the fields of the `TaskEnd` that reports its result."""
+    """Do the work of `task`, and return the fields of the `TaskEnd` that reports its result.
+
+    Raises:
+        Failure: this worker has no handler for that kind of task.
+    """
     kind, work = decode_task(task.work)
     if kind not in HANDLERS:
         raise Failure(f"the workers of pool {task.pool} cannot do {kind.name!r}: upgrade them")
@@ -112,7 +116,7 @@ def _inspect(work: InspectTask, task: PoolTask, bench: BuildTools) -> Inspection
 
 
 def inspect_model(work: InspectTask, service: str, bench: BuildTools) -> Inspection:
-    """Inspect the model of a task; see `inspect_cached`."""
+    """Check and summarise a task's model, or return the stored result; see `inspect_cached`."""
     given = bench.given.get(work.model.digest)
     name = given.name if given is not None and given.name else work.model.filename
     model = ModelSource(work.model.digest, name, lambda: _file_bytes(_load_file(work.model, bench)))
@@ -133,7 +137,10 @@ def _compare(work: CompareTask, task: PoolTask, bench: BuildTools) -> int:
 
 
 def compare_with_framework(work: CompareTask, service: str, bench: BuildTools) -> int:
-    """Compare a Keras model with its conversion, unless that is stored; count the samples."""
+    """Check that a Keras model and its conversion agree; return on how many samples they did.
+
+    A stored result is reused. Raises as `compare_with_conversion` does.
+    """
     from tinymlaas.workers.build.framework_check import Comparison, compare_with_conversion
 
     def compare() -> Comparison:
@@ -174,7 +181,10 @@ def quantise_model(
     bench: BuildTools,
     precisions: tuple[DType, ...] | None = None,
 ) -> QuantisationOutcome:
-    """Quantise the model of a task; see `quantise_with_cache`, and `Request` for `precisions`."""
+    """Quantise a task's model within `seconds` and store it, or return the stored result.
+
+    Without samples, only its weights are rounded to int8. See `Request` for `precisions`.
+    """
     from tinymlaas.workers.build.quantised_model import Request, quantise_with_cache
     from tinymlaas.workers.build.rounded_model import round_with_cache
 

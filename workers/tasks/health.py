@@ -28,9 +28,9 @@ _log = logging.getLogger(__name__)
 
 
 class MachineHealth:
-    """The health of a worker's machine. Any thread may use it.
+    """Checks a worker's disk, tools and sandbox, and restarts the sandbox after a fault.
 
-    `fault` is what the latest check has found and could not repair.
+    `fault` is what the latest check has found and could not repair. Any thread may use it.
     """
 
     def __init__(
@@ -108,7 +108,7 @@ class MachineHealth:
             self._tool_stamps[path] = stamp
 
     def _check_toolchains(self) -> None:
-        """Find damage that a compiler's own file does not show, as to cc1 or its headers."""
+        """Raise MachineFault if a C compiler that worked at start-up fails on a trivial file."""
         for path in self._working_compilers:
             if not _can_compile(path):
                 raise MachineFault(f"{Path(path).name} no longer compiles a trivial function")

@@ -47,9 +47,10 @@ def read_answers(
     *,
     may_drop: bool,
 ) -> tuple[Labels | None, str]:
-    """Return the samples' ground truth, or None and the reason why there is none.
+    """Return the ground truth of the first `rows` samples, or None and the reason for having none.
 
-    Values, marks, masks and boxes are tried first. Otherwise `read_class_labels` reads classes.
+    `ends` describes the model, and `name` is the file's name. Regression targets, masks, boxes and
+    the like are tried first. Otherwise `read_class_labels` reads classes, and may raise UsageError.
     """
     feeds = (ends.camera.feeds,) if ends.camera else ends.inputs
     outputs = () if ends.any_labels else ends.outputs
@@ -69,7 +70,8 @@ def read_class_labels(
 ) -> tuple[Labels | None, str]:
     """Return the labels of the first `rows` samples, or None and the reason why there are none.
 
-    With `may_drop`, a few labels that the model does not know are marked to be left out.
+    With `may_drop`, a few labels that the model does not know are marked to be left out. `ends`
+    describes the model, and `name` is the file's name for messages.
 
     Raises:
         UsageError: an array called 'labels' holds none, or the classes belong to another output.
@@ -148,7 +150,11 @@ def read_class_names(arrays: Arrays, chosen: naming.ArrayRoles) -> Array | None:
 
 
 def _output_named_by_labels(array: str, outputs: Sequence[TensorSpec], name: str) -> int:
-    """Return the index of the model output that the name of the label `array` refers to."""
+    """Return the index of the model output that the name of the label `array` refers to.
+
+    Raises:
+        UsageError: the model has no output of that name.
+    """
     names, wanted = [spec.name for spec in outputs], array.removeprefix(naming.OF_OUTPUT)
     if wanted not in names:
         raise UsageError(
@@ -160,9 +166,10 @@ def _output_named_by_labels(array: str, outputs: Sequence[TensorSpec], name: str
 def read_groups(
     arrays: Arrays, array: str, total: int, count: int, names: tuple[str, ...] = ()
 ) -> Groups | None:
-    """Return the groups of the first `count` samples; None unless all `total` have one each.
+    """Read which person or machine each of the first `count` samples is from.
 
-    With `names`, the array holds indices into these.
+    Returns None unless the array called `array` has one number or name for each of the file's
+    `total` samples. With `names`, the array holds indices into these.
     """
     try:
         head = arrays.head(array)

@@ -37,7 +37,9 @@ class ArrayRecordings:
 
 
 def read_array_recordings(file: UserFile, options: ReadOptions, most: int) -> ArrayRecordings:
-    """Read up to `most` values of windows or of one recording, with time on the longer axis.
+    """Read the windows or the continuous recording in a NumPy file, with labels, groups and rate.
+
+    A file with more than `most` values is refused.
 
     Raises:
         UsageError: it cannot be read, or holds something else.
@@ -94,7 +96,11 @@ def _read_truth(
 def _read_rows(
     arrays: Arrays, array: str, axes: int | None, most: int, name: str
 ) -> tuple[Array, int]:
-    """Return a row for each window or reading, and the number of values in a reading."""
+    """Read `array` as one row per window or time step; return it and the number of sensor axes.
+
+    Raises:
+        UsageError: it has the wrong type or shape, NaN, infinity, or more than `most` values.
+    """
     head = arrays.head(array)
     shape = (*head.shape[:1], *(size for size in head.shape[1:] if size != 1))
     if head.dtype.kind not in "iuf" or not 0 < len(shape) <= 3 or not head.bytes:

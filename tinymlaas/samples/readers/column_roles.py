@@ -128,7 +128,8 @@ def _find_named(names: Sequence[str], width: int, wanted: str) -> int | None:
 def take_role_columns(table: Table, size: int | None, signal: ColumnSelection, name: str) -> Table:
     """Turn numeric columns such as ``activity`` or ``subject`` into a table's labels and groups.
 
-    A column is taken only if the model does not need it as an input.
+    A column is taken only if the model does not need it as an input. `size` is the number of values
+    in the model's input, and `name` the file's name for messages.
 
     Raises:
         UnfitLog: it lacks a column that the user named, and does not suit the model as it is.
@@ -212,7 +213,7 @@ def _find_needed(
 
 
 def _take_label_at_end(table: Table, size: int | None, signal: ColumnSelection) -> Table:
-    """In a table without headings, take a spare first or last column that looks like labels."""
+    """Move a spare first or last column of a headerless table to its labels, if it has classes."""
     rows, width = table.values.shape
     if table.words is not None or signal.columns or not signal.guesses_labels:
         return table
@@ -247,7 +248,10 @@ def _take(table: Table, roles: dict[str, int]) -> Table:
 def assign_column_roles(
     table: Table, size: int | None, signal: ColumnSelection, name: str
 ) -> ColumnRoles:
-    """Choose the columns for samples of `size` values, or for the readings of a `signal`.
+    """Decide which of a table's columns are the model's inputs, the labels and the time stamps.
+
+    A row is a sample of `size` values, or one time step of `signal.width` values. Columns that the
+    user or the model names are used first; otherwise the headings decide.
 
     Raises:
         UnfitLog: the columns are not there, or their headings leave the choice open.
@@ -322,7 +326,10 @@ def check_known_places(taken: Sequence[str], known: Sequence[str], name: str) ->
 
 
 def _guess_roles(table: Table, size: int | None, signal: ColumnSelection, name: str) -> ColumnRoles:
-    """Choose the columns by their headings, if neither the user nor the model names them."""
+    """Guess the input, label and time columns from their headings, if nobody has named them.
+
+    `size` is the number of values in the model's input. Raises UnfitLog if a log does not fit it.
+    """
     names, everything = table.columns, range(table.values.shape[1])
     wanted = signal.width or size
     times = _find_time_columns(table) if wanted else []
@@ -347,7 +354,7 @@ def _guess_roles(table: Table, size: int | None, signal: ColumnSelection, name: 
 
 
 def _find_named_columns(names: Sequence[str], wanted: Sequence[str], name: str) -> list[int]:
-    """Return the columns that a model has names for; none if the table has other headings.
+    """Return the index in `names` of each heading in `wanted`; empty if none of them is there.
 
     Raises:
         UnfitLog: the table has only some of them, so that the rest might be taken in a wrong order.
@@ -451,7 +458,10 @@ def _roles_for_readings(
 
 
 def _find_column(table: Table, wanted: str, name: str) -> int:
-    """Return the column with the heading `wanted`, whose case and unit may differ, or number."""
+    """Return the index of the column `wanted`, given as a heading or as a number from 1.
+
+    A heading's case and unit may differ. Raises UnfitLog unless exactly one column matches.
+    """
     found = headings.find_heading(table.columns, wanted)
     if len(found) == 1:
         return found[0]
@@ -519,9 +529,13 @@ def drop_counters_and_marks(
     notes: list[str],
     name: str,
 ) -> tuple[ColumnRoles, ColumnSelection]:
-    """Drop counter and marker columns from the inputs, because they would leak the class.
+    """Drop the input columns that only rise or seldom change, because they would leak the class.
 
-    A counter only rises, and a marker seldom changes.
+    Also sorts the axes as x, y, z, and adds to `notes`. If the logs have no headings or labels, a
+    column that seldom changes becomes the label column of the returned selection.
+
+    Raises:
+        UsageError: it is unclear whether such a column holds the labels.
     """
     first = tables[0]
     names = [first.columns[at] for at in found.data] if first.columns else []

@@ -127,7 +127,11 @@ def find_splits(folder: Path) -> list[Path]:
 
 
 def list_splits(folder: Path, notes: list[str]) -> list[Split]:
-    """Return the splits of the data set in `folder`: its subfolders, its files, or all of it."""
+    """Return the training, validation and test splits of the data set in `folder`.
+
+    They are recognised by the names of subfolders or of files. Without any, the whole folder is one
+    unnamed split. What belongs to no split is reported in `notes`.
+    """
     # Ultralytics has its parts as images/train and images/val, beside labels/train and so on.
     folders = find_splits(folder) or find_splits(folder / "images")
     if filled := [each for each in folders if any(_iter_content(each))]:
@@ -150,7 +154,10 @@ def list_splits(folder: Path, notes: list[str]) -> list[Split]:
 
 
 def choose_split(folder: Path, notes: list[str], *, training: bool) -> Split:
-    """Return the part of a split data set for `training`, or else for testing; or all `folder`."""
+    """Return a data set's training split if `training` is set, and otherwise its test split.
+
+    If it lacks that split, another one or the whole folder is used. `notes` gets what was skipped.
+    """
     splits = list_splits(folder, notes)
     order = ("", *_TRAINING, *_TESTING) if training else ("", *_TESTING, *_TRAINING)
     chosen = min(splits, key=lambda each: order.index(each.name.casefold()))

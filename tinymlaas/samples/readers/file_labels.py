@@ -53,7 +53,9 @@ def to_labels(names: Sequence[str]) -> Array:
 def apply_pattern(
     folder: Path, files: Sequence[Path], pattern: str | None, notes: list[str]
 ) -> FileLabels:
-    """Return the `files` whose paths end as the user's `pattern` says, and what it finds in them.
+    """Keep the `files` that match a `pattern` such as ``{group}/{label}_*``, and label them by it.
+
+    The others are reported in `notes`. Without a pattern, all files are kept, unlabelled.
 
     Raises:
         UsageError: it matches none.
@@ -90,7 +92,8 @@ def label_files(
 ) -> FileLabels:
     """Label `files` with classes and groups from their folders, or else from their names.
 
-    `are_long` says that each file gives many samples, so a class may have only one file.
+    `are_long` says that each file gives many samples, so a class may have only one file. `classes`
+    are the model's, if there is one. Stray files are left out, and reported in `notes`.
 
     Raises:
         UsageError: about half are in a subfolder, or Edge Impulse's list cannot be read.
@@ -177,7 +180,11 @@ def _choose_level(
     classes: Sequence[str],
     notes: list[str],
 ) -> FileLabels:
-    """Decide which of two levels of folders has the classes, and whether the other has people."""
+    """Label files by one of two levels of folders; the other level may give their groups.
+
+    `first` has each file's outer folder, and `second` its inner one. The outer one is the class,
+    unless only the inner ones match the model's `classes`, or only the outer ones name people.
+    """
     known = {*map(str.casefold, classes)}
     outer, inner = ({*map(str.casefold, each.values())} for each in (first, second))
     are_people = [all(map(_PERSON.fullmatch, each)) for each in (outer, inner)]
@@ -260,7 +267,11 @@ def _to_words(text: str) -> tuple[str, ...]:
 
 
 def _label_by_name(stem: str, spellings: dict[tuple[str, ...], str]) -> str:
-    """Return the class that a file's name begins with; or else its part before a dot or a count."""
+    """Return the class that a file's name gives, such as ``walk`` for ``walk_12`` or ``walk.a7``.
+
+    `spellings` has the model's classes by their lower-case words. The longest one that begins the
+    name is preferred.
+    """
     words = _to_words(stem)
     known = (spellings.get(words[:count]) for count in range(len(words), 0, -1))
     plain = stem.partition(".")[0] if "." in stem else re.sub(r"[\W\d_]+$", "", stem)

@@ -67,7 +67,9 @@ def read_recordings(source: Any, groups: Any, options: ReadOptions) -> DataSet:
 def read_for_training(
     source: Any, groups: Any, options: ReadOptions, training: Training
 ) -> DataSet:
-    """Return the data set as `read_recordings` does, in the form that the `training` needs.
+    """Read a data set as `read_recordings` does, as a table or regression if `training` says so.
+
+    If no recording fills the window, logs are read again without dividing them at empty lines.
 
     Raises:
         UsageError: it cannot be read, or no recording fills the window that the user has given.
@@ -153,7 +155,7 @@ def _read_objects(source: Any, groups: Any, options: ReadOptions) -> DataSet:
 
 
 def is_list_of_recordings(x: Any) -> bool:
-    """Return whether `x` holds DataFrames, or arrays that do not make one array."""
+    """Return whether `x` is a list of DataFrames or of arrays that cannot simply be stacked."""
     holds_objects = getattr(x, "dtype", None) == np.dtype(object) and x.ndim == 1
     if not (isinstance(x, list | tuple) or holds_objects):
         return False
@@ -209,7 +211,7 @@ def _read_list(x: Any, y: Any, groups: Array | None, options: ReadOptions) -> Da
 
 
 def name_classes(data: DataSet, names: Sequence[str]) -> DataSet:
-    """Return `data` with `names` in place of the numbers from 0 that label it.
+    """Return `data` with its classes 0, 1, 2 and so on renamed to `names`, unless it has those.
 
     Raises:
         UsageError: its labels are no such numbers.

@@ -169,7 +169,10 @@ def _yields_batches(source: Any) -> bool | None:
 
 
 def _read_item(given: Any, name: str, count: int, *, from_loader: bool) -> _Item:
-    """Split an item into inputs and truth. `count` is that of the model's inputs, or else 0."""
+    """Convert one item of a data loader or generator to named arrays of inputs and labels.
+
+    `count` is the number of the model's inputs, or 0 if unknown. An empty item raises UsageError.
+    """
     if isinstance(given, tuple | list | Mapping) and not given:
         raise UsageError(f"{name}: yields an empty item: give samples, or pairs (x, y)")
     is_batch, truth = False, None
@@ -210,7 +213,10 @@ def _to_array(given: Any, name: str) -> Array:
 
 
 def _is_batch(item: _Item, shape: Sequence[int | None] | None, usually: bool | None) -> bool:
-    """Return whether an `item` holds a batch; `shape` is that of the model's first input."""
+    """Return whether an `item` holds a batch; `shape` is that of the model's first input.
+
+    `usually` is the answer to give if the shapes leave it open.
+    """
     x, *others = item.arrays.values()
     if not x.ndim or any(each.shape[:1] != x.shape[:1] for each in others):
         return False

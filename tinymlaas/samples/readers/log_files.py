@@ -53,7 +53,7 @@ _MAX_NAME_BYTES = 1 << 28
 
 
 class LogFiles(InMemoryArrays):
-    """The samples of all logs. Each log begins at one of the `starts`.
+    """The samples cut from a folder of logs; `starts` has the index of each log's first sample.
 
     With `by_rows`, the labels come from the logs' rows, and not from their folders or names.
     """
@@ -104,7 +104,11 @@ def read_log_files(packed: Arrays, ends: ModelTensors, cut: CutSettings, name: s
 def _iter_logs(
     packed: Arrays, ends: ModelTensors, cut: CutSettings, name: str, notes: FileNotes
 ) -> Iterator[Log | None]:
-    """Yield each log, or None for one that is left out. The first shows the width of a reading."""
+    """Parse each of the `packed` logs for the model `ends`; yield None for one that is left out.
+
+    A log is left out, with a note, if it is empty or its class is not the model's. The first usable
+    log sets the number of values in a time step.
+    """
     files, spec = list(_iter_files(packed, name)), ends.inputs[0]
     labels, groups = (packed.get(each) for each in (LABELS, naming.GROUPS))
     periods = _read_periods(packed, len(files), name)
@@ -141,7 +145,11 @@ def pack_periods(periods: Sequence[Sequence[Period]]) -> dict[str, Array]:
 
 
 def _read_periods(packed: Arrays, count: int, name: str) -> list[tuple[Array, Array] | None]:
-    """Return the ends and the labels of the periods of each of `count` logs; see `pack_periods`."""
+    """Unpack the labelled time spans of each of `count` logs; None for a log without any.
+
+    Each log gets the spans' ends, as fractions of its length, and their labels. Raises UsageError
+    if the arrays are not as `pack_periods` writes them.
+    """
     if _PERIODS not in packed.names or _PERIOD_LABELS not in packed.names:
         return [None] * count
     heads = packed.head(_PERIODS), packed.head(_PERIOD_LABELS)
@@ -154,7 +162,7 @@ def _read_periods(packed: Arrays, count: int, name: str) -> list[tuple[Array, Ar
 
 
 def _iter_files(packed: Arrays, name: str) -> Iterator[tuple[str, Array]]:
-    """Yield the name and the content of each log."""
+    """Yield the name and the bytes of each packed log; raise UsageError for malformed arrays."""
     wrong = UsageError(
         f"{name}: '{LOGS}' must be the bytes of files, with '{SIZES}' and '{NAMES}' for each"
     )
@@ -201,7 +209,11 @@ def _infer_signal(
 def _cut_log(
     log: Log, spec: TensorSpec, window: Window | None, notes: FileNotes
 ) -> tuple[Array, Array]:
-    """Cut a log into the model's inputs; return them, and the index of each one's last row."""
+    """Cut a log into the model's inputs; return them, and the index of each one's last row.
+
+    The inputs are single rows or windows that do not overlap. With a streaming model's `window`
+    they are hops, and the log is padded at the start with its first reading.
+    """
     count, width = log.rows.shape
     if width == spec.size and window is None:
         return log.rows, np.arange(count)

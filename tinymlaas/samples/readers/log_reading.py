@@ -83,9 +83,10 @@ def peek_table(data: bytes, signal: ColumnSelection, *, gaps: bool) -> Table | N
 def read_log_file(
     file: LogFile, signal: ColumnSelection, size: int | None, notes: FileNotes, *, gaps: bool
 ) -> Log | None:
-    """Return the rows of a log: readings, or samples of `size` values. None if it has no numbers.
+    """Parse a log, with each row's label and group; return None if it has no numbers.
 
-    The labels and groups of its rows come before those of the file.
+    A row is one time step with the columns of `signal`, or a sample of `size` values. Columns of
+    labels and groups override what the file's path says. `gaps` allows missing values.
 
     Raises:
         UsageError: it cannot be read, or does not have the `signal`.
@@ -151,7 +152,10 @@ def _read_rows(arrays: Arrays, file: LogFile, signal: ColumnSelection, size: int
 
 
 def _to_rows(array: Array, width: int | None) -> Array | None:
-    """Return an array with time on its first or last axis, or one of windows, as a table."""
+    """Reshape an array to one row per time step or window; None if it is empty or not numeric.
+
+    `width` is the expected length of a row, if known. An array with time last is transposed.
+    """
     if array.dtype.kind not in "iuf" or not array.ndim or not array.size:
         return None
     if array.size == width:

@@ -135,7 +135,10 @@ def _count_interleaved_axes(windows: Array) -> int:
 def _measure_rate(
     tables: Sequence[Table], found: ColumnRoles, signal: ColumnSelection, notes: list[str]
 ) -> float | None:
-    """Return the user's rate, or else the median of those of the `tables`."""
+    """Return the sample rate in hertz: the user's, or the median by the `tables`' time stamps.
+
+    Returns None if neither is known. If the time's unit was guessed, `notes` gets a remark.
+    """
     if not found.times:
         found = replace(found, times=find_unusual_times(tables[0], found))
     measured = sorted(filter(None, (logs.find_log_rate(table, found) for table in tables)))

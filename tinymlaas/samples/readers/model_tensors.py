@@ -84,7 +84,7 @@ class ModelTensors:
     def with_columns(
         self, columns: Sequence[str] | None, known: Sequence[str] = ()
     ) -> ModelTensors:
-        """Return a copy that reads the named `columns` of a table, or else `known_headings`."""
+        """Return a copy that reads the named `columns`, or else orders columns as in `known`."""
         if not columns:
             return replace(self, known_headings=tuple(known), tells_position=True)
         return self.with_sensor(Sensor(columns=tuple(columns)))

@@ -266,7 +266,11 @@ def split_log(log: Log, axes: int, options: ReadOptions) -> Iterator[Recording]:
 
 
 def _read_values(log: Log) -> Array:
-    """Return the labels of a log as the true values of a regression."""
+    """Return a log's labels as float32 regression targets.
+
+    Raises:
+        UsageError: it has no labels, or they are text or too large.
+    """
     if log.labels is None:
         raise UsageError(f"{log.name}: has no values to predict: give --regression their column")
     labels = log.labels[:1] if _is_constant(log.labels) else log.labels

@@ -129,7 +129,13 @@ class Dialect:
 
 
 def detect_dialect(lines: Sequence[str], named: ColumnSelection) -> Dialect:
-    """Find separator and header in the first lines."""
+    """Find a table's separator, its header, and its columns of numbers, labels and groups.
+
+    Only the first lines are examined. `named` has the columns that the user named.
+
+    Raises:
+        NotATable: there is no row or column of numbers.
+    """
     declared = find_declared_separator(lines)
     start = int(bool(declared))
     filled = ((i, line) for i, line in enumerate(lines) if i >= start and line.strip(EMPTY))
@@ -251,9 +257,10 @@ def _has_label_heading(row: Sequence[str]) -> bool:
 
 
 def with_decimal_mark(form: Dialect, body: Sequence[str]) -> Dialect:
-    """Return the form with the decimal mark that the numbers in `body` use.
+    """Return `form` with the decimal mark and thousands separator used in the lines of `body`.
 
-    It is a point if commas separate the cells, and as a rule if spaces do, as programs write them.
+    The mark is normally a point if commas or spaces separate the cells. Raises NotATable if the
+    numbers are ambiguous or contradict each other.
     """
     plain = form.separator == "," and not any(map(_QUOTED_COMMA.search, body))
     if plain or (

@@ -40,7 +40,13 @@ class UnclearNumber(NotATable):
 
 
 def read_text(file: ExcerptReader, lines: int | None) -> str:
-    """Return the text, or its beginning with at least so many lines; line ends are newlines."""
+    """Decode a text file in any usual encoding, and normalise its line ends and characters.
+
+    With `lines`, reading may stop once it has that many.
+
+    Raises:
+        NotATable: the file is binary or too large.
+    """
     parts: list[bytes] = []
     held, ends, at_end = 0, 0, False
     while not at_end and (lines is None or ends < lines):

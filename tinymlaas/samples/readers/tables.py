@@ -213,7 +213,7 @@ def _without_unused_text(form: Dialect, body: Sequence[str], signal: ColumnSelec
 
 
 def _parse(body: Sequence[str], form: Dialect, rows: int | None) -> Array:
-    """Parse the numeric columns of a CSV table into a float64 array."""
+    """Parse a table's numeric columns as float64, up to `rows` rows; or raise NotATable."""
     plain = form.decimal == "." and not form.needs_cell_rewrite
     try:
         values = np.loadtxt(
@@ -263,7 +263,7 @@ def is_total(cell: str) -> bool:
 
 
 def _find_total_line(body: Sequence[str], form: Dialect) -> int | None:
-    """Return the number of the last line, if it is a spreadsheet's row of totals."""
+    """Return the index in `body` of the last row, if it is a spreadsheet's row of totals."""
     last = next((at for at in reversed(range(len(body))) if not form.is_skipped_line(body[at])), 0)
     labelled = form.roles.label == 0 or (
         form.columns and is_label(form.columns[0])
@@ -272,7 +272,7 @@ def _find_total_line(body: Sequence[str], form: Dialect) -> int | None:
 
 
 def _find_truncated_line(body: Sequence[str], form: Dialect) -> int | None:
-    """Return the number of the last line, if the logger stopped in the middle of it."""
+    """Return the index in `body` of the last row, if the logger stopped in the middle of it."""
     last = next((at for at in reversed(range(len(body))) if not form.is_skipped_line(body[at])), 0)
     if not last:
         return None

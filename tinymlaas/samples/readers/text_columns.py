@@ -101,7 +101,7 @@ class TextColumns:
 
 
 class _Coder:
-    """Gives the cells of one column their codes."""
+    """Converts one column's text categories, such as "red", to the numbers that the model takes."""
 
     def __init__(self, column: InputColumn, *, gaps: bool) -> None:
         self._column, self._gaps = column, gaps
@@ -143,7 +143,7 @@ def _find_heading(row: Sequence[str], heading: str) -> int | None:
 
 
 def _normalise(text: str) -> str:
-    """Return `text` as the reader of tables gives it."""
+    """Return `text` as it would be read from a cell: on one line, NFKC-normalised and stripped."""
     plain = unicodedata.normalize("NFKC", " ".join(text.splitlines()))
     return plain.replace("\u2212", "-").strip()
 

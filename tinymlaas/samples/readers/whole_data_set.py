@@ -154,7 +154,7 @@ class DataSet:
 
 
 def is_for_testing(split: str) -> bool:
-    """Return whether the split of this name is one that is not for training."""
+    """Return whether `split` names a test or validation split; False if it is empty."""
     return bool(split) and not Split(split, Path()).is_training
 
 
@@ -268,7 +268,10 @@ def _collect(recordings: Iterable[Recording], path: Path) -> list[Recording]:
 
 
 def number_classes_and_groups(recordings: Sequence[Recording]) -> DataSet:
-    """Return a data set in which all `recordings` have a group, and number their classes alike."""
+    """Join `recordings` into a data set, renumbering their labels for one sorted list of classes.
+
+    Names that differ only in case are merged. A recording without a group gets its file or folder.
+    """
     recordings, notes = _unify_spellings(recordings)
     # If any log has a label column, only the labels in such columns count as classes.
     trusted = [each for each in recordings if each.has_row_labels] or recordings

@@ -65,7 +65,11 @@ def unzip(data: bytes, name: str, parent: Path, limits: ZipLimits) -> Path:
 def _list_paths(
     archive: zipfile.ZipFile, limits: ZipLimits
 ) -> list[tuple[zipfile.ZipInfo, tuple[str, ...]]]:
-    """Return each member with the parts of its path, without system files such as ``.DS_Store``."""
+    """Return each member with the parts of its path, without system files such as ``.DS_Store``.
+
+    Raises:
+        BadZip: it is empty, holds only archives, is nested too deeply or has too many members.
+    """
     found = []
     entries = set[tuple[str, ...]]()  # a path's folders count, even if they are no members
     for member in archive.infolist():

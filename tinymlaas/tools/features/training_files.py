@@ -97,7 +97,7 @@ def _write_clips(
 
 
 class _ClipFeatures:
-    """Computes the features of clips of `samples` readings, from a folder's split for training."""
+    """Cuts the recordings of a folder's training split into clips, and computes their features."""
 
     def __init__(self, features: Features, folder: Path, options: ReadOptions) -> None:
         from tinymlaas.samples.readers.data_sets import choose_split
@@ -131,7 +131,11 @@ class _ClipFeatures:
         self._clips: list[Recording] = []  # in which each "reading" stands for a clip
 
     def iter_features(self, progress: Progress) -> Iterator[Array]:
-        """Yield the features of all clips in batches, each as float32 [clips, frames, width]."""
+        """Yield the features of all clips in batches, each as float32 [clips, frames, width].
+
+        Raises:
+            UsageError: a recording cannot be read, or none is long enough for a clip.
+        """
         recordings = self._iter_recordings(progress)
         if self._is_motion:
             yield from map(self._compute_motion_features, recordings)
@@ -141,7 +145,10 @@ class _ClipFeatures:
             raise UsageError(f"no log in {self._name} has the {self.samples:,} readings of a clip")
 
     def list_labels_and_groups(self) -> dict[str, Any]:
-        """Return the arrays that tell the file, the group and the class of each clip."""
+        """Return the arrays that tell the file, the group and the class of each clip.
+
+        Call it after `iter_features`. Raises UsageError if only some logs have labels.
+        """
         import numpy as np
 
         from tinymlaas.samples.readers.file_labels import to_labels
@@ -246,7 +253,10 @@ def _median_length(seconds: Sequence[float], found: Definition) -> int:
 
 
 def _to_model_input_layout(clips: Array, features: Features) -> Array:
-    """Return [clips, frames, width] with the axes that the features state for the model's input."""
+    """Rearrange features [clips, frames, width] to the order of axes that the model takes.
+
+    Bands may come before frames, and deltas may get an axis of their own.
+    """
     bands_first = features.layout == "bands-first"
     if not features.deltas or features.delta_axis in (None, "features"):
         return clips.swapaxes(1, 2) if bands_first else clips

@@ -220,7 +220,7 @@ def _sum_shares(shares: Iterable[_Share], classes: Sequence[str]) -> tuple[DataS
 
 
 def _list_doubts(shares: Sequence[_Share], *, has_labels: bool) -> Iterator[str]:
-    """Yield a warning for each property of a data set that would make its accuracy misleading."""
+    """Yield warnings if a data set has no labels, or has a person or machine in several splits."""
     if not has_labels:
         yield (
             "no labels were found: name their column with --label-column, or their place in the "

@@ -89,7 +89,10 @@ def load_model(
 
 
 def read_model(path: Path | UserFile, limit: int) -> bytes:
-    """Return the model in `path` as the bytes of one file; see `load_model`."""
+    """Read a model of at most `limit` bytes as one file, converting a framework's format.
+
+    Raises the same errors as `load_model`.
+    """
     if isinstance(path, UserFile):  # it was loaded already
         return path.data or b""
     return _read(path, limit, UserSamples)[0].model
@@ -115,7 +118,10 @@ def _describe_origin(path: Path | None, converted_from: bytes | None) -> Prepare
 
 
 def _read(given: Path, limit: int, samples: _Samples, name: str = "") -> tuple[Conversion, bytes]:
-    """Return the model at `given`, and the bytes of its original file. `name` is for messages."""
+    """Read the model in a file, folder or ZIP file; return it converted, and its original bytes.
+
+    `limit` is the largest size in bytes, and `name` is for messages. See `load_model` for errors.
+    """
     is_folder = given.is_dir()
     name = name or find_address(given) or str(given)
     path = find_model(given, name, limit) if is_folder else given

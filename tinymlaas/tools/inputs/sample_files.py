@@ -77,7 +77,11 @@ def collect_job_samples(options: Options, inputs: InputShapes) -> tuple[Options,
 
 
 def _attach_groups(options: Options) -> Options:
-    """Attach the option `groups` to the set of samples that has the same number of rows."""
+    """Move the option `groups` into `data` or `calibration`, whichever has as many samples.
+
+    Raises:
+        UsageError: it is not one value per sample, or fits neither, or fits two different sets.
+    """
     from tinymlaas.samples.readers.python_objects import add_groups, count_samples, to_array
 
     groups = to_array(options.groups, "groups")
@@ -101,7 +105,10 @@ def _attach_groups(options: Options) -> Options:
 
 
 def open_job_samples(source: Samples, what: str, whole: bool, options: Options) -> UserFile:
-    """Return samples for a local job, left in place; the sandbox checks their content later.
+    """Return a job's samples as one file: a file is used in place, folders and arrays are packed.
+
+    `what` is "data" for labelled samples, and otherwise names them in messages. Without `whole`,
+    only as many are packed as calibration needs. The sandbox checks the content later.
 
     Raises:
         UsageError: they cannot be read.

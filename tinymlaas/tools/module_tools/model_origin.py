@@ -145,9 +145,12 @@ def open_given_file(option: str, given: GivenFiles, digest: str, record: ModuleR
 def _open_named_files(
     given: GivenFiles, record: ModuleRecord, *, is_former: bool
 ) -> list[UserFile]:
-    """Return the given samples and student, which must be those that `record` names.
+    """Open the given calibration, data and student files, and check their digests in `record`.
 
     A module of an earlier version (`is_former`) may not name its calibration samples.
+
+    Raises:
+        UsageError: a file is not the one that the module was made with.
     """
     named, opened = record.sources, []
     for option in ("calibration", "data", "student"):
@@ -208,7 +211,14 @@ def _repeat_step(
     record: ModuleRecord,
     bench: BuildTools,
 ) -> BuiltModel:
-    """Quantise or compress `model` again, by the task that the job's worker was sent."""
+    """Repeat the job's quantisation or compression of `model`, and note if the result differs.
+
+    `opened` are the `given` files that were read already.
+
+    Raises:
+        UsageError: a file that the step needs is missing, or is not the original.
+        Rejection, Failure: the step gives no model today.
+    """
     work, files = _parse_task(step), {each.digest: each for each in (model, *opened)}
     for option, file in _list_files(work).items():
         if file.digest not in files:  # one file may serve twice

@@ -130,7 +130,7 @@ def find_export_notes(archive: Archive, systems: Sequence[BuildSystem]) -> list[
 def pack_as_file(
     archive: Archive, system: BuildSystem, release: Metadata, files: Mapping[str, bytes]
 ) -> tuple[str, bytes]:
-    """Return the name and content of one file that holds a package's `files`."""
+    """Zip the `files` of a build system's package; return the ZIP file's name and its bytes."""
     names = path_placeholders(archive, system, release)
     name = system.result.format(**names)
     if system.zipped_below is None:
@@ -171,7 +171,7 @@ def _check_memory(archive: Archive, system: BuildSystem, files: Mapping[str, byt
 
 
 def _make_micropython_files(archive: Archive, release: Metadata) -> dict[str, bytes]:
-    """Link and verify the module's image and the glue on this machine, and pack them."""
+    """Return a module's MicroPython package, after linking and verifying it on this machine."""
     from tinymlaas.module.exports import micropython
     from tinymlaas.settings import from_environment
     from tinymlaas.settings.sandbox import configure_sandbox
@@ -203,7 +203,11 @@ def _zip_files(files: Mapping[str, bytes], below: str) -> bytes:
 
 
 def _write_folder(folder: Path, files: Mapping[str, bytes]) -> None:
-    """Write a package into a folder, replacing only unedited files of an earlier export."""
+    """Write a package and its SHA256SUMS into a folder, replacing an earlier export's files.
+
+    Raises:
+        UsageError: the user has edited one of those files. Nothing is written then.
+    """
     check_directory(folder)
     before, now = _read_sums(folder), {path: sha256(content) for path, content in files.items()}
     for path in sorted(before | now):

@@ -30,7 +30,10 @@ def write_side_files(archive: Archive, facts: JobFacts, module: Path) -> None:
 
 
 def find_headings(options: Options) -> tuple[str, ...]:
-    """Return the headings of a job's first table, unless the job names its columns itself."""
+    """Return the column headings of a job's calibration table, or else of its data table.
+
+    The result is empty if neither has headings, or if the job has the option `columns`.
+    """
     given = (each for each in (options.calibration, options.data) if each is not None)
     return () if options.columns else next(filter(None, map(_read_headings, given)), ())
 

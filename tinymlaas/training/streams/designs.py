@@ -42,7 +42,7 @@ def readings_per_step(design: Design) -> int:
 
 
 def steps_per_window(design: Design) -> int:
-    """Return the length of the network's input."""
+    """Return the time steps of the network's input: frames of features, or else readings."""
     return design.window // readings_per_step(design)
 
 
@@ -65,7 +65,9 @@ def _group_lengths(events: Sequence[Event]) -> dict[int, list[int]]:
 
 
 def list_designs(request: Request, data: DataSet, events: Sequence[Event]) -> list[Design]:
-    """Return the designs to try for `data` and its `events`, the cheapest first.
+    """Choose a streaming detector's window, hop and features; return a design for each width.
+
+    The narrowest network is first. If the request has a design, only that is returned.
 
     Raises:
         UsageError: the window, the hop or the design that the user asks for is not possible.

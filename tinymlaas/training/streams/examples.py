@@ -65,7 +65,7 @@ def label_windows(stream: Stream, design: Design) -> Array:
 
 
 class Examples:
-    """An endless source of varied windows; all classes of events are drawn equally often.
+    """An endless source of augmented training windows; event classes are drawn equally often.
 
     Attributes:
         typical: Some varied windows, to calibrate the quantiser with.
@@ -179,7 +179,10 @@ class Examples:
         return np.asarray(rows.take(places, axis=0))
 
     def _vary_motion(self, x: Array, at_rest: Array) -> Array:
-        """Vary the strength of the movements, the sensor's attitude, its offset and its noise."""
+        """Augment the motion windows `x` with random gain, mixing of axes, offset and noise.
+
+        The windows that `at_rest` marks are first made motionless. `x` is overwritten.
+        """
         count, _, axes = x.shape
         x[at_rest] = x[at_rest, :1]
         mean = x[:, :: self._steps // 16].mean(axis=1, keepdims=True)  # a sample is enough
@@ -198,7 +201,10 @@ class Examples:
         return x
 
     def _vary_sound(self, x: Array, at_rest: Array) -> Array:
-        """Vary the voice, microphone, loudness and noise of mel energies; return the logarithms."""
+        """Augment the mel energies `x` with random pitch, gain and noise; return their logarithms.
+
+        The windows that `at_rest` marks are first made silent. `x` is overwritten.
+        """
         count, _, bands = x.shape
         level = x.mean(axis=(1, 2), keepdims=True)
         x[at_rest] = 0

@@ -99,7 +99,7 @@ class Playback:
         self._matcher = HitMatcher(clips, self._scores, hop_readings / rate, tolerance)
 
     def count(self, detector: HeaderDetector) -> Tally:
-        """Return what a detector with these settings finds."""
+        """Return the events found and the false alarms, for a detector with these settings."""
         smoothed = SmoothedScores(self._scores, detector.smooth, [BACKGROUND])
         return self._count(smoothed, detector.threshold, detector.pause)
 
@@ -111,10 +111,11 @@ class Playback:
         return Tally(is_found, smoothed.best[others[~is_repeat]], int(is_repeat.sum()))
 
     def choose_detector(self) -> HeaderDetector:
-        """Return the settings with the lowest cost, averaged over neighbouring thresholds.
+        """Return the threshold, smoothing and pause that give the fewest misses and false alarms.
 
-        The average avoids a threshold that is good by luck. Few recordings show few of the false
-        alarms that a device will meet, so a tie goes to a strict threshold.
+        Counts are averaged over neighbouring thresholds, to avoid one that is good by luck. Few
+        recordings show few of the false alarms that a device will meet, so a tie goes to a strict
+        threshold.
         """
         options = []
         for smooth in self._to_hops(_SMOOTHINGS):
@@ -137,7 +138,7 @@ class Playback:
         return list(dict.fromkeys(max(round(x * self._hops_per_window), 1) for x in shares))
 
     def report(self, detector: HeaderDetector, classes: Sequence[str]) -> StreamReport:
-        """Return the figures of a detector with these settings."""
+        """Report the events that `detector` finds and its false alarms, by class and in total."""
         tally = self.count(detector)
         streams = self._streams
         labels = np.array([event.label for each in streams for event in each.events])

@@ -85,7 +85,7 @@ def cut_recording(recording: Recording, start: int, end: int) -> Recording:
 
 
 def split_for_stream(request: Request) -> StreamSplit:
-    """Sort the classes into events and background, and split the recordings.
+    """Label the request's recordings as events or background; split them for training and test.
 
     Raises:
         UsageError: no detector of events can be learnt from them.
@@ -130,7 +130,11 @@ def _label_repetitions(data: DataSet, notes: list[str]) -> DataSet:
 
 
 def _merge_background(request: Request) -> tuple[DataSet, list[str]]:
-    """Give all background classes and all unlabelled readings one class; return notes too."""
+    """Give all background classes and all unlabelled readings one class; return notes too.
+
+    Raises:
+        UsageError: ``--background`` names an unknown class, or no class of events is left.
+    """
     data = request.data
     unknown = [name for name in request.background if name not in data.classes]
     if unknown and request.design is None:  # a kept module's background may be gone

@@ -113,7 +113,9 @@ class _Search:
         return streams
 
     def choose(self) -> _Trial:
-        """Return the narrowest network whose cost is within a standard error of the lowest.
+        """Briefly train each width of network; return the narrowest that is about the best.
+
+        Its count of misses and false alarms is within a standard error of the lowest count.
 
         Raises:
             DoesNotFit: even the narrowest breaks a limit.
@@ -239,7 +241,7 @@ def _count_hops(streams: Sequence[Stream], design: Design) -> int:
 
 
 def train_detector(request: Request, progress: Progress = lambda what, share: None) -> Result:
-    """Return a model that streams, its detector's settings, and their figures on held-out streams.
+    """Train a streaming event detector, choose its threshold, and test it on held-out streams.
 
     Raises:
         UsageError: nothing can be learnt from the recordings; see `split_for_stream`.

@@ -42,7 +42,7 @@ class Event(NamedTuple):
 
     @property
     def active_length(self) -> int:
-        """The readings of the active part."""
+        """The length, in readings, of the part in which the signal is active."""
         return self.active_end - self.active_start
 
     def shift(self, readings: int) -> Event:
@@ -88,7 +88,7 @@ def make_streams(
 
     A recording whose label changes stays as it is. Clips with one label are joined in random order.
     With `rests`, a sensor at rest is simulated between some clips; for a test, only between two
-    events.
+    events. `window` is the model's, in readings; that much rest is added at both ends of a signal.
     """
     takes = []
     for each in data.recordings:
@@ -119,7 +119,10 @@ def _is_event(take: Recording) -> bool:
 def _join(
     takes: Sequence[Recording], gaps: Sequence[int], margin: int, *, is_audio: bool
 ) -> Stream:
-    """Join the recordings `takes` into one signal, with `gaps[i]` readings of rest before each."""
+    """Join the recordings `takes` into one signal, with `gaps[i]` readings of rest before each.
+
+    Both ends get `margin` readings of rest. The result lists the events at their new positions.
+    """
 
     def make_rest(before: Array, after: Array, count: int) -> Array:
         if is_audio or not count:

@@ -29,7 +29,7 @@ def dequantise(values: Array, spec: TensorSpec) -> Array:
 
 
 def guess_scores_output(summary: ModelSummary) -> int:
-    """Return the first output with several numbers, or else the first."""
+    """Return the index of the model's first output with more than one element, or else 0."""
     return max(range(len(summary.outputs)), key=lambda n: summary.outputs[n].size > 1)
 
 
@@ -42,7 +42,10 @@ def classify(scores: Array, spec: TensorSpec) -> Array:
 
 
 def wins_clearly(scores: Array, spec: TensorSpec) -> bool:
-    """Return whether one sample's class would also win in a runtime that rounds otherwise."""
+    """Return whether one sample's best class leads by so much that rounding cannot change it.
+
+    The lead must exceed a quarter of the scores' range. A single score must be well away from 0.5.
+    """
     real = np.sort(dequantise(scores.ravel(), spec))
     if spec.size < 2:
         return is_discrete(spec) or bool((np.abs(real - 0.5) > _LEAD).all())

@@ -135,7 +135,11 @@ class MixedReference(Interpreter):
 
 
 def _extract_operator(tree: Any, layer: int, inputs: Sequence[int], *, calls: bool) -> bytes:
-    """Return a model of one operator. It has the other subgraphs only if it `calls` any."""
+    """Return a TFLite file with only the operator at index `layer` of the unpacked model `tree`.
+
+    The tensors `inputs` become its inputs. Other subgraphs are kept only if the operator `calls`
+    any.
+    """
     numbers: dict[int, int] = {}
 
     def renumber(indices: Sequence[int] | None) -> list[int]:

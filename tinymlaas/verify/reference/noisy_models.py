@@ -77,7 +77,10 @@ def draw_factors(shape: tuple[int, ...], pattern: int, seed: int) -> Array:
 
 
 def add_noise_to_sums(data: bytes, form: ModelFormat, pattern: int) -> bytes:
-    """Return a static model with noise before and after each layer that adds up floats."""
+    """Return the model `data` with rounding-sized noise around each layer that sums floats.
+
+    Examples are convolutions and means. `pattern` selects one of several fixed patterns of noise.
+    """
     if form is ModelFormat.ONNX:
         return add_onnx_noise(data, pattern, _ONNX_SUMS)
     tree = unpack(data)
@@ -96,7 +99,10 @@ def add_noise_to_sums(data: bytes, form: ModelFormat, pattern: int) -> bytes:
 
 
 def add_onnx_noise(data: bytes, pattern: int, operators: Collection[str] = ()) -> bytes:
-    """Return a static model with noise before and after these `operators`, or else all."""
+    """Return the ONNX model `data` with rounding-sized noise before and after these `operators`.
+
+    Without `operators`, all nodes get it. `pattern` selects one of several fixed patterns of noise.
+    """
     import onnx
 
     model = onnx.shape_inference.infer_shapes(onnx.load_from_string(data))

@@ -46,7 +46,10 @@ static const void *{name}_output(uint32_t i) {{
 
 
 def with_constants(archive: Archive, constants: bytes) -> Archive:
-    """Return an updatable module in a form that `run_archive` runs with these `constants`."""
+    """Return a copy of an updatable module that `run_archive` runs with other weights.
+
+    Its header is replaced by one that passes `constants` to the unchanged library.
+    """
     manifest = archive.manifest
     lines = (constants[at : at + _LINE_BYTES] for at in range(0, len(constants) + 1, _LINE_BYTES))
     header = _HEADER.format(

@@ -53,7 +53,7 @@ class JsonFiles:
         self._decoder: _Decoder | None = None
 
     def add(self, piece: bytes) -> None:
-        """Take the next piece of the body.
+        """Take the next piece of the body; decode large base64 files to disk, and keep the rest.
 
         Raises:
             UsageError: a file is not base64.

@@ -133,7 +133,11 @@ def _list_files(order: CompileOrder) -> dict[FileField, Payload]:
 
 
 def _copy_file(call: Call, field: str, payload: Payload, stack: contextlib.ExitStack) -> File:
-    """Return one of the tenant's stored files as if it had just been uploaded."""
+    """Copy a tenant's stored file to a temporary upload, which closing `stack` deletes.
+
+    Raises:
+        HttpError: 404, if the farm no longer has the file.
+    """
     stream = stack.enter_context(tempfile.TemporaryFile())  # noqa: SIM115
     key = keys.tenant_blob(call.grant.tenant, payload.digest)
     if not call.records.copy_to(stream, key, payload.digest, MAX_FILE_BYTES):

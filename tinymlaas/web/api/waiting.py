@@ -45,7 +45,10 @@ class LongWait:
     headers: Mapping[str, str] = field(default_factory=dict)
 
     def respond(self, status: HTTPStatus) -> Response:
-        """Return an answer that begins now, and ends with the job or at the deadline."""
+        """Return a response that sends spaces while it waits, and then the job's status as JSON.
+
+        The wait ends with the job or at the deadline. An error is sent in the body.
+        """
         return respond(HttpResponse(status, JSON, self._pieces(), self.headers))
 
     def _pieces(self) -> Iterator[bytes]:

@@ -48,7 +48,10 @@ def parse_prefix(text: str) -> str:
 
 
 def remove_prefix(scope: Scope, configured: str) -> Scope:
-    """Return `scope` with its `PREFIX`, and a path without it, whether or not the proxy kept it."""
+    """Return `scope` with the proxy's path prefix removed from its path, and kept under `PREFIX`.
+
+    The prefix is the `configured` one, or else the header ``X-Forwarded-Prefix``.
+    """
     prefix = configured or _forwarded_prefix(Headers(scope=scope))
     path = scope["path"]
     if f"{path}/".startswith(f"{prefix}/"):

@@ -105,7 +105,7 @@ def clamp_nd_indices(node: Node, walk: Rewriter) -> None:
 def clamp_indices(
     node: Node, walk: Rewriter, position: int, low: ArrayLike, high: ArrayLike
 ) -> None:
-    """Clamp an ONNX node's indices, since TVM's code does not check array bounds.
+    """Clamp the indices in a node's input `position` to `low`..`high`, as TVM checks no bounds.
 
     Raises:
         UnsupportedModel: they are constants outside these limits.
@@ -135,7 +135,7 @@ def _is_known_in_range(
 
 
 def roi_align(node: Node, walk: Rewriter) -> None:
-    """Keep an ONNX RoiAlign, but reject mode "max", which TVM computes differently."""
+    """Clamp a RoiAlign's batch indices; refuse its mode "max", which TVM computes wrongly."""
     if attributes(node).get("mode", "avg") == "max":
         raise UnsupportedModel("RoiAlign: mode max is computed wrongly by TVM's importer")
     clamp_indices(node, walk, 2, 0, walk.shape(node.input[0])[0] - 1)

@@ -124,7 +124,10 @@ class _Leeway:
 
 
 class _Comparison:
-    """Checks tensors in order, and collects `outputs` and `inconclusive` for a `StepwiseResult`."""
+    """Compares a module's tensors with the reference's one by one, allowing for rounding.
+
+    It collects the `outputs` and the `inconclusive` samples for a `StepwiseResult`.
+    """
 
     def __init__(
         self, model: Stretches, summary: ModelSummary, inputs: Samples, shown: Samples

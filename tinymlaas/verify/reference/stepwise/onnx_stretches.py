@@ -37,7 +37,10 @@ _APPROXIMATION_ERROR = 1e-6  # of those functions in onnxruntime, also for resul
 
 
 class OnnxStretches:
-    """Runs the model in onnxruntime, with the module's tensors as inputs; see `Stretches`."""
+    """Computes the expected tensors of a quantised ONNX model, and their tolerances.
+
+    onnxruntime continues from each of the module's quantised tensors, so errors do not accumulate.
+    """
 
     ties_persist = False
 
@@ -177,7 +180,10 @@ class OnnxStretches:
         return StreamReference(model, self._stream, variables=False) if self._stream else model
 
     def run(self, inputs: Samples, shown: Samples, noise: int | None = None) -> list[Expected]:
-        """Run the model from its initial state; see `Stretches.run`."""
+        """Return the expected tensors for consecutive `inputs`, given the module's own (`shown`).
+
+        The run starts from the initial state. `noise` selects a pattern of rounding noise to add.
+        """
         data = self._data if noise is None else add_onnx_noise(self._data, noise)
         model = _CutModel(data, self._output_count)
         reference = self._with_state(model)

@@ -19,7 +19,7 @@ NEGLIGIBLE_STEPS = 0.002
 
 
 class Precision(IntEnum):
-    """How closely the reference predicts a tensor of a right module, from best to worst."""
+    """How closely a correct module's tensor must match the reference's, from exact to loose."""
 
     EXACT = 0
     CLOSE = 1
@@ -32,7 +32,7 @@ class Precision(IntEnum):
 
 @dataclass(frozen=True)
 class Quantiser:
-    """Rounds real numbers to the integers of `dtype`."""
+    """The scale, zero point and integer type with which a float tensor is quantised."""
 
     scale: float
     zero_point: int
@@ -45,7 +45,7 @@ class Quantiser:
         return 0.5 + FLOAT32_TOLERANCE * (limits.max - limits.min)
 
     def to_steps(self, real: Array) -> Array:
-        """Return the saturated result before it is rounded."""
+        """Return ``real / scale + zero_point``, clipped to the integer range but not rounded."""
         limits = np.iinfo(self.dtype)
         steps = real.astype(np.float32) / np.float32(self.scale) + self.zero_point
         return np.asarray(np.clip(steps, limits.min, limits.max))

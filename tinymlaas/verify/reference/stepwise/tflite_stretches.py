@@ -38,7 +38,11 @@ _UNPROMISED_STEPS = {
 
 
 class TfliteStretches:
-    """Runs integer layers with TFLM's arithmetic and float layers in LiteRT; see `Stretches`."""
+    """Computes the expected tensors of a quantised or mixed TFLite model, and their tolerances.
+
+    Integer layers use TFLM's arithmetic, and float layers LiteRT. The run continues from each of
+    the module's quantised tensors, so errors do not accumulate.
+    """
 
     def __init__(
         self, data: bytes, summary: ModelSummary, taps: Sequence[Tap], promises: Promises
@@ -112,9 +116,10 @@ class TfliteStretches:
         return rules, max(stored)
 
     def _rate_layer(self, layer: int, before: Precision) -> tuple[Rule, Precision]:
-        """Return the rule for a layer's outputs, and the precision they pass on if not tapped.
+        """Return the tolerance for a layer's outputs, and the precision that later layers inherit.
 
-        `before` is the worst precision among the layer's inputs.
+        They inherit it only if the module does not expose these outputs. `before` is the worst
+        precision among the layer's inputs.
         """
         graph = self._graph
         operator = graph.operators[layer]
@@ -162,7 +167,10 @@ class TfliteStretches:
         return (dtype, operator.name) in self._promises
 
     def run(self, inputs: Samples, shown: Samples, noise: int | None = None) -> list[Expected]:
-        """Run the model from its initial state; see `Stretches.run`."""
+        """Return the expected tensors for consecutive `inputs`, given the module's own (`shown`).
+
+        The run starts from the initial state. `noise` selects a pattern of rounding noise to add.
+        """
         reference: Reference = self._interpreter
         if (stream := self._summary.stream) is not None:
             variables = self._summary.unstreamed().stateful
