@@ -109,7 +109,7 @@ def test_an_updatable_module_takes_another_float_training(cli):
 
 @pytest.mark.parametrize(
     ("inputs", "arguments", "reason"),
-    [(8, (), "leave out --int8-weights"), (32, ("--compiler=tflm",), "needs --compiler native")],
+    [(8, (), "leave out --int8-weights"), (32, ("--compiler=iree",), "weights as floats")],
 )
 def test_a_job_that_would_store_floats_is_refused(cli, inputs, arguments, reason):
     (cli.home / "net.onnx").write_bytes(networks.dense(inputs, 32))

@@ -208,7 +208,7 @@ def test_a_part_number_is_compiled_for_and_its_assumptions_are_shown(page, clien
     press(page, "STM32G474RET6", Keys.ENTER)  # before the farm has said what that is
     assert submitted_order(page, client).device == catalog.get("STM32G474RET6")
     assert "cortex-m4, 170 MHz, 512 KiB flash, 128 KiB RAM" in shown(page, "board-facts")
-    assert "its highest clock, 170 MHz; Clock gives another" in shown(page, "board-facts")
+    assert "its highest clock, 170 MHz; to change that, use Clock" in shown(page, "board-facts")
     assert shown(page, "job-title") == "m on stm32g474ret6"
 
 

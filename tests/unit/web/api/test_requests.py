@@ -329,7 +329,7 @@ def test_internal_error_gets_a_response_and_head_gets_no_body() -> None:
 @pytest.mark.parametrize(
     ("query", "names", "note"),
     [
-        ("board=STM32G474RET6", ["stm32g474ret6"], "170 MHz; `clock` gives another"),
+        ("board=STM32G474RET6", ["stm32g474ret6"], "170 MHz; to change that, use `clock`"),
         ("board=xiao_ble&clock=32MHz", [catalog.get("xiao_ble").name], "32 MHz"),
         ("board=cortex-m4f&clock=80MHz&flash_size=512k&ram_size=64k", ["cortex-m4f"], "64 KiB"),
         ("board=cortex-m4f", [], "is a core, so give its chip's clock and memory"),
