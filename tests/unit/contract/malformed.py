@@ -50,7 +50,6 @@ NAMES = [
     ("data", "board"),
     ("data", "compiler"),
     ("data", "objective"),
-    ("data", "model", "digest"),
     ("data", "model", "reference"),
     ("data", "model", "filename"),
     ("data", "reply"),
@@ -179,6 +178,8 @@ def bad_payloads() -> Iterator[tuple[str, bytes]]:
     yield "other bytes", _set(("data", "model", "inline"), other)
     yield "no base64", _set(("data", "model", "inline"), "***")
     yield "not padded", _set(("data", "model", "inline"), "YQ")
+    uploaded = {"reference": f"tenants/acme/blobs/{'0' * 64}"}
+    yield "reference without digest", _set(("data", "model"), uploaded)
     yield "empty", _set(("data", "model"), {"digest": sha256(b""), "inline": ""})
     yield (
         "too large inline",

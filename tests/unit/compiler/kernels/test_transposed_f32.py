@@ -8,7 +8,6 @@ import pytest
 from tests.unit.compiler.onnx_networks import Net
 from tests.unit.compiler.operators.running import HOST, UNOPTIMISED, Module
 from tinymlaas.compiler.switches import parse
-from tinymlaas.contract.errors import UnsupportedModel
 from tinymlaas.contract.models.model import ModelFormat
 from tinymlaas.models.onnx.ort import ort
 from tinymlaas.models.summary import inspect
@@ -44,9 +43,8 @@ def _build_conv_transpose(weights, **attributes):
     return build(inspect(model, "m.onnx").model, "m_run", HOST, parse({}), fmt=ModelFormat.ONNX)
 
 
-def test_pruned_conv_transpose_is_not_taken_for_one_in_groups():
+def test_pruned_and_grouped_conv_transposes_compile():
     rng = np.random.default_rng(0)
     pruned = rng.normal(size=(4, 4, 3, 3)) * (rng.random((4, 4, 3, 3)) < 0.2)
     assert _build_conv_transpose(pruned, strides=[2, 2]).program.steps
-    with pytest.raises(UnsupportedModel, match="as with groups or dilations"):
-        _build_conv_transpose(rng.normal(size=(4, 1, 3, 3)), group=4)
+    assert _build_conv_transpose(rng.normal(size=(4, 1, 3, 3)), group=4).program.steps
