@@ -50,6 +50,7 @@ NAMES = [
     ("data", "board"),
     ("data", "compiler"),
     ("data", "objective"),
+    ("data", "model", "digest"),
     ("data", "model", "reference"),
     ("data", "model", "filename"),
     ("data", "reply"),
@@ -123,7 +124,7 @@ def _may_be(place: tuple[str, ...], wrong: Any) -> bool:
         return wrong in (None, "x")
     if key in {"label_column", "group_column"}:  # a position, or any text as a heading
         return wrong in (None, 5, -1, "x", "5")
-    if key == "updatable":
+    if key in {"updatable", "int8_weights"}:
         return wrong is None or wrong is True or wrong is False
     if key == "capacity":
         return wrong is None
