@@ -235,6 +235,7 @@ VARIABLES = (
         "key for the farm's store, so that AWS's variables stay free for a bucket of your own",
         "boto3's credentials",
     ),
+    _secret_file("TINYMLAAS_S3_ACCESS_KEY_ID", "clients, farm"),
     Variable(
         "TINYMLAAS_S3_ADDRESSING",
         "clients, farm",
@@ -257,9 +258,11 @@ VARIABLES = (
     Variable(
         "TINYMLAAS_S3_SECRET_ACCESS_KEY", "clients, farm", "secret of `TINYMLAAS_S3_ACCESS_KEY_ID`"
     ),
+    _secret_file("TINYMLAAS_S3_SECRET_ACCESS_KEY", "clients, farm"),
     Variable(
         "TINYMLAAS_S3_SESSION_TOKEN", "clients, farm", "token of that key, if it is temporary"
     ),
+    _secret_file("TINYMLAAS_S3_SESSION_TOKEN", "clients, farm"),
     Variable(
         "TINYMLAAS_S3_SSE",
         "clients, farm",

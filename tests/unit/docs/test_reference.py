@@ -24,6 +24,7 @@ from tests.unit.project.project import ROOT
 from tinymlaas.contract.job.client_messages import CompileRequested
 from tinymlaas.contract.wire import MAX_TRUSTED_BYTES, parse
 from tinymlaas.farm.up import METRICS_PREFIX
+from tinymlaas.system.secret_variables import STORE_SECRETS
 
 API = yaml.safe_load((ROOT / "asyncapi.yaml").read_text())
 MESSAGES = API["components"]["messages"]
@@ -34,7 +35,13 @@ VARIABLE = re.compile(r"TINYMLAAS_[A-Z0-9_]+")
 OF_A_HARNESS = {"TINYMLAAS_CFLAGS", "TINYMLAAS_DIR", "TINYMLAAS_LIBS", "TINYMLAAS_SOURCES"}
 C_MACROS = {
     f"TINYMLAAS_{name}"
-    for name in ("CODE_ARENA_BYTES", "ENCRYPTED_FLASH", "WEIGHTS_ONLY", "WITHOUT_LWM2M")
+    for name in (
+        "ALLOCATED_ARENA",
+        "CODE_ARENA_BYTES",
+        "ENCRYPTED_FLASH",
+        "WEIGHTS_ONLY",
+        "WITHOUT_LWM2M",
+    )
 }
 
 
@@ -104,7 +111,7 @@ def named_in_code() -> Iterator[str]:
 
 
 def test_every_variable_in_the_code_is_documented_and_the_reverse() -> None:
-    in_code = set(named_in_code()) - OF_A_HARNESS - C_MACROS
+    in_code = {*named_in_code(), *STORE_SECRETS} - OF_A_HARNESS - C_MACROS
     names = [variable.name for variable in reference_environment.VARIABLES]
     assert names == sorted(set(names))
     documented = {name for name in names if name.startswith("TINYMLAAS_")}

@@ -198,7 +198,7 @@ def test_model_shape_determines_image_size_channels_and_layout(shape, keys, expe
         ((2, 20, 30, 3), {}, "not one image"),
         ((1, 20, 30, 3), {"input_height": 30, "input_width": 20}, "20 pixels wide and 30 high"),
         ((1, 20, 30, 3), {"channels": "grey"}, "is channels-last with three"),
-        ((1, 20, 30, 1), {"mean": [1, 2, 3]}, "take one number"),
+        ((1, 20, 30, 1), {"mean": [1, 2, 3]}, "need one number"),
     ],
 )
 def test_a_shape_that_does_not_fit_is_refused(shape, keys, message) -> None:
