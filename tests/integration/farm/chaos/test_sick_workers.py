@@ -191,6 +191,7 @@ def test_a_paused_worker_recovers_and_repeats_a_build_that_is_killed() -> None:
         with lose_disk(machine):
             job = submit(desk, "m")
             desk.until(lambda: "cannot write temporary files" in str(desk.changes[job]))
+        machine.worker.await_page("/readyz")  # its health check needs the compilers too
         with kill_compilers(machine):
             until(lambda: "Killed" in machine.worker.log.read_text(), SECONDS)
         assert_done(desk, [job])
