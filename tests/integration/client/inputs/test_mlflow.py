@@ -25,10 +25,10 @@ np.savez("expected.npz", x=x, y=y)
 """
 FLAVOURS = {
     "onnx": """
-import onnxruntime
+from tinymlaas.models.onnx.ort import ort
 from tests.integration.client.inputs.files import make_dense_model
 model = make_dense_model((4,), outputs=100)
-session = onnxruntime.InferenceSession(model.SerializeToString())
+session = ort.InferenceSession(model.SerializeToString())
 y = [session.run(None, {"x": row[None]})[0][0] for row in x]
 """,
     "sklearn": """
