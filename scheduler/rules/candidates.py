@@ -50,6 +50,8 @@ from tinymlaas.scheduler.rules.former_names import (
 )
 from tinymlaas.scheduler.rules.updatable import choose_for_updatable
 from tinymlaas.scheduler.work_items import WorkItem
+from tinymlaas.targets.core_record import CoreFamily
+from tinymlaas.targets.cores import family_of
 
 # Compiling may shrink weights a little, by folding constants. Larger ones cannot fit.
 _WEIGHT_SLACK = 1.25
@@ -368,7 +370,7 @@ def make_job(
         "target": target.model_dump(mode="json"),
         "service": service,
     }
-    if compiler.can.lacks_xtensa_tools and target.core in (Core.XTENSA_LX6, Core.XTENSA_LX7):
+    if compiler.can.lacks_xtensa_tools and family_of(target.core) is CoreFamily.XTENSA:
         action["lacks_xtensa_tools"] = True
     calibration = calibration if compiler.can.calibration_samples else None
     if calibration is not None:
