@@ -27,7 +27,6 @@ BUILDING = tuple(
         *("compression", "evaluate", "graph", "quantise", "training", "targets.pipelines"),
         *("targets.simulator_choice", "targets.xtensa_instructions"),
         "targets.pie_instructions",
-        "targets.esp32_chips",
         "workers.tasks.execution",
         "workers.tasks.handlers",
         "workers.tasks.stored_results",

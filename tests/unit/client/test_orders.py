@@ -122,7 +122,7 @@ def test_malformed_order_option_is_named(asked: Options, said: str) -> None:
 def test_files_the_farm_would_not_take_are_not_sent(tmp_path: Path) -> None:
     with pytest.raises(UsageError, match="larger than"):
         make_farm_order("a", bytes(MAX_FILE_BYTES + 1), HOST)
-    with pytest.raises(UsageError, match="cannot read"):
+    with pytest.raises(UsageError, match="folder or ZIP file without a model"):
         make_farm_order("a", tmp_path, HOST)
 
 

@@ -59,7 +59,8 @@ def test_comparing_layers_asks_for_no_option_that_verify_lacks(
     for name in ("KEYS", "STORE"):
         monkeypatch.setenv(f"TINYMLAAS_{name}", str(tmp_path / name))
     monkeypatch.setattr(layer_comparison, "configure_sandbox", lambda: None)
-    step = OriginStep(kind="quantised", result="b" * 64, parameters={})
+    files = {"model": {"digest": "a" * 64}, "samples": {"digest": "c" * 64}}
+    step = OriginStep(kind="quantised", result="b" * 64, parameters=files)
     record = ModuleRecord(origin=Origin(model="a" * 64, steps=(step,)))
     used = modules.manifest().compiler.model_copy(update={"name": "native", "kernels": "portable"})
     built = pack(modules.manifest(compiler=used), modules.MEMBERS | encode_record(record))

@@ -68,4 +68,4 @@ def test_one_unsteady_piece_marks_the_whole_run() -> None:
     assert found.remarks == ("why",)
     rows = dict(measurement.measurement_rows(found, 100))
     assert rows["all samples"] == "0 to 302,229 cycles (unsteady)"
-    assert rows["model"].startswith("not compared, since")
+    assert rows["model"].startswith("modelled cycles are not compared, since")

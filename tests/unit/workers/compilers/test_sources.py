@@ -66,6 +66,7 @@ HARMLESS = (
     "signing.",  # signs what is finished
     "workers.tasks.task_end",  # reports it
     "targets.catalog",  # for warming a cache; a build is given its target
+    "targets.esp32_chips",  # for the harness project around a finished module
     "targets.speed",  # gives the modelled time that a run through a probe is compared with
     *("targets.check", "targets.profile_text"),  # for the files beside a finished module
     "system.broken_imports",  # words a failure, which is never stored
