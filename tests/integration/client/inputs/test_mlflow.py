@@ -12,7 +12,6 @@ import pytest
 import tinymlaas
 from tests.support.optional import needs
 
-needs("mlflow", "torch")
 pytestmark = pytest.mark.slow
 
 SCRIPT = """
@@ -52,6 +51,7 @@ extra = {"input_example": x[:5]}
 
 @pytest.mark.parametrize("flavour", FLAVOURS)
 def test_folder_compiles(flavour: str, cli, monkeypatch, pytestconfig) -> None:
+    needs("mlflow", "torch")  # here, since `make test` collects this file without installing it
     script = SCRIPT.format(flavour=flavour, make=FLAVOURS[flavour])
     variables = {"MLFLOW_DISABLE_TELEMETRY": "true", "PYTHONPATH": str(pytestconfig.rootpath)}
     subprocess.run(
