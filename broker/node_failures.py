@@ -30,7 +30,7 @@ class NodeFailure(Exception):
     timed_out: bool = False
 
     def describe(self, label: str) -> str:
-        """Return the reason, with the `label` of its node."""
+        """Return an error message, such as "cannot reach RabbitMQ at `label` (reason)"."""
         if self.is_lasting:
             return f"RabbitMQ refuses the login at {label} ({self.reason})"
         return f"cannot reach RabbitMQ at {label} ({self.reason})"

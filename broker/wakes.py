@@ -23,7 +23,7 @@ _PAUSE_SECONDS = 30.0  # after a failure, so that a series of changes waits only
 
 
 class WakeSender:
-    """Wakes device servers. Any thread may use it.
+    """Notifies device servers, through RabbitMQ, that the store has changed. It is thread-safe.
 
     It has a connection of its own, opened on first use: RabbitMQ closes the channel if the farm or
     the user's rights are of an earlier version, which must not disturb jobs.
@@ -37,7 +37,7 @@ class WakeSender:
         self._paused_until = 0.0
 
     def wake(self, tenant: str) -> None:
-        """Wake the server of `tenant`. Failures are ignored.
+        """Tell the device servers of `tenant` to read the store now. Failures are ignored.
 
         It waits briefly for the broker's confirmation, since the program may end right afterwards.
         """
@@ -94,7 +94,7 @@ class WakeListener(Reconnector):
         return woken
 
     def wake_others(self) -> None:
-        """Wake the tenant's other servers."""
+        """Tell the tenant's other device servers to read the store now."""
         self._sender.wake(self._tenant)
 
     def close(self) -> None:

@@ -24,7 +24,7 @@ class Descriptions:
     """Caches the compiler descriptions of each pool's workers, so heartbeats can omit them."""
 
     def __init__(self, effects: list[Effect]) -> None:
-        """Start with no description. Roll calls are appended to `effects`."""
+        """Start with an empty cache. Requests for workers' heartbeats are appended to `effects`."""
         self._effects = effects
         self._known: dict[str, dict[str, CompilerDescription]] = defaultdict(dict)
         self._called: dict[str, float] = {}

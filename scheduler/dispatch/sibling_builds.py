@@ -20,7 +20,10 @@ class SiblingBuilds:
     """
 
     def __init__(self, out: Set[str]) -> None:
-        """Start with no waiting build. `out` is the pool's live set of the tasks sent to it."""
+        """Start with no waiting build.
+
+        `out` has the digests of the tasks that were sent to the pool. The caller keeps it current.
+        """
         self._out = out
         self._first: dict[Hashable, tuple[str, CapabilityClass]] = {}  # action, target; by family
         self._families: dict[str, Hashable] = {}  # of the first ones, by action

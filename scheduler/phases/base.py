@@ -145,13 +145,19 @@ class JobPhase:
         self.plan.wants.clear()
 
     def update_public_state(self) -> None:
-        """Make this phase's `state` the one that clients see; record how long the last took."""
+        """Set the job state that clients see to this phase's `state`.
+
+        If that is a change, the time spent in the previous state is recorded.
+        """
         if self.job.state is not self.state:
             self.shared.ending.record_stage_duration(self.job, self.job.state)
             self.job.state = self.state
 
     def park_if_no_workers(self) -> None:
-        """Free the job's planning slot while it waits only for pools that have no workers."""
+        """Let another job take this job's turn while all its tasks wait for pools without workers.
+
+        Only a limited number of jobs are active at once, and a parked job does not count.
+        """
         wants = self.plan.wants
         away = bool(wants) and all(map(self.shared.actions.has_no_workers, wants))
         self.shared.turns.set_parked(self.job, away or self.job.phase is Phase.WAITING_FOR_POOL)

@@ -61,7 +61,10 @@ class TimeOnBoard(JobPhase):
     given_up: TimingOutcome | None = None
 
     def start(self) -> None:
-        """Start an attempt if the winner has no measured time, or else record the outcome."""
+        """Have the best modules timed on a real board, unless that is done or was given up.
+
+        If nothing is left to time, the outcome goes into the metrics and the job's notes.
+        """
         self.attempt = None
         if (board := _board_of_plan(self.plan)) is None:
             return
@@ -144,7 +147,11 @@ class TimeOnBoard(JobPhase):
             self.abandon_tasks()
 
     def _continue_without_board(self, attempt: _Attempt, outcome: TimingOutcome, why: str) -> None:
-        """Use earlier jobs' times if they include the winner's; else note `why` it is not timed."""
+        """Go on when no real board can time the modules, for the reason `why`.
+
+        Times stored by earlier jobs are used if they include the best module's. Otherwise the job
+        gives up on timing.
+        """
         if attempt.task.modules[0] not in attempt.stored:
             self._give_up(outcome, why)
             return

@@ -50,7 +50,7 @@ class BudgetedPhase(JobPhase):
             self.job.until = self.shared.clock.seconds() + budget
 
     def tick(self) -> None:
-        """End early if the budget is spent."""
+        """Skip the unfinished candidates if the time that ``--budget`` allows is over."""
         self.detect_begun_task()
         if self.plan.wants and self.is_budget_spent:
             self.end_early()
@@ -175,7 +175,10 @@ class BuildCandidates(BudgetedPhase):
         return []
 
     def _release_held_variants(self) -> list[CandidateRow]:
-        """Release the held-back variants that can now be built; none if the job may end early."""
+        """Return the postponed candidates that can now be built, and stop postponing them.
+
+        The list is empty if the job may end without building more.
+        """
         plan = self.plan
         return release_variants(plan) if plan.has_held_back and not _may_end_early(self) else []
 

@@ -265,10 +265,10 @@ class Compress(BudgetedPhase):
         self.forms = kept
 
     def _may_try_more_forms(self) -> bool:
-        """Return whether to build more compressed variants.
+        """Filter the compressed models left in `forms`, and return whether to go on building.
 
-        Once a variant has failed the loss limit, only some others may be tried. The rest is removed
-        from `forms`.
+        Nothing is removed until one has failed the loss limit. After that, only those that may lose
+        less accuracy stay, such as a larger distilled model.
         """
         plan = self.plan
         judged = {

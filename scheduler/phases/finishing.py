@@ -146,7 +146,10 @@ def _make_work_item(build: WorkItem, module: str, facts: JobFacts) -> WorkItem:
 
 
 def _collect_facts(plan: Plan, row: CandidateRow, winner: CandidateReport) -> JobFacts:
-    """Return the job's facts for the winner's record. The worker adds the samples' headings."""
+    """Return what the job adds to the winning module's record, such as its origin and limits.
+
+    The column headings of a sample file are added later, by the worker.
+    """
     order, meanings = plan.order, plan.order.criteria.meanings
     prepared = order.prepared or Prepared()
     origin = Origin(
@@ -207,7 +210,10 @@ def _find_pace(row: CandidateRow, winner: CandidateReport) -> TimeLimit | None:
 
 
 def _list_steps(plan: Plan, row: CandidateRow) -> tuple[OriginStep, ...]:
-    """Return the quantisation, compression or distillation that made `row`'s model, if any."""
+    """Return provenance entries on how `row`'s model was made from the user's model.
+
+    There is one if it was quantised, compressed or distilled, and otherwise none.
+    """
     assert row.build is not None  # noqa: S101 - for the type checker: the caller has asked
     made = candidate_of(row.build).source_digest
     if row.compression is not None and row.compressed_by is not None:

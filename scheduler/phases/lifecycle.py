@@ -97,7 +97,7 @@ class Lifecycle:
         self._shared.turns.enqueue(job)
 
     def plan_waiting_jobs(self) -> None:
-        """Continue the jobs whose pools are known now, and plan as many as the limits allow."""
+        """Resume jobs whose worker pools have appeared, and start queued jobs as limits allow."""
         shared = self._shared
         for waiting in shared.current.iterate_marking_current([*self._waiting_for_pool]):
             del self._waiting_for_pool[waiting]
@@ -151,7 +151,10 @@ class Lifecycle:
             self._plan_again(job)
 
     def discard_candidates(self, pool: str) -> None:
-        """Plan again each job that has a candidate of `pool`, once its read of the store ends."""
+        """Restart the planning of each job that has a build in the worker pool `pool`.
+
+        A job that is reading the object store restarts when that read ends.
+        """
         for job in self._shared.turns.planned_jobs():
             builds = (row.build or row.need for row in plan_of(job).table)
             if any(build is not None and build.pool == pool for build in builds):
@@ -230,7 +233,10 @@ class Lifecycle:
         self.plan_waiting_jobs()
 
     def _requeue_surplus(self) -> None:
-        """Let jobs that were planned out of turn wait again, unless a worker has begun them."""
+        """Requeue a tenant's active jobs that exceed its share and so delay other tenants.
+
+        A job stays active if a worker has begun its tasks, or if it is reading the store.
+        """
         turns = self._shared.turns
         for job in turns.list_surplus_jobs():
             plan = plan_of(job)

@@ -152,7 +152,10 @@ class ListCandidates(JobPhase):
     def _list_builds(
         self, inspection: Inspection, board: DeviceProfile
     ) -> list[WorkItem | CandidateReport]:
-        """List the builds for a model variant that the user did not request; omit rejections."""
+        """Return the build tasks for an optional variant of the model, such as a quantised one.
+
+        Compilers that reject it are left out silently, as the user did not ask for this variant.
+        """
         try:
             listed = self._list_candidates(inspection, board)
         except Rejection:  # the job's options are for a compiler that does not take this form

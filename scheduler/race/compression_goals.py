@@ -127,7 +127,10 @@ def _min_real_time_load(reports: list[CandidateReport], seconds: float | None) -
 
 
 def _goal(plan: Plan, pools: KnownPools) -> Goal:
-    """Return the compression goal: the job's limits, calibrated by its uncompressed int8 builds."""
+    """Return the flash, RAM, instruction and loss limits that a compressed model must meet.
+
+    A time limit is converted to instructions, using the job's uncompressed quantised builds.
+    """
     order, limits, sized = plan.order, plan.order.race.limits, _sizing_compiler(pools)
     options = {n: value for n, value in order.options.items() if sized and n in sized.options}
     plain = [

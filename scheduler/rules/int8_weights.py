@@ -37,7 +37,7 @@ def should_race_int8_weights(order: CompileOrder, report: QuantisationReport) ->
 def explain_int8_weights(
     own: QuantisationReport, integers: QuantisationReport
 ) -> QuantisationReport:
-    """Add to the report `own` a note on why a variant with only int8 weights was built.
+    """Return the report `own` of a model with only int8 weights, plus a note on why it was made.
 
     `integers` is the fully int8 model's report. For a model without state, its warnings are copied,
     because they say how the calibration could be better. They are marked, so that nobody takes them

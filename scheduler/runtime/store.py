@@ -270,7 +270,11 @@ class FarmStore:
         return found
 
     def _has_usable_module(self, pool: str, archive: str, report: CandidateReport) -> bool:
-        """Return whether a module is stored, with a valid signature if it is delivered as it is."""
+        """Return whether the cached module with the digest `archive` can be reused.
+
+        It must be in the store and not too large. Unless a later task will sign it, it also needs a
+        signature by one of the current keys of `pool`, if any are known.
+        """
         found = self._store.head(keys.module_archive(archive))
         if found is None or found.size > MAX_ARCHIVE_BYTES:
             return False
@@ -371,7 +375,9 @@ class FarmStore:
         return stored
 
     def _use_earlier_record(self, end: JobEnd, data: bytes | None) -> JobEnded | None:
-        """Parse the record that a job had already. Return None if a newer version wrote it.
+        """Parse `data`, a final record that was stored for this job before.
+
+        The result is None if a newer version of tinymlaas wrote it.
 
         Raises:
             StoreError: it has just been deleted, or was damaged and is deleted now.

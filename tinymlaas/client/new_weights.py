@@ -246,7 +246,7 @@ def _as_first_job(module: Archive, record: ModuleRecord, given: Options) -> Opti
 
 
 def _has_new_names(own: Sequence[str], first: ModuleRecord) -> bool:
-    """Return whether a new model's `own` class names differ from those of the first model.
+    """Return whether a retrained model's class names (`own`) differ from its module's (`first`).
 
     Names that are all numbers never count as new.
     """

@@ -114,7 +114,7 @@ class AnswerPool:
         return pool_moments([(_centre(each) if within_sites else each, n) for each, n in rows])
 
     def _widen(self, limit: float, explained: float = 0.0) -> float:
-        """Return `limit` plus a margin that grows as fewer devices have reported.
+        """Return `limit` plus a safety margin, which is larger if few devices have reported.
 
         `explained` is the change that the user's samples predict. It is allowed too, with a larger
         margin, because one device may see far more of it than the average.
@@ -265,9 +265,10 @@ class AnswerPool:
         return Difference(Signal.VALUES, self.describe_values(number), proven)
 
     def _estimate_hidden_spread(self, row: Moments) -> float:
-        """Estimate the output's true standard deviation, which a few devices may not reveal.
+        """Return a floor for an output's standard deviation, which few devices may understate.
 
-        With fewer than three devices, a float output is assumed to have a deviation of about 1.
+        It grows with the former module's mean in `row`, and shrinks as more devices report. With
+        fewer than three devices, a float output is assumed to have a deviation of about 1.
         """
         sites = len(self._answering)
         least = _HIDDEN_STEPS * self._step or float(sites < _FEW_SITES)

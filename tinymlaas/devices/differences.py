@@ -62,9 +62,10 @@ def exceeds_by_more_than_chance(count: float, other: float, ratio: float) -> boo
 
 
 def is_spread_proven(excess: float, situations: float) -> bool:
-    """Return whether a spread of `excess` times its limit is significantly above the limit.
+    """Return whether a measured deviation exceeds its limit by more than chance explains.
 
-    This is an F-test. `situations` is the number of independent inputs.
+    `excess` is the deviation divided by the limit. This is an F-test. `situations` is the number of
+    independent inputs.
     """
     half = situations / 2
     return half > 1 and exceeds_by_more_than_chance(half, half - 1, 1 / max(excess**2, 1e-30))

@@ -40,7 +40,7 @@ class NoWakes(Wakes):
 
 @dataclass(frozen=True)
 class _Intervals:
-    """The seconds between two reads of the inbox, of relayed reports, and of the key lists."""
+    """The seconds between polls of the store for new orders, gateways' reports and signing keys."""
 
     inbox: float
     reports: float
@@ -147,7 +147,10 @@ class Pace:
         return time.monotonic() - self._written > pause
 
     def on_heartbeat_written(self, lease_seconds: float) -> None:
-        """Record that the server has written its list of devices, and the lease that it took."""
+        """Restart the heartbeat timer, after the server has stored its list of devices.
+
+        `lease_seconds` is how much longer than usual the server has announced it may stay silent.
+        """
         self._written, self._leased = time.monotonic(), lease_seconds
 
     def _intervals(self) -> _Intervals:

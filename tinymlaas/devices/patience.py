@@ -50,7 +50,10 @@ class Patience:
 
 
 def _measure_interval(counters: Counters | None, began: float) -> float | None:
-    """Return the mean seconds between two inferences; `began` stands in for an unknown start."""
+    """Return a device's mean seconds between two inferences, or None if that is unknown.
+
+    `began` is taken as the time when counting started, if `counters` do not say.
+    """
     if counters is None or not (counters.inferences and (counters.since or began)):
         return None
     return max(counters.until - (counters.since or began), 0) / counters.inferences

@@ -101,9 +101,10 @@ class Dependence:
         return min(max(measured, blended), count)
 
     def assign_folds(self, count: int) -> Array:
-        """Return for each sample which fold of a jackknife leaves it out, counted from 0.
+        """Split `count` samples into folds for a jackknife; return each one's fold index, from 0.
 
-        A fold is made of whole groups, or else is a stretch of the file.
+        Samples of one person or recording share a fold. Without such groups, a fold is a range of
+        consecutive samples.
         """
         groups, _ = self._number_groups()
         if groups is None:
@@ -129,12 +130,19 @@ class Dependence:
 
 
 def _number_runs(breaks: Array) -> Array:
-    """Return the run number of each sample. `breaks[i]` starts a new run after sample i."""
+    """Return the run index of each sample: [False, True, False] gives [0, 0, 1, 1].
+
+    A true `breaks[i]` starts a new run after sample i.
+    """
     return np.concatenate([[0], np.cumsum(breaks)]).astype(np.int64)
 
 
 def _variance_ratio(sums: Array, residuals: Array, clusters: float) -> float:
-    """Return the variance estimated from cluster `sums`, divided by that from single samples."""
+    """Return the factor by which correlation within clusters enlarges the variance of a mean.
+
+    `residuals` are the samples' deviations from the mean, `sums` their total in each cluster, and
+    `clusters` the number of clusters.
+    """
     clusters, alone = max(clusters, 2.0), float(residuals @ residuals)
     return float(sums @ sums) / alone * clusters / (clusters - 1) if alone > 1e-12 else 1.0
 

@@ -91,7 +91,7 @@ def _trace(live: _LiveModel, samples: UserSamples) -> Conversion:
 
 
 def _save_if_equal(live: _LiveModel, keras: Any, samples: UserSamples) -> bytes | None:
-    """Return the model's file if the model that Keras loads from it computes the same."""
+    """Return the model as ``.keras`` bytes; None if a round trip fails or alters its outputs."""
     try:
         data, copy = _save_and_load(live.object, keras)
         loaded = _LiveModel(copy, live.reference, None, samples)
@@ -169,7 +169,7 @@ def _find_own_code(model: Any) -> str:
 
 
 def _list_output_layers(model: Any) -> list[str]:
-    """Return the path of the layer of each output, which may be inside an inner model."""
+    """Return the name of the layer that computes each output, such as ``inner_model.dense``."""
 
     def name(layer: Any) -> str:
         if _is_functional(layer) and len(layer.outputs) == 1:
@@ -310,7 +310,10 @@ def _narrow(kind: str) -> str:
 
 @contextlib.contextmanager
 def _compute_in_float32(model: Any) -> Iterator[None]:
-    """Suspend mixed precision, whose variables are float32 already."""
+    """Make a Keras model's mixed-precision layers compute in float32 within the block.
+
+    Their variables are float32 already.
+    """
 
     def set_policy(layer: Any, policy: Any) -> None:
         if hasattr(layer, "_set_dtype_policy"):  # Keras 2

@@ -14,7 +14,7 @@ _NUMBER = re.compile(r"_\d+$")
 
 
 def name_layers(model: Any, output_layers: Sequence[str]) -> tuple[tuple[str, str], ...]:
-    """Return pairs of a tensor name pattern and its Keras layer's name, for `find_layer`.
+    """Return pairs such as ("dense_#/", "dense"), by which `find_layer` maps tensors to layers.
 
     `output_layers` has the layer of each output, or else the name of its tensor in TensorFlow.
     """

@@ -28,9 +28,9 @@ def is_model(given: object) -> bool:
 
 
 def find_input_structure(model: Any, example: object) -> Any:
-    """Return a Keras model's nested inputs, with a shape or an array in place of each tensor.
+    """Return `example`, or else the input shapes that a Keras model was built with, or else None.
 
-    That is the `example`, or else what a subclassed model was built with; None if there is neither.
+    The shapes are nested as the model's inputs are, for example in a list or a dictionary.
     """
     if example is not None:
         return example
@@ -50,7 +50,7 @@ def _open_batches(shapes: Any) -> Any:
 
 @dataclass(frozen=True)
 class Dimensions:
-    """Stands for a float32 tensor of this `shape`."""
+    """A placeholder for a model's input tensor, with a shape and a type but no data."""
 
     shape: tuple[int | None, ...]
     dtype: str = "float32"

@@ -126,7 +126,11 @@ def search_classes(model: Differentiable, calls: Calls, outputs: Calls) -> Calls
 
 
 def _weigh_lead(scores: Array, wanted: int, output: Array) -> Array:
-    """Return the gradient, with respect to `output`, of class `wanted`'s lead over its rival."""
+    """Return the gradient of class `wanted`'s score minus the best other class's score.
+
+    It is taken with respect to the model's `output`, from which `scores` come. Probabilities are
+    compared by their logarithms.
+    """
     weights = np.zeros_like(scores)
     weights[wanted] = 1
     weights[np.where(weights == 0, scores, -np.inf).argmax()] = -1
@@ -174,5 +178,8 @@ def _are_probabilities(rows: Array) -> bool:
 
 
 def _to_class_scores(rows: Array, threshold: float) -> Array:
-    """Expand one column into two class scores that tie at `threshold`; keep wider `rows` as is."""
+    """Turn a binary classifier's single score s into two columns: threshold - s, s - threshold.
+
+    `rows` with several columns are returned unchanged.
+    """
     return np.hstack([threshold - rows, rows - threshold]) if rows.shape[1] == 1 else rows

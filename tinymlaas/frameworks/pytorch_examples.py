@@ -22,7 +22,10 @@ _GIVE_EXAMPLE = "tinymlaas.compile(model, board, example=torch.randn(1, 1, 28, 2
 
 
 def list_input_shapes(model: Any, example: object) -> list[tuple[int, ...] | None]:
-    """Return the shapes in `example`, or else None for each argument that `model` needs."""
+    """Return the shape of each input of a PyTorch `model`, from `example` or the model's own.
+
+    Without any example, the list has a None for each required argument of ``forward``.
+    """
     from torch.utils._pytree import tree_leaves
 
     if example is None:

@@ -50,7 +50,10 @@ def differentiate(module: Any, example: Arguments, *, front: bool = False) -> Di
 
 
 def _copy_buffers(module: Any) -> None:
-    """Replace the buffers by copies: one that is written in place would keep its gradient."""
+    """Replace a PyTorch module's buffers by clones of them.
+
+    A buffer that is written in place would otherwise keep its gradient.
+    """
     import torch
 
     for layer in module.modules():
@@ -60,7 +63,10 @@ def _copy_buffers(module: Any) -> None:
 
 
 def _record_layer_inputs(run: Callable[[], object]) -> list[Any]:
-    """Return what the layers with weights receive in `run`; no gradient passes through them."""
+    """Call `run`, and return the input tensors of the PyTorch layers with weights that it uses.
+
+    Those layers' outputs are detached, so that no gradient passes through them.
+    """
     import torch
     from torch.utils._pytree import tree_map_only
 

@@ -35,9 +35,10 @@ _NO_RAM = "its scratch memory would take too much RAM"
 def explain_slow_layers(
     module: Module, target: CapabilityClass, switches: Switches
 ) -> dict[str, str]:
-    """Return the reason for each layer that has lost its fast kernel, by its C function.
+    """Map the C function of each layer that got no fast kernel to the reason, in words.
 
-    There is none if the options ask for other kernels, or the core has no fast one for such layers.
+    The result is empty if the options ask for no fast kernels. A layer is left out if the core has
+    no fast kernel for its kind.
     """
     wanted = switches.objective == "latency" and switches.is_on("specialise")
     if not wanted or simd_set_for_core(target.core):

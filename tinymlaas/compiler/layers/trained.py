@@ -74,7 +74,7 @@ _TRAINED: dict[type, tuple[str, ...]] = {
 
 
 def trained_fields(layer: layers.Layer) -> tuple[str, ...]:
-    """Return the paths of the fields that an updatable module reads from its constants."""
+    """Return the attribute paths of the layer's fields that an update of the weights may change."""
     if isinstance(layer, layers.MoveLayer):  # int8 is padded with its zero point
         return ("fill",) if layer.fill is not None and layer.itemsize == 1 else ()
     if type(layer) is MatMulLayer and layer.dtype is DType.INT16:
@@ -100,9 +100,10 @@ def field_at(owner: object, path: str) -> Any:
 
 
 def parts_of(value: object) -> Iterator[tuple[str, Any, bool]]:
-    """Yield the name and value of each part of a layer's field, and whether it has its default.
+    """Yield (name, value, equals its default) for each item of a tuple or field of a dataclass.
 
-    Only tuples and the layers' own dataclasses have parts.
+    A tuple's items are named "0", "1" and so on. Only the layers' own dataclasses are opened; any
+    other `value` yields nothing.
     """
     if isinstance(value, tuple):
         yield from ((str(index), part, False) for index, part in enumerate(value))

@@ -96,10 +96,11 @@ def pack_scaling(layer: ConvolutionS16) -> Arrays:
 
 @packer("layer-s16/1")
 def pack_layer(layer: ConvolutionS16, *, layout: str, low: int, **options: Any) -> Arrays:
-    """Pack an int16 layer in one of `LAYOUTS`, for a kernel that clamps to [`low`, 32767].
+    """Return an int16 layer's constant arrays by name, arranged by ``LAYOUTS[layout]``.
 
-    If the layer has other bounds or its sums could overflow, the flag ``general`` is set. The first
-    array then holds the weights in their original order.
+    The fast kernel clamps to [`low`, 32767]. If the layer has other bounds or its sums could
+    overflow, the flag ``general`` is set. The first array then holds the weights in their original
+    order.
     """
     arrays, scaling = LAYOUTS[layout](layer, **options), layer.scaling
     usual = (scaling.activation_min, scaling.activation_max) == (low, 32767)

@@ -25,7 +25,10 @@ def merge_groups(weights: Array, groups: int, merged: int) -> Array:
 def select_channels(
     layer: ConvLayer | TransposeConvLayer | ConvolutionS16, chosen: Array
 ) -> dict[str, Any]:
-    """Return the fields with the biases and scales of the `chosen` output channels."""
+    """Return the biases and scales of the `chosen` output channels, by the layer's field names.
+
+    Pass them to `dataclasses.replace` to make a layer with only those channels.
+    """
     if isinstance(layer, ConvolutionS16):
         s, count = layer.scaling, len(layer.weights)
         names = ("bias", "multipliers", "shifts")

@@ -137,7 +137,7 @@ def pack_winograd(folded: FoldedLayer) -> Arrays | None:
 
 
 def _fit_with_sign(folded: FoldedLayer, bits: int) -> tuple[Array, Array] | None:
-    """Return each channel's bias and rescaling parameters (`fit_scale`), with a flag in the shift.
+    """Return the channels' biases, and a row of (multiplier, offset, shift) for each channel.
 
     256 is subtracted from each shift if the kernel must correct the rounding of negative sums. Sums
     are scaled by 2^`bits`. The result is None if no parameters are exact.

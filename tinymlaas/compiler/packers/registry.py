@@ -25,10 +25,11 @@ class DoesNotFit(ValueError):
 
 
 def packer(name: str) -> Callable[[_Function], _Function]:
-    """Register a pure function ``(layer, **parameters) -> {key: array}`` under a frozen `name`.
+    """Return a decorator that registers a packer under `name`, which must never change.
 
-    The parameters are JSON. They and the layer's architecture alone decide the arrays' keys, types
-    and sizes.
+    A packer is a pure function ``(layer, **parameters) -> {key: array}`` that arranges a layer's
+    trained values for a kernel. The parameters are JSON. They and the layer's architecture alone
+    decide the arrays' keys, types and sizes.
     """
 
     def register(function: _Function) -> _Function:

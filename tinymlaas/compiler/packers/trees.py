@@ -71,7 +71,10 @@ class LeafForm(IntEnum):
 
 @dataclass(frozen=True, eq=False)
 class _Test:
-    """A branch that goes left if the feature's key is at most `key`."""
+    """A decision tree's branch, which goes left if the input `feature` is at most a threshold.
+
+    `key` is that threshold, mapped to an integer by `order_keys`.
+    """
 
     feature: int
     key: int
@@ -82,7 +85,10 @@ class _Test:
 
 
 def link_fields(features: int) -> tuple[int, int]:
-    """Return the bit widths of the feature field and of a child field in a branch's link word."""
+    """Return (bits for the feature, bits for each child) in a tree branch's 32-bit link word.
+
+    `features` is the number of the model's inputs. For 8 of them, the result is (4, 14).
+    """
     feature_bits = 1 + (features - 1).bit_length()
     return feature_bits, (32 - feature_bits) // 2
 
@@ -169,7 +175,7 @@ def pack_trees(
 
 
 def _list_tests(tree: Tree, ensemble: Ensemble) -> list[_Test]:
-    """List a tree's distinct branches, each before its larger child.
+    """Return a decision tree's distinct branch nodes, depth first, with the larger subtree first.
 
     A tree that is a single leaf gets one dummy branch.
     """
@@ -236,7 +242,10 @@ def _count_child_bits(trees: Sequence[Sequence[_Test]], coding: LeafCoding) -> i
 
 @dataclass(frozen=True)
 class _TreeWriter:
-    """Encodes trees as 32-bit words. `keys` is the number of precomputed keys for each feature."""
+    """Encodes decision trees as the 32-bit words that the C kernel reads.
+
+    `keys` is how many integer forms of each input feature the kernel computes in advance.
+    """
 
     coding: LeafCoding
     features: int

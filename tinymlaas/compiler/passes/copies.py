@@ -16,7 +16,7 @@ from tinymlaas.models.arrays import Array
 
 
 def list_positions(value: Value) -> Array:
-    """Return the flat position of each element of `value`."""
+    """Return the indices 0, 1, …, n - 1 for a tensor of n elements."""
     return np.arange(prod(value.shape), dtype=np.int32)
 
 

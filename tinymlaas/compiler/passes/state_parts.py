@@ -51,7 +51,10 @@ def split_states(program: Program) -> Program:
 
 
 def _find_store(program: Program, state: int) -> Step | None:
-    """Return the only step that writes `state`, if it copies a temporary value after all reads."""
+    """Return the step that saves the next content of the state tensor number `state`, or None.
+
+    It must be the tensor's only writer, come after all its readers, and copy a temporary tensor.
+    """
     writers = [at for at, step in enumerate(program.steps) if state in step.outputs]
     if len(writers) != 1 or any(state in step.inputs for step in program.steps[writers[0] :]):
         return None

@@ -140,7 +140,10 @@ def _fuse_label(program: Program, trees: Step, layer: TreesLayer) -> Program:
 
 
 def _find_complement(program: Program, score: int) -> list[Step]:
-    """Return the steps that compute (1 - s, s) from the value `score`; none if there are others."""
+    """Find the steps that turn the score s in tensor number `score` into the pair (1 - s, s).
+
+    The list is empty if the tensor is used in any other way.
+    """
     found = []
     for kind, constant in _COMPLEMENT:
         step = _find_only_reader(program, score)

@@ -33,7 +33,10 @@ _MAX_USED_SHARE = 0.75  # a smaller saving may not pay for a copy of the input
 
 
 class _Span(NamedTuple):
-    """Along one axis: the `outputs` that are used, their `inputs`, and the padding around these."""
+    """The rows (or columns) of a convolution's output that are used, and the input they need.
+
+    `before` and `after` are the padding on either side of `inputs`.
+    """
 
     outputs: range
     inputs: range

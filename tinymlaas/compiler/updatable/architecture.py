@@ -57,7 +57,10 @@ def find_places(program: Program) -> dict[str, object]:
 
 
 def describe_interface(program: Program) -> dict[str, str]:
-    """Return the types, shapes and numbers of a program's inputs and outputs."""
+    """Describe a program's input and output tensors as texts, to compare it with a retrained one.
+
+    The texts give each tensor's type, shape and index in the program.
+    """
     return _describe_tensors(program, program.inputs, program.outputs)
 
 
@@ -119,7 +122,7 @@ def _describe(value: Any, path: str, trained: tuple[str, ...]) -> Iterator[tuple
 
 
 def _plain_text(value: object) -> str | None:
-    """Return a number, a word or a tuple of them as text; None for anything else."""
+    """Format a scalar or a sequence of scalars, such as (1, 2) as "[1, 2]"; else return None."""
     if isinstance(value, tuple | list):
         parts = [_plain_text(part) for part in value]
         return None if None in parts else f"[{', '.join(map(str, parts))}]"

@@ -23,7 +23,7 @@ class OtherArchitecture(UnsupportedModel):
     """A model cannot run in the code of an updatable module."""
 
     def __init__(self, difference: str, remedy: str = "compile it as a new module") -> None:
-        """Say the `difference`, and what the user can do."""
+        """Build the error message from how the model differs, and what the user can do about it."""
         super().__init__(
             f"the model does not suit the module's code: {difference}; "
             f"{remedy}, which needs a firmware update"

@@ -26,7 +26,10 @@ _PLACE = re.compile(r"((?:_l\d+)*)(?:_tensor(\d+))?")
 
 @dataclass(frozen=True)
 class Block:
-    """An updatable module's own constants (`content`), and the offset of each by its C name."""
+    """The replaceable constants of an updatable module, joined into the bytes `content`.
+
+    `offsets` maps each constant's C name to its position in those bytes.
+    """
 
     layout: WeightsLayout
     offsets: Mapping[str, int]

@@ -139,10 +139,10 @@ def encode_result(kind: TaskKind[Any, Result], result: Result) -> dict[str, obje
 
 
 def refusal_fields(work: Work) -> dict[str, object]:
-    """Return the `TaskEnd` fields that show that a refusing worker knew this kind of task.
+    """Return extra fields for the `TaskEnd` with which a worker refuses the task `work`.
 
-    An older worker also refuses a training task, but only because it mistakes the recordings for a
-    model.
+    A training task gets an empty ``training`` outcome, and other tasks get nothing. That tells a
+    real refusal from one by an older worker, which mistakes the recordings for a model.
     """
     kind, _ = decode_task(work)
     return {"training": TrainingOutcome()} if kind is kinds.TRAIN else {}

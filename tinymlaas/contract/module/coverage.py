@@ -105,10 +105,10 @@ class Coverage(Model):
         return tuple(dict.fromkeys((*([weak] if weakness else []), *self.remarks)))
 
     def to_member(self) -> bytes:
-        """Return the content of `COVERAGE_PATH`.
+        """Return this coverage as JSON, for the file `COVERAGE_PATH` in a module's archive.
 
-        Released versions show the first note of a weak check, and know no unseen classes. So they
-        get that note as a remark.
+        Older versions ignore `unseen_classes`, so the warning about them is stored in `remarks`
+        too.
         """
         stored = self.model_copy(update={"remarks": self.notes}) if self.unseen_classes else self
         return stored.model_dump_json().encode()

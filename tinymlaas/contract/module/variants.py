@@ -56,10 +56,10 @@ def needs_much_ram(summary: ModelSummary, target: CapabilityClass) -> bool:
 
 
 def _has_costly_strips(task: CompileTask) -> bool:
-    """Return whether to estimate the minimum-RAM variant, which computes layers in strips.
+    """Return whether computing this model in strips of rows, to save RAM, may be rated as slower.
 
-    That estimate is the slowest to make. It can show a slowdown only if the model has depthwise
-    layers, because other strips have no cost model.
+    That needs a quantised model with depthwise layers and a large RAM use, because other strips
+    have no cost model. The estimate is slow to make, so it is skipped for other models.
     """
     summary, target = task.summary, task.target
     priced = summary.quantised and not target.core.small and target.mve is Mve.NONE

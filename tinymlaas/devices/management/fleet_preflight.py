@@ -151,7 +151,7 @@ def check_before_start(
 def _find_running_image(
     fleet: RolloutSource, candidates: Sequence[Candidate], devices: Iterable[DeviceFacts]
 ) -> tuple[Candidate, _Running]:
-    """Find the image that most `devices` run; return the candidate that replaces it, and it.
+    """Return the new image for the version that most `devices` run, and that version's image.
 
     Raises `_NotCompared` if no device runs one or it is not stored, and UsageError if the candidate
     is weights without their module.
@@ -219,7 +219,10 @@ def _describe_moved_class(
 def _is_earlier_model(
     fleet: RolloutSource, candidates: Sequence[Candidate], devices: Sequence[DeviceFacts]
 ) -> bool:
-    """Return whether the devices have had this model before; it may then be meant as a repair."""
+    """Return whether the new images hold a model that the devices ran in an earlier rollout.
+
+    The user may then be going back to it on purpose.
+    """
 
     def read_rows(status: RolloutStatus) -> Iterator[tuple[str, DeviceProgress]]:
         yield from status.progress.items()

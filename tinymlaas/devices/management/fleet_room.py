@@ -29,7 +29,7 @@ class OrderSource(Protocol):
         """Return the newest rollouts."""
 
     def order(self, rollout_id: str) -> RolloutOrder:
-        """Return what a rollout was started with."""
+        """Return a rollout's order: its plan, and the images or firmware that it installs."""
 
 
 def find_order(fleet: OrderSource, version: int, facts: DeviceFacts) -> RolloutOrder | None:
@@ -99,7 +99,10 @@ def warn_of_uncompared_devices(
 
 
 def find_moved_class(former: Sequence[str], names: Sequence[str]) -> str:
-    """Return a sentence on the first class that has another number in `names`, if there is one."""
+    """Describe the first class whose index differs between two lists of names; "" if none does.
+
+    For example: "class 'walk' was number 0, and is 2".
+    """
     for number, name in enumerate(former):
         if name in names and names[number : number + 1] != former[number : number + 1]:
             return f"class {name[:40]!r} was number {number}, and is {names.index(name)}"

@@ -115,7 +115,10 @@ def match_classes(former: Sequence[str], new: Sequence[str]) -> list[int]:
 
 
 def _move_classes(scores: Array, places: Sequence[int], width: int) -> Array:
-    """Return `width` columns with column i of `scores` at `places[i]`; the others never win."""
+    """Rearrange class `scores` into `width` columns, moving column i to column `places[i]`.
+
+    The other columns are filled with a value that is no higher than any score.
+    """
     moved = np.full((len(scores), width), 2 * min(scores.min(), 0.0), scores.dtype)
     moved[:, list(places)] = scores.reshape(len(scores), -1)
     return moved
@@ -169,7 +172,11 @@ def _differs(metric: Metric, evaluation: Evaluation) -> bool:
 
 
 def _expect_classes(was: Array, now: Array, labels: Array) -> ExpectedChange:
-    """Return how much devices' answers may change, given both modules' classes on the samples."""
+    """Predict which shares of the devices' answers an update will change, overall and by class.
+
+    `was`, `now` and `labels` have each sample's class: by the former module, by the new one, and in
+    truth.
+    """
     counts = np.zeros((2, _BINS, _BINS))
     for table, answers in zip(counts, (was, now), strict=True):
         np.add.at(table, (labels % _BINS, answers % _BINS), 1)

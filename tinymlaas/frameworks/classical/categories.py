@@ -52,12 +52,12 @@ class TextColumn:
     refused: set[int] = field(default_factory=set)
 
     def list_taken_codes(self) -> list[int]:
-        """Return the codes that every encoder of the column accepts."""
+        """Return the category indices that all the column's encoders accept; -1 is unknown text."""
         codes = range(UNKNOWN_CATEGORY if self.takes_unknown else 0, len(self.values))
         return [each for each in codes if each not in self.refused]
 
     def add(self, values: Iterable[Any]) -> None:
-        """Give codes to those of `values` that have none."""
+        """Append the texts in `values` that are not yet categories, except None and NaN."""
         values = list(values)
         if any(each is None for each in values) and not any(map(_is_nan, values)):
             self.missing = None
@@ -114,9 +114,10 @@ class NumberedModel:
 
 
 def number_categories(model: Any, count: int) -> NumberedModel:
-    """Return a copy of a `model` of `count` columns whose steps take codes in place of text.
+    """Return a version of a fitted `model` that takes a category's index in place of its text.
 
-    Each encoder of the copy has `lookups_`, and its `categories_` are their keys.
+    `count` is the number of input columns. The user's model is not changed. Each encoder of the
+    copy has `lookups_`, and its `categories_` are their keys.
 
     Raises:
         UnsupportedModel: a column has too many categories.
@@ -230,7 +231,10 @@ def _check_categories(values: Any, name: str, *, is_numbered: bool) -> None:
 
 
 def _encode(encoder: Any, row: Sequence[Any], at: int, values: Sequence[Any]) -> Array:
-    """Return what `encoder` gives for `row`, with each of `values` in turn in column `at`."""
+    """Run a scikit-learn `encoder` on copies of `row` with column `at` set to each of `values`.
+
+    The result is a float32 matrix with one encoded row for each value.
+    """
     rows = np.array([row] * len(values), object)
     rows[:, at] = values
     is_numeric = all(each.dtype.kind in "biuf" for each in encoder.categories_)

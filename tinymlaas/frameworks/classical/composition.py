@@ -194,7 +194,10 @@ class Composer:
         return nodes.add("ArgMax", scores, axis=1, keepdims=0, select_last_index=int(takes_last))
 
     def _add_shares(self, ensemble: Any, member: Any, source: Source) -> str:
-        """Add nodes for one `member`'s vote or probability for each class of its `ensemble`."""
+        """Add ONNX nodes for a `member`'s probability of each class; return the result's name.
+
+        The row covers all classes of the `ensemble`. It is one-hot if the member only votes.
+        """
         nodes, places = self.nodes, np.arange(len(ensemble.classes_))
         if getattr(ensemble, "voting", "") == "hard" or not hasattr(member, "predict_proba"):
             label = self._add_member(member, source, "predict")
@@ -320,9 +323,10 @@ def place_threshold(threshold: Threshold) -> float:
 
 
 def _open(model: Any, source: Source) -> tuple[Unwrapped, Source]:
-    """Flatten `model` into steps; return them, and `source` extended by all but the last.
+    """Return `model` as a flat pipeline, and the input of that pipeline's final estimator.
 
-    Raises UnsupportedModel if it predicts a constant, because its training rows lacked a class.
+    That input is `source` with the preprocessing steps appended. Raises UnsupportedModel if it
+    predicts a constant, because its training rows lacked a class.
     """
     found = unwrap(model)
     if type(found.last).__name__ == "_ConstantPredictor":

@@ -27,7 +27,7 @@ def to_pca(step: Any) -> Any:
 
 
 def add_powers(nodes: Builder, step: Any, x: str) -> str:
-    """Add the `transform` of a PowerTransformer.
+    """Add ONNX nodes that apply the PowerTransformer `step` to `x`; return the result's name.
 
     Readings are divided by their centre first: the power of one such as 1013 hPa overflows, or
     loses its variation, in float32.
@@ -62,7 +62,10 @@ def _add_box_cox(nodes: Builder, x: str, powers: Array) -> str:
 
 
 def _add_polynomial(nodes: Builder, x: str, coefficients: list[str]) -> str:
-    """Add a polynomial of `x`, whose `coefficients` begin with that of the highest power."""
+    """Add ONNX nodes for a polynomial of `x`, and return the result's name.
+
+    `coefficients` are tensor names, beginning with that of the highest power.
+    """
     total = coefficients[0]
     for each in coefficients[1:]:
         total = nodes.add("Add", nodes.add("Mul", total, x), each)

@@ -75,7 +75,10 @@ def is_scaler(step: Any) -> bool:
 
 
 def find_inputs(model: Any) -> TreeInputs | None:
-    """Return the scaling and exact columns that `fold_scalers` noted on a tree model, or None."""
+    """Return what `fold_scalers` recorded about a tree model's inputs, or None if nothing.
+
+    That is the scaling that it removed, and which columns reach the trees without arithmetic.
+    """
     return getattr(model, _INPUTS, None)
 
 

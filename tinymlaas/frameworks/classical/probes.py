@@ -90,7 +90,7 @@ def find_class_rows(
 
 
 class _Pool:
-    """Collects rows, with the labels that `predict` gives them."""
+    """Collects generated test inputs, each with the class that the model predicts for it."""
 
     def __init__(self, predict: _Compute) -> None:
         self._predict = predict
@@ -183,7 +183,7 @@ def _list_examples(features: Sequence[Feature], random: np.random.Generator) -> 
 
 
 def _widen(features: Sequence[Feature], spread: float) -> list[Feature]:
-    """Return `features`, with this `spread` for each feature whose range is unknown."""
+    """Return `features` with `spread` as the half-width of each value range that is unknown."""
     return [each if each.known else replace(each, spread=spread) for each in features]
 
 
@@ -192,9 +192,10 @@ def _draw_usual(feature: Feature, random: np.random.Generator, _: Array) -> Arra
 
 
 def _draw_from_centre(feature: Feature, random: np.random.Generator, picks: Array) -> Array:
-    """Draw a feature's values around its centre; `picks` scales the spread of each row.
+    """Draw one normally distributed value around the feature's centre for each of `picks`.
 
-    With one fixed spread, hardly any row would be near the centre in all of many features.
+    A larger pick gives a larger standard deviation. With one fixed spread, hardly any row would be
+    near the centre in all of many features.
     """
     return random.normal(feature.centre, feature.spread * (_JITTER + 2 * picks))
 

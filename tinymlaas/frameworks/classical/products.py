@@ -37,10 +37,11 @@ class Products:
     def settle_ties(
         self, terms: Array, thresholds: Array, placed: Array, *, double: bool, data_side: int
     ) -> Array:
-        """Move the `placed` thresholds so that tied products take the same branch as in training.
+        """Return the tree thresholds `placed`, adjusted where a polynomial term can equal one.
 
-        `thresholds` are the training library's, and `terms` says which term each one tests. See
-        `TreeModel` for `double` and `data_side`.
+        A term such as x1 × x2 that lies on a threshold must take the same branch as in training,
+        despite float32 rounding. `thresholds` are the training library's, and `terms` says which
+        term each one tests. See `TreeModel` for `double` and `data_side`.
         """
         placed, count = placed.astype(float), self.powers.shape[1]
         levels = self.scale(np.repeat(_CODES[:, None], count, axis=1))

@@ -87,7 +87,10 @@ def describe_trees(trees: TreeModel, features: Sequence[Feature]) -> None:
 
 
 def _draw_within(bounds: Array, features: Sequence[Feature]) -> Array:
-    """Draw a random row within each pair of lower and upper `bounds`; prefer typical values."""
+    """Return one random input row for each box in `bounds`, near typical values if possible.
+
+    `bounds` has the shape [box, 2, feature]: the lower limits, then the upper ones.
+    """
     random, (low, high) = np.random.default_rng(0), bounds.swapaxes(0, 1)
     centres, spreads = np.array([(each.centre, each.spread) for each in features]).T
     usual = random.normal(centres, spreads, low.shape)
@@ -101,7 +104,10 @@ def describe_estimator(model: Any, features: Sequence[Feature]) -> None:
 
 
 def _describe_steps(model: Any, features: Sequence[Feature], results: Sequence[Feature]) -> None:
-    """Update `features` by walking back from a model's last step; `results` are its outputs."""
+    """Fill in the ranges and thresholds of a pipeline's input columns (`features`), in place.
+
+    It works backwards from the last step. `results` is what is known of the output columns.
+    """
     steps = [step for _, step in unwrap(model).steps]
     if not steps:
         _merge_all(features, results)
@@ -211,7 +217,10 @@ def _describe_training_data(model: Any, features: Sequence[Feature]) -> None:
 
 
 def _find_deviations(known: dict[str, Any]) -> Array | None:
-    """Return the standard deviations around the means of a model of normal distributions."""
+    """Return the features' standard deviations in a fitted Gaussian model; None for other models.
+
+    `known` has the estimator's attributes, such as ``var_`` or ``covariances_``.
+    """
     variances = known.get("var_", known.get("covariances_", known.get("covariance_")))
     if not isinstance(variances, np.ndarray):
         return None

@@ -89,7 +89,10 @@ def place_thresholds(
 
 
 def _bisect(holds: Callable[[Array], Array], shape: tuple[int, ...]) -> Array:
-    """Find by bisection the largest float32 values for which the monotonic test `holds`."""
+    """Return an array of `shape` with the largest float32 for which `holds` is true, by element.
+
+    `holds` tests a whole array, and must be true up to some value and false above it.
+    """
 
     def to_float(ranks: Array) -> Array:
         return np.where(ranks < 0, _SIGN - ranks, ranks).astype(np.uint32).view(np.float32)
@@ -107,6 +110,9 @@ def _step(values: Array, side: int) -> Array:
 
 
 def _lean(values: Array, side: int) -> Array:
-    """Move float32 `values` down (`side` -1) or up (1) in float64, by just under half a step."""
+    """Return float64 numbers that only just round to the float32 `values`.
+
+    They lie below them if `side` is -1, and above them if it is 1.
+    """
     wide = values.astype(float)
     return np.asarray(wide + _WITHIN_ROUNDING * (_step(values, side) - wide))

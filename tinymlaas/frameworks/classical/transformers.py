@@ -80,7 +80,7 @@ def register_own_transformers(parts: list[Any]) -> None:
 
 
 def add_inverse(nodes: Builder, transformer: Any, x: str) -> str:
-    """Add the `inverse_transform` of a target's `transformer`; return the name of its result.
+    """Add ONNX nodes that undo a regression target's `transformer`; return the result's name.
 
     Raises:
         UnsupportedModel: it is of an unknown kind.

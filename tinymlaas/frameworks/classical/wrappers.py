@@ -65,11 +65,11 @@ def is_kind(model: Any, *names: str) -> bool:
 
 
 def unwrap(model: Any, name: str = "", *, is_last: bool = True) -> Unwrapped:
-    """Return the steps of a fitted `model`, which is called `name` in its pipeline.
+    """Flatten a fitted scikit-learn `model` into the chain of steps that run in a prediction.
 
-    Searches, frozen estimators, samplers, nested pipelines and steps that are switched off are
-    gone. An ensemble is one step; its members may have wrappers of their own. Unless `model`
-    `is_last`, it is used as a transformer.
+    A wrapper such as GridSearchCV is replaced by its estimator, and nested pipelines are inlined.
+    Samplers and disabled steps are dropped. An ensemble stays one step. `name` is the model's name
+    in its pipeline, where it acts as a transformer unless it `is_last`.
 
     Raises:
         AttributeError: a wrapper is not fitted.
@@ -97,7 +97,10 @@ def unwrap(model: Any, name: str = "", *, is_last: bool = True) -> Unwrapped:
 
 
 def list_members(step: Any) -> list[tuple[Any, list[int] | None]]:
-    """Return the members of an ensemble or a union, each with its columns unless it takes all."""
+    """Return (estimator, its input columns) for each member of an ensemble or a FeatureUnion.
+
+    The columns are None if the member takes all. Any other `step` gives an empty list.
+    """
     if is_kind(step, "BaseBagging") and not is_kind(step, "IsolationForest"):
         pairs = zip(step.estimators_, step.estimators_features_, strict=True)
         return [(member, places.tolist()) for member, places in pairs]
@@ -116,7 +119,7 @@ def select_columns(places: Sequence[int], count: int) -> Any:
 
 
 def find_selection(step: Any) -> list[int] | None:
-    """Return the columns that `step` keeps, each once and unchanged; None for any other step."""
+    """Return the indices of the columns that a feature selector keeps; None for any other step."""
     if hasattr(step, "get_support"):
         return list(step.get_support(indices=True))
     places = getattr(step, "_transformer_to_input_indices", {}).get(_KEPT)

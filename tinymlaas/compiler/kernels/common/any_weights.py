@@ -63,7 +63,7 @@ class StandIn(FoldedLayer):
 
     @property
     def arguments(self) -> tuple[str, ...]:
-        """The names of the output's zero point and bounds that shared C functions get."""
+        """The C variables that pass the output's zero point and bounds to shared functions."""
         return _OUTPUT_ARGUMENTS[self.family]
 
     @property
@@ -105,9 +105,10 @@ def fold_layer(layer: Weighted, isa: Isa, g: Geometry | None = None) -> FoldedLa
 def store(
     function: str, packer: Int8Packer, folded: FoldedLayer, /, **parameters: object
 ) -> tuple[Constant, ...]:
-    """Pack a layer with `packer`, and return the constants for the C `function`.
+    """Return a layer's weights and scales as C constants named ``<function>_<key>``.
 
-    The result is empty if the packer cannot represent the layer and the module is not updatable.
+    `packer` arranges them in the order that the kernel reads. The result is empty if the packer
+    cannot represent the layer and the module is not updatable.
     """
     if isinstance(folded, StandIn):
         return packed_constants(function, packer, folded.layer, **parameters)
@@ -214,10 +215,11 @@ def with_clamp_pass(code: KernelCode, family: Family, count: int, bounds: str) -
 
 
 def as_part_of(constant: Constant, layer: Layer, packer: Packer, **parameters: object) -> Constant:
-    """Record that `constant` comes from packing the whole `layer` with `packer`.
+    """Return a copy of `constant` that says how to recompute it from a retrained `layer`.
 
-    Grouped and transposed convolutions are computed as several plain ones. The plain convolution's
-    packer becomes the `inner` parameter of `packer`.
+    That is done by calling `packer` with `parameters`. Grouped and transposed convolutions are
+    computed as several plain ones. The plain convolution's packer becomes the `inner` parameter of
+    `packer`.
     """
     if (inner := constant.packing) is None:
         return constant

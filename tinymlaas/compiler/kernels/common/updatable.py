@@ -40,7 +40,10 @@ def is_updatable() -> bool:
 
 
 def const_qualifiers() -> str:
-    """Return the qualifiers of a local C struct that is initialised with trained numbers."""
+    """Return ``static const``, or ``const`` in an updatable module, for a local C struct.
+
+    An updatable module reads the struct's trained values at run time, so it cannot be static.
+    """
     return "const" if is_updatable() else "static const"
 
 
@@ -52,9 +55,10 @@ def unmasked(layer: _Layer) -> _Layer:
 def packed_constants(
     prefix: str, packer: Packer, layer: object, /, **parameters: Any
 ) -> tuple[Constant, ...]:
-    """Return the arrays that `packer` makes of a step's `layer`, as ``<prefix>_<key>``.
+    """Call ``packer(layer, **parameters)``, and return its arrays as C constants.
 
-    In an updatable module they record how they were made.
+    Each is named ``<prefix>_<key>``. In an updatable module it also records this call, so that the
+    call can be repeated for a retrained layer.
     """
     layer = unmasked(layer)
     if not is_updatable():
@@ -67,9 +71,10 @@ def packed_constants(
 
 
 def is_usable(code: KernelCode, layer: Layer) -> bool:
-    """Return False if the module is updatable, and `code` could not take new values of `layer`.
+    """Return whether the kernel `code` still works after an update of `layer`'s weights.
 
-    It can if it gets those values, and all constants that are not fixed, from packers of `layer`.
+    It does if its trained values, and all constants that are not fixed, come from packers of
+    `layer`. The result is always True if the module is not updatable.
     """
     if not is_updatable():
         return True

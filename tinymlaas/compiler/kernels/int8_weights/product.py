@@ -62,7 +62,7 @@ def _name_family(machine: CoreTraits) -> str:
 def tiled_arrays(
     prefix: str, machine: CoreTraits, packer: Packer, layer: object, /, **parameters: object
 ) -> tuple[Constant, ...]:
-    """Return the arrays of a layer with int8 weights, in the layout that this core reads."""
+    """Return a layer's int8 weights and other arrays as C constants, tiled to suit the core."""
     tile = _TILES[_name_family(machine)]
     arrays = weight_arrays(prefix, machine, packer, layer, tile=tile, **parameters)
     if machine.pie:

@@ -32,7 +32,7 @@ def uses_vector_unit(code: KernelCode) -> bool:
 def vector_constants(
     function: str, packer: Packer, layer: object, **parameters: int
 ) -> tuple[Constant, ...]:
-    """Return the arrays that `packer` makes of `layer`, aligned for the vector unit."""
+    """Return a layer's packed arrays as C constants ``<function>_<key>``, aligned to 16 bytes."""
     constants = packed_constants(function, packer, layer, **parameters)
     return tuple(replace(each, alignment=VECTOR_BYTES) for each in constants)
 

@@ -45,7 +45,10 @@ def _render_rescale(signs: tuple[bool, ...]) -> tuple[Snippet, ...]:
 
 
 def name_rounding(rescale: Snippet) -> str:
-    """Return the suffix that names the rounding mode of `rescale`, for the names of its callers."""
+    """Return the suffix of the C function `rescale`'s name, which tells how it rounds.
+
+    C functions that call it get the same suffix.
+    """
     return rescale.name.removeprefix(_RESCALE)
 
 
