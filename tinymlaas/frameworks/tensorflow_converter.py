@@ -16,7 +16,10 @@ from tinymlaas.quantise.source_model import ModelInterface
 def _freeze(
     tf: Any, function: Callable[..., Any], boundary: ModelInterface, *, open_batch: bool = False
 ) -> Any:
-    """Return the graph of a `function` with the inputs of `boundary`, with constant variables."""
+    """Trace `function` for the inputs of `boundary`; return it with its variables as constants.
+
+    With `open_batch`, a first axis of length 1 is traced with an unknown length.
+    """
     from tensorflow.python.framework.convert_to_constants import (
         convert_variables_to_constants_v2,
     )

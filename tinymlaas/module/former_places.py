@@ -150,9 +150,10 @@ def encode_members(record: ModuleRecord) -> dict[str, bytes]:
 
 
 def encode_side_files(digest: str, facts: JobFacts, path: Path) -> dict[Path, bytes | None]:
-    """Return the files that keep `facts` beside the module with this `digest` at `path`.
+    """Return the contents, by path, of the files to write beside the module at `path`.
 
-    They are for a module from a farm of an earlier version. None stands for a file to remove.
+    They hold the job's headings, task and board, which an older farm leaves out of the module.
+    `digest` ties them to this module. A content of None means that the file is to be deleted.
     """
     files: dict[str, bytes | None] = dict.fromkeys((_COLUMNS, _TASK, _BOARD))
     if facts.headings:

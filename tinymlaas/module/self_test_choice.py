@@ -25,9 +25,10 @@ _FLOATS = (DType.FLOAT32, DType.FLOAT16)
 
 
 def measure_sensitivity(specs: Sequence[TensorSpec], answer: Answer) -> float:
-    """Score how likely damage to the network is to change `answer`; 0 if it is all saturated.
+    """Score how well one sample's outputs (`answer`) would reveal a corrupted model.
 
-    Each distinct value adds up to 0.5, the most if it is in the middle of its range.
+    Each distinct value adds from 0, if it is saturated, to 0.5, if it is in the middle of its
+    range.
     """
     return sum(
         sqrt(share * (1 - share))

@@ -57,7 +57,10 @@ def require_updatable(archive: Archive) -> UpdatableCode:
 
 
 def read_layout(archive: Archive) -> WeightsLayout:
-    """Return how an updatable module's constants are made. Raises VerificationError if damaged."""
+    """Return the layout by which a model's weights are encoded for this updatable module.
+
+    Raises VerificationError if it is damaged.
+    """
     return strict_json.parse(_read_member(archive, LAYOUT_PATH), WeightsLayout, LAYOUT_PATH)
 
 

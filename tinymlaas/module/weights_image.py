@@ -22,7 +22,7 @@ _WORD_BYTES = 4
 
 
 class Threshold(IntEnum):
-    """The place of each setting among an image's thresholds. One that it does not have is NaN.
+    """The indices into a weights image's list of thresholds. An unused entry holds NaN.
 
     A float holds 24 bits, so the mask of the classes that a detector ignores takes two places.
     """
@@ -38,7 +38,10 @@ class Threshold(IntEnum):
 
 @dataclass(frozen=True)
 class Weights:
-    """The trained values in a weights image, except the scales, for the code with `code_id`."""
+    """The content of a weights update: encoded weights, class names and thresholds.
+
+    It suits only a module with the same `code_id`. Input and output scales are stored separately.
+    """
 
     code_id: str
     constants: bytes

@@ -116,7 +116,7 @@ class Playback:
 def stream_of(module: ModelSummary) -> Stream:
     """Return the description of a module's sliding window and state tensors.
 
-    A model that keeps its state only in TFLite variables gets one with neither.
+    If the model's only state is in TFLite variables, the result has no window and no state tensors.
     """
     network = module.network()
     return module.stream or Stream(

@@ -47,7 +47,7 @@ def rename_layers(
 
 
 def _join(parts: Sequence[LayerProfile]) -> LayerProfile:
-    """Return the successive operators of one layer as one row."""
+    """Merge the profiles of one layer's operators: add up cycles and flash, and take peak RAM."""
     if len(parts) == 1:
         return parts[0]
     first, last = parts[0].operator.split(_THROUGH)[0], parts[-1].operator.split(_THROUGH)[-1]

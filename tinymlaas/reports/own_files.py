@@ -30,7 +30,7 @@ class ImageSummary(Model):
 
 
 def describe_module_file(path: Path) -> tuple[Model, _Facts]:
-    """Return a module's manifest, and its main facts with their labels."""
+    """Read a module's file; return its manifest, and rows to print like ("RAM", "512 bytes")."""
     manifest = read_archive(read_input(path, "a module", MAX_ARCHIVE_BYTES)).manifest
     compiler = manifest.compiler
     return manifest, [
@@ -44,7 +44,7 @@ def describe_module_file(path: Path) -> tuple[Model, _Facts]:
 
 
 def describe_image_file(path: Path) -> tuple[Model, _Facts]:
-    """Return an image's header, and its main facts with their labels."""
+    """Read a device image's file; return its header, and (label, text) rows to print."""
     found = image.decode(read_input(path, "an image", MAX_ARCHIVE_BYTES))
     tensors = tuple(image.decode_tensors(found))
     summary = ImageSummary(

@@ -22,7 +22,7 @@ _Result = TypeVar("_Result")
 
 
 class ResultCache(Protocol):
-    """Keeps encoded results by the digest of their calls, apart for each version of our sources."""
+    """A cache of sandbox calls' encoded results. Versions of our code do not share entries."""
 
     def get(self, digest: str) -> bytes | None:
         """Return the result of the call with this digest, or None."""

@@ -24,7 +24,7 @@ _STATEMENT = re.compile(rb'\{"key":"([a-z0-9./-]{1,300})","sha256":"([0-9a-f]{64
 
 
 class AttestedResult(NamedTuple):
-    """The parts of a stored result. Its signature has not been verified yet."""
+    """A stored result's content, its signer's key id, and its signature, which is unverified."""
 
     content: bytes
     key_id: str
@@ -37,7 +37,7 @@ def encode_result_statement(key: Key, content: bytes) -> bytes:
 
 
 def parse_result_statement(data: bytes) -> Key | None:
-    """Return the key that a statement is about, or None if `data` is not exactly a statement."""
+    """Return the store key in bytes from `encode_result_statement`; None for any other bytes."""
     found = _STATEMENT.search(data)
     if found is None:
         return None

@@ -27,7 +27,7 @@ def remove_secrets(address: str) -> str:
 
 @contextmanager
 def mark_as_download(path: Path, address: str) -> Iterator[None]:
-    """Let `find_address` know that the temporary `path` came from `address`."""
+    """Within the context, make `find_address` return the URL `address` for the file `path`."""
     _downloads[path] = remove_secrets(address)
     try:
         yield

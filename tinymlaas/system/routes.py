@@ -33,7 +33,7 @@ _INGRESS_ADVICE = {
 
 @dataclass(frozen=True)
 class Route:
-    """How the server at `origin`, a URL without login and path, is reached and trusted."""
+    """How to connect to a server: its URL without login and path, any proxy, and TLS settings."""
 
     origin: str
     proxy: Proxy | None
@@ -55,7 +55,7 @@ class Route:
         return f"{self.origin}, {way}; {self.trust.describe() if self.is_secure else 'no TLS'}"
 
     def explain_failure(self, error: BaseException) -> str:
-        """Return why a request has got no answer, and what to change. The server is "it"."""
+        """Explain a connection `error` to the user, in a text that calls the server "it"."""
         from urllib3.exceptions import ProxyError
 
         causes = list(tls.causes_of(error))

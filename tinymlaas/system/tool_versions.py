@@ -13,9 +13,10 @@ _known: dict[Hashable, str] = {}
 
 
 def read_once(program: str, ask: Callable[[], str], question: Hashable = None) -> str:
-    """Return the result of `ask` for the file `program`, cached until that file changes.
+    """Call `ask`, which reads a tool's version or the like; cache that until the tool changes.
 
-    Errors are not cached. `question` is part of the cache key, and must be picklable.
+    `program` is the tool's path. `question` tells different queries of one tool apart, and must be
+    picklable. Errors are not cached.
     """
     try:
         file = os.stat(program)

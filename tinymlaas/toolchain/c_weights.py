@@ -96,9 +96,10 @@ _HELPERS = """
 
 @dataclass(frozen=True)
 class WeightsInUse:
-    """Writes the values of module `name` that depend on its weights, as C expressions.
+    """Generates the C expressions by which a header gets scales, class names and thresholds.
 
-    Without a `code_id` the weights are fixed, and each expression is the `linked` value itself.
+    For an updatable module, which has a `code_id`, a macro takes them from the current weights. For
+    any other module they are constants.
     """
 
     name: str

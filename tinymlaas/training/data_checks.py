@@ -203,7 +203,7 @@ def _split_by_label(recording: Recording, data: DataSet) -> Iterator[Recording]:
 
 
 def _has_file_per_class(recordings: Sequence[Recording]) -> bool:
-    """Return whether each class is one file, and these lie in no folders of classes."""
+    """Return whether each class is exactly one top-level file, like ``walk.csv``, ``run.csv``."""
     files, classes = {x.file for x in recordings}, set(map(class_of, recordings))
     pairs = {(each.file, class_of(each)) for each in recordings}
     return len(pairs) == len(files) == len(classes) and not any("/" in each for each in files)

@@ -68,7 +68,10 @@ def list_designs(data: DataSet, x: Array, outputs: int, *, probing: bool = False
 
 
 def _are_aligned(x: Array) -> bool:
-    """Return whether the windows share a shape, as heartbeats do that are cut at their peaks."""
+    """Return whether the windows `x` show a common waveform at the same position in time.
+
+    Heartbeats that are cut around their peaks do. Windows cut at arbitrary times do not.
+    """
     centred = Scaler.fit(x).apply(x)
     centred -= centred.mean(axis=1, keepdims=True)
     by_chance = 2 / len(x)

@@ -193,10 +193,10 @@ class _Features:
 
 
 def _mix_parts(rows: Array, owners: Array, weight: float) -> Array:
-    """Blend each feature with the mean of its filter's features, in place.
+    """Blend each column of the features `rows` with the mean of its filter's columns, in place.
 
-    `owners` has each column's filter, and `weight` is the share that a feature keeps. This linear
-    map is its own transpose.
+    A filter has a column for each part of the window, and `owners` gives each column's filter. The
+    result is weight × value + (1 − weight) × mean. This linear map is its own transpose.
     """
     order, sizes = np.argsort(owners, kind="stable"), np.bincount(owners)
     places = np.searchsorted(np.unique(owners), owners)

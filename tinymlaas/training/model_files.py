@@ -172,12 +172,12 @@ def list_excesses(needs: Needs, request: Request) -> list[tuple[float, str]]:
 
 
 def is_only_too_slow(needs: Needs, request: Request) -> bool:
-    """Return whether a module that misses a limit would fit the memory."""
+    """Return whether `needs` are within the request's flash and RAM limits, ignoring cycles."""
     return not list_excesses(replace(needs, cycles=0), request)
 
 
 def has_fpu(target: CapabilityClass) -> bool:
-    """Return whether a module for `target` computes its features in float."""
+    """Return whether `target` has hardware floating point, so features are computed in float."""
     return target.core.hosted or target.fpu is not Fpu.NONE
 
 

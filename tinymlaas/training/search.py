@@ -109,7 +109,7 @@ class _Trial:
         return bool((self.results == 1).all())
 
     def rate(self, doubling: float) -> float:
-        """Return the score minus a penalty of `doubling` for each doubling of the cycles.
+        """Return the value to rank this design by: score − `doubling` × log2(cycles).
 
         A network gets a small credit, because its trial had only a part of the full training.
         """
@@ -117,7 +117,7 @@ class _Trial:
         return self.score + credit - doubling * log2(max(self.cycles, 1))
 
     def rate_by_margins(self, doubling: float) -> float:
-        """Return a smoothed `rate`, in which a narrowly right or wrong answer counts about half."""
+        """Return the result of `rate`, but count a barely right or wrong answer as about half."""
         shares = ndtr(self.margins / (_NARROW_MARGIN * self.margins.std() + 1e-12))
         return self.rate(doubling) - self.score + float(self.weights @ shares)
 
@@ -362,7 +362,7 @@ class _Search:
         trial.fits = is_kept or not list_excesses(trial.needs, self._request)
 
     def finish(self, trial: _Trial) -> tuple[ModelFile, Pool]:
-        """Train the design of `trial` on all training windows; return it, and those windows."""
+        """Train `trial`'s design on all training windows; return the model and those windows."""
         design = trial.design
         self._progress(f"training {design.name}", 0.7)
         pool = self.cut_pool(design.window)

@@ -17,7 +17,7 @@ _NOTED_FACTOR = 3
 
 
 def measure_rms(data: DataSet) -> tuple[float, ...]:
-    """Return the root mean square of each axis, in three digits."""
+    """Return the root mean square of each sensor axis, rounded to three significant digits."""
     squares = sum(np.square(x.readings, dtype=np.float64).sum(axis=0) for x in data.recordings)
     count = sum(len(each.readings) for each in data.recordings)
     return tuple(float(f"{each:.3g}") for each in np.sqrt(np.atleast_1d(squares) / count))

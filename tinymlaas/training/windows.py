@@ -59,7 +59,7 @@ def propose_lengths(parts: Parts) -> list[int]:
 
 
 def _measure_lengths(recordings: Sequence[Recording], quantile: float) -> dict[int, int]:
-    """Return a `quantile` of the lengths of each class's recordings."""
+    """Return, by class number, the `quantile` of its recordings' lengths in readings."""
     sizes = np.array([len(each.readings) for each in recordings])
     classes = np.array([class_of(each) for each in recordings])
     return {
@@ -169,7 +169,7 @@ def _cut_windows(data: DataSet, length: int) -> tuple[Windows, Array]:
 
 
 def draw_balanced(labels: Array, count: int, seed: int) -> Array:
-    """Return up to `count` ascending indices; the commonest classes lose samples first."""
+    """Pick up to `count` random samples, evenly across the classes; return their sorted indices."""
     order = np.random.default_rng(seed).permutation(len(labels))
     order = order[np.argsort(labels[order], kind="stable")]
     place_in_class = np.arange(len(order)) - np.searchsorted(labels[order], labels[order])

@@ -44,7 +44,7 @@ class ArenaView(Model):
         return inner.samples[: MAX_SHOWN_BYTES // max(self.size, 1)]
 
     def count_compared(self, inner: InnerTensors) -> int:
-        """Return how many of the visible tensors the reference has too."""
+        """Return how many of the arena's tensors have reference values in `inner`."""
         return len(list(self._pair_with(inner)))
 
     def _pair_with(self, inner: InnerTensors) -> Iterator[tuple[VisibleTensor, Array]]:

@@ -34,7 +34,10 @@ _STRIDE = 0x9E3779BA  # even, so that all seeds are odd: xorshift never leaves 0
 
 
 def first_seed(manifest: ModuleManifest) -> int:
-    """Return a model's default self-test seed, which is the same in every release."""
+    """Return the default random seed for a self-test's inputs, derived from the model's digest.
+
+    It must be the same in every release.
+    """
     return int(manifest.model_digest[:8], 16) | 1
 
 

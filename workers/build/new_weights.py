@@ -139,7 +139,10 @@ def make_new_weights(
 
 
 def _describe_model(stored: Archive, job: CandidateJob, model: bytes) -> ModuleRecord:
-    """Return the stored module's record with the classes, scales and so on of a new `model`."""
+    """Return a copy of the `stored` module's metadata, updated for a retrained `model`.
+
+    Class names, scales, columns, and the sensor's and detector's settings are replaced.
+    """
     first, own = read_record(stored), class_names.read_embedded(model)
     classes = class_names.UserClassNames.from_names(job.classes, own) or class_names_of(first)
     code = require_updatable(stored)
@@ -219,7 +222,10 @@ def _describe_decision(record: ModuleRecord) -> str:
 
 
 def _as_module_of(stored: Archive, job: CandidateJob, record: ModuleRecord) -> Archive:
-    """Return the stored module with the tensors, digest and `record` of the job's model."""
+    """Return a copy of the `stored` module whose metadata describe the job's new model.
+
+    It gets that model's digest, inputs and outputs, and `record`. Its code and weights stay.
+    """
 
     def described(old: Sequence[ArenaTensor], new: Sequence[TensorSpec]) -> tuple[ArenaTensor, ...]:
         return tuple(ArenaTensor(spec=b, offset=a.offset) for a, b in zip(old, new, strict=True))

@@ -16,7 +16,7 @@ _SEARCHED = 10  # times as many samples as are selected, since a fast interprete
 
 
 def count_user_samples(task: CompileTask) -> int:
-    """Return how many samples of one file the module of `task` is compared on."""
+    """Return how many samples from each of the user's files to verify the task's module on."""
     recording = budget.has_variables(task.summary) and task.summary.stream is None
     return budget.recording_count(task) if recording else budget.user_count(task)
 
@@ -60,10 +60,10 @@ def _spread(total: int, most: int) -> list[int]:
 def _find_rare_classes(
     chosen: Sequence[int], won: Sequence[set[int]], *, with_previous: bool
 ) -> list[int]:
-    """Return the indices of a few parts of the samples that cover every predicted class.
+    """Pick chunks of samples until every predicted class occurs in one; return their indices.
 
-    `won[i]` has the classes predicted in part i. Parts in `chosen` are preferred. `with_previous`
-    adds the part before each, because the event may begin there.
+    `won[i]` has the classes predicted in chunk i. The indices in `chosen` are tried first.
+    `with_previous` adds the chunk before each, because the event may begin there.
     """
     needed: dict[int, None] = {}
     seen: set[int] = set()

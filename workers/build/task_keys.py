@@ -10,7 +10,7 @@ from tinymlaas.storage import keys
 
 
 def make_result_key(task: Model, service: str, *local_facts: object) -> keys.Key:
-    """Return the key of the result of `task`, which a worker of the pool `prepare` runs.
+    """Return the object store's key for the result of a `task` of the pool `prepare`.
 
     `local_facts` are what the result depends on although the task does not say it, such as the
     versions of this worker's libraries.

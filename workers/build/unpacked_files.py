@@ -35,7 +35,10 @@ class _Content:
 
 
 def needs_unpacking(data: bytes, role: str, name: str = "") -> bool:
-    """Return whether an upload must be unpacked before a job can use it in this `role`."""
+    """Return whether an upload is a zipped folder, a model as a C array, or unparsed recordings.
+
+    `role` says what the job uses it as, such as "model" or "recordings".
+    """
     if role == "recordings":
         return not data.startswith(PACKED_RECORDINGS)
     return is_zipped_folder(data, name) or (role in _MODEL_ROLES and may_hold_c_array(data))

@@ -18,7 +18,7 @@ from tinymlaas.workers.compilers.interface import Output
 
 @dataclass(frozen=True)
 class UpdatableParts:
-    """What makes a module updatable: the `code` for its record, and further archive `members`."""
+    """An updatable module's extras: the description of its `code`, and archive files by path."""
 
     code: UpdatableCode
     members: dict[str, bytes]

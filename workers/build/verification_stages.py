@@ -177,10 +177,11 @@ class VerificationStages:
         return self._simulate_and_verify(files, compiled, library, footprint)
 
     def _test_inputs(self, reference: Reference) -> list[list[Array]]:
-        """Return the inputs to run the module on.
+        """Return the inputs to run the module on: normally all generated samples of `reference`.
 
-        Generated ones may lie far outside the ranges that a compiler has calibrated. Its module is
-        therefore checked on its own samples, and runs the golden inputs only to store its outputs.
+        If the compiler has calibrated the model itself, those may lie far outside its ranges. The
+        result is then the first few, whose outputs are only stored, followed by calibration
+        samples.
         """
         if self._calibrated is None:
             return reference.samples
@@ -275,7 +276,7 @@ class VerificationStages:
         return replace(proof, footprint=with_stack(footprint, ran.stack_bytes, target))
 
     def _make_arena_view(self, compiled: Compiled) -> ArenaView:
-        """Return the tensors in the module's arena that have to equal the reference's."""
+        """Return the intermediate tensors to compare bit for bit; none for an inexact module."""
         exact = promises_exactness(self._description, self._task.summary, self._task.kernels)
         if not exact or self._description.can.judged_by_loss or self._calibrated is not None:
             return ArenaView()

@@ -30,7 +30,7 @@ def unfilled_warning(summary: ModelSummary, hops: int) -> str:
 def flat_outputs(
     summary: ModelSummary, outputs: Sequence[Array], *, exact: bool
 ) -> tuple[str, ...]:
-    """Return the model outputs that vary so little that a constant would pass every test."""
+    """Return the names of the outputs that vary so little that a constant would pass every test."""
     if not any(spec.size for spec in summary.inputs):
         return ()
     moved = max_differences(outputs, [np.broadcast_to(each[0], each.shape) for each in outputs])

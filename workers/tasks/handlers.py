@@ -289,7 +289,10 @@ def _time_modules(work: TimeTask, _: PoolTask, bench: BuildTools) -> Times:
 
 @handles(kinds.MEASURE, custom_storage=True)
 def _measure_without_board(*_: object) -> BoardTimes:
-    """Fail: a worker that owns a board gives its tasks to `OwnedBoard.run_timing_task`."""
+    """Raise Failure, because a task that times a real board has reached a worker without one.
+
+    A worker that owns a board uses `OwnedBoard.run_timing_task` instead.
+    """
     raise Failure("the task needs a physical board, but its worker owns no board")
 
 

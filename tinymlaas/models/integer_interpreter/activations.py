@@ -99,7 +99,7 @@ def _tanh(node: Node, x: Array) -> Any:
 
 
 def _rescale_to_q4(node: Node, x: Array) -> tuple[Array, Array]:
-    """Rescale int8 inputs to Q4 fixed point; also return a mask of those that saturate."""
+    """Convert `x` to int32 with 27 fraction bits; also return a mask of the values too large."""
     rescale = Multiplier.from_real(node.input(0).scale * 2**27)
     return rescale(x), np.abs(x) >= math.floor(15 * 2.0 ** (27 - int(rescale.exponent)))
 

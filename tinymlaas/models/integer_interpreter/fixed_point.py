@@ -89,7 +89,7 @@ class Multiplier:
 
     @property
     def short_mantissa(self) -> Any:
-        """The mantissa in 16 bits."""
+        """The 32-bit mantissa, rounded to its upper 16 bits."""
         return np.minimum((self.mantissa + 2**15) >> 16, 2**15 - 1)
 
 
@@ -116,7 +116,10 @@ def _to_fixed(real: float, integer_bits: int = 0) -> int:
 
 
 def exp_of_negative(x: Any, integer_bits: int) -> Any:
-    """Return e^x in Q0, for x ≤ 0 with at most 5 `integer_bits`."""
+    """Return e^x for x ≤ 0, in 32-bit fixed point.
+
+    `x` has `integer_bits` (at most 5) before the binary point, and the result has none.
+    """
     quarter = 1 << 29 - integer_bits
     fraction = (x & quarter - 1) - quarter
     # Taylor's series of degree 4 around -1/8 gives the last quarter, and factors give the rest.

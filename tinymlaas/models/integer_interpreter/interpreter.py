@@ -43,7 +43,7 @@ _ERRORS = (NotImplementedForm, ValueError, IndexError, ZeroDivisionError)
 
 
 class _Program:
-    """A subgraph with its kernels, and the `values` of its tensors after the last run."""
+    """Runs one TFLite subgraph, operator by operator. `values` keeps its tensors, by index."""
 
     def __init__(self, graph: Subgraph, prepare: Callable[[Node], Kernel]) -> None:
         self._graph = graph

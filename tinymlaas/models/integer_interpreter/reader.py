@@ -54,7 +54,7 @@ class Tensor:
         return self.data
 
     def subtract_zero_point(self, values: Array) -> Array:
-        """Return `values` of this tensor as steps from its zero point, in int64."""
+        """Return the quantised `values` minus this tensor's zero point, as int64."""
         return np.asarray(np.subtract(values, self.zero_point, dtype=np.int64))
 
 
@@ -83,7 +83,7 @@ class Node:
         return self.inputs[number] if number < len(self.inputs) else None
 
     def option(self, name: str, default: int = 0) -> Any:
-        """Return an option by its name in the schema, or `default` if the file has no table."""
+        """Return the operator's TFLite option `name`, such as ``strideW``, or else `default`."""
         return getattr(self.options, name, default)
 
     def require_types(self, types: tuple[str, ...], *inputs: int) -> None:

@@ -34,7 +34,7 @@ def refuse_random_outputs(graph: Any) -> None:
 
 
 def warn_of_swapped_batch(graph: Any, shapes: Mapping[str, tuple[int, ...]]) -> tuple[str, ...]:
-    """Warn if a recurrent layer seems to have its time and batch axes swapped.
+    """Return a warning if a recurrent layer seems to have its time and batch axes swapped.
 
     The sign is a sequence of length 1 with a larger batch, and no initial state from the inputs.
     """

@@ -70,7 +70,7 @@ def change_onnx_matrices(
 def _find_weights(
     graph: Any, outer: Mapping[str, Array], opsets: Any
 ) -> Iterator[tuple[Node, int, Array]]:
-    """Yield the node, the position and the values of all constant weights, also within loops.
+    """Yield (node, index among its inputs, array) for all constant weights, also within loops.
 
     Exporters may leave a transposition or a reordering of gates between a constant and its layer.
     """
@@ -94,7 +94,10 @@ def _find_weights(
 
 
 def _constants_in_body(node: Node, body: Any, outer: Mapping[str, Array]) -> dict[str, Array]:
-    """Return the `outer` constants that `body` sees, also those that a Loop carries unchanged."""
+    """Return, by name, the constants of the `outer` graph that `node`'s subgraph `body` can read.
+
+    A Loop's variable counts too, if it starts as a constant and no iteration changes it.
+    """
     own_inputs = {each.name for each in body.input}
     constants = {name: array for name, array in outer.items() if name not in own_inputs}
     if node.op_type == "Loop":

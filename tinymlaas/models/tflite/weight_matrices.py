@@ -57,7 +57,7 @@ def change_tflite_matrices(
 
 
 def _find_weights(graph: TfliteGraph, tree: Any) -> Iterator[tuple[int, int, Array]]:
-    """Yield the operator's index, the position and the rows of each constant matrix of floats."""
+    """Yield (operator's index, index among its inputs, matrix) for each float weight matrix."""
     widened = {x.outputs[0]: x.inputs[0] for x in graph.operators if x.name == "DEQUANTIZE"}
     for index, operator in enumerate(graph.operators):
         for position, number in enumerate(operator.inputs):

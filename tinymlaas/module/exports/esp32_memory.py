@@ -133,7 +133,7 @@ class AppPartition:
 
 
 def find_board(archive: Archive) -> Esp32Board | None:
-    """Describe a module's board; None unless its chip is one of Espressif's."""
+    """Return the memory sizes of a module's ESP32 board; None if it is for another chip."""
     return find_esp32_board(archive.manifest.target, read_record(archive).board)
 
 

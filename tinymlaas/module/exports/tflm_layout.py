@@ -79,7 +79,7 @@ _UNLESS_AGENT = """\
 
 
 def make_common_files() -> dict[str, bytes]:
-    """Return the export's files that have no template, by path."""
+    """Return, by path, the fallback headers and the default audio front end of a TFLM export."""
     files = {FRONT_END_KERNEL_PATH: MICRO_SPEECH_KERNEL.read_text("utf-8").encode()}
     for header, substitute in tflm_headers.FALLBACKS.items():
         files[f"src/{header}"] = _FALLBACK.format(header=header, substitute=substitute).encode()
@@ -92,7 +92,10 @@ def skip_if_agent_has_unit(unit: bytes, name: str) -> bytes:
 
 
 def format_module_id(archive: Archive) -> str:
-    """Return the C constant by which an export and an agent tell that they have the same module."""
+    """Return the start of the manifest's digest as a C literal, such as ``0x1a2b3c4du``.
+
+    An export and a device agent compare it to see whether they contain the same module.
+    """
     return f"0x{archive.manifest_digest[:8]}u"
 
 

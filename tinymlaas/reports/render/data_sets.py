@@ -27,7 +27,7 @@ def list_data_set_facts(found: DataSetSummary) -> Iterator[tuple[str, str]]:
 
 
 def list_class_rows(found: DataSetSummary) -> Iterator[Sequence[str]]:
-    """Yield the rows of a table with a line for each class and split, under their headings."""
+    """Yield a table's headings, then a row that counts the samples of each class and split."""
     timed = found.lengths is not None
     headings = ("class", "split", "recordings" if timed else "pictures", "groups")
     amount = ("seconds" if found.rate else "readings",) * timed

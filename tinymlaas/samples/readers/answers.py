@@ -47,10 +47,11 @@ def read_answers(
     *,
     may_drop: bool,
 ) -> tuple[Labels | None, str]:
-    """Return the ground truth of the first `rows` samples, or None and the reason for having none.
+    """Read the correct answers, such as labels, of the first `rows` samples in the file `name`.
 
-    `ends` describes the model, and `name` is the file's name. Regression targets, masks, boxes and
-    the like are tried first. Otherwise `read_class_labels` reads classes, and may raise UsageError.
+    Returns (answers, ""), or (None, why there are none). `chosen` says which array holds them, and
+    `ends` describes the model. Regression targets, masks and boxes are tried first. Otherwise
+    `read_class_labels` reads classes, and may raise UsageError.
     """
     feeds = (ends.camera.feeds,) if ends.camera else ends.inputs
     outputs = () if ends.any_labels else ends.outputs
@@ -166,10 +167,11 @@ def _output_named_by_labels(array: str, outputs: Sequence[TensorSpec], name: str
 def read_groups(
     arrays: Arrays, array: str, total: int, count: int, names: tuple[str, ...] = ()
 ) -> Groups | None:
-    """Read which person or machine each of the first `count` samples is from.
+    """Read a samples file's array of group ids, which say who or what each sample was taken from.
 
-    Returns None unless the array called `array` has one number or name for each of the file's
-    `total` samples. With `names`, the array holds indices into these.
+    `array` is its name. Its first `count` entries are returned, numbered as by `number_groups`. If
+    `names` is given, the entries are indices into `names` already. The result is None if the array
+    is unreadable or too large, or does not have exactly `total` numbers or strings.
     """
     try:
         head = arrays.head(array)

@@ -106,7 +106,7 @@ def find_text_roles(
 def list_unused_columns(
     names: Sequence[str], among: Sequence[int], signal: ColumnSelection
 ) -> list[int]:
-    """Return the columns that ``--columns`` leaves out, except for label and time columns."""
+    """Return the column indices in `among` that ``--columns`` omits, except labels and times."""
     if not signal.columns or signal.layout:
         return []
     needed = {_find_named(names, max(among) + 1, each) for each in signal.columns}
@@ -203,7 +203,7 @@ def _find_roles_by_heading(table: Table) -> dict[str, int]:
 def _find_needed(
     table: Table, size: int | None, signal: ColumnSelection, name: str
 ) -> Collection[int] | None:
-    """Return the columns that the model takes; None if the table does not suit it as it is."""
+    """Return the indices of the columns that feed the model; None if the table does not fit it."""
     try:
         found = assign_column_roles(table, size, signal, name)
     except UnfitLog:
@@ -375,7 +375,10 @@ def _find_named_columns(names: Sequence[str], wanted: Sequence[str], name: str) 
 def _assign_roles(
     names: Sequence[str], times: list[int], width: int | None, *, log: bool
 ) -> ColumnRoles:
-    """Assign a table's columns as data, except for the `times` and one column of labels."""
+    """Find the label column by the headings `names`; all others but the `times` become inputs.
+
+    `width` is the number of inputs expected, if known. `log` says that rows are time steps.
+    """
     left = [at for at in range(len(names)) if at not in times]
     sure = _has_axis_y(names, log=log) or len(left) == width
     label = _find_label_column(names, left, sure=sure) if len(left) > 1 else None
@@ -483,12 +486,12 @@ def _find_column(table: Table, wanted: str, name: str) -> int:
 
 
 def count_reading_columns(table: Table, signal: ColumnSelection) -> int:
-    """Return how many values a log has for each reading: all but its time stamps and labels."""
+    """Return the number of a log's sensor columns, such as 3 for ``time,x,y,z,label``."""
     return len(signal.columns or find_reading_columns(table).data)
 
 
 def find_reading_columns(table: Table) -> ColumnRoles:
-    """Assign roles to a log's columns when there is no model to say how many are inputs."""
+    """Sort a log's columns into sensor values, label and time stamps, without knowing a model."""
     everything = range(table.values.shape[1])
     if not table.columns:
         return ColumnRoles(list(everything), None, [])
@@ -497,7 +500,11 @@ def find_reading_columns(table: Table) -> ColumnRoles:
 
 
 def check_label_words(tables: Sequence[Table], signal: ColumnSelection, name: str) -> None:
-    """Refuse logs without headings that are labelled by path but seem to have a label column."""
+    """Raise UsageError if it is unclear whether the logs' paths or a column give their labels.
+
+    That is so if logs without headings have a column of varying text, and the user named no
+    columns.
+    """
     if signal.guesses_labels or signal.label or signal.columns or tables[0].columns:
         return
     if any(x.words is not None and len(np.unique(x.words)) > 1 for x in tables):
@@ -565,7 +572,10 @@ def drop_counters_and_marks(
 
 
 def choose_feature_columns(table: Table, notes: list[str]) -> list[int]:
-    """Return the inputs of a table of samples, without serial numbers and mostly empty columns."""
+    """Return the indices of a table's columns to train on.
+
+    Labels, times, row numbers and mostly empty columns are left out. `notes` reports the last two.
+    """
     found = find_reading_columns(table)
     data = found.data
     if table.words is not None and found.label is not None:

@@ -29,7 +29,10 @@ class ForeignLabels(NamedTuple):
     names: tuple[str, ...]
 
     def describe(self, *, are_kept: bool) -> str:
-        """Return the note for the user; samples that `are_kept` are run, but not judged."""
+        """Return a note such as "left out 3 of 90 samples, as the model has no class 'jump'".
+
+        With `are_kept`, it says that they "were run but not scored".
+        """
         shown = name_list([repr(name[:40]) for name in self.names])
         count = f"{self.mask.sum():,} of {len(self.mask):,} samples"
         done = f"{count} were run but not scored" if are_kept else f"left out {count}"
@@ -45,9 +48,10 @@ def list_known_classes(names: Sequence[str], outputs: Sequence[TensorSpec]) -> S
 
 
 def find_foreign_labels(labels: Array | None, known: Sequence[str]) -> ForeignLabels | None:
-    """Return the `labels` that are not `known`; None if there are none, or too many.
+    """Find the samples whose label is not among the model's `known` classes.
 
-    Numbers are never foreign: a 3 among three classes means that they count from 1.
+    The result is None if there are none, or if about half or more are unknown. It is None too if an
+    unknown label is a number: a 3 among three classes means that they count from 1.
     """
     if labels is None or labels.dtype.kind not in "US" or labels.size != len(labels):
         return None

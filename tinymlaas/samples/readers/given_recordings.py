@@ -36,7 +36,10 @@ _PCM_STEP = 2.0**-15
 
 
 def read_recordings(source: Any, groups: Any, options: ReadOptions) -> DataSet:
-    """Return the data set at the path `source`, or in ``x`` or ``(x, y)`` with their `groups`.
+    """Read a data set from `source`: a path, readings ``x``, or a pair ``(x, y)`` with labels.
+
+    `groups` is only for data in memory. It has the person or machine that each entry of ``x`` is
+    from.
 
     Raises:
         UsageError: it cannot be read, is ambiguous, or is too large.

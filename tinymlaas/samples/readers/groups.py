@@ -23,7 +23,7 @@ class Groups(NamedTuple):
 
 
 def take_groups(groups: Array | None, rows: Array | slice | list[int]) -> Array | None:
-    """Return the groups of the samples at `rows`, if the samples have groups."""
+    """Return ``groups[rows]``, or None if `groups` is None."""
     return None if groups is None else groups[rows]
 
 
@@ -37,7 +37,10 @@ def to_names(values: Array) -> Array:
 
 
 def number_groups(values: Array) -> Groups:
-    """Return a group for each of the distinct `values`, which are numbers or names."""
+    """Encode each sample's group id as an index into the sorted distinct ids.
+
+    For example, ["bo", "anna", "bo"] gives the numbers [1, 0, 1] and the names ("anna", "bo").
+    """
     kinds, numbers = np.unique(values.reshape(-1), return_inverse=True)
     return Groups(numbers.astype(np.int64), tuple(to_names(kinds).tolist()))
 
@@ -75,10 +78,10 @@ def list_rows_by_group(groups: Array) -> list[Array]:
 
 
 def choose_file_groups(files: Sequence[str], labels: Sequence[Collection[str]]) -> list[str]:
-    """Return each file's group, which is normally the file itself.
+    """Return for each file the name of its group, which stands for a person or machine.
 
-    If each subfolder holds several classes, according to `labels`, the subfolders are the groups.
-    They then stand for people or machines.
+    That is normally the file's own path. It is the top folder, such as ``anna`` for
+    ``anna/walk.csv``, if most folders hold several classes. `labels` has each file's classes.
     """
     folders = [file.partition("/")[0] if "/" in file else "" for file in files]
     classes = defaultdict[str, set[str]](set)

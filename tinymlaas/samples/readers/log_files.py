@@ -64,7 +64,9 @@ class LogFiles(InMemoryArrays):
 
 
 def read_log_files(packed: Arrays, ends: ModelTensors, cut: CutSettings, name: str) -> LogFiles:
-    """Cut the `packed` logs into samples for the only input of the model `ends`.
+    """Parse a folder's sensor logs, and cut them into samples for a model with one input.
+
+    `packed` holds the files' names and bytes, and `ends` describes the model.
 
     Raises:
         UsageError: a log cannot be read or does not suit the model, or all are too short.
@@ -236,9 +238,9 @@ def _cut_log(
 
 
 def _join_labels(labels: Sequence[Array | None]) -> tuple[dict[str, Array], str]:
-    """Concatenate the labels of all logs; there are none if any log lacks them.
+    """Concatenate all logs' labels into ``{"labels": array}``; {} if any log has none.
 
-    Also returns the explanation to show if the labels turn out to be unusable.
+    The second result is the explanation to show if the labels are missing or prove unusable.
     """
     known = [each for each in labels if each is not None]
     if len(known) < len(labels):
@@ -249,7 +251,10 @@ def _join_labels(labels: Sequence[Array | None]) -> tuple[dict[str, Array], str]
 
 
 def _join_groups(logs: Sequence[Log], name: str) -> Groups:
-    """Return the groups of all logs' samples: those that are stated, or else by their files."""
+    """Return which person or machine each sample of the concatenated `logs` is from.
+
+    A log that does not state this gets its file or folder as its group.
+    """
     files = [log.name.removeprefix(f"{name}/") for log in logs]
     kinds = [() if x.labels is None else to_names(np.unique(x.labels)).tolist() for x in logs]
     known, parts = dict[str, int](), []

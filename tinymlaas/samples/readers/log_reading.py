@@ -28,9 +28,10 @@ from tinymlaas.samples.user_files.npz import MAGIC, BadNpy, read_npy_header, rea
 
 @dataclass(frozen=True)
 class LogFile:
-    """The bytes of a log, and what its path or an export's list says about it.
+    """An unparsed sensor log, with the label and group that its path or an export's list gives.
 
-    `periods` are the ends of its labelled parts, as shares of the whole, and their labels.
+    `periods` labels parts of it: ([0.25, 1.0], ["sit", "walk"]) means that its first quarter is
+    "sit".
     """
 
     name: str
@@ -55,7 +56,7 @@ class Log:
     takes: Array | None = None
 
     def select(self, samples: Array, rows: Array) -> Log:
-        """Return a log of `samples`, which have the labels and groups of these `rows`."""
+        """Return a copy that holds `samples`; sample i gets the label and group of `rows[i]`."""
         labels, groups = (
             None if each is None else each[rows] for each in (self.labels, self.groups)
         )
@@ -63,7 +64,7 @@ class Log:
 
 
 def peek_table(data: bytes, signal: ColumnSelection, *, gaps: bool) -> Table | None:
-    """Return a log with all of its columns; None if it cannot be read."""
+    """Parse a log's bytes into a table, before its input columns are chosen; None if that fails."""
     try:
         if not data.startswith(MAGIC):
             return read_any_table(

@@ -30,7 +30,10 @@ _MAX_AXES = 12  # that are looked for in a row without headings
 
 @dataclass(frozen=True)
 class Survey:
-    """How to read every log of a data set, the names of its `axes`, and `notes` on the choice."""
+    """What a look at a data set's logs has found: the columns and the rate to read (`signal`).
+
+    `axes` are the names of those columns, and `notes` explain the choice to the user.
+    """
 
     signal: ColumnSelection
     axes: tuple[str, ...] = ()
@@ -41,9 +44,10 @@ class Survey:
 def survey_logs(
     files: Sequence[LogFile], signal: ColumnSelection, *, has_samples: bool = False
 ) -> Survey:
-    """Complete the user's `signal` with the columns and the rate that most of the `files` have.
+    """Work out which columns and rate to read from a data set's logs, by their commonest layout.
 
-    With `has_samples` each row is a sample of its own, and not a reading.
+    `signal` has what the user has specified. With `has_samples` each row is a sample of its own,
+    and not a reading.
 
     Raises:
         UsageError: a column may hold labels or not.

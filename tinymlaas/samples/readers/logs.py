@@ -94,7 +94,7 @@ def describe_column_use(table: Table, found: ColumnRoles, signal: ColumnSelectio
 
 
 def describe_use_by_position(taken: Sequence[str], known: Sequence[str]) -> list[str]:
-    """Return a remark that columns are read by position, unless all `taken` ones are `known`."""
+    """Return a note that columns are read by position, if some headings `taken` are not `known`."""
     if len(taken) < 2 or {*map(to_key, taken)} <= {*map(to_key, known)}:
         return []
     return [Code.READ_BY_POSITION(columns=name_list([each[:40] for each in taken]))]
@@ -121,7 +121,10 @@ def _best_time_column(
 
 
 def _to_seconds(clock: Clock, rate: float | None) -> Array:
-    """Return a clock's seconds; 07:30 is hours and minutes if that comes nearer to the `rate`."""
+    """Return a log's time stamps in seconds.
+
+    A stamp like 07:30 is read as mm:ss or as hh:mm, whichever better matches the sample `rate`.
+    """
     known = clock.seconds[np.isfinite(clock.seconds)]
     if not clock.may_be_hours or rate is None:
         return clock.seconds

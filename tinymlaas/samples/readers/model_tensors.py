@@ -181,5 +181,5 @@ class ModelTensors:
         return () if self.output is None else (self.output, *self.further_outputs)
 
     def class_names(self, labelled_output: int) -> Sequence[str]:
-        """Return the names of the classes, by the numbers that this output gives them."""
+        """Return the class names, indexed by the class numbers of output `labelled_output`."""
         return index_by_output(self.classes, self.outputs[labelled_output])

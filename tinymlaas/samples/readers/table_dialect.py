@@ -179,7 +179,10 @@ def _has_row_names(header: Sequence[str], rows: Sequence[Row], first_line: str) 
 
 
 def _with_column_kinds(form: Dialect, rows: Sequence[list[str]], named: ColumnSelection) -> Dialect:
-    """Return `form` with the columns that hold numbers, labels and groups in its first `rows`."""
+    """Return a copy of `form` that says which columns hold numbers, labels and groups.
+
+    This is judged from the headings, the first `rows`, and the columns that the user has `named`.
+    """
     names = form.columns
     # The name of a class may begin with a digit.
     labelled = {

@@ -16,7 +16,7 @@ def may_be_table(head: bytes) -> bool:
 
 
 def read_headings(head: bytes) -> tuple[str, ...]:
-    """Return the headings in the first `HEAD_BYTES` of a file; none unless there are several."""
+    """Return a table's column headings from its file's first bytes; () if it has fewer than two."""
     if len(head) == HEAD_BYTES:  # the last line is cut off, and in UTF-16 ends with two bytes
         end = head.rfind(b"\n") + 1
         head = head[: end + (end % 2 if head.startswith(b"\xff\xfe") else 0)]

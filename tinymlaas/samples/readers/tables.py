@@ -115,7 +115,7 @@ def read_table(
 
 
 def _with_text_roles(table: Table, body: Sequence[str], form: Dialect) -> Table:
-    """Return `table` with the cells of its columns of labels and of groups."""
+    """Read the label and group columns from the lines `body`; return `table` with them added."""
     roles, rows = form.roles, len(table.values)
     words, groups = (_read_cells_at(body, form, rows, at) for at in (roles.label, roles.group))
     table = replace(table, groups=groups, lacking=roles.lacking)

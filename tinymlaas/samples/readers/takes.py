@@ -52,7 +52,11 @@ def number_takes(lines: Sequence[str], row_lines: Array, marks: Sequence[int]) -
 
 
 def _keep_regular_starts(starts: list[int], rows: int) -> list[int]:
-    """Return those rows after an empty line (`starts`) that really begin a new repetition."""
+    """Return the row indices in `starts` that cut a log into repetitions of similar length.
+
+    `starts` are the rows that follow an empty line, and `rows` is the log's length. The result is
+    empty if their spacing is irregular.
+    """
     lengths = np.diff([0, *starts, rows])
     usual = int(np.bincount(lengths, lengths).argmax())
     is_stray = lengths[:-1] + lengths[1:] == usual

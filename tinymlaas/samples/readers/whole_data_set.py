@@ -161,7 +161,10 @@ def is_for_testing(split: str) -> bool:
 def _copy_windows(
     recording: Recording, starts: Array, x: Array, labels: Array, is_mixed: Array
 ) -> None:
-    """Fill `x`, `labels` and `is_mixed` with the windows that begin at `starts`."""
+    """Copy the windows of `recording` that begin at `starts` into `x`.
+
+    `labels` receives each window's last label, and `is_mixed` whether the label changes within it.
+    """
     length = min(x.shape[1], len(recording.readings))
     views = np.lib.stride_tricks.sliding_window_view(recording.readings, length, axis=0)
     x[:, :length] = views[starts].swapaxes(1, 2)
@@ -199,7 +202,9 @@ def read_data_set(path: Path, options: ReadOptions = _AS_FOUND) -> DataSet:
 def open_splits(
     path: Path, options: ReadOptions, notes: list[str]
 ) -> list[tuple[Split, AnyFolder]]:
-    """Return the files of each split of a folder, that for training first; or a single file.
+    """Return (split, its files) for each split of the data set at `path`, training first.
+
+    If `path` is a single file, it becomes one unnamed split.
 
     Raises:
         UsageError: see `open_samples`.
@@ -319,7 +324,7 @@ def _find_respellings(names: Iterable[str]) -> dict[str, str]:
 
 
 def _choose_groups(recordings: Sequence[Recording]) -> list[str]:
-    """Return each recording's stated group, or else its file or its person's folder."""
+    """Return a group name for each recording: its own `group`, or else its file or folder."""
     paths = [each.file.removeprefix(f"{each.split}/") for each in recordings]
     chosen = choose_file_groups(paths, [each.classes for each in recordings])
     return [

@@ -68,7 +68,7 @@ def is_data_set(path: Path) -> bool:
 
 
 def _is_only_a_model(names: Iterable[str]) -> bool:
-    """Return whether the files with these names are a model, and no samples."""
+    """Return whether the file `names` include a model, and no data files such as pictures."""
     from tinymlaas.frameworks.model_folders import find_kind
     from tinymlaas.samples.readers.data_sets import PICTURES
 

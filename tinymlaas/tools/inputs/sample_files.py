@@ -22,11 +22,11 @@ DATA = "data"
 def read_samples_each_way(
     path: Path, *class_lists: Sequence[str], is_data: bool, pattern: str | None = None
 ) -> Iterator[UserFile]:
-    """Yield each file that an earlier job may have made of the samples at `path`.
+    """Pack the samples at `path` in each way that a job might have, and yield each result.
 
-    How a folder is packed depends on the job's options and class names, so every combination is
-    tried. `class_lists` has the possible class names, and `pattern` is the job's
-    ``--file-pattern``.
+    The caller looks among them for the digest that a module has recorded. How a folder is packed
+    depends on the job's options and class names, so every combination is tried. `class_lists` has
+    the possible class names, and `pattern` is the job's ``--file-pattern``.
 
     Raises:
         UsageError: they cannot be read in any way.

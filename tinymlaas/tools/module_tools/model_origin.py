@@ -107,7 +107,7 @@ def find_built_model(
 
 
 def list_needed_options(record: ModuleRecord) -> str:
-    """Return the options, with placeholders, that give all files that a rebuild starts from."""
+    """Return the options needed to rebuild a module, such as ``--model MODEL --data DATA``."""
     words = ["--model MODEL"]
     if record.origin is not None and record.origin.steps:
         files = _list_files(_parse_task(record.origin.steps[0]))
@@ -118,7 +118,7 @@ def list_needed_options(record: ModuleRecord) -> str:
 
 
 def open_given_file(option: str, given: GivenFiles, digest: str, record: ModuleRecord) -> UserFile:
-    """Return the file that is given as `option`, which must have this `digest`.
+    """Open the user's file for an `option` such as "calibration", and check its `digest`.
 
     Raises:
         UsageError: it is not given, or is another one.
@@ -193,7 +193,7 @@ def _parse_task(step: OriginStep) -> QuantiseTask:
 
 
 def _list_files(task: QuantiseTask) -> dict[str, ModelFile]:
-    """Return the files besides the model that `task` reads, by the options that give them."""
+    """Return the "calibration", "data" and "student" files of `task` by name, if it has them."""
     asked = task.compressing
     files = {
         "calibration": task.samples,

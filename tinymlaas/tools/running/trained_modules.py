@@ -22,7 +22,10 @@ _DETECTOR_THRESHOLD = 0.5
 
 
 def holds_readings(samples: Any) -> bool:
-    """Return whether `samples` are in one of the forms that `train` takes in memory."""
+    """Return whether `samples` are non-empty data in memory, as ``x`` or ``(x, y)``.
+
+    Paths, dictionaries and data loaders do not count.
+    """
     x = objects.split_pair(samples)[0]
     is_sized = not isinstance(x, str | PathLike | Mapping) and bool(objects.count_samples(x))
     return is_sized and not hasattr(x, "dataset")  # which a DataLoader has
@@ -79,7 +82,10 @@ def to_answers(outputs: Array, training: TrainingReport) -> Array:
 
 
 def _to_labels(classes: tuple[str, ...]) -> Array:
-    """Return the classes as the user's `y` had them: whole numbers, truth values or names."""
+    """Convert class names back to the labels' original type: ("0", "1") gives the array [0, 1].
+
+    ("False", "True") gives booleans, and other names stay strings.
+    """
     if all(each.removeprefix("-").isdecimal() and len(each) < 19 for each in classes):
         numbers = [int(each) for each in classes]
         return np.array(numbers if tuple(map(str, numbers)) == classes else classes)

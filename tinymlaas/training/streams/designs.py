@@ -37,7 +37,7 @@ _BANDS = 32
 
 
 def readings_per_step(design: Design) -> int:
-    """Return the sensor readings between two frames of features; 1 if the model has no features."""
+    """Return by how many sensor readings each feature frame advances; 1 without a front end."""
     return int(design.features["hop"]) if design.features else 1
 
 

@@ -226,7 +226,7 @@ def hold_out(request: Request, data: DataSet, *, may_fold: bool = False) -> Stre
 
 
 def _find_classes_of_one_group(data: DataSet, logs: Sequence[Recording]) -> set[int]:
-    """Return the classes of events in `logs` that occur in only one group of `data`."""
+    """Return the event classes in `logs` that `data` has from only one person, machine or file."""
     pairs = {(label, each.group) for each in data.recordings for label in list_classes([each])}
     counts = Counter(label for label, _ in pairs)
     return {label for label in list_classes(logs) - {BACKGROUND} if counts[label] == 1}

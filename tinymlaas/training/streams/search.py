@@ -154,7 +154,8 @@ class _Search:
     def finish(self, trial: _Trial) -> tuple[ModelFile, HeaderDetector]:
         """Train the network of `trial` further; return its file, and its detector's settings.
 
-        The settings are chosen before the last round, which learns from the validation too.
+        The settings, such as the threshold, are chosen on the validation data. A last round then
+        trains on that data too.
         """
         design = trial.design
         model = trial.model
@@ -223,7 +224,10 @@ def _with_board_arithmetic(design: Design, request: Request) -> Design:
 
 
 def _cut_hops(streams: Iterable[Stream], design: Design) -> Array:
-    """Return the module's inputs around some events of each class, to verify the module on."""
+    """Return inputs to verify a streaming module on, as [calls, readings per call, axes].
+
+    They are the signal around a few events, taken from the classes in turn.
+    """
     by_class = defaultdict[int, list[Array]](list)
     for stream in streams:
         for event in stream.events:

@@ -53,7 +53,7 @@ class Watch:
         return Watch((*logits, *spread), 0 if logits else None, axis)
 
     def only_logits(self) -> Watch:
-        """Return a `Watch` of only the logits, which is cheap enough for long sequences."""
+        """Return a copy that observes only the logits, which is cheap enough for long sequences."""
         return Watch() if self.logits is None else Watch((self.places[self.logits],), 0)
 
     def measure_activity(self, tensors: Sequence[Array]) -> Array:

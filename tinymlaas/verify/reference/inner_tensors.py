@@ -36,12 +36,15 @@ class InnerTensors:
     arrays: tuple[Array, ...] = ()
 
     def head(self, count: int) -> InnerTensors:
-        """Return the tensors of those samples that are among the first `count`."""
+        """Return a copy with only the values recorded for samples whose index is below `count`."""
         kept = bisect_left(self.samples, count)
         return InnerTensors(self.places, self.samples[:kept], tuple(a[:kept] for a in self.arrays))
 
     def is_consistent(self, count: int) -> bool:
-        """Return whether this can describe a run of `count` samples, within the limits."""
+        """Return whether the fields agree in length, and stay within the limits on size.
+
+        The sample indices must also ascend, and be below `count`.
+        """
         return (
             len(self.places) == len(self.arrays) <= MAX_PLACES
             and len(self.samples) <= MAX_SAMPLES
@@ -52,9 +55,11 @@ class InnerTensors:
 
 
 def plan_inner_tensors(files: ModelFiles, count: int) -> tuple[list[Place], list[int]]:
-    """Choose the integer tensors of a TFLite model to keep, and after which of `count` samples.
+    """Choose which intermediate integer tensors of a TFLite model to record for verification.
 
-    If there are too many, the last tensors are taken, since those stay in a module's arena.
+    Returns their (operator, output) indices, and the indices of those of the `count` samples at
+    which to record them. If there are too many, the last tensors are taken, since those stay in a
+    module's arena.
     """
     from tinymlaas.models.tflite.model import read_tflite
 

@@ -54,7 +54,7 @@ def is_flat(sample: Sequence[Array]) -> bool:
 
 
 def choose_noise_margins(samples: Sequence[Sequence[Array]], *, linked: bool) -> Array:
-    """Return each sample's safety factor on the measured rounding noise.
+    """Return for each sample the factor that turns measured rounding noise into a tolerance.
 
     A constant input gets a larger one, because a sum of equal terms always rounds the same way. If
     the samples are `linked` by state, so do all samples after it.

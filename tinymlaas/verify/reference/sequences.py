@@ -112,7 +112,7 @@ class SequenceSearch:
         return list({id(each): each for each in (*best[::-1], *way)}.values())
 
     def _draw_episode(self) -> Array:
-        """Return a short, noisy input sequence that rests at or glides between random values."""
+        """Generate a short random input sequence, a row for each call: noisy plateaus and ramps."""
         drawing, parts = self._drawing, list[Array]()
         end = drawing.generate_typical_input()
         while sum(map(len, parts)) < _CALLS:
@@ -123,7 +123,10 @@ class SequenceSearch:
         return drawing.clip(np.concatenate(parts)[:_CALLS])
 
     def _draw_change(self) -> Array:
-        """Return a random perturbation that affects the same elements in consecutive calls."""
+        """Return random offsets to add to an input sequence, as [calls, input elements].
+
+        A random run of consecutive rows all hold the same random vector. The other rows are zero.
+        """
         random = self._drawing.random
         span = random.choice(_SPANS)
         since = np.arange(_CALLS) - random.randint(1 - span, _CALLS)

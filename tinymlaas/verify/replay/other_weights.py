@@ -67,7 +67,9 @@ def with_constants(archive: Archive, constants: bytes) -> Archive:
 
 
 def with_image(archive: Archive, made: Image) -> Archive:
-    """Return an updatable module with the constants, scales, classes and threshold of an image.
+    """Return a copy of the module `archive` as it is after installing the weights image `made`.
+
+    Its weights, scales, class names and anomaly threshold are then the image's.
 
     Raises:
         VerificationError: the image's tables are damaged.

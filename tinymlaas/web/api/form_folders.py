@@ -23,7 +23,7 @@ MAX_PATH_CHARS = 512
 
 
 class FormFolder:
-    """The files of the form field `field`, in a temporary ZIP file."""
+    """Collects the files uploaded under one form field, as for a folder, in a temporary ZIP."""
 
     def __init__(self, field: str, first: UploadFile, opened: contextlib.AsyncExitStack) -> None:
         """Start a ZIP file for a field whose `first` file has arrived. `opened` will delete it."""

@@ -97,7 +97,10 @@ def _is_packed(file: File) -> bool:
 
 
 def _check_same_reading(order: RepeatedJob, earlier: CompileOrder) -> None:
-    """Refuse to change how recordings are read, since packed ones are not read again."""
+    """Raise UsageError if a repeated job changes an option such as ``--rate`` or ``--axes``.
+
+    The earlier job's recordings were parsed before their upload, so these could have no effect.
+    """
     changed = [
         flag(name)
         for name in (*READING, "rate", "classes")

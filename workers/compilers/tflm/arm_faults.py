@@ -53,7 +53,10 @@ def _find_fault(operator: Operator) -> str | None:
 
 
 def _can_saturate_state(svdf: Operator) -> bool:
-    """Return whether any input gives a feature that lies beyond the range of an int8 state."""
+    """Return whether some int8 input could make an SVDF layer overflow its int8 state.
+
+    The result is also True if the layer's weights or scales are unknown.
+    """
     source, weights, state = (svdf.inputs[number] for number in (0, 1, 4))
     if weights.data is None or not (source.affine and weights.affine and state.affine):
         return True

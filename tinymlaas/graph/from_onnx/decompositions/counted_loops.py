@@ -133,7 +133,7 @@ def _evaluate_counters(
 
 
 def _fold_known_nodes(body: Any, known: _Known, walk: Rewriter) -> _Known:
-    """Add to `known` the results of the nodes that read only known values, and return it."""
+    """Constant-fold the loop `body`: add each computable tensor to `known`, and return `known`."""
     for node in body.node:
         is_new = node.op_type not in NOT_FOLDED and node.output[0] not in known
         if is_new and all(name in known for name in node.input if name):

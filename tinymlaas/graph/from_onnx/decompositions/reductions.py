@@ -34,7 +34,7 @@ def make_reduction_rewrite(inner: str, outer: str = "Identity") -> Rewrite:
 
 
 def reduced_axes(node: Node, walk: Rewriter) -> list[int]:
-    """Return the axes that a reduction names; none if it leaves them out or computes them."""
+    """Return the `axes` of a node such as ReduceSum, from 0; [] if absent or not constant."""
     given = walk.constant(input_at(node, 1))
     axes = attributes(node).get("axes", []) if given is None else given.ravel().tolist()
     return [axis % len(walk.shape(node.input[0])) for axis in axes]

@@ -174,7 +174,7 @@ def transposed_convolution(node: Node, walk: Rewriter) -> None:
 
 
 def _convolution_as_matmul(node: Node, walk: Rewriter) -> str:
-    """Multiply the weights with a copy of all windows (im2col); return the result without bias."""
+    """Add nodes that compute a convolution, without bias, by im2col; return the result's name."""
     (x, weights), groups = node.input[:2], attributes(node).get("group", 1)
     shape, kernel = walk.infer_shape(node), walk.shape(weights)[2:]
     rank, filters = len(kernel), shape[1] // groups
@@ -216,7 +216,10 @@ def _window_taps(node: Node, walk: Rewriter, kernel: Sequence[int]) -> list[Arra
 
 
 def _gather_or_zero(walk: Rewriter, x: str, axis: int, places: Array) -> str:
-    """Add a Gather of `places` along `axis` that gives 0 for those outside `x`."""
+    """Add a Gather of the indices `places` along `axis` of `x`; return the name of its result.
+
+    An index that is negative or too large gives 0, like zero padding.
+    """
     shape = walk.shape(x)
     outside = (places < 0) | (places >= shape[axis])
     if outside.any():

@@ -189,7 +189,10 @@ class _Comparison:
 
     @cached_property
     def _leeway(self) -> _Leeway:
-        """The extra tolerance for rounding, measured with noise once a tensor exceeds its own."""
+        """The extra tolerance for each tensor and sample, from rerunning the model with noise.
+
+        It is computed only when a tensor fails its normal tolerance.
+        """
         count = len(self._inputs)
         tensors = {position: np.zeros(count) for position in self._model.rules}
         hidden = {key: np.full(count, _MIN_TIE_STEPS) for key in self._expected[0].hidden}

@@ -82,7 +82,11 @@ class OnnxStretches:
         self._data = bytes(model.SerializeToString())
 
     def _cut_graph(self, graph: Any) -> None:
-        """Turn each tensor taken from the module into a graph input; rename its node's output."""
+        """Edit `graph` so that later nodes read the compiled module's intermediate tensors.
+
+        Each such tensor becomes a graph input. The node that computed it writes to a new name, so
+        that the two values can be compared.
+        """
         from onnx import helper
 
         for layer, position in self._fed.items():
@@ -149,7 +153,10 @@ class OnnxStretches:
         return found if found.scale > 0 else None
 
     def _only_selects(self, name: str, quantiser: Quantiser) -> bool:
-        """Return whether a tensor holds unchanged integers that have the `quantiser`'s scale."""
+        """Return whether tensor `name` comes from a DequantizeLinear with `quantiser`'s scale.
+
+        Nodes in between may only move or select values, so quantising them again needs no rounding.
+        """
         node = self._writers.get(name)
         while node is not None and node.op_type in _SELECTING:
             node = self._writers.get(node.input[0])
@@ -203,7 +210,11 @@ class OnnxStretches:
 
 
 class _CutModel(OnnxReference):
-    """A model with extra inputs, taken from `fed`, and extra outputs, saved in `tensors`."""
+    """Runs an ONNX model in which intermediate tensors were made extra inputs and outputs.
+
+    Before `run`, set `fed` to the values of the extra inputs. Afterwards, `tensors` holds the extra
+    outputs. So `run` itself takes and returns only what the original model does.
+    """
 
     def __init__(self, data: bytes, output_count: int, keep: Sequence[Place] = ()) -> None:
         super().__init__(data, keep)
@@ -219,7 +230,11 @@ class _CutModel(OnnxReference):
 
 
 def _tensors_after_hidden_rounding(graph: Any, seen: set[int], inputs: set[str]) -> set[str]:
-    """Return the tensors that depend on `inputs`, or on a quantising node that is not in `seen`."""
+    """Return the names of the tensors that an unchecked rounding may have changed.
+
+    They are `inputs`, the results of quantising nodes whose index is not in `seen`, and all that is
+    computed from these.
+    """
     computed = {value.name for value in runtime_inputs(graph)}
     loose = set(inputs)
     for index, node in enumerate(graph.node):

@@ -64,7 +64,7 @@ class Rule:
 
 @dataclass(frozen=True)
 class Expected:
-    """The reference's tensors for one sample, in the module's layout and by the keys of the rules.
+    """The values that a module's tensors should have for one sample, keyed like their rules.
 
     Attributes:
         values: What the reference computes.

@@ -150,7 +150,7 @@ class TfliteStretches:
         return loose if rounds_floats or not self._promises else (Rule(close), close)
 
     def _calls(self, operator: TfliteOperator, *types: str) -> bool:
-        """Return whether the subgraphs of `operator` have a tensor of one of `types`."""
+        """Return whether an `operator` like WHILE calls a subgraph that uses any of `types`."""
         called = (self._graphs[number] for number in operator.subgraphs)
         return any(tensor.type in types for graph in called for tensor in graph.tensors)
 
