@@ -233,18 +233,25 @@ class Lifecycle:
         self.plan_waiting_jobs()
 
     def _requeue_surplus(self) -> None:
-        """Requeue a tenant's active jobs that exceed its share and so delay other tenants.
-
-        A job stays active if a worker has begun its tasks, or if it is reading the store.
-        """
+        """Requeue a tenant's active jobs that exceed its share and so delay other tenants."""
         turns = self._shared.turns
         for job in turns.list_surplus_jobs():
-            plan = plan_of(job)
-            if not (plan.progress or plan.reads_store) and job.until is None:
+            if self._can_requeue(job):
                 with self._shared.current.mark_in_progress(job.key):
                     job.replans = max(job.replans, 1)  # its time in the queue is already recorded
                     self._plan_again(job)
                     turns.queue.move_to_front(job.tenant, job.priority, job.key)
+
+    def _can_requeue(self, job: FarmJob) -> bool:
+        """Return whether a planned job loses nothing by waiting for its turn again.
+
+        The results of its finished tasks are in the store. But a running task would be killed, a
+        quarantined one would kill workers again, and the clock of ``--budget`` would not stop.
+        """
+        plan = plan_of(job)
+        if plan.reads_store or plan.failures.quarantined or job.until is not None:
+            return False
+        return all(action.sent is None for action in self._shared.actions.wanted_by(job))
 
 
 def _present_phase(job: FarmJob) -> JobPhase:

@@ -120,9 +120,14 @@ def test_an_edited_description_does_not_choose_what_is_built(is_edited: bool) ->
     assert world.told["late"].description == compiler("late")
 
 
-def test_shares_are_fair_when_a_pool_starts_from_zero() -> None:
+@pytest.mark.parametrize("is_model_new", [False, True])
+def test_shares_are_fair_when_a_pool_starts_from_zero(is_model_new: bool) -> None:
     """Those who came while the pool had no worker have far more planned jobs than the last."""
-    world = Away(policy=Policy(weights={"e": 2.0}, lookahead=8, planned=160))
+    world = Away(
+        policy=Policy(weights={"e": 2.0}, lookahead=8, planned=160),
+        inspected=not is_model_new,
+        seconds_of=lambda task: 1.0 if task.pool == "late" else 0.0,
+    )
     world.told["late"] = PoolDescription(pool="late", service=SERVICE, description=compiler("late"))
     world.kill_scheduler()
     for tenant in "abcde":
@@ -130,13 +135,13 @@ def test_shares_are_fair_when_a_pool_starts_from_zero() -> None:
             name = f"{tenant}{number:02}"
             world.now += 0.001
             world.submit(request(tenant, name, name=name, compiler="late"))
-            world.settle()
+            world.run(until=world.now)
     world.workers += [Worker("late", f"late-{number}") for number in range(12)]
     world.beat()
     world.beats(60, every=1)
     world.run()
     assert [event.data.state for event in world.events] == [JobState.DONE] * 250
-    started = [task.work.job.task.name for _, _, task in world.started]
+    started = [task.work.job.task.name for _, _, task in world.started if task.pool == "late"]
     assert 17 <= sum(name[0] == "e" for name in started[:60]) <= 23
     assert [name for name in started if name[0] == "a"] == [f"a{n:02}" for n in range(50)]
 
