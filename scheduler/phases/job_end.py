@@ -259,7 +259,9 @@ class JobFinisher:
         stage = job.state
         if stage is not JobState.QUEUED:
             self.record_stage_duration(job, stage)
-        elif not job.replans:
+        elif job.replans:
+            job.waited_seconds += self._clock.seconds() - job.since
+        else:
             job.waited_seconds = self._clock.seconds() - job.received
         job.since = self._clock.seconds()
         self._turns.withdraw(job)

@@ -110,10 +110,13 @@ class Lifecycle:
     def _start_planning(self, job: FarmJob) -> None:
         shared = self._shared
         job.state = JobState.PLANNING
-        job.since = shared.clock.seconds()
-        if not (job.replans or job.repairs or job.has_packed_file):
-            job.waited_seconds = job.since - job.received
+        now = shared.clock.seconds()
+        if job.replans or job.repairs or job.has_packed_file:
+            job.waited_seconds += now - job.since
+        else:
+            job.waited_seconds = now - job.received
             shared.meter.record_queue_time(job.tenant, job.waited_seconds)
+        job.since = now
         order = read_order(job.order)
         job.plan = Plan(order, unpacks=job.has_packed_file or has_zipped_samples(order))
         shared.turns.mark_planned(job)
@@ -164,6 +167,7 @@ class Lifecycle:
 
     def _plan_again(self, job: FarmJob) -> None:
         self._shared.ending.drop_plan(job)
+        job.since = self._shared.clock.seconds()
         self.enqueue(job)
 
     def repair(self, job: FarmJob) -> bool:
@@ -215,8 +219,7 @@ class Lifecycle:
             self.replan(job)
         elif any(map(Code.NEEDS_UNPACKING.matches, end.reasons)) and not plan_of(job).unpacks:
             job.has_packed_file = True
-            self._shared.ending.drop_plan(job)
-            self.enqueue(job)
+            self._plan_again(job)
         elif not (any(map(Code.UNUSABLE_OBJECT.matches, end.reasons)) and self.repair(job)):
             on_end(need, end)
             self._advance(job)

@@ -17,6 +17,7 @@ from tinymlaas.scheduler.core import Core
 from tinymlaas.scheduler.dispatch.telemetry import Meter
 from tinymlaas.scheduler.effects import PublishStatus
 from tinymlaas.scheduler.farm_status import farm_overview
+from tinymlaas.scheduler.jobs.admission import Policy
 
 
 def status_event(world: World, tenant: str, job: str) -> JobChanged:
@@ -124,6 +125,27 @@ def test_the_wait_goes_on_when_the_worker_of_a_task_dies() -> None:
     farm.add_worker()
     farm.run()
     assert 180 < farm.waits.jobs["a"][0] < 205
+
+
+def test_the_wait_goes_on_when_a_job_is_queued_again() -> None:
+    policy = Policy(lookahead=1, planned=40)
+    farm = Metered(pools={"cc": 1, PREPARE_POOL: 1}, policy=policy, inspected=True)
+    farm.settle()
+    worker = farm.workers.pop(0)
+    farm.kill_scheduler()
+    for tenant in "ab":
+        for number in range(12):
+            farm.now += 0.001
+            farm.submit(request(tenant, str(number), name=f"{tenant}{number}"))
+            farm.settle()
+    began = farm.now
+    farm.workers.append(worker)
+    farm.dispatch()
+    farm.beat()
+    farm.run()
+    starts = [at - began for at, name, _ in farm.started if name == worker.name]
+    assert len(starts) == 24
+    assert sorted(farm.waits.jobs["a"] + farm.waits.jobs["b"]) == pytest.approx(starts, abs=3)
 
 
 def test_oldest_waits_counts_the_rest_of_a_job_whose_first_task_was_sent() -> None:
