@@ -38,7 +38,8 @@ from tinymlaas.contract.module.compiler import Compiled
 from tinymlaas.contract.tensors import TensorSpec
 from tinymlaas.models.summary import inspect
 from tinymlaas.models.tflite import tflm_host
-from tinymlaas.scheduler.rules.candidates import Candidate, make_job
+from tinymlaas.scheduler.rules.candidate_jobs import make_job
+from tinymlaas.scheduler.rules.candidates import Candidate
 from tinymlaas.targets import catalog
 from tinymlaas.verify.reference import budget
 from tinymlaas.verify.reference.runners import ModelFiles

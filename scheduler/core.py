@@ -84,8 +84,7 @@ from tinymlaas.scheduler.phases.job_status import (
 )
 from tinymlaas.scheduler.phases.lifecycle import Lifecycle
 from tinymlaas.scheduler.phases.outages import Outages
-from tinymlaas.scheduler.ports import Clock, OrderFacts, Unreachable
-from tinymlaas.scheduler.rules.candidates import Boards
+from tinymlaas.scheduler.ports import Boards, Clock, OrderFacts, Unreachable
 
 _BUSY_REJECTIONS = 10_000
 _REDELIVERY_SECONDS = 1.0  # enough for most unacknowledged messages to be delivered again

@@ -7,6 +7,7 @@ from dataclasses import dataclass
 from datetime import datetime
 from typing import Protocol
 
+from tinymlaas.contract.device import DeviceProfile
 from tinymlaas.contract.job.client_messages import JobEnded
 from tinymlaas.contract.job.delivery import AckToken, Delivery, Reply
 from tinymlaas.contract.job.jobs import Inspection, Outcome
@@ -15,6 +16,7 @@ from tinymlaas.contract.job.pool_messages import PoolDescription
 from tinymlaas.contract.module.board_times import BoardTime, TimingConditions
 from tinymlaas.contract.results.history import RaceRecord
 
+Boards = Callable[[str], DeviceProfile]
 Confirmed = Callable[[Exception | None], None]
 
 

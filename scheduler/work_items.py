@@ -1,6 +1,6 @@
 """Makes the tasks that an order needs, and addresses a task to a pool.
 
-The tasks that build modules are listed by `rules.candidates`.
+The tasks that build modules are listed by `rules.order_builds`.
 """
 
 from __future__ import annotations

@@ -19,7 +19,8 @@ from tinymlaas.contract.front_ends.stream import Stream, StreamRequest, Window
 from tinymlaas.contract.models.model import ModelFormat, ModelSummary, OperatorUse
 from tinymlaas.contract.module.compiler import CompilerDescription
 from tinymlaas.contract.tensors import DType, TensorSpec
-from tinymlaas.scheduler.rules.candidates import Candidate, find_rejection
+from tinymlaas.scheduler.rules.candidates import Candidate
+from tinymlaas.scheduler.rules.rejections import find_rejection
 from tinymlaas.targets import catalog
 from tinymlaas.workers.compilers.registry import load_single_compiler
 

@@ -24,8 +24,7 @@ from tinymlaas.scheduler.jobs.job import CurrentJobs, FarmJob, plan_of
 from tinymlaas.scheduler.jobs.plan import OnTaskEnd, Phase, Plan
 from tinymlaas.scheduler.phases.job_end import JobFinisher
 from tinymlaas.scheduler.phases.job_status import StatusMessages
-from tinymlaas.scheduler.ports import Clock
-from tinymlaas.scheduler.rules.candidates import Boards
+from tinymlaas.scheduler.ports import Boards, Clock
 from tinymlaas.scheduler.work_items import WorkItem
 from tinymlaas.system.recent_values import RecentValues
 

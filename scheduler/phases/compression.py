@@ -35,7 +35,7 @@ from tinymlaas.scheduler.phases.builds import BudgetedPhase, candidate_report_of
 from tinymlaas.scheduler.race.compression_goals import next_goal, orders_for_variant
 from tinymlaas.scheduler.race.fallback_candidates import activate_fallbacks, hold_back_fallbacks
 from tinymlaas.scheduler.race.nearest_miss import find_nearest_miss
-from tinymlaas.scheduler.rules.candidates import make_build_work_items
+from tinymlaas.scheduler.rules.order_builds import make_build_work_items
 from tinymlaas.scheduler.rules.race_rules import rank
 from tinymlaas.scheduler.rules.real_time import hops_per_second
 from tinymlaas.scheduler.work_items import (

@@ -20,12 +20,13 @@ from tinymlaas.scheduler.race.fallback_candidates import (
 )
 from tinymlaas.scheduler.race.skipped_compilers import drop_skipped_compilers
 from tinymlaas.scheduler.race.waiting_variants import hold_back_variants
-from tinymlaas.scheduler.rules.candidates import make_build_work_items, unknown_pool_report
+from tinymlaas.scheduler.rules.compiler_choice import unknown_pool_report
 from tinymlaas.scheduler.rules.former_names import (
     former_name_note,
     is_integer_only_choice,
     means_native,
 )
+from tinymlaas.scheduler.rules.order_builds import make_build_work_items
 from tinymlaas.scheduler.rules.quality import QualityChecks
 from tinymlaas.scheduler.rules.real_time import hops_per_second, rate_notes
 from tinymlaas.scheduler.work_items import (

@@ -9,7 +9,8 @@ from tinymlaas.contract.digest import sha256
 from tinymlaas.contract.job.jobs import CandidateJob, Inspection
 from tinymlaas.contract.module.compiler import CompilerDescription, CompileTask
 from tinymlaas.models.summary import inspect
-from tinymlaas.scheduler.rules.candidates import Candidate, make_job
+from tinymlaas.scheduler.rules.candidate_jobs import make_job
+from tinymlaas.scheduler.rules.candidates import Candidate
 from tinymlaas.targets import catalog
 
 BOARD = "nucleo-l4r5zi"  # linked, and run in QEMU

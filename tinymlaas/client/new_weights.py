@@ -46,7 +46,8 @@ from tinymlaas.module.image import Image
 from tinymlaas.module.record import read_record
 from tinymlaas.module.source_digest import service_digest
 from tinymlaas.module.updatable import require_updatable
-from tinymlaas.scheduler.rules.candidates import Candidate, make_job
+from tinymlaas.scheduler.rules.candidate_jobs import make_job
+from tinymlaas.scheduler.rules.candidates import Candidate
 from tinymlaas.scheduler.work_items import (
     make_compare_task,
     make_inspect_task,

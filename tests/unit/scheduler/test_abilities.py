@@ -21,7 +21,7 @@ from tinymlaas.contract.requests.race import Limits, Race
 from tinymlaas.contract.results.report import CandidateReport, Objective
 from tinymlaas.contract.tensors import DType
 from tinymlaas.contract.wire import parse
-from tinymlaas.scheduler.rules.candidates import make_build_work_items
+from tinymlaas.scheduler.rules.order_builds import make_build_work_items
 from tinymlaas.scheduler.rules.race_rules import rank
 from tinymlaas.scheduler.work_items import WorkItem, candidate_of
 from tinymlaas.targets import catalog

@@ -12,7 +12,7 @@ from tinymlaas.contract.job.order import CompileOrder, Payload
 from tinymlaas.contract.module.timing import Work
 from tinymlaas.contract.results.report import CandidateReport, CompileResult
 from tinymlaas.reports.report_text import unused_accelerator
-from tinymlaas.scheduler.rules.candidates import make_build_work_items
+from tinymlaas.scheduler.rules.order_builds import make_build_work_items
 from tinymlaas.scheduler.work_items import candidate_of
 from tinymlaas.targets import catalog, speed
 from tinymlaas.targets.check import check_file

@@ -18,15 +18,9 @@ from tinymlaas.contract.module.compiler import (
 from tinymlaas.contract.results.report import CandidateReport, Objective
 from tinymlaas.contract.tensors import DType
 from tinymlaas.contract.wire import parse
-from tinymlaas.scheduler.rules.candidates import (
-    BuildSettings,
-    Candidate,
-    find_rejection,
-    list_candidates,
-    make_candidate_jobs,
-    make_job,
-    reject_impossible,
-)
+from tinymlaas.scheduler.rules.candidate_jobs import BuildSettings, make_candidate_jobs, make_job
+from tinymlaas.scheduler.rules.candidates import Candidate, list_candidates
+from tinymlaas.scheduler.rules.rejections import find_rejection, reject_impossible
 
 
 def reasons_against(candidate: Candidate, facts, to: CapabilityClass) -> list[str]:

@@ -14,7 +14,7 @@ from tinymlaas.contract.module.compiler import SitsOut
 from tinymlaas.contract.results.report import CandidateReport
 from tinymlaas.contract.wire import parse
 from tinymlaas.scheduler.dispatch.pools import KnownPools
-from tinymlaas.scheduler.rules.candidates import make_build_work_items
+from tinymlaas.scheduler.rules.order_builds import make_build_work_items
 from tinymlaas.targets import catalog
 from tinymlaas.workers.compilers.cmsis_nn import plugin as cmsis_nn
 from tinymlaas.workers.compilers.native import plugin as native

@@ -15,7 +15,8 @@ from tinymlaas.contract.job.pool_messages import PoolTask, TaskStatus
 from tinymlaas.contract.module.compiler import CompilerDescription
 from tinymlaas.contract.requests.race import Limits, Race
 from tinymlaas.contract.results.report import CandidateReport, CandidateStatus
-from tinymlaas.scheduler.rules.candidates import Candidate, make_job
+from tinymlaas.scheduler.rules.candidate_jobs import make_job
+from tinymlaas.scheduler.rules.candidates import Candidate
 from tinymlaas.scheduler.rules.race_history import core_kind_digest, make_record
 from tinymlaas.scheduler.rules.race_rules import EarlyEndRules
 

@@ -7,7 +7,8 @@ from tinymlaas.contract.job.jobs import CandidateJob
 from tinymlaas.contract.results.history import RaceRecord
 from tinymlaas.contract.results.report import CandidateReport, CandidateStatus, Objective
 from tinymlaas.contract.tensors import DType
-from tinymlaas.scheduler.rules.candidates import Candidate, make_job
+from tinymlaas.scheduler.rules.candidate_jobs import make_job
+from tinymlaas.scheduler.rules.candidates import Candidate
 from tinymlaas.scheduler.rules.race_history import (
     core_kind_digest,
     make_record,

@@ -8,7 +8,7 @@ from tests.unit.scheduler.facts import compiler, inspection, summary
 from tinymlaas.client.orders import make_farm_order
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.requests.options import Options
-from tinymlaas.scheduler.rules.candidates import make_build_work_items
+from tinymlaas.scheduler.rules.order_builds import make_build_work_items
 from tinymlaas.scheduler.work_items import WorkItem, candidate_of
 from tinymlaas.targets import catalog
 from tinymlaas.workers.compilers.native.plugin import describe

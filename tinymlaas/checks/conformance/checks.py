@@ -32,12 +32,9 @@ from tinymlaas.contract.results.report import CandidateReport, CandidateStatus, 
 from tinymlaas.models.model_limits import DEFAULT_LIMITS
 from tinymlaas.module.archive import Archive, read_archive
 from tinymlaas.module.source_list import symbols_header
-from tinymlaas.scheduler.rules.candidates import (
-    Candidate,
-    find_rejection,
-    list_candidates,
-    make_job,
-)
+from tinymlaas.scheduler.rules.candidate_jobs import make_job
+from tinymlaas.scheduler.rules.candidates import Candidate, list_candidates
+from tinymlaas.scheduler.rules.rejections import find_rejection
 from tinymlaas.settings import from_environment
 from tinymlaas.settings.sandbox import configure_sandbox
 from tinymlaas.signing.keys import LocalSigner

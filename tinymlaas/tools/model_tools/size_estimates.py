@@ -14,14 +14,11 @@ from tinymlaas.contract.job.jobs import Inspection
 from tinymlaas.contract.module.compiler import CompilerDescription
 from tinymlaas.contract.requests.options import Options
 from tinymlaas.contract.results.report import Objective
-from tinymlaas.scheduler.rules.candidates import (
-    Candidate,
-    chosen_compilers,
-    find_rejection,
-    list_candidates,
-    make_job,
-)
+from tinymlaas.scheduler.rules.candidate_jobs import make_job
+from tinymlaas.scheduler.rules.candidates import Candidate, list_candidates
+from tinymlaas.scheduler.rules.compiler_choice import chosen_compilers
 from tinymlaas.scheduler.rules.fitting import CandidateEstimate, fit
+from tinymlaas.scheduler.rules.rejections import find_rejection
 from tinymlaas.system.sandbox_choice import bind_choice
 from tinymlaas.workers.build.size_estimate import checked_estimates
 from tinymlaas.workers.compilers.registry import Registry

@@ -30,7 +30,8 @@ from tinymlaas.module.archive_layout import MODEL_PATH, TRAINED_MODEL_PATH
 from tinymlaas.module.makers import list_build_components
 from tinymlaas.module.record import add_job_facts, read_record
 from tinymlaas.module.source_digest import service_digest
-from tinymlaas.scheduler.rules.candidates import Candidate, make_job
+from tinymlaas.scheduler.rules.candidate_jobs import make_job
+from tinymlaas.scheduler.rules.candidates import Candidate
 from tinymlaas.settings import from_environment
 from tinymlaas.settings.sandbox import configure_sandbox
 from tinymlaas.signing.provenance import ExternalParameters

@@ -21,7 +21,8 @@ from tinymlaas.contract.results.report import CandidateStatus
 from tinymlaas.contract.tensors import DType, Quantization
 from tinymlaas.models.summary import inspect
 from tinymlaas.module.archive import read_archive
-from tinymlaas.scheduler.rules.candidates import Candidate, make_job
+from tinymlaas.scheduler.rules.candidate_jobs import make_job
+from tinymlaas.scheduler.rules.candidates import Candidate
 from tinymlaas.signing.keys import LocalSigner
 from tinymlaas.signing.verify import trusted_key, verify_module
 from tinymlaas.storage import keys

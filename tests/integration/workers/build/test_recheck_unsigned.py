@@ -8,7 +8,8 @@ from tests.unit.models.tflite.test_signatures import signed
 from tinymlaas.contract.digest import sha256
 from tinymlaas.contract.job.jobs import Inspection
 from tinymlaas.contract.progress import Silent
-from tinymlaas.scheduler.rules.candidates import Candidate, make_job
+from tinymlaas.scheduler.rules.candidate_jobs import make_job
+from tinymlaas.scheduler.rules.candidates import Candidate
 from tinymlaas.signing.keys import LocalSigner
 from tinymlaas.storage import keys
 from tinymlaas.storage.memory import MemoryStore

@@ -22,7 +22,8 @@ from tinymlaas.contract.module.compiler import CompileTask
 from tinymlaas.contract.progress import Silent
 from tinymlaas.contract.results.report import CandidateStatus
 from tinymlaas.models.summary import inspect
-from tinymlaas.scheduler.rules.candidates import Candidate, make_job
+from tinymlaas.scheduler.rules.candidate_jobs import make_job
+from tinymlaas.scheduler.rules.candidates import Candidate
 from tinymlaas.signing.authenticated_store import AuthenticatedStore
 from tinymlaas.signing.keys import LocalSigner
 from tinymlaas.storage import keys

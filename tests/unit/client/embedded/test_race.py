@@ -22,7 +22,7 @@ from tinymlaas.contract.job.order import CompileOrder, Payload
 from tinymlaas.contract.results.report import CandidateReport, CandidateStatus
 from tinymlaas.contract.tensors import DType
 from tinymlaas.samples.user_files.excerpts import UserFile
-from tinymlaas.scheduler.rules.candidates import BuildSettings, make_candidate_jobs
+from tinymlaas.scheduler.rules.candidate_jobs import BuildSettings, make_candidate_jobs
 from tinymlaas.scheduler.work_items import inspection_hash
 from tinymlaas.settings import Settings
 from tinymlaas.signing.keys import LocalSigner

@@ -21,7 +21,8 @@ from tinymlaas.contract.errors import CompilerCrashed
 from tinymlaas.contract.job.jobs import CandidateJob, Inspection
 from tinymlaas.models.summary import inspect
 from tinymlaas.module.golden_vectors import Vectors
-from tinymlaas.scheduler.rules.candidates import Candidate, make_job
+from tinymlaas.scheduler.rules.candidate_jobs import make_job
+from tinymlaas.scheduler.rules.candidates import Candidate
 from tinymlaas.storage.keys import Key
 from tinymlaas.storage.memory import MemoryStore
 from tinymlaas.targets import catalog

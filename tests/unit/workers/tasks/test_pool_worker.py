@@ -41,7 +41,8 @@ from tinymlaas.contract.job.pool_messages import (
 from tinymlaas.contract.results.report import CandidateReport, CandidateStatus
 from tinymlaas.contract.tensors import DType
 from tinymlaas.contract.wire import MAX_TRUSTED_BYTES, MalformedMessage, parse
-from tinymlaas.scheduler.rules.candidates import Candidate, make_job
+from tinymlaas.scheduler.rules.candidate_jobs import make_job
+from tinymlaas.scheduler.rules.candidates import Candidate
 from tinymlaas.storage import keys
 from tinymlaas.storage.directory import DirectoryStore
 from tinymlaas.workers.tasks import task_process

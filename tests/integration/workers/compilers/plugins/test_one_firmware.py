@@ -22,7 +22,8 @@ from tinymlaas.module.archive import Archive, read_archive
 from tinymlaas.module.archive_layout import write_to_new_folder
 from tinymlaas.module.exports.package import Metadata, make_files
 from tinymlaas.module.exports.systems import find_build_systems
-from tinymlaas.scheduler.rules.candidates import Candidate, find_rejection, list_candidates
+from tinymlaas.scheduler.rules.candidates import Candidate, list_candidates
+from tinymlaas.scheduler.rules.rejections import find_rejection
 from tinymlaas.storage import keys
 from tinymlaas.targets import catalog
 from tinymlaas.workers.compilers.interface import Compiler

@@ -1,0 +1,168 @@
+"""Makes the job that builds each candidate, with the digest under which its result is stored."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import dataclass, field, replace
+
+from tinymlaas.contract.compiler_names import MEMORIES, RAM_LIMIT, WEIGHTS_BLOCK
+from tinymlaas.contract.device import CapabilityClass
+from tinymlaas.contract.digest import digest_of
+from tinymlaas.contract.job.jobs import CandidateJob, Inspection, ModuleSettings
+from tinymlaas.contract.models.model import ModelFormat
+from tinymlaas.contract.module.compiler import CompilerDescription, CompileTask
+from tinymlaas.contract.results.report import CandidateReport, Objective
+from tinymlaas.scheduler.rules.board_options import fast_ram_options
+from tinymlaas.scheduler.rules.candidates import (
+    OBJECTIVE_OPTION,
+    Candidate,
+    list_candidates,
+    with_ram_limit,
+)
+from tinymlaas.scheduler.rules.rejections import reject_impossible
+from tinymlaas.targets.core_record import CoreFamily
+from tinymlaas.targets.cores import family_of
+
+_NO_SETTINGS = ModuleSettings.model_construct()
+
+
+def make_job(
+    candidate: Candidate,
+    inspection: Inspection,
+    *,
+    name: str,
+    target: CapabilityClass,
+    shapes: dict[str, tuple[int, ...]],
+    service: str,
+    settings: ModuleSettings = _NO_SETTINGS,
+    calibration: str | None = None,
+) -> CandidateJob:
+    """Return the job that builds `candidate`.
+
+    Its action digest covers everything that the result depends on: the digest of the model, fixed
+    shapes, the chosen signature, symbol prefix, compiler name, version and build, kernels, options,
+    capability class, the `settings`, and the version of our own software (`service`).
+    So it does the digest of the `calibration` samples, if the compiler asks for them.
+    """
+    compiler = candidate.compiler
+    if target.accelerator and not compiler.accelerators:  # its module needs no driver
+        target = target.model_copy(
+            update={"accelerator": "", "chip": target.chip if target.custom_core else None}
+        )
+    action = settings.action_facts() | {
+        "model": inspection.source_digest,
+        "shapes": {key: list(value) for key, value in shapes.items()},
+        "name": name,
+        "compiler": {"name": compiler.name, "version": compiler.version, "build": compiler.build},
+        "kernels": candidate.kernels,
+        "options": candidate.options,
+        "target": target.model_dump(mode="json"),
+        "service": service,
+    }
+    if compiler.can.lacks_xtensa_tools and family_of(target.core) is CoreFamily.XTENSA:
+        action["lacks_xtensa_tools"] = True
+    calibration = calibration if compiler.can.calibration_samples else None
+    if calibration is not None:
+        action["calibration"] = calibration
+    if inspection.signature is not None:
+        action["signature"] = inspection.signature
+    if inspection.summary.stream is not None:
+        action["stream"] = inspection.summary.stream.asked.model_dump(mode="json")
+    if inspection.summary.front_end is not None:
+        action["features"] = inspection.summary.front_end.features.model_dump(mode="json")
+    task = CompileTask(
+        name=name,
+        model="model.onnx" if inspection.summary.format is ModelFormat.ONNX else "model.tflite",
+        format=inspection.summary.format,
+        summary=inspection.summary,
+        target=target,
+        kernels=candidate.kernels,
+        options=candidate.options,
+        **settings.build_options(),
+    )
+    return CandidateJob(
+        action_digest=digest_of(action),
+        task=task,
+        compiler=compiler.name,
+        source_digest=inspection.source_digest,
+        static_digest=inspection.static_digest,
+        shapes=shapes,
+        signature=inspection.signature,
+        signature_names=inspection.signature_names,
+        calibration=calibration,
+        **{key: value for key, value in settings if key in CandidateJob.model_fields},
+    )
+
+
+@dataclass(frozen=True)
+class BuildSettings:
+    """The settings shared by all of a job's candidates, for any variant of the model."""
+
+    target: CapabilityClass
+    name: str = "model"
+    objective: Objective = Objective.LATENCY
+    options: Mapping[str, str] = field(default_factory=dict)
+    shapes: Mapping[str, tuple[int, ...]] = field(default_factory=dict)
+    race: bool = False
+    module: ModuleSettings = _NO_SETTINGS
+    flash_counts: bool = False  # so that packed weights may be worth their cycles
+    ram_counts: bool = False  # so that the schedule for the least RAM may be worth a build
+    ram: int | None = None
+    able: tuple[str, ...] = ()  # the compilers that can build its features, stream and state
+    of_board: Mapping[str, str] = field(default_factory=dict)  # see `board_options`
+    calibration: str | None = None  # the digest of the order's samples
+
+
+def make_candidate_jobs(
+    inspection: Inspection,
+    descriptions: Sequence[CompilerDescription],
+    making: BuildSettings,
+    service_of: Callable[[str], str],
+) -> list[CandidateJob | CandidateReport]:
+    """Return for each candidate the job that builds it, or its rejection.
+
+    `service_of` returns the version of our software that the workers of a compiler run.
+
+    Raises:
+        UsageError: see `list_candidates`.
+    """
+    is_updatable = making.options.get(WEIGHTS_BLOCK) == "on"
+    listed = list_candidates(
+        descriptions,
+        making.objective,
+        making.options,
+        race=making.race,
+        suits=lambda variant: variant.suits(inspection.summary, making.target),
+        packs=making.flash_counts and bool(inspection.packable) and not is_updatable,
+        saves_ram=making.ram_counts,
+    )
+    listed = [_with_supported_options(each, making.of_board) for each in listed]
+    if making.ram is not None and RAM_LIMIT not in making.options:
+        shrinkable = (
+            each for each in listed if each.options.get(OBJECTIVE_OPTION) != Objective.RAM
+        )
+        listed += with_ram_limit(shrinkable, str(making.ram))
+    return [
+        step
+        if isinstance(step, CandidateReport)
+        else make_job(
+            step,
+            inspection,
+            name=making.name,
+            target=making.target,
+            shapes=dict(making.shapes),
+            service=service_of(step.compiler.name),
+            settings=making.module,
+            calibration=making.calibration,
+        )
+        for step in reject_impossible(listed, inspection.summary, making.target, making.able)
+    ]
+
+
+def _with_supported_options(candidate: Candidate, options: Mapping[str, str]) -> Candidate:
+    """Return the candidate with those of the given `options` that its compiler supports."""
+    offered = candidate.compiler.options
+    taken = {name: value for name, value in options.items() if value in offered.get(name, ())}
+    if MEMORIES in offered:
+        taken |= fast_ram_options({**candidate.options, **options})
+    return replace(candidate, options=candidate.options | taken)
