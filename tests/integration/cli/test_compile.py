@@ -201,7 +201,8 @@ def test_compile_text_output_shows_the_key_facts(cli: Cli, model: Path, tmp_path
 def test_assumed_dynamic_dimension_is_reported_once(cli: Cli, tmp_path: Path) -> None:
     model = write(tmp_path, "open.onnx", small_onnx(shape=("N", 16)).SerializeToString())
     result = cli("compile", model, *NATIVE, "--board", "nucleo-l4r5zi", "-o", tmp_path, "--json")
-    (note,) = result.json["notes"]
+    note, advice = result.json["notes"]
+    assert "--option weights=ram" in advice  # this board's flash has wait states
     assert "'x' (N, 16) is dynamic: using 1" in note
     asked = (["inspect", model], ["fit", model, *NATIVE])
     for ran in (result, *(cli(*arguments, "--json") for arguments in asked)):
