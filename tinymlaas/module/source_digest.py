@@ -26,6 +26,7 @@ BUILDING = tuple(
         *("targets.address_ranges", "targets.linker_map"),
         *("compression", "evaluate", "graph", "quantise", "training", "targets.pipelines"),
         *("targets.simulator_choice", "targets.xtensa_instructions"),
+        "system.template_cache",
         "targets.pie_instructions",
         "workers.tasks.execution",
         "workers.tasks.handlers",

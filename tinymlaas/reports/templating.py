@@ -11,6 +11,7 @@ from markupsafe import Markup
 
 from tinymlaas.contract.results.report import NOT_APPLICABLE, name_of
 from tinymlaas.reports import report_text
+from tinymlaas.system.template_cache import TemplateCache
 
 FOLDER = Path(__file__).parent
 STYLE_SHEET = FOLDER / "static" / "style.css"
@@ -50,6 +51,7 @@ class Templates:
         """Set up Jinja for the report's templates and those in `folders`, loaded on first use."""
         self._known = Environment(
             loader=FileSystemLoader([*folders, FOLDER / "templates"]),
+            bytecode_cache=TemplateCache(FOLDER / "__pycache__", __file__),
             autoescape=True,
             undefined=StrictUndefined,
             finalize=_escape_if_text,

@@ -37,6 +37,7 @@ from tinymlaas.module.notice import NOTICE_PATH, add_micro_notice, notice
 from tinymlaas.module.record import read_record
 from tinymlaas.module.sbom import SBOM_PATH
 from tinymlaas.module.source_list import symbols_header
+from tinymlaas.system.template_cache import TemplateCache
 from tinymlaas.targets.cores import record_of
 
 _TEMPLATES = Path(__file__).parent / "templates"
@@ -213,6 +214,7 @@ def _jinja_environment() -> Environment:
     # Only identifiers, numbers and checked texts get into the files, so nothing is escaped.
     return Environment(  # noqa: S701
         loader=FileSystemLoader(_TEMPLATES),
+        bytecode_cache=TemplateCache(Path(__file__).with_name("__pycache__"), __file__),
         undefined=StrictUndefined,
         trim_blocks=True,
         lstrip_blocks=True,

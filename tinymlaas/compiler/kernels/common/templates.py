@@ -132,20 +132,11 @@ def _cache_stamp_path() -> Path:
 def _environment() -> Environment:
     import jinja2
 
-    class Kept(jinja2.FileSystemBytecodeCache):  # checks each entry against its source
-        def get_cache_key(self, name: str, filename: str | None = None) -> str:
-            return super().get_cache_key(name, settings)  # whichever link leads to the file
+    from tinymlaas.system.template_cache import TemplateCache
 
-        def dump_bytecode(self, bucket: jinja2.bccache.Bucket) -> None:
-            with suppress(OSError):
-                super().dump_bytecode(bucket)
-
-    settings = (
-        f"{sys.implementation.cache_tag} {jinja2.__version__} {Path(__file__).read_text('utf-8')}"
-    )
     environment = jinja2.Environment(  # noqa: S701 - C, not HTML
         loader=jinja2.FileSystemLoader(FOLDER),
-        bytecode_cache=Kept(str(_COMPILED)),
+        bytecode_cache=TemplateCache(_COMPILED, __file__),
         undefined=jinja2.StrictUndefined,
         extensions=["jinja2.ext.do"],
         line_statement_prefix="%",
