@@ -1,7 +1,7 @@
 """Starts our programs as forks of a process that has imported them, which halves a short run.
 
 Only `Cli` and `FarmProcess` do so, and not in tests marked `no_fork`. Forks share their hash seed,
-so a test that compares the bytes of two runs needs that mark.
+so a test that compares the bytes of two runs makes one with `Cli.run_unforked`, or has that mark.
 """
 
 from __future__ import annotations
@@ -21,7 +21,8 @@ from tinymlaas import sandbox
 from tinymlaas.workers.compilers.built_in_table import BUILT_IN
 
 _ROOT = Path(__file__).parents[3]
-_PROGRAMS = ("tinymlaas", "scheduler", "workers")
+_PROGRAMS = ("tinymlaas", "scheduler", "workers", "tinymlaas.devices")
+_USE_SANDBOX = ("tinymlaas", "workers")
 # A program reads these only when it runs. Others could change what it does when it is imported.
 _READ_LATE = ("TINYMLAAS_", "AWS_", "XDG_", "HOME", "COLUMNS")
 _SERVER_ENVIRONMENT = {
@@ -71,7 +72,7 @@ class ForkedProcess(Fork):
         folder: Path,
         output: tuple[IO[Any], IO[Any]],
     ) -> None:
-        is_sandboxed = module != "scheduler" and environment.get(_NO_SANDBOX) != "1"
+        is_sandboxed = module in _USE_SANDBOX and environment.get(_NO_SANDBOX) != "1"
         request = Request(
             arguments=list(arguments),
             environment=dict(environment),

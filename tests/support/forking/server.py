@@ -45,7 +45,8 @@ _IMPORTS = {
         "pika",
     ),
     "scheduler": ("tinymlaas.farm.scheduler", "boto3"),
-    "workers": ("tinymlaas.farm.worker",),
+    "workers": ("tinymlaas.farm.worker", "tinymlaas.workers.compilers.native.plugin"),
+    "tinymlaas.devices": ("tinymlaas.farm.device_server",),
     _SIGNER: ("tinymlaas.signing.signer",),
 }
 
@@ -138,7 +139,7 @@ class _ForkedSigner(Fork):
 
 
 def _fork_signers() -> None:
-    """Fork the command line's signers too: a new one costs as much as the command's own process."""
+    """Fork a program's signers too: a new one costs as much as the program's own process."""
     from tinymlaas.signing import signer_process
 
     start = functools.partial(_ForkedSigner, start_server(_SIGNER, os.environ))
@@ -157,9 +158,14 @@ def _preload(module: str) -> None:
     from tinymlaas.contract.base import prebuild_validators
     from tinymlaas.module.source_digest import service_sources_digest
 
-    if module == "tinymlaas":
+    if module in ("tinymlaas", "workers"):
         _fork_signers()
+    if module == "tinymlaas":
         _import_commands()
+    if module in ("scheduler", "workers"):
+        from tinymlaas.storage.s3_client import preload_service_model
+
+        preload_service_model()
     for name in _IMPORTS[module]:
         if find_spec(name):  # `make quick` installs fewer libraries
             importlib.import_module(name)
