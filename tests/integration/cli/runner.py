@@ -51,6 +51,12 @@ class Cli:
         assert "Traceback" not in ran.err, ran.err
         return ran
 
+    def run_unforked(self, *arguments: str | Path, cwd: Path | None = None, **more: str) -> Ran:
+        """Run a command with a hash seed and a sandbox of its own, to compare it with another."""
+        ran = _run_anew([*map(str, arguments)], self.environment | more, cwd or self.home)
+        assert "Traceback" not in ran.err, ran.err
+        return ran
+
 
 def _run_anew(arguments: list[str], environment: dict[str, str], folder: Path) -> Ran:
     done = subprocess.run(

@@ -120,7 +120,6 @@ def test_a_frame_beyond_the_boards_ram_is_named_as_the_cause(cli, scenes) -> Non
         ("corstone-300-u55-128", "ethos-u"),
     ],
 )
-@pytest.mark.no_fork
 def test_each_compiler_builds_a_model_calibrated_with_pictures(
     cli, scenes, board, compiler
 ) -> None:
@@ -133,7 +132,7 @@ def test_each_compiler_builds_a_model_calibrated_with_pictures(
     assert ran.json["evaluation"]["metrics"][0]["original"]["value"] == 1
     assert cli("run", module, str(scenes[0]), "--json").json["outputs"] == ran.json["outputs"][:1]
     if compiler == "native":
-        assert cli("rebuild", module, "--json").json["identical"]
+        assert cli.run_unforked("rebuild", module, "--json").json["identical"]
         for command in (("image",), ("verify", "--rerun"), ("verify", "--layers")):
             done = cli(*command, module)
             assert done.status == 0, done.out + done.err

@@ -70,7 +70,6 @@ def test_compress_accepts_and_passes_on_class_names(cli):
 
 
 @pytest.mark.slow
-@pytest.mark.no_fork
 def test_the_report_names_the_classes_and_its_command_gives_the_same_module(cli):
     x, classes = classifier(cli.home / "m.onnx", 3)
     odd = os.fsdecode(b"donn\xe9es.npz")  # not UTF-8
@@ -82,7 +81,9 @@ def test_the_report_names_the_classes_and_its_command_gives_the_same_module(cli)
     files = ("--calibration", odd, "--data", odd, "-o", "odd")
     assert cli("compile", model, *order[2:], *files, "--json").json["status"] == "done"
     assert cli("quantize", model, *files[:2], *order[-3:-1], "--json").json["float_accuracy"] == 1
-    ran = cli(*order, "--calibration", "x.npz", "--data", "x.npz", "--report", "r.html")
+    ran = cli.run_unforked(
+        *order, "--calibration", "x.npz", "--data", "x.npz", "--report", "r.html"
+    )
     assert ran.out.startswith("classes     3: '1 палец', '2 пальца, рядом', 'a=b'\n")
     page = (cli.home / "r.html").read_text("utf-8")
     assert all(f">{name}<" in page for name in NAMES)

@@ -146,7 +146,6 @@ def test_wake_word_detecting_all_positives_scores_full_accuracy(cli: Cli) -> Non
 
 
 @pytest.mark.slow
-@pytest.mark.no_fork
 def test_detect_on_host_matches_simulator_and_settings_are_compiled_in(cli: Cli) -> None:
     _recording(cli.home, 60)
     quantise = ("--calibration", "long.wav", "--int8", "--accept-loss")
@@ -163,7 +162,7 @@ def test_detect_on_host_matches_simulator_and_settings_are_compiled_in(cli: Cli)
     assert here["point"]["misses"] < here["events"] / 2
     header = zipfile.ZipFile(cli.home / module).read("include/net.h").decode()
     assert "#define NET_MOST_SMOOTHED 40u" in header
-    assert "identical" in cli("rebuild", module).out
+    assert "identical" in cli.run_unforked("rebuild", module).out
     wrong = cli(*COMPILE, *STREAM, "--board", "host", "--detector", "threshold=1,ignore=other")
     assert "--detector: the module has no class 'other'" in wrong.err
 

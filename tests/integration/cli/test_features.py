@@ -71,7 +71,6 @@ def test_quantised_module_uses_fixed_point_features_without_an_fpu(cli, words, c
 
 
 @pytest.mark.slow
-@pytest.mark.no_fork
 def test_module_with_features_is_rebuilt_checked_and_shipped(cli, words) -> None:
     features = np.load(cli.home / "features.npy")[:, None, None]
     model = quantised((cli.home / "m.onnx").read_bytes(), calibration=list(features))
@@ -79,7 +78,7 @@ def test_module_with_features_is_rebuilt_checked_and_shipped(cli, words) -> None
     built = cli("compile", "m.onnx", "--board", "nucleo-l4r5zi", *NATIVE, "--export", "cmake")
     assert built.status == 0, built.err
     module = "m-nucleo-l4r5zi.zip"
-    assert cli("rebuild", module, "--json").json["identical"]
+    assert cli.run_unforked("rebuild", module, "--json").json["identical"]
     for command in (
         ("image", module),
         ("verify", module, "--rerun"),

@@ -47,7 +47,6 @@ def classes_by_litert(model: bytes, x: np.ndarray) -> np.ndarray:
 
 
 @pytest.mark.slow
-@pytest.mark.no_fork
 def test_a_network_too_large_for_an_uno_is_made_to_fit(cli: Cli) -> None:
     refused = cli("compile", "large.onnx", *UNO, "--compiler", "native")
     assert refused.status == 2
@@ -76,7 +75,7 @@ def test_a_network_too_large_for_an_uno_is_made_to_fit(cli: Cli) -> None:
     assert named["compressed-from"] == {"sha256": original}
     assert 'id="changes"' in (cli.home / "report.html").read_text()
 
-    rebuilt = cli("rebuild", module, "--json", TINYMLAAS_STORE=str(cli.home / "empty"))
+    rebuilt = cli.run_unforked("rebuild", module, "--json", TINYMLAAS_STORE=str(cli.home / "empty"))
     assert rebuilt.json["identical"], rebuilt.out
     assert rebuilt.json["not_repeated"] == ["compressed"]
 

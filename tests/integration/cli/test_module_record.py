@@ -128,11 +128,12 @@ def write_model(cli: Cli, name: str) -> None:
 
 def use_module(cli: Cli, module: Path, samples: str, **more: str) -> list[object]:
     """Return what `run`, `export`, `image` and `harness` make of a module."""
+    run = cli.run_unforked if more else cli  # what a copy gives is compared with the original's
     out = module.parent / "made"
-    ran = succeed(cli("run", module, samples, "--json", **more)).json
-    succeed(cli("export", module, "--as", "cmake", "-o", out, **more))
-    succeed(cli("harness", module, "-o", out / "harness", **more))
-    succeed(cli("image", module, "--version", "1", "-o", module.parent / "m.tmi", **more))
+    ran = succeed(run("run", module, samples, "--json", **more)).json
+    succeed(run("export", module, "--as", "cmake", "-o", out, **more))
+    succeed(run("harness", module, "-o", out / "harness", **more))
+    succeed(run("image", module, "--version", "1", "-o", module.parent / "m.tmi", **more))
     made = image.decode((module.parent / "m.tmi").read_bytes())
     files = {p.relative_to(out): p.read_bytes() for p in out.rglob("*") if p.is_file()}
     return [ran, files, made.meaning, made.task]
@@ -140,7 +141,6 @@ def use_module(cli: Cli, module: Path, samples: str, **more: str) -> list[object
 
 @pytest.mark.slow
 @pytest.mark.parametrize("case", CASES)
-@pytest.mark.no_fork
 def test_two_files_and_an_empty_store_give_what_the_module_gave_in_place(
     cli: Cli, case: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -163,7 +163,9 @@ def test_two_files_and_an_empty_store_give_what_the_module_gave_in_place(
         answers = [tinymlaas.load(each).predict(later) for each in (copy, module)]
     assert np.array_equal(*answers)
     given = INT8[:2] if "--calibration" in arguments else ()
-    rebuilt = succeed(cli("rebuild", copy, "--model", arguments[0], *given, "--json", **empty))
+    rebuilt = succeed(
+        cli.run_unforked("rebuild", copy, "--model", arguments[0], *given, "--json", **empty)
+    )
     assert rebuilt.json.get("repeated") == (["quantised"] if given else None)
     found = succeed(cli("affected", "--from", arguments[0], "--local", "--json")).json["modules"]
     assert sha256(module.read_bytes()) in [each["digest"] for each in found]
@@ -199,7 +201,6 @@ def test_a_frame_of_integers_gives_its_headings_too(
 
 
 @pytest.mark.slow
-@pytest.mark.no_fork
 def test_a_copied_stream_keeps_its_rate_and_its_detector(cli: Cli) -> None:
     (cli.home / "net.onnx").write_bytes(wave_classifier())
     np.savez(cli.home / "x.npz", x=waves(4, 1)[0])
@@ -209,16 +210,15 @@ def test_a_copied_stream_keeps_its_rate_and_its_detector(cli: Cli) -> None:
     assert (record["sensor"]["rate"], record["detector"]["smooth"]) == (100, 2)
     copy, empty = send_away(cli, module)
     assert use_module(cli, copy, "x.npz", **empty) == use_module(cli, module, "x.npz")
-    succeed(cli("rebuild", copy, "--model", "net.onnx", **empty))
+    succeed(cli.run_unforked("rebuild", copy, "--model", "net.onnx", **empty))
 
 
 @pytest.mark.slow
-@pytest.mark.no_fork
 def test_a_quantised_module_is_audited_from_the_users_files(cli: Cli) -> None:
     write_files(cli.home)
     module = compile_module(cli, "net.onnx", *QUICK, *INT8)
     copy, empty = send_away(cli, module)
-    assert "began at the quantised model" in succeed(cli("rebuild", module)).err
+    assert "began at the quantised model" in succeed(cli.run_unforked("rebuild", module)).err
     for files, said in (
         (("--model", "net.onnx"), "give --model MODEL --calibration CALIBRATION"),
         (("--model", "net.onnx", "--calibration", "later.csv"), "later.csv is not the file"),
@@ -226,7 +226,9 @@ def test_a_quantised_module_is_audited_from_the_users_files(cli: Cli) -> None:
     ):
         refused = cli("rebuild", copy, *files, **empty)
         assert (refused.status, said in refused.err) == (2, True), refused.err
-    made = succeed(cli("evidence", copy, "--model", "net.onnx", *INT8[:2], "--json", **empty)).json
+    made = succeed(
+        cli.run_unforked("evidence", copy, "--model", "net.onnx", *INT8[:2], "--json", **empty)
+    ).json
     assert (made["rebuild"]["outcome"], made["rebuild"]["reasons"]) == ("passed", [])
     for file, count in (("fit.csv", 1), ("net.onnx", 1), ("later.csv", 0)):
         found = succeed(cli("affected", "--from", file, "--local", "--json")).json["modules"]
@@ -235,7 +237,6 @@ def test_a_quantised_module_is_audited_from_the_users_files(cli: Cli) -> None:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("step", ["compressed", "distilled"])
-@pytest.mark.no_fork
 def test_a_compressed_module_is_rebuilt_from_the_users_files(cli: Cli, step: str) -> None:
     (cli.home / "net.onnx").write_bytes(wave_classifier())
     (cli.home / "small.onnx").write_bytes(wave_classifier(8, fitted=False))
@@ -248,13 +249,14 @@ def test_a_compressed_module_is_rebuilt_from_the_users_files(cli: Cli, step: str
     (made,) = record_of(module)["origin"]["steps"]
     assert made["kind"] == "distilled" or step == "compressed"
     copy, empty = send_away(cli, module)
-    rebuilt = succeed(cli("rebuild", copy, "--model", "net.onnx", *files, "--json", **empty))
+    rebuilt = succeed(
+        cli.run_unforked("rebuild", copy, "--model", "net.onnx", *files, "--json", **empty)
+    )
     assert rebuilt.json["repeated"] == [made["kind"]]
     assert "is not the model" in cli("rebuild", copy, "--model", "small.onnx", **empty).err
 
 
 @pytest.mark.slow
-@pytest.mark.no_fork
 def test_modules_pass_between_this_version_and_the_last_without_a_record(cli: Cli) -> None:
     write_files(cli.home)
     asked = ("net.onnx", *QUICK, *INT8, "--labels", "a,b,c", "--clock", "16MHz")
@@ -274,7 +276,6 @@ def test_modules_pass_between_this_version_and_the_last_without_a_record(cli: Cl
 
 
 @pytest.mark.slow
-@pytest.mark.no_fork
 @pytest.mark.parametrize("commit", ["0f2ca88", "6a0176d", "43a7133e", "0b1bc9d3"])
 def test_a_module_of_an_earlier_release_answers_as_it_did_there(cli: Cli, commit: str) -> None:
     samples = DIGITS / "test_digits.npz"

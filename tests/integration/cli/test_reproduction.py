@@ -89,7 +89,6 @@ def test_every_option_that_changes_a_module_has_a_case() -> None:
 @pytest.mark.parametrize(
     "case", [pytest.param(each, marks=[] if each in QUICK else pytest.mark.slow) for each in CASES]
 )
-@pytest.mark.no_fork
 def test_the_reports_command_and_rebuild_give_the_same_module(cli: Cli, case: str) -> None:
     model, arguments = CASES[case][0](), shlex.split(CASES[case][1])
     (cli.home / arguments[0]).write_bytes(model)
@@ -98,7 +97,7 @@ def test_the_reports_command_and_rebuild_give_the_same_module(cli: Cli, case: st
     (inputs / "small.onnx").write_bytes(classifier(width=16))
     (inputs / "names.txt").write_text("да\nнет\n", "cp1251")
     (inputs / "tones.toml").write_text(FEATURES)
-    first = cli("compile", *arguments, "--report", "report.html", "--json")
+    first = cli.run_unforked("compile", *arguments, "--report", "report.html", "--json")
     assert first.status == 0, first.out
     module = Path(first.json["module"])
 

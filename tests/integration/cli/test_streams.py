@@ -127,7 +127,6 @@ int main(void) {
 
 @pytest.mark.slow
 @pytest.mark.parametrize("dtype", ["float32", "int8"])
-@pytest.mark.no_fork
 def test_stream_module_supports_hits_export_image_and_rebuild(
     cli: Cli, scores: np.ndarray, cache: Path, dtype: str
 ) -> None:
@@ -160,7 +159,7 @@ def test_stream_module_supports_hits_export_image_and_rebuild(
         assert [tuple(map(int, line.split())) for line in printed.splitlines()] == wanted
     assert "32 of 32 golden" in builds.cmake_m4(cli.home / "net-cmake", program="net_golden")
     assert make_image(read_archive((cli.home / MODULE).read_bytes()), cache).image.content
-    assert "identical" in cli("rebuild", MODULE).out
+    assert "identical" in cli.run_unforked("rebuild", MODULE).out
 
 
 @pytest.mark.usefixtures("scores")

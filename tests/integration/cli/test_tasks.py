@@ -60,23 +60,21 @@ def test_header_splits_a_logit_at_zero_if_the_model_names_its_own_classes(cli):
 
 
 @pytest.mark.slow
-@pytest.mark.no_fork
 def test_meaning_and_rebuild_keep_to_the_split_of_a_models_own_classes(cli):
     write_logit_with_own_classes(cli)
     for stated, wanted in ((("--meaning", "score"), [0, 0, 1]), ((), [0, 1, 1])):
         assert cli("compile", "m.onnx", *HOST, "--name", "net", *stated).status == 0
         assert best_classes(cli, [-0.1, 0.1, 0.6]) == wanted
-        assert cli("rebuild", "net-host.zip", "--model", "m.onnx").status == 0
+        assert cli.run_unforked("rebuild", "net-host.zip", "--model", "m.onnx").status == 0
 
 
 @pytest.mark.slow
-@pytest.mark.no_fork
 def test_stated_meaning_decides_the_split_and_rebuild_repeats_it(cli):
     write_task(cli, "logit")
     for meaning, wanted in (("score", [0, 0, 1]), ("logits", [0, 1, 1])):
         assert cli("compile", "m.onnx", *HOST, *NAMED, "--meaning", meaning).status == 0
         assert best_classes(cli, [-0.1, 0.1, 0.6]) == wanted
-        assert cli("rebuild", "net-host.zip", "--model", "m.onnx").status == 0
+        assert cli.run_unforked("rebuild", "net-host.zip", "--model", "m.onnx").status == 0
 
 
 @pytest.mark.slow

@@ -83,10 +83,11 @@ def test_a_mistake_gets_one_line(cli: Cli, words: tuple[str, ...], said: str) ->
 
 
 @pytest.mark.slow
-@pytest.mark.no_fork
 def test_the_same_request_gives_the_same_module_and_its_model_compiles(cli: Cli) -> None:
     write_tones(cli.home)
-    first = cli("train", "tones.npz", *QUICK, "--plot", "plot.png", "--export", "cmake")
+    first = cli.run_unforked(
+        "train", "tones.npz", *QUICK, "--plot", "plot.png", "--export", "cmake"
+    )
     again = cli("train", "tones.npz", *QUICK, "-o", "again")
     anew = cli("train", "tones.npz", *QUICK, "-o", "anew", TINYMLAAS_STORE=str(cli.home / "empty"))
     assert (first.status, again.status, anew.status) == (0, 0, 0)
@@ -105,13 +106,12 @@ def test_the_same_request_gives_the_same_module_and_its_model_compiles(cli: Cli)
 
 
 @pytest.mark.slow
-@pytest.mark.no_fork
 def test_training_again_gives_weights_for_the_code_that_devices_have(cli: Cli) -> None:
     write_tones(cli.home)
     write_tones(cli.home, "more.npz", x=make_tones(seed=2)["x"] * 3 + 500)
     first = cli("train", "tones.npz", *QUICK, "--updatable", "--json")
     before = (cli.home / MODULE).read_bytes()
-    again = cli("train", "more.npz", "--for", MODULE, "--effort", "0.1", "--json")
+    again = cli.run_unforked("train", "more.npz", "--for", MODULE, "--effort", "0.1", "--json")
     assert again.status == 0, again.err
     assert again.json["training"]["design"] == first.json["training"]["design"]
     assert (cli.home / MODULE).read_bytes() == before

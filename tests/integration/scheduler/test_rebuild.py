@@ -19,12 +19,11 @@ def compiled(cli: Cli, model: Path, out: Path, *arguments: str, **more: str) -> 
     return Path(ran.json["module"])
 
 
-@pytest.mark.no_fork
 def test_rebuild_from_only_the_stored_model_is_identical(cli: Cli, tmp_path: Path) -> None:
     module = compiled(cli, dense(tmp_path), tmp_path / "out", *NATIVE, "--objective", "flash")
     shutil.rmtree(cli.home / "store" / "actions")
     shutil.rmtree(cli.home / "store" / "modules")
-    ran = cli("rebuild", module, "--json")
+    ran = cli.run_unforked("rebuild", module, "--json")
     assert ran.status == 0, ran.err
     assert ran.json["identical"]
     assert ran.json["before"] == ran.json["now"] == read_archive(module.read_bytes()).digest
@@ -39,13 +38,14 @@ def test_rebuild_from_only_the_stored_model_is_identical(cli: Cli, tmp_path: Pat
 
 
 @pytest.mark.slow
-@pytest.mark.no_fork
 def test_rebuild_reports_a_changed_compiler_and_changed_files(cli: Cli, tmp_path: Path) -> None:
     plugin = planted(tmp_path, "mine", "{0} > 0.0f ? {0} : 0.0f")
     found = {"TINYMLAAS_COMPILERS": str(plugin)}
     model = relu(tmp_path)
     module = compiled(cli, model, tmp_path / "out", "--compiler", "mine", **found)
-    given = cli("rebuild", module, "--model", model, TINYMLAAS_STORE=str(tmp_path / "no"), **found)
+    given = cli.run_unforked(
+        "rebuild", module, "--model", model, TINYMLAAS_STORE=str(tmp_path / "no"), **found
+    )
     told = f"identical: {module.name} was rebuilt byte for byte\n"
     assert (given.status, given.out) == (0, told)
     for file in plugin.glob("*.*"):

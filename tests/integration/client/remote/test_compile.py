@@ -57,7 +57,6 @@ def test_farm_compile_matches_local_compile(laptop: Cli, user: Cli, url: str) ->
 
 @pytest.mark.slow
 @pytest.mark.parametrize("model", ["net.onnx", "net.pkl"])
-@pytest.mark.no_fork
 def test_the_record_is_the_same_from_a_laptop_a_farm_and_fetch(
     laptop: Cli, user: Cli, url: str, running: RunningFarm, model: str
 ) -> None:
@@ -65,7 +64,9 @@ def test_the_record_is_the_same_from_a_laptop_a_farm_and_fetch(
     recorded.write_forest(user.home)
     samples = recorded.INT8 if model == "net.onnx" else ("--data", "fit.csv")
     words = (model, *FLAGS[:2], "--compiler", "native/portable", *samples, "--clock", "16MHz")
-    here = recorded.succeed(laptop("compile", *words, "-o", "here", "--json", cwd=user.home))
+    here = recorded.succeed(
+        laptop.run_unforked("compile", *words, "-o", "here", "--json", cwd=user.home)
+    )
     user.environment["TINYMLAAS_API_URL"] = url
     there = recorded.compile_module(user, *words, "-o", "there")
     recorded.succeed(user("submit", *words, "--job-id", model[4:], "--wait"))

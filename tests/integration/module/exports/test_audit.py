@@ -54,7 +54,6 @@ def test_evidence_signature_covers_every_archive_member(
 
 
 @pytest.mark.slow
-@pytest.mark.no_fork
 def test_evidence_can_be_reproduced_with_its_recorded_commands(
     file: Path, key: Path, cli: Cli
 ) -> None:
@@ -62,7 +61,7 @@ def test_evidence_can_be_reproduced_with_its_recorded_commands(
     zipfile.ZipFile(file).extractall(cli.home)
     (cli.home / "MODEL").write_bytes(MODELS["digits"][0].read_bytes())
     for check in ("tests", "rebuild"):
-        ran = cli(*shlex.split(found[check]["command"])[1:])
+        ran = cli.run_unforked(*shlex.split(found[check]["command"])[1:])
         assert ran.status == 0, ran.err
     without_model = cli("evidence", "module.zip", "--key", key, "--json").json
     assert without_model["rebuild"]["outcome"] == "not run"
