@@ -3,37 +3,27 @@
 from __future__ import annotations
 
 import json
-import os
-import subprocess
-import sys
 from pathlib import Path
 
 import pytest
 
+from tests.integration.cli.runner import Cli
 from tests.support.stub_compiler import model
 
 pytestmark = pytest.mark.slow
 MODULE = "net-mps2-an386.zip"
 
 
-def run(folder: Path, command: str, status: int = 0) -> str:
-    own = {"TINYMLAAS_STORE": f"{folder}/store", "TINYMLAAS_KEYS": f"{folder}/keys"}
-    done = subprocess.run(
-        [sys.executable, "-m", "tinymlaas", *command.split()],
-        cwd=folder,
-        env=os.environ | own,
-        capture_output=True,
-        text=True,
-        check=False,
-    )
-    assert done.returncode == status, done.stderr
-    return done.stderr if status else done.stdout
+def run(user: Cli, command: str, status: int = 0) -> str:
+    done = user(*command.split(), TINYMLAAS_KEYS=str(user.home / "keys"))
+    assert done.status == status, done.err
+    return done.err if status else done.out
 
 
 @pytest.fixture(scope="module")
-def folder(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    made = tmp_path_factory.mktemp("own")
-    (made / "net.onnx").write_bytes(model(4))
+def user(tmp_path_factory: pytest.TempPathFactory, caches: Path) -> Cli:
+    made = Cli(tmp_path_factory.mktemp("own"), caches)
+    (made.home / "net.onnx").write_bytes(model(4))
     run(made, "compile net.onnx --board mps2-an386 --first --report net.html --export arduino")
     run(made, f"image {MODULE} --version 7 -o net.tmi")
     run(made, f"bundle {MODULE}")
@@ -44,9 +34,9 @@ def folder(tmp_path_factory: pytest.TempPathFactory) -> Path:
 
 
 @pytest.mark.parametrize("name", [MODULE, "net.tmi"])
-def test_modules_and_images_are_described(folder: Path, name: str) -> None:
-    assert "4 float32" in run(folder, f"inspect {name}")
-    found = json.loads(run(folder, f"inspect {name} --json"))
+def test_modules_and_images_are_described(user: Cli, name: str) -> None:
+    assert "4 float32" in run(user, f"inspect {name}")
+    found = json.loads(run(user, f"inspect {name} --json"))
     assert (found["name"], len(found["inputs"]), found.get("version", 7)) == ("net", 1, 7)
 
 
@@ -63,5 +53,5 @@ def test_modules_and_images_are_described(folder: Path, name: str) -> None:
         ("keys/*.key", "a private key"),
     ],
 )
-def test_other_files_are_named(folder: Path, pattern: str, words: str) -> None:
-    assert words in run(folder, f"inspect {next(folder.glob(pattern))}", status=2)
+def test_other_files_are_named(user: Cli, pattern: str, words: str) -> None:
+    assert words in run(user, f"inspect {next(user.home.glob(pattern))}", status=2)

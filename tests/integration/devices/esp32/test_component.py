@@ -3,10 +3,8 @@
 from __future__ import annotations
 
 import itertools
-import os
 import random
 import subprocess
-import sys
 from pathlib import Path
 
 import numpy as np
@@ -14,6 +12,7 @@ import onnx
 import pytest
 from onnx import numpy_helper
 
+from tests.integration.cli.runner import Cli
 from tests.integration.devices.esp32.chip import (
     KEY,
     Chip,
@@ -34,16 +33,8 @@ ENCRYPTED = {"ENCRYPTION": 1, "FLAG": 1}
 EITHER_FLASH = pytest.mark.parametrize("flash", [{}, ENCRYPTED], ids=["plain", "encrypted"])
 
 
-def run_command(folder: Path, *words: object) -> subprocess.CompletedProcess[str]:
-    own = {"XDG_CONFIG_HOME": f"{folder}/config", "XDG_CACHE_HOME": f"{folder}/cache"}
-    command = [sys.executable, "-m", "tinymlaas", *map(str, words)]
-    return subprocess.run(
-        command, cwd=folder, env=os.environ | own, capture_output=True, text=True, check=False
-    )
-
-
 @pytest.fixture(scope="module")
-def project(tmp_path_factory: pytest.TempPathFactory) -> Path:
+def project(tmp_path_factory: pytest.TempPathFactory, caches: Path) -> Path:
     """A user's folder with the component, and with weights that answer one class higher."""
     folder, model = tmp_path_factory.mktemp("esp32"), onnx.load(DIGITS / "digits.onnx")
     for each in model.graph.initializer:
@@ -63,13 +54,13 @@ def project(tmp_path_factory: pytest.TempPathFactory) -> Path:
             "--for",
             "digits-host.zip",
             "--version",
-            VERSION,
+            str(VERSION),
             "-o",
             "new.tmi",
         ),
     ):
-        ended = run_command(folder, *words)
-        assert ended.returncode == 0, ended.stderr
+        ended = Cli(folder, caches)(*words)
+        assert ended.status == 0, ended.err
     return folder
 
 
@@ -242,18 +233,18 @@ def test_the_guides_c_compiles(project: Path, firmware: Path) -> None:
     subprocess.run(command, input=source, text=True, check=True)
 
 
-def test_component_without_a_module_is_refused_with_the_next_step(tmp_path: Path) -> None:
-    ended = run_command(tmp_path, "agent", "component", "--esp32")
-    assert (ended.returncode != 0, "--updatable" in ended.stderr) == (True, True)
-    assert not (tmp_path / "component").exists()
+def test_component_without_a_module_is_refused_with_the_next_step(cli: Cli) -> None:
+    ended = cli("agent", "component", "--esp32")
+    assert (ended.status != 0, "--updatable" in ended.err) == (True, True)
+    assert not (cli.home / "component").exists()
 
 
 @pytest.mark.slow
 def test_tflm_export_and_component_link_as_two_libraries_in_either_order(
-    project: Path, image: bytes, answers: dict, tmp_path: Path
+    project: Path, caches: Path, image: bytes, answers: dict, tmp_path: Path
 ) -> None:
     """ESP-IDF builds them so. Both have the module's C, and one overrides a weak function."""
-    assert run_command(project, "export", "digits-host.zip", "--as", "tflm").returncode == 0
+    assert Cli(project, caches)("export", "digits-host.zip", "--as", "tflm").status == 0
     gcc = ["gcc", "-no-pie", f"-I{project}/build"]
     for name in ("component", "digits-tflm"):
         sources = project / name / "src"

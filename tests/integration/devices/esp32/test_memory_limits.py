@@ -15,8 +15,9 @@ from pathlib import Path
 
 import pytest
 
+from tests.integration.cli.runner import Cli, Ran
 from tests.integration.devices.esp32.chip import HERE, Chip, build_firmware, write_idf_headers
-from tests.integration.devices.esp32.test_component import DIGITS, run_command
+from tests.integration.devices.esp32.test_component import DIGITS
 from tinymlaas.devices.esp32_component import Hardware, make_component
 from tinymlaas.devices.export import trusted_keys_header
 from tinymlaas.module.archive import Archive, read_archive
@@ -67,11 +68,11 @@ _ARDUINO = "extern struct Port { void begin(long), print(const char *); } Serial
 
 
 @pytest.fixture(scope="module")
-def project(tmp_path_factory: pytest.TempPathFactory) -> Path:
+def project(tmp_path_factory: pytest.TempPathFactory, caches: Path) -> Path:
     folder = tmp_path_factory.mktemp("limits")
     asked = ("--board", "esp32-c3-devkitm-1", "--updatable", "--name", "net", "--first")
-    ended = run_command(folder, "compile", DIGITS / "digits_int8.tflite", *asked, "-o", ".")
-    assert ended.returncode == 0, ended.stderr
+    ended = Cli(folder, caches)("compile", DIGITS / "digits_int8.tflite", *asked, "-o", ".")
+    assert ended.status == 0, ended.err
     return folder
 
 
@@ -248,18 +249,18 @@ def test_component_gives_up_the_room_to_compare_and_says_so(
     assert ("compares new weights" in warnings) != all(copies)
 
 
-def test_partitions_of_a_project_stay_or_the_command_warns(project: Path) -> None:
-    def write(name: str, *more: object) -> subprocess.CompletedProcess[str]:
-        return run_command(
-            project, "agent", f"components/{name}", "--for", MODULE, "--esp32", *more
+def test_partitions_of_a_project_stay_or_the_command_warns(project: Path, caches: Path) -> None:
+    def write(name: str, *more: str | Path) -> Ran:
+        return Cli(project, caches)(
+            "agent", f"components/{name}", "--for", MODULE, "--esp32", *more
         )
 
-    assert "warning: this partition table is new" in write("first").stderr
+    assert "warning: this partition table is new" in write("first").err
     table = project / "partitions.csv"
     table.write_text(own := "a, app, factory, 64K, 1536K\ntinymlaas, data, undefined, , 128K\n")
-    assert "warning" not in write("kept").stderr
+    assert "warning" not in write("kept").err
     assert (project / "components/kept/examples/ArduinoMqtt/partitions.csv").read_text() == own
     table.write_text(own.replace("128K", "12K"))
-    assert "warning: the partitions move" in write("moved").stderr
+    assert "warning: the partitions move" in write("moved").err
     refused = write("refused", "--partitions", table)
-    assert (refused.returncode, (project / "components/refused").exists()) == (2, False)
+    assert (refused.status, (project / "components/refused").exists()) == (2, False)
