@@ -8,7 +8,7 @@
 #include "sha256.h"
 #include "system.h"
 
-enum { DATA, STATE, CONTROL, DIVIDER = 4, SEND_FULL = 1, RECEIVED = 2, BOTH_ON = 3 };
+enum { DATA, STATE, CONTROL, INTERRUPTS, DIVIDER, SEND_FULL = 1, RECEIVED = 2, BOTH_ON = 3, RECEIVE_INTERRUPT = 8 };
 enum { END = 0xc0, ESCAPE = 0xdb, ESCAPED_END = 0xdc, ESCAPED_ESCAPE = 0xdd };
 enum { SLOT_BYTES = 0x80000, PAGE_BYTES = 4096 };
 
@@ -37,6 +37,24 @@ static void send_datagram(void *context, const uint8_t *datagram, uint32_t bytes
     put(0, END);
 }
 
+/* Sleeps until UART 0 has a byte, or until the next tick. Polling would starve the thread of QEMU that delivers it.
+ * Interrupt 0 only wakes the core, and is never taken. */
+static void await_byte(void)
+{
+    enum { ENABLE = 0, DISABLE = 32, CLEAR_PENDING = 96 };
+    volatile uint32_t *const nvic = (volatile uint32_t *)0xe000e100u;
+
+    __asm volatile("cpsid i" ::: "memory");
+    uarts[0][INTERRUPTS] = RECEIVED;
+    nvic[CLEAR_PENDING] = 1;
+    nvic[ENABLE] = 1;
+    if ((uarts[0][STATE] & RECEIVED) == 0) {
+        __asm volatile("wfi");
+    }
+    nvic[DISABLE] = 1;
+    __asm volatile("dsb\n isb\n cpsie i" ::: "memory");
+}
+
 /* Reads what has come; returns the length of a whole datagram, or 0. */
 static uint32_t received(uint8_t *datagram, uint32_t most)
 {
@@ -45,7 +63,8 @@ static uint32_t received(uint8_t *datagram, uint32_t most)
 
     while (used > 0 || (uarts[0][STATE] & RECEIVED) != 0) {
         if ((uarts[0][STATE] & RECEIVED) == 0) {
-            continue; /* the rest of the frame follows at once */
+            await_byte(); /* the rest of the frame follows at once */
+            continue;
         }
         uint8_t byte = (uint8_t)uarts[0][DATA];
         if (byte == END) {
@@ -200,7 +219,7 @@ int main(void)
 
     for (int i = 0; i < 2; i++) {
         uarts[i][DIVIDER] = 16;
-        uarts[i][CONTROL] = BOTH_ON;
+        uarts[i][CONTROL] = BOTH_ON | RECEIVE_INTERRUPT;
         (void)uarts[i][DATA];
     }
     timer[2] = timer[1] = 0xffffffffu;
