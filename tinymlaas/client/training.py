@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass, replace
 from os import PathLike
@@ -60,6 +61,8 @@ if TYPE_CHECKING:
     from tinymlaas.samples.readers.whole_data_set import DataSet
     from tinymlaas.tools.modules import CheckedModule
 
+# How a server of an earlier version refuses the field `training`, or a newer field inside it.
+_UNKNOWN_TO_FARM = re.compile(r"\btraining(\.\w+)?: Extra inputs are not permitted")
 # The shares of each limit to aim at in retries, if the search's estimates were too low.
 _HEADROOMS = (0.75, 0.5)
 
@@ -387,7 +390,7 @@ def _train_and_write(
                 farm, sent, job.board, job.directory, job.options, progress, systems=systems
             )
         except Rejection as error:
-            if farm is None or "training" not in str(error):
+            if farm is None or not _UNKNOWN_TO_FARM.search(str(error)):
                 raise
             raise Failure(Code.CANNOT_TRAIN(part="servers are")) from None
 
