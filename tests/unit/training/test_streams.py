@@ -14,7 +14,7 @@ from tinymlaas.samples.readers.recording_reader import Recording
 from tinymlaas.training.request import Design
 from tinymlaas.training.streams.examples import label_windows
 from tinymlaas.training.streams.judging import Playback, score_stream
-from tinymlaas.training.streams.recordings import cut_recording, split_for_stream
+from tinymlaas.training.streams.recordings import cut_recording, draw_excerpts, split_for_stream
 from tinymlaas.training.streams.search import train_detector
 from tinymlaas.training.streams.splicing import Event, Stream, make_streams
 
@@ -113,6 +113,21 @@ def test_a_take_with_pauses_has_several_events_and_a_steady_one_has_one():
     assert not split.has_background
 
 
+@pytest.mark.parametrize("seed", range(4))
+def test_excerpts_of_a_long_log_keep_the_limit_whole_events_and_a_rare_class(seed):
+    time = np.arange(100_000)
+    labels = np.isin(time % 80, range(30, 54)).astype(int)
+    labels[80_030:80_054] = 2
+    data = make_request([Recording("log", time[:, None], labels, ("0", "1", "2"))]).data
+    assert draw_excerpts(data, 100_000, 32, seed) is data
+    streams = splice(draw_excerpts(data, 5000, 32, seed))
+    assert 4800 < sum(each.length for each in streams) <= 5000
+    assert {(x.label, x.active_length) for each in streams for x in each.events} == {
+        (1, 24),
+        (2, 24),
+    }
+
+
 def test_only_windows_with_the_whole_event_get_its_class():
     stream = Stream(np.zeros((120, 1)), [Event(2, 40, 70, 50, 60)], 80, 20, True, 0, ["ann"])
     labels = label_windows(stream, DESIGN)
@@ -157,6 +172,24 @@ def test_an_impossible_request_says_what_to_change(fields, message):
 def test_a_detector_must_keep_up_with_its_sensor():
     with pytest.raises(DoesNotFit, match="cycles of 200;"):
         train_detector(make_request([make_log()], stream=2, max_cycles_per_second=5000))
+
+
+@pytest.mark.slow
+def test_validation_and_test_play_a_limited_number_of_hops(monkeypatch):
+    hops = []
+
+    def play(streams, design, rate):
+        hops.append(sum(each.length - each.simulated for each in streams))
+        return Playback(streams, design, rate)
+
+    monkeypatch.setattr("tinymlaas.training.streams.search.Playback", play)
+    monkeypatch.setattr("tinymlaas.training.streams.search._MAX_PLAYED_HOPS", 400)
+    log = replace(make_log(), split="train")
+    logs = [replace(log, readings=log.readings * (1 + at / 9), file=f"{at}") for at in range(4)]
+    logs[0] = replace(logs[0], split="test")
+    report = train_detector(make_request(logs, stream=1, effort=0.1)).report
+    assert max(hops) <= 400
+    assert report.stream.recorded_seconds == hops[-1] / 50
 
 
 @pytest.mark.slow

@@ -30,6 +30,8 @@ BACKGROUND = 0
 """The index of the output for everything that is not an event."""
 BACKGROUND_NAME = "background"
 _LOG_PARTS = 8
+_EXCERPTS = 32
+_MIN_EXCERPT_WINDOWS = 4
 # With fewer events or groups, a quarter is too small a test, and too much to lose for training.
 _MANY_EVENTS = 60
 _MANY_GROUPS = 5
@@ -249,3 +251,36 @@ def _divide_log(log: Recording) -> Iterator[Recording]:
     step = -(-len(cuts) // _LOG_PARTS)
     for start, end in pairwise([0, *cuts[step - 1 :: step], len(log.readings)]):
         yield replace(cut_recording(log, start, end), group=f"{log.group}/{start}")
+
+
+def draw_excerpts(data: DataSet, max_readings: int, window: int, seed: int) -> DataSet:
+    """Return random parts of `data` with about `max_readings` in all; `data` itself if it fits.
+
+    Every class keeps at least one part. `window` is the model's, in readings.
+    """
+    if sum(len(each.readings) for each in data.recordings) <= max_readings:
+        return data
+    length = max(max_readings // _EXCERPTS, _MIN_EXCERPT_WINDOWS * window)
+    parts = [part for each in data.recordings for part in _cut_excerpts(each, length)]
+    parts = [parts[at] for at in np.random.default_rng(seed).permutation(len(parts))]
+    one_of_class = {label: at for at, each in enumerate(parts) for label in list_classes([each])}
+    required = set(one_of_class.values())
+    room = max_readings - sum(len(parts[at].readings) for at in required)
+    kept = []
+    for at, part in enumerate(parts):
+        if at not in required:
+            room -= len(part.readings)
+        if at in required or room >= 0:
+            kept.append(part)
+    return replace(data, recordings=kept)
+
+
+def _cut_excerpts(recording: Recording, length: int) -> list[Recording]:
+    """Cut a recording about every `length` readings, but not within a shorter event."""
+    total = len(recording.readings)
+    cuts = np.arange(length, total - length // 2, length)
+    for start, end, label in find_runs(recording):
+        if label != BACKGROUND and end - start < length:
+            cuts[(start < cuts) & (cuts < end)] = start
+    edges = pairwise([0, *cuts.tolist(), total])
+    return [cut_recording(recording, start, end) for start, end in edges]

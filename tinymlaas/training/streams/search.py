@@ -39,7 +39,12 @@ from tinymlaas.training.request import Design, Progress, Request, Result, Sample
 from tinymlaas.training.streams import designs
 from tinymlaas.training.streams.examples import Examples
 from tinymlaas.training.streams.judging import Playback, Tally, has_learnt, score_stream
-from tinymlaas.training.streams.recordings import hold_out, is_continuous, split_for_stream
+from tinymlaas.training.streams.recordings import (
+    draw_excerpts,
+    hold_out,
+    is_continuous,
+    split_for_stream,
+)
 from tinymlaas.training.streams.splicing import Stream, find_events, make_streams
 
 _TRIAL_STEPS = 300
@@ -50,6 +55,7 @@ _RATE_DECAY = 0.7  # from one round to the next
 _MIN_STEPS = 60
 _MIN_SPLICED_WINDOWS = 1200  # a smaller data set is spliced in several orders
 _MAX_ORDERS = 10
+_MAX_PLAYED_HOPS = 200_000  # in a validation or the test, where each hop runs a whole window
 _MAX_VERIFIED_EVENTS = 16
 _SILENT_AT_REST = (
     "The detector should be silent at rest, but it will take other movements or sounds for events. "
@@ -100,6 +106,9 @@ class _Search:
         orders = 1 if all(map(is_continuous, data.recordings)) else orders
         fitted, self._validation = (self._splice(each, orders) for each in sides)
         self.streams = [*fitted, *self._validation]
+        played = _limit_hops(sides[1], first, _MAX_PLAYED_HOPS // orders, request.seed)
+        if played is not sides[1]:
+            self._validation = self._splice(played, orders)
         self._examples = Examples(fitted, first, self._random, are_brief=self.are_brief)
 
     def _splice(self, data: DataSet, orders: int) -> list[Stream]:
@@ -213,6 +222,10 @@ class _Search:
         return write_graph(network.to_graph(model)[0], examples.scaler, examples.typical)
 
 
+def _limit_hops(data: DataSet, design: Design, max_hops: int, seed: int) -> DataSet:
+    return draw_excerpts(data, max_hops * designs.readings_per_hop(design), design.window, seed)
+
+
 def _compute_features(streams: Iterable[Stream], design: Design) -> list[Stream]:
     return [replace(x, values=compute_inputs(design.features, x.values[None])[0]) for x in streams]
 
@@ -257,12 +270,16 @@ def train_detector(request: Request, progress: Progress = lambda what, share: No
     random = np.random.default_rng(request.seed)
     streams = list[Stream]()
     scored = list[Stream]()
+    test_groups = set[str | None]()
     with threadpool_limits(1):  # the order of sums, and so the result, depends on the threads
         search = _Search(request, split.training, lambda what, done: progress(what, share * done))
         chosen = search.choose()
         design = chosen.design
         file, detector = search.finish(chosen)
-        for number, (training, test) in enumerate(split.folds, 1):
+        hops_per_fold = _MAX_PLAYED_HOPS // len(split.folds)
+        for number, (training, held_out) in enumerate(split.folds, 1):
+            test = _limit_hops(held_out, design, hops_per_fold, request.seed)
+            test_groups |= {each.group for each in test.recordings}
             tested = file
             if has_folds:
                 progress(f"testing on fold {number} of {len(split.folds)}", share * number)
@@ -289,7 +306,7 @@ def train_detector(request: Request, progress: Progress = lambda what, share: No
         training_windows=_count_hops(search.streams, design),
         training_groups=len(split.training.groups),
         test_windows=_count_hops(streams, design),
-        test_groups=len({x.group for _, test in split.folds for x in test.recordings}),
+        test_groups=len(test_groups),
         folds=has_folds * len(split.folds),
         learnt=has_learnt(figures, design.window / rate),
         stream=figures.model_copy(update={"background": request.background}),
