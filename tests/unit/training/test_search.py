@@ -14,6 +14,7 @@ from tests.unit.training.recordings import make_recording, make_request, make_to
 from tinymlaas.contract.errors import DoesNotFit, UsageError
 from tinymlaas.graph import from_tflite
 from tinymlaas.models.onnx.ort import ort
+from tinymlaas.training import search
 from tinymlaas.training.detectors import choose_limit
 from tinymlaas.training.model_files import INPUT, ModelFile
 from tinymlaas.training.request import Design
@@ -105,6 +106,43 @@ def test_with_shuffled_labels_nothing_is_learnt(seed, design):
     names = np.random.default_rng(seed).permutation([each.classes[0] for each in windows])
     shuffled = [replace(x, classes=(str(name),)) for x, name in zip(windows, names, strict=True)]
     assert not train_model(make_request(shuffled, design=design)).report.learnt
+
+
+def test_no_fold_chooses_or_fits_its_model_on_the_people_that_test_it(monkeypatch):
+    def list_people(windows):
+        return set(windows[:, 0, 0].tolist())
+
+    def fit(design, pool, rows, effort):
+        seen.update(list_people(pool.x))
+        return fit_linear(design, pool, rows, effort)
+
+    def run(file, windows):
+        folds.append((set(seen), list_people(windows)))
+        seen.clear()
+        return run_model(file, windows)
+
+    def forget_final_search(what, share):
+        if what.startswith("testing") and not delivered:
+            delivered.update(seen)
+            seen.clear()
+
+    seen = set()
+    delivered = set()
+    folds = []
+    fit_linear = search._FITS["linear"]
+    run_model = ModelFile.run
+    design = Design(window=12, axes=1, outputs=2, family="linear")
+    monkeypatch.setattr(search, "list_designs", lambda *_: [design])
+    monkeypatch.setitem(search._FITS, "linear", fit)
+    monkeypatch.setattr(ModelFile, "run", run)
+    windows = make_windows(steps=12)
+    for each in windows:  # the first reading tells whose window it is
+        each.readings[0] = int(each.group.removeprefix("person"))
+    train_model(make_request(windows), forget_final_search)
+    assert delivered == set(range(8))
+    assert sorted(person for _, tested in folds for person in tested) == list(range(8))
+    for known, tested in folds:
+        assert known == delivered - tested
 
 
 @pytest.mark.slow
