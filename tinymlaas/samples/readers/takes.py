@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import re
 from collections.abc import Sequence
-from itertools import compress
 
 import numpy as np
 
@@ -62,7 +61,7 @@ def _keep_regular_starts(starts: list[int], rows: int) -> list[int]:
     is_stray = lengths[:-1] + lengths[1:] == usual
     equal = np.count_nonzero(lengths == usual) + is_stray.any()
     if usual >= _MIN_READINGS and equal >= _MIN_EQUAL_TAKES and 2 * equal * usual > rows:
-        return list(compress(starts, ~is_stray))
+        return _drop_strays(starts, is_stray)
     median = float(np.median(lengths))
     similar = (lengths <= median * _SIMILAR_FACTOR) & (lengths * _SIMILAR_FACTOR >= median)
     are_regular = similar.sum() >= max(_MIN_SIMILAR_TAKES, _SIMILAR_SHARE * len(lengths))
@@ -71,4 +70,15 @@ def _keep_regular_starts(starts: list[int], rows: int) -> list[int]:
     # Two neighbours are one take if their sum is nearer to the median than either of them.
     errors = np.abs(lengths - median)
     is_stray = np.abs(lengths[:-1] + lengths[1:] - median) < np.minimum(errors[:-1], errors[1:])
-    return list(compress(starts, ~is_stray))
+    return _drop_strays(starts, is_stray)
+
+
+def _drop_strays(starts: list[int], is_stray: Array) -> list[int]:
+    """Drop the stray `starts`, but never two in a row: dropping the first completes a take."""
+    kept = []
+    is_dropped = False
+    for start, seems_stray in zip(starts, is_stray.tolist(), strict=True):
+        is_dropped = seems_stray and not is_dropped
+        if not is_dropped:
+            kept.append(start)
+    return kept
