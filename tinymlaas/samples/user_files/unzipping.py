@@ -11,6 +11,7 @@ from pathlib import Path
 
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.samples.user_files.zip_files import (
+    UTF8_FLAG,
     BadZip,
     ZipLimits,
     open_zip,
@@ -24,7 +25,6 @@ MAX_FOLDER_DEPTH = 32
 _UNREADABLE = (BadZip, zipfile.BadZipFile, zlib.error, EOFError, NotImplementedError, ValueError)
 _ADDED_BY_SYSTEMS = re.compile(r"__MACOSX|\.DS_Store|\._.*|Thumbs\.db|desktop\.ini", re.IGNORECASE)
 _ARCHIVE_SUFFIXES = (".zip", ".tar", ".tar.gz", ".tgz", ".7z", ".rar")
-_UTF8_FLAG = 1 << 11
 
 
 def unzip(data: bytes, name: str, parent: Path, limits: ZipLimits) -> Path:
@@ -104,7 +104,7 @@ def _decode_name(member: zipfile.ZipInfo) -> str:
     """
     unicode_path = read_unicode_path(member)
     name = unicode_path or member.orig_filename
-    if not (member.flag_bits & _UTF8_FLAG or unicode_path):
+    if not (member.flag_bits & UTF8_FLAG or unicode_path):
         written = name.encode("cp437")
         try:
             name = written.decode()

@@ -11,6 +11,7 @@ import re
 import stat
 import struct
 import zipfile
+import zlib
 from collections import Counter
 from dataclasses import dataclass
 
@@ -18,6 +19,7 @@ from tinymlaas.samples.user_files.excerpts import ExcerptReader
 
 _DIRECTORY_ENTRY = b"PK\x01\x02"
 _ENCRYPTED = 1
+UTF8_FLAG = 1 << 11
 _UNICODE_PATH = 0x7075
 _METHODS = (zipfile.ZIP_STORED, zipfile.ZIP_DEFLATED)
 
@@ -79,12 +81,15 @@ def printable(name: str) -> str:
 
 def read_unicode_path(info: zipfile.ZipInfo) -> str:
     """Return the path in a member's Unicode Path field (APPNOTE, 4.6.9); empty if it has none."""
+    # The field begins with its version and a checksum, which is stale if the member was renamed.
+    written = info.orig_filename.encode("utf-8" if info.flag_bits & UTF8_FLAG else "cp437")
+    head = struct.pack("<BI", 1, zlib.crc32(written))
     start = 0
     while start + 4 <= len(info.extra):
         kind, size = struct.unpack_from("<HH", info.extra, start)
         start += 4
-        if kind == _UNICODE_PATH:  # a version and a checksum take its first five bytes
-            return info.extra[start + 5 : start + size].decode(errors="replace")
+        if kind == _UNICODE_PATH and info.extra.startswith(head, start):
+            return info.extra[start + len(head) : start + size].decode(errors="replace")
         start += size
     return ""
 

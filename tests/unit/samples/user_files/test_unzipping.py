@@ -106,8 +106,8 @@ def test_danish_windows_keeps_its_letters(tmp_path) -> None:
 
 
 def test_unicode_path_field_is_used_and_checked(tmp_path) -> None:
-    def zip_with_second_name(name: str) -> bytes:
-        member = zipfile.ZipInfo("a")
+    def zip_with_second_name(name: str, first: str = "a") -> bytes:
+        member = zipfile.ZipInfo(first)
         field = struct.pack("<BI", 1, zlib.crc32(b"a")) + name.encode()  # APPNOTE, 4.6.9
         member.extra = struct.pack("<HH", 0x7075, len(field)) + field
         sink = io.BytesIO()
@@ -116,5 +116,6 @@ def test_unicode_path_field_is_used_and_checked(tmp_path) -> None:
         return sink.getvalue()
 
     assert list_unzipped(zip_with_second_name("歩く.csv"), tmp_path) == ["歩く.csv"]
+    assert "renamed" in list_unzipped(zip_with_second_name("old", "renamed"), tmp_path)
     with pytest.raises(UsageError, match="leads out"):
         list_unzipped(zip_with_second_name("../b"), tmp_path)
