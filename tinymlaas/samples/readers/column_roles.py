@@ -20,6 +20,7 @@ from tinymlaas.models.column_names import to_key
 from tinymlaas.samples.readers import headings
 from tinymlaas.samples.readers.clocks import is_stamp
 from tinymlaas.samples.readers.naming import GROUPS, LABELS, is_label, name_list
+from tinymlaas.samples.readers.numbers import is_whole
 from tinymlaas.samples.readers.parsed_table import ColumnSelection, Table, UnfitLog
 
 TARGETS = "targets"
@@ -165,7 +166,7 @@ def split_target_columns(table: Table, size: int | None) -> tuple[Table, Array |
 def _is_stepwise(values: Array) -> bool:
     """Return whether a log's column has whole numbers that seldom change, as labels do."""
     changes = np.count_nonzero(np.diff(values))
-    return _is_whole(values) and bool(changes <= _RARE_CHANGES * len(values))
+    return is_whole(values) and bool(changes <= _RARE_CHANGES * len(values))
 
 
 def _find_label_end(values: Array) -> int | None:
@@ -181,13 +182,9 @@ def _find_label_end(values: Array) -> int | None:
 
 def _has_classes(column: Array, beside: Array) -> bool:
     kinds = len(np.unique(column))
-    if not _is_whole(column) or not 2 <= kinds <= min(_MAX_CLASSES, len(column) // 2):
+    if not is_whole(column) or not 2 <= kinds <= min(_MAX_CLASSES, len(column) // 2):
         return False
-    return all(not _is_whole(each) or len(np.unique(each)) > 3 * kinds for each in beside.T)
-
-
-def _is_whole(values: Array) -> bool:
-    return bool((values == np.rint(values)).all())
+    return all(not is_whole(each) or len(np.unique(each)) > 3 * kinds for each in beside.T)
 
 
 def _find_roles_by_heading(table: Table) -> dict[str, int]:
@@ -594,7 +591,7 @@ def _is_serial_number(table: Table, at: int) -> bool:
     steps = np.diff(table.values[:, at])
     counts = len(steps) >= _MIN_ROWS and np.mean(steps == 1) >= _RISING
     is_named_id = to_key(table.name_column(at)).split("_")[-1] == "id"  # but so is a current
-    return bool(counts) or (is_named_id and _is_whole(np.nan_to_num(table.values[:, at])))
+    return bool(counts) or (is_named_id and is_whole(np.nan_to_num(table.values[:, at])))
 
 
 def _describe_left_out(table: Table, by_reason: dict[str, list[int]]) -> list[str]:

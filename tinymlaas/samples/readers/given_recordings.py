@@ -19,9 +19,11 @@ from tinymlaas.samples.readers import python_objects as objects
 from tinymlaas.samples.readers import whole_data_set as whole
 from tinymlaas.samples.readers.log_reading import Log
 from tinymlaas.samples.readers.number_notation import is_number
+from tinymlaas.samples.readers.numbers import is_whole
 from tinymlaas.samples.readers.recording_reader import (
     MAX_MAGNITUDE,
     MAX_TABLE_FILES,
+    PCM_STEP,
     ReadOptions,
     Recording,
     split_log,
@@ -32,7 +34,6 @@ _MANY_NUMBERED_CLASSES = 20
 _ROWS_LOOKED_AT = 2000
 _MIN_CORRELATION = 0.3  # of a signal's successive readings
 _MIN_SOUND_RATE = 8000
-_PCM_STEP = 2.0**-15
 
 
 def read_recordings(source: Any, groups: Any, options: ReadOptions) -> DataSet:
@@ -125,14 +126,14 @@ def _find_resolution(data: DataSet) -> DataSet:
     """
     parts = [each.readings for each in data.recordings]
     if (data.rate or 0) >= _MIN_SOUND_RATE and all(
-        x.dtype.kind == "i" and x.shape[1] == 1 and max(-int(x.min()), x.max()) <= 1 / _PCM_STEP
+        x.dtype.kind == "i" and x.shape[1] == 1 and max(-int(x.min()), x.max()) <= 1 / PCM_STEP
         for x in parts
     ):
-        scaled = [replace(x, readings=x.readings * np.float32(_PCM_STEP)) for x in data.recordings]
+        scaled = [replace(x, readings=x.readings * np.float32(PCM_STEP)) for x in data.recordings]
         data = replace(data, recordings=scaled, is_audio=True)
     if data.is_audio:
-        return replace(data, resolution=_PCM_STEP)
-    return replace(data, resolution=1.0) if all((x == np.rint(x)).all() for x in parts) else data
+        return replace(data, resolution=PCM_STEP)
+    return replace(data, resolution=1.0) if all(is_whole(x) for x in parts) else data
 
 
 def _read_objects(source: Any, groups: Any, options: ReadOptions) -> DataSet:

@@ -16,6 +16,11 @@ _WIDER = 1.5  # times the type's range: no input calibrated with such recordings
 _OUTSIDE = 0.2  # no recording has more than this share of its numbers outside the calibrated range
 
 
+def is_whole(values: Array) -> bool:
+    """Return whether all `values` are whole numbers."""
+    return values.dtype.kind != "f" or bool((values == np.rint(values)).all())
+
+
 def check_numeric(kind: np.dtype[Any], spec: TensorSpec, array: str, name: str) -> None:
     """Refuse an array that holds no numbers.
 

@@ -34,7 +34,7 @@ from tinymlaas.samples.readers.wav import open_wav, resampled_note
 MAX_MAGNITUDE = 1e15  # whose square float32 still holds
 MAX_TABLE_ROWS = 200_000
 MAX_TABLE_FILES = 3  # for training, validation and testing; more files are probably logs
-_PCM_STEP = 2.0**-15
+PCM_STEP = 2.0**-15
 _SENSOR = re.compile(r"(?<![a-z])(acc|acel|gyr|giros|mag(?!ic))", re.IGNORECASE)
 
 
@@ -207,7 +207,7 @@ class RecordingReader:
             log = replace(log, takes=None)
         if log.takes is not None and log.rows.shape[1] == self._signal.width:
             self.add_note(log.name, "was divided into takes, at empty lines or rows of dashes")
-        return replace(log, rows=log.rows * _PCM_STEP) if self.is_audio else log
+        return replace(log, rows=log.rows * PCM_STEP) if self.is_audio else log
 
     def _has_missing_values(self, file: LogFile) -> bool:
         strict, lenient = (peek_table(file.data, self._signal, gaps=x) for x in (False, True))

@@ -11,6 +11,7 @@ from tinymlaas.contract.codes import Code
 from tinymlaas.contract.front_ends.sensor import RATE_TOLERANCE
 from tinymlaas.models.arrays import Array
 from tinymlaas.samples.readers.headings import SECONDS_IN
+from tinymlaas.samples.readers.numbers import is_whole
 
 _GAP = 1.75  # usual steps: one missing reading makes 2, and jitter stays below
 _MAX_GUESS_RATIO = 10  # units are 1,000 apart, so one that gives a rate this near is the right one
@@ -117,9 +118,9 @@ def measure_rate(stamps: Array, unit: str | None) -> tuple[float, str] | None:
     # A counter of nanoseconds or microseconds since the start reaches such numbers too.
     dated = [x for x in units if first < stamps[0] * SECONDS_IN[x] < last]
     dated = [x for x in dated if period * SECONDS_IN[x] <= _MAX_PERIOD_SECONDS]
-    if unit is None and not dated and (steps == np.rint(steps)).all() and period <= 1:
+    if unit is None and not dated and is_whole(steps) and period <= 1:
         return None  # it counts rows, or whole seconds
-    slowest = 1 if (steps == np.rint(steps)).all() else 2  # a clock of 1 Hz has jitter
+    slowest = 1 if is_whole(steps) else 2  # a clock of 1 Hz has jitter
     fast = (each for each in units if period * SECONDS_IN[each] < slowest)
     unit = unit or next(iter(dated), None) or next(fast, None)
     return None if unit is None else (1 / (period * SECONDS_IN[unit]), unit)

@@ -14,6 +14,7 @@ from tinymlaas.evaluate.truth import NO_BOX, Truth, TruthKind
 from tinymlaas.models.arrays import Array
 from tinymlaas.samples.readers.file_formats import Arrays
 from tinymlaas.samples.readers.naming import BOXES, LABELS, MASK_PICTURES, OF_OUTPUT
+from tinymlaas.samples.readers.numbers import is_whole
 
 _BOX = 5  # class, centre x, centre y, width, height
 _MAX_OVERHANG = 1.5  # of the frame
@@ -78,16 +79,12 @@ def _is_real(output: TensorSpec) -> bool:
     return output.quantization is not None or output.dtype.startswith("float")
 
 
-def _is_whole(values: Array) -> bool:
-    return values.dtype.kind != "f" or bool((values == np.rint(values)).all())
-
-
 def _are_classes(values: Array, outputs: Sequence[TensorSpec], array: str) -> bool:
     """Return whether `values` are meant as one class for each sample, even if wrongly."""
     if values.ndim > 1:  # one-hot rows, or probabilities
         shares = values.ndim == 2 and values.min() >= 0 and values.max() <= 1
         return bool(shares and np.allclose(values.sum(axis=1), 1, atol=0.01))
-    if not _is_whole(values):
+    if not is_whole(values):
         return False
     # Whole numbers are true values too, if a model that has one real number cannot have them.
     if any(each.size > 1 or not _is_real(each) for each in outputs):
@@ -143,7 +140,7 @@ def _fit_mask_pictures(masks: Array, outputs: Sequence[TensorSpec], file: str) -
 
 
 def _as_masks(values: Array, classes: int | None) -> Truth | None:
-    if not _is_whole(values):
+    if not is_whole(values):
         return None
     judged = values[~np.isin(values, _NOT_JUDGED)]
     if judged.min(initial=0) < 0 or judged.max(initial=0) >= (classes or 1 << 15):
@@ -162,7 +159,7 @@ def _read_boxes(values: Array, picture: TensorSpec, file: str) -> Truth:
     boxes = values.astype(np.float64)
     boxes[(boxes[..., 3:] <= 0).any(axis=-1), 0] = NO_BOX  # rows of zeros fill up too
     used = boxes[boxes[..., 0] != NO_BOX]
-    if used.size and (np.abs(used[:, 1:]).max() > _MAX_OVERHANG or not _is_whole(used[:, 0])):
+    if used.size and (np.abs(used[:, 1:]).max() > _MAX_OVERHANG or not is_whole(used[:, 0])):
         raise UsageError(f"{form}; divide pixels by the picture's size")
     sizes = set(sizes_by_layout(picture.shape).values())
     return Truth(TruthKind.BOXES, boxes, min(sizes)[1::-1] if len(sizes) == 1 else ())
