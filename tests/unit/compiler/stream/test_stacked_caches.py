@@ -31,7 +31,7 @@ def filter_with_cache(n: Net, cache: str, x: str) -> tuple[str, str]:
     return filtered, n("Slice", whole, [1], [PAST + 1], [2])
 
 
-def stacked(n: Net, reorder=list) -> tuple[str, str]:
+def stack_caches(n: Net, reorder=list) -> tuple[str, str]:
     n.inputs["cache"] = (LAYERS, 1, CHANNELS, PAST)
     x = "x"
     parts = []
@@ -41,7 +41,7 @@ def stacked(n: Net, reorder=list) -> tuple[str, str]:
     return x, n("Concat", *reorder(parts), axis=0)
 
 
-def flattened(n: Net, shared: int = 0) -> tuple[str, str]:
+def flatten_caches(n: Net, shared: int = 0) -> tuple[str, str]:
     n.inputs["cache"] = (1, LAYERS * SIZE)
     x = "x"
     parts = []
@@ -52,7 +52,7 @@ def flattened(n: Net, shared: int = 0) -> tuple[str, str]:
     return x, n("Concat", *parts, axis=1)
 
 
-def assigned_along_time(n: Net) -> tuple[str, str]:
+def assign_caches_along_time(n: Net) -> tuple[str, str]:
     """PyTorch writes ``cache[:, :, a:b] = new`` as a ScatterND, which the next layer reads."""
     n.inputs["cache"] = (1, CHANNELS, LAYERS * PAST)
     x = "x"
@@ -64,25 +64,25 @@ def assigned_along_time(n: Net) -> tuple[str, str]:
     return x, cache
 
 
-def exchanged_between_layers(n: Net) -> tuple[str, str]:
-    return stacked(n, reversed)
+def exchange_caches(n: Net) -> tuple[str, str]:
+    return stack_caches(n, reversed)
 
 
-def overlapping(n: Net) -> tuple[str, str]:
-    return flattened(n, shared=5)
+def overlap_caches(n: Net) -> tuple[str, str]:
+    return flatten_caches(n, shared=5)
 
 
-def passed_on_unchanged(n: Net) -> tuple[str, str]:
+def pass_caches_on(n: Net) -> tuple[str, str]:
     """Two caches swap their old contents, one of them with a third added."""
 
     def swap(parts: list[str]) -> list[str]:
         first, second, third = (n("Gather", "cache", [layer]) for layer in (5, 6, 7))
         return [*parts[:5], n("Add", second, parts[5]), n("Identity", first), third]
 
-    return stacked(n, swap)
+    return stack_caches(n, swap)
 
 
-def checked(build, folder: Path) -> Module:
+def compile_and_check(build, folder: Path) -> Module:
     n = Net(1, CHANNELS, 1)
     y, following = build(n)
     file = n.model(y, following)
@@ -97,14 +97,14 @@ def checked(build, folder: Path) -> Module:
     return module
 
 
-@pytest.mark.parametrize("build", [stacked, flattened, assigned_along_time])
+@pytest.mark.parametrize("build", [stack_caches, flatten_caches, assign_caches_along_time])
 def test_caches_in_one_tensor_lie_in_ram_once(build, tmp_path: Path) -> None:
-    assert checked(build, tmp_path).compiled.arena.size < 1.5 * 4 * LAYERS * SIZE
+    assert compile_and_check(build, tmp_path).compiled.arena.size < 1.5 * 4 * LAYERS * SIZE
 
 
-@pytest.mark.parametrize("build", [exchanged_between_layers, overlapping, passed_on_unchanged])
+@pytest.mark.parametrize("build", [exchange_caches, overlap_caches, pass_caches_on])
 def test_caches_that_depend_on_each_other_keep_their_results(build, tmp_path: Path) -> None:
-    checked(build, tmp_path)
+    compile_and_check(build, tmp_path)
 
 
 def test_an_lstm_reads_its_state_without_a_copy(tmp_path: Path) -> None:
@@ -116,7 +116,7 @@ def test_an_lstm_reads_its_state_without_a_copy(tmp_path: Path) -> None:
         y, h, c = n("LSTM", x, *weights, "", "", *states, results=3, hidden_size=16)
         return y, n("Concat", h, c, axis=0)
 
-    checked(lstm, tmp_path)
+    compile_and_check(lstm, tmp_path)
     (source,) = tmp_path.rglob("model.c")
     assert source.read_text().count("memmove(out, in, 64u)") == 2  # which store the next state
 
@@ -124,7 +124,7 @@ def test_an_lstm_reads_its_state_without_a_copy(tmp_path: Path) -> None:
 @pytest.mark.parametrize("earlier_release", [False, True])
 def test_an_updatable_module_takes_new_weights(earlier_release: bool) -> None:
     n = Net(1, CHANNELS, 1)
-    found = add_stream_summary(inspect(n.model(*stacked(n)), "m"), StreamRequest(state={}))
+    found = add_stream_summary(inspect(n.model(*stack_caches(n)), "m"), StreamRequest(state={}))
     switches = Switches(updatable=True, earlier_layers=earlier_release)
     graph = pipeline.to_graph(found.model, found.format, switches)
     program = pipeline.to_program(graph, switches, found.summary)
