@@ -56,9 +56,14 @@ def build_with(
     board: str = BOARD,
     prefix: str = "net",
     options: dict[str, str] | None = None,
+    store: MemoryStore | None = None,
 ) -> tuple[Outcome, MemoryStore, CandidateJob]:
-    """Build the model `data`, of a file called `name`, with `compiler` alone, in a new store."""
-    store = MemoryStore()
+    """Build the model `data`, of a file called `name`, with `compiler` alone.
+
+    From the `store` of earlier builds it takes the reference's outputs and the steps that have the
+    same inputs, but never the outcome.
+    """
+    store = MemoryStore() if store is None else store
     found = inspect(data, name)
     for blob in (data, found.model):
         store.put(keys.blob_of(blob), blob)
@@ -73,6 +78,7 @@ def build_with(
         shapes={},
         service="test",
     )
+    store.delete(keys.action_outcome(job.compiler, job.action_digest))
     registry = Registry({compiler.describe().name: compiler}, {})
     bench = BuildTools(registry, store, LocalSigner.generate(), cache, Silent())
     return build(job, bench), store, job

@@ -23,6 +23,7 @@ from tinymlaas.samples.readers import encode_npz
 from tinymlaas.samples.user_files.excerpts import UserFile
 from tinymlaas.signing.keys import LocalSigner
 from tinymlaas.storage import keys
+from tinymlaas.storage.memory import MemoryStore
 from tinymlaas.tools.audit import affected, recheck
 from tinymlaas.verify.reference.runners import ModelFiles
 from tinymlaas.workers.build.build_tools import BuildTools
@@ -35,8 +36,14 @@ from tinymlaas.workers.compilers.registry import Registry
 FOUND = "gives different results from|this is a bug in the compiler"
 
 
-def built(case: Case, compiler: Compiler, cache: Path):
-    return build_with(compiler, case.model(), "model", cache, case.kernels, "host")
+@pytest.fixture(scope="module")
+def store() -> MemoryStore:
+    """With one store, the test inputs of a model are generated once for all of its faults."""
+    return MemoryStore()
+
+
+def built(case: Case, compiler: Compiler, cache: Path, store: MemoryStore | None = None):
+    return build_with(compiler, case.model(), "model", cache, case.kernels, "host", store=store)
 
 
 def unverified(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -48,8 +55,10 @@ def unverified(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(VerificationStages, "_simulate_and_verify", prove)
 
 
-def on_samples(case: Case, compiler: Compiler, cache: Path) -> SampleCheck:
-    outcome, store, job = built(case, compiler, cache)
+def on_samples(
+    case: Case, compiler: Compiler, cache: Path, store: MemoryStore | None = None
+) -> SampleCheck:
+    outcome, store, job = built(case, compiler, cache, store)
     registry = Registry({job.compiler: compiler}, {})
     bench = BuildTools(registry, store, LocalSigner.generate(), cache, Silent())
     file = UserFile.of(encode_npz(case.samples), "samples.npz")
@@ -61,29 +70,31 @@ def on_samples(case: Case, compiler: Compiler, cache: Path) -> SampleCheck:
     ("name", "fault"), [(name, fault) for name, case in CASES.items() for fault in case.faults]
 )
 def test_planted_fault_is_found_by_generated_inputs_and_by_user_samples(
-    name: str, fault: str, cache: Path, monkeypatch: pytest.MonkeyPatch
+    name: str, fault: str, cache: Path, store: MemoryStore, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     case = CASES[name]
     compiler = case.compiler(fault)
-    report = built(case, compiler, cache)[0].report
+    report = built(case, compiler, cache, store)[0].report
     assert report.status is CandidateStatus.FAILED, report
     assert any(each in report.reasons[0] for each in FOUND.split("|")), report.reasons
     unverified(monkeypatch)
     with pytest.raises(Failure, match=FOUND):
-        on_samples(case, compiler, cache)
+        on_samples(case, compiler, cache, store)
 
 
 @pytest.mark.parametrize("name", CASES)
-def test_without_a_fault_the_same_module_passes_a_strong_check(name: str, cache: Path) -> None:
+def test_without_a_fault_the_same_module_passes_a_strong_check(
+    name: str, cache: Path, store: MemoryStore
+) -> None:
     case = CASES[name]
     compiler = case.compiler("")
-    report = built(case, compiler, cache)[0].report
+    report = built(case, compiler, cache, store)[0].report
     assert report.status is CandidateStatus.VERIFIED, report.reasons
     unseen = [each.number for each in report.coverage.unseen_classes]
     assert unseen == [1] * (name == "classifier")  # by its random weights, that class cannot win
     assert (report.coverage.weak, report.coverage.remarks) == (bool(unseen), ())
     assert (len(report.coverage.references), report.coverage.as_given) == (2, True)
-    assert on_samples(case, compiler, cache).samples == len(case.samples)
+    assert on_samples(case, compiler, cache, store).samples == len(case.samples)
 
 
 def test_recheck_finds_a_wrong_module_in_a_store_and_passes_a_right_one(
