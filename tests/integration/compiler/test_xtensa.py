@@ -66,7 +66,7 @@ def test_mac16_kernels_equal_tflm(tmp_path: Path) -> None:
 
 @pytest.mark.usefixtures("all_layers_large")
 def test_plain_c_mac16_kernels_match_tflm_on_the_rv32_substitute(
-    tmp_path: Path, monkeypatch
+    tmp_path: Path, cache: Path, monkeypatch
 ) -> None:
     """A library that was built without the tools also runs on RV32 once they are installed."""
     model = _weighted()
@@ -76,7 +76,7 @@ def test_plain_c_mac16_kernels_match_tflm_on_the_rv32_substitute(
     with monkeypatch.context() as patch:
         patch.setattr(xtensa, "tools_installed", lambda: False)
         library = build_library(job_files.read(tmp_path / "out"), compiled, "net", ESP32)
-    ran = run_module(library, "net", ESP32, compiled, _samples(model))
+    ran = run_module(library, "net", ESP32, compiled, _samples(model), cache=cache)
     assert ran.machine == OTHER_CORE
     _assert_as_tflm(model, ran.outputs)
 

@@ -71,14 +71,14 @@ def network(seed: int) -> bytes:
     return n.model(n.dense(n("Flatten", x), 4, size))
 
 
-def costs(model: bytes, folder: Path) -> dict[str, int]:
+def costs(model: bytes, folder: Path, cache: Path) -> dict[str, int]:
     target = catalog.get("mps2-an386").capability_class()
     task, compiled = compile_for(model, target, folder, {})
-    library = build_library(job_files.read(folder / "out"), compiled, NAME, target)
+    library = build_library(job_files.read(folder / "out"), compiled, NAME, target, cache=cache)
     (spec,) = task.summary.inputs
     sample = np.random.default_rng(0).integers(-128, 128, spec.shape, np.int8)
-    footprint = link(library, NAME, target)
-    ran = run_module(library, NAME, target, compiled, [[sample]])
+    footprint = link(library, NAME, target, cache=cache)
+    ran = run_module(library, NAME, target, compiled, [[sample]], cache=cache)
     return {
         "instructions": ran.instructions,
         "flash": footprint.flash_bytes,
@@ -89,12 +89,12 @@ def costs(model: bytes, folder: Path) -> dict[str, int]:
 @pytest.mark.exhaustive(every=3)
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", range(12))
-def test_qdq_onnx_and_tflite_models_cost_the_same(seed, tmp_path):
+def test_qdq_onnx_and_tflite_models_cost_the_same(seed, tmp_path, cache):
     real = network(seed)
     inputs = samples(real, 8)
     plain = Criteria(accept_loss=True)  # or some layers might stay in float, unlike onnxruntime's
     request = Request(real, "real.onnx", npz(x=np.stack(inputs)), "x.npz", criteria=plain)
     tflite = quantise(request, tmp_path).model
     qdq = with_integer_io(quantised(real, calibration=inputs), "qdq.onnx", {}).model
-    wanted = costs(tflite, tmp_path / "tflite")
-    assert costs(qdq, tmp_path / "onnx") == pytest.approx(wanted, rel=_SHARE)
+    wanted = costs(tflite, tmp_path / "tflite", cache)
+    assert costs(qdq, tmp_path / "onnx", cache) == pytest.approx(wanted, rel=_SHARE)

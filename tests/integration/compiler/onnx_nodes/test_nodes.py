@@ -64,9 +64,9 @@ def _sample(cases: list[NodeCase], documented: dict[str, str]) -> list[NodeCase]
 
 @pytest.mark.slow
 def test_sample_of_onnx_node_cases_passes_on_cortex_m4(
-    cases: list[NodeCase], documented: dict[str, str], tmp_path: Path
+    cases: list[NodeCase], documented: dict[str, str], tmp_path: Path, cache: Path
 ) -> None:
-    driver = Driver("mps2-an386", tmp_path, tmp_path / "cache")
+    driver = Driver("mps2-an386", tmp_path, cache)
     results = [driver.run(case) for case in _sample(cases, documented)]
     assert len(results) == 10
     assert [(r.name, r.status, r.reason) for r in results if r.status != PASSED] == []

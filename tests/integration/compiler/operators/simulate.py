@@ -2,10 +2,6 @@
 
 from __future__ import annotations
 
-import atexit
-import functools
-import shutil
-import tempfile
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 
@@ -16,6 +12,7 @@ from tinymlaas.contract.models.model import ModelFormat
 from tinymlaas.contract.module.compiler import Compiled, CompileTask
 from tinymlaas.models.summary import summarise
 from tinymlaas.sandbox import job_files
+from tinymlaas.settings import from_environment
 from tinymlaas.toolchain.static_library import build_library
 from tinymlaas.verify.run import RunResult, run_module
 from tinymlaas.workers.compilers.native import plugin
@@ -56,14 +53,6 @@ def compile_for(
     return task, plugin.compile(task, data, folder / "out")
 
 
-@functools.cache
-def _cache() -> Path:
-    """Return this process's folder for the objects of the test harness."""
-    folder = tempfile.mkdtemp(prefix="tinymlaas-test-objects-")
-    atexit.register(shutil.rmtree, folder)
-    return Path(folder)
-
-
 def simulate(
     data: bytes,
     target: CapabilityClass,
@@ -73,5 +62,7 @@ def simulate(
 ) -> tuple[Compiled, RunResult]:
     """Build the module for `target` and run it on `samples`."""
     task, compiled = compile_for(data, target, folder, options or {})
-    library = build_library(job_files.read(folder / "out"), compiled, task.name, target)
-    return compiled, run_module(library, task.name, target, compiled, samples, cache=_cache())
+    cache = from_environment().toolchain_cache
+    files = job_files.read(folder / "out")
+    library = build_library(files, compiled, task.name, target, cache=cache)
+    return compiled, run_module(library, task.name, target, compiled, samples, cache=cache)

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
+import functools
 import itertools
-from functools import cache
 from importlib import import_module
 from pathlib import Path
 
@@ -79,7 +79,7 @@ def home(tmp_path_factory: pytest.TempPathFactory) -> Path:
     return tmp_path_factory.mktemp("combinations")
 
 
-@cache
+@functools.cache
 def files(home: Path, kind: str, *, with_state: bool) -> tuple[Path, Path]:
     """Write the model in one of the table's formats; return it and its calibration samples."""
     model = recurrent_cell() if with_state else classifier()
@@ -116,6 +116,7 @@ def case(target: table.Target, kind: str, option: str):
 )
 def test_documented_format_target_option_combination_is_accurate(
     home: Path,
+    cache: Path,
     request: pytest.FixtureRequest,
     monkeypatch: pytest.MonkeyPatch,
     tmp_path: Path,
@@ -136,7 +137,7 @@ def test_documented_format_target_option_combination_is_accurate(
     )
     if target.compiler == "cmsis-nn":
         monkeypatch.setenv("TINYMLAAS_CMSIS_NN_ROOT", str(request.getfixturevalue("tree")))
-    result = service(home, home / "cache").compile(model, target.board, asked, tmp_path).result
+    result = service(home, cache).compile(model, target.board, asked, tmp_path).result
     if not isinstance(promised, str):
         assert result.status == "rejected", result.reasons
         return
