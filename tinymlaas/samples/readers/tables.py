@@ -6,6 +6,7 @@ read in two ways is refused, with its line: 1,250 may be 1.25 or 1250.
 
 from __future__ import annotations
 
+import hashlib
 import itertools
 import re
 from collections.abc import Callable, Iterable, Iterator, Sequence
@@ -249,12 +250,19 @@ def _line_numbers(body: Sequence[str], form: Dialect, rows: int) -> Array:
 def _read_cells_at(
     body: Sequence[str], form: Dialect, rows: int, column: int | None
 ) -> Array | None:
-    """Return the cells of a `column` of labels or groups; None if one is too long for a name."""
+    """Return the cells of a `column` of labels or groups; None if a label is too long."""
     if column is None:
         return None
     lines = itertools.islice(_lines(body, form), rows)
     cells = ["".join(form.split(line)[column : column + 1]) for line in lines]
+    if column == form.roles.group:
+        cells = [_shorten_group(each) for each in cells]
     return np.array(cells) if max(map(len, cells), default=0) <= _MAX_LABEL_CHARS else None
+
+
+def _shorten_group(name: str) -> str:
+    """Replace a very long name by its digest: groups only have to differ from each other."""
+    return name if len(name) <= _MAX_LABEL_CHARS else hashlib.sha256(name.encode()).hexdigest()
 
 
 def is_total(cell: str) -> bool:

@@ -464,3 +464,10 @@ def test_stray_files_are_no_class(form, count, tmp_path):
     write_features(MOTION, folder, tmp_path / "f.npz")
     with np.load(tmp_path / "f.npz") as file:
         assert (tuple(file["classes"]), len(file["x"]), len(file["labels"])) == (CLASSES, 12, 12)
+
+
+def test_groups_with_very_long_names_stay_apart(tmp_path):
+    names = ("ann", "p" * 300 + "a", "p" * 300 + "b")
+    rows = [[*row, name] for at, name in enumerate(names) for row in take(0, at)]
+    write(tmp_path, {"log.csv": text(rows, "x,y,z,subject")})
+    assert len(read_data_set(tmp_path / "log.csv").groups) == 3
