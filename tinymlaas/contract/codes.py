@@ -330,6 +330,11 @@ class Code(Enum):
         "were cut: otherwise the length would reveal the class. For a longer window, record longer "
         "takes of {name}"
     )
+    WINDOW_NOT_FILLED = (
+        "the window has {length:,} readings, but the longest recording of '{name}' has only "
+        "{count:,}. A model would know that class by its padding, which a device never sees. "
+        "Record longer ones, or train a new module with a shorter --window or with --stream"
+    )
     ANOMALIES_TOO_SHORT = (
         "no anomaly lasts the {count:,} readings of a window, so none was tested: give a shorter "
         "--window"

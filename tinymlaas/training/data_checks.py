@@ -53,6 +53,7 @@ class Parts:
         pooled: All recordings, if there are too few groups to spare some for a test; see
             `split_into_folds`. Empty otherwise, and always if the user gave a test split.
             For a stream the number of groups does not matter, since it has a rule of its own.
+        hides_lengths: Whether windows are shortened until all classes have the same padding.
     """
 
     training: DataSet
@@ -61,6 +62,7 @@ class Parts:
     are_clips: bool
     notes: tuple[str, ...]
     pooled: Sequence[Recording] = ()
+    hides_lengths: bool = True
 
 
 def class_of(recording: Recording) -> int:

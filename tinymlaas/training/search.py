@@ -39,10 +39,10 @@ from tinymlaas.training.windows import (
     FOLDS,
     Pool,
     balance_weights,
-    check_window_suits_classes,
     cut_test_windows,
     cut_training_windows,
     describe_unequal_takes,
+    describe_unfilled_window,
     describe_untested_anomalies,
     propose_lengths,
 )
@@ -161,7 +161,8 @@ class _Search:
 
     def cut_pool(self, length: int, most: int | None = None) -> Pool:
         """Cut the training data into windows of `length` readings; keep about `most` windows."""
-        cut = cut_training_windows(self._parts.training, length)
+        parts = self._parts
+        cut = cut_training_windows(parts.training, length, hides_lengths=parts.hides_lengths)
         pool = Pool(cut.x, cut.labels, cut.groups, self._request.seed, cut.values)
         if most is None:
             return pool
@@ -391,8 +392,13 @@ def train_model(request: Request, progress: Progress = lambda what, share: None)
     """
     parts = split_recordings(request)
     parts, folds = split_into_folds(parts, request.seed) if parts.pooled else (parts, [])
-    if window := (request.design.window if request.design else request.window):
-        check_window_suits_classes(parts.training, window)
+    window = request.design.window if request.design else request.window
+    if window and (problem := describe_unfilled_window(parts.training, window)):
+        if request.design is None:
+            raise UsageError(problem)
+        # A module on devices cannot change its window, and must still get new weights.
+        parts = replace(parts, hides_lengths=False, notes=(*parts.notes, problem))
+        folds = [replace(each, hides_lengths=False) for each in folds]
     share = _FINAL_SHARE if folds else 1.0
     with threadpool_limits(1):  # the order of sums, and so the result, depends on the threads
         search = _Search(request, parts, lambda what, done: progress(what, share * done))
@@ -480,7 +486,9 @@ def _run_test(
 def _list_notes(
     request: Request, parts: Parts, design: Design, report: TrainingReport
 ) -> list[str]:
-    notes = [*parts.notes, *describe_unequal_takes(parts.training, design.window)]
+    notes = list(parts.notes)
+    if parts.hides_lengths:
+        notes += describe_unequal_takes(parts.training, design.window)
     if request.data.rate is None:
         lengths = sorted({each.window for each in report.candidates})
         if len(lengths) > 1:

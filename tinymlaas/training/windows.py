@@ -80,31 +80,30 @@ def describe_unequal_takes(data: DataSet, length: int) -> list[str]:
     return [Code.UNEQUAL_TAKES(name=data.classes[number], count=shortest)]
 
 
-def check_window_suits_classes(data: DataSet, length: int) -> None:
-    """Refuse a window that one class is far too short for, while another class is not.
+def describe_unfilled_window(data: DataSet, length: int) -> str | None:
+    """Return a message if one class is far too short for the window, while another class is not.
 
-    All classes get the same padding, so the model would never see a window as a device fills it.
+    With the same padding for all classes, the model would never see a window as a device fills it.
     """
     lengths = _measure_lengths(data.recordings, 1)
     number, shortest = min(lengths.items(), key=lambda each: each[1])
-    if min(length, max(lengths.values())) > _CLIP * shortest:
-        raise UsageError(
-            f"the window has {length:,} readings, but the longest recording of "
-            f"{data.classes[number]!r} has only {shortest:,}. Record longer ones, or train a new "
-            "module with a shorter --window or with --stream"
-        )
+    if min(length, max(lengths.values())) <= _CLIP * shortest:
+        return None
+    return Code.WINDOW_NOT_FILLED(length=length, name=data.classes[number], count=shortest)
 
 
-def cut_training_windows(data: DataSet, length: int) -> Windows:
+def cut_training_windows(data: DataSet, length: int, *, hides_lengths: bool = True) -> Windows:
     """Cut training windows so that the amount of padding does not reveal their class.
 
     A device never sees padding, so the model must not learn from it. Windows are shortened until
-    all classes have the same distribution of lengths.
+    all classes have the same distribution of lengths, unless `hides_lengths` is false.
     """
     # An aborted take would shorten some windows of every other class.
     least = min(length, *_measure_lengths(data.recordings, 0.5).values()) // 2
     usable = [each for each in data.recordings if len(each.readings) >= least]
     cut, sizes = _cut_windows(replace(data, recordings=usable), length)
+    if not hides_lengths:
+        return _pad_windows(cut, sizes, data)
     order = np.random.default_rng(0).permutation(len(sizes))
     order = order[np.argsort(sizes[order], kind="stable")]
     by_class = [order[cut.labels[order] == each] for each in np.unique(cut.labels)]
@@ -124,7 +123,7 @@ def cut_test_windows(parts: Parts, length: int) -> Windows:
         test = replace(test, recordings=usable)
     cut, sizes = _cut_windows(test, length)
     longest = min(_measure_lengths(parts.training.recordings, 1).values())
-    return _pad_windows(cut, np.minimum(sizes, longest), test)
+    return _pad_windows(cut, np.minimum(sizes, longest) if parts.hides_lengths else sizes, test)
 
 
 def _find_shortest_testable(parts: Parts, length: int) -> int:

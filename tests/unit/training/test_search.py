@@ -216,7 +216,7 @@ def test_a_note_counts_the_anomalies_that_are_too_short_to_test():
     assert any("2 of 3 anomalies" in each for each in notes)
 
 
-def test_a_window_is_refused_if_one_class_would_turn_most_of_it_into_padding():
+def test_a_window_that_one_class_cannot_fill_is_refused_unless_a_module_has_it():
     random = np.random.default_rng(0)
     sizes = {"walk": 400, "tap": 20}
     logs = [
@@ -225,6 +225,11 @@ def test_a_window_is_refused_if_one_class_would_turn_most_of_it_into_padding():
     ]
     with pytest.raises(UsageError, match="'tap' has only 20"):
         train_model(make_request(logs, window=200))
+    design = Design(window=200, axes=1, outputs=2, family="linear")
+    result = train_model(make_request(logs, design=design))
+    assert [note.code for note in result.notes] == ["window-not-filled"]
+    walks = result.test.x[result.test.labels == result.classes.index("walk")]
+    assert walks[:, -20:].std(axis=1).min() > 0.5
 
 
 def test_impossible_limits_name_the_nearest_model():
