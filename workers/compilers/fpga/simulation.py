@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+import functools
 import json
 import re
 import tempfile
+from collections.abc import Sequence
 from pathlib import Path
 
 from tinymlaas.contract.module.chips import Ran, RunTask
@@ -49,14 +51,28 @@ def _compile_test_bench(name: str, module: Path, folder: Path) -> Path:
     verilate += ["--x-initial", "unique", "-Wno-fatal", "--top-module", f"{name}_engine"]
     run_tool([*verilate, *(f"{name}_{each}" for each in VERILOG[:-1])], design)
     headers = Path(run_tool(["verilator", "--getenv", "VERILATOR_ROOT"], design).strip(), "include")
-    runtime = [headers / each for each in _RUNTIME if (headers / each).exists()]
+    (folder / "runtime.o").write_bytes(_compile_runtime(headers))
     model = [*sorted(folder.glob("Vdesign*.cpp")), design / f"{name}_simulated.cpp"]
     includes = [f"-I{each}" for each in (headers, headers / "vltstd", folder, module / "include")]
-    # The runtime is large and does little, so it is not optimised.
-    for unit, level, paths in (("runtime", "-O0", runtime), ("model", "-O1", model)):
-        (folder / f"{unit}.cc").write_text("".join(f'#include "{each}"\n' for each in paths))
-        run_tool(["g++", "-c", "-w", level, *includes, f"{unit}.cc"], folder)
+    _compile_as_one_unit(model, ["-O1", *includes], folder)
     driver = [design / f"{name}_bench.c", *sorted((module / "src").glob("*.c"))]
     run_tool(["gcc", "-c", "-O1", "-ffp-contract=off", *includes, *map(str, driver)], folder)
     run_tool(["g++", "-pthread", "-o", "bench", *map(str, sorted(folder.glob("*.o")))], folder)
     return folder / "bench"
+
+
+@functools.cache
+def _compile_runtime(headers: Path) -> bytes:
+    """Return the object file of Verilator's runtime, which is the same for every design."""
+    sources = [headers / each for each in _RUNTIME if (headers / each).exists()]
+    # The runtime is large and does little, so it is not optimised.
+    flags = ["-O0", f"-I{headers}", f"-I{headers / 'vltstd'}"]
+    with tempfile.TemporaryDirectory() as scratch:
+        return _compile_as_one_unit(sources, flags, Path(scratch)).read_bytes()
+
+
+def _compile_as_one_unit(sources: Sequence[Path], flags: Sequence[str], folder: Path) -> Path:
+    """Compile C++ `sources` together, so that their headers are read once; return the object."""
+    (folder / "joined.cc").write_text("".join(f'#include "{each}"\n' for each in sources))
+    run_tool(["g++", "-c", "-w", *flags, "joined.cc"], folder)
+    return folder / "joined.o"
