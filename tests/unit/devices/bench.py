@@ -28,7 +28,7 @@ def compile_bench(folder: Path, *flags: str, port: Path | None = None, agent: Pa
         "gcc",
         "-std=gnu11",
         "-O1",
-        "-g",
+        "-g1",  # a sanitizer's report needs only lines, and tracking variables is slow
         "-Wall",
         "-Werror",
         *SANITIZERS,
