@@ -312,14 +312,15 @@ def _divide_single_groups(
     for at in single:
         own = by_class[at]
         overlap = _count_dependent_windows(own)
-        alike += [at] if overlap or not unnamed else []
+        is_divisible = len(own) > 1 or len(_cut_into_pieces(own[0], data)) > 1
+        alike += [at] if is_divisible and (overlap or not unnamed) else []
         if joins_equal_rows and not overlap:  # a copy of a training row must not test the model
             digests = hash_samples([np.stack([each.readings for each in own])])
             result += (replace(x, group=str(key)) for x, key in zip(own, digests, strict=True))
             continue
         if overlap:
             pieces = _group_neighbours(own, overlap, _TABLE_PIECES if data.is_table else _PIECES)
-        elif len(own) == 1 and not own[0].is_window:
+        elif len(own) == 1:
             pieces = _cut_into_pieces(own[0], data)
         else:
             pieces = [[each] for each in own]
@@ -351,6 +352,8 @@ def _group_neighbours(
 
 
 def _cut_into_pieces(recording: Recording, data: DataSet) -> list[Sequence[Recording]]:
+    if recording.is_window:
+        return [[recording]]
     least = _MIN_PIECE_SECONDS * (data.rate or 0) if data.is_audio else _MIN_PIECE_READINGS
     count = int(np.clip(len(recording.readings) // max(least, MIN_READINGS), 1, _PIECES))
     pieces = [replace(recording, readings=x) for x in np.array_split(recording.readings, count)]
@@ -364,7 +367,9 @@ def _hold_out(recordings: list[Recording], seed: int) -> tuple[list[Recording], 
     classes = np.array([class_of(each) for each in recordings])
     groups = _number(each.group for each in recordings)
     # A recording stands for many windows, so it is repeated: then rare classes get to both sides.
-    repeats = -(-_WEIGHT // np.bincount(classes)[classes])
+    # A class's only recording stays in training, so it must not use up the test's share.
+    counts = np.bincount(classes)[classes]
+    repeats = np.where(counts > 1, -(-_WEIGHT // counts), 1)
     rank = np.random.default_rng(seed).permutation(groups.max() + 1)[groups]
     order = np.argsort(rank, kind="stable")
     order = order.repeat(repeats[order])

@@ -46,6 +46,11 @@ def test_one_recording_of_each_class_is_named_and_cut_without_sharing_readings()
     assert_no_reading_is_shared(make_request(logs), 100)
 
 
+def test_a_class_of_one_short_clip_is_not_said_to_be_in_training_and_test():
+    clips = [make_recording(count_readings(9 * at, 8), at // 8, f"{at}.csv") for at in range(17)]
+    assert list_codes(clips) == ["few-recordings", "class-not-tested"]
+
+
 def test_windows_that_the_user_cut_with_overlap_share_no_readings_across_a_split():
     starts = [(kind, 5000 * kind + 8 * at) for kind in range(2) for at in range(120)]
     windows = [make_recording(count_readings(s, 32), k, "x", is_window=True) for k, s in starts]
