@@ -6,7 +6,6 @@ read in two ways is refused, with its line: 1,250 may be 1.25 or 1250.
 
 from __future__ import annotations
 
-import hashlib
 import itertools
 import re
 from collections.abc import Callable, Iterable, Iterator, Sequence
@@ -15,6 +14,7 @@ from dataclasses import replace
 
 import numpy as np
 
+from tinymlaas.contract.digest import sha256
 from tinymlaas.models.arrays import Array
 from tinymlaas.samples.readers.clocks import Clock, is_stamp, read_clock, strip_serial_monitor
 from tinymlaas.samples.readers.column_roles import list_unused_columns
@@ -256,13 +256,13 @@ def _read_cells_at(
     lines = itertools.islice(_lines(body, form), rows)
     cells = ["".join(form.split(line)[column : column + 1]) for line in lines]
     if column == form.roles.group:
-        cells = [_shorten_group(each) for each in cells]
+        cells = [_hash_long_group_name(each) for each in cells]
     return np.array(cells) if max(map(len, cells), default=0) <= _MAX_LABEL_CHARS else None
 
 
-def _shorten_group(name: str) -> str:
+def _hash_long_group_name(name: str) -> str:
     """Replace a very long name by its digest: groups only have to differ from each other."""
-    return name if len(name) <= _MAX_LABEL_CHARS else hashlib.sha256(name.encode()).hexdigest()
+    return name if len(name) <= _MAX_LABEL_CHARS else sha256(name.encode())
 
 
 def is_total(cell: str) -> bool:
