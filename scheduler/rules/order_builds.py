@@ -102,7 +102,7 @@ def make_build_work_items(
     return absent + [
         step
         if isinstance(step, CandidateReport)
-        else _build_work_item(step, compilers[step.compiler], service_of(step.compiler))
+        else _wrap_as_work_item(step, compilers[step.compiler], service_of(step.compiler))
         for step in make_candidate_jobs(inspection, chosen, making, service_of)
     ]
 
@@ -164,6 +164,6 @@ def _ram_size_matters(order: CompileOrder, summary: ModelSummary, device: Device
     return needs_much_ram(summary, device.capability_class())
 
 
-def _build_work_item(job: CandidateJob, compiler: CompilerDescription, service: str) -> WorkItem:
+def _wrap_as_work_item(job: CandidateJob, compiler: CompilerDescription, service: str) -> WorkItem:
     task = BuildTask(job=job, version=compiler.version, build=compiler.build)
     return WorkItem.of(task, job.compiler, service, compiler.can)

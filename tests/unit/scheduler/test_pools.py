@@ -121,7 +121,7 @@ def test_an_edited_description_does_not_choose_what_is_built(is_edited: bool) ->
 
 
 @pytest.mark.parametrize("is_model_new", [False, True])
-def test_shares_are_fair_when_a_pool_starts_from_zero(is_model_new: bool) -> None:
+def test_tenants_get_fair_shares_when_a_pool_gets_its_first_workers(is_model_new: bool) -> None:
     """Those who came while the pool had no worker have far more planned jobs than the last."""
     world = Away(
         policy=Policy(weights={"e": 2.0}, lookahead=8, planned=160),

@@ -67,10 +67,10 @@ def test_a_miss_is_retried_also_without_the_hint_to_compress_which_trees_never_g
 def test_a_farm_is_called_too_old_only_if_it_does_not_know_a_field(
     reason: str, is_too_old: bool, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
-    def refuse(*_: Any, **__: Any) -> CompileOutcome:
+    def reject_request(*_: Any, **__: Any) -> CompileOutcome:
         raise UsageError(reason)
 
-    monkeypatch.setattr(compilation, "compile_anywhere", refuse)
+    monkeypatch.setattr(compilation, "compile_anywhere", reject_request)
     farm: Any = object()
     job = TrainingJob(UserFile.of(b"", "set"), "host", Options(), tmp_path, None, None)
     kind, message = (Failure, "cannot train") if is_too_old else (UsageError, reason)

@@ -109,15 +109,15 @@ def test_with_shuffled_labels_nothing_is_learnt(seed, design):
 
 
 def test_no_fold_chooses_or_fits_its_model_on_the_people_that_test_it(monkeypatch):
-    def list_people(windows):
+    def read_person_ids(windows):
         return set(windows[:, 0, 0].tolist())
 
-    def fit(design, pool, rows, effort):
-        seen.update(list_people(pool.x))
+    def record_people_and_fit(design, pool, rows, effort):
+        seen.update(read_person_ids(pool.x))
         return fit_linear(design, pool, rows, effort)
 
-    def run(file, windows):
-        folds.append((set(seen), list_people(windows)))
+    def record_fold_and_run(file, windows):
+        folds.append((set(seen), read_person_ids(windows)))
         seen.clear()
         return run_model(file, windows)
 
@@ -133,8 +133,8 @@ def test_no_fold_chooses_or_fits_its_model_on_the_people_that_test_it(monkeypatc
     run_model = ModelFile.run
     design = Design(window=12, axes=1, outputs=2, family="linear")
     monkeypatch.setattr(search, "list_designs", lambda *_: [design])
-    monkeypatch.setitem(search._FITS, "linear", fit)
-    monkeypatch.setattr(ModelFile, "run", run)
+    monkeypatch.setitem(search._FITS, "linear", record_people_and_fit)
+    monkeypatch.setattr(ModelFile, "run", record_fold_and_run)
     windows = make_windows(steps=12)
     for each in windows:  # the first reading tells whose window it is
         each.readings[0] = int(each.group.removeprefix("person"))

@@ -178,11 +178,11 @@ def test_a_detector_must_keep_up_with_its_sensor():
 def test_validation_and_test_play_a_limited_number_of_hops(monkeypatch):
     hops = []
 
-    def play(streams, design, rate):
+    def count_hops_and_play(streams, design, rate):
         hops.append(sum(each.length - each.simulated for each in streams))
         return Playback(streams, design, rate)
 
-    monkeypatch.setattr("tinymlaas.training.streams.search.Playback", play)
+    monkeypatch.setattr("tinymlaas.training.streams.search.Playback", count_hops_and_play)
     monkeypatch.setattr("tinymlaas.training.streams.search._MAX_PLAYED_HOPS", 400)
     log = replace(make_log(), split="train")
     logs = [replace(log, readings=log.readings * (1 + at / 9), file=f"{at}") for at in range(4)]

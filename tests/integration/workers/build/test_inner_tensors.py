@@ -12,7 +12,7 @@ from benchmarks.fault_models import BUILT_IN
 from benchmarks.faulty_module import FaultyModule
 from tests.integration.workers.build.networks import BOARD, build_with
 from tests.integration.workers.build.planted import Case, Misled
-from tests.integration.workers.build.test_planted_faults import on_samples, unverified
+from tests.integration.workers.build.test_planted_faults import check_on_user_samples, unverified
 from tests.unit.compiler.operators import random_cases, test_state
 from tests.unit.compiler.operators.networks import KIND, filter_of, weights_of
 from tests.unit.compiler.operators.options import FullyConnectedOptions, SVDFOptions
@@ -92,7 +92,7 @@ def test_a_recording_is_compared_in_order(cache: Path, monkeypatch: pytest.Monke
     case = Case(long_memory, recording, lambda _: None, (), "portable")
     unverified(monkeypatch)
     with pytest.raises(Failure, match="of 1500 inputs"):
-        on_samples(case, Misled("native", long_memory(wrong=True)), cache)
+        check_on_user_samples(case, Misled("native", long_memory(wrong=True)), cache)
 
 
 @pytest.mark.slow

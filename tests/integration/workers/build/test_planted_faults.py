@@ -42,7 +42,7 @@ def store() -> MemoryStore:
     return MemoryStore()
 
 
-def built(case: Case, compiler: Compiler, cache: Path, store: MemoryStore | None = None):
+def build_case(case: Case, compiler: Compiler, cache: Path, store: MemoryStore | None = None):
     return build_with(compiler, case.model(), "model", cache, case.kernels, "host", store=store)
 
 
@@ -55,10 +55,10 @@ def unverified(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(VerificationStages, "_simulate_and_verify", prove)
 
 
-def on_samples(
+def check_on_user_samples(
     case: Case, compiler: Compiler, cache: Path, store: MemoryStore | None = None
 ) -> SampleCheck:
-    outcome, store, job = built(case, compiler, cache, store)
+    outcome, store, job = build_case(case, compiler, cache, store)
     registry = Registry({job.compiler: compiler}, {})
     bench = BuildTools(registry, store, LocalSigner.generate(), cache, Silent())
     file = UserFile.of(encode_npz(case.samples), "samples.npz")
@@ -74,27 +74,27 @@ def test_planted_fault_is_found_by_generated_inputs_and_by_user_samples(
 ) -> None:
     case = CASES[name]
     compiler = case.compiler(fault)
-    report = built(case, compiler, cache, store)[0].report
+    report = build_case(case, compiler, cache, store)[0].report
     assert report.status is CandidateStatus.FAILED, report
     assert any(each in report.reasons[0] for each in FOUND.split("|")), report.reasons
     unverified(monkeypatch)
     with pytest.raises(Failure, match=FOUND):
-        on_samples(case, compiler, cache, store)
+        check_on_user_samples(case, compiler, cache, store)
 
 
 @pytest.mark.parametrize("name", CASES)
-def test_without_a_fault_the_same_module_passes_a_strong_check(
+def test_module_without_a_planted_fault_is_verified(
     name: str, cache: Path, store: MemoryStore
 ) -> None:
     case = CASES[name]
     compiler = case.compiler("")
-    report = built(case, compiler, cache, store)[0].report
+    report = build_case(case, compiler, cache, store)[0].report
     assert report.status is CandidateStatus.VERIFIED, report.reasons
     unseen = [each.number for each in report.coverage.unseen_classes]
     assert unseen == [1] * (name == "classifier")  # by its random weights, that class cannot win
     assert (report.coverage.weak, report.coverage.remarks) == (bool(unseen), ())
     assert (len(report.coverage.references), report.coverage.as_given) == (2, True)
-    assert on_samples(case, compiler, cache, store).samples == len(case.samples)
+    assert check_on_user_samples(case, compiler, cache, store).samples == len(case.samples)
 
 
 def test_recheck_finds_a_wrong_module_in_a_store_and_passes_a_right_one(
@@ -103,7 +103,7 @@ def test_recheck_finds_a_wrong_module_in_a_store_and_passes_a_right_one(
     unverified(monkeypatch)
     for fault, finding in (("one leaf of a tree", "wrong"), ("", "right")):
         case = CASES["forest"]
-        _, store, job = built(case, case.compiler(fault), cache)
+        _, store, job = build_case(case, case.compiler(fault), cache)
         modules = affected.search(store, "", "", "", "").modules
         store.delete(keys.blob(job.source_digest))
         (lost,) = recheck.recheck(store, modules, cache, Silent())

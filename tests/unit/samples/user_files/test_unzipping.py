@@ -106,8 +106,8 @@ def test_danish_windows_keeps_its_letters(tmp_path) -> None:
 
 
 def test_unicode_path_field_is_used_and_checked(tmp_path) -> None:
-    def zip_with_second_name(name: str, first: str = "a") -> bytes:
-        member = zipfile.ZipInfo(first)
+    def zip_with_unicode_path(name: str, header_name: str = "a") -> bytes:
+        member = zipfile.ZipInfo(header_name)
         field = struct.pack("<BI", 1, zlib.crc32(b"a")) + name.encode()  # APPNOTE, 4.6.9
         member.extra = struct.pack("<HH", 0x7075, len(field)) + field
         sink = io.BytesIO()
@@ -115,7 +115,7 @@ def test_unicode_path_field_is_used_and_checked(tmp_path) -> None:
             archive.writestr(member, b"")
         return sink.getvalue()
 
-    assert list_unzipped(zip_with_second_name("歩く.csv"), tmp_path) == ["歩く.csv"]
-    assert "renamed" in list_unzipped(zip_with_second_name("old", "renamed"), tmp_path)
+    assert list_unzipped(zip_with_unicode_path("歩く.csv"), tmp_path) == ["歩く.csv"]
+    assert "renamed" in list_unzipped(zip_with_unicode_path("old", "renamed"), tmp_path)
     with pytest.raises(UsageError, match="leads out"):
-        list_unzipped(zip_with_second_name("../b"), tmp_path)
+        list_unzipped(zip_with_unicode_path("../b"), tmp_path)
