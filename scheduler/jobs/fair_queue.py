@@ -5,6 +5,9 @@ queueing (Goyal, Vin, Cheng: "Start-time Fair Queueing", SIGCOMM 1996), with job
 packets. Each tenant has a tag: the virtual time at which its next job may start. The tenant with
 the lowest tag is served, and its tag grows by cost ÷ weight. A tenant that was idle starts at the
 present virtual time, so it neither saves up a share nor loses the record of what it has used.
+
+A tenant whose requests waited unread after a takeover was not idle; see `backlog`. The queue owes
+it the virtual time that it has missed. Its weight counts ten times until that is repaid.
 """
 
 from __future__ import annotations
@@ -20,6 +23,7 @@ from tinymlaas.scheduler.jobs.job import FarmJob
 K = TypeVar("K", bound=Hashable)
 
 _PURGE_ABOVE = 64
+_REPAID_SHARE = 0.9  # of a job's cost; at 1, no other tenant would be served meanwhile
 
 
 def _allow_any_tenant(tenant: str, priority: int) -> bool:
@@ -48,6 +52,9 @@ class FairQueue(Generic[K]):
         self._weight = weight
         self._lanes: dict[str, _TenantQueue[K]] = {}
         self._past: dict[str, float] = {}  # tags of idle tenants, if later than the virtual time
+        # Only for the tenants of a backlog: the virtual time that they have used, and are owed.
+        self._used: dict[str, float] = {}
+        self._owed: dict[str, float] = {}
         self._now = 0.0
         self._count = 0
         self._arrivals = 0
@@ -56,13 +63,20 @@ class FairQueue(Generic[K]):
     def __len__(self) -> int:
         return self._count
 
-    def push(self, tenant: str, priority: int, key: K, cost: float = 1.0) -> None:
-        """Queue `key` for a tenant. A key that already waits at this priority keeps its place."""
+    def push(
+        self, tenant: str, priority: int, key: K, cost: float = 1.0, *, catches_up: bool = False
+    ) -> None:
+        """Queue `key` for a tenant. A key that already waits at this priority keeps its place.
+
+        With `catches_up`, the tenant counts as having waited since the queue was created.
+        """
         lane = self._lanes.get(tenant)
         if lane is None:
             self._arrivals += 1
             tag = max(self._now, self._past.pop(tenant, 0.0))
             lane = self._lanes[tenant] = _TenantQueue(tag, self._arrivals)
+            if catches_up:
+                self._owed[tenant] = tag - self._used.setdefault(tenant, 0.0)
         level = lane.levels.setdefault(priority, OrderedDict())
         self._count += key not in level
         level[key] = cost
@@ -98,9 +112,19 @@ class FairQueue(Generic[K]):
         key = next(iter(lane.levels[priority]))
         self._now = max(self._now, tag)
         # A tenant that was held back by its own limit must not be favoured for that later.
-        lane.tag = max(tag, self._now) + lane.levels[priority][key] / self._weight(tenant)
+        lane.tag = max(tag, self._now) + self._charge(tenant, lane.levels[priority][key])
         self._remove_entry(tenant, lane, priority, key)
         return key
+
+    def _charge(self, tenant: str, cost: float) -> float:
+        """Return by how much a job of `cost` raises the tenant's tag, after any repayment."""
+        charge = cost / self._weight(tenant)
+        if tenant not in self._owed:
+            return charge
+        repaid = min(self._owed[tenant], _REPAID_SHARE * charge)
+        self._owed[tenant] -= repaid
+        self._used[tenant] += charge
+        return charge - repaid
 
     def keys_of(self, tenant: str) -> Iterator[K]:
         """Yield the keys of `tenant` in the order in which they will be served."""
@@ -153,9 +177,9 @@ class PlanningQueue:
         self._parked: dict[JobKey, FarmJob] = {}
         self._parked_by_tenant: Counter[str] = Counter()
 
-    def enqueue(self, job: FarmJob) -> None:
+    def enqueue(self, job: FarmJob, now: float) -> None:
         """Add `job` to the queue."""
-        self.queue.push(job.tenant, job.priority, job.key)
+        self.queue.push(job.tenant, job.priority, job.key, catches_up=job.catches_up(now))
 
     def withdraw(self, job: FarmJob) -> None:
         """Remove `job` from the queue."""

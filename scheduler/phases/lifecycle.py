@@ -94,7 +94,10 @@ class Lifecycle:
         """Let a job wait for its turn."""
         job.phase = Phase.QUEUED
         job.state = JobState.QUEUED
-        self._shared.turns.enqueue(job)
+        now = self._shared.clock.seconds()
+        if job.queued is None:
+            job.queued = now
+        self._shared.turns.enqueue(job, now)
 
     def plan_waiting_jobs(self) -> None:
         """Resume jobs whose worker pools have appeared, and start queued jobs as limits allow."""

@@ -1,0 +1,123 @@
+"""Tests tenants' shares while a new scheduler reads the requests that waited for it."""
+
+from __future__ import annotations
+
+from collections import Counter
+from datetime import timedelta
+from functools import partial
+from typing import Any
+
+import pytest
+
+from tests.unit.scheduler.world import START, World, request
+from tinymlaas.scheduler import effects as do
+from tinymlaas.scheduler.jobs.admission import Policy
+
+BEFORE_TAKEOVER = START - timedelta(minutes=5)
+
+
+class SlowUploads(World):
+    """A farm that builds four jobs a second, and stores the files of 20 in order of arrival."""
+
+    def __init__(self, is_model_new: bool = False, planned: int = 4096) -> None:
+        self.stored_until = 0.0
+        super().__init__(
+            policy=Policy(weights={"c": 2.0}, lookahead=8, planned=planned),
+            pools={"cc": 4},
+            inspected=not is_model_new,
+            seconds_of=lambda task: 1.0 if task.pool == "cc" else 0.1,
+        )
+        self.numbers: Counter[str] = Counter()
+        self.beats(200, every=1)
+
+    def _do(self, effect: do.Effect) -> None:
+        if isinstance(effect, do.StoreFiles):
+            self.stored_until = max(self.stored_until, self.now) + 0.05
+            self.at(self.stored_until, partial(super()._do, effect))
+        else:
+            super()._do(effect)
+
+    def send(self, tenant: str, count: int, **envelope: object) -> None:
+        for _ in range(count):
+            self.numbers[tenant] += 1
+            name = f"{tenant}{self.numbers[tenant]}"
+            self.submit(request(tenant, name, name, name=name).model_copy(update=envelope))
+
+    def count_ends(self, until: float) -> Counter[str]:
+        """Run until then, and count each tenant's jobs that end meanwhile."""
+        before = len(self.events)
+        self.run(until)
+        return Counter(event.data.tenant for event in self.events[before:])
+
+
+def take_over(*batches: tuple[str, int], **settings: Any) -> SlowUploads:
+    world = SlowUploads(**settings)
+    for tenant, count in batches:
+        world.send(tenant, count)
+    world.kill_scheduler()
+    return world
+
+
+@pytest.mark.parametrize(
+    "settings", [{"is_model_new": True}, {"planned": 10}], ids=["wait for pools", "wait for a plan"]
+)
+def test_tenant_whose_requests_are_redelivered_last_gets_its_share(settings: dict) -> None:
+    world = take_over(("a", 100), ("b", 100), ("c", 100), **settings)
+    early = world.count_ends(until=5)
+    assert early.keys() == {"a"}, "workers do not wait for the other requests"
+    ended = early + world.count_ends(until=36)
+    assert ended == pytest.approx({"a": 35, "b": 35, "c": 70}, abs=3)
+
+
+def test_tenant_catches_up_if_only_some_of_its_requests_come_last() -> None:
+    world = take_over(("b", 10), ("a", 200), ("b", 50))
+    assert world.count_ends(until=26) == pytest.approx({"a": 50, "b": 50}, abs=3)
+
+
+def test_tenant_catches_up_after_the_store_has_stalled() -> None:
+    world = take_over(("a", 220))
+    world.run(until=1)
+    world.stored_until = 40.0
+    world.send("b", 200, time=BEFORE_TAKEOVER)
+    ended = Counter(a=len(world.events)) + world.count_ends(until=91)
+    assert ended == pytest.approx({"a": 180, "b": 180}, abs=3)
+
+
+def test_requests_that_were_sent_while_no_scheduler_ran_get_their_shares() -> None:
+    world = SlowUploads()
+    for tenant in "abc":
+        world.send(tenant, 100, time=BEFORE_TAKEOVER)
+    assert world.count_ends(until=36) == pytest.approx({"a": 35, "b": 35, "c": 70}, abs=3)
+
+
+def test_other_tenants_are_served_while_one_catches_up() -> None:
+    world = take_over(("a", 200), ("b", 60))
+    world.run(until=11)
+    world.send("d", 1)
+    ended = world.count_ends(until=19)
+    assert ended["d"] == 1
+    assert 0 < ended["a"] < ended["b"] / 5
+
+
+@pytest.mark.parametrize("time", [None, BEFORE_TAKEOVER], ids=["no time", "wrong time"])
+def test_tenant_that_was_idle_has_saved_up_no_share(time: object) -> None:
+    world = take_over(("a", 100))
+    world.send("a", 1, time=START + timedelta(seconds=1))
+    world.run(until=10)
+    world.send("b", 40, time=time)
+    assert world.count_ends(until=20) == pytest.approx({"a": 20, "b": 20}, abs=3)
+
+
+def test_job_that_waited_for_its_turn_gives_its_tenant_no_claim_on_a_pool() -> None:
+    """Tenant b has no share of cc to make up for: its first 48 jobs were for another pool."""
+    world = World(policy=Policy(lookahead=2), pools={"cc": 1, "dd": 1})
+    for number in range(80):
+        world.submit(request("a", f"a{number}", name=f"a{number}", compiler="cc"))
+        pool = "dd" if number < 48 else "cc"
+        world.submit(request("b", f"b{number}", name=f"b{number}", compiler=pool))
+    world.kill_scheduler()
+    world.run(until=50)
+    before = len(world.events)
+    world.run(until=70)
+    ended = Counter(event.data.tenant for event in world.events[before:])
+    assert ended == pytest.approx({"a": 10, "b": 10}, abs=1)
