@@ -143,7 +143,7 @@ class Core:
         # With the reasons, and the request's sending.
         self._rejected_as_busy: OrderedDict[JobKey, tuple[tuple[str, ...], str]] = OrderedDict()
         self._admission = Admission(self._policy, self._quota)
-        self._backlog = Backlog(self._clock.utc())
+        self._backlog = Backlog(self._clock)
         self._deadlines = Deadlines(self._jobs)
         self._turns = PlanningQueue(self._policy)
         self.unfinished = UnfinishedJobs(self._jobs, self._turns, self._clock)

@@ -45,11 +45,18 @@ class Lane:
         """Return whether any task may be waiting in this queue."""
         return bool(self.ready or self.groups)
 
-    def add(self, job: FarmJob, digest: str, *, catches_up: bool = False) -> None:
+    def add(self, job: FarmJob, digest: str, *, is_late: bool = False) -> None:
         """Queue the task `digest` with the other waiting tasks of `job`; see `FairQueue.push`."""
         group = self.groups.setdefault(job.key, [])
         group.append(digest)
-        self.queue.push(job.tenant, job.priority, job.key, len(group), catches_up=catches_up)
+        self.queue.push(
+            job.tenant,
+            job.priority,
+            job.key,
+            len(group),
+            is_backlog=job.is_backlog,
+            is_late=is_late,
+        )
 
     def discard(self, job: FarmJob) -> None:
         """Remove the tasks of `job` from the fair queue, if it has any."""

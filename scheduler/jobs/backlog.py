@@ -6,27 +6,33 @@ look idle meanwhile, so the fair queues let it catch up.
 
 from __future__ import annotations
 
-from datetime import datetime
+import math
 
 from tinymlaas.scheduler.jobs.job import FarmJob
+from tinymlaas.scheduler.ports import Clock
+
+_MAX_PAUSE_SECONDS = 5.0  # between two requests of the backlog; after that it counts as read
 
 
 class Backlog:
     """The requests that were sent before this scheduler became active."""
 
-    def __init__(self, activated: datetime) -> None:
-        """Start with no request read. `activated` is when this scheduler became active."""
-        self._activated = activated.timestamp()
-        self._has_ended = False
+    def __init__(self, clock: Clock) -> None:
+        """Start at the moment when this scheduler becomes active."""
+        self._activated = clock.utc().timestamp()
+        self._trust_times_until = clock.seconds() + _MAX_PAUSE_SECONDS
 
     def includes(self, job: FarmJob) -> bool:
         """Return whether the request of `job` is in the backlog. Call this in order of arrival.
 
         A request's time comes from its client, which could gain a share by a wrong one. So times
-        count only until the first request that is new, or has no time.
+        are ignored after the first new request, and after a pause.
         """
-        if job.redelivered:
-            return True
-        if job.sent is None or job.sent >= self._activated:
-            self._has_ended = True
-        return not self._has_ended
+        is_trusted = job.received <= self._trust_times_until
+        is_old = job.sent is not None and job.sent < self._activated
+        is_included = job.redelivered or (is_old and is_trusted)
+        if is_included and is_trusted:
+            self._trust_times_until = job.received + _MAX_PAUSE_SECONDS
+        elif job.sent is not None:
+            self._trust_times_until = -math.inf
+        return is_included

@@ -7,7 +7,8 @@ the lowest tag is served, and its tag grows by cost ÷ weight. A tenant that was
 present virtual time, so it neither saves up a share nor loses the record of what it has used.
 
 A tenant whose requests waited unread after a takeover was not idle; see `backlog`. The queue owes
-it the virtual time that it has missed. Its weight counts ten times until that is repaid.
+it the virtual time that it has missed. Its weight counts ten times until that is repaid, or until
+it has no such request left.
 """
 
 from __future__ import annotations
@@ -52,8 +53,8 @@ class FairQueue(Generic[K]):
         self._weight = weight
         self._lanes: dict[str, _TenantQueue[K]] = {}
         self._past: dict[str, float] = {}  # tags of idle tenants, if later than the virtual time
-        # Only for the tenants of a backlog: the virtual time that they have used, and are owed.
-        self._used: dict[str, float] = {}
+        # Only for the tenants of a backlog: the virtual time that they have got, and are owed.
+        self._served: dict[str, float] = {}
         self._owed: dict[str, float] = {}
         self._now = 0.0
         self._count = 0
@@ -64,19 +65,29 @@ class FairQueue(Generic[K]):
         return self._count
 
     def push(
-        self, tenant: str, priority: int, key: K, cost: float = 1.0, *, catches_up: bool = False
+        self,
+        tenant: str,
+        priority: int,
+        key: K,
+        cost: float = 1.0,
+        *,
+        is_backlog: bool = False,
+        is_late: bool = False,
     ) -> None:
         """Queue `key` for a tenant. A key that already waits at this priority keeps its place.
 
-        With `catches_up`, the tenant counts as having waited since the queue was created.
+        `is_backlog` and `is_late` are those of its `FarmJob`. A late job's tenant counts as having
+        waited since the queue was created.
         """
         lane = self._lanes.get(tenant)
         if lane is None:
             self._arrivals += 1
             tag = max(self._now, self._past.pop(tenant, 0.0))
             lane = self._lanes[tenant] = _TenantQueue(tag, self._arrivals)
-            if catches_up:
-                self._owed[tenant] = tag - self._used.setdefault(tenant, 0.0)
+            if is_late:
+                self._owed[tenant] = tag - self._served.setdefault(tenant, 0.0)
+            elif not is_backlog and tenant in self._owed:
+                del self._owed[tenant], self._served[tenant]
         level = lane.levels.setdefault(priority, OrderedDict())
         self._count += key not in level
         level[key] = cost
@@ -123,7 +134,7 @@ class FairQueue(Generic[K]):
             return charge
         repaid = min(self._owed[tenant], _REPAID_SHARE * charge)
         self._owed[tenant] -= repaid
-        self._used[tenant] += charge
+        self._served[tenant] += charge
         return charge - repaid
 
     def keys_of(self, tenant: str) -> Iterator[K]:
@@ -179,7 +190,9 @@ class PlanningQueue:
 
     def enqueue(self, job: FarmJob, now: float) -> None:
         """Add `job` to the queue."""
-        self.queue.push(job.tenant, job.priority, job.key, catches_up=job.catches_up(now))
+        self.queue.push(
+            job.tenant, job.priority, job.key, is_backlog=job.is_backlog, is_late=job.is_late(now)
+        )
 
     def withdraw(self, job: FarmJob) -> None:
         """Remove `job` from the queue."""

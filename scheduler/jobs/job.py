@@ -15,7 +15,8 @@ from tinymlaas.scheduler.jobs.plan import Phase, Plan
 
 _ORDERS = 128  # parsed orders; each has up to `Policy.order_bytes`, and its class names
 _REPLIES = 8  # queues that get one job's result; a client that reconnects has a new one
-_LATE_SECONDS = 30.0  # enough for a queued job to reach its pools, unless it waits for other work
+# A queued job reaches its pools within this time, unless other work holds it up.
+_MAX_PLANNING_SECONDS = 30.0
 
 
 @dataclass(slots=True, eq=False)
@@ -35,7 +36,7 @@ class FarmJob:
         sendings: The ids of the submissions of the job's request.
         redelivered: Whether the broker had delivered the first submission before.
         is_backlog: Whether its request was sent before this scheduler became active.
-        queued: When it first joined the queue for planning.
+        queued_at: When it first joined the queue for planning.
         held_up: The unavailable service that the job waits for, if any.
     """
 
@@ -64,7 +65,7 @@ class FarmJob:
     sendings: tuple[str, ...] = ()
     redelivered: bool = False
     is_backlog: bool = False
-    queued: float | None = None
+    queued_at: float | None = None
     promised: bool = False  # see `CompileRequested`
     held_up: str | None = None
     sent: float | None = None  # the time of its first request, by the client's clock
@@ -76,9 +77,11 @@ class FarmJob:
     def __post_init__(self) -> None:
         self.key = self.tenant, self.job_id
 
-    def catches_up(self, now: float) -> bool:
+    def is_late(self, now: float) -> bool:
         """Return whether this job reaches a fair queue late only because it was read late."""
-        return self.is_backlog and self.queued is not None and now < self.queued + _LATE_SECONDS
+        if not self.is_backlog or self.queued_at is None:
+            return False
+        return now < self.queued_at + _MAX_PLANNING_SECONDS
 
     def merge_redelivery(self, other: FarmJob) -> None:
         """Add the reply queues, submission ids and ack token of a repeated request to this job.

@@ -95,8 +95,8 @@ class Lifecycle:
         job.phase = Phase.QUEUED
         job.state = JobState.QUEUED
         now = self._shared.clock.seconds()
-        if job.queued is None:
-            job.queued = now
+        if job.queued_at is None:
+            job.queued_at = now
         self._shared.turns.enqueue(job, now)
 
     def plan_waiting_jobs(self) -> None:

@@ -76,15 +76,15 @@ def test_tenant_catches_up_if_only_some_of_its_requests_come_last() -> None:
 
 def test_tenant_catches_up_after_the_store_has_stalled() -> None:
     world = take_over(("a", 220))
-    world.run(until=1)
+    world.settle()
     world.stored_until = 40.0
     world.send("b", 200, time=BEFORE_TAKEOVER)
-    ended = Counter(a=len(world.events)) + world.count_ends(until=91)
-    assert ended == pytest.approx({"a": 180, "b": 180}, abs=3)
+    assert world.count_ends(until=91) == pytest.approx({"a": 180, "b": 180}, abs=3)
 
 
 def test_requests_that_were_sent_while_no_scheduler_ran_get_their_shares() -> None:
     world = SlowUploads()
+    world.send("a", 1)  # without a time
     for tenant in "abc":
         world.send(tenant, 100, time=BEFORE_TAKEOVER)
     assert world.count_ends(until=36) == pytest.approx({"a": 35, "b": 35, "c": 70}, abs=3)
@@ -99,17 +99,28 @@ def test_other_tenants_are_served_while_one_catches_up() -> None:
     assert 0 < ended["a"] < ended["b"] / 5
 
 
-@pytest.mark.parametrize("time", [None, BEFORE_TAKEOVER], ids=["no time", "wrong time"])
-def test_tenant_that_was_idle_has_saved_up_no_share(time: object) -> None:
-    world = take_over(("a", 100))
-    world.send("a", 1, time=START + timedelta(seconds=1))
-    world.run(until=10)
-    world.send("b", 40, time=time)
-    assert world.count_ends(until=20) == pytest.approx({"a": 20, "b": 20}, abs=3)
+@pytest.mark.parametrize(
+    ("new_requests", "seconds"), [(1, 4), (0, 6)], ids=["after a new request", "after a pause"]
+)
+def test_idle_tenant_gains_no_share_by_a_wrong_time(new_requests: int, seconds: int) -> None:
+    world = take_over(("a", 60))
+    world.send("a", new_requests, time=START + timedelta(seconds=1))
+    world.run(until=seconds)
+    world.send("b", 30, time=BEFORE_TAKEOVER)
+    world.run(until=seconds + 1.5)
+    assert world.count_ends(until=seconds + 7.5) == pytest.approx({"a": 12, "b": 12}, abs=2)
 
 
-def test_job_that_waited_for_its_turn_gives_its_tenant_no_claim_on_a_pool() -> None:
-    """Tenant b has no share of cc to make up for: its first 48 jobs were for another pool."""
+def test_tenant_does_not_save_its_missed_share_for_later_jobs() -> None:
+    world = take_over(("a", 100), ("b", 1))
+    world.run(until=8)
+    world.send("b", 30)
+    world.run(until=9.5)
+    assert world.count_ends(until=15.5) == pytest.approx({"a": 12, "b": 12}, abs=2)
+
+
+def test_tenant_does_not_catch_up_in_a_pool_that_it_needs_much_later() -> None:
+    """Tenant b needs cc after 48 seconds, since its first jobs are for another pool."""
     world = World(policy=Policy(lookahead=2), pools={"cc": 1, "dd": 1})
     for number in range(80):
         world.submit(request("a", f"a{number}", name=f"a{number}", compiler="cc"))
