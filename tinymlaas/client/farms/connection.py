@@ -29,6 +29,10 @@ from tinymlaas.contract.job.client_messages import CancelRequested, CompileReque
 _SLICE_SECONDS = 1.0
 _CONFIRM_SECONDS = 5.0
 _VERBS = {CompileRequested.TYPE: COMPILE_KEY, CancelRequested.TYPE: CANCEL_KEY}
+_OPERATOR_ONLY = (
+    "only the farm's operator may see the jobs of all tenants: ask for your own, or set "
+    "TINYMLAAS_AMQP_URL to the operator's (a private farm writes it to operator.env)"
+)
 
 
 class BrokerConnection(EventDispatcher):
@@ -99,10 +103,11 @@ class BrokerConnection(EventDispatcher):
             try:
                 self._publisher.publish_and_wait(message, min(_CONFIRM_SECONDS, self._patience))
                 return
-            except (
-                BrokerBlocked,
-                NotRouted,
-            ) as error:  # a scheduler declares a deleted queue again
+            except NotAllowed as error:
+                if who is None:
+                    raise NotAllowed(_OPERATOR_ONLY) from error
+                raise
+            except (BrokerBlocked, NotRouted) as error:  # a scheduler restores a deleted queue
                 if time.monotonic() >= deadline:
                     raise
                 time.sleep(_SLICE_SECONDS if isinstance(error, NotRouted) else 0.0)

@@ -13,6 +13,7 @@ import pytest
 
 from tests.integration.farm.rights.conftest import Broker
 from tests.support.waiting import until
+from tinymlaas import Client
 from tinymlaas.broker.errors import BrokerUnavailable, NotAllowed
 from tinymlaas.broker.finisher_queue import FinisherQueue
 from tinymlaas.broker.publisher import Message, Publisher
@@ -27,6 +28,8 @@ from tinymlaas.broker.topology import (
     sender_routing_key,
 )
 from tinymlaas.contract.job.delivery import Delivery
+from tinymlaas.farm.services.seaweedfs import SeaweedFS
+from tinymlaas.settings import farm_from_environment
 
 ROLES = ("tenant-acme", "worker-cc", "worker-prepare")
 SCHEDULER = "scheduler"
@@ -87,6 +90,21 @@ def test_publishing_as_another_tenant_is_refused_with_the_reason(
             publisher.publish_and_wait(dataclasses.replace(message, id="another"), 1)
     finally:
         publisher.close()
+
+
+def test_tenant_that_asks_for_all_tenants_jobs_is_told_who_may(
+    broker: Broker, store: SeaweedFS
+) -> None:
+    environment = store.environment_of("tenant-acme") | {
+        "TINYMLAAS_AMQP_URL": broker.server.url_of("tenant-acme"),
+        "TINYMLAAS_QUEUE_PREFIX": broker.names.prefix,
+        "TINYMLAAS_TENANT": "acme",
+    }
+    with (
+        Client(farm_from_environment(environment)) as client,
+        pytest.raises(NotAllowed, match="only the farm's operator"),
+    ):
+        client.queue(everybody=True)
 
 
 def test_publishing_to_a_forbidden_exchange_is_refused_with_the_reason(broker: Broker) -> None:
