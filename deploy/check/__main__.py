@@ -25,6 +25,7 @@ from deploy.check import (
 from deploy.check.model import Finding, Overlay
 from tinymlaas.contract.errors import TinymlaasError, UsageError
 
+_EXAMPLE_HOST = "tinymlaas.example.com"
 _RULES = (
     pod_security.check,
     sizes.check,
@@ -82,7 +83,7 @@ def _chosen(names: Sequence[str]) -> list[Path]:
 
 
 def report(overlays: Iterable[Overlay], *, release: bool) -> tuple[list[Finding], list[str]]:
-    """Return the findings of `overlays`, and notes about images without a digest."""
+    """Return the findings of `overlays`, and notes about placeholders that are left."""
     found, notes = [], []
     for overlay in overlays:
         found += check(overlay)
@@ -92,7 +93,16 @@ def report(overlays: Iterable[Overlay], *, release: bool) -> tuple[list[Finding]
                 found.append(overlay.finding("images", "image", why))
             else:
                 notes.append(f"note: {overlay.name}: {why}")
+        if release and _EXAMPLE_HOST in _list_hosts(overlay):
+            notes.append(f"note: {overlay.name}: the host is still {_EXAMPLE_HOST}; set your own")
     return found, notes
+
+
+def _list_hosts(overlay: Overlay) -> Iterator[str]:
+    for route in overlay.of("Ingress", "HTTPRoute"):
+        spec = route.get("spec") or {}
+        yield from spec.get("hostnames") or ()
+        yield from (rule.get("host", "") for rule in spec.get("rules") or ())
 
 
 def check(overlay: Overlay) -> list[Finding]:

@@ -366,7 +366,10 @@ def test_missing_image_digest_is_a_note_but_fails_a_release_check(rendered):
     found, notes = report(rendered.values(), release=True)
     assert {each.overlay for each in found} == {"production", "air-gapped", "nodes"}
     assert all("python -m deploy.set_images" in each.message for each in found)
-    assert not notes
+    assert sorted(notes) == [
+        f"note: {name}: the host is still tinymlaas.example.com; set your own"
+        for name in ("company", "production")
+    ]
 
 
 def test_empty_overlay_fails_the_check():
