@@ -32,7 +32,8 @@ class Policy:
     How much a tenant may use in a month: what `monthly_of` says of it, or else `monthly`.
 
     How many jobs are planned: the store is asked for up to `planning` jobs at a time. A tenant has
-    up to `lookahead` planned jobs of one priority, or one for each worker if that is more. All
+    up to `lookahead` planned jobs of one priority, or one for each worker if that is more.
+    Beside a tenant of half its weight it has twice as many, up to a quarter of `planned`. All
     tenants together have up to `planned`, or twice that if each has only one. Jobs that wait for
     pools without workers are counted separately, also up to `planned`.
 

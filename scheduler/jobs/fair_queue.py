@@ -13,8 +13,10 @@ it has no such request left.
 
 from __future__ import annotations
 
+import math
 from collections import Counter, OrderedDict
 from collections.abc import Callable, Hashable, Iterator
+from functools import partial
 from typing import Generic, TypeVar
 
 from tinymlaas.scheduler.effects import JobKey
@@ -206,20 +208,32 @@ class PlanningQueue:
         """
         if not len(self.queue) or self.is_full():
             return None
-        return self.queue.pop(self._may_plan_another)
+        return self.queue.pop(partial(self._may_plan_another, self._min_weight()))
 
     def is_full(self) -> bool:
         """Return whether so many jobs wait for the store that no other may be planned."""
         return len(self._asking) + len(self._saving) >= self._policy.planning
 
-    def _may_plan_another(self, tenant: str, priority: int) -> bool:
+    def _may_plan_another(self, min_weight: float, tenant: str, priority: int) -> bool:
         most = self._policy.planned
         total = len(self._planned)
         room = total < most if self._by_tenant[tenant] else total < 2 * most
-        return room and self._by_level[tenant, priority] < self._max_lookahead()
+        return room and self._by_level[tenant, priority] < self._max_lookahead(tenant, min_weight)
 
-    def _max_lookahead(self) -> int:
-        return max(self._policy.lookahead, self.workers)
+    def _min_weight(self) -> float:
+        """Return the smallest weight among the tenants that have planned jobs."""
+        return min(map(self._policy.weight, self._by_tenant), default=math.inf)
+
+    def _max_lookahead(self, tenant: str, min_weight: float) -> int:
+        """Return how many jobs of one priority the tenant may have planned.
+
+        While the store is slow, workers finish all planned jobs before more are planned. Equal
+        limits would then give equal shares, so the limit grows with the tenant's weight.
+        """
+        policy = self._policy
+        usual = max(policy.lookahead, self.workers)
+        weighted = round(usual * policy.weight(tenant) / min_weight)
+        return max(usual, min(weighted, policy.planned // 4))
 
     def list_surplus_jobs(self) -> list[FarmJob]:
         """Return the planned jobs that hold up other tenants, the newest first.
@@ -227,15 +241,13 @@ class PlanningQueue:
         When a pool gets its first worker, all jobs that were parked for it count as planned at
         once. They would fill the limits, and the store's queue, ahead of tenants that still wait.
         """
-        limit = self._max_lookahead()
-        surplus = Counter(
-            {
-                (tenant, priority): count - limit
-                for (tenant, priority), count in self._by_level.items()
-                # A smaller surplus is normal while the number of workers falls.
-                if count > 2 * limit and self.queue.has_other_tenants(tenant)
-            }
-        )
+        min_weight = self._min_weight()
+        surplus: Counter[tuple[str, int]] = Counter()
+        for (tenant, priority), count in self._by_level.items():
+            limit = self._max_lookahead(tenant, min_weight)
+            # A smaller surplus is normal while the number of workers falls.
+            if count > 2 * limit and self.queue.has_other_tenants(tenant):
+                surplus[tenant, priority] = count - limit
         found = []
         jobs = self._planned.values() if surplus else ()
         for job in sorted(jobs, key=lambda job: job.received, reverse=True):
