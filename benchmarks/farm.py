@@ -59,6 +59,7 @@ def _farm(
             pools or [stub.name],
             compilers=[stub.folder],
             workers=workers,
+            keep_bucket=True,
             TINYMLAAS_POLICY=str(folder / "policy.toml"),
             TINYMLAAS_STATUS_TOKEN=token,
             TINYMLAAS_API_TOKENS=api,
