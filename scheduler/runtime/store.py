@@ -56,7 +56,8 @@ from tinymlaas.system.recent_values import RecentValues
 # Retention may delete what is cached here, but only long after its last use.
 _REMEMBERED_SECONDS = 60.0
 # A burst of equal jobs shares one check of the tenant's copy, but a later job notices its loss.
-_DELIVERED_SECONDS = 2.0
+_BURST_GAP_SECONDS = 2.0  # between two of its jobs
+_BURST_CHECK_SECONDS = 10.0  # between two checks in one long burst
 _INLINE_BYTES = 4 << 20  # of the files that came inside requests
 _OUTCOME_BYTES = 16 << 20  # of JSON, which takes several times as much once it is parsed
 _INSPECTION_BYTES = _RACE_BYTES = 8 << 20  # likewise
@@ -115,7 +116,9 @@ class FarmStore:
         self._files = names()  # uploads that their tenants are known to have
         self._shared = names()  # uploads that workers can read
         # The modules already copied to their tenants, each with `_rotations` at that time.
-        self._given = RecentValues[str, int](_NAME_BYTES, _DELIVERED_SECONDS, now)
+        self._given = RecentValues[str, int](_NAME_BYTES, _BURST_CHECK_SECONDS, now)
+        # The copies that a job has just got.
+        self._in_burst = RecentValues[str, bool](_NAME_BYTES, _BURST_GAP_SECONDS, now)
         # Files that were not stored again because `_files` had them, in case that was wrong.
         self._skipped = RecentValues[str, bytes](_INLINE_BYTES, _REMEMBERED_SECONDS, now)
         # Uploads that were new to the farm, until the first job with them is planned.
@@ -351,7 +354,7 @@ class FarmStore:
         result = end.result
         winner = result.candidates[result.chosen] if result and result.chosen is not None else None
         path = result.module if result else None
-        to_copy = path if path and self._given.get(path) != rotations else None
+        to_copy = path if path and not self._share_last_check(path) else None
         work = StoreResult(
             tenant=end.tenant,
             job_id=end.job_id,
@@ -368,11 +371,19 @@ class FarmStore:
             raise ModuleLost(receipt.lost)
         if to_copy and receipt.lost is None:
             self._given.put(to_copy, rotations)
+            self._in_burst.put(to_copy, True)
         stored = record if receipt.written else self._use_earlier_record(end, receipt.record)
         if stored is None:
             return record
         self._recorded(stored, receipt.written)
         return stored
+
+    def _share_last_check(self, path: str) -> bool:
+        """Add a job to the burst of the tenant's copy `path`; False if the copy must be checked."""
+        if not self._in_burst.get(path) or self._given.get(path) != self._rotations:
+            return False
+        self._in_burst.put(path, True)
+        return True
 
     def _use_earlier_record(self, end: JobEnd, data: bytes | None) -> JobEnded | None:
         """Parse `data`, a final record that was stored for this job before.

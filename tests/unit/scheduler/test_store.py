@@ -131,6 +131,29 @@ def test_oversized_archive_is_not_copied_to_the_tenant(monkeypatch: pytest.Monke
     assert not [*store.list("tenants/"), *store.list("jobs/")]
 
 
+@pytest.mark.parametrize(
+    ("gap", "checks"), [(0.5, [10, 20]), (2.5, [2.5, 5, 7.5, 10, 12.5, 15, 17.5, 20])]
+)
+def test_a_burst_of_jobs_checks_the_tenants_copy_less_often_than_single_jobs(
+    gap: float, checks: list[float]
+) -> None:
+    store = MemoryStore()
+    archive = keys.module_archive(sha256(ARCHIVE))
+    own = keys.tenant_copy("a", archive)
+    store.put(archive, ARCHIVE)
+    store.put_if_absent(keys.module_envelope(sha256(ARCHIVE), "1" * 64), b"an envelope")
+    now = [0.0]
+    records = FarmStore(store, now=lambda: now[0])
+    restored = []
+    while now[0] <= 20:
+        store.delete(own)
+        records.save_final(_built(job_id=f"job-{int(10 * now[0])}"))
+        if store.head(own) is not None:
+            restored.append(now[0])
+        now[0] += gap
+    assert restored == [0, *checks]
+
+
 def test_a_job_that_has_ended_keeps_its_record_when_its_module_is_lost() -> None:
     store = MemoryStore()
     store.put_if_absent(keys.job_result("a", "1"), _built().to_json())
