@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+from datetime import UTC, datetime
 from types import SimpleNamespace
 
 import pytest
@@ -37,7 +38,8 @@ class Wire:
         self.restart()
 
     def restart(self) -> None:
-        self.core = Core(Policy(), SimpleNamespace(seconds=lambda: self.now), None, ["cc"])
+        clock = SimpleNamespace(seconds=lambda: self.now, utc=lambda: datetime.now(UTC))
+        self.core = Core(Policy(), clock, None, ["cc"])
         self.core.on_activated()
 
     def add_worker(self, version: str = "1") -> IdleWorker:
