@@ -57,7 +57,7 @@ from tinymlaas.scheduler.effects import (
     StorePool,
 )
 from tinymlaas.scheduler.jobs.admission import Admission, NotAdmitted, Policy, Quota
-from tinymlaas.scheduler.jobs.backlog import Backlog
+from tinymlaas.scheduler.jobs.backlog import TakeoverBacklog
 from tinymlaas.scheduler.jobs.cancellations import PendingCancellations
 from tinymlaas.scheduler.jobs.deadlines import Deadlines
 from tinymlaas.scheduler.jobs.fair_queue import PlanningQueue
@@ -143,7 +143,7 @@ class Core:
         # With the reasons, and the request's sending.
         self._rejected_as_busy: OrderedDict[JobKey, tuple[tuple[str, ...], str]] = OrderedDict()
         self._admission = Admission(self._policy, self._quota)
-        self._backlog = Backlog(self._clock)
+        self._backlog = TakeoverBacklog(self._clock)
         self._deadlines = Deadlines(self._jobs)
         self._turns = PlanningQueue(self._policy)
         self.unfinished = UnfinishedJobs(self._jobs, self._turns, self._clock)

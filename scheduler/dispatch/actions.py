@@ -149,7 +149,7 @@ class Actions:
             action.waiters[job.key] = job
             self._trail.on_task_requested(job, need)
             if action.sent is None and action.retry_at is None:
-                self._lane_of(action).add(job, need.action, is_late=job.is_late(now))
+                self._lane_of(action).add(job, need.action, may_catch_up=job.may_catch_up(now))
 
     def send_next(self, job: FarmJob, digest: str) -> None:
         """Move an action to the front, as the rest of the turn of `job`.

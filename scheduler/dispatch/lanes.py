@@ -45,7 +45,7 @@ class Lane:
         """Return whether any task may be waiting in this queue."""
         return bool(self.ready or self.groups)
 
-    def add(self, job: FarmJob, digest: str, *, is_late: bool = False) -> None:
+    def add(self, job: FarmJob, digest: str, *, may_catch_up: bool = False) -> None:
         """Queue the task `digest` with the other waiting tasks of `job`; see `FairQueue.push`."""
         group = self.groups.setdefault(job.key, [])
         group.append(digest)
@@ -55,7 +55,7 @@ class Lane:
             job.key,
             len(group),
             is_backlog=job.is_backlog,
-            is_late=is_late,
+            may_catch_up=may_catch_up,
         )
 
     def discard(self, job: FarmJob) -> None:

@@ -14,7 +14,7 @@ from tinymlaas.scheduler.ports import Clock
 _MAX_PAUSE_SECONDS = 5.0  # between two requests of the backlog; after that it counts as read
 
 
-class Backlog:
+class TakeoverBacklog:
     """The requests that were sent before this scheduler became active."""
 
     def __init__(self, clock: Clock) -> None:

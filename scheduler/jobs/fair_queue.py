@@ -74,19 +74,19 @@ class FairQueue(Generic[K]):
         cost: float = 1.0,
         *,
         is_backlog: bool = False,
-        is_late: bool = False,
+        may_catch_up: bool = False,
     ) -> None:
         """Queue `key` for a tenant. A key that already waits at this priority keeps its place.
 
-        `is_backlog` and `is_late` are those of its `FarmJob`. A late job's tenant counts as having
-        waited since the queue was created.
+        `is_backlog` and `may_catch_up` come from the key's `FarmJob`. With `may_catch_up`, the
+        tenant counts as having waited since the queue was created.
         """
         lane = self._lanes.get(tenant)
         if lane is None:
             self._arrivals += 1
             tag = max(self._now, self._past.pop(tenant, 0.0))
             lane = self._lanes[tenant] = _TenantQueue(tag, self._arrivals)
-            if is_late:
+            if may_catch_up:
                 self._owed[tenant] = tag - self._served.setdefault(tenant, 0.0)
             elif not is_backlog and tenant in self._owed:
                 del self._owed[tenant], self._served[tenant]
@@ -125,12 +125,14 @@ class FairQueue(Generic[K]):
         key = next(iter(lane.levels[priority]))
         self._now = max(self._now, tag)
         # A tenant that was held back by its own limit must not be favoured for that later.
-        lane.tag = max(tag, self._now) + self._charge(tenant, lane.levels[priority][key])
+        lane.tag = max(tag, self._now) + self._charge_tenant_for_job(
+            tenant, lane.levels[priority][key]
+        )
         self._remove_entry(tenant, lane, priority, key)
         return key
 
-    def _charge(self, tenant: str, cost: float) -> float:
-        """Return by how much a job of `cost` raises the tenant's tag, after any repayment."""
+    def _charge_tenant_for_job(self, tenant: str, cost: float) -> float:
+        """Repay some of what the tenant is owed, and return by how much its tag must grow."""
         charge = cost / self._weight(tenant)
         if tenant not in self._owed:
             return charge
@@ -193,7 +195,11 @@ class PlanningQueue:
     def enqueue(self, job: FarmJob, now: float) -> None:
         """Add `job` to the queue."""
         self.queue.push(
-            job.tenant, job.priority, job.key, is_backlog=job.is_backlog, is_late=job.is_late(now)
+            job.tenant,
+            job.priority,
+            job.key,
+            is_backlog=job.is_backlog,
+            may_catch_up=job.may_catch_up(now),
         )
 
     def withdraw(self, job: FarmJob) -> None:
@@ -208,19 +214,21 @@ class PlanningQueue:
         """
         if not len(self.queue) or self.is_full():
             return None
-        return self.queue.pop(partial(self._may_plan_another, self._min_weight()))
+        return self.queue.pop(
+            partial(self._may_plan_another_job, self._min_planned_tenant_weight())
+        )
 
     def is_full(self) -> bool:
         """Return whether so many jobs wait for the store that no other may be planned."""
         return len(self._asking) + len(self._saving) >= self._policy.planning
 
-    def _may_plan_another(self, min_weight: float, tenant: str, priority: int) -> bool:
+    def _may_plan_another_job(self, min_weight: float, tenant: str, priority: int) -> bool:
         most = self._policy.planned
         total = len(self._planned)
         room = total < most if self._by_tenant[tenant] else total < 2 * most
         return room and self._by_level[tenant, priority] < self._max_lookahead(tenant, min_weight)
 
-    def _min_weight(self) -> float:
+    def _min_planned_tenant_weight(self) -> float:
         """Return the smallest weight among the tenants that have planned jobs."""
         return min(map(self._policy.weight, self._by_tenant), default=math.inf)
 
@@ -241,7 +249,7 @@ class PlanningQueue:
         When a pool gets its first worker, all jobs that were parked for it count as planned at
         once. They would fill the limits, and the store's queue, ahead of tenants that still wait.
         """
-        min_weight = self._min_weight()
+        min_weight = self._min_planned_tenant_weight()
         surplus: Counter[tuple[str, int]] = Counter()
         for (tenant, priority), count in self._by_level.items():
             limit = self._max_lookahead(tenant, min_weight)

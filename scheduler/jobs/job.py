@@ -77,8 +77,8 @@ class FarmJob:
     def __post_init__(self) -> None:
         self.key = self.tenant, self.job_id
 
-    def is_late(self, now: float) -> bool:
-        """Return whether this job reaches a fair queue late only because it was read late."""
+    def may_catch_up(self, now: float) -> bool:
+        """Return whether this job lets its tenant make up a share that it missed in a takeover."""
         if not self.is_backlog or self.queued_at is None:
             return False
         return now < self.queued_at + _MAX_PLANNING_SECONDS

@@ -354,7 +354,7 @@ class FarmStore:
         result = end.result
         winner = result.candidates[result.chosen] if result and result.chosen is not None else None
         path = result.module if result else None
-        to_copy = path if path and not self._share_last_check(path) else None
+        to_copy = path if path and not self._reuse_check_of_copy(path) else None
         work = StoreResult(
             tenant=end.tenant,
             job_id=end.job_id,
@@ -378,7 +378,7 @@ class FarmStore:
         self._recorded(stored, receipt.written)
         return stored
 
-    def _share_last_check(self, path: str) -> bool:
+    def _reuse_check_of_copy(self, path: str) -> bool:
         """Add a job to the burst of the tenant's copy `path`; False if the copy must be checked."""
         if not self._in_burst.get(path) or self._given.get(path) != self._rotations:
             return False

@@ -12,7 +12,7 @@ from tinymlaas.scheduler import effects as do
 from tinymlaas.scheduler.jobs.admission import Policy
 
 
-class SlowRecords(World):
+class FarmWithSlowRecordWrites(World):
     """Stores one job's record a second, in order of arrival."""
 
     stored_until = 0.0
@@ -25,7 +25,7 @@ class SlowRecords(World):
             super()._do(effect)
 
 
-def submit(world: World, tenant: str, count: int) -> None:
+def submit_jobs(world: World, tenant: str, count: int) -> None:
     for number in range(count):
         world.submit(request(tenant, f"{tenant}{number}", name=f"{tenant}{number}"))
 
@@ -33,9 +33,11 @@ def submit(world: World, tenant: str, count: int) -> None:
 @pytest.mark.parametrize("weights", [{"b": 3.0}, {"a": 0.5, "b": 1.5}])
 def test_shares_follow_weights_although_jobs_are_planned_in_bursts(weights: dict) -> None:
     """No job is planned while records wait, so the workers finish all that were planned."""
-    world = SlowRecords(Policy(weights=weights, lookahead=8, planning=2), pools={"cc": 8})
-    submit(world, "a", 60)
-    submit(world, "b", 100)
+    world = FarmWithSlowRecordWrites(
+        Policy(weights=weights, lookahead=8, planning=2), pools={"cc": 8}
+    )
+    submit_jobs(world, "a", 60)
+    submit_jobs(world, "b", 100)
     world.run(until=101)
     ended = Counter(event.data.tenant for event in world.events)
     assert ended == pytest.approx({"a": 25, "b": 75}, abs=2)
@@ -43,10 +45,10 @@ def test_shares_follow_weights_although_jobs_are_planned_in_bursts(weights: dict
 
 def test_tenant_with_a_huge_weight_leaves_room_to_plan_the_jobs_of_others() -> None:
     world = World(Policy(weights={"b": 1000.0}, lookahead=4, planned=32))
-    submit(world, "a", 1)
-    submit(world, "b", 40)
+    submit_jobs(world, "a", 1)
+    submit_jobs(world, "b", 40)
     world.settle()
-    submit(world, "c", 10)
+    submit_jobs(world, "c", 10)
     world.settle()
     planned = Counter(job.tenant for job in world.core._turns.planned_jobs())
     assert planned == {"a": 1, "b": 8, "c": 4}
