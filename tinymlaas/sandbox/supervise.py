@@ -170,14 +170,18 @@ class _SupervisedJob:
         self._measure_usage()  # at once, to find out early if counting is impossible
         look = 0.0
         while True:
-            ready = {descriptor for descriptor, _ in poll.poll(_POLL_SECONDS * 1000)}
+            ready = dict(poll.poll(_POLL_SECONDS * 1000))
             if self._connection.fileno() in ready:
                 return
             if self._job_socket is not None and self._job_socket.fileno() in ready:
                 self._receive_seccomp_listener(poll)
             if self._listener in ready:
-                self._deny_syscall()
-            for pipe in ready & self._pipes.keys():
+                if ready[self._listener] & select.POLLHUP:
+                    # The job is exiting. Polling on would spin until Linux has freed its memory.
+                    poll.unregister(self._listener)
+                else:
+                    self._deny_syscall()
+            for pipe in ready.keys() & self._pipes.keys():
                 if not self._forward_output(pipe):
                     poll.unregister(pipe)
             if self._process in ready:
