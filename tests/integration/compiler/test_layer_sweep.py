@@ -13,9 +13,9 @@ from tinymlaas.compiler.lower.plain import COMPARISONS
 from tinymlaas.compiler.lower.table import FURTHER, OPERATORS
 from tinymlaas.contract.tensors import DType
 
-# These have no code, or are lowered to the same layer as PAD or SLICE.
+# These have no code, or are lowered to the same layer as PAD, SLICE or BROADCAST_TO.
 _NOT_SWEPT = {"ASSIGN_VARIABLE", "CALL_ONCE", "READ_VARIABLE", "VAR_HANDLE", "EXPAND_DIMS"}
-_NOT_SWEPT |= {"RESHAPE", "SQUEEZE", "PADV2", "SPLIT", "SPLIT_V", "UNPACK"}
+_NOT_SWEPT |= {"RESHAPE", "SQUEEZE", "PADV2", "SPLIT", "SPLIT_V", "UNPACK", "FILL"}
 # GREATER and SELECT_V2 stand for these, which share their template.
 _NOT_SWEPT |= {*COMPARISONS, "SELECT"}
 

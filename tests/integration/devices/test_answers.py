@@ -197,7 +197,7 @@ def test_labelled_samples_refuse_a_worse_model_unless_that_is_accepted(
     stored, x = StoredFleet(tmp_path), np.random.default_rng(0).integers(0, 60, (300, 4), "u1")
     np.savez(data := tmp_path / "field.npz", x=x, y=x[:, :3].sum(1) + 8)
     stored.roll_out(good)
-    with pytest.raises(Rejection, match=r"it is worse .* R² is .*, and was 100%.*--accept-worse"):
+    with pytest.raises(Rejection, match=r"module is worse .* R² is .*was 100%.*--accept-worse"):
         stored.roll_out(deaf, data=data, plan=RolloutPlan(change_answers=True))
     assert (
         stored.roll_out(deaf, data=data, plan=RolloutPlan(accept_worse=True)).expected.former == 1
