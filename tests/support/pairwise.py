@@ -74,6 +74,8 @@ def pytest_collection_modifyitems(config: Any, items: list[Any]) -> Generator[No
             elif item.get_closest_marker("pairwise"):
                 matrices.setdefault(test, []).append(item)
     yield  # `wide` makes cases slow here, and -m or -k select, which must not change the choice
+    if not any(item.get_closest_marker("slow") for item in items):
+        return  # the choice takes seconds in a large matrix
     left_out = {item for item in left_out if item.get_closest_marker("slow")}
     for cases in matrices.values():
         quick = {n for n, case in enumerate(cases) if not case.get_closest_marker("slow")}
