@@ -123,20 +123,31 @@ def test_each_job_has_one_result_when_every_process_is_killed(
     fetch_module(cli, desk.farm, "interrupted")
 
 
-def test_standby_scheduler_takes_over_the_jobs_in_flight(desk: Desk, stub: Stub) -> None:
+@pytest.mark.parametrize(
+    ("sent", "status"),
+    [(signal.SIGKILL, -signal.SIGKILL), (signal.SIGTERM, 0)],
+    ids=["killed", "terminated"],
+)
+def test_standby_scheduler_takes_over_the_jobs_in_flight(
+    desk: Desk, stub: Stub, sent: signal.Signals, status: int
+) -> None:
     (active,) = filter(is_active, desk.farm.schedulers)
     (standby,) = (each for each in desk.farm.schedulers if each is not active)
-    jobs = ["building", "queued"]
-    with stub.holding("building"):
-        desk.submit(stub.order("acme", "building"), "building")
-        desk.until(lambda: "building" in stub.begun())
-        desk.submit(stub.order("acme", "queued"), "queued")
-        desk.all_wait_for_workers(jobs)
-        kill([active])
+    assert standby.await_page("/readyz").startswith("standby")
+    jobs = [f"{name}{sent.value}" for name in ("building", "queued", "later")]
+    building, queued, later = jobs
+    with stub.holding(building):
+        desk.submit(stub.order("acme", building), building)
+        desk.until(lambda: building in stub.begun())
+        desk.submit(stub.order("acme", queued), queued)
+        desk.all_wait_for_workers([building, queued])
+        os.kill(active.pid, sent)
+        assert active.await_end(60) == status
         desk.until(lambda: is_active(standby))
+    desk.submit(stub.order("acme", later), later)
 
     assert_done_with_one_result(desk, jobs)
-    assert [stub.begun().count(job) for job in jobs] == [1, 1]
+    assert [stub.begun().count(job) for job in jobs] == [1, 1, 1]
 
 
 def test_a_tenant_does_not_wait_for_the_backlog_of_another(desk: Desk, stub: Stub) -> None:

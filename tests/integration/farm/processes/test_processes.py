@@ -106,17 +106,6 @@ def test_a_broker_that_is_not_there_yet_is_waited_for(ours: RunningFarm) -> None
         process.kill()
 
 
-def test_a_second_scheduler_stands_by_and_takes_over(ours: RunningFarm, stub: Stub) -> None:
-    first, second = ours.schedulers[0], ours.scheduler()
-    assert second.await_page("/readyz").startswith("standby")
-    first.terminate()
-    assert first.await_end(SECONDS) == 0
-    second.await_page("/readyz", "active")
-    with Client(ours.environment) as client:
-        client.submit("taken-over", stub.order("acme", "taken_over"))
-        client.await_states({"taken-over": "done"})
-
-
 @pytest.mark.no_fork
 def test_a_drained_worker_ends_its_task_and_takes_no_more(ours: RunningFarm, stub: Stub) -> None:
     (worker,) = ours.workers["stub"]
