@@ -165,6 +165,7 @@ def routes_of(tenant: Tenant) -> Iterator[tuple[str, str, dict[str, Any]]]:
     ids["webhooks"] = tenant.webhook["id"]
     bodies = {"steer_rollout": {"command": "pause"}, "label_device": {"labels": {"site": "x"}}}
     bodies["add_pin"] = {"target": ids["jobs"]}
+    bodies["repeat_job"] = {"board": "host", "keep": ["model"]}
     for route in OPERATIONS:
         (method,), area = route.methods, route.path.split("/")[2]
         name = "host" if area == "boards" else f"{tenant.name}-pump"
