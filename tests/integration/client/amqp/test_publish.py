@@ -180,20 +180,25 @@ def test_example_client_discards_a_module_with_an_untrusted_signature(
 
 @pytest.mark.slow
 @pytest.mark.parametrize("command", LANGUAGES)
-@pytest.mark.parametrize("what", ["module.zip", "intoto.jsonl"])
 def test_example_client_discards_a_module_altered_in_the_bucket(
-    command: Command, what: str, place: Place, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    command: Command, place: Place, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
+    """The client reads a copy, since its job would make the farm repair the original."""
     monkeypatch.setenv("TINYMLAAS_TENANT", f"t-{secrets.token_hex(8)}")  # nobody else's module
     file, out = tmp_path / "model.onnx", tmp_path / "module.zip"
     file.write_bytes(model(5))
-    assert publish(command, place, str(file), FAST, str(out), *signers(place)).returncode == 0
+    arguments = (str(file), FAST, str(out), *signers(place))
+    assert publish(command, place, *arguments).returncode == 0
+
+    result = publish(command, place, *arguments, TINYMLAAS_S3_BUCKET=copy_modules(place))
+    assert result.returncode == 0, result.stdout + result.stderr
     out.unlink()
-    changed = changed_in_bucket(place, what)
-    result = publish(command, place, str(file), FAST, str(out), *signers(place))
-    assert result.returncode == 1, f"{changed}\n{result.stdout}{result.stderr}"
-    assert "the module is not signed by a trusted key" in result.stderr
-    assert not out.exists()
+    for altered in ("archive", "signature"):
+        copy = copy_modules(place, altered)
+        result = publish(command, place, *arguments, TINYMLAAS_S3_BUCKET=copy)
+        assert result.returncode == 1, f"{altered}\n{result.stdout}{result.stderr}"
+        assert "the module is not signed by a trusted key" in result.stderr
+        assert not out.exists()
 
 
 @pytest.mark.slow
@@ -247,24 +252,26 @@ def test_javascript_follows_the_keyring_as_verify_does(place: Place, tmp_path: P
     assert "not signed by its root" in run().stderr
 
 
-def changed_in_bucket(place: Place, ending: str) -> list[str]:
-    """Change a byte of what the test's tenant was given: of an archive or of its signature."""
+def copy_modules(place: Place, altered: str | None = None) -> str:
+    """Copy the tenant's modules into a folder of the bucket, and return ``bucket/folder``.
+
+    With `altered`, one bit of each ``archive`` or each ``signature`` differs in the copy.
+    """
     store = place.running.store
     given = f"tenants/{os.environ['TINYMLAAS_TENANT']}/modules/"
     listed = store.client.list_objects_v2(Bucket=store.bucket, Prefix=given)["Contents"]
-    keys = [each["Key"] for each in listed if each["Key"].endswith(ending)]
-    for key in keys:
+    for key in (each["Key"] for each in listed):
         data = bytearray(store.client.get_object(Bucket=store.bucket, Key=key)["Body"].read())
-        if ending == "intoto.jsonl":
+        if altered == "signature" and key.endswith("intoto.jsonl"):
             envelope = json.loads(data)
             signature = bytearray(base64.b64decode(envelope["signatures"][0]["sig"]))
             signature[-1] ^= 1
             envelope["signatures"][0]["sig"] = base64.b64encode(signature).decode()
             data = bytearray(json.dumps(envelope).encode())
-        else:
+        elif altered == "archive" and key.endswith("module.zip"):
             data[-1] ^= 1
-        store.client.put_object(Bucket=store.bucket, Key=key, Body=bytes(data))
-    return keys
+        store.client.put_object(Bucket=store.bucket, Key=f"copy/{key}", Body=bytes(data))
+    return f"{store.bucket}/copy"
 
 
 @pytest.mark.parametrize("command", LANGUAGES)
