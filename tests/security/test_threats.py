@@ -32,7 +32,8 @@ from tinymlaas.signing.remote_signer import RemoteSigner
 from tinymlaas.signing.result_statement import encode_result_statement
 from tinymlaas.storage import keys
 
-pytestmark = pytest.mark.slow
+# A forked signer would be no child of its worker, and `signer_of` would not find it.
+pytestmark = [pytest.mark.slow, pytest.mark.no_fork]
 TENANT = "secretive"
 SECONDS = 600
 
