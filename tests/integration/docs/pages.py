@@ -18,6 +18,7 @@ from pathlib import Path
 
 from tests.unit.project.project import ROOT
 
+SECONDS = 900.0
 FENCE = re.compile(r'^( *)```(\w+)(?: title="(\S+)")?\n(.*?)^ *```$', re.MULTILINE | re.DOTALL)
 # What sets up a machine, and takes the whole clone: the tests run in what it has set up.
 NOT_RUN = re.compile(r"make |sudo |python3 -m venv |\. \S+/bin/activate|pip install ")
@@ -45,6 +46,10 @@ def steps(page: str) -> Iterator[Step]:
             yield Step(f"python - <<'END'\n{text}END")
         elif language == "console":
             yield from _of_console(text)
+
+
+def page_of(name: str) -> str:
+    return (ROOT / name).read_text(encoding="utf-8")
 
 
 def read_tutorial(name: str) -> str:

@@ -6,31 +6,23 @@ import shutil
 import subprocess
 import sys
 import zipfile
-from collections.abc import Callable
 from pathlib import Path
 
 import pytest
 
-from examples.motion.recordings import write_logs
-from tests.integration.docs import own_files
 from tests.integration.docs.pages import (
+    SECONDS,
     blocks,
     environment_of,
     missing,
     newcomer,
-    read_tutorial,
+    page_of,
     run,
     steps,
 )
 from tests.unit.checks.gate.test_gate import commit
 from tests.unit.project.project import ROOT
 from tinymlaas.system import guardian
-
-SECONDS = 900.0
-
-
-def page_of(name: str) -> str:
-    return (ROOT / name).read_text(encoding="utf-8")
 
 
 def test_doc_page_is_parsed_into_commands_and_expected_output() -> None:
@@ -61,77 +53,6 @@ def test_titled_code_block_is_saved_as_a_file_and_not_run(tmp_path: Path) -> Non
     page = f'```python title="train.py"\n{code}```\n'
     assert run(page, tmp_path, environment_of(tmp_path), 10) == []
     assert (tmp_path / "train.py").read_text() == code
-
-
-@pytest.mark.slow
-@pytest.mark.parametrize(
-    ("name", "last_line"),
-    [
-        ("pytorch", "an image of 6 is recognised as six"),
-        ("keras", "an image of 6 is recognised as six"),
-        ("scikit-learn", "window 6: upright row"),
-    ],
-)
-def test_a_tutorial_ends_in_firmware_that_prints_the_classes(name: str, last_line: str) -> None:
-    page = read_tutorial(name)
-    *_, firmware = steps(page)
-    assert firmware.command.startswith("qemu-system-arm ")
-    assert firmware.shown[-1] == last_line
-    assert not any("…" in line for line in firmware.shown), "every class is compared"
-    with guardian.scratch_folder("test-pages") as folder:
-        assert run(page, newcomer(folder), environment_of(folder), SECONDS) == []
-
-
-@pytest.mark.slow
-@pytest.mark.parametrize(
-    "name",
-    [
-        "docs/compile-a-model.md",
-        "docs/choose-a-compiler.md",
-        "docs/migrate.md",
-        "docs/classical-models.md",
-        "docs/accuracy.md",
-        "docs/time-and-energy.md",
-        "docs/linux.md",
-        "docs/client.md",
-        "docs/notebooks.md",
-        "docs/evidence.md",
-        "docs/verified.md",
-        "docs/ethos-u.md",
-        "docs/exports.md",
-        "docs/fpga.md",
-        "docs/measure-on-a-board.md",
-        "docs/gpu.md",
-        "docs/farm.md",
-        "docs/http.md",
-        "docs/observability.md",
-        "docs/security.md",
-        "docs/device-keys.md",
-        "docs/updatable-weights.md",
-    ],
-)
-def test_doc_page_commands_produce_the_documented_output(name: str) -> None:
-    with guardian.scratch_folder("test-pages") as folder:
-        newcomer(folder)
-        assert run(page_of(name), folder, environment_of(folder), SECONDS) == []
-
-
-@pytest.mark.slow
-@pytest.mark.parametrize(
-    ("name", "write_files"),
-    [
-        ("docs/features.md", own_files.write_audio_files),
-        ("docs/cameras.md", own_files.write_camera_files),
-        ("docs/streams.md", own_files.write_motion_files),
-        ("docs/train.md", lambda folder: write_logs(folder / "recordings")),
-    ],
-)
-def test_a_guide_works_with_the_readers_own_model(
-    name: str, write_files: Callable[[Path], None]
-) -> None:
-    with guardian.scratch_folder("test-pages") as folder:
-        write_files(folder)
-        assert run(page_of(name), folder, environment_of(folder), SECONDS) == []
 
 
 def test_a_newcomer_follows_the_readme_and_then_the_quickstart() -> None:
