@@ -22,7 +22,7 @@ Durations = dict[str, dict[str, float]]
 """Seconds, by kind of test and then by file."""
 
 # Rough guesses for a file that was never measured.
-_SECONDS_PER_TEST_FUNCTION = {"quick": 3.0, "slow": 30.0}
+_SECONDS_PER_TEST_FUNCTION = {"quick": 3.0, "slow": 55.0}
 _UNIT_TEST_FACTOR = 0.1
 
 
