@@ -85,7 +85,7 @@ def run(
     wanted = [step for step in steps(page) if not NOT_RUN.match(step.command)]
     script = "\n".join(_scripted(number, step) for number, step in enumerate(wanted))
     (folder / "page.sh").write_text("trap 'kill $(jobs -p) 2>/dev/null; wait' EXIT\n" + script)
-    ended = subprocess.run(
+    with subprocess.Popen(
         ["bash", "page.sh"],
         cwd=folder,
         env=environment | {"PATH": f"{Path(python).parent}:{environment['PATH']}"},
@@ -93,10 +93,12 @@ def run(
         stderr=subprocess.STDOUT,
         stdin=subprocess.DEVNULL,
         text=True,
-        check=False,
-        timeout=seconds,
-    )
-    faults, rest = [], ended.stdout
+    ) as shell:
+        try:
+            rest, _ = shell.communicate(timeout=seconds)
+        finally:
+            shell.terminate()  # SIGKILL would skip the trap, and leave the page's farm running
+    faults = []
     for number, step in enumerate(wanted):
         said, mark, rest = rest.partition(MARK % number)
         status, _, rest = rest.partition("\n")

@@ -20,6 +20,7 @@ from tests.integration.docs.pages import (
     run,
     steps,
 )
+from tests.support.waiting import alive
 from tests.unit.checks.gate.test_gate import commit
 from tests.unit.project.project import ROOT
 from tinymlaas.system import guardian
@@ -46,6 +47,13 @@ def test_wrong_doc_page_output_and_exit_status_are_reported(tmp_path: Path) -> N
     first, second = run(page, tmp_path, environment_of(tmp_path), 10)
     assert "it does not say, or not there: two" in first
     assert "ended with 1" in second
+
+
+def test_a_page_that_times_out_stops_its_background_commands(tmp_path: Path) -> None:
+    page = "```console\n$ sleep 60 & echo $! > pid\n$ sleep 60\n```\n"
+    with pytest.raises(subprocess.TimeoutExpired):
+        run(page, tmp_path, environment_of(tmp_path), 3)
+    assert not alive(int((tmp_path / "pid").read_text()))
 
 
 def test_titled_code_block_is_saved_as_a_file_and_not_run(tmp_path: Path) -> None:
