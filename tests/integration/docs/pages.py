@@ -48,15 +48,14 @@ def steps(page: str) -> Iterator[Step]:
             yield from _of_console(text)
 
 
-def page_of(name: str) -> str:
+def read_page(name: str) -> str:
     return (ROOT / name).read_text(encoding="utf-8")
 
 
 def read_tutorial(name: str) -> str:
     """Return the pages that a reader of one of the `TUTORIALS` follows, as one."""
     setup, page, firmware = (
-        (ROOT / "docs" / "tutorials" / f"{each}.md").read_text(encoding="utf-8")
-        for each in ("setup", name, "firmware")
+        read_page(f"docs/tutorials/{each}.md") for each in ("setup", name, "firmware")
     )
     if (board := TUTORIALS[name]) is None:
         return setup + page

@@ -8,7 +8,7 @@ from tests.integration.docs.pages import (
     SECONDS,
     environment_of,
     newcomer,
-    page_of,
+    read_page,
     run,
 )
 from tinymlaas.system import guardian
@@ -45,4 +45,4 @@ from tinymlaas.system import guardian
 def test_doc_page_commands_produce_the_documented_output(name: str) -> None:
     with guardian.scratch_folder("test-pages") as folder:
         newcomer(folder)
-        assert run(page_of(name), folder, environment_of(folder), SECONDS) == []
+        assert run(read_page(name), folder, environment_of(folder), SECONDS) == []

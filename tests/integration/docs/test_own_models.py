@@ -13,7 +13,7 @@ from tests.integration.docs.pages import (
     SECONDS,
     environment_of,
     newcomer,
-    page_of,
+    read_page,
     read_tutorial,
     run,
     steps,
@@ -55,4 +55,4 @@ def test_a_guide_works_with_the_readers_own_model(
 ) -> None:
     with guardian.scratch_folder("test-pages") as folder:
         write_files(folder)
-        assert run(page_of(name), folder, environment_of(folder), SECONDS) == []
+        assert run(read_page(name), folder, environment_of(folder), SECONDS) == []

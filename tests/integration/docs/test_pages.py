@@ -16,7 +16,7 @@ from tests.integration.docs.pages import (
     environment_of,
     missing,
     newcomer,
-    page_of,
+    read_page,
     run,
     steps,
 )
@@ -66,15 +66,15 @@ def test_titled_code_block_is_saved_as_a_file_and_not_run(tmp_path: Path) -> Non
 def test_a_newcomer_follows_the_readme_and_then_the_quickstart() -> None:
     with guardian.scratch_folder("test-pages") as folder:
         newcomer(folder)
-        for page in map(page_of, ("README.md", "docs/quickstart.md")):
+        for page in map(read_page, ("README.md", "docs/quickstart.md")):
             assert run(page, folder, environment_of(folder), SECONDS) == []
-        firmware_compiles(folder, page_of("docs/quickstart.md"))
+        firmware_compiles(folder, read_page("docs/quickstart.md"))
         assert run_readme_firmware(folder) == "species 2\n"
 
 
 @pytest.mark.slow
 def test_the_readmes_service_gets_a_module_from_a_farm() -> None:
-    section = page_of("README.md").partition("## As a service")[2].partition("\n## ")[0]
+    section = read_page("README.md").partition("## As a service")[2].partition("\n## ")[0]
     (commands,) = blocks(section, "sh")
     typed = "".join(f"$ {line}\n" for line in commands.splitlines())
     page = f"{section}\n```console\n{typed}done tenants/default/modules/…\n```\n"
@@ -84,7 +84,7 @@ def test_the_readmes_service_gets_a_module_from_a_farm() -> None:
 
 def run_readme_firmware(folder: Path) -> str:
     """Run the README's C on this machine, with the sources that its Python has exported."""
-    (code,) = blocks(page_of("README.md"), "c")
+    (code,) = blocks(read_page("README.md"), "c")
     includes = '#include <stdio.h>\n#include <string.h>\n#include "iris.h"\n'
     (folder / "iris.c").write_text(f"{includes}int main(void) {{\n{code}}}\n")
     sources = folder.glob("iris-cmake/src/*.c")
@@ -111,7 +111,7 @@ def compiles_as_c_and_cpp(folder: Path, include: str, *sources: str) -> None:
 
 @pytest.mark.slow
 def test_a_board_is_added_as_the_page_says() -> None:
-    page = page_of("docs/boards.md").partition("## Add a core")[0]  # that has a test of its own
+    page = read_page("docs/boards.md").partition("## Add a core")[0]  # that has a test of its own
     with guardian.scratch_folder("test-pages") as folder:
         (profile,) = blocks(page, "toml")
         (newcomer(folder) / "my-l476.toml").write_text(profile)
@@ -120,7 +120,7 @@ def test_a_board_is_added_as_the_page_says() -> None:
 
 @pytest.mark.slow
 def test_models_are_checked_as_the_page_says() -> None:
-    page = page_of("docs/ci.md")
+    page = read_page("docs/ci.md")
     with guardian.scratch_folder("test-pages") as folder:
         shutil.copytree(ROOT / "examples" / "digits", folder, dirs_exist_ok=True)
         (folder / "tinymlaas.toml").write_text(*blocks(page, "toml"))
@@ -131,7 +131,7 @@ def test_models_are_checked_as_the_page_says() -> None:
 
 @pytest.mark.slow
 def test_a_compiler_is_added_as_the_page_says() -> None:
-    page = page_of("docs/add-a-compiler.md")
+    page = read_page("docs/add-a-compiler.md")
     (told,) = blocks(page, "toml")
     given = (ROOT / "examples" / "plugin" / "compiler.toml").read_text()
     assert told in given, "the page shows the example's own compiler.toml"
@@ -141,7 +141,7 @@ def test_a_compiler_is_added_as_the_page_says() -> None:
 
 @pytest.mark.slow
 def test_a_fleet_is_updated_as_the_page_says() -> None:
-    page = page_of("docs/devices.md")
+    page = read_page("docs/devices.md")
     with guardian.scratch_folder("test-pages") as folder:
         assert run(page, newcomer(folder), environment_of(folder), SECONDS) == []
         command = [sys.executable, "-c", *blocks(page, "python")]
@@ -158,19 +158,19 @@ $ tinymlaas devices add pump-1
 ```
 """
     with guardian.scratch_folder("test-pages") as folder:
-        for page in (before, page_of("docs/tenants.md")):
+        for page in (before, read_page("docs/tenants.md")):
             assert run(page, folder, environment_of(folder), SECONDS) == []
 
 
 @pytest.mark.slow
 def test_modules_arrive_over_a_custom_transport_as_documented() -> None:
-    page = page_of("examples/own_transport/README.md")
+    page = read_page("examples/own_transport/README.md")
     with guardian.scratch_folder("test-pages") as folder:
         assert run(page, newcomer(folder), environment_of(folder), SECONDS) == []
 
 
 def test_the_agent_goes_into_a_firmware_as_the_page_says() -> None:
-    page = page_of("docs/device-agent.md")
+    page = read_page("docs/device-agent.md")
     with guardian.scratch_folder("test-pages") as folder:
         assert run(page, newcomer(folder), environment_of(folder), SECONDS) == []
         classify, sleep = blocks(page, "c")
@@ -184,7 +184,7 @@ def test_the_agent_goes_into_a_firmware_as_the_page_says() -> None:
 
 @pytest.mark.slow
 def test_a_module_goes_into_a_firmware_as_the_page_says() -> None:
-    page = page_of("docs/firmware.md")
+    page = read_page("docs/firmware.md")
     with guardian.scratch_folder("test-pages") as folder:
         newcomer(folder)
         names = ("recognise.c", "two.c", "turns.c")

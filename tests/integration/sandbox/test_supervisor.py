@@ -15,7 +15,7 @@ from tinymlaas.sandbox.step_limits import DEFAULTS, WorkKind
 from tinymlaas.sandbox.supervise import supervise
 
 
-def outlive_the_filter(order, _folder, ends: perform.Descriptors, _processes) -> None:
+def simulate_exiting_job(order, _folder, ends: perform.Descriptors, _processes) -> None:
     """Act as a job that has left its filter and still exists, as one does while it exits."""
     if os.fork() == 0:
         linux.set_no_new_privs()
@@ -31,7 +31,7 @@ def test_supervisor_does_not_read_a_seccomp_listener_that_has_hung_up(
     monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
     """A listener reports POLLHUP once no process uses its filter (seccomp_unotify(2))."""
-    monkeypatch.setattr(perform, "run_job", outlive_the_filter)
+    monkeypatch.setattr(perform, "run_job", simulate_exiting_job)
     monkeypatch.setattr(seccomp, "deny_pending_syscall", lambda _: 1)  # a read sends a frame
     program = seccomp.compile_filter(seccomp.Profile.TOOLS)
     ours, theirs = socket.socketpair()
