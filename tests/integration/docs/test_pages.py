@@ -50,10 +50,11 @@ def test_wrong_doc_page_output_and_exit_status_are_reported(tmp_path: Path) -> N
 
 
 def test_a_page_that_times_out_stops_its_background_commands(tmp_path: Path) -> None:
-    page = "```console\n$ sleep 60 & echo $! > pid\n$ sleep 60\n```\n"
+    page = "```console\n$ sleep 60 & echo $! > pid\n$ sleep 60; touch finished\n```\n"
     with pytest.raises(subprocess.TimeoutExpired):
         run(page, tmp_path, environment_of(tmp_path), 3)
     assert not alive(int((tmp_path / "pid").read_text()))
+    assert not (tmp_path / "finished").exists()
 
 
 def test_titled_code_block_is_saved_as_a_file_and_not_run(tmp_path: Path) -> None:
