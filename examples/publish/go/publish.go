@@ -83,6 +83,8 @@ func ask(id string, body []byte) (*ended, error) {
 	if err := channel.Confirm(false); err != nil {
 		return nil, err
 	}
+	// DeferredConfirmation.Wait of amqp091-go 1.5 hangs if the confirm arrives very quickly.
+	confirms := channel.NotifyPublish(make(chan amqp.Confirmation, 1))
 	returned := channel.NotifyReturn(make(chan amqp.Return, 1))
 	closed := channel.NotifyClose(make(chan *amqp.Error, 1))
 	queue, err := channel.QueueDeclare("reply."+random(), false, false, true, false, nil)
@@ -93,7 +95,7 @@ func ask(id string, body []byte) (*ended, error) {
 	if err != nil {
 		return nil, err
 	}
-	confirm, err := channel.PublishWithDeferredConfirmWithContext(
+	err = channel.PublishWithContext(
 		context.Background(), prefix+"tinymlaas.requests", "compile."+tenant, true, false,
 		amqp.Publishing{
 			ContentType:  "application/cloudevents+json",
@@ -104,7 +106,7 @@ func ask(id string, body []byte) (*ended, error) {
 	if err != nil {
 		return nil, err
 	}
-	if !confirm.Wait() { // true: from here on the job is not lost, whatever dies
+	if confirm := <-confirms; !confirm.Ack { // after an ack the job is not lost, whatever dies
 		select {
 		case reason, open := <-closed:
 			if open {

@@ -149,6 +149,23 @@ def test_a_model_becomes_a_verified_module(
     assert fetched.read_bytes() == out.read_bytes()
 
 
+@pytest.mark.slow
+def test_go_client_sees_a_confirm_that_arrives_before_publish_returns(
+    place: Place, tmp_path: Path
+) -> None:
+    """A busy machine causes this order: https://github.com/rabbitmq/amqp091-go/issues/182."""
+    if not shutil.which("strace"):
+        pytest.skip("no strace: scripts/cluster-tools.sh")
+    # With -D the client is our child, so a timeout kills it and not only strace.
+    slow_writes = ["strace", "-Df", "-o", os.devnull, "-e", "inject=write:delay_exit=200ms"]
+    file, out = tmp_path / "model.onnx", tmp_path / "module.zip"
+    file.write_bytes(model())
+    arguments = [str(file), FAST, str(out), *signers(place)]
+    result = publish(lambda: [*slow_writes, *go()], place, *arguments)
+    assert result.returncode == 0, result.stdout + result.stderr
+    assert f"verified: {out}" in result.stdout
+
+
 @pytest.mark.parametrize("command", LANGUAGES)
 def test_example_client_reports_a_farm_refusal(
     command: Command, place: Place, tmp_path: Path
