@@ -8,6 +8,7 @@ background, as in a terminal of its own, until the page is at its end. A block w
 
 from __future__ import annotations
 
+import contextlib
 import functools
 import re
 import subprocess
@@ -19,6 +20,7 @@ from pathlib import Path
 from tests.unit.project.project import ROOT
 
 SECONDS = 900.0
+STOP_SECONDS = 60.0
 FENCE = re.compile(r'^( *)```(\w+)(?: title="(\S+)")?\n(.*?)^ *```$', re.MULTILINE | re.DOTALL)
 # What sets up a machine, and takes the whole clone: the tests run in what it has set up.
 NOT_RUN = re.compile(r"make |sudo |python3 -m venv |\. \S+/bin/activate|pip install ")
@@ -97,6 +99,9 @@ def run(
             rest, _ = shell.communicate(timeout=seconds)
         finally:
             shell.terminate()  # SIGKILL would skip the trap, and leave the page's farm running
+            with contextlib.suppress(subprocess.TimeoutExpired):
+                shell.wait(STOP_SECONDS)
+            shell.kill()
     faults = []
     for number, step in enumerate(wanted):
         said, mark, rest = rest.partition(MARK % number)

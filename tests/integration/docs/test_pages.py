@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import os
 import shutil
+import signal
 import subprocess
 import sys
 import zipfile
@@ -55,6 +57,18 @@ def test_a_page_that_times_out_stops_its_background_commands(tmp_path: Path) -> 
         run(page, tmp_path, environment_of(tmp_path), 3)
     assert not alive(int((tmp_path / "pid").read_text()))
     assert not (tmp_path / "finished").exists()
+
+
+def test_a_page_times_out_although_a_command_ignores_sigterm(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("tests.integration.docs.pages.STOP_SECONDS", 0.1)
+    page = "```console\n$ (trap '' TERM; exec sleep 60) & echo $! > pid\n$ wait\n```\n"
+    with pytest.raises(subprocess.TimeoutExpired):
+        run(page, tmp_path, environment_of(tmp_path), 3)
+    stuck = int((tmp_path / "pid").read_text())
+    assert alive(stuck), "the page has waited for the command to end"
+    os.kill(stuck, signal.SIGKILL)
 
 
 def test_titled_code_block_is_saved_as_a_file_and_not_run(tmp_path: Path) -> None:
