@@ -153,17 +153,19 @@ def test_a_model_becomes_a_verified_module(
 def test_go_client_sees_a_confirm_that_arrives_before_publish_returns(
     place: Place, tmp_path: Path
 ) -> None:
-    """A busy machine causes this order: https://github.com/rabbitmq/amqp091-go/issues/182."""
+    """Version 1.5 can lose such a confirm: https://github.com/rabbitmq/amqp091-go/issues/182."""
     if not shutil.which("strace"):
         pytest.skip("no strace: scripts/cluster-tools.sh")
+    trace = tmp_path / "trace"
     # With -D the client is our child, so a timeout kills it and not only strace.
-    slow_writes = ["strace", "-Df", "-o", os.devnull, "-e", "inject=write:delay_exit=200ms"]
+    slow_writes = ["strace", "-Df", "-o", str(trace), "-e", "inject=write:delay_exit=200ms"]
     file, out = tmp_path / "model.onnx", tmp_path / "module.zip"
     file.write_bytes(model())
     arguments = [str(file), FAST, str(out), *signers(place)]
     result = publish(lambda: [*slow_writes, *go()], place, *arguments)
     assert result.returncode == 0, result.stdout + result.stderr
     assert f"verified: {out}" in result.stdout
+    assert "(DELAYED)" in trace.read_text()
 
 
 @pytest.mark.parametrize("command", LANGUAGES)
