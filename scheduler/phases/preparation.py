@@ -75,8 +75,9 @@ class TrainModel(JobPhase):
         """Request the training, or reject an order that gives it no goal."""
         order = self.plan.order
         assert order.training is not None  # noqa: S101 - for the type checker: see `lifecycle`
+        capacity = order.build_options().get("capacity")
         try:
-            goal = make_training_goal(order.training, order.race.limits, self.board)
+            goal = make_training_goal(order.training, order.race.limits, self.board, capacity)
         except Rejection as error:
             self.end_job(JobState.REJECTED, error.reasons)
             return

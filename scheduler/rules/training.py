@@ -16,8 +16,10 @@ from tinymlaas.contract.requests.race import Limits
 _PROMISING_SCORE = 0.85
 
 
-def make_training_goal(asked: Training, limits: Limits, board: DeviceProfile) -> TrainingGoal:
-    """Return what a worker needs to know to train for `board` within `limits`.
+def make_training_goal(
+    asked: Training, limits: Limits, board: DeviceProfile, capacity: int | None = None
+) -> TrainingGoal:
+    """Return what a worker needs to know to train for `board` within `limits` and `capacity`.
 
     Raises:
         UsageError: there is a limit on the time, and the board has no clock.
@@ -39,6 +41,7 @@ def make_training_goal(asked: Training, limits: Limits, board: DeviceProfile) ->
         ram_bytes=find_least(limits.ram_bytes, target.capacity(MemoryKind.RAM)),
         cycles=find_least(in_time, limits.instructions),  # an instruction takes a cycle or more
         cycles_per_second=find_least(board.clock_hz) if asked.stream else None,
+        capacity=capacity,
     )
 
 

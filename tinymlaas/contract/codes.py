@@ -335,6 +335,11 @@ class Code(Enum):
         "{count:,}. A model would know that class by its padding, which a device never sees. "
         "Record longer ones, or train a new module with a shorter --window or with --stream"
     )
+    SMALLER_TREES = (
+        "each tree was limited to {leaves:,} leaves to fit the capacity of {capacity:,} B, which "
+        "may cost accuracy. Full trees take {size:,} B: for those, train a new module with a "
+        "larger --capacity"
+    )
     ANOMALIES_TOO_SHORT = (
         "no anomaly lasts the {count:,} readings of a window, so none was tested: give a shorter "
         "--window"

@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import warnings
+from collections.abc import Callable
+from dataclasses import replace
 from functools import partial
 from typing import Any
 
@@ -12,6 +14,7 @@ from sklearn.ensemble import ExtraTreesClassifier, ExtraTreesRegressor
 from sklearn.exceptions import ConvergenceWarning
 from sklearn.linear_model import LogisticRegression, RidgeCV
 
+from tinymlaas.contract.codes import Code
 from tinymlaas.contract.models.model import ModelFormat
 from tinymlaas.frameworks.classical.from_sklearn import read_trees
 from tinymlaas.frameworks.classical.tree_model import OPSETS
@@ -25,13 +28,15 @@ from tinymlaas.training.model_files import (
     ModelFile,
     Scaler,
     add_dense,
+    count_tree_bytes,
     write_graph,
 )
-from tinymlaas.training.request import Design
+from tinymlaas.training.request import Design, Request
 from tinymlaas.training.windows import Pool
 
 _NEVER = -100.0  # the logit of a class that a fold lacks
 _LEAVES_PER_TREE = 4  # times the number of trees
+_MIN_LEAVES = 2
 _IR_VERSION = 8
 _VALUE = "value"
 _PENALTIES = np.geomspace(1e-3, 1e4, 15)
@@ -79,10 +84,11 @@ def _fit_ridge(inputs: Array, values: Array, rows: Array) -> Fitted:
     return Fitted(lambda held: model.predict(x[held])[:, None], write)
 
 
-def fit_forest(design: Design, pool: Pool, rows: Array, effort: float) -> Fitted:
+def fit_forest(design: Design, pool: Pool, rows: Array, request: Request) -> Fitted:
     """Fit an extra-trees classifier or regressor of `design.size` trees to the `rows` of `pool`.
 
-    The number of leaves is limited, to keep the module small. `effort` is not used.
+    The number of leaves is limited, to keep the module small. If the trees exceed the request's
+    capacity, they are trained again with fewer leaves.
     """
     x = pool.inputs(design).reshape(len(pool.x), -1)
     share = min(0.3, 3 / x.shape[1] ** 0.5)
@@ -94,12 +100,38 @@ def fit_forest(design: Design, pool: Pool, rows: Array, effort: float) -> Fitted
         "random_state": pool.seed,
     }
     if pool.values is not None:
-        model = ExtraTreesRegressor(design.size, **settings).fit(x[rows], pool.values[rows])
-        return Fitted(lambda held: model.predict(x[held])[:, None], partial(_write_forest, model))
+        model = ExtraTreesRegressor(design.size, **settings)
+        write = _fit_within_capacity(model, x[rows], pool.values[rows], request)
+        return Fitted(lambda held: model.predict(x[held])[:, None], write)
     model = ExtraTreesClassifier(design.size, class_weight="balanced", **settings)
-    model.fit(x[rows], pool.labels[rows])
+    write = _fit_within_capacity(model, x[rows], pool.labels[rows], request)
     places = np.eye(design.outputs)[model.classes_]
-    return Fitted(lambda held: model.predict_proba(x[held]) @ places, partial(_write_forest, model))
+    return Fitted(lambda held: model.predict_proba(x[held]) @ places, write)
+
+
+def _fit_within_capacity(
+    model: Any, x: Array, y: Array, request: Request
+) -> Callable[[], ModelFile]:
+    """Fit the forest `model` in place; return a function that writes its file.
+
+    If not even one split in each tree fits, the compiler will refuse the model and name its size.
+    """
+    model.fit(x, y)
+    capacity = request.capacity
+    if capacity is None:
+        return partial(_write_forest, model)
+    file = _write_forest(model)
+    size = full_size = count_tree_bytes(file, request.target)
+    leaves = int(max(tree.get_n_leaves() for tree in model.estimators_))
+    while size > capacity and leaves > _MIN_LEAVES:
+        leaves = max(leaves * capacity // size, _MIN_LEAVES)
+        model.set_params(max_leaf_nodes=leaves).fit(x, y)
+        file = _write_forest(model)
+        size = count_tree_bytes(file, request.target)
+    if size <= capacity < full_size:
+        note = Code.SMALLER_TREES(leaves=leaves, capacity=capacity, size=full_size)
+        file = replace(file, notes=(note,))
+    return lambda: file
 
 
 def _write_forest(model: Any) -> ModelFile:

@@ -9,6 +9,8 @@ import numpy as np
 
 from tinymlaas.compiler import estimate, pipeline, switches
 from tinymlaas.compiler.cycle_estimate import estimate_cycles
+from tinymlaas.compiler.layers.classical import TreesLayer
+from tinymlaas.compiler.packers.trees import describe_scores, pack_trees
 from tinymlaas.compiler.passes.front_end import prepend_feature_extraction
 from tinymlaas.compiler.stream import make_streaming
 from tinymlaas.contract.device import CapabilityClass, Fpu, MemoryKind
@@ -32,11 +34,15 @@ _MAX_CALIBRATION, _MAX_SCALER_VALUES = 128, 1 << 20
 
 @dataclass(frozen=True)
 class ModelFile:
-    """A trained model as the bytes of a TFLite or ONNX file, with its float32 input's `shape`."""
+    """A trained model as the bytes of a TFLite or ONNX file, with its float32 input's `shape`.
+
+    `notes` are remarks for the user about how it was trained.
+    """
 
     data: bytes
     shape: tuple[int, ...]
     format: ModelFormat = ModelFormat.TFLITE
+    notes: tuple[str, ...] = ()
 
     def run(self, inputs: Array) -> Array:
         """Return the model's outputs, a row for each of `inputs`."""
@@ -179,6 +185,22 @@ def is_only_too_slow(needs: Needs, request: Request) -> bool:
 def has_fpu(target: CapabilityClass) -> bool:
     """Return whether `target` has hardware floating point, so features are computed in float."""
     return target.core.hosted or target.fpu is not Fpu.NONE
+
+
+def count_tree_bytes(file: ModelFile, target: CapabilityClass) -> int:
+    """Return how much of an updatable module's capacity the forest in `file` takes on `target`."""
+    how = switches.parse({})
+    program = pipeline.to_program(pipeline.to_graph(file.data, file.format, how), how)
+    (layer,) = (step.layer for step in program.steps if isinstance(step.layer, TreesLayer))
+    packed = pack_trees(
+        layer,
+        capacity=None,
+        scores=describe_scores(layer.ensemble),
+        key_room=0,  # does not affect the size
+        soft_float=not has_fpu(target),
+        rounds=False,  # only for a model that outputs a label
+    )
+    return packed["trees"].nbytes
 
 
 def estimate_needs(file: ModelFile, design: Design, request: Request) -> Needs:

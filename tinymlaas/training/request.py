@@ -69,6 +69,7 @@ class Request:
         effort: Multiplies the work of the search.
         stream: See `Training`.
         background: See `Training`.
+        capacity: See `TrainingGoal`.
     """
 
     data: DataSet
@@ -85,6 +86,7 @@ class Request:
     stream: Literal["auto"] | int | None = None
     background: tuple[str, ...] = ()
     max_cycles_per_second: int | None = None
+    capacity: int | None = None
 
 
 @dataclass(frozen=True)

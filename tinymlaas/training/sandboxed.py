@@ -98,6 +98,7 @@ def make_request(data: DataSet, goal: TrainingGoal) -> Request:
         stream=asked.stream,
         background=asked.background,
         max_cycles_per_second=goal.cycles_per_second,
+        capacity=goal.capacity,
     )
 
 

@@ -49,10 +49,10 @@ from tinymlaas.training.windows import (
 
 _FITS: dict[str, Callable[[Design, Pool, Array, float], Fitted]] = {
     "linear": classical.fit_linear,
-    "forest": classical.fit_forest,
     "filters": filters.fit_filters,
     **dict.fromkeys(networks.FAMILIES, networks.fit_network),
 }
+_FAMILIES = (*_FITS, "forest")
 _PROBE_WINDOWS, _SEARCH_WINDOWS, _FILTER_WINDOWS = 800, 2000, 4000
 _MAX_SEARCH_VALUES = 1 << 23
 _TRIAL_EFFORT = 0.2  # of a network's whole training
@@ -178,7 +178,7 @@ class _Search:
         """
         request, data = self._request, self._parts.training
         if (kept := request.design) is not None:
-            if kept.family not in (detectors.FAMILIES if self._parts.is_detector else _FITS):
+            if kept.family not in (detectors.FAMILIES if self._parts.is_detector else _FAMILIES):
                 raise UsageError(
                     "the architecture to keep comes from another version of tinymlaas: train a new "
                     "module"
@@ -332,7 +332,7 @@ class _Search:
             trial.distances = np.concatenate([trial.distances, normal])
             write: Callable[[], ModelFile] = partial(detector.write, 1.0)
         else:
-            fitted = _FITS[design.family](design, pool, fit, _TRIAL_EFFORT * self._request.effort)
+            fitted = self._fit(design, pool, fit, _TRIAL_EFFORT * self._request.effort)
             write = fitted.write
             if pool.values is None:
                 outputs = fitted.score(held)
@@ -347,6 +347,11 @@ class _Search:
         trial.results = np.concatenate([trial.results, results])
         if trial.needs is None:
             self._estimate(trial, write())
+
+    def _fit(self, design: Design, pool: Pool, rows: Array, effort: float) -> Fitted:
+        if design.family == "forest":  # the only family whose size depends on the data
+            return classical.fit_forest(design, pool, rows, self._request)
+        return _FITS[design.family](design, pool, rows, effort)
 
     def _estimate(self, trial: _Trial, file: ModelFile) -> None:
         try:
@@ -374,7 +379,7 @@ class _Search:
             limit = detectors.choose_limit(trial.distances)
             file = detectors.fit_detector(design, pool, rows).write(limit)
         else:
-            file = _FITS[design.family](design, pool, rows, self._request.effort).write()
+            file = self._fit(design, pool, rows, self._request.effort).write()
         if self._is_final:
             self._estimate(trial, file)  # a forest grows with its samples
         return file, pool
@@ -455,7 +460,7 @@ def train_model(request: Request, progress: Progress = lambda what, share: None)
         design=design,
         report=report,
         test=Samples(to_module_input(design.features, samples.x), samples.labels, samples.groups),
-        notes=tuple(_list_notes(request, parts, design, report)),
+        notes=(*_list_notes(request, parts, design, report), *file.notes),
     )
 
 

@@ -59,6 +59,13 @@ def test_the_trained_model_is_compiled_and_the_record_keeps_the_order_as_given()
     assert "a note of the search" in farm.events[0].user_notes
 
 
+def test_the_training_task_has_the_capacity_of_an_updatable_module() -> None:
+    farm = TrainingFarm()
+    farm.submit(request("a", "1", training={}, updatable=True, capacity=2048))
+    farm.run(until=30)
+    assert [task.work.training.capacity for _, _, task in farm.started] == [2048]
+
+
 def test_trainings_leave_a_worker_for_new_models_and_equal_ones_run_once() -> None:
     farm = TrainingFarm(pools={"cc": 1, PREPARE_POOL: 2})
     for number, seed in enumerate((0, 1, 1)):

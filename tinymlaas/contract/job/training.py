@@ -79,6 +79,7 @@ class TrainingGoal(Model):
     """What a worker is `asked` to train, for which `target`, and within which limits.
 
     `cycles_per_second` is what a stream may take, if it is to keep up with its sensor.
+    `capacity` is the number of bytes that an updatable module has for a forest's trees.
     """
 
     asked: Training
@@ -88,6 +89,7 @@ class TrainingGoal(Model):
     ram_bytes: int | None = None
     cycles: int | None = None
     cycles_per_second: int | None = omittable(None)
+    capacity: int | None = omittable(None)
 
 
 class TrainedModel(CodedModel):

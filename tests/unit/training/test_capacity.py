@@ -1,0 +1,76 @@
+"""A trained forest stays within the capacity of an updatable module."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+import numpy as np
+import pytest
+
+from tests.unit.training.recordings import make_request, make_windows
+from tinymlaas.compiler import pipeline, switches
+from tinymlaas.contract.codes import Code
+from tinymlaas.contract.compiler_names import CAPACITY, WEIGHTS_BLOCK
+from tinymlaas.contract.errors import UnsupportedModel
+from tinymlaas.training.classical import fit_forest
+from tinymlaas.training.request import Design
+from tinymlaas.training.search import train_model
+from tinymlaas.training.windows import Pool
+
+TRAINING, TEST = np.arange(300), np.arange(300, 400)
+
+
+def fit_noisy_forest(request, classes):
+    """Fit a forest to rows with a quarter of random labels; one class means a regression."""
+    random = np.random.default_rng(classes)
+    x = random.random((400, 1, 3), np.float32)
+    values = np.where(random.random(400) < 0.25, random.random(400), x[:, 0, 0])
+    labels = (values * classes).astype(int)
+    pool = Pool(x, labels, np.arange(400), 0, values if classes == 1 else None)
+    design = Design(window=1, axes=3, outputs=classes, family="forest", size=8)
+    return fit_forest(design, pool, TRAINING, request), x[TEST]
+
+
+def compile_updatable(file, request, capacity):
+    how = switches.parse({WEIGHTS_BLOCK: "on", CAPACITY: str(capacity)})
+    program = pipeline.to_program(pipeline.to_graph(file.data, file.format, how), how)
+    pipeline.to_c(program, "model", request.target, how)
+
+
+@pytest.mark.parametrize("board", ["nucleo-l4r5zi", "rpi-pico"])  # with and without an FPU
+@pytest.mark.parametrize("classes", [1, 2, 4])
+def test_trees_get_smaller_exactly_if_the_compiler_would_refuse_them(board, classes):
+    request = make_request(make_windows(), board=board)
+    full = fit_noisy_forest(request, classes)[0].write()
+    fitted, x = fit_noisy_forest(replace(request, capacity=2048), classes)
+    small = fitted.write()
+    compile_updatable(small, request, 2048)
+    with pytest.raises(UnsupportedModel, match="the trees take"):  # it uses most of the room
+        compile_updatable(small, request, 1536)
+    outputs = small.run(x)
+    assert outputs == pytest.approx(fitted.score(TEST), abs=1e-5)
+    if classes == 1:
+        assert np.corrcoef(outputs[:, 0], x[:, 0, 0])[0, 1] > 0.9
+    else:
+        assert np.mean(outputs.argmax(axis=1) == (x[:, 0, 0] * classes).astype(int)) > 0.8
+
+    (note,) = small.notes
+    size = note.fields["size"]
+    with pytest.raises(UnsupportedModel, match=f"the trees take {size:,} B"):
+        compile_updatable(full, request, size - 1)
+    assert fit_noisy_forest(replace(request, capacity=size), classes)[0].write() == full
+
+
+def test_a_capacity_that_holds_no_forest_is_left_for_the_compiler_to_refuse():
+    request = make_request(make_windows(), capacity=16)
+    file = fit_noisy_forest(request, 2)[0].write()
+    assert file.notes == ()
+    with pytest.raises(UnsupportedModel, match=r"the capacity is 16 B.*larger --capacity"):
+        compile_updatable(file, request, 16)
+
+
+def test_retraining_keeps_the_design_and_says_that_the_trees_are_smaller():
+    design = Design(window=32, axes=1, outputs=2, family="forest", size=8)
+    result = train_model(make_request(make_windows(), design=design, capacity=512))
+    (note,) = filter(Code.SMALLER_TREES.matches, result.notes)
+    assert (result.design, note.fields["capacity"]) == (design, 512)
