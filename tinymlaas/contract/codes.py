@@ -338,7 +338,7 @@ class Code(Enum):
     SMALLER_TREES = (
         "each tree was limited to {leaves:,} leaves to fit the capacity of {capacity:,} B, which "
         "may cost accuracy. Full trees take {size:,} B: for those, train a new module with a "
-        "larger --capacity"
+        "larger --capacity and without --for"
     )
     ANOMALIES_TOO_SHORT = (
         "no anomaly lasts the {count:,} readings of a window, so none was tested: give a shorter "

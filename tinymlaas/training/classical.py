@@ -37,6 +37,7 @@ from tinymlaas.training.windows import Pool
 _NEVER = -100.0  # the logit of a class that a fold lacks
 _LEAVES_PER_TREE = 4  # times the number of trees
 _MIN_LEAVES = 2
+_MAX_KEPT_SHARE = 0.95  # of the leaves in each retry, so that a near miss takes few retries
 _IR_VERSION = 8
 _VALUE = "value"
 _PENALTIES = np.geomspace(1e-3, 1e4, 15)
@@ -114,7 +115,8 @@ def _fit_within_capacity(
 ) -> Callable[[], ModelFile]:
     """Fit the forest `model` in place; return a function that writes its file.
 
-    If not even one split in each tree fits, the compiler will refuse the model and name its size.
+    If not even one split in each tree fits, the file has the full trees, so that the compiler's
+    refusal names the capacity that they need.
     """
     model.fit(x, y)
     capacity = request.capacity
@@ -124,13 +126,12 @@ def _fit_within_capacity(
     size = full_size = count_tree_bytes(file, request.target)
     leaves = int(max(tree.get_n_leaves() for tree in model.estimators_))
     while size > capacity and leaves > _MIN_LEAVES:
-        leaves = max(leaves * capacity // size, _MIN_LEAVES)
+        leaves = max(int(leaves * min(capacity / size, _MAX_KEPT_SHARE)), _MIN_LEAVES)
         model.set_params(max_leaf_nodes=leaves).fit(x, y)
-        file = _write_forest(model)
-        size = count_tree_bytes(file, request.target)
+        size = count_tree_bytes(_write_forest(model), request.target)
     if size <= capacity < full_size:
         note = Code.SMALLER_TREES(leaves=leaves, capacity=capacity, size=full_size)
-        file = replace(file, notes=(note,))
+        file = replace(_write_forest(model), notes=(note,))
     return lambda: file
 
 

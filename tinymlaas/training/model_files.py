@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from dataclasses import dataclass, replace
+from typing import Any
 
 import numpy as np
 
@@ -150,17 +151,26 @@ def write_graph(
 
 @dataclass(frozen=True)
 class Needs:
-    """The estimated cycles, flash and RAM of a module, with its front end."""
+    """The estimated cycles, flash and RAM of a module, with its front end.
+
+    `tree_bytes` is what a forest takes of the request's capacity, if the request has one.
+    """
 
     cycles: int
     flash_bytes: int
     ram_bytes: int
+    tree_bytes: int = 0
+
+    def to_report_fields(self) -> dict[str, Any]:
+        """Return the figures that a `TrainingCandidate` shows."""
+        return {"cycles": self.cycles, "flash_bytes": self.flash_bytes, "ram_bytes": self.ram_bytes}
 
 
 def list_excesses(needs: Needs, request: Request) -> list[tuple[float, str]]:
     """List the limits on cycles, flash and RAM that `needs`, plus a safety margin, exceed.
 
-    Each entry has the ratio of the need to the limit, and a description.
+    Each entry has the ratio of the need to the limit, and a description. The capacity for trees is
+    checked too, without a margin, since their size is exact.
     """
     target = request.target
     limits = (
@@ -174,6 +184,8 @@ def list_excesses(needs: Needs, request: Request) -> list[tuple[float, str]]:
         most = min((each for each in (given, room) if each), default=0)
         if most and (wanted := round(_RESERVE * need)) > most:
             found.append((wanted / most, f"about {wanted:,} {unit} of {most:,}"))
+    if (capacity := request.capacity) and (trees := needs.tree_bytes) > capacity:
+        found.append((trees / capacity, f"{trees:,} B of a capacity of {capacity:,}"))
     return found
 
 
@@ -226,4 +238,6 @@ def estimate_needs(file: ModelFile, design: Design, request: Request) -> Needs:
         program = prepend_feature_extraction(program, made)
     built = pipeline.to_c(program, "model", target, how)
     sizes = estimate.sizes(built, target)
-    return Needs(estimate_cycles(built, target, request.timing), sizes.flash_bytes, sizes.ram_bytes)
+    cycles = estimate_cycles(built, target, request.timing)
+    trees = count_tree_bytes(file, target) if request.capacity and design.family == "forest" else 0
+    return Needs(cycles, sizes.flash_bytes, sizes.ram_bytes, trees)

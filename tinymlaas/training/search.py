@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
-from dataclasses import asdict, dataclass, field, replace
+from dataclasses import dataclass, field, replace
 from functools import partial
 from math import log2, sqrt
 
@@ -437,7 +437,7 @@ def train_model(request: Request, progress: Progress = lambda what, share: None)
             score=round(each.score, 4) if each.fits else None,
             chosen=each is chosen,
             too_slow=not each.fits and is_only_too_slow(each.needs or _UNBUILDABLE, request),
-            **asdict(each.needs or _UNBUILDABLE),
+            **(each.needs or _UNBUILDABLE).to_report_fields(),
         )
         for each in sorted(search.trials, key=lambda each: each.cycles)
     )

@@ -12,8 +12,11 @@ from tinymlaas.compiler import pipeline, switches
 from tinymlaas.contract.codes import Code
 from tinymlaas.contract.compiler_names import CAPACITY, WEIGHTS_BLOCK
 from tinymlaas.contract.errors import UnsupportedModel
+from tinymlaas.contract.job.training import Training, TrainingGoal
 from tinymlaas.training.classical import fit_forest
+from tinymlaas.training.packing import pack_data_set
 from tinymlaas.training.request import Design
+from tinymlaas.training.sandboxed import train_in_process
 from tinymlaas.training.search import train_model
 from tinymlaas.training.windows import Pool
 
@@ -61,16 +64,23 @@ def test_trees_get_smaller_exactly_if_the_compiler_would_refuse_them(board, clas
     assert fit_noisy_forest(replace(request, capacity=size), classes)[0].write() == full
 
 
-def test_a_capacity_that_holds_no_forest_is_left_for_the_compiler_to_refuse():
-    request = make_request(make_windows(), capacity=16)
-    file = fit_noisy_forest(request, 2)[0].write()
-    assert file.notes == ()
-    with pytest.raises(UnsupportedModel, match=r"the capacity is 16 B.*larger --capacity"):
-        compile_updatable(file, request, 16)
+def test_trees_stay_whole_if_no_forest_fits():
+    request = make_request(make_windows())
+    full = fit_noisy_forest(request, 2)[0].write()
+    assert fit_noisy_forest(replace(request, capacity=16), 2)[0].write() == full
 
 
-def test_retraining_keeps_the_design_and_says_that_the_trees_are_smaller():
-    design = Design(window=32, axes=1, outputs=2, family="forest", size=8)
-    result = train_model(make_request(make_windows(), design=design, capacity=512))
-    (note,) = filter(Code.SMALLER_TREES.matches, result.notes)
-    assert (result.design, note.fields["capacity"]) == (design, 512)
+def test_the_search_rules_out_forests_that_cannot_fit():
+    request = make_request(make_windows(steps=1, axes=3), capacity=512)
+    request = replace(request, data=replace(request.data, is_table=True))
+    (refused,) = (x for x in train_model(request).report.candidates if x.score is None)
+    assert (refused.name, refused.too_slow) == ("forest-32", False)
+
+
+def test_a_worker_keeps_the_design_and_says_that_the_trees_are_smaller():
+    design = Design(window=32, axes=1, outputs=2, family="forest", size=8).model_dump()
+    request = make_request(make_windows())
+    goal = TrainingGoal(asked=Training(design=design), target=request.target, capacity=512)
+    trained = train_in_process(pack_data_set(request.data), goal).facts
+    (note,) = filter(Code.SMALLER_TREES.matches, trained.notes)
+    assert (trained.report.design, note.fields["capacity"]) == (design, 512)

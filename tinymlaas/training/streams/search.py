@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Iterable, Sequence
-from dataclasses import asdict, dataclass, replace
+from dataclasses import dataclass, replace
 from functools import partial
 from itertools import zip_longest
 from math import sqrt
@@ -152,7 +152,7 @@ class _Search:
                     window=design.window,
                     score=score,
                     too_slow=too_slow,
-                    **asdict(needs),
+                    **needs.to_report_fields(),
                 )
             )
             if excesses or not trials[-1].tally.cost:  # no wider network can win
