@@ -58,4 +58,5 @@ def test_command_list_shows_each_commands_first_help_line() -> None:
 
 def test_compiling_loads_nothing_that_only_some_jobs_need() -> None:
     found = loaded("import tinymlaas.client.farms.local, tinymlaas.client.compilation")
+    found -= loaded("pass")  # coverage.py imports multiprocessing when Python starts
     assert not {"multiprocessing", "tinymlaas.targets.platformio_ini"} & found
