@@ -332,7 +332,7 @@ class _Search:
             trial.distances = np.concatenate([trial.distances, normal])
             write: Callable[[], ModelFile] = partial(detector.write, 1.0)
         else:
-            fitted = self._fit(design, pool, fit, _TRIAL_EFFORT * self._request.effort)
+            fitted = self._fit_model(design, pool, fit, _TRIAL_EFFORT * self._request.effort)
             write = fitted.write
             if pool.values is None:
                 outputs = fitted.score(held)
@@ -348,7 +348,7 @@ class _Search:
         if trial.needs is None:
             self._estimate(trial, write())
 
-    def _fit(self, design: Design, pool: Pool, rows: Array, effort: float) -> Fitted:
+    def _fit_model(self, design: Design, pool: Pool, rows: Array, effort: float) -> Fitted:
         if design.family == "forest":  # the only family whose size depends on the data
             return classical.fit_forest(design, pool, rows, self._request)
         return _FITS[design.family](design, pool, rows, effort)
@@ -379,7 +379,7 @@ class _Search:
             limit = detectors.choose_limit(trial.distances)
             file = detectors.fit_detector(design, pool, rows).write(limit)
         else:
-            file = self._fit(design, pool, rows, self._request.effort).write()
+            file = self._fit_model(design, pool, rows, self._request.effort).write()
         if self._is_final:
             self._estimate(trial, file)  # a forest grows with its samples
         return file, pool

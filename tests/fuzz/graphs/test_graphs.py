@@ -65,7 +65,7 @@ def test_floor_mismatch_is_tolerated_only_near_an_integer():
     assert difference(n.graph, [[np.array([3, 2], "f4")]] * len(n.magnitudes))
 
 
-def crash(status: int) -> None:
+def exit_abruptly(status: int) -> None:
     """Wrap `os._exit`, which cannot be pickled once coverage.py has patched it."""
     os._exit(status)
 
@@ -73,7 +73,7 @@ def crash(status: int) -> None:
 @pytest.mark.filterwarnings("ignore:.*fork:DeprecationWarning")
 def test_graph_fuzzer_continues_after_a_case_crashes_its_process():
     apart = Apart()
-    assert apart(crash, 1) is None
+    assert apart(exit_abruptly, 1) is None
     assert apart(abs, -2) == 2
     apart.close()
 

@@ -42,7 +42,7 @@ def compile_updatable(file, request, capacity):
 
 @pytest.mark.parametrize("board", ["nucleo-l4r5zi", "rpi-pico"])  # with and without an FPU
 @pytest.mark.parametrize("classes", [1, 2, 4])
-def test_trees_get_smaller_exactly_if_the_compiler_would_refuse_them(board, classes):
+def test_a_forest_is_shrunk_only_if_it_exceeds_the_capacity(board, classes):
     request = make_request(make_windows(), board=board)
     full = fit_noisy_forest(request, classes)[0].write()
     fitted, x = fit_noisy_forest(replace(request, capacity=2048), classes)
@@ -64,7 +64,7 @@ def test_trees_get_smaller_exactly_if_the_compiler_would_refuse_them(board, clas
     assert fit_noisy_forest(replace(request, capacity=size), classes)[0].write() == full
 
 
-def test_trees_stay_whole_if_no_forest_fits():
+def test_a_forest_is_not_shrunk_if_even_stumps_exceed_the_capacity():
     request = make_request(make_windows())
     full = fit_noisy_forest(request, 2)[0].write()
     assert fit_noisy_forest(replace(request, capacity=16), 2)[0].write() == full
@@ -77,7 +77,7 @@ def test_the_search_rules_out_forests_that_cannot_fit():
     assert (refused.name, refused.too_slow) == ("forest-32", False)
 
 
-def test_a_worker_keeps_the_design_and_says_that_the_trees_are_smaller():
+def test_retraining_keeps_the_architecture_and_reports_a_shrunk_forest():
     design = Design(window=32, axes=1, outputs=2, family="forest", size=8).model_dump()
     request = make_request(make_windows())
     goal = TrainingGoal(asked=Training(design=design), target=request.target, capacity=512)
