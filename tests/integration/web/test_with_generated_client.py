@@ -47,11 +47,12 @@ def test_generated_client_uploads_a_model_of_60_mb(place: Place, tmp_path: Path)
     (tmp_path / "openapi.json").write_text(json.dumps(http.document))
     (tmp_path / "package.json").write_text("{}")
     (tmp_path / "main.ts").write_text(PROGRAM)
-    run(
-        "npm", "install", "--no-audit", "@hey-api/openapi-ts@0.95", "typescript@5", "@types/node@20"
-    )
-    run("npx", "openapi-ts", "-i", "./openapi.json", "-o", "client")
-    run("npx", "tsc", "--strict", "--skipLibCheck", "--target", "es2022", "-m", "node16", "main.ts")
+    packages = ("@hey-api/openapi-ts@0.95", "typescript@5", "@types/node@20")
+    run("npm", "install", "--ignore-scripts", "--no-audit", *packages)
+    # Not through npx, which would fetch a stranger's package if a program were missing.
+    generator, tsc = (f"node_modules/.bin/{name}" for name in ("openapi-ts", "tsc"))
+    run(generator, "-i", "./openapi.json", "-o", "client")
+    run(tsc, "--strict", "--skipLibCheck", "--target", "es2022", "-m", "node16", "main.ts")
     status = json.loads(run("node", "main.js", http.url, API_TOKENS["lab"], FAST))
     assert status.get("status") == "done", status
     assert http("GET", "/v1/jobs/generated/order", 200).json()["model"]["digest"] == sha256(data)

@@ -76,7 +76,7 @@ def javascript() -> list[str]:
         pytest.skip("no npm: scripts/cluster-tools.sh")
     folder = scratch() / "javascript"
     shutil.copytree(EXAMPLES / "javascript", folder, ignore=shutil.ignore_patterns("node_modules"))
-    command = ["npm", "install", "--no-audit", "--no-fund", "--loglevel=error"]
+    command = ["npm", "install", "--ignore-scripts", "--no-audit", "--no-fund", "--loglevel=error"]
     installed = subprocess.run(
         command, cwd=folder, capture_output=True, text=True, check=False, timeout=600
     )

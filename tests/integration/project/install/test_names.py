@@ -24,16 +24,12 @@ from tinymlaas.system import guardian
 FORMER = ("broker", "scheduler", "storage", "workers")
 POOL = "native"
 
-# Prints where each package was found; that `workers` of PyPI is written for Python 2 is its own.
+# Prints where each package was found.
 WHERE = """
-import importlib.util, json, sys
+import importlib, json, sys
 import tinymlaas.broker.topology, tinymlaas.scheduler.core, tinymlaas.storage.keys
 import tinymlaas.workers.tasks.pool_worker
-names = sys.argv[1:]
-for name in names:
-    if name != "workers":
-        importlib.import_module(name)
-print(json.dumps([importlib.util.find_spec(name).origin for name in names]))
+print(json.dumps([importlib.import_module(name).__file__ for name in sys.argv[1:]]))
 """
 
 # A user's program, beside packages of its own.
@@ -51,18 +47,26 @@ print(json.dumps([status.status, str(module), *whose]))
 """
 
 
+def build_empty_wheel(name: str, folder: Path) -> str:
+    """Return a wheel with the empty package `name`. Those of PyPI would run strangers' code."""
+    (folder / name).mkdir(parents=True)
+    (folder / name / "__init__.py").touch()
+    (folder / "pyproject.toml").write_text(f'[project]\nname = "{name}"\nversion = "1.0"\n')
+    return str(build("wheel", folder, folder / "wheel"))
+
+
 @pytest.fixture(scope="module")
 def installed() -> Iterator[Installed]:
-    """PyPI's packages of these names, and tinymlaas from an sdist."""
+    """Other packages of these names, and tinymlaas from an sdist."""
     with guardian.scratch_folder("names") as folder:
         sdist = build("sdist", project(folder / "project"), folder / "sdist")
         subprocess.run(["tar", "-xf", sdist], cwd=folder, check=True)
         sources = folder / sdist.name.removesuffix(".tar.gz")
         wheel = build("wheel", sources, folder / "wheel")
         made = Installed(folder)
-        made.install("broker", "scheduler")
-        made.install("--no-deps", "storage", "workers")
-        made.install(f"tinymlaas[farm,laptop] @ {wheel.as_uri()}")
+        made.install("--no-index", *(build_empty_wheel(name, folder / name) for name in FORMER))
+        pinned = ("--constraint", (ROOT / "constraints.txt").as_uri())
+        made.install(*pinned, f"tinymlaas[farm,laptop] @ {wheel.as_uri()}")
         yield made
 
 
