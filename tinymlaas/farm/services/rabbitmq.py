@@ -22,7 +22,7 @@ AMQP_VARIABLE = "TINYMLAAS_AMQP_URL"
 PROGRAM_VARIABLE = "TINYMLAAS_RABBITMQ_SERVER"
 # Not the wrapper in /usr/sbin, which insists on becoming the user rabbitmq.
 _DEBIAN = "/usr/lib/rabbitmq/bin/rabbitmq-server"
-_READY_SECONDS = 90.0
+_READY_SECONDS = 300.0  # on a busy machine, its start takes minutes
 _DATA = "mnesia"
 
 # Erlang's idle threads would spin before they sleep, which on a machine of few cores slows the
