@@ -17,6 +17,7 @@ from tinymlaas.cli.lazy import LazyCommand, LazyGroup
 from tinymlaas.cli.output import Output
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.settings.sandbox import (
+    FARM_WAY_ON,
     UNSAFE_FLAG,
     UNSAFE_VARIABLE,
     find_disabling_variable,
@@ -202,7 +203,9 @@ def root(
     """TinyML as a Service: from a trained model to a verified, signed inference module."""
     if no_sandbox:
         if context.invoked_subcommand == "farm":
-            raise UsageError(f"{sandbox_choice.FLAG} is for your own models, and not for a farm")
+            raise UsageError(
+                f"{sandbox_choice.FLAG} is for your own models, and not for a farm", FARM_WAY_ON
+            )
         os.environ[sandbox_choice.VARIABLE] = "1"
     if unsafe_no_sandbox:
         os.environ[UNSAFE_VARIABLE] = "1"

@@ -36,7 +36,7 @@ from tinymlaas.farm.workbench import WorkbenchConfig, open_workbench
 from tinymlaas.farm.worker_process import LIMITS, WorkerProcess, worker_name
 from tinymlaas.observability.logs import WORKER_SERVICE, configure, get_logger
 from tinymlaas.settings import writable_cache
-from tinymlaas.settings.sandbox import UNSAFE_FLAG, UNSAFE_VARIABLE, ignore_user_choice
+from tinymlaas.settings.sandbox import FARM_WAY_ON, UNSAFE_FLAG, UNSAFE_VARIABLE, ignore_user_choice
 from tinymlaas.signing.remote_signer import RemoteSigner
 from tinymlaas.signing.result_keys import WorkerResultSigner
 from tinymlaas.signing.signer_process import SignerProcess
@@ -264,7 +264,9 @@ def _set_up_sandbox(contained: sandbox.Settings) -> None:
     try:
         sandbox.check()
     except NotInstalled as error:  # the alternatives are for one's own models, and not for a farm
-        raise NotInstalled(error.lack, remedy=error.remedy) from None
+        raise NotInstalled(
+            error.lack, remedy=error.remedy, alternatives=(f"or, {FARM_WAY_ON}",)
+        ) from None
 
 
 def _open_pool_compiler(pool: str, environment: Environment) -> Compiler | None:

@@ -18,6 +18,11 @@ if TYPE_CHECKING:  # loaded when something is contained: the command line names 
 # Released names. Unlike `sandbox_choice.FLAG` and `VARIABLE`, they also apply to a farm's workers.
 UNSAFE_FLAG = "--unsafe-no-sandbox"
 UNSAFE_VARIABLE = "TINYMLAAS_UNSAFE_NO_SANDBOX"
+FARM_WAY_ON = (
+    f"only if you trust everybody who can send jobs, add {UNSAFE_FLAG}, or set "
+    f"{UNSAFE_VARIABLE}=1: a malicious model can then run code with all the farm's rights"
+)
+"""How a farm can go on where there is no sandbox, and at what risk."""
 
 
 def is_disabled() -> bool:
