@@ -141,6 +141,7 @@ def use_module(cli: Cli, module: Path, samples: str, **more: str) -> list[object
 
 @pytest.mark.slow
 @pytest.mark.parametrize("case", CASES)
+@pytest.mark.exhaustive(every=3)
 def test_two_files_and_an_empty_store_give_what_the_module_gave_in_place(
     cli: Cli, case: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -125,6 +125,7 @@ def chain(seed: int) -> bytes:
 
 
 @pytest.mark.parametrize("seed", slow_but(0, range(24)))
+@pytest.mark.exhaustive(every=3)
 def test_row_by_row_execution_is_bit_exact_in_less_ram(seed, tmp_path):
     data = with_integer_io(chain(seed), "m", {}).model
     whole, rows = (

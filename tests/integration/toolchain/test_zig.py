@@ -119,6 +119,7 @@ def test_a_module_from_zig_is_verified_and_names_its_toolchain(cli: Cli) -> None
 @pytest.mark.parametrize("board", ["nucleo-l4r5zi", "rpi-pico", "esp32-c3-devkitm-1"])
 @pytest.mark.parametrize("model", ["digits_int8.tflite", "digits.onnx"])
 @pytest.mark.no_fork
+@pytest.mark.pairwise(each=1)
 def test_zig_makes_device_images_and_rebuilds_the_same_bytes(cli: Cli, model, board) -> None:
     cli.environment[VARIABLE] = "zig"
     module = cli("compile", DIGITS / model, "--board", board, "--json").json["module"]
@@ -170,6 +171,7 @@ def test_another_compiler_is_skipped_with_the_way_on(cli: Cli) -> None:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("first", range(0, 300, 50))
+@pytest.mark.exhaustive(every=6)
 def test_random_graphs_get_the_same_verdict_on_both_routes(first: int) -> None:
     judged = list(routes.judge_on_both_routes(range(first, first + 50)))
     assert [each for each in judged if each[1].kind != each[2].kind] == []

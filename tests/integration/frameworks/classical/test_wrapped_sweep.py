@@ -117,7 +117,14 @@ def sweep(numbers: Iterable[int], folder: Path) -> tuple[dict[int, str], dict[in
     return faults, refusals
 
 
-@pytest.mark.parametrize("count", [5, pytest.param(300, marks=pytest.mark.slow)])
+@pytest.mark.parametrize(
+    "count",
+    [
+        5,
+        pytest.param(60, marks=pytest.mark.slow),
+        pytest.param(300, marks=[pytest.mark.slow, pytest.mark.exhaustive]),
+    ],
+)
 def test_no_module_differs_from_its_model_and_95_of_100_models_get_one(count, tmp_path):
     faults, refusals = sweep(range(count), tmp_path)
     assert not faults

@@ -95,7 +95,7 @@ def sources(kernel_modules: KernelModules, tmp_path_factory: pytest.TempPathFact
     return exported
 
 
-@pytest.mark.pairwise
+@pytest.mark.pairwise(each=2)
 @pytest.mark.wide("mps2-an386-mixed-gcc--O0", "mps2-an386-mixed-clang--Os")
 @pytest.mark.parametrize(("board", "model", "compiler", "flags"), list(builds()))
 def test_every_export_computes_its_golden_outputs(

@@ -225,11 +225,13 @@ def each_case(kinds: tuple[str, ...], *quick: tuple[str, str]) -> Callable:
 
 
 @each_case(ON_A_LAPTOP)
+@pytest.mark.pairwise(each=1)
 def test_a_laptop_heals(on_a_laptop: Trial, kind: str, fault: str) -> None:
     on_a_laptop.check(kind, fault)
 
 
 @each_case(ON_A_FARM, ("modules/*/module.zip", "edit"), ("modules/*/images/*.tmi", "truncate"))
+@pytest.mark.pairwise(each=1)
 def test_a_farm_heals(on_a_farm: Trial, kind: str, fault: str) -> None:
     on_a_farm.check(kind, fault)
 

@@ -122,6 +122,7 @@ def test_int16_kernels_take_any_values(board, rounds):
     dict.fromkeys((*test_int16.CASES, *test_state.CASES, *test_single_input_operators.CASES)),
     ids=lambda case: f"{case.__module__.rpartition('_')[2]}-{case.__name__}",
 )
+@pytest.mark.exhaustive(every=3)
 def test_every_operator_matches_tflm_with_its_numbers_in_the_block(case, tmp_path):
     cases = random_cases.draw(case, 12)
     data = (model := random_cases.merged(cases)).to_bytes()

@@ -36,8 +36,12 @@ def _seeds(quick: int, every: int) -> list:
 
 @pytest.mark.parametrize(
     "numbers",
-    [range(24), pytest.param(range(24, 600), marks=pytest.mark.slow)],
-    ids=["few", "many"],
+    [
+        range(24),
+        pytest.param(range(24, 150), marks=pytest.mark.slow),
+        pytest.param(range(24, 600), marks=[pytest.mark.slow, pytest.mark.exhaustive]),
+    ],
+    ids=["few", "more", "many"],
 )
 def test_random_architectures_take_any_other_weights(numbers: range) -> None:
     verdicts = {number: sweep.judge(number) for number in numbers}

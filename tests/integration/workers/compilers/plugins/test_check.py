@@ -17,6 +17,7 @@ from tinymlaas.workers.compilers.registry import discover, discover_accelerators
 
 @pytest.mark.slow
 @pytest.mark.parametrize("name", [*BUILT_IN, *FOR_ACCELERATORS])
+@pytest.mark.exhaustive(every=3)
 def test_built_in_compilers_pass_the_compiler_check(
     name: str, tmp_path: Path, caches: Path
 ) -> None:

@@ -82,6 +82,7 @@ def runners(data: bytes, folder: Path) -> Iterator[Callable[..., list[np.ndarray
 
 @pytest.mark.slow
 @pytest.mark.parametrize("case", CASES)
+@pytest.mark.exhaustive(every=2)
 def test_random_operators_equal_tflm(case: Case, tmp_path: Path) -> None:
     model, rng = merged(draw(case, 12)[::2]), np.random.default_rng(1)
     oracle = Oracle(model.to_bytes())

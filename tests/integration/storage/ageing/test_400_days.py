@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.integration.farm.ageing.simulation import simulated_farm
+from tests.integration.storage.ageing.simulation import simulated_farm
 
 EVENTS = (
     *("restarts", "pools at zero", "pools from zero", "rotated keys", "new signatures"),
