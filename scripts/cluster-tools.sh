@@ -11,8 +11,7 @@ if [ "$(id -u)" = 0 ] && ! hash buildah debootstrap nft wine go npm openocd cppc
   packages=(buildah debootstrap nftables wine wine64 golang-go openocd cppcheck strace)
   packages+=(golang-github-rabbitmq-amqp091-go-dev golang-github-minio-minio-go-v7-dev)
   hash npm 2>/dev/null || packages+=(npm) # NodeSource's nodejs has it, and conflicts with Debian's
-  apt-get update
-  apt-get install --yes --no-install-recommends "${packages[@]}"
+  scripts/system-packages.sh none "${packages[@]}"
 fi
 if ! command -v micromamba >/dev/null; then
   echo "cluster-tools.sh: install micromamba, or put helm, kube-apiserver, etcd, actionlint, docker-buildx and checkov on PATH" >&2
@@ -36,8 +35,8 @@ if [ "$(id -u)" = 0 ] && [ ! -x "$NODE/containerd/usr/bin/containerd" ]; then
   [ -x "$NODE/bin/kubelet" ] || micromamba create --quiet --yes --prefix "$NODE" --channel conda-forge \
     kubernetes-{client,node,server}=1.34 kubernetes-helm etcd runc cni-plugins coredns
   # Unpacked and not installed, since installing it would start a service on this machine.
-  apt-get update
-  (cd "$NODE" && apt-get download containerd && dpkg --extract containerd_*.deb containerd && rm containerd_*.deb)
+  apt-get -qq update
+  (cd "$NODE" && apt-get -qq download containerd && dpkg --extract containerd_*.deb containerd && rm containerd_*.deb)
 fi
 if [ ! -x "$TOOLS/bin/checkov" ]; then
   .venv/bin/uv venv --quiet --clear --python .venv/bin/python "$TOOLS/checkov"

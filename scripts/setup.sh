@@ -2,83 +2,83 @@
 # Make this folder ready to work in: system packages, .venv, tinymlaas with all extras.
 # Safe to repeat; a run that finds everything in place ends within a second and needs no network.
 #   scripts/setup.sh laptop                     only what compiling for a Cortex-M board takes
-#   scripts/setup.sh quick                      the same, and what the linters and unit tests take
-#   scripts/setup.sh farm                       what a laptop takes, and a farm's servers
+#   scripts/setup.sh demo                       the same; without root or apt, the extra `standalone`
+#   scripts/setup.sh quick                      what a laptop, the linters and all unit tests take
+#   scripts/setup.sh farm                       what a laptop takes, a farm's servers, and training
+#   scripts/setup.sh test                       what `make test` takes
 #   scripts/setup.sh motion                     only what examples/motion takes
 #   scripts/setup.sh torch                      all, PyTorch and MLflow, which only slow tests need
 #   PYTHON=python3.12 scripts/setup.sh          choose the interpreter
 #   SKIP_SYSTEM_PACKAGES=1 scripts/setup.sh     the toolchains and QEMU are there by other means
+#   NEEDS_SANDBOX=true scripts/setup.sh         stop at once if namespaces are forbidden
+# `demo` uses only what macOS has too: bash 3.2, and no GNU tool.
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
+. scripts/setup-output.sh
+. scripts/setup-checks.sh
 
 readonly VENV=.venv
 readonly STAMP=$VENV/.tinymlaas-setup
 readonly ASKED=${1:-all}
-readonly WANTED=${ASKED/#torch/all}
-case $WANTED in
-  laptop) EXTRAS=laptop ;;
-  quick) EXTRAS=laptop,devices,plot,examples,docs,deploy,dev ;;
-  farm) EXTRAS=laptop,farm ;;
-  motion) EXTRAS=sklearn ;;
-  all) EXTRAS=laptop,iree,emx,ethos-u,gpu,fpga,quantize,farm,devices,probe,standalone,plot,examples,docs,deploy,dev ;;
-  *) echo "setup.sh: unknown argument $ASKED (laptop, quick, farm, motion, all, torch)" >&2 && exit 2 ;;
-esac
+readonly PIP=("$VENV/bin/python" -m pip install --quiet --constraint constraints.txt)
+export PIP_DISABLE_PIP_VERSION_CHECK=1 PIP_NO_INPUT=1
 
-say() { printf 'setup: %s\n' "$*" >&2; }
-die() {
-  say "error: $*"
-  exit 1
-}
-
-# The first interpreter that runs and is new enough; version managers leave shims that do not run.
-find_python() {
-  local candidate
-  for candidate in ${PYTHON:-python3 python3.13 python3.12 python3.11}; do
-    if "$candidate" -c 'import sys; sys.exit(sys.version_info < (3, 11))' 2>/dev/null; then
-      quickest_like "$candidate"
-      return
-    fi
-  done
-  return 1
-}
-
-# Distributions build Python with profile-guided optimisation; pyenv and the like do not, and theirs
-# takes a third longer. So of two with the same version the system's is taken, unless one was named.
-quickest_like() {
-  local version='import ensurepip, sys; print(sys.version_info[:2])' systems
-  if [ -z "${PYTHON:-}" ] && systems=$(/usr/bin/python3 -c "$version" 2>/dev/null) &&
-    [ "$systems" = "$("$1" -c "$version" 2>/dev/null)" ]; then
-    echo /usr/bin/python3
-  else
-    printf '%s\n' "$1"
-  fi
-}
-
-has_venv_module() { "$1" -c 'import ensurepip, venv' 2>/dev/null; }
-
-install_system_packages() {
-  local extra=()
-  local python
-  if python=$(find_python); then
-    has_venv_module "$python" || extra=(python3-venv)
-  elif [ -z "${PYTHON:-}" ] && ! command -v python3 >/dev/null; then
-    extra=(python3 python3-venv)
-  fi
-  local section=laptop
+# Sets a part's pip extras, its arguments of system-packages.sh, and the disk space for each, which
+# includes the downloads.
+choose_part() {
+  WANTED=$1
+  SYSTEM=(laptop)
   case $WANTED in
-    quick) extra+=(git g++) ;;
-    farm) extra+=(rabbitmq-server ${TINYMLAAS_TFLM_ROOT:+libstdc++-arm-none-eabi-newlib}) ;;
-    *) section=$WANTED ;;
+    laptop) EXTRAS=laptop VENV_MB=1000 SYSTEM_MB=1500 ;;
+    standalone) EXTRAS=standalone VENV_MB=1100 SYSTEM_MB=0 ;;
+    quick) EXTRAS=laptop,devices,plot,examples,docs,deploy,dev VENV_MB=2800 SYSTEM_MB=1600
+      SYSTEM+=(git g++) ;;
+    farm) EXTRAS=laptop,farm,sklearn VENV_MB=1500 SYSTEM_MB=1600
+      SYSTEM+=(rabbitmq-server ${TINYMLAAS_TFLM_ROOT:+libstdc++-arm-none-eabi-newlib}) ;;
+    test) EXTRAS=laptop,devices,sklearn,test VENV_MB=1700 SYSTEM_MB=1800
+      SYSTEM+=(cmake git g++ rabbitmq-server) ;;
+    motion) EXTRAS=sklearn VENV_MB=800 SYSTEM_MB=1800
+      SYSTEM=(motion) ;;
+    all) EXTRAS=laptop,iree,emx,ethos-u,gpu,fpga,quantize,farm,devices,probe,standalone,plot,examples,docs,deploy,dev
+      VENV_MB=7000 SYSTEM_MB=6500 SYSTEM=(all) ;;
+    demo) choose_part laptop ;;
+    torch) choose_part all ;;
+    *) echo "setup.sh: unknown argument $ASKED (laptop, demo, quick, farm, test, motion, all, torch)" >&2
+      exit 2 ;;
   esac
-  scripts/system-packages.sh "$section" ${extra[@]+"${extra[@]}"}
+}
+
+# Sets SYSTEM_STATE to installed, installable or unavailable.
+plan_system_packages() {
+  SYSTEM_STATE=installed
+  [ -z "${SKIP_SYSTEM_PACKAGES:-}" ] || return 0
+  SYSTEM_STATE=$(scripts/system-packages.sh --check "${SYSTEM[@]}")
+  if [ "$ASKED $SYSTEM_STATE" = "demo unavailable" ]; then
+    say "without root or apt, the C compiler and the simulator come from the pip extra 'standalone'"
+    choose_part standalone
+    SYSTEM_STATE=installed
+  fi
+}
+
+check_python() {
+  venv_is_ours && return
+  # Without any Python, the system's comes first and alone, since it may be too old.
+  if [ -z "${PYTHON:-}${SKIP_SYSTEM_PACKAGES:-}" ] && ! { command -v python3 || find_python; } >/dev/null; then
+    scripts/system-packages.sh none python3 python3-venv
+  fi
+  require_python >/dev/null
+}
+
+check_disk() {
+  local present_mb=0
+  [ ! -d $VENV ] || present_mb=$(du -sm $VENV | cut -f1)
+  [ "$SYSTEM_STATE" != installed ] || SYSTEM_MB=0
+  require_disk $((VENV_MB > present_mb ? VENV_MB - present_mb : 0)) $SYSTEM_MB
 }
 
 # Whatever decides what is in .venv. The folder's own path is in it because a virtual environment
 # that was moved or copied still points at the old place.
-fingerprint() {
-  { pwd && sha256sum pyproject.toml constraints.txt scripts/*.sh scripts/system-packages.txt; } |
-    sha256sum | cut -d' ' -f1
-}
+fingerprint() { { pwd && cat pyproject.toml constraints.txt scripts/setup.sh; } | cksum | cut -d' ' -f1; }
 
 # pip's script names its Python in the first line, or in the second if the path is long or has spaces.
 venv_is_ours() {
@@ -92,17 +92,28 @@ is_ready() {
   grep -qxE "$(fingerprint) ($WANTED|all)" $STAMP
 }
 
+# Debian's Python lacks pip until root installs python3-venv, but anybody can download Debian's wheel.
+add_debians_pip() (
+  python=$PWD/$VENV/bin/python
+  folder=$(mktemp -d) && trap 'rm -rf "$folder"' EXIT && cd "$folder" && mkdir partial || exit
+  apt=(apt-get -qq -o "Dir::State::Lists=$folder" -o "Dir::Cache=$folder")
+  "${apt[@]}" update || true # one broken source does not matter
+  "${apt[@]}" download python3-pip-whl && dpkg-deb --extract ./*.deb . || exit
+  wheel=$(echo usr/share/python-wheels/pip-*.whl)
+  "$python" "$wheel/pip" install --no-index "$wheel"
+)
+
 create_venv() {
   venv_is_ours && return
   local python
-  python=$(find_python) || die "Python 3.11 or newer is needed${PYTHON:+, $PYTHON is not};" \
-    "found: $(python3 --version 2>/dev/null || echo none)." \
-    "Install one, or name it: PYTHON=/path/to/python3 make test"
-  has_venv_module "$python" ||
+  python=$(require_python)
+  say "creating $VENV with $("$python" --version)"
+  if "$python" -c 'import ensurepip, venv' 2>/dev/null; then
+    quietly "$python" -m venv --clear $VENV || die "could not create $VENV with $python"
+  elif ! { quietly "$python" -m venv --clear --without-pip $VENV && quietly add_debians_pip; }; then
     die "$python has no venv or ensurepip module; install its -venv package" \
       "(apt-get install $(basename "$(readlink -f "$(command -v "$python")")")-venv)"
-  say "creating $VENV with $("$python" --version)"
-  "$python" -m venv --clear $VENV >&2 || die "could not create $VENV with $python"
+  fi
 }
 
 # The example reads a data file of this package, and imports nothing of it.
@@ -115,9 +126,9 @@ install_project() {
 # uv installs everything in less than half of pip's time, but does not read pip's configuration:
 # it is not used where that names another index or a proxy.
 install_with_uv() {
-  [[ $WANTED == @(all|quick) ]] || return
+  case $WANTED in all | quick | test) ;; *) return 1 ;; esac
   [[ ! $("$VENV/bin/python" -m pip config list) =~ \.(index-[a-z]+|no-index|proxy)= ]] || return
-  "$@" uv && install_project "$VENV/bin/python" -m uv pip install --quiet \
+  quietly "${PIP[@]}" uv && quietly install_project "$VENV/bin/python" -m uv pip install --quiet \
     --python "$VENV/bin/python" --constraint constraints.txt && return
   say "uv could not install the packages; trying pip"
   return 1
@@ -127,12 +138,11 @@ install_with_uv() {
 # are for python_speech_features, a reference of the tests that is published only as source.
 install_python_packages() {
   say "installing Python packages (a few minutes the first time)"
-  export PIP_DISABLE_PIP_VERSION_CHECK=1 PIP_NO_INPUT=1
-  local file pip=("$VENV/bin/python" -m pip install --quiet --constraint constraints.txt)
+  local file backends=(hatchling editables)
+  [[ $EXTRAS != *,dev ]] || backends+=(setuptools wheel)
   {
-    "${pip[@]}" hatchling editables setuptools wheel &&
-      { install_with_uv "${pip[@]}" || install_project "${pip[@]}"; }
-  } >&2 || die "pip could not install the packages; see its message above"
+    quietly "${PIP[@]}" "${backends[@]}" && { install_with_uv || quietly install_project "${PIP[@]}"; }
+  } || die "pip could not install the packages; see its message above"
   # tosa-converter-for-tflite installs its own tests as `tests`, which would hide ours.
   rm -rf $VENV/lib/python*/site-packages/tests
   # Under LC_ALL=C, Python before 3.13 does not start if a .pth file names a path with accents.
@@ -142,25 +152,34 @@ install_python_packages() {
     done
   fi
   # The sandbox can write no bytecode, and would compile these sources at each start.
+  say "compiling Python's bytecode"
   $VENV/bin/python -m compileall -qq -j 2 -x '/(tests?|include)/' \
-    tinymlaas storage workers $VENV/lib >&2 || true
+    tinymlaas storage workers $VENV/lib >/dev/null 2>&1 || true
 }
 
 # pip and not uv, which would overlook a CPU build among the wheels that pip is configured to find.
 install_torch() {
   grep -qx "$(fingerprint) torch" $STAMP && return
   say "installing PyTorch and MLflow"
-  PIP_DISABLE_PIP_VERSION_CHECK=1 PIP_NO_INPUT=1 $VENV/bin/python -m pip install --quiet \
-    --constraint constraints.txt torch onnxscript mlflow-skinny >&2 ||
+  quietly "${PIP[@]}" torch onnxscript mlflow-skinny ||
     die "pip could not install PyTorch; see its message above"
   echo "$(fingerprint) torch" >>$STAMP
 }
 
 main() {
+  choose_part "$ASKED"
   mkdir -p .cache
   exec 9>.cache/setup.lock
-  flock 9 # two makes at once must not build one .venv
-  [ -n "${SKIP_SYSTEM_PACKAGES:-}" ] || install_system_packages
+  if command -v flock >/dev/null; then flock 9; fi # two makes at once must not build one .venv
+  [ "${NEEDS_SANDBOX:-}" != true ] || require_namespaces
+  check_python
+  plan_system_packages
+  if ! is_ready; then
+    check_disk
+    has_namespaces || say "there are no user namespaces here, so the demos and 'make test' will run" \
+      "without the sandbox; to allow it, see docs/security.md#requirements"
+  fi
+  [ "$SYSTEM_STATE" = installed ] || scripts/system-packages.sh "${SYSTEM[@]}"
   if ! is_ready; then
     grep -qs "^$(fingerprint) " $STAMP && [ -x $VENV/bin/tinymlaas ] || rm -f $STAMP
     create_venv

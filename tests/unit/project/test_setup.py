@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import shutil
 import subprocess
 import venv
 from pathlib import Path
@@ -13,6 +14,7 @@ from tests.unit.project.project import ROOT, copy
 
 FILES = ["pyproject.toml", "constraints.txt"]
 FILES += [f"scripts/{name}" for name in ("setup.sh", "system-packages.sh", "system-packages.txt")]
+FILES += ["scripts/setup-checks.sh", "scripts/setup-output.sh"]
 LIST = (ROOT / "scripts" / "system-packages.txt").read_text()
 
 
@@ -31,6 +33,11 @@ for package in "$@"; do
 done
 """
 APT_GET = NOTE + '[ "$DEBIAN_FRONTEND" = noninteractive ] || exit 98\n[ ! -t 0 ] || exit 97\n'
+DF = """
+echo "Filesystem 1024-blocks Used Available Capacity Mounted on"
+echo "/dev/a 1 1 ${FREE_KB:-99000000} 1% ${HOME_MOUNT:-/}"
+echo "/dev/a 1 1 ${FREE_KB:-99000000} 1% /"
+"""
 # A Python that makes environments of itself, and whose pip does nothing but say so.
 PYTHON = (
     NOTE
@@ -39,7 +46,7 @@ case "$*" in
   "--version") echo "Python 3.11.99" ;;
   *version_info*) exit "${TOO_OLD:-0}" ;;
   *"import ensurepip, venv") exit "${NO_VENV:-0}" ;;
-  "-m venv --clear .venv")
+  "-m venv --clear "*.venv)
     rm -rf .venv; mkdir -p .venv/bin; cp "$0" .venv/bin/python
     case $PWD in # as pip writes its scripts (pip/_vendor/distlib/scripts.py, _build_shebang)
       *" "*) printf '#!/bin/sh\\nexec "%s"\\n' "$PWD/.venv/bin/python" ;;
@@ -67,6 +74,9 @@ class Machine:
         self.fake("id", "echo 0")
         self.fake("sudo", NOTE + "exit 1")
         self.fake("python3", PYTHON)
+        self.fake("bwrap", 'exit "${NO_NAMESPACES:-0}"')
+        self.fake("df", DF)
+        self.fake("update-rc.d", NOTE)
 
     def fake(self, name: str, text: str) -> None:
         path = self.bin / name
@@ -82,6 +92,7 @@ class Machine:
             "HOME": str(self.folder / "home"),
             "CALLS": str(self.folder / "calls"),
             "MISSING": "",
+            "SYSTEM_ROOT": str(self.folder),
             **environment,
         }
         return subprocess.run(
@@ -156,7 +167,9 @@ def test_pytorch_is_installed_only_when_asked_for_and_only_once(machine: Machine
 def test_farm_setup_adds_the_servers_to_the_laptop_setup(machine: Machine) -> None:
     assert machine.run("setup.sh", "farm", MISSING="rabbitmq-server chromium").returncode == 0
     assert machine.calls("apt-get")[-1].endswith("--no-install-recommends rabbitmq-server")
-    assert any(call.endswith("--editable .[laptop,farm]") for call in machine.calls("python"))
+    assert any(
+        call.endswith("--editable .[laptop,farm,sklearn]") for call in machine.calls("python")
+    )
 
 
 def test_motion_setup_adds_to_the_laptop_setup(machine: Machine) -> None:
@@ -179,7 +192,10 @@ def test_quick_test_setup_installs_no_server_or_extra_toolchain(machine: Machine
 def test_unknown_setup_part_is_refused(machine: Machine) -> None:
     ran = machine.run("setup.sh", "desktop")
     assert ran.returncode == 2
-    assert "unknown argument desktop (laptop, quick, farm, motion, all, torch)" in ran.stderr
+    assert (
+        "unknown argument desktop (laptop, demo, quick, farm, test, motion, all, torch)"
+        in ran.stderr
+    )
 
 
 def test_apt_is_not_asked_if_nothing_is_missing(machine: Machine) -> None:
@@ -188,18 +204,96 @@ def test_apt_is_not_asked_if_nothing_is_missing(machine: Machine) -> None:
     assert machine.calls("apt-get") == []
 
 
-@pytest.mark.parametrize("server", ["rabbitmq-server", "prometheus"])
-def test_setup_starts_no_system_wide_server(machine: Machine, tmp_path: Path, server: str) -> None:
-    machine.fake("systemctl", NOTE)
-    with_systemd = {"SYSTEMD_FOLDER": str(tmp_path)}
-    result = machine.run("system-packages.sh", MISSING=server, **with_systemd)
-    assert result.returncode == 0, result.stderr
-    assert machine.calls("systemctl") == [f"systemctl mask --quiet {server}.service"]
-    order = (machine.folder / "calls").read_text()
-    assert order.index("systemctl mask") < order.index("install --yes")
-    for missing, folder in (("simavr", tmp_path), (server, tmp_path / "none")):
-        machine.run("system-packages.sh", MISSING=missing, SYSTEMD_FOLDER=str(folder))
-        assert machine.calls("systemctl") == []
+# The units that Debian 12's packages, with what they depend on, install.
+@pytest.mark.parametrize(
+    ("package", "units"),
+    [
+        ("rabbitmq-server", {"rabbitmq-server.service", "epmd.service", "epmd.socket"}),
+        ("openssh-server", {"ssh.service", "ssh.socket"}),
+        ("mosquitto", {"mosquitto.service"}),
+        ("prometheus", {"prometheus.service"}),
+        ("simavr", set()),
+    ],
+)
+def test_a_server_is_masked_before_it_is_installed(
+    machine: Machine, package: str, units: set[str]
+) -> None:
+    machine.fake("apt-get", 'find "$SYSTEM_ROOT" -lname /dev/null -printf "masked %f\\n" >"$CALLS"')
+    assert machine.run("system-packages.sh", MISSING=package).returncode == 0
+    assert {line.split()[1] for line in machine.calls("masked")} == units
+
+
+def test_servers_that_the_user_had_stay_as_they_were(machine: Machine) -> None:
+    for file in ("lib/systemd/system/epmd.service", "etc/init.d/prometheus"):
+        (machine.folder / file).parent.mkdir(parents=True)
+        (machine.folder / file).touch()
+    script = "$SYSTEM_ROOT/etc/init.d/rabbitmq-server"
+    machine.fake("apt-get", f'[[ $* != *install* ]] || touch "{script}"')
+    assert machine.run("system-packages.sh", MISSING="rabbitmq-server prometheus").returncode == 0
+    assert os.listdir(machine.folder / "etc/systemd/system") == ["rabbitmq-server.service"]
+    assert machine.calls("update-rc.d") == ["update-rc.d rabbitmq-server disable"]
+
+
+@pytest.mark.parametrize(
+    ("variables", "advice"),
+    [
+        ({"TOO_OLD": "1", "PYTHON": "python3"}, "Python 3.11 or newer is needed"),
+        ({"FREE_KB": "2600000"}, "which has 2.6 GB free; make room"),
+        ({"NO_NAMESPACES": "1", "NEEDS_SANDBOX": "true"}, "docs/security.md#requirements"),
+    ],
+)
+def test_an_unfit_machine_gets_one_line_before_any_download(
+    machine: Machine, variables: dict[str, str], advice: str
+) -> None:
+    ran = machine.run("setup.sh", "test", MISSING="cmake", **variables)
+    assert advice in error_of(ran)
+    assert len(ran.stderr.splitlines()) == 1
+    assert not [call for call in machine.calls("") if " install " in call or "apt" in call]
+
+
+@pytest.mark.parametrize(
+    "variables", [{"MISSING": ""}, {"HOME_MOUNT": "/home"}, {"SKIP_DISK_CHECK": "1"}]
+)
+def test_disk_space_is_required_only_for_what_goes_onto_that_disk(
+    machine: Machine, variables: dict[str, str]
+) -> None:
+    tight = {"FREE_KB": "2600000", "MISSING": "cmake"}
+    assert machine.run("setup.sh", "test", **tight | variables).returncode == 0
+
+
+def test_missing_namespaces_are_named_first_and_stop_nothing(machine: Machine) -> None:
+    ran = machine.run("setup.sh", "test", MISSING="cmake", NO_NAMESPACES="1")
+    assert ran.returncode == 0
+    assert "without the sandbox" in ran.stderr.splitlines()[0]
+
+
+@pytest.mark.parametrize("status", [0, 100])
+def test_apts_output_is_shown_only_on_failure(machine: Machine, status: int) -> None:
+    machine.fake("apt-get", f"echo Unpacking; exit {status}")
+    ran = machine.run("setup.sh", "demo", MISSING="gcc")
+    assert ("Unpacking" in ran.stdout + ran.stderr) == bool(status)
+
+
+@pytest.mark.parametrize(("missing", "extra"), [("gcc", "standalone"), ("", "laptop")])
+def test_demo_without_root_takes_missing_tools_from_pip(
+    machine: Machine, missing: str, extra: str
+) -> None:
+    machine.fake("id", "echo 1000")
+    assert machine.run("setup.sh", "demo", MISSING=missing).returncode == 0
+    assert machine.calls("apt-get") == []
+    assert any(call.endswith(f"--editable .[{extra}]") for call in machine.calls("python"))
+
+
+def test_demo_setup_needs_only_bash_and_posix_utilities(machine: Machine) -> None:
+    for name in ("dpkg-query", "apt-get", "apt-cache", "bwrap"):
+        (machine.bin / name).unlink()
+    names = "awk basename bash cat chmod cksum cp cut dirname du grep head mkdir rm touch"
+    for name in names.split():
+        (machine.bin / name).symlink_to(shutil.which(name))
+    ran = machine.run("setup.sh", "demo", PATH=str(machine.bin))
+    assert ran.returncode == 0, ran.stderr
+    assert "not found" not in ran.stderr
+    assert any(call.endswith("--editable .[standalone]") for call in machine.calls("python"))
 
 
 def test_root_installs_just_what_is_missing(machine: Machine) -> None:
@@ -324,7 +418,7 @@ def test_a_failed_install_is_tried_again(machine: Machine) -> None:
 
 
 def test_old_python_is_a_one_line_error(machine: Machine) -> None:
-    for name in ("python3.11", "python3.12", "python3.13"):
+    for name in ("python3.11", "python3.12", "python3.13", "python3.14"):
         machine.fake(name, "exit 1")
     error = error_of(machine.run(TOO_OLD="1"))
     assert "Python 3.11 or newer is needed" in error
@@ -336,8 +430,12 @@ def test_a_chosen_python_that_is_too_old_is_named(machine: Machine) -> None:
     assert "python3.9 is not" in error_of(machine.run(PYTHON="python3.9"))
 
 
-def test_a_missing_venv_module_is_installed_or_named(machine: Machine) -> None:
-    error = error_of(machine.run(NO_VENV="1", MISSING="python3-venv"))
-    assert machine.calls("apt-get")[-1].endswith(" python3-venv")
+def test_a_missing_venv_module_is_replaced_by_debians_pip_or_named(machine: Machine) -> None:
+    machine.fake("apt-get", NOTE)
+    machine.fake("dpkg-deb", 'exit "${NO_WHEEL:-0}"')
+    assert machine.run(NO_VENV="1").returncode == 0
+    assert machine.calls("apt-get")[-1].endswith(" download python3-pip-whl")
+    shutil.rmtree(machine.project / ".venv")
+    error = error_of(machine.run(NO_VENV="1", NO_WHEEL="1"))
     assert "ensurepip" in error
     assert "-venv" in error
