@@ -2,9 +2,11 @@
 # `make test`. Both set up what is missing (system packages, .venv) first and are safe to repeat.
 
 PYTHON_IN_VENV := .venv/bin/python
+# Runs a command on the project's own files: in the sandbox, or with a note if this machine has none.
+ON_OWN_FILES = $(PYTHON_IN_VENV) scripts/allow_sandbox.py
 
 .DEFAULT_GOAL := help
-.PHONY: help setup laptop demo demo-farm motion words quick test test-all durations coverage soak fuzz lint tested-versions format schemas dashboards docs-node-tests docs-reference docs docs-site screenshots deploy-check wheel clean
+.PHONY: help setup laptop demo demo-farm motion words quick test test-full test-rest test-all durations coverage soak fuzz lint tested-versions format schemas dashboards docs-node-tests docs-reference docs docs-site screenshots deploy-check wheel clean
 
 help:  ## show this list
 	@sed -n 's/^\([a-z-]*\):.*## \(.*\)/  make \1\t\2/p' $(MAKEFILE_LIST) | expand -t 24
@@ -15,28 +17,42 @@ setup:  ## install what is missing for all there is: system packages, .venv, tin
 laptop:  ## install what compiling for a Cortex-M board takes, and no more
 	@scripts/setup.sh laptop
 
-demo: laptop  ## compile the digits model for a Cortex-M4 board, run it there, show the result
-	@$(PYTHON_IN_VENV) scripts/allow_sandbox.py && $(PYTHON_IN_VENV) examples/digits/demo.py
+demo:  ## compile the digits model for a Cortex-M4 board, run it there, show the result
+	@scripts/setup.sh demo
+	@$(ON_OWN_FILES) $(PYTHON_IN_VENV) examples/digits/demo.py
 
 demo-farm:  ## start a whole farm, race its compilers, kill a worker, check a signature, stop it
 	@scripts/setup.sh farm
-	@$(PYTHON_IN_VENV) scripts/allow_sandbox.py && $(PYTHON_IN_VENV) -m examples.farm
+	@$(ON_OWN_FILES) $(PYTHON_IN_VENV) -m examples.farm
 
 motion:  ## from sensor recordings to a sketch that classifies them on a simulated Arduino
-	@scripts/setup.sh motion && $(PYTHON_IN_VENV) -m examples.motion
+	@scripts/setup.sh motion && $(ON_OWN_FILES) $(PYTHON_IN_VENV) -m examples.motion
 
 words: laptop  ## from synthesised speech to firmware that hears words on a simulated Cortex-M4
 	@[ -n "$$SKIP_SYSTEM_PACKAGES" ] || scripts/system-packages.sh laptop cmake make espeak-ng
-	@$(PYTHON_IN_VENV) scripts/allow_sandbox.py && OPENBLAS_NUM_THREADS=1 $(PYTHON_IN_VENV) -m examples.words
+	@OPENBLAS_NUM_THREADS=1 $(ON_OWN_FILES) $(PYTHON_IN_VENV) -m examples.words
 
 quick:  ## linters and unit tests, with the laptop's tools only and no servers
-	@scripts/setup.sh quick && scripts/test.sh --unit
+	@NEEDS_SANDBOX=true scripts/setup.sh quick && scripts/test.sh --unit
 
-test: setup  ## linters, type checker, layers, generated files, all tests but the slow ones; AREA=scheduler for a part
-	@scripts/test.sh $(if $(AREA),--area=$(AREA))
+# tests/tiers.py says which tests are in which tier and area.
+ifdef AREA
+test: test-full
+else
+test:  ## does it work on this machine? Linters, cheap unit tests and whole jobs, in minutes
+	@NEEDS_SANDBOX=$(CI) scripts/setup.sh test
+	@$(if $(filter true,$(CI)),,$(ON_OWN_FILES)) scripts/test.sh --short
+endif
 
-test-all:  ## the same with the slow tests, for which it installs PyTorch too; AREA= or SHARD= for a part
-	@scripts/setup.sh torch && scripts/vendor-tools.sh && scripts/cluster-tools.sh && scripts/test-all.sh $(SHARD)
+test-full:  ## did a change break anything? All checks and tests but the slow ones; AREA= for a part
+	@NEEDS_SANDBOX=true scripts/setup.sh && scripts/test.sh $(if $(AREA),--area=$(AREA))
+
+test-rest:  ## what test-full adds to test; CI runs test, and then this
+	@NEEDS_SANDBOX=true scripts/setup.sh && scripts/test.sh --rest
+
+test-all:  ## test-full with the slow tests, for which it installs PyTorch too; AREA= or SHARD= for a part
+	@NEEDS_SANDBOX=true scripts/setup.sh torch && scripts/vendor-tools.sh && scripts/cluster-tools.sh
+	@scripts/test-all.sh $(SHARD)
 
 durations:  ## record how long the last runs took for each test file, which orders later runs
 	@$(PYTHON_IN_VENV) -m tests.support.parallel $(FROM)
@@ -51,7 +67,7 @@ fuzz: setup  ## 3,000 random graphs, then 50,000 mutated files and messages; GRA
 	@$(PYTHON_IN_VENV) -m tests.fuzz.graphs --cases $(or $(GRAPHS),3000) --seed $(or $(SEED),0)
 	@$(PYTHON_IN_VENV) -m tests.fuzz --cases $(or $(CASES),50000) --seed $(or $(SEED),0)
 
-lint: setup  ## everything `make test` does before pytest
+lint: setup  ## everything `make test-full` does before pytest
 	@scripts/test.sh --lint
 
 tested-versions: setup  ## record and test the versions that the README's line installs today

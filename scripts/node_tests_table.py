@@ -28,7 +28,7 @@ A test is first compiled without TVM, and with TVM's layers only if that is refu
 The outputs are compared with onnxruntime on golden inputs, and with what the test expects.
 No test may give wrong numbers and none may crash.
 A model that is not supported is rejected with the reason given here.
-`make test` compares one test in 240 with this page, and `make test-all` one in eight.
+`make test-full` compares one test in 240 with this page, and `make test-all` one in eight.
 
 **Of {total} tests, {alone} pass without TVM and {passed} with it.**
 {rejected} are rejected, and {wrong} are wrong.

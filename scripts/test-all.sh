@@ -2,7 +2,7 @@
 # Run the named shards of the whole test suite, or all of them. A failed shard does not stop the others.
 #   scripts/test-all.sh [lint | tests | K/N | rabbitmq4]...
 # K/N is the Kth of N equally long parts of `tests`.
-# With AREA=WORD only the test files with this word in their path run.
+# With AREA=WORD only the test files of this area (tests/tiers.py) or with this word in their path run.
 # With EVERY_COMBINATION=1 the test matrices are not thinned out.
 # After an interruption or a failure, the same command on the same code skips the files that passed.
 set -euo pipefail

@@ -2,7 +2,8 @@
 # Everything a change must pass, cheapest first.
 # The slow tests are in test-all.sh.
 #   --lint   without pytest      --unit   only the unit tests      --all   the same as test-all.sh
-#   --area=WORD   only the test files with this word in their path, and no linter
+#   --short  the tier of `make test`              --rest  what that tier leaves out
+#   --area=WORD   only the test files of this area or with this word in their path, and no linter
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 
@@ -20,8 +21,9 @@ for argument in "$@"; do
     --all) exec scripts/test-all.sh ;;
     --lint) part=lint ;;
     --unit) part=unit tests+=(--skip-missing-tools tests/unit) ;;
+    --short | --rest) part=${argument#--} tests+=("--tier=$part" "--junitxml=out/tests-$part.xml") ;;
     --area=*) part=area tests+=("$argument") ;;
-    *) echo "test.sh: unknown argument $argument (--all, --lint, --unit, --area=WORD)" >&2 && exit 2 ;;
+    *) echo "test.sh: unknown argument $argument (--all, --lint, --unit, --short, --rest, --area=WORD)" >&2 && exit 2 ;;
   esac
 done
 
@@ -32,19 +34,27 @@ step() {
 
 [ "$part" != area ] || exec scripts/pytest-parallel.sh "${tests[@]}"
 
-step .venv/bin/ruff check .
-step .venv/bin/ruff format --check .
+if [ "$part" != rest ]; then
+  step .venv/bin/ruff check .
+  step .venv/bin/ruff format --check .
+  step .venv/bin/lint-imports --no-logo
+fi
 # The type checker takes longer than all the others: it runs beside them, and beside the first tests.
-echo '== .venv/bin/mypy'
-.venv/bin/mypy &
+mypy=(.venv/bin/mypy)
+[ "$part" != short ] || mypy+=(--package tinymlaas) # the scripts import more than is installed
+echo "== ${mypy[*]}"
+"${mypy[@]}" &
 checker=$!
 trap 'kill $(jobs -p) 2>/dev/null || true' EXIT
-step .venv/bin/lint-imports
-step .venv/bin/python scripts/schemas.py --check
-step .venv/bin/python scripts/dashboards.py --check
-if [ "$part" != unit ]; then # the reference pages describe all compilers
-  step .venv/bin/python -m scripts.reference --check
-  step scripts/docs_site.sh
+if [ "$part" = short ]; then
+  tests+=(--durations=5)
+else
+  step .venv/bin/python scripts/schemas.py --check
+  step .venv/bin/python scripts/dashboards.py --check
+  if [ "$part" != unit ]; then # the reference pages describe all compilers
+    step .venv/bin/python -m scripts.reference --check
+    step scripts/docs_site.sh
+  fi
 fi
 if [ "$part" = lint ]; then
   step .venv/bin/python -m deploy.check # else a test runs it

@@ -14,7 +14,15 @@ from tinymlaas.system import startup
 
 pytest_plugins = [
     f"tests.support.{name}"
-    for name in ("forking", "optional", "pairwise", "time_limits", "parallel")
+    for name in (
+        "forking",
+        "optional",
+        "pairwise",
+        "time_limits",
+        "parallel",
+        "tiers",
+        "unsandboxed",
+    )
 ]
 
 # Under nohup, or in the background of a script, our children would ignore them.
@@ -22,7 +30,10 @@ signal.signal(signal.SIGHUP, signal.SIG_DFL)
 signal.signal(signal.SIGINT, signal.default_int_handler)
 
 # On a machine that others use as well examples are drawn slowly, which says nothing of the code.
-settings.register_profile("shared", suppress_health_check=[HealthCheck.too_slow], deadline=None)
+# Every run draws the same ones, so that an unchanged commit keeps passing.
+settings.register_profile(
+    "shared", suppress_health_check=[HealthCheck.too_slow], deadline=None, derandomize=True
+)
 settings.load_profile("shared")
 
 

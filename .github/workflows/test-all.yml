@@ -1,4 +1,4 @@
-# `make test-all` every week and on request, with a job for each shard.
+# `make test-all` every week and on request, with a job for each area of tests/tiers.py.
 name: test-all
 
 on:
@@ -16,15 +16,28 @@ defaults:
     shell: bash
 
 jobs:
-  shard:
+  part:
     strategy:
       fail-fast: false
       matrix:
-        shard: [lint, 1/6, 2/6, 3/6, 4/6, 5/6, 6/6, rabbitmq4]
+        part:
+          - SHARD=lint
+          - SHARD=rabbitmq4
+          - AREA=farm
+          - AREA=storage
+          - AREA=codegen
+          - AREA=commands
+          - AREA=clients
+          - AREA=modules
+          - AREA=training
+          - AREA=devices
+          - AREA=vendors
+          - AREA=project
+          - AREA=deploy
     runs-on: ubuntu-24.04
     timeout-minutes: 360
     env:
-      SHARD: ${{ matrix.shard }}
+      PART: ${{ matrix.part }}
       EVERY_COMBINATION: ${{ github.event.schedule == '17 2 1 * *' && '1' || '' }}
     steps:
       - uses: actions/checkout@3d3c42e5aac5ba805825da76410c181273ba90b1 # v7.0.1
@@ -39,12 +52,12 @@ jobs:
         run: |
           "$CONDA/bin/conda" create --yes --prefix "$RUNNER_TEMP/mamba" --override-channels --channel conda-forge micromamba
           sudo install "$RUNNER_TEMP/mamba/bin/micromamba" /usr/local/bin/
-      - name: Run the shard as root, which the tests of images and of a Kubernetes node need
+      - name: Run the tests as root, which the tests of images and of a Kubernetes node need
         run: |
           sudo git config --system safe.directory "$PWD"
-          sudo --preserve-env=CI,EVERY_COMBINATION env "PATH=$PATH" make test-all SHARD="$SHARD"
+          sudo --preserve-env=CI,EVERY_COMBINATION env "PATH=$PATH" make test-all "$PART"
       - name: Keep the durations, for `make durations FROM=...`
-        if: ${{ !cancelled() && contains(matrix.shard, '/') }}
+        if: ${{ !cancelled() && startsWith(matrix.part, 'AREA') }}
         uses: actions/upload-artifact@043fb46d1a93c77aae656e7c1c64a875d1fc6a0a # v7.0.1
         with:
           name: durations-${{ strategy.job-index }}

@@ -1,4 +1,4 @@
-# `make test` on Linux. On Windows and macOS: the client, with a module that Linux has made, and
+# The quick tests on Linux. On Windows and macOS: the client, with a module that Linux has made, and
 # compiling without a sandbox.
 name: test
 
@@ -30,9 +30,10 @@ jobs:
         with: {python-version: "3.11"}
       - name: Let the sandbox run # Ubuntu 24.04 keeps programs from user namespaces
         run: sudo sysctl --ignore kernel.apparmor_restrict_unprivileged_userns=0
-      - name: Make room # a runner is promised 14 GB of disk, and `make test` takes 10
+      - name: Make room # a runner is promised 14 GB of disk, and all tools take 12
         run: sudo rm -rf /usr/share/dotnet /usr/local/lib/android
       - run: make test
+      - run: make test-rest
 
   module:
     runs-on: ubuntu-24.04

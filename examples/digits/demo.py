@@ -30,6 +30,8 @@ HERE = Path(__file__).parent
 MODEL, DIGITS = HERE / "digits.onnx", HERE / "test_digits.npz"
 INT8 = HERE / "digits_int8.tflite"  # what `tinymlaas quantize` makes of it
 HAS_TFLM = find_spec("tflite_micro") is not None  # else LiteRT stands in, which rounds differently
+# The compilers that could not win, and what `make demo` has already said.
+QUIET_NOTES = ("did-not-race", "no-sandbox")
 
 Array = NDArray[Any]
 
@@ -73,7 +75,7 @@ def compiled(model: Path, board: str, directory: Path) -> tinymlaas.CompiledMode
     with (spinner := Spinner("starting")):
         module = tinymlaas.compile(model, board, directory, farm="none", progress=spinner)
     for remark in module.remarks:
-        if tinymlaas.code_of(remark) != "did-not-race":  # the compilers that could not win
+        if tinymlaas.code_of(remark) not in QUIET_NOTES:
             print(f"note: {remark}", file=sys.stderr)
     print(f"compiled    the module fits the board; its outputs are {module.report.verdict}")
     return module
@@ -197,7 +199,8 @@ def main() -> int:
     for side in sides:
         print(f"{side.title:<11} {side.module.path}")
     module = shlex.quote(str(sides[-1].module.path))
-    print(f"check it    {setting}.venv/bin/tinymlaas verify {module} --rerun")
+    switch = " --no-sandbox" if os.environ.get("TINYMLAAS_UNSAFE_NO_SANDBOX") == "1" else ""
+    print(f"check it    {setting}.venv/bin/tinymlaas verify {module} --rerun{switch}")
     for line in (wrong := verdict(*sides)):
         print(f"failed: {line}", file=sys.stderr)
     return 1 if wrong else 0

@@ -127,7 +127,10 @@ def main():
         for line in read_metrics(variables["TINYMLAAS_METRICS_SCHEDULER"], METRICS):
             print(f"  {line}")
     print("  Everything has stopped. For a farm that stays, and its page in the browser, run:")
-    print("  .venv/bin/tinymlaas farm up --private --state farm")
+    command = "  .venv/bin/tinymlaas farm up --private --state farm"
+    if os.environ.get("TINYMLAAS_UNSAFE_NO_SANDBOX") == "1":
+        command += " --unsafe-no-sandbox\n  Without a sandbox, send it only files that you trust."
+    print(command)
 
 
 if __name__ == "__main__":

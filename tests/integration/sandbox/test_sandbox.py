@@ -23,6 +23,7 @@ from tinymlaas.contract.errors import CompilerCrashed, Failure, UnsupportedModel
 from tinymlaas.sandbox import WorkKind, calls
 from tinymlaas.sandbox.step_limits import DEFAULTS
 
+pytestmark = pytest.mark.sandbox
 _MIB = 1 << 20
 SMALL = replace(
     DEFAULTS[WorkKind.LINK], memory=256 * _MIB, files=32 * _MIB, answer=16 * _MIB, seconds=20

@@ -5,15 +5,17 @@ from __future__ import annotations
 from collections.abc import Iterator
 from dataclasses import dataclass
 from pathlib import Path
+from typing import TYPE_CHECKING
 
 import pytest
-from selenium.webdriver.remote.webdriver import WebDriver
 
-from tests.support.browser import chromium
 from tests.support.farm import FarmProcess, RunningFarm, farm
 from tests.support.stub_compiler import install
 from tinymlaas import Client
 from tinymlaas.system import guardian
+
+if TYPE_CHECKING:
+    from selenium.webdriver.remote.webdriver import WebDriver
 
 TOKEN = "a-token-that-nobody-guesses"
 API_TOKENS = {"acme": "the-token-of-tenant-acme", "lab": "the-token-of-tenant-lab"}
@@ -83,5 +85,7 @@ def client(place: Place, monkeypatch: pytest.MonkeyPatch) -> Iterator[Client]:
 
 @pytest.fixture(scope="package")
 def browser() -> Iterator[WebDriver]:
+    from tests.support.browser import chromium  # `make test` does not install Selenium
+
     with chromium() as driver:
         yield driver

@@ -31,7 +31,7 @@ def _parse_shard(text: str) -> tuple[int, int]:
 def pytest_addoption(parser: pytest.Parser) -> None:
     add = parser.getgroup("parallel", "running test files in several processes").addoption
     add("--processes", type=int, default=0, metavar="N", help="run the files in N processes")
-    add("--area", metavar="WORD", help="run only the files with this word in their path")
+    add("--area", metavar="WORD", help="run an area, and the files with this word in their path")
     add("--shard", type=_parse_shard, metavar="K/N", help="run the Kth of N equally long parts")
     add("--resume", type=Path, metavar="FILE", help="note passed files there; do not repeat them")
     add("--controller-fd", type=int, help=argparse.SUPPRESS)

@@ -7,6 +7,6 @@ from tests.support.parallel import durations
 
 for measured in [*map(Path, sys.argv[1:])] or [durations.MEASURED]:
     if not measured.exists():
-        sys.exit(f"there is no {measured}: run `make test` or `make test-all` first")
+        sys.exit(f"there is no {measured}: run `make test-full` or `make test-all` first")
     durations.update(Path.cwd(), durations.RECORDED, durations.read(measured))
 print(f"updated {durations.RECORDED}")

@@ -25,6 +25,7 @@ import pytest
 from tests.support.parallel import durations
 from tests.support.parallel.journal import Journal, SerialisedReport
 from tests.support.parallel.schedule import Schedule, select_shard
+from tests.tiers import AREAS, is_in_area
 
 _EXIT_SECONDS = 120  # for a worker to stop its servers
 _QUIET_SECONDS = 120  # after so long without a finished file, the running tests are named
@@ -139,9 +140,11 @@ class Controller:
 
     def _select_files(self) -> dict[str, float]:
         option = self._config.option
-        files = [file for file in self._files if (option.area or "") in file]
+        files = [file for file in self._files if is_in_area(file, option.area or "")]
         if option.area and not files:
-            raise pytest.UsageError(f"no test file has {option.area} in its path")
+            raise pytest.UsageError(
+                f"no test file has {option.area} in its path; the areas are {', '.join(AREAS)}"
+            )
         estimates = durations.estimate(self._config.rootpath, files, option.markexpr)
         return select_shard(estimates, *option.shard) if option.shard else estimates
 
@@ -267,8 +270,8 @@ class Controller:
 
     def _save_durations(self) -> None:
         option = self._config.option
-        if option.keyword or self._config.getoption("every_combination", default=False):
-            return  # such a run has other tests than `make test` and `make test-all`
+        if any(getattr(option, name, None) for name in ("keyword", "tier", "every_combination")):
+            return  # such a run has other tests than `make test-full` and `make test-all`
         kinds = durations.KINDS_BY_MARK_EXPRESSION.get(option.markexpr, ())
         measured = {kind: self._measured[kind] for kind in kinds}
         durations.update(self._config.rootpath, durations.MEASURED, measured)

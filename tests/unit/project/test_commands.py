@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import re
 import subprocess
 
@@ -13,7 +14,8 @@ MAKEFILE = (ROOT / "Makefile").read_text()
 
 
 def test_ci_runs_the_readme_command() -> None:
-    assert "exec make test\n" in (ROOT / ".ci" / "run").read_text()
+    for script in (".ci/run", ".github/workflows/test.yml"):
+        assert re.findall(r"make (test\S*)\n", (ROOT / script).read_text()) == ["test", "test-rest"]
     assert "make test" in (ROOT / "README.md").read_text()
     assert "make demo" in (ROOT / "README.md").read_text()
 
@@ -27,7 +29,8 @@ def test_every_script_the_makefile_names_is_there(script: str) -> None:
 
 
 @pytest.mark.parametrize(
-    "target", ["setup", "demo", "demo-farm", "quick", "test", "test-all", "lint", "schemas"]
+    "target",
+    ["setup", "demo", "demo-farm", "quick", "test", "test-full", "test-all", "lint", "schemas"],
 )
 def test_makefile_has_the_documented_target(target: str) -> None:
     result = subprocess.run(
@@ -35,6 +38,21 @@ def test_makefile_has_the_documented_target(target: str) -> None:
     )
     assert result.returncode == 0, result.stderr
     assert "scripts/setup.sh" in result.stdout, "must set up what is missing first"
+
+
+def plan_make(*words: str) -> str:
+    command = ["make", "--dry-run", *words]
+    return subprocess.check_output(command, cwd=ROOT, env={"PATH": os.environ["PATH"]}, text=True)
+
+
+def test_make_test_goes_without_the_sandbox_but_not_in_ci() -> None:
+    assert "allow_sandbox.py" in plan_make("test")
+    assert "allow_sandbox.py" not in plan_make("test", "CI=true")
+    assert "NEEDS_SANDBOX=true scripts/setup.sh test" in plan_make("test", "CI=true")
+
+
+def test_make_test_with_an_area_installs_everything() -> None:
+    assert "scripts/setup.sh && scripts/test.sh --area=graph" in plan_make("test", "AREA=graph")
 
 
 def test_every_test_folder_is_a_package() -> None:

@@ -10,7 +10,6 @@ import sys
 from pathlib import Path
 
 import pytest
-import yaml
 
 from tests.support import pairwise, time_limits
 from tests.unit.project.project import ROOT, tracked
@@ -123,10 +122,3 @@ def test_a_matrix_of_two_parameters_keeps_each_value_as_often_as_asked() -> None
     cases = list(itertools.product("abcdef", "xyz"))
     kept = [value for index in pairwise.covering(cases, set(), each=2) for value in cases[index]]
     assert [kept.count(value) for value in "abcdefxyz"] == [2] * 6 + [4] * 3
-
-
-def test_github_runs_every_shard() -> None:
-    workflow = yaml.safe_load((ROOT / ".github/workflows/test-all.yml").read_text())
-    first, *parts, last = workflow["jobs"]["shard"]["strategy"]["matrix"]["shard"]
-    assert f"set -- {first} tests {last}\n" in (ROOT / "scripts/test-all.sh").read_text()
-    assert parts == [f"{number + 1}/{len(parts)}" for number in range(len(parts))] != []

@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import io
+import os
 import subprocess
+import sys
 from pathlib import Path
 
 import pytest
@@ -52,4 +54,25 @@ def test_demo_runs_the_namespace_fix_only_after_confirmation(
     keys.isatty = lambda: terminal
     monkeypatch.setattr("sys.stdin", keys)
     monkeypatch.setattr(allow_sandbox, "lack", lambda: None if allowed.exists() else found)
-    assert (allow_sandbox.main(), allowed.exists()) == (0 if runs else 1, runs)
+    monkeypatch.setattr("shutil.which", lambda name: name)
+    assert (allow_sandbox.obtain_sandbox() is None, allowed.exists()) == (runs, runs)
+
+
+@pytest.mark.parametrize("works", [False, pytest.param(True, marks=pytest.mark.sandbox)])
+def test_own_files_are_compiled_without_a_sandbox_only_if_there_is_none(
+    tmp_path: Path, works: bool
+) -> None:
+    if not works:
+        (tmp_path / "bwrap").write_text("#!/bin/sh\necho 'bwrap: No permissions' >&2; exit 1\n")
+        (tmp_path / "bwrap").chmod(0o755)
+    program = ("sh", "-c", 'printf "$TINYMLAAS_UNSAFE_NO_SANDBOX"; exit 7')
+    ran = subprocess.run(
+        [sys.executable, allow_sandbox.__file__, *program],
+        env={"PATH": f"{tmp_path}:{os.environ['PATH']}"},
+        input="",
+        capture_output=True,
+        text=True,
+        check=False,
+    )
+    assert (ran.returncode, ran.stdout) == (7, "" if works else "1")
+    assert ("without a sandbox" in ran.stderr) != works

@@ -51,7 +51,7 @@ extra = {"input_example": x[:5]}
 
 @pytest.mark.parametrize("flavour", FLAVOURS)
 def test_folder_compiles(flavour: str, cli, monkeypatch, pytestconfig) -> None:
-    needs("mlflow", "torch")  # here, since `make test` collects this file without installing it
+    needs("mlflow", "torch")  # here, since `make test-full` collects this file without it
     script = SCRIPT.format(flavour=flavour, make=FLAVOURS[flavour])
     variables = {"MLFLOW_DISABLE_TELEMETRY": "true", "PYTHONPATH": str(pytestconfig.rootpath)}
     subprocess.run(

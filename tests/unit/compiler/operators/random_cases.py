@@ -17,7 +17,7 @@ from hypothesis import strategies as st
 from tests.unit.compiler.operators.running import ALL_OFF, Module, Oracle, assert_equal, compiled
 from tests.unit.compiler.operators.schema import Model, T
 
-FEW, MORE, MANY = 50, 100, 600  # cases: for `make test`, `make test-all` and the monthly run
+FEW, MORE, MANY = 50, 100, 600  # cases: for `make test-full`, `make test-all` and the monthly run
 PLAIN = 25
 CASES_A_MODEL = 25
 _RUNS = 3

@@ -1,0 +1,141 @@
+"""Declares which tests run when.
+
+- `make test`, the short tier: `SHORT_INTEGRATION_TESTS`, and the unit tests other than
+  `COSTLY_UNIT_FILES`. It leaves out the tests that are marked `slow` or `full_setup`.
+- `make test-full`: all tests that are not marked `slow`.
+- `make test-all AREA=NAME`: all tests of one of the `AREAS`.
+"""
+
+from __future__ import annotations
+
+import re
+
+# The files of each folder of tests/unit, without `test_` and `.py`, that take over five seconds or
+# import a library of the full set-up. Those of the farm, signing, the sandbox, the quantiser and
+# the agent stay in the short tier even so: a fault costs most there.
+COSTLY_UNIT_FILES = {
+    "cli": "imports",
+    "client": "timeouts",
+    "compiler/kernels": (
+        "any_weights any_window groups_pools_and_products packed_pixels packing random_layers "
+        "soft_float trees unusual_weights"
+    ),
+    "compiler/memory": "in_place resident_constants strips two_memories",
+    "compiler/operators": (
+        "claims dilation_uint8_and_detection dynamic_range indexing int16 pools_and_sums "
+        "single_input_operators state weighted_operators"
+    ),
+    "compiler/passes": "dead_channels padded_pools",
+    "compiler/stream": "caches sliding state",
+    "compiler": "compact_weights float_layers fourier long_sums",
+    "compiler/updatable": "floats layers programs trees",
+    "compression": "*",
+    "contract": "asyncapi costly_texts",
+    "deploy": "*",
+    "devices": (
+        "agent_weights export idle_server large_fleet released_agent rollout_answers "
+        "rollout_evaluation"
+    ),
+    "docs": "*",
+    "evaluate": "dependence detection task_metrics",
+    "graph/from_onnx": "classical decompositions int8_operators quantised_onnx trained_quantised",
+    "graph": "other_format quantised_conversion",
+    "models/onnx": "ml upgrade",
+    "models": "file_check integer_interpreter",
+    "observability/metrics": "*",
+    "observability": "logs tracing",
+    "project": "layers moved_modules packages parallel_runs setup skips test_run",
+    "samples/features": "diagnosis libraries",
+    "samples/readers": "array_layout tables whole_data_set",
+    "samples/user_files": "excerpts",
+    "system": "routes",
+    "targets": "find",
+    "toolchain": "elf_image image_math",
+    "tools": "class_files",
+    "training": "capacity search",
+    "verify/probe": "*",
+    "verify": "float64 rare_classes tree_leaves",
+    "web/status": "pages",
+    "web": "reverse_proxy",
+    "workers/build": "reference_outputs",
+    "workers/compilers/cmsis_nn": "*",
+    "workers/compilers/ethos_u": "*",
+    "workers/compilers/fpga": "*",
+    "workers/compilers/gpu": "*",
+    "workers/compilers": "external_compiler",
+    "workers/compilers/tflm": "arm_faults",
+    "workers/compilers/tvm/schedule": "numerics",
+    "workers/compilers/tvm": "supported_operators without_torch",
+}
+
+WHOLE_FILE = ()
+# By file below tests/, the test functions that run.
+SHORT_INTEGRATION_TESTS: dict[str, tuple[str, ...]] = {
+    # A laptop: float and int8 under QEMU, and an export
+    "integration/cli/test_compile.py": ("test_verify_and_rerun_from_the_archive_alone",),
+    "integration/module/exports/test_command.py": WHOLE_FILE,
+    "integration/module/exports/test_systems.py": ("test_cmake_export_builds_and_runs",),
+    "integration/quantise/test_demo.py": WHOLE_FILE,
+    "integration/quantise/test_quantise.py": WHOLE_FILE,
+    "integration/scheduler/test_race.py": ("test_candidate_with_wrong_outputs_never_wins",),
+    # A farm, on real RabbitMQ and S3: its promises, HTTP, TVM's pool and a training
+    "integration/broker/test_refusals.py": WHOLE_FILE,
+    "integration/farm/rights/test_broker.py": WHOLE_FILE,
+    "integration/farm/rights/test_bucket.py": WHOLE_FILE,
+    "integration/farm/rights/test_isolation.py": WHOLE_FILE,
+    "integration/scheduler/test_farm_promises.py": WHOLE_FILE,
+    "integration/storage/port/test_object_store.py": WHOLE_FILE,
+    "integration/storage/s3/test_s3.py": WHOLE_FILE,
+    "integration/web/test_readme_farm.py": WHOLE_FILE,
+    "integration/web/test_with_http.py": WHOLE_FILE,
+    # The sandbox and signatures
+    "integration/sandbox/test_sandbox.py": WHOLE_FILE,
+    "integration/sandbox/test_supervisor.py": WHOLE_FILE,
+    "security/forged/test_archives.py": WHOLE_FILE,
+    "security/forged/test_envelopes.py": WHOLE_FILE,
+    "security/forged/test_trust.py": WHOLE_FILE,
+    # A device's update
+    "integration/devices/test_over_http.py": WHOLE_FILE,
+    "integration/devices/test_resume.py": WHOLE_FILE,
+    # What is released
+    "integration/project/surface/test_surface.py": WHOLE_FILE,
+    "integration/stored_modules/test_stored_modules.py": WHOLE_FILE,
+}
+
+# Folders of tests/unit and tests/integration, or of tests.
+AREAS = {
+    "farm": "broker farm scheduler workers/tasks",
+    "storage": "contract observability signing storage system webhooks",
+    "codegen": "compiler graph",
+    "commands": "checks cli reports tools",
+    "clients": "client journeys portable web",
+    "modules": "module stored_modules targets toolchain verify workers/boards workers/build",
+    "training": "accuracy compression evaluate frameworks models quantise samples training",
+    "devices": "devices",
+    "vendors": "workers/compilers",
+    "project": "docs examples project",
+    "deploy": "deploy fuzz sandbox security",
+}
+
+
+def find_short_tests(file: str) -> tuple[str, ...] | None:
+    """Return the names of a file's tests in the short tier, `WHOLE_FILE`, or None for none."""
+    if unit := re.fullmatch(r"tests/unit/(.*)/test_(\w+)\.py", file):
+        is_costly = {"*", unit[2]} & set(COSTLY_UNIT_FILES.get(unit[1], "").split())
+        return None if is_costly else WHOLE_FILE
+    return SHORT_INTEGRATION_TESTS.get(file.removeprefix("tests/"))
+
+
+def find_areas(file: str) -> list[str]:
+    """Return the areas whose folders hold a test file; there should be one."""
+    path = re.sub(r"^tests/(unit/|integration/)?", "", file)
+    return [
+        area
+        for area, folders in AREAS.items()
+        if any(path.startswith(f"{folder}/") for folder in folders.split())
+    ]
+
+
+def is_in_area(file: str, word: str) -> bool:
+    """Return whether `AREA=word` selects a file: by the name of its area, or a part of its path."""
+    return word in file or word in find_areas(file)
