@@ -17,6 +17,8 @@ from tinymlaas.contract.errors import CompilerCrashed
 from tinymlaas.sandbox import WorkKind
 from tinymlaas.sandbox.step_limits import DEFAULTS
 
+pytestmark = pytest.mark.sandbox
+
 SMALL = replace(DEFAULTS[WorkKind.LINK], memory=256 << 20, files=300 << 20, processes=4)
 
 
