@@ -10,25 +10,29 @@ from __future__ import annotations
 
 import re
 
-# The files of each folder of tests/unit, without `test_` and `.py`, that take over five seconds or
-# import a library of the full set-up. Those of the farm, signing, the sandbox, the quantiser and
+# The files of each folder of tests/unit, without `test_` and `.py`, that take over three seconds
+# or need the full set-up. Most of those of the farm, signing, the sandbox, the quantiser and
 # the agent stay in the short tier even so: a fault costs most there.
 COSTLY_UNIT_FILES = {
     "cli": "imports",
-    "client": "timeouts",
+    "client": "following orders store_gc timeouts",
+    "client/embedded": "race",
+    "compiler": (
+        "benchmark_networks compact_weights float_layers fourier large_arrays long_sums slow_layers"
+    ),
     "compiler/kernels": (
-        "any_weights any_window groups_pools_and_products packed_pixels packing random_layers "
-        "soft_float trees unusual_weights"
+        "any_weights any_window fast_kernels fitted_scales groups_pools_and_products "
+        "integer_distances packed_pixels packing random_layers soft_float transposed_f32 trees "
+        "unusual_weights"
     ),
-    "compiler/memory": "in_place resident_constants strips two_memories",
+    "compiler/memory": "in_place resident_constants steps strips two_memories",
     "compiler/operators": (
-        "claims dilation_uint8_and_detection dynamic_range indexing int16 pools_and_sums "
-        "single_input_operators state weighted_operators"
+        "claims dilation_uint8_and_detection dynamic_range indexing int16 mlperf pools_and_sums "
+        "refusals single_input_operators state weighted_operators"
     ),
-    "compiler/passes": "dead_channels padded_pools",
-    "compiler/stream": "caches sliding state",
-    "compiler": "compact_weights float_layers fourier long_sums",
-    "compiler/updatable": "floats layers programs trees",
+    "compiler/passes": "dead_channels padded_pools passes",
+    "compiler/stream": "caches sliding stacked_caches state",
+    "compiler/updatable": "encoder floats layers programs trees",
     "compression": "*",
     "contract": "asyncapi costly_texts",
     "deploy": "*",
@@ -37,35 +41,46 @@ COSTLY_UNIT_FILES = {
         "rollout_evaluation"
     ),
     "docs": "*",
-    "evaluate": "dependence detection task_metrics",
-    "graph/from_onnx": "classical decompositions int8_operators quantised_onnx trained_quantised",
+    "evaluate": "dependence detection evaluation task_metrics",
     "graph": "other_format quantised_conversion",
-    "models/onnx": "ml upgrade",
-    "models": "file_check integer_interpreter",
-    "observability/metrics": "*",
+    "graph/from_onnx": (
+        "classical decompositions dynamic exported_forms int8_operators quantised_onnx selection "
+        "trained_quantised"
+    ),
+    "models": "file_check integer_interpreter mlperf_tiny summary",
+    "models/onnx": "ml resampling upgrade",
+    "models/tflite": "checks",
     "observability": "logs tracing",
-    "project": "layers moved_modules packages parallel_runs setup skips test_run",
-    "samples/features": "diagnosis libraries",
-    "samples/readers": "array_layout tables whole_data_set",
+    "observability/metrics": "*",
+    "project": (
+        "browser_lookup docs layers moved_modules packages parallel_runs setup skips test_run "
+        "users_packages"
+    ),
+    "samples/features": "diagnosis libraries variants",
+    "samples/readers": "array_layout logs tables whole_data_set",
     "samples/user_files": "excerpts",
-    "system": "routes",
-    "targets": "find",
-    "toolchain": "elf_image image_math",
-    "tools": "class_files",
-    "training": "capacity search",
+    "system": "routes tls",
+    "targets": "find parts profiles",
+    "toolchain": "anomaly elf_image image_math kernel_objects",
+    "toolchain/naming": "names",
+    "tools": "class_files new_signatures",
+    "training": "capacity packing search",
+    "verify": "clocks float64 plugins rare_classes search_limits tree_leaves",
+    "verify/board": "lines",
+    "verify/cycles": "xtensa_instructions",
     "verify/probe": "*",
-    "verify": "float64 rare_classes tree_leaves",
-    "web/status": "pages",
     "web": "reverse_proxy",
+    "web/status": "pages reproduction",
     "workers/build": "reference_outputs",
+    "workers/compilers": "external_compiler",
     "workers/compilers/cmsis_nn": "*",
     "workers/compilers/ethos_u": "*",
     "workers/compilers/fpga": "*",
     "workers/compilers/gpu": "*",
-    "workers/compilers": "external_compiler",
-    "workers/compilers/tflm": "arm_faults",
-    "workers/compilers/tvm/schedule": "numerics",
+    "workers/compilers/native": "plugin",
+    "workers/compilers/tflm": "arm_faults element_types",
     "workers/compilers/tvm": "supported_operators without_torch",
+    "workers/compilers/tvm/schedule": "numerics structure",
 }
 
 WHOLE_FILE = ()
@@ -76,9 +91,13 @@ SHORT_INTEGRATION_TESTS: dict[str, tuple[str, ...]] = {
     "integration/module/exports/test_command.py": WHOLE_FILE,
     "integration/module/exports/test_systems.py": ("test_cmake_export_builds_and_runs",),
     "integration/quantise/test_demo.py": WHOLE_FILE,
+    "integration/quantise/test_every_function.py": WHOLE_FILE,
+    "integration/quantise/test_onnx_translation.py": WHOLE_FILE,
     "integration/quantise/test_quantise.py": WHOLE_FILE,
+    "integration/quantise/test_rare_operators.py": WHOLE_FILE,
     "integration/scheduler/test_race.py": ("test_candidate_with_wrong_outputs_never_wins",),
     # A farm, on real RabbitMQ and S3: its promises, HTTP, TVM's pool and a training
+    "integration/broker/test_links.py": WHOLE_FILE,
     "integration/broker/test_refusals.py": WHOLE_FILE,
     "integration/farm/rights/test_broker.py": WHOLE_FILE,
     "integration/farm/rights/test_bucket.py": WHOLE_FILE,

@@ -14,7 +14,7 @@ This was the short tier. It leaves these tests to the others:
   make test-full           other cores, compilers and frameworks, the browser, deployment,
                            the manual, and longer tests (12 GB, about an hour on two cores)
   make test-all AREA=NAME  also the slow tests of one area:
-                           {" ".join(AREAS)}"""
+    {" ".join(AREAS)}"""
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
