@@ -56,6 +56,7 @@ COSTLY_UNIT_FILES = {
         "browser_lookup docs layers moved_modules packages parallel_runs setup skips test_run "
         "users_packages"
     ),
+    "reports": "render_catalog",
     "samples/features": "diagnosis libraries variants",
     "samples/readers": "array_layout logs tables whole_data_set",
     "samples/user_files": "excerpts",

@@ -124,7 +124,6 @@ def sweep(kind: str) -> list[Verdict]:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("kind", RECIPES)
-@pytest.mark.exhaustive(every=3)
 def test_no_damaged_model_passes(kind):
     found = sweep(kind)
     good = [each.outcome for each in found if each.plain_loss <= HEALTHY]
@@ -138,7 +137,6 @@ def test_no_damaged_model_passes(kind):
 
 
 @pytest.mark.slow
-@pytest.mark.exhaustive
 def test_few_healthy_models_lose_plain_int8():
     healthy = [x.outcome for kind in RECIPES for x in sweep(kind) if x.plain_loss <= HEALTHY]
     print(f"{healthy.count('int8')} of {len(healthy)} healthy models stay int8")

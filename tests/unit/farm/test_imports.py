@@ -5,6 +5,8 @@ from __future__ import annotations
 import subprocess
 import sys
 
+import pytest
+
 from tests.unit.project.project import ROOT
 
 HEAVY = {"ai_edge_litert", "numpy", "onnx", "onnxruntime", "tensorflow", "tflite", "tvm"}
@@ -19,6 +21,7 @@ print(*sys.modules)
 """
 
 
+@pytest.mark.full_setup  # only a compiler that is installed can be loaded
 def test_starting_a_scheduler_loads_no_compiler() -> None:
     done = subprocess.run(
         [sys.executable, "-c", CODE], cwd=ROOT, capture_output=True, text=True, check=True
