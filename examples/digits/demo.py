@@ -31,7 +31,7 @@ MODEL, DIGITS = HERE / "digits.onnx", HERE / "test_digits.npz"
 INT8 = HERE / "digits_int8.tflite"  # what `tinymlaas quantize` makes of it
 HAS_TFLM = find_spec("tflite_micro") is not None  # else LiteRT stands in, which rounds differently
 # The compilers that could not win, and what `make demo` has already said.
-QUIET_NOTES = ("did-not-race", "no-sandbox")
+HIDDEN_NOTE_CODES = ("did-not-race", "no-sandbox")
 
 Array = NDArray[Any]
 
@@ -75,7 +75,7 @@ def compiled(model: Path, board: str, directory: Path) -> tinymlaas.CompiledMode
     with (spinner := Spinner("starting")):
         module = tinymlaas.compile(model, board, directory, farm="none", progress=spinner)
     for remark in module.remarks:
-        if tinymlaas.code_of(remark) not in QUIET_NOTES:
+        if tinymlaas.code_of(remark) not in HIDDEN_NOTE_CODES:
             print(f"note: {remark}", file=sys.stderr)
     print(f"compiled    the module fits the board; its outputs are {module.report.verdict}")
     return module

@@ -17,7 +17,7 @@ from tinymlaas.cli.lazy import LazyCommand, LazyGroup
 from tinymlaas.cli.output import Output
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.settings.sandbox import (
-    FARM_WAY_ON,
+    FARM_NO_SANDBOX_HINT,
     UNSAFE_FLAG,
     UNSAFE_VARIABLE,
     find_disabling_variable,
@@ -204,7 +204,8 @@ def root(
     if no_sandbox:
         if context.invoked_subcommand == "farm":
             raise UsageError(
-                f"{sandbox_choice.FLAG} is for your own models, and not for a farm", FARM_WAY_ON
+                f"{sandbox_choice.FLAG} is for your own models, and not for a farm",
+                FARM_NO_SANDBOX_HINT,
             )
         os.environ[sandbox_choice.VARIABLE] = "1"
     if unsafe_no_sandbox:

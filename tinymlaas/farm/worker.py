@@ -36,7 +36,12 @@ from tinymlaas.farm.workbench import WorkbenchConfig, open_workbench
 from tinymlaas.farm.worker_process import LIMITS, WorkerProcess, worker_name
 from tinymlaas.observability.logs import WORKER_SERVICE, configure, get_logger
 from tinymlaas.settings import writable_cache
-from tinymlaas.settings.sandbox import FARM_WAY_ON, UNSAFE_FLAG, UNSAFE_VARIABLE, ignore_user_choice
+from tinymlaas.settings.sandbox import (
+    FARM_NO_SANDBOX_HINT,
+    UNSAFE_FLAG,
+    UNSAFE_VARIABLE,
+    ignore_user_choice,
+)
 from tinymlaas.signing.remote_signer import RemoteSigner
 from tinymlaas.signing.result_keys import WorkerResultSigner
 from tinymlaas.signing.signer_process import SignerProcess
@@ -265,7 +270,7 @@ def _set_up_sandbox(contained: sandbox.Settings) -> None:
         sandbox.check()
     except NotInstalled as error:  # the alternatives are for one's own models, and not for a farm
         raise NotInstalled(
-            error.lack, remedy=error.remedy, alternatives=(f"or, {FARM_WAY_ON}",)
+            error.lack, remedy=error.remedy, alternatives=(f"or, {FARM_NO_SANDBOX_HINT}",)
         ) from None
 
 

@@ -18,7 +18,7 @@ if TYPE_CHECKING:  # loaded when something is contained: the command line names 
 # Released names. Unlike `sandbox_choice.FLAG` and `VARIABLE`, they also apply to a farm's workers.
 UNSAFE_FLAG = "--unsafe-no-sandbox"
 UNSAFE_VARIABLE = "TINYMLAAS_UNSAFE_NO_SANDBOX"
-FARM_WAY_ON = (
+FARM_NO_SANDBOX_HINT = (
     f"only if you trust everybody who can send jobs, add {UNSAFE_FLAG}, or set "
     f"{UNSAFE_VARIABLE}=1: a malicious model can then run code with all the farm's rights"
 )
