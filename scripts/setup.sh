@@ -48,15 +48,22 @@ choose_part() {
   esac
 }
 
-# Sets SYSTEM_STATE to installed, installable or unavailable.
+# Sets MISSING_PACKAGES to the number of system packages that are to be installed.
 plan_system_packages() {
-  SYSTEM_STATE=installed
+  MISSING_PACKAGES=0
   [ -z "${SKIP_SYSTEM_PACKAGES:-}" ] || return 0
-  SYSTEM_STATE=$(scripts/system-packages.sh --check "${SYSTEM[@]}")
-  if [ "$ASKED $SYSTEM_STATE" = "demo unavailable" ]; then
+  local answer=unavailable
+  # A demo that has gone without root asks for no password again.
+  if [ "$ASKED" != demo ] || ! grep -qs ' standalone$' $STAMP; then
+    answer=$(scripts/system-packages.sh --check "${SYSTEM[@]}")
+  fi
+  if [ "$answer" != unavailable ]; then
+    MISSING_PACKAGES=$answer
+  elif [ "$ASKED" = demo ]; then
     say "without root or apt, the C compiler and the simulator come from the pip extra 'standalone'"
     choose_part standalone
-    SYSTEM_STATE=installed
+  else
+    scripts/system-packages.sh "${SYSTEM[@]}" </dev/null # fails, and says what to do
   fi
 }
 
@@ -70,10 +77,9 @@ check_python() {
 }
 
 check_disk() {
-  local present_mb=0
-  [ ! -d $VENV ] || present_mb=$(du -sm $VENV | cut -f1)
-  [ "$SYSTEM_STATE" != installed ] || SYSTEM_MB=0
-  require_disk $((VENV_MB > present_mb ? VENV_MB - present_mb : 0)) $SYSTEM_MB
+  local venv_mb=$VENV_MB system_mb=$((MISSING_PACKAGES * 500)) # few packages are larger
+  [ ! -d $VENV ] || venv_mb=$((VENV_MB - $(du -sm $VENV | cut -f1)))
+  require_disk $((venv_mb > 0 ? venv_mb : 0)) $((system_mb < SYSTEM_MB ? system_mb : SYSTEM_MB))
 }
 
 # Whatever decides what is in .venv. The folder's own path is in it because a virtual environment
@@ -174,12 +180,12 @@ main() {
   [ "${NEEDS_SANDBOX:-}" != true ] || require_namespaces
   check_python
   plan_system_packages
-  if ! is_ready; then
+  if [ "$MISSING_PACKAGES" != 0 ] || ! is_ready; then
     check_disk
     has_namespaces || say "there are no user namespaces here, so the demos and 'make test' will run" \
       "without the sandbox; to allow it, see docs/security.md#requirements"
   fi
-  [ "$SYSTEM_STATE" = installed ] || scripts/system-packages.sh "${SYSTEM[@]}"
+  [ "$MISSING_PACKAGES" = 0 ] || scripts/system-packages.sh "${SYSTEM[@]}"
   if ! is_ready; then
     grep -qs "^$(fingerprint) " $STAMP && [ -x $VENV/bin/tinymlaas ] || rm -f $STAMP
     create_venv

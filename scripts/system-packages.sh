@@ -2,7 +2,7 @@
 # Install the Debian packages of system-packages.txt, and those named as arguments, that are missing.
 # If none is missing it asks neither apt nor the network.
 #   scripts/system-packages.sh [none|laptop|motion|all] [PACKAGE...]  that section and those before it
-#   scripts/system-packages.sh --check ...     only print: installed, installable or unavailable
+#   scripts/system-packages.sh --check ...     only print how many are missing, or "unavailable"
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 . scripts/setup-output.sh
@@ -64,6 +64,7 @@ mask_units() {
   for unit; do
     [ -L "$folder/$unit" ] || "${root[@]}" ln -s /dev/null "$folder/$unit"
   done
+  [ ! -d "${SYSTEM_ROOT:-}/run/systemd/system" ] || "${root[@]}" systemctl daemon-reload || true
   say "these services stay off (systemctl unmask and enable turn one on): $*"
 }
 
@@ -88,7 +89,8 @@ find_root() {
     root=(sudo -n env)
   else
     root=(sudo env)
-    command -v sudo >/dev/null && [ -t 0 ] && sudo -v
+    command -v sudo >/dev/null && [ -t 0 ] &&
+      sudo -v -p "setup: password of %p, to install ${#missing[@]} system packages with sudo: "
   fi
 }
 
@@ -102,9 +104,9 @@ print_state() {
   if ! has_apt; then
     echo unavailable
   elif ! find_missing "$@"; then
-    echo installed
+    echo 0
   elif find_root; then
-    echo installable
+    echo ${#missing[@]}
   else
     echo unavailable
   fi

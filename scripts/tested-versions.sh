@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Record what the README's line installs today on the newest Python, and test these versions.
-# `make test` installs no newer ones, and a message names them when a library cannot be imported.
+# `make test-full` installs no newer ones, and a message names them when a library cannot be imported.
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 

@@ -245,19 +245,19 @@ def test_servers_that_the_user_had_stay_as_they_were(machine: Machine) -> None:
 def test_an_unfit_machine_gets_one_line_before_any_download(
     machine: Machine, variables: dict[str, str], advice: str
 ) -> None:
-    ran = machine.run("setup.sh", "test", MISSING="cmake", **variables)
+    ran = machine.run("setup.sh", "test", MISSING="cmake gcc", **variables)
     assert advice in error_of(ran)
     assert len(ran.stderr.splitlines()) == 1
     assert not [call for call in machine.calls("") if " install " in call or "apt" in call]
 
 
 @pytest.mark.parametrize(
-    "variables", [{"MISSING": ""}, {"HOME_MOUNT": "/home"}, {"SKIP_DISK_CHECK": "1"}]
+    "variables", [{"MISSING": "gcc"}, {"HOME_MOUNT": "/home"}, {"SKIP_DISK_CHECK": "1"}]
 )
 def test_disk_space_is_required_only_for_what_goes_onto_that_disk(
     machine: Machine, variables: dict[str, str]
 ) -> None:
-    tight = {"FREE_KB": "2600000", "MISSING": "cmake"}
+    tight = {"FREE_KB": "2600000", "MISSING": "cmake gcc"}
     assert machine.run("setup.sh", "test", **tight | variables).returncode == 0
 
 
