@@ -167,6 +167,7 @@ def make_weights(
         *kept,
         *_describe_classes(read_record(new.module), record, is_named=is_named or bool(own)),
         *prepared.notes,
+        *filter(Code.SUMS_OVERFLOW.matches, prepared.inspection.notes),
         *new.notes,
         *judge_weights(new.module, figures, limits, stated),
     )

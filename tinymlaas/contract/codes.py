@@ -52,6 +52,11 @@ class Code(Enum):
     )
     COMPRESSED = "the model was compressed; its loss: {loss}"
     WEAK_CHECK = "the check is weak: {why}, so a wrong module could pass; {advice}"
+    SUMS_OVERFLOW = (
+        "extreme inputs can overflow a 32-bit sum ({layers}), and the module then gives the same "
+        "wrong answer as TensorFlow Lite Micro: compile the float model with --calibration "
+        "samples that cover its range"
+    )
     LOSS_NOT_MEASURED = (
         "int8 weights can change the answers, and without samples the loss is not known: give a "
         "recording or other samples as --data"

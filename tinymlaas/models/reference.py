@@ -19,6 +19,7 @@ from tinymlaas.models.integer_interpreter import interpreter as integer_interpre
 from tinymlaas.models.library_output import first_line, suppress_output
 from tinymlaas.models.onnx.exact_integer_ops import avoid_int8_saturation
 from tinymlaas.models.onnx.fourier_nodes import with_float64_transforms
+from tinymlaas.models.onnx.large_biases import avoid_bias_overflow
 from tinymlaas.models.tflite import litert, tflm_host, tflm_operators
 from tinymlaas.models.tflite.detections import zero_unused_detections
 from tinymlaas.models.tflite.model import TfliteGraph, TfliteOperator, read_tflite
@@ -144,7 +145,7 @@ class OnnxReference:
         names: list[str] = []
         if keep:
             data, names = _with_extra_outputs(data, keep)
-        data = with_float64_transforms(avoid_int8_saturation(data))
+        data = with_float64_transforms(avoid_int8_saturation(avoid_bias_overflow(data)))
         options = ort.SessionOptions()
         options.graph_optimization_level = ort.GraphOptimizationLevel.ORT_DISABLE_ALL
         options.intra_op_num_threads = options.inter_op_num_threads = 1

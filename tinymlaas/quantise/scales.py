@@ -14,6 +14,7 @@ import numpy as np
 from tinymlaas.contract.results.quantisation import Activations
 from tinymlaas.contract.tensors import DType
 from tinymlaas.graph import FLOAT, Affine, Graph, Operator, Tensor
+from tinymlaas.graph.accumulators import MAX_BIAS, fit_layer
 from tinymlaas.graph.float_run import Ranges, min_max
 from tinymlaas.graph.loops import LOOP, reroll_loops
 from tinymlaas.graph.operators import WEIGHTED, traits
@@ -21,7 +22,7 @@ from tinymlaas.graph.substitutes import IN_FLOATS
 from tinymlaas.models.arrays import Array
 
 _MAX_WEIGHT = 127
-_MAX_BIAS = {Activations.INT8: 2**29, Activations.INT16X8: 2**31}
+_MAX_BIAS = {Activations.INT8: MAX_BIAS, Activations.INT16X8: 2**31}
 """Room for the products stays in the sum, and the kernel's multiplier does not vanish."""
 _MIN_SCALE = 1e-12
 _always_shares = ContextVar("always_shares", default=False)
@@ -274,7 +275,8 @@ class _GraphQuantiser:
         if name in ("ADD", "SUB"):
             options = options | {"pot_scale_int16": False}
         options = {key: value for key, value in options.items() if key != "quantized_bias_type"}
-        return Operator(name, inputs, outputs, options, operator.origin)
+        made = Operator(name, inputs, outputs, options, operator.origin)
+        return fit_layer(made) if name in WEIGHTED and outputs[0].dtype == np.int8 else made
 
     def _quantise_layer_inputs(self, operator: Operator) -> list[Tensor]:
         """Return a layer's quantised inputs: activation, per-channel int8 weights, and int32/64

@@ -44,6 +44,7 @@ from tinymlaas.contract.tensors import Quantization
 from tinymlaas.models import class_names, input_columns, missing_values, user_names
 from tinymlaas.models.arrays import Array
 from tinymlaas.models.float_origin import was_quantised_from_float
+from tinymlaas.models.onnx.quantised import has_quantised_activations
 from tinymlaas.models.readings import find_readings
 from tinymlaas.module.archive_layout import (
     MODEL_PATH,
@@ -311,6 +312,7 @@ class Stages:
             compressed_from=job.compressed_from,
             columns=self._columns,
             readings=self._readings,
+            bounded_sums=has_quantised_activations(job.task.summary),
             updatable=self._updatable.code if self._updatable else None,
         )
 

@@ -35,6 +35,7 @@ from tinymlaas.storage import keys
 from tinymlaas.storage.finished_work import load_or_compute
 from tinymlaas.storage.port import ObjectStore
 from tinymlaas.system import guardian
+from tinymlaas.workers.build.sum_overflows import inspect_tflite
 
 _MAX_NOTES, _MAX_NOTE_CHARS = 16, 1000
 TENSORFLOW_MODULES = ("tinymlaas.frameworks.warm",)
@@ -155,6 +156,8 @@ def _pick_reader(
     imports: tuple[str, ...] = READER_MODULES
     if data[4:8] == IDENTIFIER:
         imports = (*(name for name in imports if "onnx" not in name.split(".")), "tflite")
+        imports += ("tinymlaas.graph.accumulators", "tinymlaas.graph.from_tflite")
+        return inspect_tflite, JobOptions(step=sandbox.WorkKind.INSPECT, what=what, imports=imports)
     return inspect, JobOptions(step=sandbox.WorkKind.INSPECT, what=what, imports=imports)
 
 

@@ -12,7 +12,7 @@ from pathlib import Path
 
 import numpy as np
 
-from tests.fuzz.graphs import onnx_moves, tflite_moves
+from tests.fuzz.graphs import extreme_sums, onnx_moves, tflite_moves
 from tests.fuzz.graphs.comparison import difference
 from tests.fuzz.graphs.graph import Graph, NoReference
 from tests.fuzz.graphs.tflite_graph import TfliteGraph
@@ -40,6 +40,7 @@ TARGETS = {**CORES, **{c.value: CapabilityClass(core=c) for c in (Core.AVR, Core
 TARGETS["rv32f"] = CapabilityClass(core=Core.RV32IMAFC, fpu=Fpu.SINGLE, float_abi=FloatAbi.HARD)
 _SIMULATED = 0.02  # the share of cases that run on a Cortex-M4 or M55, with its own instructions
 _GUARD = 256
+_EXTREME_SUMS_EVERY = 20  # cases
 
 
 @dataclass(frozen=True)
@@ -77,7 +78,11 @@ def drawn(seed: int) -> Case:
         pick(onnx_moves, onnx_moves, onnx_moves, tflite_moves, tflite_moves),
         pick(0, 1),
     )
-    graph = moves.grown(rng, quantised=bool(quantised), mixed=rng.random() < 0.65 - 0.3 * quantised)
+    mixed = rng.random() < 0.65 - 0.3 * quantised
+    if (seed + 1) % _EXTREME_SUMS_EVERY:
+        graph = moves.grown(rng, quantised=bool(quantised), mixed=mixed)
+    else:
+        graph = extreme_sums.draw_graph(rng)
     options = {"objective": pick("latency", "latency", "flash", "ram")}
     options |= pick(*[{}] * 6, {"convolution": "winograd"}, {"specialise": "off"}, {"fma": "off"})
     if rng.random() < _SIMULATED:

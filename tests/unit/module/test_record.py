@@ -32,6 +32,7 @@ BUILT = {
     "tensor_names": {"linear_1": "speed"},
     "logit": True,
     "from_float": True,
+    "bounded_sums": True,
     "missing_values": True,
     "scales": {"x": {"scale": 0.25, "zero_point": -3}},
     "sensor": {"columns": ["x", "y"], "rate": 50.0},
@@ -111,7 +112,10 @@ def test_a_module_of_an_earlier_version_has_the_same_record(tmp_path: Path) -> N
     Path(f"{path}.board.toml").write_text(profile_text.as_toml(BOARD))
     beside = {"headings": FACTS.headings, "task": FACTS.task, "board": BOARD}
     assert read_record(old, path) == ModuleRecord.model_validate(
-        BUILT | beside | {"tensor_names": {}, "columns": [], "updatable": None, "readings": None}
+        BUILT
+        | beside
+        | {"tensor_names": {}, "columns": [], "updatable": None, "readings": None}
+        | {"bounded_sums": False}
     )
     other = read_record(read_archive(modules.archive()), path)
     assert other == ModuleRecord(), "the files are about another archive and target"

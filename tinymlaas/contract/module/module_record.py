@@ -148,6 +148,7 @@ class BuildFacts(Model):
     - `compressed_from`: the original's digest, if the archive holds a compressed model.
     - `columns`: the input columns that hold text categories or are unused.
     - `readings`: the layout of sensor readings in the first input.
+    - `bounded_sums`: the model is quantised ONNX, and no sum can overflow. Older modules lack it.
     """
 
     classes: tuple[str, ...] = omittable(())
@@ -166,6 +167,7 @@ class BuildFacts(Model):
     columns: tuple[InputColumn, ...] = omittable(())
     updatable: UpdatableCode | None = omittable(None)
     readings: Readings | None = omittable(None)
+    bounded_sums: bool = omittable(False)
 
 
 class ModuleRecord(JobFacts, BuildFacts):

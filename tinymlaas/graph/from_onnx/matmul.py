@@ -7,7 +7,12 @@ from math import prod
 import numpy as np
 
 from tinymlaas.graph import FLOAT
-from tinymlaas.graph.from_onnx.quantisation import affine_for, affine_unless_overflow, real_span
+from tinymlaas.graph.from_onnx.quantisation import (
+    affine_for,
+    affine_unless_overflow,
+    can_sum,
+    real_span,
+)
 from tinymlaas.graph.from_onnx.values import Values, identity_order, move_axis_last, permute
 from tinymlaas.graph.from_onnx.weighted import dense
 from tinymlaas.models.onnx.node_fields import Node
@@ -33,8 +38,11 @@ def matmul(values: Values, node: Node) -> None:
 
 def _add_batch_matmul(values: Values, node: Node) -> None:
     """Add a BATCH_MATMUL. An operand whose last two axes are stored swapped stays so."""
-    largest = values.shape(node.input[0])[-1] * prod(real_span(values, name) for name in node.input)
+    depth = values.shape(node.input[0])[-1]
+    largest = depth * prod(real_span(values, name) for name in node.input)
     target = affine_unless_overflow(affine_for(values, node.input, node.output[0]), largest)
+    if not can_sum(values, depth, node.input):
+        target = None
     operands, turned, shapes = [], [], []
     for side, name in enumerate(node.input):
         stored, shape = values.axis_order(name), values.shape(name)

@@ -7,6 +7,7 @@ from collections.abc import Sequence
 import numpy as np
 
 from tinymlaas.graph import FLOAT, Affine, Graph, Tensor
+from tinymlaas.graph.accumulators import span_of, terms_fit
 from tinymlaas.graph.from_onnx.values import INT8, UINT8, Refusal, StoredValue, Values
 from tinymlaas.models.arrays import Array
 from tinymlaas.models.onnx.node_fields import Node, attributes, input_at
@@ -61,6 +62,12 @@ def affine_unless_overflow(target: Affine | None, largest: float) -> Affine | No
     An output that was always 0 during calibration may have a scale that is too fine.
     """
     return target if target and largest < float(target.scale) * 2**30 else None
+
+
+def can_sum(values: Values, count: int, operands: Sequence[str]) -> bool:
+    """Return whether int32 holds any sum of `count` products of the quantised `operands`."""
+    spans = map(span_of, filter(None, map(values.affine, operands)))
+    return not values.bound_sums or terms_fit(count, *spans)
 
 
 def real_span(values: Values, name: str) -> float:

@@ -63,6 +63,7 @@ class OnnxModel:
         integers: bool = True,
         stepwise: bool = False,
         updatable: bool = False,
+        bound_sums: bool = True,
     ) -> Graph:
         """Return the graph for our compiler. It may contain operators that TFLite lacks.
 
@@ -72,13 +73,16 @@ class OnnxModel:
             stepwise: If true, the result of each QuantizeLinear gets a tensor of its own, so that
                 it can be compared with the original model's.
             updatable: If true, the operators do not depend on whether two scales are equal.
+            bound_sums: If false, int8 layers may overflow, as in the modules of earlier releases.
 
         Raises:
             UnsupportedModel: a value has an element type that modules do not support.
         """
         used_in_subgraphs = [name for node in self.walk.nodes for name in outer_refs(node)]
         needed = [*self.walk.outputs, *used_in_subgraphs]
-        values = Values(self.walk, needed, integers=integers, updatable=updatable)
+        values = Values(
+            self.walk, needed, integers=integers, updatable=updatable, bound_sums=bound_sums
+        )
         return _build_graph(values, {**self._failures, **(foreign or {})}, stepwise=stepwise)
 
 
@@ -236,7 +240,9 @@ def _read_rolled_loop(values: Values, node: Node) -> None:
     """Read a Loop that `roll_loop` has made."""
     given = attributes(node)
     model = OnnxModel(serialise_body(given[ROLLED_BODY], values.walk), refused=())
-    body = model.read(integers=values.integers, updatable=values.updatable)
+    body = model.read(
+        integers=values.integers, updatable=values.updatable, bound_sums=values.bound_sums
+    )
     for x in body.tensors():
         x.source = None  # it would refer to a node of the main graph
     inputs = list(map(values.as_declared, node.input))

@@ -11,7 +11,12 @@ import numpy as np
 
 from tinymlaas.contract.tensors import DType
 from tinymlaas.graph import Affine, Shape, constant, indices
-from tinymlaas.graph.from_onnx.quantisation import affine_for, affine_unless_overflow, real_span
+from tinymlaas.graph.from_onnx.quantisation import (
+    affine_for,
+    affine_unless_overflow,
+    can_sum,
+    real_span,
+)
 from tinymlaas.graph.from_onnx.values import Reader, Refusal, Values, move_axis_last, permute
 from tinymlaas.graph.operators import traits
 from tinymlaas.graph.substitutes import add_max_as_pool
@@ -56,6 +61,8 @@ def add_reduction(values: Values, node: Node, operator: str, axes: Collection[in
     if target is not None:
         terms = prod(x.shape) // prod(shape) if operator == "SUM" else 1
         target = affine_unless_overflow(target, terms * real_span(values, name))
+        if not can_sum(values, prod(x.shape[axis] for axis in places), [name]):
+            target = None
     x = x if target else values.raw(name, order)
     made = values.graph.add(operator, x, indices(places), shape=stored, keep_dims=keep)
     made.affine = target

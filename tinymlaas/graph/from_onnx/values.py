@@ -74,6 +74,7 @@ class Values:
         for_tflite: Whether the graph will be expanded into TFLite operators. All floats are then
             computed as float32.
         updatable: Whether another training of the model must give the same operators.
+        bound_sums: See `OnnxModel.read`.
         affines: The quantisation that each (De)QuantizeLinear states, by its result.
         outputs: The values that must be computed even if no node reads them.
         graph: The graph built so far.
@@ -92,10 +93,12 @@ class Values:
         integers: bool = True,
         for_tflite: bool = False,
         updatable: bool = False,
+        bound_sums: bool = True,
     ) -> None:
         self.walk, self.shape = walk, walk.shape
         self.integers, self.for_tflite = integers, for_tflite
         self.updatable = updatable
+        self.bound_sums = bound_sums
         self.affines: dict[str, Affine] = {}
         self.outputs = frozenset(outputs)
         self.graph = Graph([])

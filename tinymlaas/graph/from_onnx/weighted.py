@@ -10,17 +10,19 @@ from math import prod
 import numpy as np
 
 from tinymlaas.graph import FLOAT, Affine, Shape, Tensor, constant, indices
-from tinymlaas.graph.from_onnx.quantisation import affine_for, affine_unless_overflow
+from tinymlaas.graph.accumulators import MAX_BIAS, Sums, span_of
+from tinymlaas.graph.from_onnx.quantisation import affine_for
 from tinymlaas.graph.from_onnx.values import INT8, Refusal, Values, channels_last, move_axis_last
 from tinymlaas.graph.from_onnx.windows import Windows, read_windows
 from tinymlaas.models.arrays import Array
 from tinymlaas.models.onnx.node_fields import Node, attributes, count_used_outputs, input_at
 
+_MIN_INT8_WEIGHTS = 128  # fewer do not save the flash that their kernel takes
 # How far a weight of 127 in place of 128 may move a result, in its quantisation steps. Numbers that
 # are less than a step apart are still at most one step apart after rounding.
-_MIN_INT8_WEIGHTS = 128  # fewer do not save the flash that their kernel takes
 _NARROWING_ERROR = 0.9
-_MAX_BIAS, _MIN_FACTOR = 2**29, 1e-12
+_RESCALING_ERROR = 0.5  # the same for a channel that gets a coarser scale
+_MIN_FACTOR = 1e-12
 _EXTREMES = np.array([-128, 127])
 
 
@@ -45,20 +47,55 @@ class Weights:
 
     def int8_output_affine(self, values: Values, source: str) -> Affine | None:
         """Return the quantisation of the result if int8 weights and int32 sums can compute it."""
+        if (found := self._read_sums(values, source)) is None:
+            return None
+        sums, target = found
+        fits = _has_int32_scales(sums) and self.weights.min() >= -128 and self.weights.max() <= 127
+        # Rounding the bias must leave the result within its one step.
+        near = np.abs(sums.bias * sums.factors - self.bias / float(target.scale)).max() <= 0.5
+        overflows = values.bound_sums and sums.overflows().any()
+        return target if fits and near and not overflows else None
+
+    def _read_sums(self, values: Values, source: str) -> tuple[Sums, Affine] | None:
+        """Return the accumulators and the result's quantisation; None for a layer on floats."""
         affine, weights = values.affine(source), self.weights
         if self.dynamic or affine is None:
             return None
         if weights.dtype.kind != "i" or not (self.factors > 0).all():
             return None
-        unit, target = self.factors * float(affine.scale), affine_for(values, [source], self.result)
-        whole = np.rint(self.bias / unit)
-        fits = (np.abs(whole) < 2**31 - 1).all() and weights.min() >= -128 and weights.max() <= 127
-        # Rounding the bias must leave the result within its one step.
-        near = target is not None and np.abs(whole * unit - self.bias).max() <= target.scale / 2
-        sums = 255 * np.abs(weights).reshape(len(weights), -1).sum(axis=1) + np.abs(whole)
-        return affine_unless_overflow(target, (sums * unit).max()) if fits and near else None
+        target = affine_for(values, [source], self.result)
+        if target is None or not np.isfinite(self.bias * self.factors).all():
+            return None
+        rows = weights.reshape(len(weights), -1)
+        bias = np.rint(self.bias / self.factors / float(affine.scale))
+        factors = self.factors * float(affine.scale) / float(target.scale)
+        return Sums(rows, bias, factors, span_of(affine)), target
 
-    def clip_to_int8(self, values: Values, source: str) -> Weights:
+    def fit_to_int8(self, values: Values, source: str) -> Weights:
+        """Return the weights, slightly changed if that makes them an accurate int8 layer."""
+        fitted = self._fit_sums(values, source)._clip_to_int8(values, source)
+        return fitted if fitted is self or fitted.int8_output_affine(values, source) else self
+
+    def _fit_sums(self, values: Values, source: str) -> Weights:
+        """Return the weights with the channels rescaled or folded whose sums could overflow."""
+        if not values.bound_sums or (found := self._read_sums(values, source)) is None:
+            return self
+        sums, target = found
+        # Released updatable modules have a float layer for such scales, which new weights must get.
+        if not sums.overflows().any() or (values.updatable and not _has_int32_scales(sums)):
+            return self
+        fitted, error = sums.fit(target)
+        if error > _RESCALING_ERROR:
+            return self
+        bias = fitted.bias * fitted.factors * float(target.scale)
+        return replace(
+            self,
+            weights=fitted.rows.reshape(self.weights.shape),
+            factors=self.factors * (fitted.factors / sums.factors),
+            bias=np.where(fitted.bias == sums.bias, self.bias, bias),
+        )
+
+    def _clip_to_int8(self, values: Values, source: str) -> Weights:
         """Return the filter with 127 for weights of 128, if it is then an accurate int8 layer.
 
         A negative factor turns a weight of −128 into 128, which int8 cannot hold. Where the error
@@ -123,6 +160,12 @@ class Weights:
         weights = constant((self.weights.T + zeros).T.swapaxes(0, axis), INT8)
         weights.affine = Affine(self.factors.astype(np.float32), zeros.astype(np.int64), axis)
         return weights
+
+
+def _has_int32_scales(sums: Sums) -> bool:
+    """Return whether int32 holds each bias, and each result before it is clamped."""
+    largest = 255 * np.abs(sums.rows).sum(axis=1) + np.abs(sums.bias)
+    return bool(np.abs(sums.bias).max() < 2**31 - 1 and (largest * sums.factors).max() < 2**30)
 
 
 def _weights(values: Values, name: str, order: Shape) -> tuple[Array, Array]:
@@ -242,7 +285,7 @@ def add_conv(values: Values, name: str, windows: Windows, found: Weights, kernel
 
     If these are the model's float constant `kernel`, all its readers share one tensor.
     """
-    found = found.clip_to_int8(values, name)
+    found = found.fit_to_int8(values, name)
     target, order = found.int8_output_affine(values, name), channels_last(len(values.shape(name)))
     x = values.graph.reshape(values.get_operand(name, order, target), windows.source)
     axis = 3 if _is_depthwise(windows, found.weights.shape) else 0
@@ -289,7 +332,7 @@ def conv_transpose(values: Values, node: Node) -> None:
     for group in range(groups):
         kernel[group, :, ::rows, ::columns, group] = grouped[:, :, :, group]
     whole = kernel.reshape(-1, *spans, shape[0])
-    found = _fold_weights(values, node, whole, np.tile(factors, groups), 1).clip_to_int8(
+    found = _fold_weights(values, node, whole, np.tile(factors, groups), 1).fit_to_int8(
         values, name
     )
     target, order = found.int8_output_affine(values, name), channels_last(len(shape))
@@ -319,7 +362,7 @@ def dense(values: Values, node: Node, side: int, *, dynamic: bool = False) -> No
 
 
 def _add_dense(values: Values, name: str, order: Shape, found: Weights, after: Shape) -> None:
-    found = found.clip_to_int8(values, name)
+    found = found.fit_to_int8(values, name)
     target = found.int8_output_affine(values, name)
     x = values.get_operand(name, order, target)
     weights, bias = found.weight_and_bias_tensors(values, x)
@@ -352,10 +395,11 @@ def batch_normalization(values: Values, node: Node) -> None:
     found = Weights(taps.reshape(-1, 1, 1, 1), line[0] / taps, line[1], node.output[0])
     if values.updatable and (source := values.affine(name)):
         # Training may switch a channel off. Its tap is then smaller, so that its bias still fits.
-        least = np.maximum(np.abs(line[1]) / float(source.scale) / _MAX_BIAS, _MIN_FACTOR)
+        least = np.maximum(np.abs(line[1]) / float(source.scale) / MAX_BIAS, _MIN_FACTOR)
         factors = np.maximum(found.factors, least)
         taps = np.rint(line[0] / factors).astype(np.int64)
         found = replace(found, weights=taps.reshape(-1, 1, 1, 1), factors=factors)
+    found = found.fit_to_int8(values, name)
     if found.int8_output_affine(values, name):  # a depthwise filter of one tap
         batch, channels, *sizes = values.shape(name)
         image = (batch, 1, prod(sizes), channels)

@@ -7,10 +7,13 @@ from collections.abc import Iterator
 from enum import StrEnum
 from pathlib import Path
 
+from tinymlaas import sandbox
 from tinymlaas.contract.base import Model
+from tinymlaas.contract.codes import Code
 from tinymlaas.contract.digest import sha256
 from tinymlaas.contract.errors import Rejection, TinymlaasError
 from tinymlaas.contract.job.jobs import CandidateJob, Inspection
+from tinymlaas.contract.models.model import ModelFormat
 from tinymlaas.contract.module.compiler import CompileTask
 from tinymlaas.contract.module.manifest import Level, ModuleManifest
 from tinymlaas.contract.progress import Progress, Silent
@@ -19,6 +22,7 @@ from tinymlaas.contract.wire import parse_stored
 from tinymlaas.models.class_names import PLACE
 from tinymlaas.module.archive import Archive, read_archive
 from tinymlaas.module.golden_vectors import decode_golden, split_samples
+from tinymlaas.module.makers import list_build_components
 from tinymlaas.module.record import read_record
 from tinymlaas.module.source_digest import service_digest
 from tinymlaas.signing import dsse
@@ -45,8 +49,11 @@ from tinymlaas.workers.build.reference_outputs import (
     make_reference,
     reference_for_user_samples,
 )
+from tinymlaas.workers.build.sum_overflows import name_overflowing_layers
 
 _OVERLAP = "its outputs share bytes with its inputs: read all outputs before you write an input"
+_OVERFLOW = "some inputs of a layer overflow its 32-bit sums ({layers}): compile the model again"
+_OWN_ONNX_READERS = ("emx", "nncase", "tvm")
 
 
 class Finding(StrEnum):
@@ -114,6 +121,9 @@ def _recheck_archive(
         (s.shape, s.dtype) for s in (*summary.inputs, *summary.outputs)
     ]:
         return Finding.WRONG, ("its input or output shapes differ from the model's",)
+    overflowing = _name_overflowing_layers(archive, files)
+    if overflowing and summary.format is ModelFormat.ONNX:
+        raise OutputMismatch(_OVERFLOW.format(layers=overflowing))
     before = manifest.verification
     if manifest.compiler.name == "tflm" and (before is None or before.level is Level.HOST):
         return _check_source_module(archive, job, files, cache)
@@ -134,7 +144,29 @@ def _recheck_archive(
     judge.verify_arenas(reference, view, ran.arenas)
     if is_its_own_reference(job, reference) and reference.facts.second is None:
         return Finding.UNCHECKED, ("only its own interpreter runs its model",)
-    return Finding.RIGHT, (*coverage.notes, *([_OVERLAP] if _io_overlaps(manifest) else []))
+    return Finding.RIGHT, (
+        *coverage.notes,
+        *([_OVERLAP] if _io_overlaps(manifest) else []),
+        *([Code.SUMS_OVERFLOW(layers=overflowing)] if overflowing else []),
+    )
+
+
+def _name_overflowing_layers(archive: Archive, files: ModelFiles) -> str:
+    """Name the layers of a module whose sums can overflow, which test inputs seldom show."""
+    summary = files.summary
+    if not summary.quantised or read_record(archive).bounded_sums:
+        return ""
+    (maker, *_), _ = list_build_components(archive)
+    in_float = archive.manifest.compiler.options.get("integer-onnx") == "off"
+    if summary.format is ModelFormat.ONNX and (in_float or maker.name in _OWN_ONNX_READERS):
+        return ""
+    return sandbox.call(
+        name_overflowing_layers,
+        files.static,
+        summary.format,
+        step=sandbox.WorkKind.COMPILE,
+        what="bounding the sums",
+    )
 
 
 def _read_source_model(manifest: ModuleManifest, store: ObjectStore) -> bytes | None:

@@ -1,0 +1,133 @@
+"""No input overflows a 32-bit sum of an ONNX model or of our quantiser; TFLite gets a warning."""
+
+from __future__ import annotations
+
+from itertools import product
+
+import numpy as np
+import pytest
+
+from tests.fuzz.graphs.cases import RIGHT, WRONG, Case, verdict
+from tests.fuzz.graphs.extreme_sums import KINDS, draw_graph, draw_network
+from tests.unit.compiler.onnx_networks import Net, quantised
+from tests.unit.compiler.operators.options import FullyConnectedOptions
+from tests.unit.compiler.operators.running import Oracle
+from tests.unit.compiler.operators.schema import Model, T
+from tests.unit.compiler.operators.test_refusals import lstm, svdf
+from tests.unit.compiler.stream.running import Module
+from tinymlaas.contract.codes import Code
+from tinymlaas.contract.models.model import ModelFormat
+from tinymlaas.graph import Affine, Graph, Tensor, from_tflite
+from tinymlaas.graph.accumulators import Sums, find_overflows
+from tinymlaas.graph.from_onnx.reading import OnnxModel, translate
+from tinymlaas.graph.operators import WEIGHTED
+from tinymlaas.models.onnx.ort import ort
+from tinymlaas.models.quantising import quantised as to_steps
+from tinymlaas.models.quantising import to_real_values
+from tinymlaas.models.reference import open_reference
+from tinymlaas.samples.readers import encode_npz
+from tinymlaas.workers.build.quantised_model import Request, quantise
+from tinymlaas.workers.build.sum_overflows import inspect_tflite
+
+
+def run_onnx(model: bytes, samples) -> np.ndarray:
+    session = ort.InferenceSession(model)
+    return np.array([session.run(None, {"x": x})[0] for x in samples])
+
+
+def layer_types(graph: Graph) -> set[str]:
+    return {each.outputs[0].dtype.name for each in graph.operators if each.name in WEIGHTED}
+
+
+def test_bounds_and_the_stated_error_hold_for_every_corner_of_the_inputs():
+    rng = np.random.default_rng(0)
+    bias = (2**31 - rng.integers(1, 60_000, 200)) * rng.choice([-1, 1], 200)
+    factors = (rng.integers(1, 200, 200) + 0.5) / np.abs(bias)  # between two results
+    sums = Sums(rng.integers(-127, 128, (200, 6)), bias, factors, (-100, 155))
+    corners = np.array([*product(sums.span, repeat=6)])
+    exact = corners @ sums.rows.T + bias
+    assert (sums.bounds() == [exact.min(axis=0), exact.max(axis=0)]).all()
+    assert (sums.overflows() == (exact != exact.astype("i4")).any(axis=0)).all()
+    fitted, error = sums.fit(Affine.of(1.0))
+    small = corners @ fitted.rows.T + fitted.bias
+    assert np.abs(small).max() < 2**30
+    assert 0 < fitted.rows.any(axis=1).sum() < 200  # some are folded, and some rescaled
+    moved = (small * fitted.factors).clip(-128, 127) - (exact * factors).clip(-128, 127)
+    assert np.abs(moved).max() <= error + 1e-9 < 0.001
+
+
+@pytest.mark.parametrize("kind", KINDS)
+def test_nearly_dead_channels_stay_int8_and_right_at_the_ends_of_their_sums(kind, monkeypatch):
+    graph = draw_graph(np.random.default_rng(0), kind)
+    model = OnnxModel(graph.file())
+    assert find_overflows(model.read(bound_sums=False))
+    converted = translate(graph.file(), quantising=False)
+    for read in (model.read(), model.read(updatable=True), converted):
+        assert (layer_types(read), find_overflows(read)) == ({"int8"}, [])
+    assert verdict(Case(graph)).kind == RIGHT
+    monkeypatch.setattr(Sums, "overflows", lambda _: np.array([False]))
+    assert verdict(Case(graph)).kind == WRONG
+
+
+def test_module_and_reference_of_qlinearconv_give_the_float_answers(tmp_path):
+    model, samples = draw_network(np.random.default_rng(0), "pointwise")
+    file = quantised(model, "QOperator", "QUInt8", calibration=samples)
+    assert find_overflows(OnnxModel(file).read(bound_sums=False))
+    for runner in (Module(file, tmp_path), open_reference(file, ModelFormat.ONNX)):
+        assert np.abs([runner.run([x])[0] for x in samples] - run_onnx(model, samples)).max() < 0.2
+
+
+@pytest.mark.parametrize("computed", [False, True])
+def test_a_very_long_product_of_onnx_does_not_overflow(computed, tmp_path):
+    n = Net(1, 70_000)
+    model = n.model(n("MatMul", "x", n("Transpose", "x") if computed else np.ones((70_000, 2))))
+    samples = [np.full((1, 70_000), level, "f4") for level in (0, 1)]
+    module = Module(quantised(model, calibration=samples), tmp_path)
+    assert module.run(samples[1:])[0] == pytest.approx(70_000, rel=0.01)
+
+
+def test_our_quantiser_rescales_a_layer_whose_tflite_file_gets_the_warning(tmp_path):
+    size = 70_000
+    m = Model()
+    weights = T((1, size), "int8", 1 / 127, 0, np.full((1, size), 127, "i1"))
+    inputs = m.input(T((1, size), "int8", 1 / 255, -128)), m.add(weights), -1
+    result = T((1, 1), "int8", size / 255, -128)
+    m.outputs.append(m.op("FULLY_CONNECTED", inputs, result, FullyConnectedOptions(0)))
+    (note,) = inspect_tflite(m.to_bytes(), "model", {}, None).notes
+    assert note == Code.SUMS_OVERFLOW(layers="operator 0, FULLY_CONNECTED")
+    loudest = [np.full((1, size), 127, "i1")]
+    wrapped = Oracle(m.to_bytes()).run(loudest, 1)[0]
+    assert Module(m.to_bytes(), tmp_path / "file").run(loudest)[0] == wrapped == -128
+
+    n = Net(1, size)  # the warning's advice
+    model = n.model(n("MatMul", "x", np.ones((size, 1))))
+    x = np.linspace(0, np.ones(size), 6, dtype="f4")
+    made = quantise(Request(model, "model", encode_npz(x), "x", precisions=()), tmp_path)
+    assert not inspect_tflite(made.model, "model", {}, None).notes
+    (steps,) = Module(made.model, tmp_path).run([to_steps(x[-1:], made.report.inputs[0])])
+    assert to_real_values(steps, made.report.outputs[0]) == pytest.approx(size, rel=0.01)
+
+
+@pytest.mark.parametrize(("model", "bias"), [(lstm(2.0**-11), 14), (svdf((4, 4), (4, 2)), 3)])
+def test_the_bias_of_a_recurrent_layer_counts(model, bias):
+    graph = from_tflite.read(model.to_bytes())
+    assert not find_overflows(graph)
+    graph.operators[0].inputs[bias].data[1] = 2**31 - 100
+    assert find_overflows(graph)
+
+
+@pytest.mark.parametrize(
+    ("name", "dtype", "scale", "longest"),
+    [
+        ("MEAN", "i2", 1, 2**16),
+        ("AVERAGE_POOL_2D", "i2", 1, 2**16),
+        ("SUM", "i1", 0.3, 2**22),  # shifted left by two bits
+        ("BATCH_MATMUL", "i1", 9, 2**17 - 1),
+    ],
+)
+def test_sums_without_weights_overflow_from_a_certain_length(name, dtype, scale, longest):
+    for count in (longest, longest + 1):
+        graph = Graph([x := Tensor((1, 1, count, 1), np.dtype(dtype), affine=Affine.of(1))])
+        y = graph.add(name, x, x, shape=(1,), adj_x=True, filter_height=1, filter_width=count)
+        y.affine = Affine.of(scale)
+        assert bool(find_overflows(graph)) == (count > longest)
