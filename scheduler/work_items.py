@@ -95,6 +95,7 @@ def make_quantise_task(order: CompileOrder) -> QuantiseTask:
         sensor=order.sensor,
         updatable=bool(order.build_options().get("updatable")),
         int8_weights=order.wants_int8_weights,
+        input_factors=order.wants_int8_weights,
     )
 
 

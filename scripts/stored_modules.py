@@ -30,6 +30,7 @@ KINDS: dict[str, tuple[Any, tuple[int, ...], dict[str, Any], tuple[str, ...]]] =
     "float": (models.convolutional, IMAGE, {}, ("m4", "s3")),
     "trees": (models.forest, (models.WIDTH,), {}, ("m4", "s3")),
     "qdq": (models.in_qdq_form, (models.WIDTH,), {}, ("m4",)),
+    "rounded": (models.with_left_weights, (32,), {"int8_weights": True}, ("m4",)),
     "branched": (models.branched, IMAGE, INT8, ("rv32",)),
     "int16": (models.branched, IMAGE, INT8 | {"activations": "int16x8"}, ("m4",)),
     "stream": (models.filter_bank, (16, 8), INT8 | {"stream": 2}, ("m4",)),

@@ -222,8 +222,11 @@ def _list_steps(plan: Plan, row: CandidateRow) -> tuple[OriginStep, ...]:
     elif row.quantisation is not None:
         kind = QUANTISED
         form: dict[str, object] = {}
-        if row.quantisation.int8_weights:  # it may have raced unasked, and depends on no samples
-            form = {"int8_weights": True, "samples": None, "data": None}
+        if row.quantisation.int8_weights:  # it may have raced unasked
+            fitted = row.quantisation.fitted_layers  # an older worker leaves it out
+            form = {"int8_weights": True, "input_factors": fitted is not None, "data": None}
+            if not fitted:  # then the model depends on no samples
+                form["samples"] = None
         task = make_quantise_task(plan.order).model_copy(update=form).model_dump(mode="json")
     else:
         return ()

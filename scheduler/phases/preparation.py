@@ -152,7 +152,9 @@ class PrepareModel(JobPhase):
             task = make_inspect_task(plan.order, end.quantisation.model_digest)
             self.wait_for(self.shared.pools.work_item(task), self._on_quantised_inspected)
             if should_race_int8_weights(plan.order, plan.model.quantisation):
-                rounding = make_quantise_task(plan.order).model_copy(update={"int8_weights": True})
+                rounding = make_quantise_task(plan.order).model_copy(
+                    update={"int8_weights": True, "input_factors": True}
+                )
                 on_end = partial(self._on_weights_rounded, plan.model.quantisation)
                 self.wait_for(self.shared.pools.work_item(rounding), on_end)
         elif end.refused and not (end.unsupported or samples_have_other_use):

@@ -49,6 +49,13 @@ def branched(seed: int) -> bytes:
     return net.model(net("Softmax", net("Gemm", x, 3 * net.weights(4, 48), transB=1)))
 
 
+def with_left_weights(seed: int) -> bytes:
+    """Return a dense layer and a product ``W @ x``, both large enough for int8 weights."""
+    net = _start(seed, 1, 32)
+    column = net("Transpose", net("Tanh", net.dense("x", 24, 32)))
+    return net.model(net("Transpose", net("MatMul", net.weights(16, 24), column)))
+
+
 def autoencoder(seed: int) -> bytes:
     net = _start(seed, 1, WIDTH)
     return net.model(net.dense(net("Tanh", net.dense("x", 4, WIDTH)), WIDTH, 4))

@@ -5,7 +5,7 @@ The model is prepared by the steps of a compile job, with the options in the mod
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from pathlib import Path
 
@@ -217,8 +217,7 @@ def _as_first_job(module: Archive, record: ModuleRecord, given: Options) -> Opti
         raise UsageError("the module was compiled without --detector: leave it out")
     if given.features is not None and manifest.front_end is None:
         raise UsageError("the module was compiled without --features: leave it out")
-    steps = record.origin.steps if record.origin else ()
-    first = steps[0].parameters if steps else {}
+    first = _first_step(record)
     is_wide = manifest.inputs[0].spec.dtype is DType.INT16 and manifest.front_end is None
     stream, sensor = manifest.stream.asked if manifest.stream else None, record.sensor or Sensor()
     return Options(
@@ -245,6 +244,12 @@ def _as_first_job(module: Archive, record: ModuleRecord, given: Options) -> Opti
         group_column=given.group_column or sensor.group,
         file_pattern=given.file_pattern,
     ).checked()
+
+
+def _first_step(record: ModuleRecord) -> Mapping[str, object]:
+    """Return the parameters of the task that quantised a module's model, if one did."""
+    steps = record.origin.steps if record.origin else ()
+    return steps[0].parameters if steps else {}
 
 
 def _has_new_names(own: Sequence[str], first: ModuleRecord) -> bool:
@@ -310,7 +315,10 @@ def _prepare(
         handlers.compare_with_framework(check, service, bench)
     if quantised is None:
         return _Prepared(found)
-    return _Prepared(found, _judge_quantised(quantised, order), quantised.report)
+    notes = _judge_quantised(quantised, order)
+    if order.calibration is None and "samples" in _first_step(record):
+        notes += (Code.WEIGHTS_NOT_FITTED(),)
+    return _Prepared(found, notes, quantised.report)
 
 
 def _quantise(
@@ -319,7 +327,8 @@ def _quantise(
     """Quantise each layer to its type in the module; None if the model is quantised already."""
     from tinymlaas.workers.build.quantised_model import SECONDS
 
-    work = make_quantise_task(order)
+    form = {"input_factors": bool(_first_step(record).get("input_factors"))}
+    work = make_quantise_task(order).model_copy(update=form)
     try:
         return handlers.quantise_model(work, SECONDS, bench, record.precisions)
     except Rejection:

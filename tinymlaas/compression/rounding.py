@@ -16,6 +16,7 @@ from tinymlaas.compression.network import Node
 from tinymlaas.compression.repair import Rounder
 from tinymlaas.graph import FLOAT
 from tinymlaas.models.arrays import Array
+from tinymlaas.quantise.error_feedback import error_feedback_factors, round_by_columns
 
 _MAX_INT8_WEIGHT = 127
 _ROOM = 124  # feedback may enlarge the largest weight
@@ -88,41 +89,21 @@ def huffman_bits(values: Array) -> float:
 def _round_with_feedback(steps: Array, matters: Array, weights: Array, covariance: Array) -> Array:
     groups, count, _ = weights.shape
     scale = steps.astype(np.float64).reshape(groups, count, 1)
-    columns, along = _error_feedback_factors(covariance)
+    columns, along = error_feedback_factors(covariance)
     scaled = (weights / scale)[:, :, columns].astype(FLOAT)
     if matters.ndim == 1:
-        scaled = _round_by_columns(scaled, along)
+        scaled = round_by_columns(scaled, along)
     else:
         moments = matters * np.outer(scale, scale)
         moments += np.diag(_DAMPING * (np.diag(moments) + np.diag(moments).mean()) + _TINY**2)
         for block in np.array_split(np.arange(count), -(-count // _ROWS)):
-            rows, across = _error_feedback_factors(moments[np.ix_(block, block)][None])
+            rows, across = error_feedback_factors(moments[np.ix_(block, block)][None])
             scaled[0, block[rows]] = _by_diagonals(scaled[0, block[rows]], across[0], along[0])
     return np.asarray(scaled[:, :, np.argsort(columns)] * scale)
 
 
-def _error_feedback_factors(moments: Array) -> tuple[Array, Array]:
-    """Return the order in which to round weights, and the share of each error passed to later ones.
-
-    In that order `moments` = U D Uᵀ, where U is upper triangular with a diagonal of ones.
-    """
-    backwards = np.argsort(np.einsum("gii->i", moments), kind="stable")
-    lower = np.linalg.cholesky(moments[:, backwards][:, :, backwards])
-    lower /= np.einsum("gii->gi", lower)[:, None, :].copy()
-    return backwards[::-1], np.ascontiguousarray(lower[:, ::-1, ::-1], FLOAT)
-
-
 def _round_to_int8_range(values: Array) -> Array:
     return np.asarray(np.rint(values).clip(-_MAX_INT8_WEIGHT, _MAX_INT8_WEIGHT))
-
-
-def _round_by_columns(weights: Array, along: Array) -> Array:
-    errors, found = np.zeros_like(weights), np.empty_like(weights)
-    for at in range(weights.shape[2]):
-        moved = errors[:, :, :at] @ along[:, :at, at, None]
-        found[:, :, at] = _round_to_int8_range(weights[:, :, at] + moved[:, :, 0])
-        errors[:, :, at] = weights[:, :, at] - found[:, :, at]
-    return found
 
 
 def _by_diagonals(weights: Array, across: Array, along: Array) -> Array:

@@ -59,7 +59,15 @@ class Code(Enum):
     )
     LOSS_NOT_MEASURED = (
         "int8 weights can change the answers, and without samples the loss is not known: give a "
-        "recording or other samples as --data"
+        "recording or other samples as --calibration, which may also lower it"
+    )
+    CALIBRATION_WOULD_HELP = (
+        "int8 weights would have about {share:.0%} less error if they were fitted to samples: "
+        "--data only tests, so give others as --calibration"
+    )
+    WEIGHTS_NOT_FITTED = (
+        "the module's int8 weights were fitted to samples, and these are not, so they may be less "
+        "accurate: give samples as --calibration"
     )
     FEW_INT8_WEIGHTS = (
         "only {share:.0%} of the weights became int8, because only dense, recurrent and pointwise "

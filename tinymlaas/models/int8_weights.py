@@ -7,6 +7,7 @@ runtime can run it. Its mark allows our compiler to round the inputs of those la
 from __future__ import annotations
 
 from collections.abc import Callable
+from hashlib import sha256
 
 import numpy as np
 
@@ -36,13 +37,25 @@ def suits_int8(rows: Array) -> bool:
     return bool(is_large and rows.dtype == np.float32 and np.isfinite(rows).all())
 
 
+def should_round(rows: Array) -> bool:
+    """Return whether ``--int8-weights`` rounds these [output, input] weights."""
+    # A matrix without negative weights is taken for a filter bank. It stays float, because its
+    # quiet bands need more than 16 bits.
+    return suits_int8(rows) and bool(rows.min() < 0)
+
+
+def name_factors(rows: Array) -> str:
+    """Return the name of the tensor with the input factors for the float weights `rows`."""
+    return f"tinymlaas_input_factors_{len(rows)}_{sha256(rows.tobytes()).hexdigest()[:16]}"
+
+
 def round_rows(rows: Array) -> Array:
     """Round each row to multiples of 1/127 of its largest weight, and keep its sum.
 
     Inputs often have a common offset, which multiplies the sum of a row's errors. So the few
     weights that are nearest to a tie are rounded the other way, until that sum is half a step.
     """
-    exact, scales = _divide_by_scales(rows)
+    exact, scales = divide_by_scales(rows)
     steps = np.rint(exact)
     errors = exact - steps
     missing = np.rint(errors.sum(axis=1, keepdims=True))
@@ -53,7 +66,7 @@ def round_rows(rows: Array) -> Array:
 
 def split_rounded_rows(rows: Array) -> tuple[Array, Array] | None:
     """Recover int8 weights and row scales from floats that `round_rows` made; None for others."""
-    exact, scales = _divide_by_scales(rows)
+    exact, scales = divide_by_scales(rows)
     steps = np.rint(exact)
     # A switched-off channel may have subnormal weights, which are too coarse to be multiples.
     is_near = np.abs(exact - steps) <= _STEP_TOLERANCE
@@ -62,29 +75,42 @@ def split_rounded_rows(rows: Array) -> tuple[Array, Array] | None:
     return steps.astype(np.int8), scales.ravel().astype(np.float32)
 
 
-def _divide_by_scales(rows: Array) -> tuple[Array, Array]:
+def divide_by_scales(rows: Array) -> tuple[Array, Array]:
+    """Return the weights in steps of 1/127 of their row's largest, and those steps."""
     scales = np.abs(rows).max(axis=1, keepdims=True).astype(np.float64) / _MAX_STEP
     return rows / np.where(scales > 0, scales, 1), scales
 
 
 def change_matrices(
-    data: bytes, format: ModelFormat, change: Callable[[Array], Array], mark: str = ""
+    data: bytes,
+    format: ModelFormat,
+    change: Callable[[Array], Array],
+    mark: str = "",
+    factors: Callable[[Array], Array | None] = lambda _: None,
 ) -> bytes | None:
     """Return the model file `data` with `change` applied to each weight matrix that suits int8.
 
     These are the [output, input] matrices of dense, recurrent and pointwise layers. `mark` is
     appended to the model's description. The result is None if no matrix suits.
+
+    `factors` may return a positive number for each input of a matrix. The layer's inputs are then
+    multiplied by these, and `change` gets the weights divided by them. The state inside an LSTM or
+    GRU operator has no factors.
     """
 
     def change_if_suitable(rows: Array) -> Array | None:
-        # A matrix without negative weights is taken for a filter bank. It stays float, because its
-        # quiet bands need more than 16 bits.
-        return change(rows) if suits_int8(rows) and rows.min() < 0 else None
+        return change(rows) if should_round(rows) else None
+
+    def find_factors(*parts: Array) -> tuple[str, Array] | None:
+        if not all(map(should_round, parts)):
+            return None
+        rows = np.concatenate(parts)
+        return None if (found := factors(rows)) is None else (name_factors(rows), found)
 
     if format is ModelFormat.ONNX:
         from tinymlaas.models.onnx.weight_matrices import change_onnx_matrices
 
-        return change_onnx_matrices(data, change_if_suitable, mark, NAME_PREFIX)
+        return change_onnx_matrices(data, change_if_suitable, find_factors, mark, NAME_PREFIX)
     from tinymlaas.models.tflite.weight_matrices import change_tflite_matrices
 
-    return change_tflite_matrices(data, change_if_suitable, mark, NAME_PREFIX)
+    return change_tflite_matrices(data, change_if_suitable, find_factors, mark, NAME_PREFIX)

@@ -56,6 +56,14 @@ def output_errors(
     )
 
 
+def total_error(expected: Outputs, got: Outputs) -> float:
+    """Return the sum of all outputs' RMS errors, each as a share of its range."""
+    return sum(
+        _measure("", _stack_output_rows(expected, index), _stack_output_rows(got, index)).rms_error
+        for index in range(len(expected[0]))
+    )
+
+
 def _stack_output_rows(outputs: Outputs, index: int) -> Array:
     return np.stack([np.ravel(sample[index]) for sample in outputs]).astype(np.float64)
 

@@ -1,18 +1,28 @@
-"""Rounds only the weights of a float model to int8, which needs no samples."""
+"""Rounds only the weights of a float model to int8. Samples are optional."""
 
 from __future__ import annotations
 
 from dataclasses import dataclass
+
+import numpy as np
 
 from tinymlaas.contract.codes import Code
 from tinymlaas.contract.errors import UnsupportedModel
 from tinymlaas.contract.models.model import ModelFormat, ModelSummary
 from tinymlaas.models.arrays import Array
 from tinymlaas.models.float_origin import INT8_WEIGHTS_MARK
-from tinymlaas.models.int8_weights import MIN_INPUTS, MIN_WEIGHTS, change_matrices, round_rows
+from tinymlaas.models.int8_weights import (
+    MIN_INPUTS,
+    MIN_WEIGHTS,
+    change_matrices,
+    name_factors,
+)
 from tinymlaas.models.reference import Reference, open_reference
 from tinymlaas.models.summary import summarise
 from tinymlaas.models.tflite.schema import IDENTIFIER
+from tinymlaas.quantise.fitted_weights import FittedWeights, Samples, fit_weights
+from tinymlaas.quantise.integer_model import name_onnx_nodes
+from tinymlaas.quantise.left_weights import move_weights_right
 from tinymlaas.quantise.rounded_inputs import add_input_rounding
 from tinymlaas.quantise.source_model import ModelInterface
 
@@ -26,11 +36,16 @@ _NO_LAYER = (
 
 @dataclass(frozen=True)
 class RoundedModel:
-    """A `model` file with int8 weights and float activations; see `models.int8_weights`."""
+    """A `model` file with int8 weights and float activations; see `models.int8_weights`.
+
+    For `fitted_layers` and `origins`, see `QuantisationReport`.
+    """
 
     model: bytes
     summary: ModelSummary
     warnings: tuple[str, ...]
+    fitted_layers: int | None
+    origins: dict[str, str]
 
     def open_runtime(self) -> Reference:
         """Return a runtime that rounds each int8 layer's input to 16 bits, as the module will."""
@@ -38,11 +53,22 @@ class RoundedModel:
         return open_reference(add_input_rounding(self.model, format), format)
 
 
-def round_weights(data: bytes, boundary: ModelInterface) -> RoundedModel:
+def round_weights(
+    data: bytes,
+    boundary: ModelInterface,
+    samples: Samples = (),
+    *,
+    input_factors: bool = True,
+    updatable: bool = False,
+) -> RoundedModel:
     """Round the large weight matrices of a static float ONNX or TFLite file to int8 precision.
 
     They are still stored as floats. The result warns if less than half of the weights were rounded.
     `boundary` supplies the metadata that a TFLite file would otherwise lose.
+
+    Layers get factors for their inputs where the `samples` show a gain. All layers of an
+    `updatable` module get them, as ones if need be, since later weights may need them.
+    For `input_factors`, see `QuantiseTask`.
 
     Raises:
         UnsupportedModel: no layer would gain from int8 weights.
@@ -50,15 +76,31 @@ def round_weights(data: bytes, boundary: ModelInterface) -> RoundedModel:
     format = ModelFormat.TFLITE if data[4:8] == IDENTIFIER else ModelFormat.ONNX
     # Packing a TFLite file drops the marks that follow it.
     marks = boundary.marks if format is ModelFormat.TFLITE else ""
+    weight_bytes = summarise(data, format).weight_bytes
     rounded_bytes = []
+    fitted = FittedWeights()
+    if input_factors:
+        data = move_weights_right(data, format)
+    if input_factors and samples:
+        fitted = fit_weights(data, format, samples, keeps_state=boundary.has_variables)
+
+    def find_factors(rows: Array) -> Array | None:
+        ones = np.ones(rows.shape[1], np.float32) if input_factors and updatable else None
+        return fitted.factors.get(name_factors(rows), ones)
 
     def round_and_count(rows: Array) -> Array:
         rounded_bytes.append(rows.nbytes)
-        return round_rows(rows)
+        return fitted.round(rows)
 
-    model = change_matrices(data, format, round_and_count, INT8_WEIGHTS_MARK + marks)
+    model = change_matrices(data, format, round_and_count, INT8_WEIGHTS_MARK + marks, find_factors)
     if model is None:
         raise UnsupportedModel(_NO_LAYER)
-    share = sum(rounded_bytes) / max(summarise(data, format).weight_bytes, 1)
+    share = sum(rounded_bytes) / max(weight_bytes, 1)
     warnings = (Code.FEW_INT8_WEIGHTS(share=share),) if share < _MIN_ROUNDED_SHARE else ()
-    return RoundedModel(model, summarise(model, format), warnings)
+    return RoundedModel(
+        model,
+        summarise(model, format),
+        warnings,
+        fitted_layers=fitted.count if input_factors else None,
+        origins=name_onnx_nodes(model) if format is ModelFormat.ONNX else {},
+    )

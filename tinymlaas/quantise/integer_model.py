@@ -42,6 +42,20 @@ def write_quantised_tflite(model: FloatModel, quantised: Graph) -> bytes:
     return to_tflite.write(quantised, names, description)
 
 
+def name_onnx_nodes(model: bytes) -> dict[str, str]:
+    """Return the `QuantisationReport.origins` of an ONNX file that has got unnamed nodes.
+
+    Each of those counts to the next node that has a name.
+    """
+    from tinymlaas.models.onnx.graph import parse_onnx
+
+    origins, name = {}, ""
+    for place, node in reversed(list(enumerate(parse_onnx(model).graph.node[:_MAX_ORIGINS]))):
+        if name := node.name or name:
+            origins[f"{node.op_type} {place}"] = one_line(name)[-_MAX_ORIGIN_CHARS:]
+    return origins
+
+
 def name_origins(graph: Graph, quantised: Graph) -> dict[str, str]:
     """Return the `QuantisationReport.origins` of the `quantised` form of the float `graph`."""
     # TFLite names no operators, and joins the names of fused results with semicolons.

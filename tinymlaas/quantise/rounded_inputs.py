@@ -8,15 +8,13 @@ LSTM or GRU is left as it is, because all its values lie between -1 and 1.
 from __future__ import annotations
 
 from collections.abc import Iterator
-from copy import copy
 from math import prod
 from typing import Any
 
-import numpy as np
-
 from tinymlaas.contract.models.model import ModelFormat
 from tinymlaas.models.int8_weights import NAME_PREFIX, PEAK_STEPS
-from tinymlaas.models.tflite.editing import add_buffer, pack, unpack
+from tinymlaas.models.tflite.appending import Appender
+from tinymlaas.models.tflite.editing import pack, unpack
 
 _MIN_PEAK = 2.0**-100
 _OPSET_WITH_AXES_INPUT = 18
@@ -97,40 +95,15 @@ def _round_in_tflite(tree: Any, graph: Any, source: int, taps: int) -> int:
 
     A vector has `taps` elements. Returns the index of the rounded tensor.
     """
-    from ai_edge_litert import schema_py_generated as schema
+    new, shape = Appender(tree, graph), graph.tensors[source].shape
 
-    def add_tensor() -> int:
-        graph.tensors.append(copy(graph.tensors[source]))  # LiteRT computes the real shape
-        graph.tensors[-1].buffer = 0
-        graph.tensors[-1].shapeSignature = None
-        return len(graph.tensors) - 1
+    def add(name: str, *inputs: int, **options: Any) -> int:
+        result = new.add_tensor(shape)  # LiteRT computes the real shape
+        return new.add_operator(name, *inputs, result=result, **options)
 
-    def add_constant(values: object, dtype: str = "float32") -> int:
-        number = add_tensor()
-        array = np.array(values, dtype)
-        graph.tensors[number].buffer = add_buffer(tree, array.tobytes())
-        graph.tensors[number].shape = array.shape
-        graph.tensors[number].type = getattr(schema.TensorType, dtype.upper())
-        return number
-
-    def add_operator(name: str, *inputs: int) -> int:
-        code = schema.OperatorCodeT()
-        code.builtinCode = code.deprecatedBuiltinCode = getattr(schema.BuiltinOperator, name)
-        operator = schema.OperatorT()
-        operator.opcodeIndex = len(tree.operatorCodes)
-        operator.inputs = inputs
-        operator.outputs = [result := add_tensor()]
-        if name == "REDUCE_MAX":
-            operator.builtinOptionsType = schema.BuiltinOptions.ReducerOptions
-            operator.builtinOptions = schema.ReducerOptionsT()
-            operator.builtinOptions.keepDims = True
-        tree.operatorCodes.append(code)
-        graph.operators.append(operator)
-        return result
-
-    shape = graph.tensors[source].shape  # a dense layer flattens its last axes
-    axes = [axis for axis in range(len(shape)) if prod(shape[axis + 1 :]) < taps]
-    peak = add_operator("REDUCE_MAX", add_operator("ABS", source), add_constant(axes, "int32"))
-    positive = add_operator("ADD", peak, add_constant(_MIN_PEAK))
-    step = add_operator("DIV", positive, add_constant(PEAK_STEPS))
-    return add_operator("MUL", add_operator("ROUND", add_operator("DIV", source, step)), step)
+    # A dense layer flattens its last axes.
+    axes = new.add_constant([n for n in range(len(shape)) if prod(shape[n + 1 :]) < taps], "int32")
+    peak = add("REDUCE_MAX", add("ABS", source), axes, table="ReducerOptions", keepDims=True)
+    positive = add("ADD", peak, new.add_constant(_MIN_PEAK))
+    step = add("DIV", positive, new.add_constant(PEAK_STEPS))
+    return add("MUL", add("ROUND", add("DIV", source, step)), step)

@@ -29,8 +29,8 @@ def rename_layers(
     if chosen.compression is not None:  # another network, whose operators have other numbers
         return profile
     names, usual = own, own.get("")
-    if chosen.quantised and not chosen.int8_weights:
-        nodes = (result.quantisation.origins if result.quantisation else None) or {}
+    nodes = (result.quantisation.origins if result.quantisation else None) or {}
+    if chosen.quantised and ((nodes and own) or not chosen.int8_weights):
         names = {operator: own.get(node, usual or node) for operator, node in nodes.items()}
 
     def rename(layer: LayerProfile) -> LayerProfile:

@@ -30,6 +30,8 @@ def loss_line(report: QuantisationReport) -> str:
     if metric.name.of_task:
         return lead_with_error(f"{metric.name.title_text} lost: {loss} on {samples}", evaluation)
     unit = " of its range" if metric.name is MetricName.ERROR else ""
+    if metric.noise is not None:
+        unit += f" and {text.percent(metric.noise.value)} of its standard deviation"
     return f"{text.describe_metric(metric, evaluation)} is {loss}{unit} on {samples}"
 
 

@@ -55,7 +55,7 @@ from tinymlaas.quantise.calibration import (
 from tinymlaas.quantise.evaluator import Evaluator, damage_warnings, load_data
 from tinymlaas.quantise.from_onnx import OnnxModel
 from tinymlaas.quantise.from_tflite import TfliteModel
-from tinymlaas.quantise.int8_weights import round_weights
+from tinymlaas.quantise.int8_weights import RoundedModel, round_weights
 from tinymlaas.quantise.integer_model import (
     Samples,
     name_origins,
@@ -86,6 +86,7 @@ from tinymlaas.workers.build.task_keys import make_result_key
 SECONDS = 1800.0
 WHO = "quantise"
 _SILENT = Silent()
+_NOTABLE_ERROR_RATIO = 0.7
 
 
 _SOURCES: Mapping[FloatFormat, Callable[..., FloatModel]] = {
@@ -106,7 +107,8 @@ class Request:
     The result is evaluated on `data` if there is any, and otherwise on the calibration samples.
     `precisions` prescribe the type of each layer, or if empty that all have the plain one.
     For an `updatable` module, see `share_scales_always`.
-    With `int8_weights` only the weights are rounded, and the samples only judge the result.
+    With `int8_weights` only the weights are rounded; for `input_factors`, see `QuantiseTask`.
+    If the calibration `only_judges`, it is really test data, and must not shape the model.
     """
 
     model: bytes
@@ -126,6 +128,8 @@ class Request:
     precisions: tuple[DType, ...] | None = None
     updatable: bool = False
     int8_weights: bool = False
+    input_factors: bool = False
+    only_judges: bool = False
 
     @property
     def calibration_file(self) -> UserFile:
@@ -145,13 +149,14 @@ class Request:
 
     def to_task(self) -> QuantiseTask:
         """Return the task for this request, so that `quantize` and jobs share stored results."""
+        samples = ModelFile(digest=self.calibration_file.digest)
         data = None
         if isinstance(self.data, UserFile):  # its name appears in the report
             data = ModelFile(digest=self.data.digest, filename=ascii(self.data_name))
         # Not validated: the quantiser explains wrong shapes better than pydantic does.
         return QuantiseTask.model_construct(
             model=ModelFile(digest=sha256(self.model)),
-            samples=ModelFile(digest=self.calibration_file.digest),
+            samples=None if self.only_judges else samples,
             activations=Activations(self.activations),
             shapes={name: tuple(shape) for name, shape in sorted((self.shapes or {}).items())},
             signature=self.signature,
@@ -159,10 +164,11 @@ class Request:
             stream=self.stream,
             classes=self.classes,
             criteria=self.criteria.stated(),
-            data=data,
+            data=data or (samples if self.only_judges else None),
             sensor=self.sensor,
             updatable=self.updatable,
             int8_weights=self.int8_weights,
+            input_factors=self.input_factors,
         )
 
 
@@ -209,9 +215,10 @@ def quantise(request: Request, scratch: Path) -> Quantised:
     if on_data is not None:
         on_data = on_data.with_threshold_of(evaluator)
     judges = Judges(play, evaluator, on_data)
-    origins: dict[str, str] = {}
+    rounded = None
     if request.int8_weights:
-        tested = _quantise_weights(model, judges)
+        tested, rounded = _quantise_weights(model, request, known.samples.samples, judges, expected)
+        origins = rounded.origins
     else:
         tested, origins = _quantise_activations(model, request, known.samples.samples, judges)
     summary, got, evaluation = tested.summary, tested.outputs, tested.evaluation
@@ -268,13 +275,44 @@ def quantise(request: Request, scratch: Path) -> Quantised:
         layers=tested.layers,
         origins=origins or None,
         int8_weights=request.int8_weights,
+        fitted_layers=rounded.fitted_layers if rounded else None,
     )
     return Quantised(tested.model, report)
 
 
-def _quantise_weights(model: FloatModel, judges: Judges) -> EvaluatedModel:
-    """Return `model` with int8 weights and float activations."""
-    rounded = round_weights(model.file, model.boundary)
+def _quantise_weights(
+    model: FloatModel,
+    request: Request,
+    samples: Samples,
+    judges: Judges,
+    expected: deviation.Outputs,
+) -> tuple[EvaluatedModel, RoundedModel]:
+    """Return `model` with int8 weights, fitted to the `samples` if its outputs gain from that."""
+    round_with = partial(
+        round_weights,
+        model.file,
+        model.boundary,
+        input_factors=request.input_factors,
+        updatable=request.updatable,
+    )
+    fitted = round_with(samples)
+    with_samples = _evaluate_rounded(model, fitted, judges)
+    if not fitted.fitted_layers:
+        return with_samples, fitted
+    plain = round_with()
+    without = _evaluate_rounded(model, plain, judges)
+    error, plain_error = (
+        deviation.total_error(expected, x.outputs) for x in (with_samples, without)
+    )
+    if error < plain_error and not request.only_judges:
+        return with_samples, fitted
+    if error < _NOTABLE_ERROR_RATIO * plain_error:
+        hint = Code.CALIBRATION_WOULD_HELP(share=1 - error / plain_error)
+        without = replace(without, remarks=(*without.remarks, hint))
+    return without, plain
+
+
+def _evaluate_rounded(model: FloatModel, rounded: RoundedModel, judges: Judges) -> EvaluatedModel:
     runtime = rounded.open_runtime()
 
     def run_afresh(inputs: Sequence[Array]) -> list[Array]:

@@ -46,7 +46,12 @@ def round_without_samples(model: bytes, name: str, task: QuantiseTask) -> Quanti
         boundary = converted.boundary
     else:
         static, boundary = read_float_model(data, name, task.shapes)
-    rounded = round_weights(static, boundary.with_classes(task.classes or ()))
+    rounded = round_weights(
+        static,
+        boundary.with_classes(task.classes or ()),
+        input_factors=task.input_factors,
+        updatable=task.updatable,
+    )
     reference = open_reference(rounded.model, rounded.summary.format).name
     warnings = (*notes, *boundary.notes, *rounded.warnings, Code.LOSS_NOT_MEASURED())
     report = QuantisationReport(
@@ -64,7 +69,9 @@ def round_without_samples(model: bytes, name: str, task: QuantiseTask) -> Quanti
         quantised_reference=reference,
         converter=libraries.require_libraries(source),
         warnings=with_default_code(warnings, "quantisation-note"),
+        origins=rounded.origins or None,
         int8_weights=True,
+        fitted_layers=rounded.fitted_layers,
     )
     return Quantised(rounded.model, report)
 

@@ -189,7 +189,7 @@ def quantise_model(
     from tinymlaas.workers.build.rounded_model import round_with_cache
 
     model = _load_file(work.model, bench)
-    given = work.samples or work.data  # int8 weights need samples only to measure their loss
+    given = work.samples or work.data  # int8 weights need no calibration
     if given is None:
         name = model.name or work.model.filename
         return round_with_cache(_file_bytes(model), name, work, seconds, bench)
@@ -213,6 +213,8 @@ def quantise_model(
         precisions=precisions,
         updatable=work.updatable,
         int8_weights=work.int8_weights,
+        input_factors=work.input_factors,
+        only_judges=work.samples is None,
     )
     return quantise_with_cache(request, bench.store, seconds, bench.progress)
 

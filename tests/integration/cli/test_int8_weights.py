@@ -11,6 +11,7 @@ from benchmarks.planted_faults import Check, make_native_job, without_sandbox
 from tests.integration.cli.test_new_weights import compile_module, make_image, predict, run_firmware
 from tests.unit.compiler import rounded_networks as networks
 from tests.unit.compiler.onnx_networks import Net
+from tests.unit.quantise.test_fitted_weights import LAYERS, draw_spectra
 from tinymlaas.models.int8_weights import change_matrices
 from tinymlaas.models.onnx.ort import ort
 from tinymlaas.models.summary import inspect
@@ -105,6 +106,29 @@ def test_an_updatable_module_takes_another_float_training(cli):
     x = np.random.default_rng(0).normal(size=(50, 40)).astype(np.float32)
     _, scores = run_firmware(module, x)
     assert np.abs(scores - predict(classifier(2), x)).max() < 0.01
+
+
+def test_calibration_fits_a_spectrum_also_in_new_weights_and_in_a_rebuild(cli):
+    (cli.home / "net.onnx").write_bytes(model := LAYERS["dense"]())
+    np.save(cli.home / "x.npy", draw_spectra(100, 48))
+    options = ("--board=host", "--int8-weights", "--option=objective=latency", "--meaning=values")
+    for accepts in ([], ["--accept-loss"]):
+        tested = cli("compile", "net.onnx", *options, "--data=x.npy", *accepts)
+        said = " ".join((tested.out + tested.err).split())
+        assert tested.status == (0 if accepts else 2), said
+        assert "give others as --calibration" in said
+    assert "of its standard deviation" in said
+
+    labels = ",".join(f"c{number}" for number in range(64))
+    fitted = ("--int8-weights", "--calibration=x.npy", f"--labels={labels}")
+    module = compile_module(cli, "net.onnx", *fitted)
+    rebuilt = cli("rebuild", module, "--model=net.onnx", "--calibration=x.npy")
+    assert rebuilt.status == 0, rebuilt.err
+    unfitted = cli("image", "net.onnx", "--for", module, "-o", "plain.tmi")
+    assert "were fitted to samples" in " ".join((unfitted.out + unfitted.err).split())
+    make_image(cli, "net.onnx", module, "--calibration=x.npy")
+    x = draw_spectra(30, 48)
+    assert np.std(run_firmware(module, x)[1] - predict(model, x)) < 0.015
 
 
 @pytest.mark.parametrize(

@@ -29,7 +29,7 @@ QUICK = ("int8-m4",)
 
 def test_there_is_a_module_of_each_kind_for_each_core() -> None:
     kinds = {f"{kind}-{core}" for kind in ("int8", "float", "trees") for core in ("m4", "s3")}
-    kinds |= {f"{kind}-m4" for kind in ("int16", "qdq", "stream", "features")}
+    kinds |= {f"{kind}-m4" for kind in ("int16", "qdq", "stream", "features", "rounded")}
     assert {each.stem for each in MODULES} >= {*kinds, "branched-rv32"}
 
 
@@ -44,7 +44,7 @@ def test_a_stored_module_computes_a_retrained_model(
     monkeypatch.setenv("TINYMLAAS_STORE", str(tmp_path))
     module, kind = read_archive(path.read_bytes()), path.stem.partition("-")[0]
     model, x = path.with_name(f"{kind}.onnx"), np.load(path.with_name(f"{kind}.npy"))
-    from_float = read_record(module).from_float
+    from_float = read_record(module).from_float or kind == "rounded"
     options = Options(calibration=x, accept_loss=True) if from_float else Options()
     made = image.decode(image.encode(make_weights(model, module, options).image))
     assert made.code_id == linked_weights(module).code_id

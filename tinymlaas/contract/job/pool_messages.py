@@ -148,6 +148,8 @@ class QuantiseTask(Model):
     For an `updatable` module, the operators do not depend on the ranges of the samples.
 
     With `int8_weights` only the weights are quantised. Only then may the `samples` be left out.
+    With `input_factors` too, layers may get a factor for each input, and ``W @ x`` is rounded.
+    Earlier releases did neither, so new weights for their modules are made without it.
     """
 
     kind: Literal["quantise"] = "quantise"
@@ -165,6 +167,7 @@ class QuantiseTask(Model):
     sensor: Sensor | None = omittable(None)
     updatable: bool = omittable(False)
     int8_weights: bool = omittable(False)
+    input_factors: bool = omittable(False)
 
 
 class BuildTask(Model):

@@ -63,6 +63,7 @@ class QuantisationReport(CodedModel):
     `origins` has for the first operators, by their kind and index, the name in the float model.
 
     With `int8_weights`, only the weights were rounded: inputs, outputs and state are still float.
+    `fitted_layers` is the number of their matrices that were fitted to the samples.
     """
 
     source: FloatFormat
@@ -86,6 +87,7 @@ class QuantisationReport(CodedModel):
     layers: tuple[LayerPrecision, ...] | None = omittable(None)
     origins: dict[str, str] | None = omittable(None)
     int8_weights: bool = omittable(False)
+    fitted_layers: int | None = omittable(None)
 
     @property
     def mixed(self) -> bool:
@@ -94,7 +96,16 @@ class QuantisationReport(CodedModel):
 
 
 NEWER_IN_QUANTISATION = dict.fromkeys(
-    ("evaluation", "evaluated_on_data", "layers", "origins", "int8_weights", "codes"), True
+    (
+        "evaluation",
+        "evaluated_on_data",
+        "layers",
+        "origins",
+        "int8_weights",
+        "fitted_layers",
+        "codes",
+    ),
+    True,
 )
 """The fields of a `QuantisationReport` that older versions would refuse in a message."""
 

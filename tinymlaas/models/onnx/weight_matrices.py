@@ -12,7 +12,7 @@ import numpy as np
 from tinymlaas.models.arrays import Array
 from tinymlaas.models.onnx.graph import parse_onnx, remove_unused_nodes, runtime_inputs
 from tinymlaas.models.onnx.node_evaluation import NOT_FOLDED, evaluate
-from tinymlaas.models.onnx.node_fields import Node, attributes, operator_name
+from tinymlaas.models.onnx.node_fields import Node, attributes, input_at, operator_name
 
 _WEIGHT_POSITIONS = {
     "Conv": (1,),
@@ -26,34 +26,45 @@ _MIN_IR_VERSION = 4  # before it, each initializer had to be an input too
 
 
 def change_onnx_matrices(
-    data: bytes, change: Callable[[Array], Array | None], mark: str, prefix: str
+    data: bytes,
+    change: Callable[[Array], Array | None],
+    find_factors: Callable[[Array], tuple[str, Array] | None],
+    mark: str,
+    prefix: str,
 ) -> bytes | None:
     """Apply `change` to each [output, input] matrix, and add `mark` to the model's description.
 
     `change` returns None to keep a matrix. If it keeps all, this function returns None too.
+    `find_factors` may return a name and the factors for a layer's inputs.
     The names of the new tensors begin with `prefix`.
     """
     from onnx import numpy_helper
 
     model = parse_onnx(data)
     added: dict[str, Array] = {}
-    names: dict[tuple[int, int], str] = {}  # the steps of an unrolled loop share their weights
+    names: dict[tuple[int, int, bool], str] = {}  # the steps of an unrolled loop share weights
+    scaled: dict[str, tuple[str, Array]] = {}
     for node, position, weights in list(_find_weights(model.graph, {}, model.opset_import)):
         axis = _find_input_axis(node, weights.shape)
         if axis is None or not weights.size:
             continue
-        key = id(weights), axis
+        moved = np.moveaxis(weights, axis, -1)
+        matrix = moved.reshape(-1, weights.shape[axis])
+        factors = find_factors(matrix) if position == 1 else None
+        key = id(weights), axis, factors is None
         if key not in names:
-            moved = np.moveaxis(weights, axis, -1)
-            rows = change(moved.reshape(-1, weights.shape[axis]))
+            rows = change(matrix / factors[1] if factors else matrix)
             if rows is None:
                 continue
             names[key] = f"{prefix}_{len(names)}_{sha256(rows.tobytes()).hexdigest()[:8]}"
             added[names[key]] = np.moveaxis(rows.reshape(moved.shape), -1, axis)
         node.input[position] = names[key]
+        if factors:
+            scaled[names[key]] = factors
     if not added:
         return None
     graph = model.graph
+    _multiply_inputs(graph, scaled, added)
     inputs = runtime_inputs(graph)
     del graph.input[:]
     graph.input.extend(inputs)
@@ -65,6 +76,28 @@ def change_onnx_matrices(
     model.ir_version = max(model.ir_version, _MIN_IR_VERSION)
     model.doc_string += mark
     return bytes(model.SerializeToString(deterministic=True))
+
+
+def _multiply_inputs(
+    graph: Any, scaled: Mapping[str, tuple[str, Array]], constants: dict[str, Array]
+) -> None:
+    """Put a Mul before each layer whose weights are `scaled`; add its factors to `constants`."""
+    from onnx.helper import make_node
+
+    for index, node in reversed(list(enumerate(graph.node))):
+        for body in (each.g for each in node.attribute if each.HasField("g")):
+            _multiply_inputs(body, scaled, constants)
+        if (weights := input_at(node, 1)) not in scaled:
+            continue
+        name, factors = scaled[weights]
+        later_axes = int(bool(attributes(node).get("transA")))
+        if node.op_type == "Conv":
+            later_axes = constants[weights].ndim - 2
+        name += f"/{later_axes}"
+        constants[name] = factors.reshape(-1, *[1] * later_axes)
+        product = make_node("Mul", [node.input[0], name], [f"{max(node.output)}/{name}"])
+        node.input[0] = product.output[0]
+        graph.node.insert(index, product)
 
 
 def _find_weights(

@@ -4,12 +4,14 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator
 from copy import copy
+from itertools import groupby
 from math import prod
 from typing import Any
 
 import numpy as np
 
 from tinymlaas.models.arrays import Array
+from tinymlaas.models.tflite.appending import Appender
 from tinymlaas.models.tflite.editing import add_buffer, pack, unpack
 from tinymlaas.models.tflite.model import TfliteGraph, read_tflite
 
@@ -18,42 +20,73 @@ _WEIGHT_POSITIONS = {
     "FULLY_CONNECTED": range(1, 2),
     "UNIDIRECTIONAL_SEQUENCE_LSTM": range(1, 9),
 }
+_FIRST_RECURRENT_POSITION = 5
 _FLOATS = {"FLOAT32": "<f4", "FLOAT16": "<f2"}
 
 
 def change_tflite_matrices(
-    data: bytes, change: Callable[[Array], Array | None], mark: str, prefix: str
+    data: bytes,
+    change: Callable[[Array], Array | None],
+    find_factors: Callable[..., tuple[str, Array] | None],
+    mark: str,
+    prefix: str,
 ) -> bytes | None:
     """Apply `change` to each [output, input] matrix, and add `mark` to the model's description.
 
     `change` returns None to keep a matrix. If it keeps all, this function returns None too.
+    `find_factors` gets the matrices that read a layer's input, and may return a name and factors.
     The names of the new tensors begin with `prefix`.
     """
     tree = unpack(data)
     first_new_buffer = len(tree.buffers)
     for graph, edited in zip(read_tflite(data).graphs, tree.subgraphs, strict=True):
-        replaced: dict[int, int] = {}  # by new tensors, since other layers may read the old ones
-        for index, position, weights in _find_weights(graph, tree):
+        found = list(_find_weights(graph, tree))
+        of_inputs = (each for each in found if each[1] < _FIRST_RECURRENT_POSITION)
+        scaled = {
+            index: find_factors(*(weights for _, _, weights in matrices))
+            for index, matrices in groupby(of_inputs, lambda each: each[0])
+        }
+        # By new tensors, since other layers may read the old ones.
+        replaced: dict[tuple[int, str], int] = {}
+        for index, position, weights in found:
             inputs = [*map(int, edited.operators[index].inputs)]
-            old = inputs[position]
-            if old not in replaced:
-                rows = change(weights.astype(np.float32))
+            factors = scaled[index] if position < _FIRST_RECURRENT_POSITION else None
+            key = inputs[position], factors[0] if factors else ""
+            if key not in replaced:
+                rows = change(weights / factors[1] if factors else weights)
                 if rows is None:
                     continue
-                replaced[old] = len(edited.tensors)
-                edited.tensors.append(copy(edited.tensors[old]))
+                replaced[key] = len(edited.tensors)
+                edited.tensors.append(copy(edited.tensors[inputs[position]]))
                 edited.tensors[-1].name = prefix.encode()
                 edited.tensors[-1].buffer = add_buffer(tree, rows.astype("<f4").tobytes())
-            inputs[position] = replaced[old]
+            inputs[position] = replaced[key]
             edited.operators[index].inputs = inputs
+        layers = edited.operators or ()
+        edited.operators = []
+        for index, layer in enumerate(layers):
+            if factors := scaled.get(index):
+                layer.inputs[0] = _multiply_input(Appender(tree, edited), layer, *factors)
+            edited.operators.append(layer)
         used = {n for each in edited.operators for n in each.inputs} | set(graph.outputs)
-        for old in replaced.keys() - used:
+        for old in {number for number, _ in replaced} - used:
             edited.tensors[old].buffer = 0
     if len(tree.buffers) == first_new_buffer:
         return None
     _empty_unused_buffers(tree)
     tree.description = (tree.description or b"") + mark.encode()
     return pack(tree)
+
+
+def _multiply_input(new: Appender, layer: Any, name: str, factors: Array) -> int:
+    """Append a MUL of `layer`'s input and its `factors`; return the index of the result."""
+    source, tensors = layer.inputs[0], new.graph.tensors
+    shape = [*map(int, tensors[source].shape)]  # a dense layer flattens its last axes
+    first = max(axis for axis in range(len(shape)) if prod(shape[axis:]) % len(factors) == 0)
+    constant = new.add_constant(np.resize(factors, shape[first:]), name=name)
+    result = new.add_tensor(shape)
+    tensors[result].name = tensors[layer.outputs[0]].name  # a profile counts it to the layer
+    return new.add_operator("MUL", source, constant, result=result, table="MulOptions")
 
 
 def _find_weights(graph: TfliteGraph, tree: Any) -> Iterator[tuple[int, int, Array]]:
@@ -72,7 +105,7 @@ def _find_weights(graph: TfliteGraph, tree: Any) -> Iterator[tuple[int, int, Arr
             is_float32 = graph.tensors[number].type == "FLOAT32"
             if is_float32 and prod(tensor.shape[1:-1]) == 1 and not has_groups:
                 values = np.frombuffer(content, _FLOATS[tensor.type], tensor.size)
-                yield index, position, values.reshape(tensor.shape[0], -1)
+                yield index, position, values.reshape(tensor.shape[0], -1).astype(np.float32)
 
 
 def _empty_unused_buffers(tree: Any) -> None:

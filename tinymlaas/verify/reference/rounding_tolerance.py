@@ -11,6 +11,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Sequence
 from contextlib import suppress
 from dataclasses import replace
+from itertools import chain
 from typing import Protocol
 
 import numpy as np
@@ -21,6 +22,7 @@ from tinymlaas.models.arrays import Array
 from tinymlaas.models.numerics import WORST, is_discrete
 from tinymlaas.models.reference import Place, Reference, open_reference
 from tinymlaas.module.golden_vectors import stack
+from tinymlaas.quantise.rounded_inputs import add_input_rounding
 from tinymlaas.verify.reference.front_ends import to_network_inputs
 from tinymlaas.verify.reference.noisy_models import (
     NOISE_MARGIN,
@@ -81,7 +83,10 @@ def measure_rounding_error(
     if dynamic:
         models = make_noisy_models(files.static, _SHAKES)
     elif files.summary.int8_weights:
-        models = make_noisy_weights(files.static, files.summary.format, _SHAKES)
+        form = files.summary.format
+        # Beside a loud input, the rounding of a quiet one is larger than that noise.
+        rounding = add_input_rounding(files.static, form)
+        models = chain(make_noisy_weights(files.static, form, _SHAKES), [rounding])
     for model in models:
         noisy = RuntimeFactory(replace(files, static=model, source=None), samples[0])
         apart = max_differences(expected, run(samples, noisy.open_standard))

@@ -1,0 +1,36 @@
+"""Rounds weights in turn, and passes each error to later ones (GPTQ; Frantar et al., 2022)."""
+
+from __future__ import annotations
+
+import numpy as np
+
+from tinymlaas.graph import FLOAT
+from tinymlaas.models.arrays import Array
+
+_MAX_STEP = 127
+
+
+def error_feedback_factors(moments: Array) -> tuple[Array, Array]:
+    """Return the order in which to round weights, and the share of each error passed to later ones.
+
+    In that order `moments` = U D Uᵀ, where U is upper triangular with a diagonal of ones.
+    """
+    backwards = np.argsort(np.einsum("gii->i", moments), kind="stable")
+    lower = np.linalg.cholesky(moments[:, backwards][:, :, backwards])
+    lower /= np.einsum("gii->gi", lower)[:, None, :].copy()
+    return backwards[::-1], np.ascontiguousarray(lower[:, ::-1, ::-1], FLOAT)
+
+
+def round_by_columns(weights: Array, along: Array, fixed: Array | None = None) -> Array:
+    """Round `weights` [group, output, input] to int8's range, passing errors `along` the inputs.
+
+    Those that are marked as `fixed` take no errors of others.
+    """
+    errors, found = np.zeros_like(weights), np.empty_like(weights)
+    for at in range(weights.shape[2]):
+        moved = (errors[:, :, :at] @ along[:, :at, at, None])[:, :, 0]
+        if fixed is not None:
+            moved[fixed[:, :, at]] = 0
+        found[:, :, at] = np.rint(weights[:, :, at] + moved).clip(-_MAX_STEP, _MAX_STEP)
+        errors[:, :, at] = weights[:, :, at] - found[:, :, at]
+    return found

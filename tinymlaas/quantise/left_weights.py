@@ -1,0 +1,118 @@
+"""Rewrites products ``W @ x`` as ``(xᵀ @ Wᵀ)ᵀ``: dense layers, which can have int8 weights."""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from typing import TYPE_CHECKING, Any
+
+import numpy as np
+
+from tinymlaas.contract.errors import UnsupportedModel
+from tinymlaas.contract.models.model import ModelFormat
+from tinymlaas.models.arrays import Array
+from tinymlaas.models.int8_weights import should_round
+from tinymlaas.models.onnx.node_fields import Node, attributes, input_at, operator_name
+from tinymlaas.models.onnx.nodes import Builder
+from tinymlaas.models.tflite.appending import Appender
+from tinymlaas.models.tflite.editing import pack, unpack
+from tinymlaas.models.tflite.model import read_tflite
+
+if TYPE_CHECKING:
+    from tinymlaas.models.onnx.graph_walk import Rewriter
+
+
+def move_weights_right(data: bytes, format: ModelFormat) -> bytes:
+    """Return a static model with dense layers for those products whose `W` would be rounded."""
+    return _move_in_onnx(data) if format is ModelFormat.ONNX else _move_in_tflite(data)
+
+
+def _swap_last_axes(rank: int) -> list[int]:
+    return [*range(rank - 2), rank - 1, rank - 2] if rank > 1 else [0]
+
+
+def _move_in_onnx(data: bytes) -> bytes:
+    from tinymlaas.models.onnx.graph import parse_onnx
+    from tinymlaas.models.onnx.graph_walk import Rewriter
+
+    with suppress(UnsupportedModel):  # a shape is unknown, so the products stay float
+        model, walk = parse_onnx(data), Rewriter(data, {})
+        nodes = Builder(walk.opset, "tinymlaas_left_weights")
+        for node in model.graph.node:
+            if (rows := _find_left_weights(node, walk)) is None:
+                nodes.kept.append(node)
+            else:
+                _write_dense(node, rows, len(walk.shape(node.input[1])), nodes)
+        if len(nodes.kept) > len(model.graph.node):
+            del model.graph.node[:]
+            model.graph.node.extend(nodes.kept)
+            return bytes(model.SerializeToString(deterministic=True))
+    return data
+
+
+def _find_left_weights(node: Node, walk: Rewriter) -> Array | None:
+    if operator_name(node) not in ("Gemm", "MatMul"):
+        return None
+    left, right = map(walk.constant, node.input[:2])
+    if left is None or left.ndim != 2 or right is not None:
+        return None
+    given = attributes(node)
+    rows: Array = (left.T if given.get("transA") else left) * given.get("alpha", 1)
+    return rows if should_round(rows) else None
+
+
+def _write_dense(node: Node, rows: Array, rank: int, nodes: Builder) -> None:
+    given, order = attributes(node), _swap_last_axes(rank)
+    x = node.input[1] if given.get("transB") else nodes.add("Transpose", node.input[1], perm=order)
+    product = nodes.add("MatMul", x, nodes.constant(rows.T), name=node.name)
+    bias = input_at(node, 2)
+    result = nodes.add("Transpose", product, perm=order, output="" if bias else node.output[0])
+    if bias:
+        offsets = nodes.add("Mul", bias, nodes.constant(given.get("beta", 1)))
+        nodes.add("Add", result, offsets, output=node.output[0])
+
+
+def _move_in_tflite(data: bytes) -> bytes:
+    tree = unpack(data)
+    buffers = len(tree.buffers)
+    for graph, edited in zip(read_tflite(data).graphs, tree.subgraphs, strict=True):
+        layers = edited.operators or ()
+        edited.operators = []
+        for known, layer in zip(graph.operators, layers, strict=True):
+            is_float = all(graph.tensors[n].type == "FLOAT32" for n in known.inputs[:2])
+            is_product = known.name == "BATCH_MATMUL" and is_float
+            if not (is_product and _append_dense(layer, Appender(tree, edited))):
+                edited.operators.append(layer)
+    return pack(tree) if len(tree.buffers) > buffers else data
+
+
+def _append_dense(product: Any, new: Appender) -> bool:
+    """Append a dense layer for a BATCH_MATMUL with weights on the left; return whether it has."""
+    (left, x), (result,) = map(int, product.inputs), map(int, product.outputs)
+    tensors, options = new.graph.tensors, product.builtinOptions
+    content = new.tree.buffers[tensors[left].buffer].data
+    if content is None or not len(content) or len(tensors[left].shape) != 2:
+        return False
+    rows = np.frombuffer(content, "<f4").reshape(tensors[left].shape)
+    is_transposed = bool(options and options.adjX)
+    if not should_round(rows.T if is_transposed else rows):
+        return False
+    order = _swap_last_axes(len(tensors[x].shape))
+    axes = new.add_constant(order, "int32")
+
+    def add_transposed_tensor(like: int) -> int:
+        name = (tensors[result].name or b"").decode(errors="replace")
+        return new.add_tensor([tensors[like].shape[axis] for axis in order], name=name)
+
+    if not (options and options.adjY):
+        x = new.add_operator("TRANSPOSE", x, axes, result=add_transposed_tensor(x))
+    y = new.add_operator(
+        "FULLY_CONNECTED",
+        x,
+        new.add_constant(rows.T) if is_transposed else left,
+        -1,
+        result=add_transposed_tensor(result),
+        table="FullyConnectedOptions",
+        keepNumDims=True,
+    )
+    new.add_operator("TRANSPOSE", y, axes, result=result)
+    return True
