@@ -278,6 +278,7 @@ class TaskSent(ExtendedEvent):
             **dict.fromkeys(("criteria", "data", "sensor", "compare_on", "training"), True),
             "facts": {"training": True, "limits": True},
             "compare_features": True,
+            "input_factors": True,
             "job": dict.fromkeys(
                 ("compressed_from", "sensor", "logit", "calibration", "signature_names"), True
             ),
