@@ -40,6 +40,7 @@ def tinymlaas(tree: Path, home: Path, *arguments: str | Path) -> str:
         Failed: its exit status is not 0.
     """
     environment = {"PATH": os.environ["PATH"], "LANG": "C.UTF-8", "HOME": str(home)}
+    environment |= {name: on for name, on in os.environ.items() if name.endswith("_NO_SANDBOX")}
     done = subprocess.run(
         [sys.executable, "-m", "tinymlaas", *map(str, arguments)],
         cwd=home,

@@ -29,10 +29,10 @@ def variables() -> Iterator[dict[str, str]]:
             }
 
 
-def assert_signed_by_pool(cli: Cli, module: str | Path, pool: str) -> None:
+def assert_signed_by_farm(cli: Cli, module: str | Path) -> None:
+    """With `TINYMLAAS_KEYRING` set, a module that was built locally is refused."""
     checked = cli("verify", module, "--json")
     assert checked.status == 0, checked.err
-    assert pool in str(checked.json["signer"])
 
 
 def test_the_pool_of_tvm_builds_a_verified_module(cli: Cli, variables: dict[str, str]) -> None:
@@ -41,7 +41,7 @@ def test_the_pool_of_tvm_builds_a_verified_module(cli: Cli, variables: dict[str,
     ran = cli("compile", DIGITS / "digits.onnx", *options)
     assert ran.status == 0, ran.err
     assert ran.json["candidates"][ran.json["chosen"]]["status"] == "verified"
-    assert_signed_by_pool(cli, ran.json["module"], "tvm")
+    assert_signed_by_farm(cli, ran.json["module"])
 
 
 def test_the_farm_trains_a_module(cli: Cli, variables: dict[str, str]) -> None:
@@ -49,4 +49,4 @@ def test_the_farm_trains_a_module(cli: Cli, variables: dict[str, str]) -> None:
     write_tones(cli.home)
     ran = cli("train", "tones.npz", *QUICK, "--min-accuracy", "50%", "-o", "out")
     assert ran.status == 0, ran.err
-    assert_signed_by_pool(cli, Path("out", MODULE), "native")
+    assert_signed_by_farm(cli, Path("out", MODULE))

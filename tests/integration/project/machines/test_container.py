@@ -45,6 +45,9 @@ def test_compile_and_doctor_list_workarounds_for_forbidden_namespaces(cli: Cli) 
         tested = ROOT / "deploy/node/seccomp/tinymlaas-worker.json"
         assert json.loads(Path(profile).read_text()) == json.loads(tested.read_text())
 
+    farm = run_in_container(cli, "farm", "up", "--private", "--no-sandbox")
+    assert "add --unsafe-no-sandbox" in farm.stderr
+
     chosen = run_in_container(cli, *compile_, "--compiler", "native", "--unsafe-no-sandbox")
     assert chosen.returncode == 0, chosen.stderr
     assert "no sandbox: parsers and compilers run with all your rights" in chosen.stderr
