@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import io
 import json
+import os
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import replace
@@ -21,6 +22,7 @@ from tinymlaas.frameworks import libraries
 from tinymlaas.frameworks.fixed_inputs import check_input_names, input_spec
 from tinymlaas.frameworks.keras_objects import EXPORT_ADVICE
 from tinymlaas.frameworks.keras_state import RecurrentState
+from tinymlaas.frameworks.keras_weight_paths import WEIGHTS, repair_weight_paths
 from tinymlaas.frameworks.network_samples import ROUNDING_TOLERANCES, Calls
 from tinymlaas.frameworks.tensorflow_converter import convert
 from tinymlaas.models.arrays import Array
@@ -32,7 +34,7 @@ from tinymlaas.models.user_names import pair_names
 from tinymlaas.quantise.source_model import HDF5_MAGIC, NEAR, ModelInterface
 from tinymlaas.samples.user_files.zip_files import ZipLimits, open_zip
 
-_MEMBERS = {"metadata.json", "config.json", "model.weights.h5"}
+_MEMBERS = {"metadata.json", "config.json", WEIGHTS}
 _ZIP_LIMITS = ZipLimits(unpacked_bytes=4 * DEFAULT_LIMITS.file_bytes)
 _LAMBDAS = ("Lambda", "__lambda__")
 _KERAS_OWN = ("keras", "tf_keras", "builtins")
@@ -54,7 +56,7 @@ def load_keras_file(data: bytes, name: str, shapes: Shapes, scratch: Path) -> Ke
     tf = libraries.import_tensorflow()
     keras, reference = _import_matching_keras(data)
     path = scratch / ("model.h5" if data.startswith(HDF5_MAGIC) else "model.keras")
-    path.write_bytes(data)
+    path.write_bytes(_with_readable_weights(data, name, keras))
     try:
         original = keras.saving.load_model(path, compile=False, safe_mode=True)
         model, types = copy_in_float32(original, config)
@@ -64,6 +66,17 @@ def load_keras_file(data: bytes, name: str, shapes: Shapes, scratch: Path) -> Ke
     if not getattr(model, "inputs", None):
         raise UnsupportedModel(f"{name}: a subclassed model has no fixed inputs: {EXPORT_ADVICE}")
     return KerasModel(tf, reference, original, model, types, name=name, shapes=shapes)
+
+
+def _with_readable_weights(data: bytes, name: str, keras: Any) -> bytes:
+    """Return the file with its weights where `keras` looks for them."""
+    expects_backslashes = os.name == "nt" and keras.__name__ == "tf_keras"
+    if data.startswith(HDF5_MAGIC) or expects_backslashes:
+        return data
+    try:
+        return repair_weight_paths(open_zip(data, _ZIP_LIMITS)) or data
+    except Exception as error:  # all errors of zlib, zipfile and h5py come from the file
+        raise InvalidModel(f"{name}: damaged .keras file: {first_line(error)}") from None
 
 
 class KerasModel:
@@ -154,7 +167,7 @@ class KerasModel:
     def to_tflite(self, *, unrolled: bool) -> tuple[bytes, Any]:
         """Convert the Keras model as `convert` does; `unrolled` unrolls its recurrent layers.
 
-        So does a mask: no compiler takes a loop with one.
+        So does a mask: released modules take new weights only for the unrolled layers.
         """
         every = self._model._flatten_layers()
         unrolled |= any(hasattr(x, "mask_value") or getattr(x, "mask_zero", False) for x in every)
