@@ -108,6 +108,10 @@ class Code(Enum):
         "the candidates stay ranked by modelled cycles"
     )
     USES_PSRAM = "the model does not fit the chip's own RAM, so it was compiled for {board}"
+    TENSOR_LISTS_REPLACED = (
+        "LiteRT cannot run this file's tensor lists (Flex operators), so they were replaced by "
+        "tensors: the module is compared with that rewritten model, and not with your file"
+    )
     SCALAR_KERNELS = (
         "{system} may not save the registers of the ESP32-S3's vector unit, so the model was "
         "compiled with --option vector-unit=off"

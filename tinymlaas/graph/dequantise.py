@@ -34,6 +34,11 @@ def to_float(graph: Graph, *, activations: bool = False) -> tuple[Graph, int]:
     def real(tensors: list[Tensor], where: Origin | str) -> list[Tensor]:
         present = [x for x in tensors if x is not ABSENT]
         for x in present:
+            if x.dtype.kind == "c":
+                raise UnsupportedModel(
+                    f"{where}, has no integer form: use --int8-weights in place of --int8 and "
+                    "--calibration, or leave the spectrogram to --features"
+                )
             if x.element_type is None or x.variable:
                 raise _cannot_quantise_error(where)
             if x not in reals:

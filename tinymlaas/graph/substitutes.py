@@ -302,6 +302,7 @@ BEFORE_FUSION: dict[str, Rule] = {
     "REDUCE_MAX": _reduce_max_as_pool,
     "RELU_0_TO_1": _rule_on_first_input(lambda graph, x: clip(graph, x, 0, 1)),
     "SQUARE": _rule_on_first_input(lambda graph, x: graph.add("MUL", x, x)),
+    "ZEROS_LIKE": _rule_on_first_input(lambda _, x: constant(np.zeros(x.shape), x.dtype)),
 }
 AFTER_FUSION: dict[str, Rule] = {
     "SQRT": _rule_on_first_input(lambda graph, x: graph.add("MUL", x, graph.add("RSQRT", x))),

@@ -51,6 +51,9 @@ def _conv(context: Context) -> None:
 
 
 def _dense(context: Context) -> None:
+    if context.input(1).data is None:
+        matmul.dense_as_matmul_f32(context)
+        return
     rows, weights = convolution_and_dense.dense_rows_and_weights(context)
     shapes = (rows, 1, 1, weights.shape[1]), (rows, 1, 1, len(weights))
     bias = context.bias(2, len(weights), DType.FLOAT32)

@@ -14,6 +14,7 @@ from tinymlaas.contract.tensors import DType
 
 INTEGERS = (DType.INT8, DType.UINT8, DType.INT16, DType.INT32, DType.INT64)
 EXTREMES = ("ARG_MAX", "ARG_MIN", "REDUCE_MAX", "REDUCE_MIN")
+LOGICAL_REDUCTIONS = ("REDUCE_ALL", "REDUCE_ANY")
 _POSITIONS = (DType.INT32, DType.INT64)
 
 
@@ -28,6 +29,14 @@ def lower_min_max_reduction(context: Context) -> None:
     else:
         common_itemsize(context.input(), context.output())
     context.add(MinMaxLayer(kept, reduced, name.endswith("MAX"), dtype, index))
+
+
+def lower_logical_reduction(context: Context) -> None:
+    """Lower REDUCE_ANY or REDUCE_ALL, as the maximum or minimum of bytes that are 0 or 1."""
+    kept, reduced = split_axes(context)
+    require_type(context.input(), DType.BOOL)
+    require_type(context.output(), DType.BOOL)
+    context.add(MinMaxLayer(kept, reduced, context.operator.name == "REDUCE_ANY", DType.INT8))
 
 
 def gather(context: Context) -> None:

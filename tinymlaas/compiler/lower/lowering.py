@@ -20,6 +20,7 @@ from tinymlaas.compiler.lower.variables import Variables
 from tinymlaas.contract.errors import UnsupportedModel
 from tinymlaas.graph import ABSENT, Graph, Origin
 from tinymlaas.graph.operators import traits
+from tinymlaas.graph.spectra import replace_complex_operators
 
 
 def lower(
@@ -38,11 +39,11 @@ def lower(
     Raises:
         UnsupportedModel: one reason for each operator that cannot be lowered.
     """
-    signed = unsigned.convert_uint8_to_int8(graph)
-    program = _build_program(signed, fold, foreign, more or {})
-    if signed is graph:
+    rewritten = unsigned.convert_uint8_to_int8(replace_complex_operators(graph))
+    program = _build_program(rewritten, fold, foreign, more or {})
+    if rewritten is graph:
         return program
-    # Whoever computes a foreign layer reads the file, which has no int8 twins of its tensors.
+    # Whoever computes a foreign layer reads the file, which lacks the tensors that were added.
     own = {x.number for x in graph.tensors()}
     layers = (step.layer for step in program.steps if isinstance(step.layer, DelegatedLayer))
     if all(own.issuperset((*layer.reads, *layer.writes)) for layer in layers):

@@ -1,16 +1,18 @@
-"""BATCH_MATMUL of int8, int16 and float32."""
+"""BATCH_MATMUL of int8, int16 and float32, and FULLY_CONNECTED with computed weights."""
 
 from __future__ import annotations
 
 from dataclasses import replace
+from math import prod
 
 import numpy as np
 
 from tinymlaas.compiler.layers.arithmetic import MAX_SHIFT, quantize_multiplier
+from tinymlaas.compiler.layers.float32 import UNBOUNDED, BinaryF32Layer
 from tinymlaas.compiler.layers.matmul import MatMulF32Layer, MatMulLayer
-from tinymlaas.compiler.layers.scales import ratio
+from tinymlaas.compiler.layers.scales import RANGES, ratio
 from tinymlaas.compiler.lower.context import Context
-from tinymlaas.compiler.lower.convolution_and_dense import MAX_INT64_SHIFT
+from tinymlaas.compiler.lower.convolution_and_dense import MAX_INT64_SHIFT, dense
 from tinymlaas.compiler.lower.tensor_checks import CannotLower, require_type
 from tinymlaas.compiler.strides import broadcast_strides
 from tinymlaas.contract.tensors import DType
@@ -30,7 +32,52 @@ def matmul_f32(context: Context) -> None:
 
 def integer_matmul_layer(context: Context) -> MatMulLayer:
     """Return the matrix multiplication layer for an int8 or int16 BATCH_MATMUL."""
-    layer = _build_matmul_layer(context, MatMulLayer, context.dtype)
+    return _with_scales(context, _build_matmul_layer(context, MatMulLayer, context.dtype))
+
+
+def dense_or_matmul(context: Context) -> None:
+    """Lower FULLY_CONNECTED of integers; with computed int8 weights, as a matrix product."""
+    if context.input(1).data is not None or context.wide:
+        dense(context)
+        return
+    layer = _with_scales(context, _build_dense_product(context, MatMulLayer, DType.INT8))
+    has_bias = context.bias(2, layer.columns, DType.INT32).any()
+    if has_bias or context.int_bounds() != RANGES[DType.INT8]:
+        raise CannotLower("with a bias or an activation, its int8 weights must be constant")
+    context.add(layer, context.operator.inputs[:2])
+
+
+def dense_as_matmul_f32(context: Context) -> None:
+    """Lower FULLY_CONNECTED of floats with computed weights, as converters write attention."""
+    layer = _build_dense_product(context, MatMulF32Layer, DType.FLOAT32)
+    shape, operands = (layer.rows, layer.columns), context.operator.inputs[:2]
+    if context.has_input(2):
+        bias = context.input(2)
+        require_type(bias, DType.FLOAT32)
+        context.check_shapes(prod(bias.shape) == layer.columns)
+    elif context.bounds() != UNBOUNDED:
+        bias = context.new_tensor("bias", shape[1:], DType.FLOAT32, np.zeros(shape[1], np.float32))
+    else:
+        context.add(layer, operands)
+        return
+    product = context.new_tensor("product", shape, DType.FLOAT32)
+    strides = broadcast_strides(shape, shape), broadcast_strides(shape[1:], shape)
+    context.add(layer, operands, [product])
+    context.add(BinaryF32Layer("add", shape, strides, context.bounds()), [product, bias])
+
+
+def _build_dense_product(context: Context, kind: type[MatMulLayer], dtype: DType) -> MatMulLayer:
+    context.check_arity((2, 3))
+    weights = context.input(1)
+    if weights.element_type is not dtype or context.options.weights_format:
+        raise CannotLower("its weights must be constant")
+    columns, depth = weights.shape
+    rows, rest = divmod(prod(context.input().shape), depth)
+    context.check_shapes(not rest and prod(context.output().shape) == rows * columns)
+    return kind((), ((), ()), rows, columns, depth, (False, False), dtype)
+
+
+def _with_scales(context: Context, layer: MatMulLayer) -> MatMulLayer:
     left, right, result = map(context.quantisation, (*map(context.input, (0, 1)), context.output()))
     real = ratio(left, result, right.scale)
     factor = quantize_multiplier(real, MAX_INT64_SHIFT if context.wide else MAX_SHIFT)

@@ -2,7 +2,10 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
 from math import prod
+
+import numpy as np
 
 from tinymlaas.compiler.layers import MoveLayer, Region, ReshapeLayer
 from tinymlaas.compiler.lower.context import Context
@@ -70,6 +73,15 @@ def fill(context: Context) -> None:
     context.check_arity(2)
     context.check_shapes(prod(context.input(1).shape) == 1)
     add_copy(context, (prod(context.output().shape),), (0,), data=1)
+
+
+def zeros_like(context: Context) -> None:
+    """Lower ZEROS_LIKE of floats. It reads nothing, so its input need not be computed."""
+    context.check_arity(1)
+    dtype = require_type(context.output(), DType.FLOAT32)
+    zero = context.new_tensor("zero", (1,), dtype, np.zeros(1, np.float32))
+    from_zero = replace(context, operator=replace(context.operator, inputs=[zero]))
+    add_copy(from_zero, (prod(context.output().shape),), (0,))
 
 
 def lower_space_depth_operator(context: Context) -> None:

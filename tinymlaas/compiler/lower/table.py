@@ -28,6 +28,7 @@ from tinymlaas.compiler.lower import (
 from tinymlaas.compiler.lower.context import Context
 from tinymlaas.contract.tensors import DType
 from tinymlaas.graph.operators import traits
+from tinymlaas.models.tflite.complex_tensors import PARTS, TRANSFORM
 from tinymlaas.models.tflite.detections import DETECTION
 
 Lowering = Callable[[Context], None]
@@ -40,7 +41,7 @@ _COMMON: dict[str, Lowering] = {
     "CALL_ONCE": state.call_once,
     "CONCATENATION": data_movement.concatenation,
     "DEQUANTIZE": activations.dequantize,
-    "FULLY_CONNECTED": convolution_and_dense.dense,
+    "FULLY_CONNECTED": matmul.dense_or_matmul,
     "HARD_SWISH": activations.hard_swish,
     "PACK": data_movement.pack,
     "QUANTIZE": activations.quantize,
@@ -84,12 +85,14 @@ _FURTHER: dict[str, Lowering] = {
     "MIRROR_PAD": rearranging.mirror_pad,
     "POW": plain.power,
     "TOPK_V2": selection.top_k,
+    "ZEROS_LIKE": rearranging.zeros_like,
     DETECTION: selection.detection_postprocess,
     unsigned.AVERAGE: unsigned.lower_average_pool,
     unsigned.WIDE: unsigned.lower_nine_bit_weights,
     **dict.fromkeys(BATCHING, batching.lower_space_batch_operator),
     **dict.fromkeys(_BLOCKS, rearranging.lower_space_depth_operator),
     **dict.fromkeys(indexing.EXTREMES, indexing.lower_min_max_reduction),
+    **dict.fromkeys(indexing.LOGICAL_REDUCTIONS, indexing.lower_logical_reduction),
     **dict.fromkeys(plain.CHOICES, plain.lower_select),
     **dict.fromkeys(plain.COMPARISONS, plain.comparison),
     **dict.fromkeys(plain.LOGIC, plain.logic),
@@ -106,13 +109,30 @@ _OF_NUMBERS = (*_OF_ANY, *BATCHING, "MIRROR_PAD", "TOPK_V2")
 _OF_INTEGERS = (*_OF_NUMBERS, *_BLOCKS, "GATHER", *plain.CHOICES)
 _OF_SIGNED = (*_OF_INTEGERS, *indexing.EXTREMES)
 _OF_DECISIONS = (*indexing.EXTREMES, *plain.CHOICES, *plain.COMPARISONS)
+_SPECTRA = (TRANSFORM, *PARTS)  # see `graph.spectra`
 FURTHER: dict[DType, tuple[str, ...]] = {
-    DType.FLOAT32: (*_OF_NUMBERS, *_OF_DECISIONS, "GATHER", "POW", DETECTION),
+    DType.FLOAT32: (
+        *_OF_NUMBERS,
+        *_OF_DECISIONS,
+        *_SPECTRA,
+        "GATHER",
+        "POW",
+        "ZEROS_LIKE",
+        DETECTION,
+    ),
     DType.INT8: (*_OF_SIGNED, *plain.COMPARISONS, "L2_NORMALIZATION", "LOG_SOFTMAX"),
     DType.UINT8: (*_OF_INTEGERS, DETECTION, *unsigned.OPERATORS),
     DType.INT16: _OF_SIGNED,
     **dict.fromkeys(plain.WHOLE, (*_OF_SIGNED, *plain.COMPARISONS, *plain.ARITHMETIC)),
-    DType.BOOL: (*_OF_ANY, "EQUAL", "GATHER", "NOT_EQUAL", *plain.CHOICES, *plain.LOGIC),
+    DType.BOOL: (
+        *_OF_ANY,
+        "EQUAL",
+        "GATHER",
+        "NOT_EQUAL",
+        *plain.CHOICES,
+        *plain.LOGIC,
+        *indexing.LOGICAL_REDUCTIONS,
+    ),
 }
 """The operators that have C kernels only, by the type of their first input that is no constant."""
 MOVES = tuple(sorted(name for name in _COMMON if traits(name).moves))
@@ -137,6 +157,6 @@ LOOPS = ("BROADCAST_TO", "WHILE")
 """What our quantiser writes for a recurrent layer, besides the operators of its cell."""
 BEYOND_INTEGERS: dict[DType, tuple[str, ...]] = {
     DType.FLOAT32: (*(name for name in float32.LOWERINGS if not traits(name).own), "WHILE"),
-    **dict.fromkeys((DType.INT8, DType.INT16, DType.INT32), ("WHILE",)),
+    **dict.fromkeys((DType.INT8, DType.INT16, DType.INT32, DType.BOOL), ("WHILE",)),
 }
 """Operators that compute floats. A loop's type is that of its first tensor that is no constant."""

@@ -36,8 +36,9 @@ class Tensor:
 
     @property
     def scale(self) -> float:
-        """The tensor's scale. Raises `NotImplementedForm` unless it has one positive scale."""
-        require(self.scales.size == 1 and self.scales[0] > 0, "without one positive scale")
+        """The tensor's one scale, which only for a constant may be 0; or `NotImplementedForm`."""
+        valid = self.scales > 0 if self.data is None else self.scales >= 0
+        require(valid.size == 1 and valid[0], "without one positive scale")
         return float(self.scales[0])
 
     @property

@@ -7,6 +7,7 @@ placeholders for these shapes, and LiteRT too computes them only during an infer
 from __future__ import annotations
 
 from collections.abc import Mapping
+from typing import Any
 
 from tinymlaas.contract.errors import UnsupportedModel
 from tinymlaas.models.library_output import first_line, suppress_output
@@ -25,6 +26,20 @@ def has_open_loop(graph: TfliteGraph) -> bool:
     return any(-1 in (*x.signature, *y.signature) or x.shape != y.shape for x, y in tensors)
 
 
+def run_on_zeros(data: bytes, inputs: Mapping[int, Shape]) -> Any:
+    """Return LiteRT's interpreter after one inference; see `set_shapes_by_running`."""
+    try:
+        interpreter = litert.open_interpreter(data, litert.FAST_KERNELS, inputs)
+        with suppress_output():
+            for index in inputs:
+                interpreter.tensor(index)().fill(0)
+            interpreter.invoke()
+    except (RuntimeError, ValueError) as error:
+        reason = first_line(error)
+        raise UnsupportedModel(f"the model cannot take these shapes: {reason}") from error
+    return interpreter
+
+
 def set_shapes_by_running(data: bytes, inputs: Mapping[int, Shape]) -> bytes:
     """Run the TFLite model `data` once on zeros; return it with all the shapes of that run fixed.
 
@@ -34,16 +49,9 @@ def set_shapes_by_running(data: bytes, inputs: Mapping[int, Shape]) -> bytes:
         UnsupportedModel: LiteRT cannot run the model with these shapes.
     """
     tree = unpack(data)
-    try:
-        interpreter = litert.open_interpreter(data, litert.FAST_KERNELS, inputs)
-        with suppress_output():
-            for index in inputs:
-                interpreter.tensor(index)().fill(0)
-            interpreter.invoke()
-            details = [interpreter.get_tensor_details(n) for n in range(len(tree.subgraphs))]
-    except (RuntimeError, ValueError) as error:
-        reason = first_line(error)
-        raise UnsupportedModel(f"the model cannot take these shapes: {reason}") from error
+    interpreter = run_on_zeros(data, inputs)
+    with suppress_output():
+        details = [interpreter.get_tensor_details(n) for n in range(len(tree.subgraphs))]
     for subgraph, found in zip(tree.subgraphs, details, strict=True):
         shapes = {each["index"]: each["shape"].tolist() for each in found}
         for index, tensor in enumerate(subgraph.tensors or ()):

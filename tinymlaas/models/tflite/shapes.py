@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
+from tinymlaas.contract.codes import Code
 from tinymlaas.contract.errors import UnsupportedModel
 from tinymlaas.models.library_output import first_line, suppress_output
 from tinymlaas.models.static_shapes import UNNAMED, DeclaredInput, Shapes, StaticModel, resolve
@@ -25,6 +26,7 @@ from tinymlaas.models.tflite.shape_folding import (
     fold_shape_operators,
 )
 from tinymlaas.models.tflite.sparse_weights import densify_weights
+from tinymlaas.models.tflite.tensor_lists import has_tensor_lists, replace_tensor_lists
 
 
 def fix_tflite_shapes(data: bytes, shapes: Shapes) -> StaticModel:
@@ -36,7 +38,6 @@ def fix_tflite_shapes(data: bytes, shapes: Shapes) -> StaticModel:
     data = match_declared_shapes(densify_weights(widen_int4_weights(data)))
     model = read_tflite(data)
     graph = model.graphs[0]
-    _refuse_tensor_lists(graph)
     _refuse_data_dependence(graph)
     inputs = [graph.tensors[index] for index in graph.inputs]
     resolved, notes = resolve([_declared_input(tensor, shapes) for tensor in inputs], shapes)
@@ -45,8 +46,11 @@ def fix_tflite_shapes(data: bytes, shapes: Shapes) -> StaticModel:
         raise UnsupportedModel(
             "a TFLite model with branches cannot be resized: convert it with fixed shapes"
         )
-    if (resized and len(model.graphs) > 1) or has_open_loop(graph):
-        given = {index: resolved[graph.tensors[index].name] for index in graph.inputs}
+    given = {index: resolved[graph.tensors[index].name] for index in graph.inputs}
+    if has_lists := has_tensor_lists(model):
+        data = replace_tensor_lists(data, given)
+        notes = (*notes, Code.TENSOR_LISTS_REPLACED())
+    if has_lists or (resized and len(model.graphs) > 1) or has_open_loop(graph):
         data = set_shapes_by_running(data, given)
         graph = read_tflite(data).graphs[0]
         data = _fold_or_reject(data, [each.shape for each in graph.tensors], find_foldable(graph))
@@ -124,15 +128,6 @@ def _propagate_shapes(
             f"the model cannot take these shapes: {first_line(error)}"
         ) from error
     return [tuple(map(int, details.get(n, each.shape))) for n, each in enumerate(graph.tensors)]
-
-
-def _refuse_tensor_lists(graph: TfliteGraph) -> None:
-    if any(tensor.type == "VARIANT" for tensor in graph.tensors):
-        raise UnsupportedModel(
-            "the model has TensorFlow's tensor lists (Flex operators), as a recurrent layer with "
-            "an open batch does: compile the Keras model itself, or convert it again with "
-            "unroll=True in its recurrent layers, or with keras.Input(shape, batch_size=1)"
-        )
 
 
 def _refuse_data_dependence(graph: TfliteGraph) -> None:

@@ -5,13 +5,13 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Iterable, Sequence
 from dataclasses import replace
-from math import prod
 
 from tinymlaas.contract.models.model import ModelFormat, ModelSummary
 from tinymlaas.contract.tensors import DType, Quantization, TensorSpec
 from tinymlaas.models.memory_estimate import TensorUse, estimated_flash, estimated_ram, fused_ram
 from tinymlaas.models.needed_weights import OperatorTensors, needed_weight_bytes
 from tinymlaas.models.summary_fields import dominant_dtype, locate_operators, module_dtype
+from tinymlaas.models.tflite.complex_tensors import COMPLEX, check_complex_tensors
 from tinymlaas.models.tflite.macs import count_macs
 from tinymlaas.models.tflite.model import (
     TfliteGraph,
@@ -39,6 +39,7 @@ def summarise_tflite(model: bytes, digest: str) -> ModelSummary:
     """
     parsed = read_tflite(model)
     graph = parsed.graphs[0]
+    check_complex_tensors(graph)
     dtypes = {
         index: _tensor_dtype(tensor)
         for index, tensor in enumerate(graph.tensors)
@@ -101,6 +102,8 @@ def _needed_weight_bytes(graph: TfliteGraph, buffers: Sequence[bytes]) -> int:
 
 
 def _tensor_dtype(tensor: TfliteTensor) -> DType:
+    if tensor.type == COMPLEX:  # computed as pairs of floats
+        return DType.FLOAT32
     return module_dtype(f"tensor {tensor.name!r}", tensor.type.lower())
 
 
@@ -137,10 +140,7 @@ def _ram(graph: TfliteGraph, activations: list[int]) -> tuple[int, int]:
         )
         for operator in graph.operators
     ]
-    nbytes = {
-        str(index): prod(graph.tensors[index].shape) * _tensor_dtype(graph.tensors[index]).itemsize
-        for index in activations
-    }
+    nbytes = {str(index): graph.tensors[index].nbytes or 0 for index in activations}
     inputs = [str(index) for index in graph.inputs]
     outputs = [str(index) for index in graph.outputs]
     facts = (inputs, outputs)

@@ -1,0 +1,90 @@
+"""Tensor lists in a loop that sums rows. The operands are those of TensorFlow's list_ops.cc."""
+
+import numpy as np
+import pytest
+from ai_edge_litert import schema_py_generated as schema
+
+from tests.unit.compiler.operators.running import compiled
+from tests.unit.models.builders import FLOAT, INT32, TfliteBuilder, pack
+from tinymlaas.contract.codes import Code
+from tinymlaas.contract.errors import UnsupportedModel
+from tinymlaas.models.summary import inspect
+
+LIST = schema.TensorType.VARIANT
+STEPS = 5
+VARIABLES = (((), INT32), ((), LIST), ((), LIST), ((1, 3), FLOAT))
+
+
+def running_sums(length=STEPS, last="Stack") -> bytes:
+    main, condition, body = TfliteBuilder(), TfliteBuilder(), TfliteBuilder()
+    condition.buffers = body.buffers = main.buffers
+    condition.codes = body.codes = main.codes
+    flex = []
+
+    def integers(build, value):
+        return build.tensor("integers", np.shape(value), INT32, np.array(value, "i4"))
+
+    def variables(build):
+        return [build.tensor(f"variable {n}", *each) for n, each in enumerate(VARIABLES)]
+
+    def add(build, name, inputs, shape=(), dtype=LIST):
+        result = build.tensor(name, shape, dtype)
+        options = "AddOptions" if name == "ADD" else None
+        build.operator(name if name.isupper() else "ADD", inputs, [result], options)
+        if not name.isupper():
+            flex.append((build.operators[-1], name))
+        return result
+
+    step = variables(condition)[0]
+    more = add(condition, "LESS", [step, integers(condition, STEPS)], (), schema.TensorType.BOOL)
+
+    step, rows, sums, total = variables(body)
+    row = add(body, "GetItem", [rows, step, integers(body, -1)], (1, 3), FLOAT)
+    total = add(body, "ADD", [total, row], (1, 3), FLOAT)
+    sums = add(body, "SetItem", [sums, step, total])
+    results = [add(body, "ADD", [step, integers(body, 1)], (), INT32), rows, sums, total]
+
+    x = main.tensor("x", (STEPS, 1, 3), signature=[STEPS, -1, 3])
+    first = main.tensor("first", (1, 3), signature=[-1, 3])
+    unknown = integers(main, -1)
+    rows = add(main, "FromTensor", [x, unknown])
+    sums = add(main, "Reserve", [unknown, integers(main, length)])
+    initial, ends = [integers(main, 0), rows, sums, first], variables(main)
+    main.operator("WHILE", initial, ends, "WhileOptions", condSubgraphIndex=1, bodySubgraphIndex=2)
+    y = add(main, last, [ends[2], unknown], (1, 1, 3), FLOAT)
+
+    tree = main.tree([x, first], [y])
+    tree.subgraphs += condition.tree(range(4), [more]).subgraphs
+    tree.subgraphs += body.tree(range(4), results).subgraphs
+    for operator, name in flex:
+        code = schema.OperatorCodeT()
+        code.builtinCode = code.deprecatedBuiltinCode = schema.BuiltinOperator.CUSTOM
+        code.customCode = f"FlexTensorList{name}"
+        operator.opcodeIndex = len(tree.operatorCodes)
+        tree.operatorCodes.append(code)
+    return pack(tree)
+
+
+@pytest.mark.parametrize("batch", [1, 2])
+def test_lists_become_tensors_and_a_note_says_so(batch, tmp_path):
+    found = inspect(running_sums(), "sums", {"x": (STEPS, batch, 3), "first": (batch, 3)})
+    x = np.arange(STEPS * batch * 3, dtype="f4").reshape(STEPS, batch, 3)
+    (got,) = compiled(found.model, tmp_path).run([x, x[1]])
+    np.testing.assert_array_equal(got, x[1] + x.cumsum(axis=0))
+    assert any(map(Code.TENSOR_LISTS_REPLACED.matches, found.notes))
+    assert b"Flex" not in found.model
+
+
+@pytest.mark.parametrize(
+    ("change", "why"),
+    [
+        ({"length": 0}, "must hold 1 to"),
+        ({"length": 1 << 21}, "must hold 1 to 4,194,304 numbers"),
+        ({"length": 1}, "are written beyond their end"),
+        ({"length": STEPS - 1}, "are written beyond their end"),
+        ({"last": "PopBack"}, "are not simply read or filled"),
+    ],
+)
+def test_other_lists_are_refused_with_the_cause(change, why):
+    with pytest.raises(UnsupportedModel, match=f"{why}.*unroll=True"):
+        inspect(running_sums(**change), "sums", {"x": (STEPS, 1, 3)})

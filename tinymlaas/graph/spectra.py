@@ -1,0 +1,154 @@
+"""Rewrites TFLite's complex operators as FOURIER and real arithmetic.
+
+A complex tensor becomes a float32 one with a last axis of 2, as in ONNX. ``tf.signal.stft`` is a
+GATHER of frames, a MUL by the window, a PAD and an RFFT2D. FOURIER does all four, so the frames
+and their indices are never stored.
+"""
+
+from __future__ import annotations
+
+from math import prod
+
+import numpy as np
+
+from tinymlaas.graph import FLOAT, Graph, Operator, Tensor, indices
+from tinymlaas.graph.operators import FUSED
+from tinymlaas.models.arrays import Array
+from tinymlaas.models.tflite.complex_tensors import PARTS, RESHAPES, TRANSFORM
+
+
+def replace_complex_operators(graph: Graph) -> Graph:
+    """Return `graph` without the complex tensors that follow from RFFT2D; itself if it has none."""
+    if not any(each.name == TRANSFORM for each in graph.operators):
+        return graph
+    new = Graph(graph.inputs)
+    new.outputs = graph.outputs
+    pairs: dict[Tensor, Tensor] = {}
+    for operator in graph.operators:
+        new.origin = operator.origin
+        source = pairs.get(operator.inputs[0]) if operator.inputs and operator.outputs else None
+        if operator.name == TRANSFORM and (lengths := _read_lengths(operator)):
+            pairs[operator.outputs[0]] = _add_transform(new, operator.inputs[0], *lengths)
+        elif source is not None and operator.name in RESHAPES:
+            pairs[operator.outputs[0]] = source
+        elif source is not None and operator.name in PARTS:
+            _add_real_part(new, operator, source)
+        else:
+            new.append(operator)
+    return new
+
+
+def _read_lengths(transform: Operator) -> tuple[int, int] | None:
+    """Return the two lengths of an RFFT2D; None unless they are constant and match its tensors."""
+    if len(transform.inputs) != 2 or len(transform.outputs) != 1:
+        return None
+    x, lengths = transform.inputs
+    if lengths.data is None or lengths.shape != (2,) or x.dtype != FLOAT or len(x.shape) < 2:
+        return None
+    height, width = map(int, lengths.data)
+    matches = transform.outputs[0].shape == (*x.shape[:-2], height, width // 2 + 1)
+    return (height, width) if matches and min(height, width, *x.shape) > 0 else None
+
+
+def _add_transform(graph: Graph, x: Tensor, height: int, width: int) -> Tensor:
+    """Transform the rows of `x`, and then its columns. Each is cut or padded to its length."""
+    spectra = _transform_rows(graph, x, width)
+    images, rows, bins = prod(x.shape[:-2]), x.shape[-2], width // 2 + 1
+    if rows == height == 1:
+        return spectra
+    swap = (0, 2, 1, 3)
+    columns = graph.add(
+        "FOURIER",
+        graph.transpose(graph.reshape(spectra, (images, rows, bins, 2)), swap),
+        shape=(images, bins, height, 2),
+        input_shape=(images * bins, rows, 2),
+        output_shape=(images * bins, 1, height, 2),
+        points=height,
+        taken=min(rows, height),
+    )
+    return graph.transpose(columns, swap)
+
+
+def _transform_rows(graph: Graph, x: Tensor, points: int) -> Tensor:
+    frames, window = _skip_window(graph, _skip_padding(graph, x))
+    taken, count = min(frames.shape[-1], points), prod(frames.shape[:-1])
+    signal, rows, step = _skip_framing(graph, frames) or (frames, count, 0)
+    shape = (rows, count // rows, points // 2 + 1, 2)
+    return graph.add(
+        "FOURIER",
+        signal,
+        shape=shape,
+        input_shape=(rows, prod(signal.shape) // rows, 1),
+        output_shape=shape,
+        points=points,
+        taken=taken,
+        step=step,
+        window=None if window is None else window[:taken],
+    )
+
+
+def _find_binary_producer(graph: Graph, x: Tensor, name: str) -> Operator | None:
+    """Return the operator `name` that computes `x` from two inputs, looking through reshapes."""
+    while (reshape := graph.find_producer(x, *RESHAPES)) and reshape.inputs:
+        x = reshape.inputs[0]
+    found = graph.find_producer(x, name)
+    return found if found and len(found.inputs) == 2 and not found.option(FUSED) else None
+
+
+def _skip_padding(graph: Graph, x: Tensor) -> Tensor:
+    """Return `x` without the zeros that a PAD has appended to its rows."""
+    pad = _find_binary_producer(graph, x, "PAD")
+    if pad is None or pad.outputs[0].shape[-1:] != x.shape[-1:]:
+        return x
+    amounts = pad.inputs[1].data
+    return x if amounts is None or amounts.ravel()[:-1].any() else pad.inputs[0]
+
+
+def _skip_window(graph: Graph, x: Tensor) -> tuple[Tensor, Array | None]:
+    """Return `x` before its rows were multiplied by a constant window, and that window."""
+    if product := _find_binary_producer(graph, x, "MUL"):
+        for frames, window in (product.inputs, product.inputs[::-1]):
+            fits = frames.shape[-1:] == window.shape[-1:] == x.shape[-1:]
+            if fits and window.data is not None and window.data.size == x.shape[-1]:
+                return frames, window.data.ravel()
+    return x, None
+
+
+def _skip_framing(graph: Graph, frames: Tensor) -> tuple[Tensor, int, int] | None:
+    """Return the signals that `frames` were cut from, their number, and the step between frames."""
+    gather = _find_binary_producer(graph, frames, "GATHER")
+    if gather is None or gather.option("batch_dims"):
+        return None
+    signal, positions = gather.inputs[0], _evaluate_positions(graph, gather.inputs[1])
+    axis, length = gather.option("axis"), frames.shape[-1]
+    block = prod(signal.shape[axis:][1:])
+    if positions is None or not positions.size or positions.size * block % length:
+        return None
+    taken = np.add.outer(positions.astype(np.int64) * block, np.arange(block)).reshape(-1, length)
+    step = int(taken[1, 0]) if len(taken) > 1 else 1
+    regular = np.add.outer(step * np.arange(len(taken)), np.arange(length))
+    if step < 1 or not np.array_equal(taken, regular) or taken.max() >= prod(signal.shape[axis:]):
+        return None
+    return signal, prod(signal.shape[:axis]), step
+
+
+def _evaluate_positions(graph: Graph, x: Tensor) -> Array | None:
+    """Return constant indices. With an open batch they are a sum of two constants."""
+    if add := _find_binary_producer(graph, x, "ADD"):
+        starts, offsets = (each.data for each in add.inputs)
+        return None if starts is None or offsets is None else starts + offsets
+    return x.data
+
+
+def _add_real_part(graph: Graph, operator: Operator, pairs: Tensor) -> None:
+    """Compute the output of a COMPLEX_ABS, REAL or IMAG."""
+    count = prod(pairs.shape) // 2
+    pairs = graph.reshape(pairs, (count, 2))
+    if operator.name == "COMPLEX_ABS":
+        power = graph.add("SUM", graph.add("SQUARE", pairs), indices([1]), shape=(count,))
+        part = graph.add("SQRT", power)
+    else:
+        column = int(operator.name == "IMAG")
+        part = graph.slice(pairs, (range(count), range(column, column + 1)))
+    shape = indices(operator.outputs[0].shape)
+    graph.append(Operator("RESHAPE", [part, shape], operator.outputs, {}, operator.origin))

@@ -1,0 +1,308 @@
+"""Replaces TensorFlow's tensor lists of a fixed length by tensors with one row for each item.
+
+A recurrent layer with an open batch collects its steps in such a list. The list's operators
+(tensorflow/core/ops/list_ops.cc) need TensorFlow's Flex delegate, which neither LiteRT nor a
+microcontroller has. The result is what the converter writes for a fixed batch.
+
+The file has neither the lengths of its lists nor the shapes of their items. So LiteRT first runs a
+trial model, in which each list holds only its latest item.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass
+from math import prod
+from typing import Any
+
+import numpy as np
+
+from tinymlaas.contract.errors import UnsupportedModel
+from tinymlaas.models.library_output import suppress_output
+from tinymlaas.models.tflite.editing import add_buffer, pack, unpack
+from tinymlaas.models.tflite.loop_shapes import Shape, run_on_zeros
+from tinymlaas.models.tflite.model import TfliteGraph, TfliteModel, read_tflite
+
+_LIST = "VARIANT"
+_PREFIX = "CUSTOM.FlexTensorList"
+_MAX_ELEMENTS = 1 << 22
+_LAST_INDEX = "last index of tensor list"
+_OTHER_USE = "are not simply read or filled by one loop"
+
+
+@dataclass(frozen=True)
+class _LoopList:
+    """A list that one WHILE reads or fills. All fields but `position` are indices of operators.
+
+    Attributes:
+        loop: The WHILE, in the main graph.
+        position: The list's place among the loop's variables.
+        source: The Reserve or FromTensor that makes it, in the main graph. Loops may share one.
+        reads: Each GetItem, in the loop's body.
+        write: The SetItem in the loop's body, if the loop fills the list.
+        stacks: Each Stack that reads it after the loop, in the main graph.
+    """
+
+    loop: int
+    position: int
+    source: int
+    reads: tuple[int, ...]
+    write: int | None
+    stacks: tuple[int, ...]
+
+
+def has_tensor_lists(model: TfliteModel) -> bool:
+    """Return whether any subgraph of `model` has a tensor list."""
+    return any(x.type == _LIST for graph in model.graphs for x in graph.tensors)
+
+
+def replace_tensor_lists(data: bytes, inputs: Mapping[int, Shape]) -> bytes:
+    """Return the TFLite model `data` without lists, for these shapes of its `inputs` (by index).
+
+    The shapes that the result declares are not yet right; see `set_shapes_by_running`.
+
+    Raises:
+        UnsupportedModel: a list is not used as a recurrent layer uses it, or is too large.
+    """
+    model = read_tflite(data)
+    main = model.graphs[0]
+    try:
+        lists = list(_find_lists(model))
+        _require_no_other_use(model, lists)
+        trial = run_on_zeros(_Rewriter(data, model).rewrite(lists, None), inputs)
+        shapes = {each: _read_shape(trial, main, each) for each in lists if each.write is not None}
+        return _Rewriter(data, model).rewrite(lists, shapes)
+    except (IndexError, ValueError):  # an operator has the wrong operands
+        raise _refusal("are malformed") from None
+
+
+def _refusal(why: str) -> UnsupportedModel:
+    return UnsupportedModel(
+        f"the model has TensorFlow's tensor lists (Flex operators), which {why}: "
+        "convert it again with unroll=True in its recurrent layers"
+    )
+
+
+def _find_readers(graph: TfliteGraph, tensor: int, kind: str) -> tuple[int, ...]:
+    return tuple(
+        place
+        for place, each in enumerate(graph.operators)
+        if each.name == _PREFIX + kind and each.inputs[0] == tensor
+    )
+
+
+def _find_lists(model: TfliteModel) -> Iterator[_LoopList]:
+    main = model.graphs[0]
+    writers = {x: place for place, each in enumerate(main.operators) for x in each.outputs}
+    for place, loop in enumerate(main.operators):
+        for position, x in enumerate(loop.inputs if loop.name == "WHILE" else ()):
+            if main.tensors[x].type != _LIST:
+                continue
+            body = model.graphs[loop.subgraphs[1]]
+            before, after = body.inputs[position], body.outputs[position]
+            source = main.operators[writers[x]].name if x in writers else ""
+            writes = _find_readers(body, before, "SetItem")
+            written = [body.operators[each].outputs[0] for each in writes]
+            if source == _PREFIX + "Reserve" and written == [after]:
+                stacks = _find_readers(main, loop.outputs[position], "Stack")
+                yield _LoopList(place, position, writers[x], (), writes[0], stacks)
+            elif source == _PREFIX + "FromTensor" and before == after:
+                reads = _find_readers(body, before, "GetItem")
+                yield _LoopList(place, position, writers[x], reads, None, ())
+            else:
+                raise _refusal(_OTHER_USE)
+
+
+def _require_no_other_use(model: TfliteModel, lists: Sequence[_LoopList]) -> None:
+    main = model.graphs[0]
+    if any(main.tensors[x].type == _LIST for x in (*main.inputs, *main.outputs)):
+        raise _refusal("are among its inputs or outputs")
+    known: set[tuple[int, int | None]] = set()
+    for each in lists:
+        body = main.operators[each.loop].subgraphs[1]
+        known.update((0, place) for place in (each.loop, each.source, *each.stacks))
+        known.update((body, place) for place in (*each.reads, each.write))
+    for number, graph in enumerate(model.graphs):
+        for place, operator in enumerate(graph.operators):
+            types = {graph.tensors[x].type for x in (*operator.inputs, *operator.outputs) if x >= 0}
+            if _LIST in types and (number, place) not in known:
+                raise _refusal(_OTHER_USE)
+
+
+def _read_shape(trial: Any, main: TfliteGraph, found: _LoopList) -> Shape:
+    """Return a list's length and the shape of its items, from the interpreter of the trial."""
+    length = trial.get_tensor(main.operators[found.source].inputs[1]).item()
+    latest = trial.get_tensor(main.operators[found.loop].outputs[found.position])
+    shape = (length, *latest.shape[1:])
+    if not 0 < prod(shape) <= _MAX_ELEMENTS:
+        raise _refusal(f"must hold 1 to {_MAX_ELEMENTS:,} numbers each")
+    with suppress_output():
+        body = trial.get_tensor_details(main.operators[found.loop].subgraphs[1])
+    (marker,) = (each for each in body if each["name"] == f"{_LAST_INDEX} {found.position}")
+    if marker["shape"][0] >= length:
+        raise _refusal("are written beyond their end")
+    return shape
+
+
+class _SubgraphEditor:
+    """Adds tensors to a subgraph, and collects the operators that replace some of its own."""
+
+    def __init__(self, tree: Any, number: int) -> None:
+        from ai_edge_litert import schema_py_generated as schema
+
+        self._schema = schema
+        self._tree = tree
+        self.graph = tree.subgraphs[number]
+        self.replacements: dict[int, list[Any]] = {}
+
+    def add_tensor(self, dtype: str, shape: Shape = ()) -> int:
+        tensor = self._schema.TensorT()
+        tensor.name = f"tensor list {len(self.graph.tensors)}".encode()
+        self.graph.tensors.append(tensor)
+        self.declare(len(self.graph.tensors) - 1, dtype, shape)
+        return len(self.graph.tensors) - 1
+
+    def add_constant(self, value: Any, dtype: str = "INT32") -> int:
+        array = np.asarray(value, dtype.lower())
+        index = self.add_tensor(dtype, array.shape)
+        self.graph.tensors[index].buffer = add_buffer(self._tree, array.tobytes())
+        return index
+
+    def declare(self, index: int, dtype: str, shape: Shape) -> None:
+        tensor = self.graph.tensors[index]
+        tensor.type = getattr(self._schema.TensorType, dtype)
+        tensor.shape = list(shape)
+        tensor.shapeSignature = tensor.variantTensors = None
+
+    def make_operator(self, name: str, inputs: Sequence[int], output: int) -> Any:
+        code = self._schema.OperatorCodeT()
+        code.builtinCode = getattr(self._schema.BuiltinOperator, name)
+        placeholder = self._schema.BuiltinOperator.PLACEHOLDER_FOR_GREATER_OP_CODES
+        code.deprecatedBuiltinCode = min(code.builtinCode, placeholder)
+        self._tree.operatorCodes.append(code)
+        operator = self._schema.OperatorT()
+        operator.opcodeIndex = len(self._tree.operatorCodes) - 1
+        operator.inputs = list(inputs)
+        operator.outputs = [output]
+        if name in ("GATHER", "CONCATENATION"):  # along axis 0, which is the default
+            table = f"{name.capitalize()}Options"
+            operator.builtinOptionsType = getattr(self._schema.BuiltinOptions, table)
+            operator.builtinOptions = getattr(self._schema, f"{table}T")()
+        return operator
+
+    def make_reshape(self, x: int, shape: Shape, output: int) -> Any:
+        return self.make_operator("RESHAPE", [x, self.add_constant(shape)], output)
+
+    def make_zeros(self, count: int) -> tuple[list[Any], int]:
+        """Return operators that give as many zeros as the tensor `count` says, and their result."""
+        shape = self.add_tensor("INT32", (1,))
+        zeros = self.add_tensor("INT32", (1,))
+        fill = self.make_operator("FILL", [shape, self.add_constant(0)], zeros)
+        return [self.make_reshape(count, (1,), shape), fill], zeros
+
+    def apply_replacements(self) -> None:
+        operators = enumerate(self.graph.operators or ())
+        self.graph.operators = [
+            new for place, old in operators for new in self.replacements.get(place, [old])
+        ]
+        for index, tensor in enumerate(self.graph.tensors or ()):
+            if tensor.type == self._schema.TensorType.VARIANT:  # nothing uses it any more
+                self.declare(index, "FLOAT32", ())
+
+
+class _Rewriter:
+    """Rewrites one copy of a model."""
+
+    def __init__(self, data: bytes, model: TfliteModel) -> None:
+        self._tree = unpack(data)
+        self._graphs = model.graphs
+        self._editors = [_SubgraphEditor(self._tree, n) for n in range(len(model.graphs))]
+
+    def rewrite(
+        self, lists: Sequence[_LoopList], shapes: Mapping[_LoopList, Shape] | None
+    ) -> bytes:
+        """Return the model with tensors of these `shapes`; without them, the trial model."""
+        for each in lists:
+            self._editors[0].replacements[each.source] = []
+            if each.write is None:
+                self._replace_reads(each)
+            else:
+                shape = shapes[each] if shapes else None
+                self._replace_write(each, each.write, shape)
+                self._replace_stacks(each, shape)
+        for editor in self._editors:
+            editor.apply_replacements()
+        self._drop_unused_codes()
+        return pack(self._tree)
+
+    def _pass_to_loop(self, found: _LoopList, initial: int, dtype: str, shape: Shape) -> None:
+        """Make the tensor `initial` the loop's variable, in place of the list."""
+        main, loop = self._editors[0], self._graphs[0].operators[found.loop]
+        edited = main.graph.operators[found.loop]
+        edited.inputs = list(edited.inputs)
+        edited.inputs[found.position] = initial
+        main.declare(loop.outputs[found.position], dtype, shape)
+        condition, body = (self._editors[number] for number in loop.subgraphs)
+        condition.declare(condition.graph.inputs[found.position], dtype, shape)
+        body.declare(body.graph.inputs[found.position], dtype, shape)
+        body.declare(body.graph.outputs[found.position], dtype, shape)
+
+    def _replace_reads(self, found: _LoopList) -> None:
+        main = self._graphs[0]
+        rows = main.operators[found.source].inputs[0]
+        self._pass_to_loop(found, rows, main.tensors[rows].type, main.tensors[rows].shape)
+        number = main.operators[found.loop].subgraphs[1]
+        body = self._editors[number]
+        for place in found.reads:
+            read = self._graphs[number].operators[place]
+            gather = body.make_operator("GATHER", read.inputs[:2], read.outputs[0])
+            body.replacements[place] = [gather]
+
+    def _replace_write(self, found: _LoopList, place: int, shape: Shape | None) -> None:
+        number = self._graphs[0].operators[found.loop].subgraphs[1]
+        body, write = self._editors[number], self._graphs[number].operators[place]
+        (before, index, item), (after,) = write.inputs, write.outputs
+        dtype = self._graphs[number].tensors[item].type
+        if dtype not in ("FLOAT32", "INT32", "INT64", "BOOL"):
+            raise _refusal(f"hold {dtype.lower()}")
+        zeros = np.zeros(shape or (1,))
+        self._pass_to_loop(found, self._editors[0].add_constant(zeros, dtype), dtype, zeros.shape)
+        if shape is None:
+            # After a run LiteRT has a body's shapes, not its values, so the index becomes a shape.
+            fill, marker = body.make_zeros(index)
+            body.graph.tensors[marker].name = f"{_LAST_INDEX} {found.position}".encode()
+            latest = body.make_operator("EXPAND_DIMS", [item, body.add_constant(0)], after)
+            operators = [*fill, latest]
+        elif shape[0] == 1:  # a layer that returns only its last step
+            operators = [body.make_reshape(item, shape, after)]
+        else:
+            row = body.add_tensor(dtype, (1, *shape[1:]))
+            first = body.add_tensor("INT32", (1,))
+            start = body.add_tensor("INT32", (len(shape),))
+            others = [body.add_constant([0]) for _ in shape[1:]]
+            operators = [
+                body.make_reshape(item, (1, *shape[1:]), row),
+                body.make_reshape(index, (1,), first),
+                body.make_operator("CONCATENATION", [first, *others], start),
+                body.make_operator("DYNAMIC_UPDATE_SLICE", [before, row, start], after),
+            ]
+        body.replacements[place] = operators
+
+    def _replace_stacks(self, found: _LoopList, shape: Shape | None) -> None:
+        main, operators = self._editors[0], self._graphs[0].operators
+        for place in found.stacks:
+            rows, stacked = operators[place].inputs[0], operators[place].outputs[0]
+            if shape is not None:
+                main.replacements[place] = [main.make_reshape(rows, shape, stacked)]
+                continue
+            # Later layers need the right shape, so the trial repeats its one item.
+            fill, zeros = main.make_zeros(operators[found.source].inputs[1])
+            main.replacements[place] = [*fill, main.make_operator("GATHER", [rows, zeros], stacked)]
+
+    def _drop_unused_codes(self) -> None:
+        """Remove the names of Flex operators, for which an interpreter would ask for TensorFlow."""
+        numbers: dict[int, int] = {}
+        for graph in self._tree.subgraphs:
+            for operator in graph.operators:
+                operator.opcodeIndex = numbers.setdefault(operator.opcodeIndex, len(numbers))
+        self._tree.operatorCodes = [self._tree.operatorCodes[old] for old in numbers]
