@@ -152,6 +152,7 @@ class LeftOut:
     cannot_win: dict[str, str] = field(default_factory=dict)
     not_installed: dict[str, str] = field(default_factory=dict)
     needless: dict[str, str] = field(default_factory=dict)
+    estimated: list[CandidateReport] = field(default_factory=list)  # of the `needless` variants
     reserve: list[CandidateRow] = field(default_factory=list)  # built if no other takes the model
 
 

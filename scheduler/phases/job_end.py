@@ -43,6 +43,7 @@ from tinymlaas.scheduler.race.nearest_miss import (
 )
 from tinymlaas.scheduler.race.skipped_compilers import skipped_compilers_note
 from tinymlaas.scheduler.race.slow_flash import slow_flash_notes
+from tinymlaas.scheduler.race.unrun_wrapper import unrun_wrapper_notes
 from tinymlaas.scheduler.rules.race_rules import make_compile_result
 from tinymlaas.scheduler.rules.smaller_modules import smaller_module_notes
 from tinymlaas.scheduler.rules.training import list_shortfalls
@@ -129,7 +130,9 @@ def end_event(
         )
     notes += tuple(missed_candidate_notes(job.plan, result)) if job.plan and result else ()
     if job.plan and result:
-        notes += tuple(smaller_module_notes(result, job.plan.order.race.limits))
+        notes = (*unrun_wrapper_notes(job.plan, result), *notes)
+        estimated = job.plan.left_out.estimated
+        notes += tuple(smaller_module_notes(result, job.plan.order.race.limits, estimated))
         notes += tuple(slow_flash_notes(job.plan, result))
     notes = with_default_code(notes, "job-note")
     end = JobEnd(

@@ -37,14 +37,14 @@ def missed_candidate_notes(plan: Plan, result: CompileResult) -> Iterator[str]:
     own = COMPILER_OF.get(accelerator)
     unusable = [each for each in result.candidates if each.compiler == own and _is_farm_fault(each)]
     if own and unusable and winner.compiler != own:
-        why = _shorten_first_reason(unusable[-1])
+        why = shorten_first_reason(unusable[-1])
         yield Code.ACCELERATOR_UNUSED(chip=accelerator, compiler=own, why=why)
     failed: dict[str, list[str]] = {}
     for each in result.candidates:
         for_another = each.compiler != own and each.compiler in COMPILER_OF.values()
         told = each in unusable and winner.compiler != own
         if each.status is CandidateStatus.FAILED and not for_another and not told:
-            failed.setdefault(_shorten_first_reason(each), []).append(name_of(each))
+            failed.setdefault(shorten_first_reason(each), []).append(name_of(each))
     for why, names in failed.items():
         yield Code.CANDIDATES_FAILED(candidates=" and ".join(names), why=why)
 
@@ -54,6 +54,7 @@ def _is_farm_fault(report: CandidateReport) -> bool:
     return report.status is CandidateStatus.FAILED or not report.kernels
 
 
-def _shorten_first_reason(report: CandidateReport) -> str:
+def shorten_first_reason(report: CandidateReport) -> str:
+    """Return the beginning of a candidate's first reason, for a note."""
     reason = next(iter(report.reasons), "no reason was given")
     return reason if len(reason) <= _REASON else f"{reason[:_REASON]}…"

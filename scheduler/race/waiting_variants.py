@@ -22,7 +22,7 @@ from tinymlaas.contract.results.report import CandidateReport, CandidateStatus, 
 from tinymlaas.scheduler.jobs.plan import CandidateRow, Plan
 from tinymlaas.scheduler.race.early_choice import is_fallback
 from tinymlaas.scheduler.rules.race_rules import broken_limits
-from tinymlaas.scheduler.rules.smaller_modules import crowded_memories
+from tinymlaas.scheduler.rules.smaller_modules import crowded_memories, estimate_report
 from tinymlaas.scheduler.work_items import candidate_of
 
 # Of a variant's estimated extra cycles, only this share counts, less the cycles by which the
@@ -91,6 +91,8 @@ def release_variants(plan: Plan) -> list[CandidateRow]:
             plan.left_out.needless[
                 name_of(first.report.model_copy(update={"options": options}))
             ] = why
+            if estimate and (report := estimate_report(first.report, estimate)):
+                plan.left_out.estimated.append(report)
     return wanted
 
 

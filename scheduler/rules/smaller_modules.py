@@ -1,29 +1,34 @@
-"""Names a much smaller module, if the winner takes most of the board's flash or RAM."""
+"""Names a much smaller module, if the winner crowds the board or buys its speed with much flash."""
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
+from math import ceil
 
 from tinymlaas.contract.codes import Code
+from tinymlaas.contract.job.jobs import VariantEstimate
 from tinymlaas.contract.requests.race import Limits
 from tinymlaas.contract.results.report import CandidateReport, CompileResult, name_of
 from tinymlaas.scheduler.rules.race_rules import broken_limits
+from tinymlaas.targets.speed import with_cpu_load
 
 _MOST_OF_THE_BOARD = 0.5
 _MUCH_SMALLER = 2 / 3
+_MIN_SAVED_BYTES = 16 << 10  # less is within the error of an estimate
+_ESTIMATE_MARGIN = 1.25  # so that the suggested limit admits the variant once it is linked
 
 
-def smaller_module_notes(result: CompileResult, limits: Limits) -> Iterator[str]:
-    """Yield at most one note, which names the fastest usable module that is much smaller."""
+def smaller_module_notes(
+    result: CompileResult, limits: Limits, estimated: Sequence[CandidateReport] = ()
+) -> Iterator[str]:
+    """Yield at most one note, which names the fastest usable module that is much smaller.
+
+    `estimated` stand for the variants that were not built.
+    """
     chosen = None if result.chosen is None else result.candidates[result.chosen]
     if chosen is None or not chosen.cycles:
         return
-    usable = [
-        each
-        for each in result.candidates
-        if each.checked and each.cycles and not broken_limits(each, limits)
-        if each.equal or not chosen.equal
-    ]
+    usable = [each for each in result.candidates if _can_replace(each, chosen, limits)]
     for memory, share in crowded_memories(chosen).items():
         used = _bytes_of(chosen, memory)
         if smaller := [each for each in usable if _bytes_of(each, memory) <= _MUCH_SMALLER * used]:
@@ -37,6 +42,45 @@ def smaller_module_notes(result: CompileResult, limits: Limits) -> Iterator[str]
                 option=f"--max-{memory.lower()} {_bytes_of(best, memory)}",
             )
             return
+    usable += (each for each in estimated if _can_replace(each, chosen, limits))
+    used = _bytes_of(chosen, "flash")
+    most = min(_MUCH_SMALLER * used, used - _MIN_SAVED_BYTES)
+    if smaller := [each for each in usable if 0 < _bytes_of(each, "flash") < most]:
+        best = min(smaller, key=lambda each: each.cycles or 0)
+        needed, is_estimate = _bytes_of(best, "flash"), best in estimated
+        yield Code.SMALLER_VARIANT(
+            candidate=name_of(best),
+            needed_bytes=needed,
+            used_bytes=used,
+            slowdown=(best.cycles or 0) / chosen.cycles,
+            basis="estimated" if is_estimate else "built",
+            option=f"--max-flash {ceil(needed * _ESTIMATE_MARGIN) if is_estimate else needed}",
+        )
+
+
+def _can_replace(report: CandidateReport, chosen: CandidateReport, limits: Limits) -> bool:
+    is_as_exact = report.equal or not chosen.equal
+    return bool(report.checked and report.cycles and is_as_exact) and not broken_limits(
+        report, limits
+    )
+
+
+def estimate_report(first: CandidateReport, variant: VariantEstimate) -> CandidateReport | None:
+    """Return the report of the build `first` with a variant's estimated costs, if it has any."""
+    if not first.cycles or not variant.flash_bytes:
+        return None
+    cycles = max(first.cycles + variant.extra_cycles, variant.cycles_at_least)
+    slowdown = cycles / first.cycles
+    costs = {
+        "options": variant.options,
+        "flash_bytes": variant.flash_bytes,
+        "ram_bytes": variant.ram_bytes,
+        "cycles": cycles,
+        "instructions": first.instructions and round(first.instructions * slowdown),
+        "milliseconds": first.milliseconds and first.milliseconds * slowdown,
+    }
+    report = first.model_copy(update=costs)
+    return with_cpu_load(report, first.real_time.hops_per_second) if first.real_time else report
 
 
 def crowded_memories(report: CandidateReport) -> dict[str, float]:

@@ -239,6 +239,8 @@ def _ota_warnings(result: CompileResult) -> list[str]:
         return []
     if result.candidates[result.chosen].compiler in image.COMPILERS:
         return []
+    if any(map(Code.UNRUN_WRAPPER.matches, result.notes)):  # the advice would be our compiler
+        return []
     from tinymlaas.module.archive import read_archive
     from tinymlaas.tools.module_tools.images import find_ota_obstacle
 

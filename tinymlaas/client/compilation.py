@@ -46,7 +46,7 @@ from tinymlaas.reports.reproduction import find_typed_values
 from tinymlaas.samples.user_files.excerpts import UserFile
 from tinymlaas.settings import Settings, api_url, from_environment
 from tinymlaas.settings.sandbox import has_job_runner, is_disabled, require_job_runner
-from tinymlaas.system import sandbox_choice
+from tinymlaas.system import extras, sandbox_choice
 from tinymlaas.system.addresses import find_address, is_address
 from tinymlaas.targets import catalog, external_memory
 from tinymlaas.targets.cores import record_of
@@ -388,6 +388,9 @@ class _CompileSteps:
         job_id: str | None = None,
     ) -> CompileOutcome:
         result = to_compile_result(status, module, self._file)
+        if job_id is None and any(map(Code.INSTALL_TVM.matches, result.notes)):
+            local = tuple(map(_with_install_command, result.notes))
+            result = result.model_copy(update={"notes": local})
         if isinstance(self.model, ModelFile):
             result = result.with_compared_samples(self.model.compared_samples)
             remarks = (*self.model.notes, *remarks)
@@ -395,6 +398,15 @@ class _CompileSteps:
         lines = (*result.notes, *warnings, *self._remarks, *remarks, *_renaming_note(self._name))
         notes = tuple(dict.fromkeys(lines))
         return CompileOutcome(result, notes, order, job_id, self._board.profile, self.model)
+
+
+def _with_install_command(note: str) -> str:
+    """Put this machine's command into the advice to install TVM; a scheduler cannot know it."""
+    if not Code.INSTALL_TVM.matches(note):
+        return note
+    if extras.no_wheel_message("apache-tvm"):
+        return Code.CHANGE_MODEL_OR_ADD_TFLM()
+    return Code.INSTALL_TVM(how=extras.install_command("tvm"))
 
 
 def _follow_farm_job(farm: HttpClient, job_id: str, progress: Progress) -> JobStatus:

@@ -85,6 +85,19 @@ class Code(Enum):
         "the module takes {share:.0%} of the board's {memory}; {candidate} takes {needed_bytes:,} "
         "B, in {slowdown:.2f} times the cycles: add {option}"
     )
+    SMALLER_VARIANT = (
+        "{candidate} takes {needed_bytes:,} B of flash instead of {used_bytes:,}, in "
+        "{slowdown:.2f} times the cycles ({basis}): add {option}"
+    )
+    UNRUN_WRAPPER = (
+        "this module is only a wrapper for your own build of TFLM, and was not run on its core, "
+        "because our compiler gave no module: {why}"
+    )
+    INSTALL_TVM = "TVM may supply the missing kernel for a verified module: {how}"
+    CHANGE_MODEL_OR_ADD_TFLM = (
+        "for a verified module, change that part of the model, or set TINYMLAAS_TFLM_ROOT to a "
+        "TFLM source tree"
+    )
     TOO_FEW_SAMPLES = "cannot tell whether {what} still found: {why}; give more such samples{how}"
     UNUSABLE_OBJECT = "a stored object cannot be used: {why}"
     NEEDS_UNPACKING = (

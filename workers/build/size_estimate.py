@@ -112,6 +112,7 @@ def compare_variant(
         pairs = zip(_code_and_constants(variant), _code_and_constants(own), strict=True)
         smaller = any(size < _CLEARLY_SMALLER * other for size, other in pairs)
         differences |= {"extra_cycles": extra, "may_wait_less": smaller}
+        differences |= {"flash_bytes": variant.flash_bytes, "ram_bytes": variant.ram_bytes}
     return found.model_copy(update=differences)
 
 

@@ -145,6 +145,7 @@ class VariantEstimate(Model):
 
     `extra_cycles` are those that its kernels take more than the built candidate's, without waits
     for memory. If it `may_wait_less`, it has clearly less code or constants to read from flash.
+    Its sizes are given only if it has `extra_cycles`.
     """
 
     options: dict[str, str]
@@ -153,6 +154,8 @@ class VariantEstimate(Model):
     too_large_to_run: bool = False
     extra_cycles: int = omittable(0)
     may_wait_less: bool = omittable(False)
+    flash_bytes: int = omittable(0)
+    ram_bytes: int = omittable(0)
 
 
 class Outcome(Model):
