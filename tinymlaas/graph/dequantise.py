@@ -36,8 +36,7 @@ def to_float(graph: Graph, *, activations: bool = False) -> tuple[Graph, int]:
         for x in present:
             if x.dtype.kind == "c":
                 raise UnsupportedModel(
-                    f"{where}, has no integer form: use --int8-weights in place of --int8 and "
-                    "--calibration, or leave the spectrogram to --features"
+                    f"{where}, has no integer form: leave out --int8 and --calibration"
                 )
             if x.element_type is None or x.variable:
                 raise _cannot_quantise_error(where)

@@ -95,12 +95,12 @@ def folder(tmp_path_factory: pytest.TempPathFactory) -> Path:
     return with_tensorflow(_MODELS, tmp_path_factory.mktemp("files"), steps=STEPS, sound=SOUND)
 
 
-def compile_and_compare(path: Path, out: Path, limit: float = 1e-4, **options):
-    module = tinymlaas.compile(path, "host", out, compiler="native", first=True, **options)
+def compile_and_compare(path: Path, out: Path):
+    module = tinymlaas.compile(path, "host", out, compiler="native", first=True)
     assert (module.report.status, module.report.kernels) == ("verified", "portable")
     with np.load(path.with_suffix(".npz")) as saved:
         got = np.reshape(module.predict(saved["x"]), saved["y"].shape)
-        np.testing.assert_allclose(got, saved["y"], atol=limit * saved["y"].std())
+        np.testing.assert_allclose(got, saved["y"], atol=1e-4 * saved["y"].std())
     return module
 
 
@@ -132,7 +132,6 @@ def test_advice_of_a_refusal_gives_a_module(folder, refused, advice, changed, tm
 
 
 def test_advice_for_quantising_a_spectrogram_gives_a_module(folder, tmp_path):
-    with pytest.raises(Rejection, match="use int8_weights=True in place of"):
+    with pytest.raises(Rejection, match="RFFT2D, has no integer form: leave out"):
         tinymlaas.compile(folder / "stft.tflite", "host", tmp_path, int8=True, calibration=SOUND)
-    module = compile_and_compare(folder / "stft.tflite", tmp_path, 0.02, int8_weights=True)
-    assert module.report.int8_weights
+    compile_and_compare(folder / "stft.tflite", tmp_path)
