@@ -162,3 +162,25 @@ def test_a_race_for_the_first_module_uses_a_stored_fallback(monkeypatch):
     raced(world, "whole")
     raced(world, first=True)
     assert [each.cached for each in world.records["t", "j"].data.result.candidates] == [True, True]
+
+
+@pytest.mark.parametrize(
+    ("winner", "variant", "limits", "named"),
+    [
+        (151_000, 100_000, Limits(), True),
+        (150_000, 100_000, Limits(), False),
+        (15_000, 5_000, Limits(), False),
+        (151_000, 100_000, Limits(ram_bytes=899), False),
+    ],
+)
+def test_a_skipped_variant_with_much_less_flash_is_named(
+    monkeypatch, winner, variant, limits, named
+):
+    estimate = {"extra_cycles": 400_000, "flash_bytes": variant, "ram_bytes": 900}
+    world = farm(monkeypatch, estimate, flash_bytes=winner, **TRACED)
+    assert len(raced(world, "job", race=Race(limits=limits))) == len(world.outcomes) == 1
+    note = (
+        "acme specialise=off takes 100,000 B of flash instead of 151,000, in 1.40 times the cycles "
+        "(estimated): add --max-flash 125000"
+    )
+    assert [each for each in notes(world, "job") if "--max-flash" in each] == [note] * named
