@@ -15,8 +15,9 @@ from collections.abc import Container, Mapping, Sequence
 
 from tinymlaas.contract.compiler_names import ALL
 from tinymlaas.contract.job.jobs import VariantEstimate
-from tinymlaas.contract.module.compiler import CompilerDescription
-from tinymlaas.contract.module.variants import variants_to_estimate
+from tinymlaas.contract.models.model import ModelFormat
+from tinymlaas.contract.module.compiler import CompilerDescription, CompileTask
+from tinymlaas.contract.module.variants import is_slow_to_simulate, variants_to_estimate
 from tinymlaas.contract.requests.race import NEAR
 from tinymlaas.contract.results.report import CandidateReport, CandidateStatus, Objective, name_of
 from tinymlaas.scheduler.jobs.plan import CandidateRow, Plan
@@ -80,9 +81,10 @@ def release_variants(plan: Plan) -> list[CandidateRow]:
         if first is None or first.report is None or row.need is None:
             continue
         row.after = None
-        options = candidate_of(row.need).task.options
+        task = candidate_of(row.need).task
+        options = task.options
         estimate = _estimate_for(options, first.variants)
-        why = _skip_reason(plan, first.report, estimate, first.wait_cycles)
+        why = _skip_reason(plan, task, first.report, estimate, first.wait_cycles)
         if why is None:
             plan.rows_by_build[row.need.action] = row
             wanted.append(row)
@@ -103,7 +105,11 @@ def _estimate_for(
 
 
 def _skip_reason(
-    plan: Plan, first: CandidateReport, variant: VariantEstimate | None, waits: int | None
+    plan: Plan,
+    task: CompileTask,
+    first: CandidateReport,
+    variant: VariantEstimate | None,
+    waits: int | None,
 ) -> str | None:
     """Return the reason to skip a variant, or None if it must be built.
 
@@ -122,11 +128,13 @@ def _skip_reason(
     by_modelled_cycles = [*order.race.of(order.objective)] == [Objective.LATENCY]
     if not by_modelled_cycles or order.measure or first.cycles is None:
         return None
+    # All variants compute the same integers, so none comes nearer to onnxruntime's floats.
+    equally_near = task.summary.format is ModelFormat.ONNX and task.summary.quantised
     # The loss of accuracy is measured later, and is the same for all bit-exact variants.
-    exact = first.equal if limits.loss is None else first.bit_exact
+    exact = (first.equal or equally_near) if limits.loss is None else first.bit_exact
     usable = first.status is CandidateStatus.VERIFIED and not broken_limits(first, limits)
-    if crowded_memories(first):  # the result is to name a smaller module, so only a bound counts
-        waits = None
+    if crowded_memories(first) and not is_slow_to_simulate(task):
+        waits = None  # the result is to name a smaller module, so only a bound counts
     return why_slower(variant, first.cycles, waits) if usable and exact else None
 
 

@@ -2,8 +2,30 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable, Iterator
+from contextlib import contextmanager
+from contextvars import ContextVar
 from typing import Protocol
+
+FAILED_BECAUSE = "failed: "
+"""Begins the last stage of a candidate that has failed; its reason follows."""
+InputListener = Callable[[int, int], None]
+_input_listener: ContextVar[InputListener] = ContextVar("inputs", default=lambda *_: None)
+
+
+@contextmanager
+def report_inputs_to(listener: InputListener) -> Iterator[None]:
+    """Within the context, tell `listener` how many inputs a long run has done, and of how many."""
+    token = _input_listener.set(listener)
+    try:
+        yield
+    finally:
+        _input_listener.reset(token)
+
+
+def get_input_listener() -> InputListener:
+    """Return the listener of `report_inputs_to`; outside its context, one that does nothing."""
+    return _input_listener.get()
 
 
 class Progress(Protocol):

@@ -135,12 +135,10 @@ def decode(
         BrokenStream: the stream is too long or too short.
     """
     head = 2 * _MEASUREMENT.size
-    first = head + _OFFSET.size * (tensors or 0)
-    size = _MEASUREMENT.size + sum(spec.nbytes for spec in outputs)
-    step = size if tensors is None else size + _OFFSET.size
+    first, size, step = _measure_records(outputs, tensors)
     if len(stream) != first + samples * step + sum(shown):
         raise BrokenStream(f"{len(stream)} bytes")
-    *starts, _ = accumulate((step + more for more in shown or [0] * samples), initial=first)
+    *starts, _ = list_boundaries(outputs, tensors, shown or [0] * samples)
     empty, init, *measured = (
         Measurement(*_MEASUREMENT.unpack_from(stream, at)) for at in (0, _MEASUREMENT.size, *starts)
     )
@@ -153,6 +151,21 @@ def decode(
         tuple(_OFFSET.unpack_from(stream, at + size)[0] for at in starts if step > size),
         tuple(stream[at + step : at + step + n] for at, n in zip(starts, shown, strict=False) if n),
     )
+
+
+def _measure_records(outputs: Sequence[TensorSpec], tensors: int | None) -> tuple[int, int, int]:
+    """Return the bytes before the first sample, and of a sample without and with its guard."""
+    size = _MEASUREMENT.size + sum(spec.nbytes for spec in outputs)
+    step = size if tensors is None else size + _OFFSET.size
+    return 2 * _MEASUREMENT.size + _OFFSET.size * (tensors or 0), size, step
+
+
+def list_boundaries(
+    outputs: Sequence[TensorSpec], tensors: int | None, shown: Sequence[int]
+) -> list[int]:
+    """Return where each sample begins in the harness's output, then its end; see `decode`."""
+    first, _, step = _measure_records(outputs, tensors)
+    return list(accumulate((step + more for more in shown), initial=first))
 
 
 def parse_outputs(stream: bytes, at: int, outputs: Sequence[TensorSpec]) -> tuple[Array, ...]:

@@ -62,6 +62,15 @@ def plan(samples: int, *, stateful: bool, sequence: bool, brief: bool) -> tuple[
     return tuple(repeats)
 
 
+def plan_fills(samples: int) -> list[int]:
+    """Return orders that put garbage before the last samples, for a run that repeats none.
+
+    A module without state that reads this garbage then differs from its reference.
+    """
+    fills = [FILL | garbage for garbage in _GARBAGE][: max(samples - 1, 0)]
+    return [0] * (samples - len(fills)) + fills
+
+
 def _make_repeat_sequence(numbers: Sequence[int], order: int, fault: str) -> list[Repeat]:
     return [Repeat(number, 0 if at else order, fault) for at, number in enumerate(numbers)]
 

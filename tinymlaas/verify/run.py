@@ -45,6 +45,7 @@ from tinymlaas.verify.run_job import (
     RunResult,
     RunTarget,
 )
+from tinymlaas.verify.run_progress import make_input_counter
 from tinymlaas.verify.simulators import bare_metal, host, mspdebug, simavr
 
 __all__ = ["CannotSimulate", "RunFailed", "RunResult", "run_module"]
@@ -91,6 +92,7 @@ def run_module(
     slow_arena: bool = False,
     trace_all: bool = False,
     shown: Collection[int] = (),
+    once: bool = False,
 ) -> RunResult:
     """Run ``lib<name>.a`` on `samples`, each with one array per input, on the core of `target`.
 
@@ -106,6 +108,7 @@ def run_module(
     and the previous result's `arena` for each later one.
     A `thorough` run also guards the arena and repeats a few samples (see `repeats`). Its
     instructions and stack are those of the first five samples.
+    With `once` it repeats none unless the module has state, and the caller must check all outputs.
     The result has the arena after each sample whose index is in `shown`; see `can_show_arena`.
 
     Raises:
@@ -133,13 +136,16 @@ def run_module(
         tracing = replace(tracing, slow_arena=slow_arena, calls=len(samples) if trace_all else 1)
     stateful = boundary.stateful
     again: tuple[repeats.Repeat, ...] = ()
-    if thorough:
+    fills = [0] * len(samples)
+    if thorough and once and not stateful:
+        fills = repeats.plan_fills(len(samples))
+    elif thorough:
         slow = target.accelerator in ETHOS_U or family_of(target.core) is CoreFamily.MSP430
         again = repeats.plan(len(samples), stateful=stateful, sequence=sequence, brief=slow)
     script = None
     if thorough or stateful or shown or arena is not None:
         anew = () if not stateful else resets if sequence else range(len(samples))
-        orders = (*_make_orders(len(samples), anew, shown), *(r.order for r in again))
+        orders = (*_make_orders(fills, anew, shown), *(r.order for r in again))
         script = Commands(orders, _guard_bytes(target.core) if thorough else 0)
         if arena is not None:
             script = replace(script, arena=arena, saved=True)
@@ -163,6 +169,7 @@ def run_module(
         tools=_tool_versions(job),
         step=WorkKind.SIMULATE,
         what="running the module",
+        hears=make_input_counter(_list_output_ends(job, boundary.arena.size)),
     )
     saved = b""
     if arena is not None:
@@ -180,10 +187,12 @@ def run_module(
     )
 
 
-def _make_orders(count: int, resets: Collection[int], shown: Collection[int]) -> list[int]:
-    """Return the harness's order for each of `count` samples. The first needs no reset."""
+def _make_orders(
+    fills: Sequence[int], resets: Collection[int], shown: Collection[int]
+) -> list[int]:
+    """Return the harness's order for each sample, with its fill. The first needs no reset."""
     resets, shown = set(resets) - {0}, set(shown)
-    return [RESET * (n in resets) | SHOW * (n in shown) for n in range(count)]
+    return [RESET * (n in resets) | SHOW * (n in shown) | fill for n, fill in enumerate(fills)]
 
 
 def can_show_arena(target: CapabilityClass) -> bool:
@@ -298,9 +307,20 @@ def _checked_harness_outputs(ran: JobResult, job: RunJob, arena_bytes: int) -> l
         raise RunFailed("the module was run on an unknown machine")
     if sum(part.samples for part in ran.parts) != len(job.samples):
         raise RunFailed("the module was run on the wrong samples")
-    orders = job.script.orders if job.script else [0] * len(job.samples)
-    shown = (arena_bytes if order & SHOW else 0 for order in orders)
+    shown = iter(_list_shown_bytes(job, arena_bytes))
     return [_decode_harness_output(part, job, shown) for part in ran.parts]
+
+
+def _list_shown_bytes(job: RunJob, arena_bytes: int) -> list[int]:
+    orders = job.script.orders if job.script else [0] * len(job.samples)
+    return [arena_bytes if order & SHOW else 0 for order in orders]
+
+
+def _list_output_ends(job: RunJob, arena_bytes: int) -> list[int]:
+    """Return the size of the harness's output after each sample."""
+    tensors = len(job.inputs) + len(job.outputs) if job.script else None
+    shown = _list_shown_bytes(job, arena_bytes)
+    return harness_streams.list_boundaries(job.outputs, tensors, shown)[1:]
 
 
 def _result(

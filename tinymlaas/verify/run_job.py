@@ -25,6 +25,7 @@ from tinymlaas.verify import harness_streams
 from tinymlaas.verify.avr_chips import Chip
 from tinymlaas.verify.cycles.trace import TraceRequest
 from tinymlaas.verify.harness_streams import Array, Commands, Sample
+from tinymlaas.verify.run_progress import make_size_printer
 
 HARNESS_DIR = Path(__file__).parent / "harness"
 # No main that calls it: on the smallest machines every stack frame counts.
@@ -181,6 +182,8 @@ class RunFolder:
             RunFailed: it did not end in time, or a signal ended it.
         """
         timeout = self.job.timeout
+        if simulated and until is None:
+            until = make_size_printer(self.folder / OUTPUTS)
         try:
             done = tools.run(command, self.folder, timeout, output=output, until=until)
         except tools.TimedOut:

@@ -1,7 +1,7 @@
 """Compares a module with the reference layer by layer.
 
 A probe is the same module, compiled once more so that it keeps the tensors between its layers. It
-runs where the module ran, if there is room for that.
+runs where the module ran, if there is room for that and the simulation is short.
 """
 
 from __future__ import annotations
@@ -24,6 +24,7 @@ from tinymlaas.contract.job.jobs import CandidateJob
 from tinymlaas.contract.models.model import ModelFormat, ModelSummary
 from tinymlaas.contract.module.compiler import Compiled, CompilerDescription, Tap
 from tinymlaas.contract.module.manifest import LayerNumerics, Layers
+from tinymlaas.contract.module.variants import is_slow_to_simulate
 from tinymlaas.models.arrays import Array
 from tinymlaas.models.numerics import compare
 from tinymlaas.models.onnx.quantised import has_quantised_activations
@@ -50,6 +51,7 @@ from tinymlaas.workers.compilers.interface import Compiler
 
 Outputs = Sequence[Sequence[Array]]
 
+_CANNOT_RUN = (CannotLink, CannotSimulate, Rejection, ToolchainError)
 _MAX_RECORDED_BYTES = 128 << 20  # of all samples together
 
 
@@ -68,7 +70,7 @@ class ProbeResult:
     """The result of a layer-by-layer comparison: errors for each tensor, and their summary.
 
     `stepwise` is set if the model was compared in stretches.
-    `on_host` says that the target had no room.
+    `on_host` says that the target had no room, or would have taken long.
     """
 
     rows: tuple[LayerNumerics, ...]
@@ -160,15 +162,7 @@ class LayerProbe:
                     "the layers of a streaming module cannot be compared: compile without --stream "
                     "and --state"
                 )
-        on_host = False
-        try:
-            compiled, ran = self._build_and_run(task.target, samples)
-        except (CannotLink, CannotSimulate, Rejection, ToolchainError) as error:
-            if not stepped or isinstance(error, MachineFault):
-                raise
-            # A small core has no room for the copies, and integers are the same on every core.
-            compiled, ran = self._build_and_run(CapabilityClass(core=Core.HOST), samples)
-            on_host = True
+        compiled, ran, on_host = self._record_layers(samples, outputs, stepped=stepped)
         count = len(compiled.outputs)
         try:
             self._check_same_outputs([list(sample[:count]) for sample in ran], outputs)
@@ -189,6 +183,31 @@ class LayerProbe:
         expected = [_to_recorded_layouts(compiled.taps, sample) for sample in whole_tensors]
         rows = compare_layers(compiled.taps, expected, got, exact=self.exact)
         return ProbeResult(tuple(rows), summarise(rows, tensors))
+
+    def _record_layers(
+        self, samples: Outputs, outputs: Outputs, *, stepped: bool
+    ) -> tuple[Compiled, Outputs, bool]:
+        """Return the result of `_build_and_run`, and whether it ran on the host.
+
+        Integers are the same on every core. So the host saves a second long simulation, if it
+        gives the `outputs` that the module gave on its own core.
+        """
+        task, host = self.job.task, CapabilityClass(core=Core.HOST)
+        if stepped and is_slow_to_simulate(task) and not is_mixed(task.summary):
+            try:
+                compiled, ran = self._build_and_run(host, samples)
+                self._check_same_outputs([each[: len(compiled.outputs)] for each in ran], outputs)
+            except (OutputMismatch, *_CANNOT_RUN) as error:
+                if isinstance(error, MachineFault):
+                    raise
+            else:
+                return compiled, ran, True
+        try:
+            return *self._build_and_run(task.target, samples), False
+        except _CANNOT_RUN as error:
+            if not stepped or isinstance(error, MachineFault):
+                raise
+        return *self._build_and_run(host, samples), True  # a small core has no room for the copies
 
     def _build_and_run(self, target: CapabilityClass, samples: Outputs) -> tuple[Compiled, Outputs]:
         """Build and run the layer-recording module; return it, and its outputs and tensors."""

@@ -16,6 +16,7 @@ from tinymlaas.contract.errors import Failure, Rejection
 from tinymlaas.contract.job.jobs import CandidateJob
 from tinymlaas.contract.module.coverage import SampleCheck
 from tinymlaas.contract.module.timing import SampleWork
+from tinymlaas.contract.module.variants import is_slow_to_simulate
 from tinymlaas.models.arrays import Array
 from tinymlaas.module.archive import Archive, read_archive
 from tinymlaas.module.golden_vectors import decode_golden
@@ -117,6 +118,7 @@ def compare_on_samples(
         sequence=model.summary.stateful,
         shown=view.samples_to_show(reference.inner, job.task.target),
         thorough=True,
+        once=is_slow_to_simulate(job.task),
         runners=bench.compilers.get,
     )
     exact = promises_exactness(compiler.describe(), model.summary, job.task.kernels)

@@ -33,6 +33,7 @@ from tinymlaas.contract.module.stand_in import (
     XTENSA_MACHINE,
 )
 from tinymlaas.contract.module.timing import ModuleWork, SampleWork
+from tinymlaas.contract.module.variants import is_slow_to_simulate
 from tinymlaas.models.arrays import Array
 from tinymlaas.models.tflite import tflm_host
 from tinymlaas.module.archive_layout import (
@@ -311,6 +312,7 @@ class VerificationStages:
                 for each in compiled.layers
             ),
             thorough=True,
+            once=is_slow_to_simulate(self._task),
             shown=shown,
             slow_arena=FAST_REGION in self._task.options,
         )

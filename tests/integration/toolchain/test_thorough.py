@@ -19,7 +19,9 @@ from tests.unit.toolchain.handmade import (
     tensor,
 )
 from tinymlaas.contract.device import CapabilityClass, Core
+from tinymlaas.contract.progress import report_inputs_to
 from tinymlaas.contract.tensors import DType
+from tinymlaas.verify import run_progress
 from tinymlaas.verify.run import RunFailed, run_module
 
 PORTS = {
@@ -169,3 +171,25 @@ def test_state_persists_across_sample_batches_on_avr(cache):
     result = run_module(library, NAME, target, module.compiled, samples, cache=cache, thorough=True)
     assert result.machine == "simavr-atmega328p"
     assert numbers(result) == [n * (n + 1) // 2 for n in range(60)]
+
+
+@pytest.mark.parametrize("fault", [each for each in FAULTS if "write" not in each])
+def test_run_without_repeats_shows_unwritten_memory_in_its_outputs(fault, run):
+    ran = run(body(FAULTS[fault][0]), HOST, range(9), thorough=True, once=True)
+    assert numbers(ran)[0] == 0
+    assert numbers(ran) != list(range(9))
+
+
+def test_long_simulation_counts_its_inputs_and_repeats_none(run, monkeypatch):
+    """Each inference waits for half a second, by semihosting's SYS_CLOCK in centiseconds."""
+    clock = (
+        "__attribute__((naked, noinline)) static int now(void) {"
+        ' __asm volatile("movs r0, #0x10; movs r1, #0; bkpt 0xab; bx lr"); }'
+    )
+    waiting = body("for (int end = now() + 50; now() < end;) {} y[0] = x[0];", clock)
+    monkeypatch.setattr(run_progress, "_REPORT_EVERY_SECONDS", 0)
+    counts = []
+    with report_inputs_to(lambda *count: counts.append(count)):
+        assert numbers(run(waiting, M4F, range(7), thorough=True, once=True)) == list(range(7))
+    assert counts == sorted(set(counts))
+    assert any(0 < done < total == 7 for done, total in counts)

@@ -6,10 +6,11 @@ import itertools
 from collections.abc import Callable
 
 from tinymlaas.contract.job.client_messages import JobEnded
-from tinymlaas.contract.job.pool_messages import TaskEnd
-from tinymlaas.contract.progress import Progress, Silent
+from tinymlaas.contract.job.pool_messages import TaskEnd, TaskStatus
+from tinymlaas.contract.progress import FAILED_BECAUSE, Progress, Silent
 from tinymlaas.contract.results.report import (
     CandidateReport,
+    CandidateStatus,
     candidate_name,
     name_of,
 )
@@ -33,7 +34,7 @@ class BuildProgressReporter(NullJobObserver):
         """Return the position in which the scheduler requested a task; the lowest runs first."""
         return self._places.get(action, 0)
 
-    def task_progress(self, action: str, on_stage: Callable[[str], None]) -> Progress:
+    def task_progress(self, action: str, on_stage: Callable[[str], None]) -> _TaskStageReporter:
         """Return the `Progress` for a task's worker; `on_stage` also gets each stage."""
         return _TaskStageReporter(self.progress, self._names.get(action), on_stage)
 
@@ -79,6 +80,9 @@ class BuildProgressReporter(NullJobObserver):
         self, job: FarmJob, need: WorkItem, end: TaskEnd, traceparent: str | None
     ) -> None:
         """Report the result of a finished build task; see `JobObserver.on_task_end`."""
+        # The result has the reason too, but the other candidates may take long.
+        if (reasons := _list_failure_reasons(end)) and need.action in self._names:
+            self.progress.stage(self._names[need.action], FAILED_BECAUSE + reasons[0])
         if end.outcome is not None and need.runs_compiler:
             self._on_built(job, need, end.outcome.report.model_copy(update={"cached": end.cached}))
 
@@ -99,6 +103,12 @@ class BuildProgressReporter(NullJobObserver):
             self.progress.end(name, report.label + (", in the store" if report.cached else ""))
 
 
+def _list_failure_reasons(end: TaskEnd) -> tuple[str, ...]:
+    if end.outcome is not None and end.outcome.report.status is CandidateStatus.FAILED:
+        return end.outcome.report.reasons
+    return end.reasons if end.status is TaskStatus.FAILED else ()
+
+
 class _TaskStageReporter(Silent):
     """Reports the stages of one task.
 
@@ -111,8 +121,15 @@ class _TaskStageReporter(Silent):
         self.progress = progress
         self._name = name
         self._on_stage = on_stage
+        self._current: tuple[str, str] | None = None
+
+    def count_inputs(self, done: int, total: int) -> None:
+        if self._current is not None:
+            who, what = self._current
+            self.progress.stage(who, f"{what}, {done:,} of {total:,} inputs done")
 
     def stage(self, who: str, what: str) -> None:
+        self._current = self._name or who, what
         self.progress.stage(self._name or who, what)
         self._on_stage(what)
 

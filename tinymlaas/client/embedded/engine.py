@@ -37,7 +37,7 @@ from tinymlaas.contract.job.pool_messages import (
 )
 from tinymlaas.contract.job.task_adapter import decode_task
 from tinymlaas.contract.models.evaluation import Criteria
-from tinymlaas.contract.progress import Progress, Silent
+from tinymlaas.contract.progress import Progress, Silent, report_inputs_to
 from tinymlaas.module.source_digest import identify_tools, service_digest
 from tinymlaas.samples.user_files.excerpts import UserFile
 from tinymlaas.scheduler.core import Core
@@ -303,13 +303,17 @@ class InProcessFarm:
 
         stage = functools.partial(self._report_task_stage, task)
         stage("starting")
-        bench = replace(self._workbench, progress=self._display.task_progress(task.action, stage))
+        progress = self._display.task_progress(task.action, stage)
+        bench = replace(self._workbench, progress=progress)
         try:
             logs = self._settings.toolchain_cache.with_name("logs")
             kind, work = decode_task(task.work)
             if kind.board(work) and self._board is not None:
                 return self._measure_on_board(task, self._board, bench.progress)
-            return run_task(task, lambda: execute_task(task, task.pool, bench), logs, self._remark)
+            with report_inputs_to(progress.count_inputs):
+                return run_task(
+                    task, lambda: execute_task(task, task.pool, bench), logs, self._remark
+                )
         except Exception as error:
             _log.exception("internal error in a worker")
             reasons = (_describe_bug(error),)

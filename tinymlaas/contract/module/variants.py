@@ -13,6 +13,7 @@ from tinymlaas.contract.module.compiler import CompilerDescription, CompileTask
 from tinymlaas.contract.requests.objective import Objective
 
 _FEW_MACS = 100_000  # only larger convolutions get kernels that trade flash for speed
+_MANY_MACS = 50_000_000  # QEMU takes about two seconds for these with Helium
 _MUCH_RAM_BYTES = 24 << 10
 
 
@@ -39,9 +40,16 @@ def variants_to_estimate(compiler: CompilerDescription, task: CompileTask) -> li
     changes = [*compiler.variants] if alike or priced else []
     changes += (each.options for each in conditional if each.suits(summary, task.target))
     saves_ram = Objective.RAM in compiler.options.get("objective", ())
-    if priced and saves_ram and _has_costly_strips(task):
+    if priced and saves_ram and (_has_costly_strips(task) or is_slow_to_simulate(task)):
         changes.append({"objective": Objective.RAM.value})
     return [task.options | each for each in changes if task.options | each != task.options]
+
+
+def is_slow_to_simulate(task: CompileTask) -> bool:
+    """Return whether simulating inferences takes most of the time of this build."""
+    summary = task.summary
+    macs = summary.stream.macs if summary.stream else summary.macs
+    return macs >= _MANY_MACS and not task.target.core.hosted
 
 
 def needs_much_ram(summary: ModelSummary, target: CapabilityClass) -> bool:

@@ -1,4 +1,4 @@
-"""Condenses a compile's progress: its candidates are counted, and not named."""
+"""Condenses a compile's progress: its candidates are counted, and named only if they fail."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ import threading
 from collections import defaultdict
 from collections.abc import Iterable
 
-from tinymlaas.contract.progress import Progress
+from tinymlaas.contract.progress import FAILED_BECAUSE, Progress
 
 # The steps of a job that report progress under a name of their own. All other names are candidates.
 _JOB_STEPS = frozenset(
@@ -71,6 +71,8 @@ class CondensedProgress:
         with self._lock:
             if item == who:
                 self._progress.stage(who, what)
+            elif what.startswith(FAILED_BECAUSE):
+                self._progress.end(who, what)
             elif self._repeat:
                 count = self._counts[item]
                 self._progress.stage(item, what if count.is_complete else f"{count} done; {what}")

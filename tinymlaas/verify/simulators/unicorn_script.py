@@ -194,6 +194,7 @@ class Machine:
             if what == WRITE:
                 _, address, size = self._read_words(block, 3)
                 outputs.write(self.engine.mem_read(address, size))
+                outputs.flush()  # the file's size shows the progress
                 return 0
             if what == WRITE0:
                 for address in range(block, block + MAX_MESSAGE_BYTES):

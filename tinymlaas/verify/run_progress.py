@@ -1,0 +1,50 @@
+"""Reports how many inputs a long simulation has done, from the size of the harness's output.
+
+The job in the sandbox prints that size, and the caller turns it into a count.
+"""
+
+from __future__ import annotations
+
+import re
+import time
+from bisect import bisect_right
+from collections.abc import Callable, Sequence
+from pathlib import Path
+
+from tinymlaas.contract.progress import get_input_listener
+
+_POLL_SECONDS = 1.0
+_REPORT_EVERY_SECONDS = 15.0
+_SIZE = re.compile(rb"harness output: (\d{1,12}) bytes")
+
+
+def make_size_printer(output: Path) -> Callable[[], bool]:
+    """Return an `until` for `tools.run` that prints the size of `output`, and never ends it."""
+    due = time.monotonic() + _POLL_SECONDS
+
+    def print_size() -> bool:
+        nonlocal due
+        if time.monotonic() >= due and output.exists():
+            due = time.monotonic() + _POLL_SECONDS
+            print(f"harness output: {output.stat().st_size} bytes", flush=True)
+        return False
+
+    return print_size
+
+
+def make_input_counter(ends: Sequence[int]) -> Callable[[bytes], None]:
+    """Return a `hears` for the sandbox; `ends` has the output's size after each input."""
+    listener = get_input_listener()
+    due = time.monotonic() + _REPORT_EVERY_SECONDS
+    reported = None
+
+    def count_inputs(printed: bytes) -> None:
+        nonlocal due, reported
+        for size in _SIZE.findall(printed)[-1:]:
+            done = bisect_right(ends, int(size))
+            if done != reported and time.monotonic() >= due:
+                due = time.monotonic() + _REPORT_EVERY_SECONDS
+                reported = done
+                listener(done, len(ends))
+
+    return count_inputs
