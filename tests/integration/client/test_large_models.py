@@ -34,7 +34,7 @@ def test_one_variant_of_a_large_model_simulates_each_input_once(tmp_path, monkey
         return call(function, job, **options)
 
     monkeypatch.setattr(run, "call_shared", count)
-    report = tinymlaas.compile(save_convolutions(tmp_path, 17), "corstone-300", tmp_path).report
+    report = tinymlaas.compile(save_convolutions(tmp_path, 17), "mps3-an547", tmp_path).report
     assert report.status == "verified"
     assert report.coverage.layers_on_host
     assert simulated == [report.coverage.inputs]
