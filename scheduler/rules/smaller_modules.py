@@ -14,7 +14,7 @@ from tinymlaas.targets.speed import with_cpu_load
 
 _MOST_OF_THE_BOARD = 0.5
 _MUCH_SMALLER = 2 / 3
-_MIN_SAVED_BYTES = 16 << 10  # less is within the error of an estimate
+_MIN_SAVED_BYTES = 16 << 10  # less is not worth a note on every small model
 _ESTIMATE_MARGIN = 1.25  # so that the suggested limit admits the variant once it is linked
 
 
