@@ -19,7 +19,7 @@ from tinymlaas.contract.job.pool_messages import (
 from tinymlaas.contract.job.training import TrainedModel
 from tinymlaas.contract.models.evaluation import Evaluation
 from tinymlaas.contract.models.model import ModelSummary
-from tinymlaas.contract.module.compiler import MovableWeights
+from tinymlaas.contract.module.compiler import CompilerDescription, MovableWeights
 from tinymlaas.contract.module.compressed_modules import Compression
 from tinymlaas.contract.module.coverage import SampleCheck
 from tinymlaas.contract.module.timing import Work
@@ -154,6 +154,7 @@ class LeftOut:
     needless: dict[str, str] = field(default_factory=dict)
     estimated: list[CandidateReport] = field(default_factory=list)  # of the `needless` variants
     reserve: list[CandidateRow] = field(default_factory=list)  # built if no other takes the model
+    preferred: CompilerDescription | None = None  # its reasons explain a fallback to source code
 
 
 @dataclass(slots=True)

@@ -73,6 +73,7 @@ def _hold_back_lacking_options(plan: Plan, compilers: dict[str, CompilerDescript
 
 def _hold_back_source_only(plan: Plan, compilers: dict[str, CompilerDescription]) -> None:
     """Keep candidates that emit only source code in reserve, since they cannot be measured."""
+    plan.left_out.preferred = next((c for c in compilers.values() if c.can.spare_kernels), None)
     table, plan.table = plan.table, []
     for row in table:
         if row.need is None or not _emits_only_source(row.need):
