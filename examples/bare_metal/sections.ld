@@ -9,6 +9,7 @@ SECTIONS
   .bss : { bss_start = .; *(.bss* COMMON) bss_end = .; } > ram
 
   data_in_flash = LOADADDR(.data);
+  _etext = data_in_flash + SIZEOF(.data); /* tells the update agent where the firmware ends */
   end = ALIGN(bss_end, 8); /* printf() takes its buffer from a heap that starts here */
   stack_top = ORIGIN(ram) + LENGTH(ram);
 }

@@ -7,7 +7,7 @@ from dataclasses import asdict
 from pathlib import Path
 from string import Template
 
-from tinymlaas.contract.device import CapabilityClass, FloatAbi, Fpu, Mve
+from tinymlaas.contract.device import CapabilityClass, FloatAbi, Fpu, MemoryKind, Mve
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.devices import flash_layout
 from tinymlaas.devices.linked_code import updatable_sources
@@ -32,6 +32,15 @@ _ROOT = """
 /* The key that may replace them over the air. */
 static const uint8_t tinymlaas_root[64] =
     {point};
+"""
+_REGIONS_FILE = "tinymlaas_flash.ld"
+_REGIONS = """\
+/* The flash that the journal and the slots of port.c leave to the firmware.
+ * In your linker script, delete the region FLASH, copy or INCLUDE this file before SECTIONS,
+ * and end the section of the vector table with "> VECTORS". */
+MEMORY
+{{
+{regions}}}
 """
 _NO_BOARD = {"board": "", "core": "cortex-m4", "fpu": 0, "mve": 0, "dsp": 0, "float_abi": 0}
 _USE_THE_COMPONENT = (
@@ -76,7 +85,9 @@ def export_agent_sources(
         own = updatable_sources(module)
         files |= {f"updatable/{name}": content for name, content in own.items()}
     files["object.xml"] = (AGENT / "object.xml").read_bytes()
-    files["CMakeLists.txt"] = (AGENT / "port" / "CMakeLists.txt").read_bytes()
+    for name in ("CMakeLists.txt", "check_flash.cmake"):
+        files[name] = (AGENT / "port" / name).read_bytes()
+    files[_REGIONS_FILE] = _write_regions(_find_firmware_room(board)).encode()
     files["keys.h"] = trusted_keys_header(trusted, root, keys_version).encode()
     port = Template((AGENT / "port" / "port.c.in").read_text(encoding="utf-8"))
     facts |= _WITH_CODE if module else _WITHOUT_CODE
@@ -114,9 +125,33 @@ def flash_layout_notes(board: str | None) -> list[str]:
             f"the second slot is at {second:#x}, and ends before the board's boot loader at "
             f"{second + layout.slot_bytes:#x}"
         )
+    *vectors, code = _find_firmware_room(board)
+    room = f"{_REGIONS_FILE} leaves the firmware {len(code):,} bytes at {code.start:#x}"
+    if vectors:
+        room += f", and {len(vectors[0]):,} before the journal for its vector table"
+    lines.append(f"{room}: include it in your linker script")
     if device.flash.ecc:
         lines.append("this flash has ECC: fill in `readable` in port.c too")
     return lines
+
+
+def _find_firmware_room(board: str | None) -> list[range]:
+    device = catalog.get(board) if board else None
+    if device is None or device.flash is None:
+        return flash_layout.find_firmware_room(flash_layout.EXAMPLE, flash_layout.EXAMPLE_ORIGIN)
+    layout = flash_layout.layout_for_board(device)
+    origin = next(each.origin for each in device.memory if each.kind is MemoryKind.FLASH)
+    return flash_layout.find_firmware_room(layout, origin)
+
+
+def _write_regions(room: Sequence[range]) -> str:
+    names = ("VECTORS", "FLASH")[-len(room) :]
+    regions = "".join(
+        f"  {name} (rx) : ORIGIN = {each.start:#x}, LENGTH = {len(each):#x}\n"
+        for name, each in zip(names, room, strict=True)
+    )
+    alias = 'REGION_ALIAS("VECTORS", FLASH);\n' if len(room) == 1 else ""
+    return _REGIONS.format(regions=regions) + alias
 
 
 def _flash_template_values(board: str | None) -> dict[str, object]:

@@ -30,6 +30,7 @@ class Layout:
 
 
 EXAMPLE = Layout(0x0808_0000, 0x2_0000, 0x1000, 0x080C_0000, 0x1000, 8)
+EXAMPLE_ORIGIN = 0x0800_0000
 # Devices keep their slots where they were before these profiles left out the boot loader. The
 # numbers are the bytes that it has at the end of the flash.
 _LAID_OUT_OVER_BOOT_LOADER = {
@@ -79,3 +80,13 @@ def layout_for_board(device: DeviceProfile) -> Layout:
     if kept and kept < slot:
         return replace(made, slot_bytes=slot - kept, former_slot_bytes=slot)
     return made
+
+
+def find_firmware_room(layout: Layout, origin: int) -> list[range]:
+    """Return the flash from `origin` on that is left below the slots: one range, or two.
+
+    There are two if the journal lies in small pages near the start, as on an STM32F4.
+    """
+    before = range(origin, min(layout.journal, layout.slots))
+    behind = range(max(origin, layout.journal + 2 * layout.page_bytes), layout.slots)
+    return [each for each in (before, behind) if each] or [before]

@@ -285,6 +285,7 @@ struct tinymlaas_agent {
     bool firmware_touched; /* since the start; until then the firmware says how its last update went */
     bool is_writing;       /* flash may differ from what this state says; see slots_sleep.h */
     bool has_written_slot; /* since the last start */
+    bool is_read_only;     /* firmware lies in the journal or a slot */
 
     struct tinymlaas_exchange exchange;
 

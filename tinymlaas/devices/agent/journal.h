@@ -136,7 +136,9 @@ static bool journal_write(struct tinymlaas_agent *agent, struct record *record)
     const uint8_t *last = page + port->page_bytes - sizeof *record; /* where a record still fits */
     _Alignas(8) uint8_t buffer[TINYMLAAS_WRITE_BYTES];
 
-    begin_writing(agent);
+    if (!begin_writing(agent)) {
+        return false;
+    }
     record->sequence = ++agent->sequence;
     record->check = check_of(record);
 #ifdef TINYMLAAS_WEIGHTS_ONLY

@@ -9,7 +9,7 @@
  *     slots_trial.h slots_download.h slots_inference.h    an image's way from its first byte to its answers
  *     slots_state.h comparing.h                           which module is active, and how it differs from the former
  *     slots_verify.h                                      whether an image may run
- *     trust.h                                             which keys count
+ *     trust.h slots_overlap.h                             which keys count, and whether the flash is the agent's
  *     journal.h                                           records in flash
  *     slots_sleep.h                                       the agent's copy in retained RAM
  *     counters.h slots_run.h slots_lock.h                 counts, calls of a module, and the lock
@@ -20,6 +20,7 @@
 #include "slots_download.h"
 #include "slots_inference.h"
 #include "slots_keys.h"
+#include "slots_overlap.h"
 #include "slots_sleep.h"
 #include "slots_trial.h"
 
@@ -94,6 +95,7 @@ APART static void start_after_reset(struct tinymlaas_agent *agent, bool crashed)
     bool is_new_firmware = false, keeps_record = false;
 
     journal_read(agent, &latest);
+    agent->is_read_only = overlaps_firmware(agent);
     trust_start(agent);
 #ifdef TINYMLAAS_WEIGHTS_ONLY
     is_new_firmware = latest.linked.weights != slots_linked_id(port).weights;

@@ -121,7 +121,9 @@ APART static bool write_down(struct tinymlaas_agent *agent, uint32_t bytes)
     const uint8_t *slot = port->slots[agent->receiving];
     uint32_t offset = agent->received - bytes, page = port->erase_bytes != 0 ? port->erase_bytes : port->slot_bytes;
 
-    begin_writing(agent);
+    if (!begin_writing(agent)) {
+        return false;
+    }
     agent->has_written_slot = true;
     for (uint32_t at = (offset + page - 1) / page * page; at < agent->received; at += page) {
         if (!port->erase(port->context, slot + at, page)) {

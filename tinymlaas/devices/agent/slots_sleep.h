@@ -42,13 +42,15 @@ static void void_state(const struct tinymlaas_agent *agent)
     }
 }
 
-/* Call it before flash is changed. No thread renews the copy then, until the agent's thread calls slots_retain. */
-static void begin_writing(struct tinymlaas_agent *agent)
+/* Call it before flash is changed. No thread renews the copy then, until the agent's thread calls slots_retain.
+ * Returns whether flash may be changed. */
+static bool begin_writing(struct tinymlaas_agent *agent)
 {
     lock(agent);
     agent->is_writing = true;
     void_state(agent);
     unlock(agent);
+    return !agent->is_read_only;
 }
 
 /* Whether a wake may go on from this state. The firmware's own updater has state too, which is not in the copy. */
