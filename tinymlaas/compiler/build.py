@@ -19,6 +19,7 @@ from tinymlaas.compiler.kernels.tables.generic import generic_kernel
 from tinymlaas.compiler.kernels.tables.soft_float import use_soft_float_kernels
 from tinymlaas.compiler.kernels.tables.vector import use_simd_kernels
 from tinymlaas.compiler.layers import Layer
+from tinymlaas.compiler.layers.finite_checks import find_checked_inputs
 from tinymlaas.compiler.layers.loop import LoopLayer
 from tinymlaas.compiler.layers.step_check import check_steps
 from tinymlaas.compiler.layers.steps import Program
@@ -43,6 +44,7 @@ _STACK = 256  # bytes that a module needs beside its arena on a small core, at m
 _LARGE_STACK, _HOSTED_STACK = 512, 4096  # on other microcontrollers, and under Linux
 _STRIPS_STACK = 128  # what strips and fast kernels may add
 _WORTH_A_COPY = 64  # bytes of RAM; the copy takes about as many of flash
+_FLAG_BYTES = 4  # a whole word, since arenas are copied and filled by words
 _ADDRESSES = 1 << 16  # of an MSP430
 
 
@@ -148,6 +150,10 @@ def _assemble(
     kept, size = taps.reserve_copies(program, layout) if tapped else ((), layout.arena_bytes)
     multiplier, in_steps = _multiplier_address(target, switches), switches.in_steps and not tapped
     module = Module(entry, program, codes, layout, kept, multiplier, in_steps, switches.updatable)
+    ends_with_frame = any(value.last for value in program.values.values())
+    if in_steps and not ends_with_frame and find_checked_inputs(program):
+        module = replace(module, refusal_flag=size)
+        size += _FLAG_BYTES
     built = BuiltModule(module, switches, size, core, target.without_memory() if own else None)
     _check_16_bit_limits(built, target)
     return built

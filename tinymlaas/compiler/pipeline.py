@@ -7,6 +7,7 @@ They differ only in which kernels they use.
 from __future__ import annotations
 
 from collections.abc import Mapping
+from dataclasses import replace
 
 from tinymlaas.compiler.build import assemble as to_c
 from tinymlaas.compiler.layers.steps import Program
@@ -30,6 +31,7 @@ from tinymlaas.graph.from_onnx.decompositions.table import DECOMPOSITIONS
 from tinymlaas.graph.from_onnx.reading import OnnxModel
 from tinymlaas.graph.loops import LOOP, unroll_loops
 from tinymlaas.graph.while_loops import whiles_to_loops
+from tinymlaas.models.missing_values import model_accepts_nan
 
 __all__ = [
     "unroll_while_loops",
@@ -162,6 +164,9 @@ def add_stream_and_features(
     if summary.stream is not None:
         from tinymlaas.compiler.stream import make_streaming  # imported late: few jobs stream
 
+        if model_accepts_nan(summary):  # another compiler's steps would not show that
+            marked = {n: replace(program.values[n], takes_missing=True) for n in program.inputs}
+            program = replace(program, values={**program.values, **marked})
         program = make_streaming(program, summary.stream, placed=placed, updatable=updatable)
     if split and not placed:
         program = read_state_in_place(update_state_in_place(split_states(program)))

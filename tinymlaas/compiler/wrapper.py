@@ -18,7 +18,6 @@ from tinymlaas.contract.module.compiler import ArenaPlan, Compiled, CompileTask
 
 # These steps only copy bytes and compute features, so no layer gains from a specialised kernel.
 _SWITCHES = replace(placed.SWITCHES, off=placed.SWITCHES.off | {"specialise"})
-
 _GLUE = """
 {declarations}
 /* The network's status waits behind its part of the arena until the inference has ended. */
@@ -29,9 +28,8 @@ void {name}_network(uint8_t *arena) {{
 
 int32_t {name}_run(uint8_t *arena);
 int32_t {name}_run(uint8_t *arena) {{
-  int32_t status;
-  {entry}(arena);
-  memcpy(&status, arena + {status}u, sizeof status);
+  int32_t status = {entry}(arena);
+  if (status == 0) memcpy(&status, arena + {status}u, sizeof status);
   return status;
 }}
 """

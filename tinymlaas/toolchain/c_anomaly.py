@@ -50,11 +50,18 @@ static inline int32_t {name}_anomaly_score(const float *sample, float *score) {{
     input[i] = {element}(sample[i]);
   }}
   const int32_t status = {name}_invoke();
-  if (status == 0) {{
+{no_answer}  if (status == 0) {{
     *score = {name}_reconstruction_error(sample, {name}_output({upper}_RECONSTRUCTION_OUTPUT));
   }}
   return status;
 }}
+"""
+
+_NO_ANSWER = """\
+  if (status == TINYMLAAS_NOT_FINITE) {{ /* NaN gets the highest score */
+    *score = {name}_reconstruction_error(sample, {name}_output({upper}_RECONSTRUCTION_OUTPUT));
+    return 0;
+  }}
 """
 
 _ONLY_LINKED = f"\n#ifndef {{upper}}_WEIGHTS /* it runs the linked weights */{_SCORE}#endif\n"
@@ -81,5 +88,6 @@ def header_code(
         highest=MAX_ANOMALY_SCORE,
         element=f"{name}_quantise_input0" if given.quantization else "",
         real=f"{name}_dequantise_output{number}" if reconstruction.quantization else "",
+        no_answer=_NO_ANSWER.format(name=name, upper=name.upper()) if compiled.stateful else "",
         reset=f" || {name}_reset() != 0" if compiled.stateful else "",
     )

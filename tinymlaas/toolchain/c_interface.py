@@ -117,6 +117,10 @@ _STATE = """
 /* This module keeps state: its outputs depend on all inferences since {name}_init or {name}_reset.
  * Reset it between samples that do not continue each other. */
 #define {upper}_STATEFUL 1
+
+/* An inference returns this if a float input is NaN or infinite, and keeps the state; or if the
+ * state has overflowed, and resets it. Float outputs are then NaN. Go on with the next reading. */
+#define TINYMLAAS_NOT_FINITE (-1000)
 """
 
 _RESET = """

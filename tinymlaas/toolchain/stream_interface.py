@@ -59,7 +59,7 @@ static inline int32_t {name}_detector_init({name}_detector *detector, uint32_t s
 static inline int32_t {name}_detect({name}_detector *detector, const void *output) {{
   int32_t best = -1;
   {sum} most = detector->least;
-  for (uint32_t i = 0; i < {macro}_ELEMENTS; i++) {{
+{skip}  for (uint32_t i = 0; i < {macro}_ELEMENTS; i++) {{
     detector->scores[detector->next][i] = ((const {macro}_TYPE *)output)[i];
   }}
   detector->next = detector->next + 1u < detector->smooth ? detector->next + 1u : 0u;
@@ -97,6 +97,18 @@ static inline int32_t {name}_detector_start({name}_detector *detector) {{
   return {name}_detector_init(detector, {upper}_DETECTOR_SMOOTH, {upper}_DETECTOR_THRESHOLD,
       {upper}_DETECTOR_PAUSE, {upper}_DETECTOR_IGNORED);
 }}
+"""
+
+# By its bits, for -ffast-math. A score of -infinity is the logarithm of 0, and counts.
+_SKIP_NON_FINITE = """\
+  for (uint32_t i = 0; i < {macro}_ELEMENTS; i++) {{
+    union {{ float real; uint32_t bits; }} score;
+    score.real = ((const float *)output)[i];
+    const volatile uint32_t bits = score.bits;
+    if ((bits & 0x7f800000ul) == 0x7f800000ul && bits != 0xff800000ul) {{
+      return -1; /* an inference without an answer leaves the detector as it is */
+    }}
+  }}
 """
 
 _FLOAT_THRESHOLD = "  detector->least = threshold * (float)smooth;\n"
@@ -140,6 +152,7 @@ def stream_header_code(
         most=max(MAX_SMOOTHED, detector.smooth if detector else 1),
         sum="int32_t" if steps else "float",
         least=_QUANTISED_THRESHOLD.format(macro=macro) if steps else _FLOAT_THRESHOLD,
+        skip=_SKIP_NON_FINITE.format(macro=macro) if outputs[number].dtype == "float32" else "",
         filling=window.hops - 1 if window else 0,
         **names,
     )

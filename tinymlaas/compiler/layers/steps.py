@@ -23,6 +23,7 @@ class Value:
     Values marked `last` lie at the end of the arena, in the order of their numbers. They are the
     pointer to an external camera frame, and the frame, which firmware may leave out of its arena.
     The initial content of a `uniform` one is one repeated byte, however the model was trained.
+    An input that `takes_missing` values may hold NaN.
     """
 
     name: str
@@ -36,6 +37,7 @@ class Value:
     resident: bool = False
     last: bool = False
     uniform: bool = False
+    takes_missing: bool = False
 
     @property
     def persistent(self) -> bool:

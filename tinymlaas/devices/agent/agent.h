@@ -371,6 +371,8 @@ struct tinymlaas_inference {
 #ifdef TINYMLAAS_WEIGHTS_ONLY
     uint8_t former_slot; /* while it is compared */
 #endif
+    bool has_bad_reading; /* the module's state may hold one */
+    bool needs_setup;     /* that reading has spoiled the state */
 };
 
 bool tinymlaas_begin(struct tinymlaas_inference *inference);
@@ -381,7 +383,7 @@ static inline void *tinymlaas_input(struct tinymlaas_inference *inference, uint3
     return inference->arena + tinymlaas_tensors(inference->image)[index].offset;
 }
 
-#define TINYMLAAS_NOT_FINITE (-1000) /* from tinymlaas_run: an output is infinite or not a number */
+#define TINYMLAAS_NOT_FINITE (-1000) /* from tinymlaas_run: NaN or infinity has left it without an answer */
 
 /* Runs the module, and counts the inference. Returns 0 if all is well.
  * For a while after an update, it runs the former module too, in what is left of the arena. */

@@ -263,14 +263,19 @@ uint32_t tinymlaas_module_interface(const struct tinymlaas_image *image, char *t
     return made.used;
 }
 
-static bool is_finite(const struct tinymlaas_tensor *tensor, const uint8_t *arena)
-{
-    uint32_t type = tensor->type & 7;
-    int32_t exponent = type == TINYMLAAS_FLOAT32 ? 0x7f800000 : type == TINYMLAAS_FLOAT16 ? 0x7c00 : 0;
+enum { INFINITE_BITS = 0x7f800000, HUGE_BITS = (127 + 50) << 23 };
 
-    for (uint32_t at = 0; exponent != 0 && at < tensor->bytes; at += SIZES[type]) {
-        if ((element(type, arena + tensor->offset + at) & exponent) == exponent) {
-            return false;
+/* Whether all floats of `count` tensors are finite, and those of 32 bits smaller than the one with the bits `limit`. */
+static bool are_below(const struct tinymlaas_tensor *tensor, uint32_t count, const uint8_t *arena, int32_t limit)
+{
+    for (; count > 0; count--, tensor++) {
+        uint32_t type = tensor->type & 7;
+        int32_t exponent = type == TINYMLAAS_FLOAT32 ? INFINITE_BITS : type == TINYMLAAS_FLOAT16 ? 0x7c00 : 0;
+
+        for (uint32_t at = 0; exponent != 0 && at < tensor->bytes; at += SIZES[type]) {
+            if ((element(type, arena + tensor->offset + at) & exponent) >= (limit < exponent ? limit : exponent)) {
+                return false;
+            }
         }
     }
     return true;
@@ -293,7 +298,7 @@ bool tinymlaas_module_saturated(const struct tinymlaas_image *image, const uint8
 {
     const struct tinymlaas_tensor *tensor = tinymlaas_tensors(image), *end = tensor + image->inputs;
 
-    while (tensor < end && is_finite(tensor, arena) && !is_clipped(tensor, arena)) {
+    while (tensor < end && are_below(tensor, 1, arena, INFINITE_BITS) && !is_clipped(tensor, arena)) {
         tensor++;
     }
     return tensor < end;
@@ -301,12 +306,12 @@ bool tinymlaas_module_saturated(const struct tinymlaas_image *image, const uint8
 
 bool tinymlaas_module_finite(const struct tinymlaas_image *image, const uint8_t *arena)
 {
-    const struct tinymlaas_tensor *tensor = tinymlaas_tensors(image) + image->inputs, *end = tensor + image->outputs;
+    return are_below(tinymlaas_tensors(image) + image->inputs, image->outputs, arena, INFINITE_BITS);
+}
 
-    while (tensor < end && is_finite(tensor, arena)) {
-        tensor++;
-    }
-    return tensor == end;
+bool tinymlaas_module_has_bad_input(const struct tinymlaas_image *image, const uint8_t *arena)
+{
+    return !are_below(tinymlaas_tensors(image), image->inputs, arena, HUGE_BITS);
 }
 
 /* Returns what an element of a tensor stands for. */

@@ -123,6 +123,9 @@ struct tinymlaas_counters {
  * their type that is not the zero point. */
 bool tinymlaas_module_saturated(const struct tinymlaas_image *image, const uint8_t *arena);
 
+/* Whether an input has a float that no sensor gives: one that is not finite, or of at least 2^50. */
+bool tinymlaas_module_has_bad_input(const struct tinymlaas_image *image, const uint8_t *arena);
+
 /* Whether no output has a float that is infinite or not a number. */
 bool tinymlaas_module_finite(const struct tinymlaas_image *image, const uint8_t *arena);
 

@@ -63,9 +63,9 @@ bool tinymlaas_begin(struct tinymlaas_inference *inference)
     }
     inference->slot = slot;
     inference->image = slots_image(agent, slot);
-    if (inference->version != inference->image->version) {
+    if (inference->version != inference->image->version || inference->needs_setup) {
         inference->version = 0;
-        inference->has_former = false;
+        inference->has_former = inference->has_bad_reading = inference->needs_setup = false;
         if (inference->image->arena_bytes > inference->arena_bytes ||
             setup_module(agent, inference->image, inference->arena) != 0) {
             tinymlaas_end(inference);
@@ -86,19 +86,30 @@ int32_t tinymlaas_run(struct tinymlaas_inference *inference)
     struct tinymlaas_agent *agent = inference->agent;
     struct tinymlaas_counters *counters = &agent->counters;
     bool saturated = tinymlaas_module_saturated(inference->image, inference->arena); /* the run overwrites inputs */
-    bool compares = hold_former(inference), counts = false;
+    bool is_bad = !tinymlaas_is_stateless(inference->image) &&
+                  tinymlaas_module_has_bad_input(inference->image, inference->arena);
+    bool compares = hold_former(inference), counts = false, is_refused, is_excused;
     uint32_t began = microseconds(agent->port);
     uint8_t *copy = compares ? run_former(inference, &counts) : 0;
     uint32_t own_began = compares ? microseconds(agent->port) : began;
     int32_t status = run_module(agent, inference->image, inference->arena), answer;
     uint32_t own = microseconds(agent->port) - own_began, took, found = 0, eighths = 0;
 
+    /* A module that refuses a reading keeps its state. One that takes it may fail only some inferences later: that
+     * failure is excused, and both modules begin anew, so that the next one counts. */
+    is_refused = status == TINYMLAAS_NOT_FINITE && saturated;
+    inference->has_bad_reading |= is_bad && !is_refused;
     if (status == 0 && !tinymlaas_module_finite(inference->image, inference->arena)) {
         status = TINYMLAAS_NOT_FINITE;
     } else if (status == 0) {
         found = tinymlaas_module_class(inference->image, inference->arena, &eighths);
     }
-    answer = copy != 0 ? finish_comparison(inference, copy, counts, status) : status;
+    is_excused = status == TINYMLAAS_NOT_FINITE && (saturated || inference->has_bad_reading);
+    inference->needs_setup |= is_excused && inference->has_bad_reading && !is_refused;
+    if (compares && copy == 0 && status == 0) { /* only the former module has failed, perhaps by its state */
+        inference->has_former = false;
+    }
+    answer = copy != 0 ? finish_comparison(inference, copy, counts && !is_excused && !is_bad, status) : status;
     took = compares ? microseconds(agent->port) - began : own;
     lock(agent);
     agent->has_run = true;
@@ -106,7 +117,7 @@ int32_t tinymlaas_run(struct tinymlaas_inference *inference)
         counters->inferences++;
         counters->saturated += saturated;
         if (status != 0) { /* a broken sensor that delivers NaN is not the module's fault */
-            counters->errors += status != TINYMLAAS_NOT_FINITE || !saturated;
+            counters->errors += !is_excused;
         } else {
             succeed(agent);
             add_time(agent, took, own);

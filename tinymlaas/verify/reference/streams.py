@@ -21,6 +21,7 @@ class StreamReference:
     def __init__(self, model: Reference, stream: Stream, *, variables: bool) -> None:
         """Wrap a freshly reset reference `model`, which may have stateful `variables`."""
         self._model, self._stream = model, stream
+        self._has_variables = variables
         self._restarts = variables and stream.overlaps
         self._inputs = [_zero_point_tensor(spec) for spec in stream.inputs]
         self.name, self.exact = model.name, model.exact
@@ -49,7 +50,23 @@ class StreamReference:
             ends = (stream.outputs[computed], stream.inputs[given])
             self._inputs[given] = _requantise_state(outputs[computed], *ends)
         kept_tensors = outputs[len(stream.outputs) :]
-        return [outputs[at] for at in stream.shown] + kept_tensors
+        shown = [outputs[at] for at in stream.shown]
+        if any(self._has_overflowed(*pair) for pair in stream.state):
+            self.reset()  # as the module does, which then gives no answer
+            shown = [np.full_like(x, np.nan if x.dtype.kind == "f" else 0) for x in shown]
+        return shown + kept_tensors
+
+    def _has_overflowed(self, given: int, computed: int) -> bool:
+        """Return whether a state is not finite, and is computed from itself, unlike a cache."""
+        state = self._inputs[given]
+        if self._has_variables or np.isfinite(state).all():
+            return False
+        inputs = [np.full_like(x, 0.7) if x.dtype.kind == "f" else x for x in self._inputs]
+        results = []
+        for probe in (0.25, 0.5):
+            inputs[given] = np.full_like(state, probe)
+            results.append(self._model.run(inputs)[computed].copy())
+        return bool(((results[0] != results[1]) & (results[0] != 0.25)).any())
 
 
 def split_into_hops(samples: Iterable[Sequence[Array]], stream: Stream) -> Iterator[list[Array]]:

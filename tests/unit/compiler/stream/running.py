@@ -26,7 +26,9 @@ _GUARD = 64
 class Module:
     """The plain C of a Cortex-M4's module, in an arena that begins as garbage."""
 
-    def __init__(self, file: bytes, folder: Path, options=None, *, wrapped=False, **asked) -> None:
+    def __init__(
+        self, file: bytes, folder: Path, options=None, *, wrapped=False, flags=("-O0",), **asked
+    ) -> None:
         """If `wrapped`, only the bare network is compiled, and the wrapper makes it a stream."""
         found = inspect(file, "model")
         found = add_stream_summary(found, StreamRequest(**asked)) if asked else found
@@ -42,7 +44,7 @@ class Module:
         else:
             compiled = native.compile(task, found.model, folder)
         self.compiled = compiled
-        flags = ["-std=c11", "-Wall", "-Wextra", "-Werror", *compiled.cflags, "-O0"]
+        flags = ["-std=c11", "-Wall", "-Wextra", "-Werror", *compiled.cflags, *flags]
         first, *others = (folder / source for source in compiled.sources)
         self._library = libraries.load(first, [*flags, *map(str, others)])
         self._memory = np.full(compiled.arena.size + 2 * _GUARD, 0x5A, np.uint8)
@@ -50,8 +52,9 @@ class Module:
         self._arena = self._memory[self._start :][: compiled.arena.size]
         self.reset()
 
-    def _call(self, function: str) -> None:
-        assert getattr(self._library, function)(ctypes.c_void_p(self._arena.ctypes.data)) == 0
+    def _call(self, function: str, *arguments: int, status: int = 0) -> None:
+        arena = ctypes.c_void_p(self._arena.ctypes.data)
+        assert getattr(self._library, function)(arena, *arguments) == status
         around = (self._memory[: self._start], self._memory[self._start + len(self._arena) :])
         assert all((each == 0x5A).all() for each in around), "it wrote outside its arena"
 
@@ -59,11 +62,15 @@ class Module:
         if self.compiled.init:
             self._call(self.compiled.init)
 
-    def run(self, inputs: Sequence[np.ndarray]) -> list[np.ndarray]:
+    def run(self, inputs: Sequence[np.ndarray], status=0, *, in_steps=False) -> list[np.ndarray]:
         for tensor, value in zip(self.compiled.inputs, inputs, strict=True):
             assert (value.shape, value.dtype) == (tensor.spec.shape, tensor.spec.dtype.value)
             self._arena[tensor.offset :][: value.nbytes] = np.frombuffer(value.tobytes(), np.uint8)
-        self._call(self.compiled.entry)
+        if in_steps:
+            for step in range(self.compiled.steps):
+                self._call(f"{self.compiled.entry}_step", step, status=status)
+        else:
+            self._call(self.compiled.entry, status=status)
         return [
             np.ndarray(out.spec.shape, out.spec.dtype.value, self._arena, out.offset).copy()
             for out in self.compiled.outputs

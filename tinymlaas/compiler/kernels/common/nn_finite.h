@@ -1,0 +1,22 @@
+/* Tests floats by their bits, which -ffast-math cannot optimise away. */
+#include <stddef.h>
+#include <stdint.h>
+#include <string.h>
+#define TINYMLAAS_NOT_FINITE (-1000)
+NN_ALWAYS_INLINE uint32_t nn_float_bits_at(const uint8_t *floats, size_t i) {
+#if defined(__GNUC__)
+  typedef uint32_t __attribute__((may_alias)) word;
+  return ((const word *)(const void *)floats)[i];
+#else
+  uint32_t bits;
+  memcpy(&bits, floats + 4 * i, sizeof bits);
+  return bits;
+#endif
+}
+/* An exponent of all ones carries into the sign. */
+NN_ALWAYS_INLINE int nn_all_finite(const uint8_t *floats, size_t count) {
+  uint32_t carries = 0;
+  NN_UNROLL
+  for (size_t i = 0; i < count; i++) carries |= (nn_float_bits_at(floats, i) & UINT32_C(0x7F800000)) + UINT32_C(0x800000);
+  return carries >> 31 == 0;
+}

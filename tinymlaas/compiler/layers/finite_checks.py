@@ -1,0 +1,87 @@
+"""Finds the tensors that a module with state must test for NaN and infinity."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable
+
+import numpy as np
+
+from tinymlaas.compiler.layers import MoveLayer, ReshapeLayer, ScatterLayer
+from tinymlaas.compiler.layers.classical import TreesLayer
+from tinymlaas.compiler.layers.float32 import ActivationF32Layer, BinaryF32Layer, SoftmaxF32Layer
+from tinymlaas.compiler.layers.history import HistoryLayer
+from tinymlaas.compiler.layers.indexing import GatherLayer, ScatterNdLayer, UnquantisedLayer
+from tinymlaas.compiler.layers.steps import Program, Step
+from tinymlaas.contract.tensors import DType
+
+_COPIES = (ReshapeLayer, MoveLayer, HistoryLayer, GatherLayer, ScatterLayer, ScatterNdLayer)
+_KEEPS_ELEMENTS_APART = (*_COPIES, BinaryF32Layer, ActivationF32Layer, UnquantisedLayer)
+
+
+def find_checked_inputs(program: Program) -> list[int]:
+    """Return the float inputs whose NaN or infinity would spoil the program's state.
+
+    An input is left out if the model gives such values a meaning: as missing, or as a mask.
+    """
+    if not _find_states(program):
+        return []
+    floats = (n for n in program.inputs if program.values[n].dtype is DType.FLOAT32)
+    return [number for number in floats if not _may_be_non_finite(program, number)]
+
+
+def find_checked_states(program: Program) -> list[int]:
+    """Return the float states that are computed from themselves, and so keep an overflow for ever.
+
+    Windows and caches only hold copies, which later ones replace.
+    """
+    found = []
+    for number in _find_states(program):
+        value = program.values[number]
+        if value.dtype is DType.FLOAT32 and np.isfinite(np.asarray(value.initial)).all():
+            readers = _follow(program, [number], lambda _: True)
+            computed = [n for x in readers if not isinstance(x.layer, _COPIES) for n in x.outputs]
+            later = _follow(program, computed, lambda _: True)
+            if number in computed or any(number in step.outputs for step in later):
+                found.append(number)
+    return found
+
+
+def _find_states(program: Program) -> list[int]:
+    used = sorted({n for step in program.steps for n in (*step.inputs, *step.outputs)})
+    return [n for n in used if program.values[n].persistent and not program.values[n].resident]
+
+
+def _follow(program: Program, numbers: Iterable[int], passes: Callable[[Step], bool]) -> set[Step]:
+    """Return the steps that read these values, directly or through steps that `passes` accepts."""
+    reached = set(numbers)
+    steps: set[Step] = set()
+    count = -1
+    while count < len(steps):  # a state leads back to earlier steps
+        count = len(steps)
+        for step in program.steps:
+            if not reached.isdisjoint(step.inputs):
+                steps.add(step)
+                reached.update(step.outputs if passes(step) else ())
+    return steps
+
+
+def _may_be_non_finite(program: Program, number: int) -> bool:
+    if program.values[number].takes_missing:
+        return True
+    readers = _follow(program, [number], lambda x: isinstance(x.layer, _KEEPS_ELEMENTS_APART))
+    if any(_tests_for_missing_values(program, step) for step in readers):
+        return True
+    # An attention mask has -infinity, and goes only into softmaxes.
+    ends = {type(x.layer) for x in readers if not isinstance(x.layer, _KEEPS_ELEMENTS_APART)}
+    is_stored = any(program.values[n].persistent for step in readers for n in step.outputs)
+    return ends == {SoftmaxF32Layer} and len(program.inputs) > 1 and not is_stored
+
+
+def _tests_for_missing_values(program: Program, step: Step) -> bool:
+    if not isinstance(step.layer, UnquantisedLayer):
+        return isinstance(step.layer, TreesLayer)
+    if step.layer.kind not in ("equal", "not_equal"):
+        return step.layer.kind == "is_nan"
+    constants = (program.values[number].data for number in step.inputs)
+    has_infinity = any(each is not None and np.isinf(each).any() for each in constants)
+    return has_infinity or len(set(step.inputs)) == 1
