@@ -49,9 +49,16 @@ static _Alignas(NET_ARENA_ALIGN) uint8_t arena[NET_ARENA_BYTES];
 int self_test(void) { return net_self_test(arena); }
 static int32_t setup(uint8_t *at, const uint8_t *unused) { return net_setup(at); }
 static int32_t run(uint8_t *at, const uint8_t *unused) { return net_run(at); }
-int fails_sequence(const void *image) {
+int fails_sequence(const struct tinymlaas_image *image) {
   const struct tinymlaas_code code = {.setup = setup, .run = run};
-  return !passes_sequence(&code, image, arena);
+  const uint8_t *end = (const uint8_t *)image + image->selftest - 8;
+  /* As if the inferences from the seed had passed. */
+  struct tinymlaas_test_progress progress = {image->padding[0] + !image->padding[0], 0,
+                                             find_sequence(end) + 4 * image->outputs};
+  while (progress.next < end) {
+    if (tinymlaas_selftest_step(&code, image, arena, &progress) == TINYMLAAS_TEST_FAILED) return 1;
+  }
+  return 0;
 }
 void start(void) { net_init(arena); }
 void infer(const void *input, void *output) {

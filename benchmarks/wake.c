@@ -3,16 +3,10 @@
 
 #include "firmware_crypto.h"
 #include "keys.h"
+#include "mps2.h"
 #include "updater.h"
 
-enum { SLOT_BYTES = 1 << 20, PAGE_BYTES = 4096, TRIAL_INFERENCES = 12, MINUTE = 60 };
-
-/* RAM between the variables and the stack stands for the flash. QEMU loads the two images behind it. */
-#define FLASH ((uint8_t *)0x21800000)
-#define FILE_OF(version) ((const struct tinymlaas_image *)(FLASH + (2 + (version)) * SLOT_BYTES))
-#define TIMER ((volatile uint32_t *)0x40000000) /* control, value, reload */
-#define UART ((volatile uint32_t *)0x40004000)  /* data, state, control, interrupts, divider */
-#define RESET_CONTROL (*(volatile uint32_t *)0xe000ed0c)
+enum { TRIAL_INFERENCES = 12, MINUTE = 60 };
 
 static struct tinymlaas_agent agent;
 static struct tinymlaas_inference inference;
@@ -20,16 +14,6 @@ static _Alignas(64) uint8_t arena[1 << 18];
 static struct tinymlaas_retained_state state;
 static uint32_t clock_seconds = 1;
 static bool has_slept;
-
-static bool erase(void *context, const uint8_t *at, uint32_t bytes)
-{
-    return memset((void *)at, 0xff, bytes) != 0;
-}
-
-static bool write_flash(void *context, const uint8_t *at, const uint8_t *data, uint32_t bytes)
-{
-    return memcpy((void *)at, data, bytes) != 0;
-}
 
 static uint32_t seconds(void *context)
 {
@@ -47,32 +31,6 @@ static const struct tinymlaas_port port = {
     .hash = tinymlaas_hash, .keys = TINYMLAAS_KEYS, .verify_with = tinymlaas_verify, .seconds = seconds,
     .core = "cortex-m4", .fpu = 1, .dsp = 1, .arena_bytes = sizeof arena, .woke = woke, .retained_state = &state,
 };
-
-static void print(const char *name, uint32_t number)
-{
-    while (*name != 0) {
-        UART[0] = *name++;
-    }
-    UART[0] = ' ';
-    for (int shift = 28; shift >= 0; shift -= 4) {
-        UART[0] = "0123456789abcdef"[number >> shift & 15];
-    }
-    UART[0] = '\n';
-}
-
-static void end_emulation(void)
-{
-    RESET_CONTROL = 0x05fa0004;
-    for (;;) {
-    }
-}
-
-/* The start-up code calls it. */
-void on_fault(const uint32_t *frame)
-{
-    print("fault at", frame[6]);
-    end_emulation();
-}
 
 /* Prints the timer's ticks during a statement. */
 #define MEASURE(name, statement)       \
@@ -126,11 +84,7 @@ static void print_version(const char *name)
 
 int main(void)
 {
-    UART[4] = 16;
-    UART[2] = 1;
-    TIMER[1] = TIMER[2] = UINT32_MAX;
-    TIMER[0] = 1;
-    memset(FLASH, 0xff, 2 * (SLOT_BYTES + PAGE_BYTES));
+    start_board();
     MEASURE("nothing", );
     tinymlaas_updater_start(&agent, &port);
     install(1);

@@ -10,6 +10,7 @@ from __future__ import annotations
 
 import argparse
 import subprocess
+from collections.abc import Sequence
 from dataclasses import replace
 from pathlib import Path
 from tempfile import TemporaryDirectory
@@ -18,7 +19,7 @@ import tinymlaas
 from tinymlaas.contract.device import Core
 from tinymlaas.devices.export import export_agent_sources
 from tinymlaas.module import image
-from tinymlaas.module.archive import read_archive
+from tinymlaas.module.archive import Archive, read_archive
 from tinymlaas.signing import image_signature
 from tinymlaas.signing.keys import LocalSigner
 from tinymlaas.targets import catalog
@@ -30,33 +31,39 @@ from tinymlaas.tools.module_tools import images
 
 DIGITS = Path(__file__).resolve().parents[1] / "examples/digits/digits_int8.tflite"
 BOARD, MACHINE = "nucleo-l4r5zi", "mps2-an386"
-FILE_ADDRESSES = {1: 0x21B0_0000, 2: 0x21C0_0000}  # FILE_OF in wake.c
+FILE_ADDRESSES = {n: 0x21A0_0000 + (n << 20) for n in range(1, 5)}  # FILE_OF in mps2.h
 TICKS_AN_INSTRUCTION = 128 / 40
 
 
-def link_firmware(folder: Path, signer: LocalSigner) -> Path:
-    """Link wake.c with the agent as `tinymlaas agent` writes it."""
+def link_firmware(folder: Path, main_file: Path, board: str, flags: Sequence[str]) -> Path:
+    """Link `main_file` with the agent in `folder`."""
     agent, script, firmware = folder / "agent", folder / "wake.ld", folder / "wake.elf"
-    export_agent_sources(agent, BOARD, [signer.public_key])
     machine = next(each for each in record_of(Core.CORTEX_M4).machines if each.name == MACHINE)
     script.write_text(linker_scripts.render(linker_scripts.Placement.for_machine(machine), "none"))
     toolchain = toolchain_for(Core.CORTEX_M4)
     sources = [agent / f"{name}.c" for name in ("updater", "slots", "module", "sha256", "p256")]
-    sources += [Path(__file__).with_suffix(".c"), *startup_sources(Core.CORTEX_M4)]
-    command = [toolchain.path("gcc"), *toolchain.cflags(catalog.get(BOARD).capability_class())]
+    sources += [*agent.glob("updatable/*.c"), main_file, *startup_sources(Core.CORTEX_M4)]
+    command = [toolchain.path("gcc"), *toolchain.cflags(catalog.get(board).capability_class())]
     command += ["-Os", "-DTINYMLAAS_WITHOUT_LWM2M", f"-I{agent}", "-nostartfiles", "-T", script]
-    subprocess.run([*command, "-Wl,--no-warn-rwx-segments", *sources, "-o", firmware], check=True)
+    command += [*flags, f"-I{agent}/updatable", "-Wl,--no-warn-rwx-segments"]
+    subprocess.run([*command, *sources, "-lm", "-o", firmware], check=True)
     return firmware
 
 
-def count_instructions(model: Path, folder: Path) -> dict[str, int]:
-    """Return the instructions of each step that wake.c measures."""
+def run_firmware(
+    folder: Path,
+    main_file: Path,
+    board: str,
+    made: image.Image,
+    updatable: Archive | None = None,
+    flags: Sequence[str] = (),
+) -> dict[str, int]:
+    """Run firmware that finds versions of the image `made`; return the numbers that it prints."""
     signer = LocalSigner.generate()
-    module = tinymlaas.compile(model, BOARD, folder, compiler="native", first=True)
-    archive = read_archive(module.path.read_bytes())
-    made = images.describe_image(images.link_image(archive).image, archive, None)
+    export_agent_sources(folder / "agent", board, [signer.public_key], module=updatable)
+    firmware = link_firmware(folder, main_file, board, flags)
     command = ["qemu-system-arm", "-M", MACHINE, "-display", "none", "-nic", "none", "-no-reboot"]
-    command += ["-serial", "stdio", "-icount", "shift=7", "-kernel", link_firmware(folder, signer)]
+    command += ["-serial", "stdio", "-icount", "shift=7", "-kernel", firmware]
     for version, address in FILE_ADDRESSES.items():
         file = folder / f"{version}.tmi"
         file.write_bytes(image.encode(image_signature.sign(replace(made, version=version), signer)))
@@ -64,10 +71,18 @@ def count_instructions(model: Path, folder: Path) -> dict[str, int]:
     printed = subprocess.run(
         command, input="", capture_output=True, text=True, timeout=120, check=True
     ).stdout
-    numbers = {line[:-9]: int(line[-8:], 16) for line in printed.splitlines()}
+    return {line[:-9]: int(line[-8:], 16) for line in printed.splitlines()}
+
+
+def count_instructions(model: Path, folder: Path) -> dict[str, int]:
+    """Return the instructions of each step that wake.c measures."""
+    module = tinymlaas.compile(model, BOARD, folder, compiler="native", first=True)
+    archive = read_archive(module.path.read_bytes())
+    made = images.describe_image(images.link_image(archive).image, archive, None)
+    numbers = run_firmware(folder, Path(__file__).with_suffix(".c"), BOARD, made)
     versions = numbers.pop("version", 0), numbers.pop("version after a change", 0)
     if versions != (2, 1):
-        raise SystemExit(f"version 2 must run, and 1 after the change:\n{printed}")
+        raise SystemExit(f"version 2 must run, and 1 after the change: {versions}, {numbers}")
     counts = {name: round(ticks / TICKS_AN_INSTRUCTION) for name, ticks in numbers.items()}
     overhead = counts.pop("nothing")
     return {name: count - overhead for name, count in counts.items()}

@@ -164,6 +164,7 @@ def _collect_facts(plan: Plan, row: CandidateRow, winner: CandidateReport) -> Jo
     outputs = row.summary.outputs if row.summary else ()
     is_updatable = winner.options.get(WEIGHTS_BLOCK) == "on"
     mixed = row.quantisation.layers if row.quantisation and is_updatable else None
+    keeps_limits = is_updatable or plan.model.trained or winner.real_time
     return JobFacts(
         headings=prepared.headings,
         task=find_task(winner, meanings, outputs[0].name) if outputs else None,
@@ -173,7 +174,7 @@ def _collect_facts(plan: Plan, row: CandidateRow, winner: CandidateReport) -> Jo
         origin=None if origin == Origin(model=order.model.digest) else origin,
         training=plan.model.trained.report if plan.model.trained else None,
         time_limit=_find_time_limit(plan, row, winner) if is_updatable else None,
-        limits=_collect_limits(plan, row, winner) if is_updatable or plan.model.trained else None,
+        limits=_collect_limits(plan, row, winner) if keeps_limits else None,
     )
 
 

@@ -169,6 +169,7 @@ def make_weights(
         *prepared.notes,
         *filter(Code.SUMS_OVERFLOW.matches, prepared.inspection.notes),
         *new.notes,
+        *images.warn_of_short_hop(module),
         *judge_weights(new.module, figures, limits, stated),
     )
     made = images.describe_image(new.image, new.module, record.task)
@@ -196,7 +197,8 @@ def check_ready_weights(
         samples = open_job_samples(stated.data, DATA, True, stated)
         evaluation = evaluate_weights(module, samples, limits, is_test_data=True)
     on_labels = Limits(accuracy=limits.accuracy, metrics=limits.metrics)
-    return module, judge_weights(module, Figures(evaluation), on_labels, stated)
+    notes = judge_weights(module, Figures(evaluation), on_labels, stated)
+    return module, (*notes, *images.warn_of_short_hop(code))
 
 
 def _as_first_job(module: Archive, record: ModuleRecord, given: Options) -> Options:

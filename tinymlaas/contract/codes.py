@@ -183,6 +183,11 @@ class Code(Enum):
         "the features keep the module's mean and std: if this training had others, give them to "
         "'tinymlaas image' with --features"
     )
+    NO_TIME_TO_COMPARE = (
+        "during an update a device runs two modules, which take {took_ms:.4g} ms of a hop's "
+        "{hop_ms:.4g} ms: buffer the readings, or set the port's compared_inferences to "
+        "TINYMLAAS_NO_COMPARISON, which leaves only the self-test"
+    )
     SLOWER_WEIGHTS = (
         "an inference takes {ratio:.1f} times as long as with the module's own weights{where}: "
         "check that the firmware has the time"

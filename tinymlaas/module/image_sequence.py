@@ -17,7 +17,7 @@ _MARKER = b"TSEQ"
 _TRAILER = struct.Struct("<I4s")  # the size of the bounds and the calls, and the marker
 _MIN_BYTES = 4 << 10
 _MAX_BYTES = 16 << 10
-_MAX_INSTRUCTIONS = 100_000_000  # a device runs all calls without a pause
+_MAX_INSTRUCTIONS = 100_000_000  # a device may run all calls without a pause
 
 
 def count_sequence_bytes(manifest: ModuleManifest) -> int:

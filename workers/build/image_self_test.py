@@ -27,7 +27,7 @@ _FLOAT_TOLERANCE = 1e-5
 # Firmware builds an updatable module with its own compiler and math.h. In a quantised output, one
 # rounding that falls the other way shows as a few steps.
 _OWN_BUILD_TOLERANCE, _OWN_BUILD_STEPS_TOLERANCE = 1e-3, 1 / 32
-_MAX_CALLS = 32  # a device runs them without a pause
+_MAX_CALLS = 32  # a device may run them without a pause
 _ROUNDS = (16, 1000)  # of seeds; most classifiers are unsure of one of the first few
 _INSTRUCTIONS, _ELEMENTS = 100_000_000, 1 << 18  # for one round
 _STRIDE = 0x9E3779BA  # even, so that all seeds are odd: xorshift never leaves 0

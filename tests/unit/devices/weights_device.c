@@ -90,6 +90,11 @@ void erase_chip(struct device *device, bool encrypts)
     device->port.write_bytes = 16;
 }
 
+void fill_arena(struct device *device, uint32_t start, uint32_t end)
+{
+    memset(device->arena + start, 0x5a, end - start);
+}
+
 void read_flash(const struct device *device, uint8_t *to)
 {
     memcpy(to, device->flash, sizeof device->flash);

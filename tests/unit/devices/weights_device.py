@@ -41,6 +41,9 @@ class Device(UpdaterDevice):
         other._library.read_flash(other._device, flash)
         self._library.load_flash(self._device, flash)
 
+    def fill_arena(self, start: int, end: int) -> None:
+        self._library.fill_arena(self._device, start, end)
+
     def factor(self) -> int:
         """Return the factor of the weights that answer."""
         return self.infer(bytes([1, 1, 1, 1]))

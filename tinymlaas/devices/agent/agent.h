@@ -263,6 +263,15 @@ struct tinymlaas_observation {
     uint32_t periods[2]; /* the attributes pmin and pmax, in seconds */
 };
 
+/* A self-test that is spread over calls; see slots_selftest.h. */
+struct tinymlaas_spread_test {
+    struct tinymlaas_test_progress progress;
+    const uint8_t *arena; /* of the inference that runs it, once it has begun */
+    uint32_t digest;      /* of its part of that arena */
+    uint32_t seconds;     /* since it became due */
+    uint32_t other_calls; /* by other threads, since its last inference */
+};
+
 /* The agent's state; its fields are its own. The small ones come first, where short instructions reach them. */
 struct tinymlaas_agent {
     const struct tinymlaas_port *port;
@@ -319,6 +328,9 @@ struct tinymlaas_agent {
     uint32_t compared_input, compared_outputs; /* digests of the last */
     struct tinymlaas_retained_reports reports; /* if the port retains none */
     uint8_t attempts;        /* images that updater.c has begun, modulo 256 */
+    uint8_t idle_calls;      /* pairs of begin and end without a run, since the last self-test */
+    uint32_t recent_calls;
+    struct tinymlaas_spread_test test;
 
 #if !defined(TINYMLAAS_WITHOUT_LWM2M) || defined(TINYMLAAS_WITH_DELTAS) /* the Zephyr module has delta.c too */
     struct tinymlaas_delta delta;
@@ -359,7 +371,8 @@ uint32_t tinymlaas_agent_tick(struct tinymlaas_agent *agent);
  *         tinymlaas_end(&inference);
  *     }
  *
- * Between begin and end the module stays what and where it is. A new one is tested in `begin`. */
+ * Between begin and end the module stays what and where it is. A new one is tested in `begin`, if possible
+ * by one inference in each call. */
 struct tinymlaas_inference {
     struct tinymlaas_agent *agent;
     uint8_t *arena;
@@ -373,6 +386,7 @@ struct tinymlaas_inference {
 #endif
     bool has_bad_reading; /* the module's state may hold one */
     bool needs_setup;     /* that reading has spoiled the state */
+    bool is_idle;         /* tinymlaas_run has not been called since tinymlaas_begin */
 };
 
 bool tinymlaas_begin(struct tinymlaas_inference *inference);

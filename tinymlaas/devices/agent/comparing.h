@@ -137,6 +137,7 @@ APART static bool hold_former(struct tinymlaas_inference *inference)
 
     lock(agent);
     due = agent->comparing && agent->active == inference->slot &&
+          !(agent->trial && agent->test.arena != 0) && /* the self-test has the former module's part of the arena */
           agent->state != DOWNLOAD_STARTED && !has_compared_enough(agent) &&
           (needs_every_input(inference) || agent->rests_until - agent->now - 1 >= gap); /* the clock may wrap or jump */
     if (due) {

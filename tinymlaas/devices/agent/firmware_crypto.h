@@ -9,6 +9,8 @@
 #include <stdint.h>
 #include <string.h>
 
+#include "agent_watchdog.h"
+
 #if defined(TINYMLAAS_PSA)
 #include <psa/crypto.h>
 #elif defined(TINYMLAAS_MBEDTLS)
@@ -23,6 +25,8 @@ static inline void tinymlaas_hash(void *context, const void *first, uint32_t fir
                                   uint32_t second_bytes, uint8_t digest[32])
 {
     bool done = true;
+
+    tinymlaas_show_progress();
 #if defined(TINYMLAAS_PSA)
     psa_hash_operation_t state = psa_hash_operation_init();
     size_t bytes;
@@ -51,6 +55,7 @@ static inline void tinymlaas_hash(void *context, const void *first, uint32_t fir
     tinymlaas_sha256_end(&state, digest);
 #endif
     (void)context;
+    tinymlaas_show_progress();
     if (!done) { /* not zeros, for which a signature is easy to make */
         memset(digest, 0x55, 32);
     }
@@ -63,6 +68,7 @@ static inline bool tinymlaas_verify(const uint8_t key[64], const uint8_t digest[
     bool right;
 
     memcpy(point + 1, key, 64);
+    tinymlaas_show_progress();
 #endif
 #if defined(TINYMLAAS_PSA)
     psa_key_attributes_t attributes = psa_key_attributes_init();

@@ -41,6 +41,12 @@ static bool is_readable(const struct tinymlaas_port *port, const void *at, uint3
     return port->readable == 0 || port->readable(port->context, at, bytes);
 }
 
+static bool erase_flash(const struct tinymlaas_port *port, const uint8_t *at, uint32_t bytes)
+{
+    tinymlaas_show_progress();
+    return port->erase(port->context, at, bytes);
+}
+
 /* Writes `bytes` of a buffer that has room to fill up the last unit, and reads them back: worn flash may not tell. */
 static bool program(const struct tinymlaas_port *port, const uint8_t *at, uint8_t *buffer, uint32_t bytes)
 {
@@ -50,6 +56,7 @@ static bool program(const struct tinymlaas_port *port, const uint8_t *at, uint8_
         return false;
     }
     memset(buffer + bytes, 0xff, whole - bytes);
+    tinymlaas_show_progress();
     return port->write(port->context, at, buffer, whole) && is_readable(port, at, whole) &&
            memcmp(at, buffer, bytes) == 0;
 }
@@ -96,6 +103,8 @@ static void journal_read(struct tinymlaas_agent *agent, struct record *latest)
     agent->latest_record = port->journal;
     for (const uint8_t *at = port->journal; at < end; at += place_bytes(port)) {
         struct record record;
+
+        tinymlaas_show_progress();
         if (is_readable(port, at, RECORD_BYTES)) {
             memcpy(&record, at, RECORD_BYTES);
             if (record.check == check_of(&record) && record.sequence > agent->sequence) {
@@ -150,7 +159,7 @@ static bool journal_write(struct tinymlaas_agent *agent, struct record *record)
     }
     if (at > last || (list != 0 && list != page) || !program(port, at, buffer, sizeof *record)) {
         at = page = page == port->journal ? page + port->page_bytes : port->journal;
-        if (!port->erase(port->context, page, port->page_bytes)) {
+        if (!erase_flash(port, page, port->page_bytes)) {
             return false;
         }
         while (list != 0 && at < page + TINYMLAAS_KEY_LIST_BYTES) {

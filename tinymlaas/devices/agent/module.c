@@ -134,33 +134,14 @@ static bool is_within(const struct tinymlaas_tensor *tensor, const uint8_t *foun
     return true;
 }
 
-/* Runs the test sequence that a model with state has just before its self-test, if there is one.
- * `code` is null for an image that holds its own code. */
-static bool passes_sequence(const struct tinymlaas_code *code, const struct tinymlaas_image *image, uint8_t *arena)
+/* Returns the start of the test sequence that a model with state has before its self-test: the bounds, and then the
+ * calls up to `end`. Without a sequence that is `end`. */
+static const uint8_t *find_sequence(const uint8_t *end)
 {
-    const struct tinymlaas_tensor *inputs = tinymlaas_tensors(image), *outputs = inputs + image->inputs;
-    const uint8_t *end = (const uint8_t *)image + image->selftest - 8, *bounds;
     uint32_t bytes;
-    bool passed;
 
-    if (memcmp(end + sizeof bytes, "TSEQ", 4) != 0) {
-        return true;
-    }
     memcpy(&bytes, end, sizeof bytes);
-    bounds = end - bytes;
-    passed = tinymlaas_weights_setup(code, image, arena) == 0;
-    for (const uint8_t *at = bounds + image->outputs * sizeof(float); passed && at < end;) {
-        for (const struct tinymlaas_tensor *input = inputs; input < outputs; at += input++->bytes) {
-            memcpy(arena + input->offset, at, input->bytes);
-        }
-        passed = tinymlaas_weights_run(code, image, arena) == 0;
-        for (uint32_t i = 0; passed && i < image->outputs; at += outputs[i++].bytes) {
-            float bound;
-            memcpy(&bound, bounds + i * sizeof bound, sizeof bound);
-            passed = is_within(&outputs[i], arena + outputs[i].offset, at, bound);
-        }
-    }
-    return passed;
+    return memcmp(end + sizeof bytes, "TSEQ", 4) == 0 ? end - bytes : end;
 }
 
 /* Returns what a self-test's tolerance is a share of. An image of code must give its integers exactly. Weights need
@@ -173,40 +154,73 @@ static float tolerated_range(const struct tinymlaas_tensor *tensor, const uint8_
     return !is_of_weights ? 0.0f : tensor->type == TINYMLAAS_INT16 ? 65536.0f : 256.0f;
 }
 
+/* First come the inferences on inputs from a seed, of which the last is checked. Then, after another setup, come those
+ * of the sequence, which are all checked. */
+enum tinymlaas_test_result tinymlaas_selftest_step(const struct tinymlaas_code *code, const struct tinymlaas_image *image,
+                                                   uint8_t *arena, struct tinymlaas_test_progress *progress)
+{
+    const struct tinymlaas_tensor *tensor = tinymlaas_tensors(image), *outputs = tensor + image->inputs;
+    const uint8_t *table = (const uint8_t *)image + image->selftest; /* seed, tolerance, outputs */
+    const uint8_t *end = table - 8, *bounds = find_sequence(end), *at;
+    uint32_t done = progress->inferences++, seeded = 0;
+
+    if (code != 0) {
+        memcpy(&seeded, image->padding, sizeof seeded);
+    }
+    seeded += seeded == 0;
+    if (done == 0) {
+        memcpy(&progress->seed, table, sizeof progress->seed);
+        progress->next = bounds == end ? end : bounds + image->outputs * sizeof(float);
+    }
+    tinymlaas_show_progress();
+    if ((done == 0 || done == seeded) && tinymlaas_weights_setup(code, image, arena) != 0) {
+        return TINYMLAAS_TEST_FAILED;
+    }
+    for (at = done < seeded ? table + 8 : progress->next; tensor < outputs; tensor++) {
+        if (done < seeded) {
+            progress->seed = draw(tensor, arena, progress->seed);
+        } else {
+            memcpy(arena + tensor->offset, at, tensor->bytes);
+            at += tensor->bytes;
+        }
+    }
+    tinymlaas_show_progress();
+    if (tinymlaas_weights_run(code, image, arena) != 0) {
+        return TINYMLAAS_TEST_FAILED;
+    }
+    tinymlaas_show_progress();
+    if (done + 1 < seeded) {
+        return TINYMLAAS_TEST_UNFINISHED;
+    }
+    for (uint32_t i = 0; i < image->outputs; i++, at += tensor++->bytes) {
+        float bound;
+
+        memcpy(&bound, done < seeded ? table + 4 : bounds + i * sizeof bound, sizeof bound);
+        if (done < seeded) {
+            bound *= tolerated_range(tensor, at, code != 0);
+        }
+        if (!is_within(tensor, arena + tensor->offset, at, bound)) {
+            return TINYMLAAS_TEST_FAILED;
+        }
+    }
+    if (done >= seeded) {
+        progress->next = at;
+    }
+    return progress->next < end ? TINYMLAAS_TEST_UNFINISHED : TINYMLAAS_TEST_PASSED;
+}
+
 #ifndef TINYMLAAS_WEIGHTS_ONLY
 static
 #endif
 bool tinymlaas_weights_selftest(const struct tinymlaas_code *code, const struct tinymlaas_image *image, uint8_t *arena)
 {
-    const struct tinymlaas_tensor *inputs = tinymlaas_tensors(image), *outputs = inputs + image->inputs, *tensor;
-    const uint8_t *expected = (const uint8_t *)image + image->selftest;
-    uint32_t seed, calls = 0;
-    float tolerance;
+    struct tinymlaas_test_progress progress = {0, 0, 0};
+    enum tinymlaas_test_result result;
 
-    if (code != 0) {
-        memcpy(&calls, image->padding, sizeof calls);
-    }
-    memcpy(&seed, expected, sizeof seed);
-    memcpy(&tolerance, expected + sizeof seed, sizeof tolerance);
-    expected += sizeof seed + sizeof tolerance;
-    if (tinymlaas_weights_setup(code, image, arena) != 0) {
-        return false;
-    }
     do {
-        for (tensor = inputs; tensor < outputs; tensor++) {
-            seed = draw(tensor, arena, seed);
-        }
-        if (tinymlaas_weights_run(code, image, arena) != 0) {
-            return false;
-        }
-    } while (calls-- > 1);
-    for (; tensor < outputs + image->outputs; expected += tensor++->bytes) {
-        float bound = tolerance * tolerated_range(tensor, expected, code != 0);
-        if (!is_within(tensor, arena + tensor->offset, expected, bound)) {
-            return false;
-        }
-    }
-    return passes_sequence(code, image, arena);
+        result = tinymlaas_selftest_step(code, image, arena, &progress);
+    } while (result == TINYMLAAS_TEST_UNFINISHED);
+    return result == TINYMLAAS_TEST_PASSED;
 }
 
 bool tinymlaas_module_selftest(const struct tinymlaas_image *image, uint8_t *arena)

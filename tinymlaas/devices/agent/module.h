@@ -6,6 +6,7 @@
 #include <stdint.h>
 
 #include "agent_options.h"
+#include "agent_watchdog.h"
 
 #ifdef __cplusplus
 extern "C" {

@@ -81,6 +81,18 @@ static inline bool tinymlaas_threshold(const struct tinymlaas_image *image, uint
     return true;
 }
 
+/* How far a self-test has come. To begin one, set `inferences` to 0. */
+struct tinymlaas_test_progress {
+    uint32_t inferences, seed;
+    const uint8_t *next; /* call of the test sequence */
+};
+
+enum tinymlaas_test_result { TINYMLAAS_TEST_UNFINISHED, TINYMLAAS_TEST_PASSED, TINYMLAAS_TEST_FAILED };
+
+/* Runs the next inference of a self-test. `code` is null for an image that holds its own. */
+enum tinymlaas_test_result tinymlaas_selftest_step(const struct tinymlaas_code *code, const struct tinymlaas_image *image,
+                                                   uint8_t *arena, struct tinymlaas_test_progress *progress);
+
 #ifdef TINYMLAAS_WEIGHTS_ONLY
 /* Like tinymlaas_module_setup, _run and _selftest, for weights that belong to `code`. Their test may take several
  * inferences. If `code` is null, the image's own code runs. */

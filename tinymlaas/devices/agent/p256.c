@@ -1,5 +1,7 @@
 #include "p256.h"
 
+#include "agent_watchdog.h"
+
 /* Small rather than fast: one addition that is right for any two points, doubling included (Renes, Costello,
  * Batina: "Complete addition formulas for prime order elliptic curves", algorithm 4), carried out step by step
  * from a table. All data is public, so time may depend on it. */
@@ -160,6 +162,7 @@ static void carry_out(number places[PLACES], const uint16_t *steps, unsigned cou
 /* Puts the sum of the points at X1 and X2 to X1. */
 static void add_points(number places[PLACES])
 {
+    tinymlaas_show_progress();
     carry_out(places, ADDITION, sizeof ADDITION / sizeof *ADDITION);
     for (unsigned i = 0; i < 3; i++) {
         copy(places[X1 + i], places[X3 + i]);
@@ -188,6 +191,7 @@ static void invert(number a)
     sum(power, ORDER.value, TWO, ~0u);
     copy(base, a);
     for (unsigned i = 255; i-- > 0;) {
+        tinymlaas_show_progress();
         multiply(a, a, a, &ORDER);
         if (bit(power, i)) {
             multiply(a, a, base, &ORDER);

@@ -1,5 +1,7 @@
 #include "sha256.h"
 
+#include "agent_watchdog.h"
+
 static const uint32_t ROUND[64] = {
     0x428a2f98u, 0x71374491u, 0xb5c0fbcfu, 0xe9b5dba5u, 0x3956c25bu, 0x59f111f1u, 0x923f82a4u, 0xab1c5ed5u,
     0xd807aa98u, 0x12835b01u, 0x243185beu, 0x550c7dc3u, 0x72be5d74u, 0x80deb1feu, 0x9bdc06a7u, 0xc19bf174u,
@@ -25,6 +27,7 @@ static void compress(struct tinymlaas_sha256 *hash)
 {
     uint32_t v[8], *w = hash->block;
 
+    tinymlaas_show_progress();
     for (unsigned i = 0; i < 8; i++) {
         v[i] = hash->state[i];
     }

@@ -8,7 +8,7 @@
  *     slots_keys.h                                        takes key lists
  *     slots_trial.h slots_download.h slots_inference.h    an image's way from its first byte to its answers
  *     slots_state.h comparing.h                           which module is active, and how it differs from the former
- *     slots_verify.h                                      whether an image may run
+ *     slots_verify.h slots_selftest.h                     whether an image may run
  *     trust.h slots_overlap.h                             which keys count, and whether the flash is the agent's
  *     journal.h                                           records in flash
  *     slots_sleep.h                                       the agent's copy in retained RAM
@@ -47,6 +47,8 @@ APART static uint32_t read_clock(struct tinymlaas_agent *agent)
     const struct tinymlaas_port *port = agent->port;
     uint32_t seconds = port->seconds != 0 ? port->seconds(port->context) : agent->now + 1;
 
+    /* A loop may tick many times for each inference, and its calls are not rare for that. */
+    age_calls(agent, port->seconds != 0 && seconds != 0 ? seconds - agent->now : agent->now % TICKS_A_SECOND == 0);
     agent->now = seconds != 0 ? seconds : agent->now + 1;
     return seconds;
 }
@@ -161,6 +163,7 @@ static void start_after_sleep(struct tinymlaas_agent *agent)
     uint8_t fault;
 
     (void)read_clock(agent);
+    agent->recent_calls = 0; /* the next sleep would lose a test that is spread */
     if (!agent->has_written_slot) {
         return;
     }

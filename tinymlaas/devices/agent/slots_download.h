@@ -11,6 +11,9 @@ void slots_count(struct tinymlaas_transfer *transfer, const uint8_t *data, uint3
 
     transfer->bytes += bytes;
     for (; bytes > 0; bytes--) {
+        if (bytes % 1024 == 0) {
+            tinymlaas_show_progress();
+        }
         crc ^= *data++;
         for (uint32_t i = 0; i < 8; i++) {
             crc = crc >> 1 ^ (crc & 1 ? 0xedb88320u : 0);
@@ -126,7 +129,7 @@ APART static bool write_down(struct tinymlaas_agent *agent, uint32_t bytes)
     }
     agent->has_written_slot = true;
     for (uint32_t at = (offset + page - 1) / page * page; at < agent->received; at += page) {
-        if (!port->erase(port->context, slot + at, page)) {
+        if (!erase_flash(port, slot + at, page)) {
             return false;
         }
     }

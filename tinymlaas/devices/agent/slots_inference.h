@@ -6,18 +6,8 @@
 #include "counters.h"
 #include "slots_run.h"
 #include "slots_lock.h"
+#include "slots_selftest.h"
 #include "slots_sleep.h"
-
-/* Tests the new module in the arena of the thread that came for it. */
-static void test(struct tinymlaas_inference *inference)
-{
-    struct tinymlaas_agent *agent = inference->agent;
-    const struct tinymlaas_image *image = slots_image(agent, agent->receiving);
-    bool passed = image->arena_bytes <= inference->arena_bytes && test_module(agent, image, inference->arena);
-
-    inference->version = 0; /* the arena is another's now */
-    agent->verdict = passed ? PASSED : FAILED;
-}
 
 APART static void succeed(struct tinymlaas_agent *agent)
 {
@@ -28,7 +18,6 @@ APART static void succeed(struct tinymlaas_agent *agent)
 bool tinymlaas_begin(struct tinymlaas_inference *inference)
 {
     struct tinymlaas_agent *agent = inference->agent;
-    bool due;
     uint8_t slot;
 
 #ifdef TINYMLAAS_ALLOCATED_ARENA
@@ -39,17 +28,10 @@ bool tinymlaas_begin(struct tinymlaas_inference *inference)
         return false;
     }
 #endif
+    test_if_due(inference, true);
+    inference->is_idle = true;
     lock(agent);
-    due = agent->trial && agent->verdict == UNTESTED;
-    if (due) {
-        agent->verdict = TESTING;
-        void_state(agent);
-    }
-    unlock(agent);
-    if (due) { /* nobody changes its slot until there is a verdict */
-        test(inference);
-    }
-    lock(agent);
+    agent->recent_calls++;
     /* If the last start did not live to activate the new module, the active one may be what crashes. */
     slot = agent->trial && agent->verdict == PASSED && agent->tries > 1 ? agent->receiving : agent->active;
     if (slot != SLOT_NONE) {
@@ -113,6 +95,7 @@ int32_t tinymlaas_run(struct tinymlaas_inference *inference)
     took = compares ? microseconds(agent->port) - began : own;
     lock(agent);
     agent->has_run = true;
+    inference->is_idle = false;
     if (counters->version == inference->version) {
         counters->inferences++;
         counters->saturated += saturated;
@@ -141,6 +124,13 @@ void tinymlaas_end(struct tinymlaas_inference *inference)
         succeed(agent);
     }
     unlock(agent);
+    /* A begin and end with no run between them ask for the whole test, unless this firmware often calls so. */
+    if (inference->is_idle && agent->idle_calls < FREQUENT_CALLS) {
+        agent->idle_calls++;
+        if (agent->test.arena == inference->arena) {
+            test_if_due(inference, false);
+        }
+    }
     inference->image = 0;
     retain_state(agent);
 }

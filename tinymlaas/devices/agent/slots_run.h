@@ -11,23 +11,19 @@
 static inline int32_t setup_module(const struct tinymlaas_agent *agent, const struct tinymlaas_image *image,
                                    uint8_t *arena)
 {
+    tinymlaas_show_progress();
     return tinymlaas_weights_setup(slots_code(agent->port), image, arena);
 }
 
 static inline int32_t run_module(const struct tinymlaas_agent *agent, const struct tinymlaas_image *image,
                                  uint8_t *arena)
 {
-    return tinymlaas_weights_run(slots_code(agent->port), image, arena);
-}
+    int32_t status;
 
-static inline bool test_module(const struct tinymlaas_agent *agent, const struct tinymlaas_image *image, uint8_t *arena)
-{
-#ifdef TINYMLAAS_WEIGHTS_ONLY
-    return tinymlaas_weights_selftest(agent->port->code, image, arena);
-#else
-    (void)agent;
-    return tinymlaas_module_selftest(image, arena);
-#endif
+    tinymlaas_show_progress();
+    status = tinymlaas_weights_run(slots_code(agent->port), image, arena);
+    tinymlaas_show_progress();
+    return status;
 }
 
 /* Whether the firmware has code, and the image is anything but weights for it. */

@@ -58,6 +58,7 @@ bool slots_try(struct tinymlaas_agent *agent, uint8_t slot)
     agent->fault = 0;
     agent->tries = 1;
     agent->verdict = TESTING; /* by nobody, until a crash in the test would be counted */
+    memset(&agent->test, 0, sizeof agent->test);
     agent->trial = 1;
     if (!save(agent)) {
         return blame(agent, TINYMLAAS_FLASH_ERROR, slots_image(agent, slot)->version);

@@ -9,6 +9,7 @@ from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING
 
+from tinymlaas.contract.codes import Code
 from tinymlaas.contract.digest import sha256
 from tinymlaas.contract.errors import Failure, Rejection, UsageError
 from tinymlaas.contract.models.evaluation import Meaning, TaskName
@@ -60,6 +61,15 @@ def describe_image(made: Image, archive: Archive, known: OutputTask | None) -> I
         made = image_meaning.with_meaning(made, known.meaning, known.task)
     keeps_state = may_keep_state(archive) or archive.manifest.is_streaming
     return replace(made, stateless=not keeps_state)
+
+
+def warn_of_short_hop(archive: Archive) -> tuple[str, ...]:
+    """Return a warning if a stream's hop has no time for the two modules that an update runs."""
+    limits = read_record(archive).limits
+    pace = limits.pace if limits else None
+    if pace is None or 2 * pace.milliseconds <= pace.most_milliseconds:
+        return ()
+    return (Code.NO_TIME_TO_COMPARE(took_ms=2 * pace.milliseconds, hop_ms=pace.most_milliseconds),)
 
 
 def find_ota_obstacle(archive: Archive) -> str | None:
@@ -143,7 +153,8 @@ def write_image(
 
         unsigned, ran = make_own_weights_image(archive, from_environment().toolchain_cache)
     made = describe_image(unsigned, archive, record.task)
-    report = sign_and_write(made, ran, target, version, stated, sign_with, checked.remarks)
+    notes = (*checked.remarks, *warn_of_short_hop(archive))
+    report = sign_and_write(made, ran, target, version, stated, sign_with, notes)
     return report.model_copy(update={"unsigned_digest": sha256(image.encode(unsigned))})
 
 

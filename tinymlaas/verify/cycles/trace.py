@@ -69,7 +69,9 @@ class Trace:
         self._entry = (static or self._listing.function_addresses(function)).start
         self._layers = {s.place.start: s.name for s in symbols if s.function and s.name in names}
         # The plugin begins a new part at this function as at a layer's, which separates the steps.
-        step = self._listing.function_addresses(f"{function.removesuffix('_invoke')}_run_step")
+        plain = f"{function.removesuffix('_invoke')}_run_step"
+        find = self._listing.function_addresses
+        step = find(f"{plain}_with") or find(plain)  # an updatable module calls only the first
         self._step = step.start if step and tracing.calls == 1 else None
 
     def settings(self) -> tuple[int, ...]:

@@ -19,7 +19,7 @@ FORMS = {
     "plain": {},
     "fast-math": {"flags": ("-O2", "-ffast-math")},
     "steps": {"options": {"steps": "layers"}},
-    "updatable steps": {"options": {"steps": "layers", "updatable": True}},
+    "updatable steps": {"options": {"steps": "layers", "weights-block": "on"}},
     "wrapped": {"wrapped": True},
 }
 node = helper.make_node

@@ -419,8 +419,10 @@ static void step(struct device *device, uint32_t now)
     }
     device->due = due ? now + 1 : device->due;
     if (agent->trial) { /* the self-test, and a trial that nobody has to wait for */
-        infer(device);
-        (void)tinymlaas_agent_tick(agent);
+        do {
+            infer(device);
+            (void)tinymlaas_agent_tick(agent);
+        } while (agent->trial && agent->test.arena != 0);
         for (uint32_t i = 0; i < BURST; i++) {
             infer(device);
         }

@@ -1,0 +1,102 @@
+/* Tests a new module: one inference at each tinymlaas_begin, beside the active module, or else all at once.
+ * A part of slots.c.
+ *
+ * Between two calls the test is due as if it had not begun. A digest shows whether its arena is still as it was. */
+#ifndef TINYMLAAS_SLOTS_SELFTEST_H
+#define TINYMLAAS_SLOTS_SELFTEST_H
+
+#include "counters.h"
+#include "slots_lock.h"
+#include "slots_sleep.h"
+
+/* Each begin adds one to `recent_calls`, and each second takes one away. */
+enum { FREQUENT_CALLS = 8, MAX_RECENT_CALLS = 255, TICKS_A_SECOND = 256 };
+enum { MAX_TEST_SECONDS = 600 }; /* a rollout waits for 900 by default */
+
+/* Notes that so many `seconds` have passed. */
+static void age_calls(struct tinymlaas_agent *agent, uint32_t seconds)
+{
+    uint32_t left = agent->recent_calls > seconds ? agent->recent_calls - seconds : 0;
+
+    agent->recent_calls = left < MAX_RECENT_CALLS ? left : MAX_RECENT_CALLS;
+    agent->test.seconds += seconds;
+}
+
+/* Returns where in its arena an inference can spread the test of `image`, or 0 if it must test at once. */
+static uint32_t find_test_offset(const struct tinymlaas_inference *inference, const struct tinymlaas_image *image)
+{
+    const struct tinymlaas_agent *agent = inference->agent;
+    uint32_t offset;
+
+    if (agent->active == SLOT_NONE || agent->recent_calls < FREQUENT_CALLS || agent->test.seconds > MAX_TEST_SECONDS ||
+        tinymlaas_is_stateless(image) || /* its test is one inference */
+        (agent->comparing && agent->port->answers_with_former)) {
+        return 0;
+    }
+    offset = (slots_image(agent, agent->active)->arena_bytes + image->arena_alignment - 1) & ~(image->arena_alignment - 1);
+    return offset + image->arena_bytes <= inference->arena_bytes ? offset : 0;
+}
+
+APART static uint32_t digest_arena(const struct tinymlaas_image *image, const uint8_t *arena)
+{
+    uint32_t whole = image->arena_bytes & ~3u;
+
+    return tinymlaas_digest(digest_words(FIRST_DIGEST, arena, whole), arena + whole, image->arena_bytes - whole);
+}
+
+/* Returns the verdict, which is UNTESTED while inferences remain. */
+static uint8_t continue_test(struct tinymlaas_inference *inference, bool may_spread)
+{
+    struct tinymlaas_agent *agent = inference->agent;
+    struct tinymlaas_spread_test *test = &agent->test;
+    const struct tinymlaas_image *image = slots_image(agent, agent->receiving);
+    uint32_t offset = may_spread ? find_test_offset(inference, image) : 0;
+    enum tinymlaas_test_result result;
+
+    if (image->arena_bytes > inference->arena_bytes) {
+        return FAILED;
+    }
+    if (offset == 0 || (test->arena != 0 && test->digest != digest_arena(image, inference->arena + offset))) {
+        offset = test->progress.inferences = 0;
+        inference->version = 0; /* the arena is another's now */
+    }
+    inference->has_former = false;
+    do {
+        result = tinymlaas_selftest_step(slots_code(agent->port), image, inference->arena + offset, &test->progress);
+    } while (result == TINYMLAAS_TEST_UNFINISHED && offset == 0);
+    if (result != TINYMLAAS_TEST_UNFINISHED) {
+        agent->idle_calls = 0;
+        return result == TINYMLAAS_TEST_PASSED ? PASSED : FAILED;
+    }
+    test->arena = inference->arena;
+    test->digest = digest_arena(image, inference->arena + offset);
+    test->other_calls = 0;
+    return UNTESTED;
+}
+
+/* Works on the test, if one is due. It stays with the thread that began it, unless that has stopped calling. */
+static void test_if_due(struct tinymlaas_inference *inference, bool may_spread)
+{
+    struct tinymlaas_agent *agent = inference->agent;
+    struct tinymlaas_spread_test *test = &agent->test;
+    bool due;
+
+    lock(agent);
+    due = agent->trial && agent->verdict == UNTESTED &&
+          (test->arena == 0 || test->arena == inference->arena || agent->recent_calls < FREQUENT_CALLS ||
+           ++test->other_calls > MAX_RECENT_CALLS);
+    if (due) {
+        agent->verdict = TESTING;
+        void_state(agent);
+    }
+    unlock(agent);
+    if (due) { /* nobody changes its slot until there is a verdict */
+        uint8_t verdict = continue_test(inference, may_spread);
+
+        lock(agent);
+        agent->verdict = verdict;
+        unlock(agent);
+    }
+}
+
+#endif
