@@ -13,10 +13,10 @@ NN_ALWAYS_INLINE uint32_t nn_float_bits_at(const uint8_t *floats, size_t i) {
   return bits;
 #endif
 }
-/* An exponent of all ones carries into the sign. */
+/* Not unrolled: more code would push the layers of a small model out of the flash cache. */
 NN_ALWAYS_INLINE int nn_all_finite(const uint8_t *floats, size_t count) {
-  uint32_t carries = 0;
-  NN_UNROLL
-  for (size_t i = 0; i < count; i++) carries |= (nn_float_bits_at(floats, i) & UINT32_C(0x7F800000)) + UINT32_C(0x800000);
-  return carries >> 31 == 0;
+  for (size_t i = 0; i < count; i++) {
+    if (nn_float_bits_at(floats, i) << 1 >= UINT32_C(0xFF000000)) return 0;
+  }
+  return 1;
 }
