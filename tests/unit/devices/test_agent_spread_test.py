@@ -51,6 +51,19 @@ def test_old_module_keeps_its_state_and_answers_during_the_test(library: ctypes.
     assert answers == [*range(last + 1, last + 1 + SEEDED + STORED), 7, 8]
 
 
+@pytest.mark.parametrize("is_damaged", [False, True])
+def test_old_module_is_verified_before_the_test(library: ctypes.CDLL, is_damaged: bool) -> None:
+    start_update(device := running(library))
+    device.run(40)
+    if is_damaged:
+        device.flip_bit(0, 2000)
+    start_update(device, 3)
+    verified = device.count_work()[0]
+    device.run(40)
+    assert is_damaged or device.count_work()[0] == verified
+    assert (device.standing()[0], device.comparison() is None) == (3, is_damaged)
+
+
 def test_return_during_a_comparison_is_spread_too(library: ctypes.CDLL) -> None:
     device = running(library)
     for version in (2, 3):

@@ -48,7 +48,9 @@ int reset(void) {
 
 
 def run(folder: Path, *words: object) -> subprocess.CompletedProcess[str]:
-    return subprocess.run([*map(str, words)], cwd=folder, capture_output=True, text=True)
+    return subprocess.run(
+        [*map(str, words)], cwd=folder, capture_output=True, text=True, check=False
+    )
 
 
 @pytest.fixture(scope="module")

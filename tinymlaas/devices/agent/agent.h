@@ -270,6 +270,7 @@ struct tinymlaas_spread_test {
     uint32_t digest;      /* of its part of that arena */
     uint32_t seconds;     /* since it became due */
     uint32_t other_calls; /* by other threads, since its last inference */
+    bool has_verified_active; /* when it became due */
 };
 
 /* The agent's state; its fields are its own. The small ones come first, where short instructions reach them. */

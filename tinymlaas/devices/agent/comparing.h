@@ -28,13 +28,13 @@ static uint32_t check_of_comparison(const struct tinymlaas_retained_comparison *
 }
 
 /* Has inferences compare the active module with the former one, if that is whole and takes the same inputs. */
-APART static void compare_with_former(struct tinymlaas_agent *agent)
+APART static void compare_with_former(struct tinymlaas_agent *agent, bool is_verified)
 {
     uint8_t obstacle = TINYMLAAS_NO_OBSTACLE;
 
     if (agent->port->compared_inferences == TINYMLAAS_NO_COMPARISON) {
         obstacle = TINYMLAAS_OBSTACLE_PORT;
-    } else if (slots_former(agent) == SLOT_NONE) {
+    } else if (!is_verified && slots_former(agent) == SLOT_NONE) {
         obstacle = TINYMLAAS_OBSTACLE_NO_FORMER;
     } else if (slots_code(agent->port) == 0 && /* the code fixes the inputs and outputs */
                interface_of(slots_image(agent, 0)) != interface_of(slots_image(agent, 1))) {
@@ -61,7 +61,7 @@ static void resume_comparing(struct tinymlaas_agent *agent, bool has_ended)
     if (has_ended) {
         return;
     }
-    compare_with_former(agent);
+    compare_with_former(agent, false);
     /* A device that loses its RAM at each wake never counts to the end, so its resets end the comparison. */
     if (agent->comparing && ((copy == 0 && agent->port->retained_state == 0) || agent->counters.resets == UINT8_MAX)) {
         set_obstacle(agent, TINYMLAAS_OBSTACLE_RESETS);

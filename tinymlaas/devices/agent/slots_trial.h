@@ -3,6 +3,7 @@
 #define TINYMLAAS_SLOTS_TRIAL_H
 
 #include "comparing.h"
+#include "slots_selftest.h"
 #include "slots_state.h"
 
 enum { MOST_STRIKES = 3, USUAL_INFERENCES = 10 };
@@ -59,6 +60,10 @@ bool slots_try(struct tinymlaas_agent *agent, uint8_t slot)
     agent->tries = 1;
     agent->verdict = TESTING; /* by nobody, until a crash in the test would be counted */
     memset(&agent->test, 0, sizeof agent->test);
+    /* For the comparison. In a busy loop, the tick that activates the new module has no time for this. */
+    agent->test.has_verified_active = agent->recent_calls >= FREQUENT_CALLS && agent->active != SLOT_NONE &&
+                                      agent->port->compared_inferences != TINYMLAAS_NO_COMPARISON &&
+                                      holds(agent, agent->active, agent->counters.version);
     agent->trial = 1;
     if (!save(agent)) {
         return blame(agent, TINYMLAAS_FLASH_ERROR, slots_image(agent, slot)->version);
@@ -96,7 +101,7 @@ APART static void activate(struct tinymlaas_agent *agent)
     agent->wanted = version;
     agent->result = SUCCESSFULLY_INSTALLED;
     agent->trial = 0;
-    compare_with_former(agent);
+    compare_with_former(agent, !returning && agent->test.has_verified_active && agent->recent_calls >= FREQUENT_CALLS);
 }
 
 static void end_trial(struct tinymlaas_agent *agent, uint8_t decision)
