@@ -54,7 +54,8 @@ class NpuModule:
         names = {x: f"{self.name}_npu_c{x.number}" for x in self.constants}
         arrays = (Constant(names[n], np.frombuffer(c, np.uint8)) for n, c in self.constants.items())
         (folder / f"{self.name}_npu_constants.h").write_text(
-            "\n".join(define_c_array(each, alignment=16) for each in arrays), newline="\n"
+            "\n".join(define_c_array(each, alignment=placed.CACHE_LINE) for each in arrays),
+            newline="\n",
         )
         text = Path(__file__).with_name("driver.c.j2").read_text()
         source = Template(text, undefined=StrictUndefined, trim_blocks=True).render(
