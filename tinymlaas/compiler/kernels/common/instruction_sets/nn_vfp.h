@@ -25,7 +25,8 @@
 #define NN_FUSE_PRODUCTS NN_ADD_PRODUCTS
 #endif
 #define NN_UNLIKELY(condition) __builtin_expect(condition, 0)
-/* Keeps a variable in one register. Otherwise gcc copies sums to and fro in every turn. */
+/* Keeps a variable in one register. Otherwise gcc copies sums to and fro in every turn.
+   cppcheck parses such a variable only if it is declared alone, and without a value. */
 #define NN_IN(name) __asm(#name)
 /* Loads `value` and advances `pointer`, in one instruction and at this very place. */
 #define NN_LOAD_NEXT(value, pointer) \

@@ -45,7 +45,7 @@ def write_statement(lines: Sequence[str], **registers: object) -> str:
     pointers of the two ABIs.
     """
     variables = (
-        f'  register uintptr_t {name} __asm("{name}") = (uintptr_t)({value});\n'
+        f'  register uintptr_t {name} __asm("{name}");\n  {name} = (uintptr_t)({value});\n'
         for name, value in registers.items()
     )
     text = "".join(f"      {_quote(line)}\n" for line in lines)
