@@ -18,6 +18,7 @@ from tinymlaas.contract.module.manifest import Level, ModuleManifest
 from tinymlaas.contract.module.stand_in import ESP_NN_MACRO
 from tinymlaas.module.archive import Archive
 from tinymlaas.module.exports import esp32_memory, teensy
+from tinymlaas.module.exports.budget import describe_budget
 from tinymlaas.module.exports.example import build_example
 from tinymlaas.module.exports.external_memory import describe_external_memory
 from tinymlaas.module.exports.requirements import describe_unit, find_requirements
@@ -123,6 +124,7 @@ def make_files(
         "target": manifest.target,
         "core": core,
         "digest": archive.digest,
+        "budget": describe_budget(archive),
         "example": build_example(archive),
         "units": [f"{system.sources}/{file}" for file in sources if file.endswith(".c")],
         "private": [f"{system.sources}/{file}" for file in sources if not file.endswith(".c")],
@@ -163,8 +165,10 @@ def make_files(
     files |= legal_files(archive, facts)
     if system is TFLM:
         files |= make_common_files() | {NOTICE_PATH: add_micro_notice(files[NOTICE_PATH])}
-    tests = {f"{manifest.name}_{file}": rendered(file) for file in ("self_test.h", "golden.h")}
-    headers = files_under(archive, "include/") | tests
+    headers = files_under(archive, "include/") | {
+        f"{manifest.name}_{file}": rendered(file) for file in ("self_test.h", "golden.h")
+    }
+    headers[f"{manifest.name}.h"] += rendered("budget.h")
     if facts.get("rescales_readings"):
         headers[f"{manifest.name}.h"] += rendered("tflm/readings.h")
     files |= {f"{system.headers}/{file}": content for file, content in headers.items()}

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import hashlib
 import re
 import shutil
 from dataclasses import replace
@@ -11,7 +12,7 @@ import pytest
 
 from tests.integration.cli.runner import Cli
 from tests.integration.module.exports import builds
-from tests.integration.module.exports.conftest import MODELS, Modules
+from tests.integration.module.exports.conftest import M4, MODELS, Modules
 from tests.integration.module.exports.test_systems import exported
 from tinymlaas.module.archive import Archive, read_archive
 from tinymlaas.module.exports.package import Metadata, make_files
@@ -114,12 +115,35 @@ def test_modules_without_state_take_turns_in_one_arena(modules: Modules, tmp_pat
     assert "6 turns are right" in printed
 
 
+def test_export_states_the_stack_time_and_model_of_its_compile(user, tmp_path: Path) -> None:
+    model, compiler = MODELS["digits"]
+    asked = ("--board", M4, "--compiler", compiler, "--name", "digits", "--first")
+    printed = user("compile", model, *asked, cwd=tmp_path).out
+    folder = exported(tmp_path / f"digits-{M4}.zip", "cmake", tmp_path)
+    header = (folder / "include/digits.h").read_text()
+    stack = int(re.findall(r"DIGITS_INVOKE_STACK_BYTES (\d+)u", header)[0])
+
+    def read_cycles(text: str) -> int:
+        return int(re.findall(r"([\d,]+) cycles", text)[0].replace(",", ""))
+
+    for text in (header.replace("\n *  ", ""), (folder / "README.md").read_text()):
+        assert hashlib.sha256(model.read_bytes()).hexdigest() in text
+        assert re.search(f"{stack:,} bytes of stack, built by .*-mcpu=cortex.m4", text)
+        assert read_cycles(text) == pytest.approx(read_cycles(printed), rel=0.02)
+        assert "a warm code cache of 1,024 bytes" in text
+
+
 @pytest.mark.slow
 @pytest.mark.skipif(not shutil.which("cppcheck"), reason="needs cppcheck: scripts/cluster-tools.sh")
-def test_cppcheck_parses_an_export_with_assembly(modules: Modules, tmp_path: Path) -> None:
-    folder = exported(modules("kws"), "cmake", tmp_path)
-    assert "static TK_ASSEMBLY" in (folder / "src/kws_model.c").read_text()
-    core = ("-D__GNUC__=12", "-D__thumb2__", "-D__ARM_FEATURE_DSP")
+@pytest.mark.parametrize("name", ["kws", "real"])
+def test_cppcheck_parses_an_export_with_assembly(
+    modules: Modules, name: str, tmp_path: Path
+) -> None:
+    folder = exported(modules(name), "cmake", tmp_path)
+    assert re.search(r"register .*__asm\(", (folder / f"src/{name}_model.c").read_text())
+    flags = f"{builds.M4}hard -O2 -dM -E -xc /dev/null -o target.h".split()
+    builds.run("arm-none-eabi-gcc", *flags, cwd=folder)
+    core = ("-D__GNUC__=12", "--include=target.h")
     for defined in ((), core):
         printed = builds.run("cppcheck", "--quiet", *defined, "-Iinclude", "src", cwd=folder)
         assert "syntaxError" not in printed

@@ -1,0 +1,82 @@
+"""States what one call of an exported module takes: its stack and its time."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator
+
+from tinymlaas.contract.device import DeviceProfile, Timing
+from tinymlaas.contract.module.timing import ModuleWork
+from tinymlaas.module.archive import Archive
+from tinymlaas.module.image_layers import read_cycle_counts
+from tinymlaas.module.record import read_record
+from tinymlaas.targets import catalog
+from tinymlaas.targets.speed import cycles_to_milliseconds, estimate_cycles
+
+_MAX_BOARDS = 4  # several may share one module
+
+
+def describe_budget(archive: Archive) -> list[str]:
+    """Return sentences on a module's stack and longest call, which are safe in a C comment."""
+    lines = (*_describe_stack(archive), *_describe_time(archive))
+    return [re.sub(r"[^A-Za-z0-9 _.,:;=()+'-]", "_", line) for line in lines]
+
+
+def _describe_stack(archive: Archive) -> Iterator[str]:
+    compiler = archive.manifest.compiler
+    stack = archive.manifest.footprint.stack_bytes
+    if stack is None:
+        yield "The stack was not measured."
+        return
+    flags = " ".join(flag for flag in compiler.cflags if flag.startswith(("-O", "-m", "-f")))
+    yield f"A call took {stack:,} bytes of stack, built by {compiler.toolchain} with {flags}."
+    yield "Interrupts add to that, and another compiler or other flags may take several times more."
+
+
+def _describe_time(archive: Archive) -> Iterator[str]:
+    work = read_cycle_counts(archive)
+    if work is None:
+        yield "The time was not modelled: measure it on your board."
+        return
+    boards = _find_boards(archive)
+    for board in boards:
+        yield f"On {board.name}, {_describe_calls(work, board)}. {_describe_caches(board)}"
+    if not boards:
+        yield f"An inference takes the core {work.total.cycles:,} cycles, without waits for memory."
+    yield (
+        f"Times are {work.total.level} for the first test input, without interrupts. "
+        "Other inputs, and a call with cold caches, may take longer."
+    )
+
+
+def _find_boards(archive: Archive) -> list[DeviceProfile]:
+    if saved := read_record(archive).board:
+        return [saved]
+    target = archive.manifest.target
+    alike = [each for each in catalog.all_boards() if each.capability_class() == target]
+    return alike[:_MAX_BOARDS]
+
+
+def _describe_calls(work: ModuleWork, board: DeviceProfile) -> str:
+    def format_time(cycles: int) -> str:
+        took = cycles_to_milliseconds(cycles, board)
+        return f"{cycles:,} cycles" + (f" ({took:,.3f} ms)" if took else "")
+
+    text = (
+        f"the longest call, an inference, takes {format_time(estimate_cycles(work.total, board))}"
+    )
+    if steps := [estimate_cycles(step, board, work.total) for step in work.long_steps]:
+        text += f", and its longest step {format_time(max(steps))}"
+    return text + (f" at {board.clock_hz / 1e6:g} MHz" if board.clock_hz else "")
+
+
+def _describe_caches(board: DeviceProfile) -> str:
+    timing = board.timing or Timing()
+    sizes = {"code": timing.code_cache_bytes, "data": timing.data_cache_bytes}
+    if timing.shared_cache:
+        sizes = {"shared": timing.data_cache_bytes}
+    parts = [f"{timing.wait_states} wait states of the flash"]
+    parts += ["prefetch"] * timing.prefetch
+    parts += [f"a warm {kind} cache of {size:,} bytes" for kind, size in sizes.items() if size]
+    advice = ": switch these on" if len(parts) > 1 else ", and no cache"
+    return f"That assumes {', '.join(parts)}{advice}."
