@@ -49,10 +49,15 @@ class SmoothedScores:
         """Average the scores over time, leaving out the classes whose indices are in `ignored`."""
         self.scores, self.smooth = scores, smooth
         waiting = scores.filling + smooth - 1
-        self._begun = scores.starts + np.maximum(scores.leads - waiting, 0)
         count, classes = scores.values.shape
+        # The detector skips a hop with NaN or +infinity, so it counts calls, and not hops.
+        is_answer = np.asarray((scores.values < np.inf).all(axis=1))
+        self._values = scores.values if is_answer.all() else scores.values[is_answer]
+        self._calls = np.concatenate([[0], np.cumsum(is_answer)])
+        begun = scores.starts + np.maximum(scores.leads - waiting, 0)
+        self._begun = self._calls[np.minimum(begun, count)]
         self._files = scores.file_of(np.arange(count))
-        self._ready = np.arange(count) >= self._begun[self._files] + waiting
+        self._ready = is_answer & (self._calls[:-1] >= self._begun[self._files] + waiting)
         self.best = np.zeros(count, np.int64)
         self._sums = np.full(count, -np.inf)
         ready, step = np.flatnonzero(self._ready), max(_AT_ONCE // classes, 1)
@@ -64,12 +69,13 @@ class SmoothedScores:
 
     def _moving_sums(self, hops: Hops) -> Array:
         """Return the sums of all classes. Floats are added in the order of the C's ring buffer."""
-        values, smooth = self.scores.values, self.smooth
+        values, smooth = self._values, self.smooth
         sums = np.zeros((len(hops), values.shape[1]), "f4" if values.dtype.kind == "f" else "i8")
-        calls = hops - self._begun[self._files[hops]]
+        latest = self._calls[hops]
+        calls = latest - self._begun[self._files[hops]]
         with np.errstate(all="ignore"):
             for slot in range(smooth):
-                sums += values[hops - (calls - slot) % smooth]
+                sums += values[latest - (calls - slot) % smooth]
         return np.where(np.isnan(sums), -np.inf, sums.astype(np.float64))
 
     def _dequantise(self, sums: Array) -> Array:
@@ -93,7 +99,7 @@ class SmoothedScores:
         reached = np.flatnonzero(self._sums >= max(float(least), np.finfo(np.float64).min))
         if not pause or not len(reached):
             return reached
-        return reached[_suppress_hits_in_pauses(reached, self._files[reached], pause)]
+        return reached[_suppress_hits_in_pauses(self._calls[reached], self._files[reached], pause)]
 
 
 def _suppress_hits_in_pauses(hops: Hops, files: Hops, pause: int) -> Hops:
