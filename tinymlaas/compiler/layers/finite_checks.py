@@ -15,7 +15,6 @@ from tinymlaas.compiler.layers.steps import Program, Step
 from tinymlaas.contract.tensors import DType
 
 _COPIES = (ReshapeLayer, MoveLayer, HistoryLayer, GatherLayer, ScatterLayer, ScatterNdLayer)
-_KEEPS_ELEMENTS_APART = (*_COPIES, BinaryF32Layer, ActivationF32Layer, UnquantisedLayer)
 
 
 def find_checked_inputs(program: Program) -> list[int]:
@@ -32,10 +31,16 @@ def find_checked_inputs(program: Program) -> list[int]:
 def find_checked_states(program: Program) -> list[int]:
     """Return the float states that are computed from themselves, and so keep an overflow for ever.
 
-    Windows and caches only hold copies, which later ones replace.
+    Windows and caches only hold copies, which later ones replace. A state that starts at infinity,
+    as a running minimum does, may stay there.
     """
+    if not (states := _find_states(program)):
+        return []
+    infinite = [n for n in program.values if _is_infinite_constant(program, n)]
+    steps = _follow(program, infinite, _keeps_elements_apart)
+    allowed = {n for step in filter(_keeps_elements_apart, steps) for n in step.outputs}
     found = []
-    for number in _find_states(program):
+    for number in (n for n in states if n not in allowed):
         value = program.values[number]
         if value.dtype is DType.FLOAT32 and np.isfinite(np.asarray(value.initial)).all():
             readers = _follow(program, [number], lambda _: True)
@@ -49,6 +54,15 @@ def find_checked_states(program: Program) -> list[int]:
 def _find_states(program: Program) -> list[int]:
     used = sorted({n for step in program.steps for n in (*step.inputs, *step.outputs)})
     return [n for n in used if program.values[n].persistent and not program.values[n].resident]
+
+
+def _keeps_elements_apart(step: Step) -> bool:
+    return isinstance(step.layer, (*_COPIES, BinaryF32Layer, ActivationF32Layer, UnquantisedLayer))
+
+
+def _is_infinite_constant(program: Program, number: int) -> bool:
+    data = program.values[number].data
+    return data is not None and bool(np.isinf(data).any())
 
 
 def _follow(program: Program, numbers: Iterable[int], passes: Callable[[Step], bool]) -> set[Step]:
@@ -68,11 +82,11 @@ def _follow(program: Program, numbers: Iterable[int], passes: Callable[[Step], b
 def _may_be_non_finite(program: Program, number: int) -> bool:
     if program.values[number].takes_missing:
         return True
-    readers = _follow(program, [number], lambda x: isinstance(x.layer, _KEEPS_ELEMENTS_APART))
+    readers = _follow(program, [number], _keeps_elements_apart)
     if any(_tests_for_missing_values(program, step) for step in readers):
         return True
     # An attention mask has -infinity, and goes only into softmaxes.
-    ends = {type(x.layer) for x in readers if not isinstance(x.layer, _KEEPS_ELEMENTS_APART)}
+    ends = {type(x.layer) for x in readers if not _keeps_elements_apart(x)}
     is_stored = any(program.values[n].persistent for step in readers for n in step.outputs)
     return ends == {SoftmaxF32Layer} and len(program.inputs) > 1 and not is_stored
 
@@ -82,6 +96,5 @@ def _tests_for_missing_values(program: Program, step: Step) -> bool:
         return isinstance(step.layer, TreesLayer)
     if step.layer.kind not in ("equal", "not_equal"):
         return step.layer.kind == "is_nan"
-    constants = (program.values[number].data for number in step.inputs)
-    has_infinity = any(each is not None and np.isinf(each).any() for each in constants)
+    has_infinity = any(_is_infinite_constant(program, number) for number in step.inputs)
     return has_infinity or len(set(step.inputs)) == 1

@@ -62,6 +62,9 @@ class StreamReference:
         if self._has_variables or np.isfinite(state).all():
             return False
         inputs = [np.full_like(x, 0.7) if x.dtype.kind == "f" else x for x in self._inputs]
+        first = [x if at in self._stream.given else np.zeros_like(x) for at, x in enumerate(inputs)]
+        if np.isinf(self._model.run(first)[computed]).any():
+            return False  # it starts at infinity
         results = []
         for probe in (0.25, 0.5):
             inputs[given] = np.full_like(state, probe)

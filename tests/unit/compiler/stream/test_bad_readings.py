@@ -84,6 +84,13 @@ def test_attention_mask_may_be_infinite(tmp_path: Path) -> None:
     assert module.run(row(0) + row(-np.inf))[0][0, 2] == pytest.approx(0)
 
 
+def test_state_may_hold_an_infinite_constant(tmp_path: Path) -> None:
+    file = accumulator(node("Add", ["x", "floor"], ["v"]), floor=[[0, 0, -np.inf]])
+    module = Module(file, tmp_path, **STATE)
+    module.run(row(3))
+    assert module.run(row(3))[0].tolist() == [[2, 4, 0]]
+
+
 def test_model_without_state_passes_nan_on(tmp_path: Path) -> None:
     module = Module(model([node("Neg", ["x"], ["y"])], {"x": (1, 3)}, {"y": (1, 3)}), tmp_path)
     np.testing.assert_array_equal(module.run(row(np.nan))[0], [[-1, -2, np.nan]])
