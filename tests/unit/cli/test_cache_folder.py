@@ -55,6 +55,7 @@ def test_without_a_home_folder_only_the_keys_need_a_location(
 READ_ONLY = ["unshare", "--mount", "sh", "-c", 'mount -t tmpfs -o ro none "$0" && exec "$@"']
 
 
+@pytest.mark.sandbox  # without one, there is a second note
 def test_command_runs_with_one_note_when_the_cache_is_unwritable(tmp_path: Path) -> None:
     before = [*READ_ONLY, str(tmp_path)] if os.geteuid() == 0 else []
     if before and subprocess.run([*before, "true"], check=False).returncode != 0:

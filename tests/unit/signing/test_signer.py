@@ -222,6 +222,7 @@ def test_local_signer_process_is_used_only_for_signing(tmp_path: Path) -> None:
     third.close()
 
 
+@pytest.mark.sandbox  # without one, no separate signer is started
 def test_a_tmpdir_may_be_longer_than_the_path_of_a_socket(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
