@@ -14,8 +14,19 @@ AWAY = {
     "unavailable": "the store, which does not answer",
     "credentials": "the token service for the store, which does not answer",
 }
-_SLOW_SECONDS = 10.0  # a frozen server takes connections, so a request fails only after minutes
+_SLOW_SECONDS = 10.0  # a frozen server takes connections, so a request fails only much later
 _REMEMBERED_SECONDS = 30.0  # longer than the pause between two tries
+_listener: list[Callable[[], None]] = [lambda: None]
+
+
+def on_unanswered(listener: Callable[[], None]) -> None:
+    """Call `listener` whenever an attempt of any S3 client of this process fails."""
+    _listener[0] = listener
+
+
+def report_unanswered() -> None:
+    """Report an attempt that has got no answer, or a server's error."""
+    _listener[0]()
 
 
 class StoreOutageDetector:
@@ -55,8 +66,12 @@ class StoreOutageDetector:
         """Return a description of the store's outage for waiting jobs, or None if it
         is available.
         """
-        now, (fault, at), begun = self._now(), self._last, list(self._open.values())
-        if fault in AWAY and (begun or now - at < _REMEMBERED_SECONDS):
+        fault, at = self._last
+        if fault in AWAY and (self._open or self._now() - at < _REMEMBERED_SECONDS):
             return AWAY[fault]
-        hangs = begun and now - max(min(begun), at) > _SLOW_SECONDS
-        return AWAY["unavailable"] if hangs else None
+        return AWAY["unavailable"] if self.seconds_without_answer() > _SLOW_SECONDS else None
+
+    def seconds_without_answer(self) -> float:
+        """Return for how long requests have been open without any of them ending."""
+        begun = list(self._open.values())
+        return self._now() - max(min(begun), self._last[1]) if begun else 0.0

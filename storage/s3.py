@@ -158,8 +158,9 @@ class S3Store:
     def get_at_most(self, key: Key, max_bytes: int) -> bytes:
         """Read an object as `get` does, unless it is too large; see `port.read_at_most`."""
         for left in reversed(range(_READ_TRIES)):
+            _, pieces = self.pieces(key, max_bytes)  # botocore has repeated what fails here
             try:
-                return port.verify_read_bytes(key, b"".join(self.pieces(key, max_bytes)[1]))
+                return port.verify_read_bytes(key, b"".join(pieces))
             except (StoreUnavailable, port.ObjectDamaged):  # interrupted, or damaged in transit
                 if not left:
                     raise

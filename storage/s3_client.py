@@ -1,6 +1,6 @@
 """Creates the boto3 client, sets its timeouts and retries, and translates its errors.
 
-The retries of conditional writes are in `s3.py`.
+The retries of conditional writes are in `s3.py`, and the waits for answers in `s3_timeouts.py`.
 """
 
 from __future__ import annotations
@@ -33,7 +33,6 @@ if TYPE_CHECKING:
 DEFAULT_REGION = "us-east-1"
 _ATTEMPTS = 4
 _CONNECT_SECONDS = 5.0
-_READ_SECONDS = 60.0
 _CONNECTIONS = 32
 # Besides every 5xx: https://docs.aws.amazon.com/AmazonS3/latest/API/ErrorResponses.html
 _TRANSIENT_CODES = {"SlowDown", "RequestTimeout", "ConditionalRequestConflict", "OperationAborted"}
@@ -80,6 +79,7 @@ class S3ClientFactory:
         self.endpoint = endpoint or None
         try:
             core = _spare_sessions.pop() if _spare_sessions else RoutedSession()
+            core.has_short_timeouts = True
             core.load_secrets()
             core.register_component("data_loader", _model_loader())
             if lent is not None:
@@ -163,7 +163,6 @@ class S3ClientFactory:
             signature_version="s3v4",
             retries={"total_max_attempts": _ATTEMPTS, "mode": "standard"},
             connect_timeout=_CONNECT_SECONDS,
-            read_timeout=_READ_SECONDS,
             max_pool_connections=_CONNECTIONS,
             # Servers other than AWS do not know the newer checksums: see `_add_checksum`.
             request_checksum_calculation="when_required",

@@ -20,6 +20,7 @@ from tinymlaas.storage.s3_client import http_status_of, translate_errors
 
 _WRITERS = 4
 _ROUNDS = 2
+_ROUND_TRIES = 3  # the first write to a new bucket may take longer than its time-out
 _FOLDER = ".probe"  # no key of the layout begins with a dot
 
 
@@ -32,7 +33,8 @@ def check_conditional_writes(client: Any, bucket: str, prefix: str = "") -> None
     """
     with ThreadPoolExecutor(_WRITERS) as pool:
         for _ in range(_ROUNDS):
-            _run_put_round(client, bucket, prefix, pool)
+            if not any(_run_put_round(client, bucket, prefix, pool) for _ in range(_ROUND_TRIES)):
+                raise StoreUnavailable("a response of the S3 server was lost; try again")
 
 
 class AccessProbe:
@@ -80,7 +82,8 @@ def write_probe(client: Any, bucket: str, prefix: str, folder: str, size: int) -
         client.put_object(Bucket=bucket, Key=prefix + path, Body=secrets.token_bytes(size))
 
 
-def _run_put_round(client: Any, bucket: str, prefix: str, pool: ThreadPoolExecutor) -> None:
+def _run_put_round(client: Any, bucket: str, prefix: str, pool: ThreadPoolExecutor) -> bool:
+    """Let writers race for one key; return False if that has shown nothing."""
     key = f"{prefix}{_FOLDER}/{secrets.token_hex(16)}"
     line = threading.Barrier(_WRITERS)
 
@@ -96,13 +99,14 @@ def _run_put_round(client: Any, bucket: str, prefix: str, pool: ThreadPoolExecut
         finally:
             client.delete_object(Bucket=bucket, Key=key)
     if not won and not late:  # the winner's answer was lost, and its retry met its own object
-        raise StoreUnavailable("a response of the S3 server was lost; try again")
+        return False
     if len(won) != 1 or late or held != b"%d" % won[0]:
         raise StoreError(
             f"the S3 server does not honour conditional writes (If-None-Match): of {_WRITERS} "
             f"writers at once {len(won)} won, {'and' if late else 'but not'} one that came later; "
             "use a server that does, such as AWS S3 or SeaweedFS"
         )
+    return True
 
 
 def _put(client: Any, bucket: str, key: str, data: bytes) -> bool:
