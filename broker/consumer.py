@@ -186,7 +186,7 @@ class Consumer(Reconnector):
         return steps
 
     def _may_connect(self) -> bool:
-        return self._beside is None or self._beside.is_ready
+        return super()._may_connect() and (self._beside is None or self._beside.is_ready)
 
     def _check_companion_connection(self, channel: Any, go_on: Callable[..., None]) -> None:
         """Continue the channel's setup, unless the companion connection was lost meanwhile."""

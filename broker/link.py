@@ -65,6 +65,7 @@ class Reconnector(ABC):
         self.epoch = 0
         self._open = False
         self._times_open = 0
+        self._is_suspended = False
 
     @property
     def standing(self) -> tuple[bool, int]:
@@ -93,6 +94,12 @@ class Reconnector(ABC):
         if self._thread.is_alive() and self.alarm is None:  # else RabbitMQ would not read it
             self._thread.join(_CLOSE_SECONDS if connected else _POLL_SECONDS)
 
+    def set_suspended(self, is_suspended: bool) -> None:
+        """Stay disconnected while `is_suspended`, so that others get this link's messages."""
+        self._is_suspended = is_suspended
+        if is_suspended:
+            self.call_on_io_thread(self._close_connection)
+
     def call_on_io_thread(self, work: Callable[[], None]) -> bool:
         """Run `work` on the link's thread if there is a connection; return whether there is."""
         with self._guard:
@@ -115,7 +122,7 @@ class Reconnector(ABC):
 
     def _may_connect(self) -> bool:
         """Return whether a connection to RabbitMQ may be opened now."""
-        return True
+        return not self._is_suspended
 
     def _awaits_confirms(self) -> bool:
         """Return whether RabbitMQ has yet to confirm a message that this connection has sent."""
@@ -157,7 +164,7 @@ class Reconnector(ABC):
         with self._guard:
             self._connection = connection
         try:
-            if self._ending.is_set():  # `close` was called before there was a connection
+            if self._ending.is_set() or self._is_suspended:  # since before there was a connection
                 self._close_connection()
             else:
                 self._on_open(connection)
@@ -221,7 +228,8 @@ class Reconnector(ABC):
     def _log_connection_failure(self, reason: Exception) -> None:
         """Log why there is no connection, and repeat that every half minute."""
         now = time.monotonic()
-        if not self._ending.is_set() and now - self._logged_at >= _LOG_AGAIN_SECONDS:
+        is_intended = self._ending.is_set() or self._is_suspended
+        if not is_intended and now - self._logged_at >= _LOG_AGAIN_SECONDS:
             self._logged_at = now
             if isinstance(reason, TinymlaasError):
                 _log.warning("%s: %s", self._name, reason)

@@ -40,17 +40,19 @@ class SchedulerSource:
         requests_at_once: int = REQUESTS_AT_ONCE,
         pools: Sequence[str] = (),
         observe: Observe = ignore_publish_outcome,
+        on_inactive: Callable[[], None] = lambda: None,
     ) -> None:
         """Consume nothing yet. `publisher` publishes dead letters, and `observe` is called for each
         as by `FarmPublisher`, with the kind ``dead_letter``.
 
         When this scheduler becomes active, it empties the queues of `pools`. Their tasks were sent
         by a scheduler that no longer knows them; those still needed are sent again, and would
-        otherwise be done twice.
+        otherwise be done twice. `on_inactive` is called when it has lost or given up the lock.
         """
         self._names = names or Names()
         self._publisher = publisher
         self._observe = observe
+        self._on_inactive = on_inactive
         self._bodies: OrderedDict[AckToken, Delivery] = OrderedDict()
         self._bytes = 0  # of their bodies
         self._guard = threading.Lock()
@@ -111,8 +113,16 @@ class SchedulerSource:
             elif not (delivery.expires and self._replace_by_lasting_copy(delivery)):
                 remembered(delivery)
 
-        self._control.start(remembered, active, self._requests.disconnect_if_companion_lost)
+        def on_control_lost() -> None:
+            self._requests.disconnect_if_companion_lost()
+            self._on_inactive()
+
+        self._control.start(remembered, active, on_control_lost)
         self._requests.start(take_request)
+
+    def set_suspended(self, is_suspended: bool) -> None:
+        """Neither hold the lock nor ask for it while `is_suspended`."""
+        self._control.set_suspended(is_suspended)
 
     def stop(self) -> None:
         """Stop deliveries. Messages can be acknowledged until `close`."""

@@ -198,12 +198,21 @@ class Core:
         known here. So all jobs are dropped, as in a new process. Clients get no message:
         unfinished requests are delivered again, and workers report their tasks.
         """
-        self.finished_jobs.forget_unfinished()
-        self._trail.on_all_jobs_dropped()
-        self._reset_state()
+        self._drop_jobs()
         self._active_since = self._clock.seconds()
         self._emit(ReadPools(self._pools))
         self.actions.on_scheduler_activated(self._pools, self._clock.seconds())
+
+    def on_deactivated(self) -> None:
+        """Drop all jobs and pending effects, since another scheduler may have these jobs now."""
+        self._drop_jobs()
+        self._effects.clear()
+        self.faults.requests.clear()
+
+    def _drop_jobs(self) -> None:
+        self.finished_jobs.forget_unfinished()
+        self._trail.on_all_jobs_dropped()
+        self._reset_state()
 
     def on_stored_pools_read(self, descriptions: Sequence[PoolDescription]) -> None:
         """Process the stored descriptions of pools, which may have no workers now."""
@@ -453,6 +462,8 @@ class Core:
         if (standing := self.descriptions.complete(heartbeat, self._clock.seconds())) is None:
             return
         workers, now = self.actions.pool(standing.pool).workers, self._clock.seconds()
+        if standing.has_store is not None:
+            self.descriptions.relay_store_report(standing.pool, standing.has_store, now)
         if standing.board is not None:
             news = self._board_pools.on_heartbeat(standing, now)
         elif self.actions.is_long(standing.action) and workers.count() > 1:

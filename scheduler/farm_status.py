@@ -46,7 +46,21 @@ def farm_overview(
         scheduler=name,
         jobs=tuple(_job_summary_line(core, job) for job in _select_jobs(core, of, most, wanted)),
         ended=tuple(core.finished_jobs.latest_summaries(most, of, wanted)),
+        without_store=() if of else tuple(islice(_list_processes_without_store(core), most)),
     )
+
+
+def _list_processes_without_store(core: Core) -> Iterator[str]:
+    yield from (f"scheduler {name}" for name in core.away.schedulers_without_store)
+    for pool in core.actions.pools.values():
+        yield from (f"worker {name}" for name in sorted(pool.workers.without_store))
+
+
+def _count_paused_workers(core: Core, pool: str) -> dict[str, int]:
+    paused = core.faults.count_paused_workers(pool)
+    if count := sum(x.leaving for x, _ in core.actions.pool(pool).workers.without_store.values()):
+        paused["the store cannot be reached"] = count
+    return paused
 
 
 def _pool_queue_statuses(core: Core) -> Iterator[PoolQueue]:
@@ -62,7 +76,7 @@ def _pool_queue_statuses(core: Core) -> Iterator[PoolQueue]:
             seconds=core.actions.pool(name).average,
             oldest_seconds=max(0.0, seconds - oldest[name]) if name in oldest else None,
             missing_kernels=missing.get(name, {}),
-            paused=core.faults.count_paused_workers(name),
+            paused=_count_paused_workers(core, name),
         )
 
 

@@ -166,6 +166,7 @@ _SERVICES = Row(
             (
                 Query("sum(tinymlaas_broker_blocked)", "alarm of RabbitMQ"),
                 Query("sum(tinymlaas_store_away)", "store away"),
+                Query("sum(tinymlaas_store_cut_off)", "cut off from the store"),
             ),
             bad=0.5,
             width=24,

@@ -69,6 +69,7 @@ class Alert:
 _POOL = "pool={{ $labels.pool }}"
 # An alarm of RabbitMQ stops heartbeats and tasks too, and more workers would not help.
 _NO_ALARM = "\nunless on () max(tinymlaas_broker_blocked) == 1"
+_STORE_AWAY = "max(tinymlaas_store_away unless tinymlaas_store_cut_off == 1) == 1"
 _CLASS = "tenant_class={{ $labels.tenant_class }}"
 
 
@@ -162,7 +163,8 @@ QUEUES = (
         "sum by (pool) (pool_state:tinymlaas_pool_tasks:active) > 0\nand\n"
         "sum by (pool) (pool_state:tinymlaas_pool_workers:active) == 0"
         # Jobs do not wait long for a board, so that is only a warning: TinymlaasBoardsAway.
-        "\nunless on (pool) tinymlaas_board_pool" + _NO_ALARM,
+        "\nunless on (pool) tinymlaas_board_pool"
+        f"\nunless on () {_STORE_AWAY}" + _NO_ALARM,
         "10m",
         CRITICAL,
         "Pool {{ $labels.pool }} has tasks but no worker",
@@ -338,11 +340,20 @@ SERVICES = (
     ),
     Alert(
         "TinymlaasStoreAway",
-        "max(tinymlaas_store_away) == 1",
+        _STORE_AWAY,
         "5m",
         CRITICAL,
         "The farm waits for the object store",
         "It, or the service that gives its credentials, does not answer; jobs wait for it.",
+        "slo.outages",
+    ),
+    Alert(
+        "TinymlaasCutOffFromStore",
+        "max by (instance) (tinymlaas_store_cut_off) == 1",
+        "2m",
+        WARNING,
+        "{{ $labels.instance }} cannot reach the object store",
+        "Its peers can, and do its work. Check the network of its machine.",
         "slo.outages",
     ),
     Alert(

@@ -91,6 +91,7 @@ _COUNTERS: tuple[tuple[str, str, Mapping[str, str]], ...] = (
 )
 _STOPS = 'tinymlaas_sandbox_stops_total{pool="tvm", step="compile", reason="%s"}'
 _REFUSED = 'tinymlaas_broker_publishes_total{to="outcome", outcome="%s"}'
+_STORE = 'tinymlaas_store_%s{instance="a"}'
 _BROKER = 'tinymlaas_broker_connected{instance="a:9100", link="%s"}'
 _OPENED = 'tinymlaas_broker_connections_total{instance="a:9100", link="publisher"}'
 _BLOCKED, _AWAY = (f"tinymlaas_{each}{{{_AT}}}" for each in ("broker_blocked", "store_away"))
@@ -134,6 +135,10 @@ CASES: tuple[Case, ...] = (
     Case("TinymlaasPoolWithoutWorkers", _pool("1x20", "0x20") | {_BLOCKED: "1x20"}, 20),
     Case("TinymlaasStoreAway", {_AWAY: "0 1x20"}, 10, [{}]),
     Case("TinymlaasStoreAway", {_AWAY: "0x6 1x20"}, 10),
+    Case("TinymlaasStoreAway", {_STORE % "away": "1x20", _STORE % "cut_off": "1x20"}, 10),
+    Case("TinymlaasCutOffFromStore", {_STORE % "cut_off": "1x9"}, 4, [{"instance": "a"}]),
+    Case("TinymlaasCutOffFromStore", {_STORE % "cut_off": "0 1 1 0x9"}, 3),
+    Case("TinymlaasPoolWithoutWorkers", _pool("1x20", "0x20") | {_AWAY: "1x20"}, 20),
     Case("TinymlaasPoolWithoutWorkers", _pool("1x20", "0x20", "running"), 20, [_TVM]),
     Case("TinymlaasPoolWithoutWorkers", _pool("1x20", "0x9 1x11"), 20),
     # A pool scaled to zero; the previously active scheduler still exports its last values.

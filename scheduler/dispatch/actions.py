@@ -73,9 +73,11 @@ def kill_message(task_id: str, action: str) -> bytes:
     return TaskKilled(id=f"kill-{task_id}", source=SOURCE, data=kill).to_json()
 
 
-def heartbeat_request_message(pool: str, now: float, known: tuple[str, ...] = ()) -> bytes:
+def heartbeat_request_message(
+    pool: str, now: float, known: tuple[str, ...] = (), peer_has_store: bool | None = None
+) -> bytes:
     """Return the message that asks every worker of `pool` for a heartbeat; see `RollCall`."""
-    called = RollCall(pool=pool, known=known)
+    called = RollCall(pool=pool, known=known, peer_has_store=peer_has_store)
     return RollCalled(id=f"roll-call-{now!r}", source=SOURCE, data=called).to_json()
 
 

@@ -18,6 +18,7 @@ from tinymlaas.scheduler.effects import Effect, PollWorkers
 _MAX_DESCRIPTIONS = 32  # of one pool; it has two during an update
 _RENEW_SECONDS = SHORT_HEARTBEAT_SECONDS * 2 / 3
 _MIN_PAUSE_SECONDS = 5.0  # between two roll calls of a pool, since all its workers answer
+_RELAY_SECONDS = 1.5
 
 
 class Descriptions:
@@ -28,6 +29,7 @@ class Descriptions:
         self._effects = effects
         self._known: dict[str, dict[str, CompilerDescription]] = defaultdict(dict)
         self._called: dict[str, float] = {}
+        self._relayed: dict[tuple[str, bool], float] = {}
 
     def complete(self, standing: WorkerStanding, now: float) -> WorkerStanding | None:
         """Return a worker's heartbeat with the cached compiler description filled in.
@@ -53,6 +55,13 @@ class Descriptions:
         if description is None:
             return None
         return standing.model_copy(update={"description": description}) if was_short else standing
+
+    def relay_store_report(self, pool: str, has_store: bool, now: float) -> None:
+        """Tell a pool whether one of its workers has the store; they cannot tell each other."""
+        if now - self._relayed.get((pool, has_store), -math.inf) >= _RELAY_SECONDS:
+            self._relayed[pool, has_store] = now
+            message = heartbeat_request_message(pool, now, (*self._known[pool],), has_store)
+            self._effects.append(PollWorkers(pool, message))
 
     def closing_roll_calls(self, now: float) -> list[PollWorkers]:
         """Return the requests that make workers send full heartbeats again.

@@ -68,9 +68,15 @@ class LiveWorkers:
         self._by_action: dict[str, dict[str, LiveWorker]] = {}
         self._blocked: dict[str, str] = {}  # what each of these workers waits for
         self._last_join = 0.0
+        # Each one's last heartbeat, and its time. Those that are idle do not count as workers.
+        self.without_store: dict[str, tuple[WorkerStanding, float]] = {}
 
     def on_heartbeat(self, standing: WorkerStanding, now: float) -> None:
         """Process a heartbeat."""
+        if standing.has_store is False:
+            self.without_store[standing.worker] = standing, now
+        else:
+            self.without_store.pop(standing.worker, None)
         if standing.leaving:
             self._remove(standing.worker)
             return
@@ -115,6 +121,9 @@ class LiveWorkers:
 
         The broker delivers their tasks to other workers.
         """
+        self.without_store = {
+            n: x for n, x in self.without_store.items() if now - x[1] <= self._limit
+        }
         silent = [(n, w.action) for n, w in self._workers.items() if now - w.seen > self._limit]
         for name, _ in silent:
             self._remove(name)
@@ -159,11 +168,12 @@ class LiveWorkers:
             return words[0] if all(words) else None
         if len(self._blocked) < len(self._workers):
             return None
-        return next(iter(self._blocked.values()), None)
+        paused = (standing.waits_for for standing, _ in self.without_store.values())
+        return next(iter(self._blocked.values()), None) or next(paused, None)
 
     def any_blocked(self) -> bool:
         """Return whether any worker of the pool is waiting for an unavailable service."""
-        return bool(self._blocked)
+        return bool(self._blocked or self.without_store)
 
     def busy_workers(self) -> list[LiveWorker]:
         """Return the workers that have a task."""

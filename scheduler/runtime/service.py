@@ -115,6 +115,7 @@ class Service:
             MessageMemoryBudget()
         )  # cancellations and workers' messages never wait for the store
         self._taken = self._reading = 0
+        self._upload_bytes = 0
         self._pending_refusals: deque[do.ReadBeforeRefusing] = deque()
         self._record_was_read = RecentValues[do.JobKey, bool](_PLANNED_JOBS_BYTES)
         self._model_is_new = RecentValues[do.JobKey, bool](_PLANNED_JOBS_BYTES)
@@ -126,6 +127,8 @@ class Service:
         }
         self.last_turn = self._tick_at = ports.clock.seconds()
         self.failed = False
+        self._is_deactivated = False
+        self._term = 0  # grows whenever the lock is lost
         self._loop_load = BusyTime(1, ports.clock.seconds)
         self._store_load = BusyTime(threads, ports.clock.seconds)
 
@@ -138,6 +141,21 @@ class Service:
         self._stopping.set()
         self._close_budgets()
         self._inbox.put(lambda: None)
+
+    def deactivate(self) -> None:
+        """Stop all work on jobs until the source is active again. Any thread may call this."""
+        self._inbox.put(self._on_deactivated)
+
+    def _on_deactivated(self) -> None:
+        self._is_deactivated = True
+        self._term += 1
+        self.budget.release(self._upload_bytes)
+        self._upload_bytes = 0
+        self._core.on_deactivated()
+
+    def _on_activated(self) -> None:
+        self._is_deactivated = False
+        self._core.on_activated()
 
     def _close_budgets(self) -> None:
         self.budget.close()
@@ -152,7 +170,7 @@ class Service:
         again.
         """
         ports = self._ports
-        ports.source.start(self._deliver, lambda: self._inbox.put(self._core.on_activated))
+        ports.source.start(self._deliver, lambda: self._inbox.put(self._on_activated))
         while not self._stopping.is_set():
             try:
                 self._run_once()
@@ -216,7 +234,7 @@ class Service:
             self._taken += len(delivery.body)
         else:
             self._other_budget.release(len(delivery.body))
-        if self.failed:
+        if self.failed or self._is_deactivated:  # the broker delivers it again
             return
         try:
             self._takers[role](delivery)
@@ -371,13 +389,18 @@ class Service:
     def _store_request_files(self, effect: do.StoreFiles) -> None:
         key, size = effect.key, sum(map(len, effect.files))
         self.budget.add(size)
+        self._upload_bytes += size
+
+        def release() -> None:
+            self._upload_bytes -= size
+            self.budget.release(size)
 
         def kept(_: None) -> None:
-            self.budget.release(size)
+            release()
             self._core.on_files_stored(key)
 
         def broken(reason: str) -> None:
-            self.budget.release(size)
+            release()
             self._core.fail_job(key, reason)
 
         self._query_cached(lambda store: store.store_files(key[0], effect.files), kept, broken, key)
@@ -540,6 +563,11 @@ class Service:
         here = contextvars.copy_context()  # keeps the log fields of the job
         return lambda error: self._inbox.put(partial(here.run, function, *arguments, error))
 
+    def _call_in_term(self, term: int | None, call: Callable[[], None]) -> None:
+        """Make `call`, unless the lock was lost since `term`. None stands for any term."""
+        if term in (None, self._term):
+            call()
+
     def _query_cached(
         self,
         ask: Callable[[SchedulerStore], T],
@@ -557,7 +585,7 @@ class Service:
                 Exception
             ):  # `CacheMiss`, or an error that `_query` will report
                 found = partial(contextvars.copy_context().run, answer, ask(memory))
-                self._inbox.put(found)
+                self._inbox.put(partial(self._call_in_term, self._term, found))
                 return
         self._query(lambda: ask(store), answer, broken, job)
 
@@ -573,14 +601,16 @@ class Service:
 
         If the store does not answer or refuses access, it is asked again until it answers: nothing
         is lost meanwhile. A refusal that lasts is a fault, which the status of the `job` names. For
-        any other exception `broken` is called with a reason.
+        any other exception `broken` is called with a reason. If the lock is lost, a `job`'s query
+        is dropped, or its result would be published by two schedulers.
         """
         here, there = contextvars.copy_context(), contextvars.copy_context()
+        in_term = partial(self._call_in_term, None if job is None else self._term)
 
         def then(call: Callable[[], None], fault: Fault | None = None) -> None:
             if tries >= _FAULT_TRIES:
-                self._inbox.put(partial(self._set_fault, job or ask, fault))
-            self._inbox.put(partial(here.run, call))
+                self._inbox.put(partial(in_term, partial(self._set_fault, job or ask, fault)))
+            self._inbox.put(partial(here.run, in_term, call))
 
         def asked() -> None:
             try:
@@ -591,14 +621,14 @@ class Service:
                 problem = "the store does not answer" if fault is None else fault.summary
                 _log.warning(problem, extra=_reason_field(error))
                 again = partial(self._query, ask, answer, broken, job, tries + 1)
-                then(partial(self._retry_later, tries, again), fault)
+                then(partial(self._retry_later, tries, partial(in_term, again)), fault)
             except Exception as error:
                 _log.exception("internal error in the scheduler")
                 then(partial(broken, _internal_error_message(error)))
             else:
                 then(partial(answer, found))
 
-        self._store_threads.submit(there.run, asked)
+        self._store_threads.submit(there.run, in_term, asked)
 
     def _set_fault(self, request: Hashable, fault: Fault | None) -> None:
         if fault is None:

@@ -137,6 +137,7 @@ class BoardWorkerProcess(WorkerProcess):
             self._board_metrics.count_module,
             WorkerResultSigner(self._pool_name, None, self._environment.own).authenticate,
             self._trail.trace_task,
+            store_health=self._store_health,
         )
 
     def _check_board_periodically(self) -> None:

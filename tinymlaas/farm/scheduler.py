@@ -17,6 +17,7 @@ from tinymlaas.broker.direct_replies import DirectReplies
 from tinymlaas.broker.farm_publisher import FarmPublisher
 from tinymlaas.broker.finisher_queue import FinisherQueue
 from tinymlaas.broker.publisher import Publisher
+from tinymlaas.broker.scheduler_peers import SchedulerPeers
 from tinymlaas.broker.scheduler_source import SchedulerSource
 from tinymlaas.broker.topology import Names, Topology, topology
 from tinymlaas.client import Client
@@ -35,6 +36,7 @@ from tinymlaas.farm.policy import TenantClasses, read_policy
 from tinymlaas.farm.self_checks import SelfChecks
 from tinymlaas.farm.signals import Stop, run_for_exit_status
 from tinymlaas.farm.spans import open_tracing
+from tinymlaas.farm.store_probes import watch_store
 from tinymlaas.module.source_digest import service_digest
 from tinymlaas.observability.logs import SCHEDULER_SERVICE, configure, get_logger
 from tinymlaas.observability.metrics import SchedulerMetrics
@@ -56,8 +58,8 @@ from tinymlaas.signing.stored_module import check_envelope
 from tinymlaas.signing.trust import make_pool_key_lookup
 from tinymlaas.storage import rights
 from tinymlaas.storage.damage import count_unusable
+from tinymlaas.storage.health import PEER_SECONDS
 from tinymlaas.storage.keys import Key, signer_of
-from tinymlaas.storage.outage import StoreOutageDetector
 from tinymlaas.storage.port import ObjectStore
 from tinymlaas.system.secret_variables import with_secrets
 from tinymlaas.targets import catalog
@@ -205,7 +207,7 @@ class _CoreWithMetrics(Core):
         super().tick()
         self.metrics.set_gauges(self.unfinished.cached_counts(), self.current_pool_loads())
         self.metrics.set_missing_kernels(self.known.missing_kernels())
-        # A scheduler that has lost the lock still holds its former jobs, and hears no more of them.
+        # A scheduler that has lost the lock hears no more of the pools' faults.
         met = self.faults.current_faults() if self.away.broker is None else ()
         present = frozenset({*met, *((None, f) for f in self.checks.faults())})
         for pool, fault in present - self.present_faults:
@@ -264,6 +266,7 @@ class _Scheduler:
             services.names,
             pools=(*pools, *policy.boards),
             observe=self._on_publish_outcome,
+            on_inactive=self._on_inactive,
         )
         self._direct = DirectReplies(amqp)
         sender = self._sender = FarmPublisher(
@@ -285,9 +288,7 @@ class _Scheduler:
         )
         core.checks = _start_self_checks(services, keyring)
         core.metrics, core.history = self._metrics, self._history
-        self._watch = StoreOutageDetector()
-        self._metrics.set_outages(lambda: self._publisher.alarm, self._watch.describe_outage)
-        store = self._watch.wrap_store(services.store, self._metrics.record_store_request)
+        store = self._watch_store(amqp, services, own_name)
         records = self._open_store(environment, policy, names, store)
         ports = Ports(
             self._source,
@@ -312,6 +313,15 @@ class _Scheduler:
         self._redeclaring = TopologyDeclarer(
             amqp, services.wanted, self._publisher, self._source, checks=True
         )
+
+    def _watch_store(self, amqp: str, services: Services, own_name: str) -> ObjectStore:
+        """Begin to judge this scheduler's way to the store, and return the watched store."""
+        self._peers = SchedulerPeers(amqp, services.names, self._publisher, own_name)
+        self._health = watch_store(services.store, self._peers.report)
+        self._peers.start(self._health.on_peer_report)
+        self._metrics.set_outages(lambda: self._publisher.alarm, self._health.describe_outage)
+        self._metrics.export_cut_off(lambda: self._health.is_cut_off)
+        return self._health.wrap_store(services.store, self._metrics.record_store_request)
 
     def _open_store(
         self, environment: Environment, policy: Policy, names: Names, store: ObjectStore
@@ -371,6 +381,7 @@ class _Scheduler:
         state, probe_at = "", 0.0
         while not self._stop.wait(_LOOK_SECONDS) and loop.is_alive():
             self._redeclaring.redeclare_if_needed()
+            self._step_back_without_store()
             if time.monotonic() >= probe_at:
                 probe_at = time.monotonic() + _PROBE_SECONDS
                 self._sender.probe_for_alarm()
@@ -388,6 +399,7 @@ class _Scheduler:
         if self._line is not None:
             self._line.close()
         self._farm.connection.close()
+        self._peers.close()
         self._finishers.close()
         self._source.close()
         self._publisher.close()
@@ -399,6 +411,17 @@ class _Scheduler:
         if broke:
             raise RetryableFailure("the scheduler's main loop failed; see the log")
         _log.info("stopped; unfinished requests stay in the broker for the next scheduler")
+
+    def _step_back_without_store(self) -> None:
+        """Leave to other schedulers what this one cannot do; see `storage.health`."""
+        self._source.set_suspended(self._health.is_cut_off)
+        self._finishers.set_suspended(self._health.lacks_store and not self._source.has_lock)
+        if self._webhooks is not None:
+            self._webhooks.consumer.set_suspended(self._health.is_cut_off)
+
+    def _on_inactive(self) -> None:
+        if self._service is not None:
+            self._service.deactivate()
 
     def _finish(self, work: Work) -> Receipt:
         receipt = self._finisher.delegate_or_perform(self._finishers.delegate, work)
@@ -414,7 +437,11 @@ class _Scheduler:
         alarm = self._publisher.alarm
         connected = self._publisher.is_ready and self._source.is_ready
         broker = None if connected else "RabbitMQ, which does not answer"
-        return Unreachable(self._watch.describe_outage(), broker if alarm is None else str(alarm))
+        return Unreachable(
+            store=self._health.describe_outage(),
+            broker=broker if alarm is None else str(alarm),
+            schedulers_without_store=self._peers.list_without_store(PEER_SECONDS),
+        )
 
     def _client_for_tenant(self, tenant: str) -> Client:
         return Client.on(self._farm.of_tenant(tenant), promising=True)
@@ -439,11 +466,13 @@ class _Scheduler:
             return Health(False, "no connection to RabbitMQ")
         if (alarm := self._publisher.alarm) is not None:
             return Health(False, f"waiting for {alarm}")
+        if self._health.is_cut_off:
+            return Health(False, "cut off from the store, which another scheduler can reach")
         # Ready all the same: it takes jobs, and tells their clients why they wait. All schedulers
         # share their settings, so if a fault made them unready, nobody would be left to say so.
         state = "standby: takes over when no other scheduler is active"
         waits = sorted(fault.waiting_status_text(pool) for pool, fault in self._core.present_faults)
         if self._source.is_ready:
             state = "active"
-            waits += filter(None, [self._watch.describe_outage()])
+        waits += filter(None, [self._health.describe_outage()])
         return Health(True, "; waiting for ".join([state, *waits]))

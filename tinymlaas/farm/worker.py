@@ -171,6 +171,7 @@ class _CompilingWorker(WorkerProcess):
             partial(check_store_writable, services.store, bucket_rights(pool)),
             self._health,
             authenticate=lambda store: self._make_result_signer().authenticate(store),
+            store_health=self._store_health,
         )
         plugin = [BUILT_IN[pool].module] if pool in BUILT_IN else []
         fork_server.preload(*plugin, *_TASK_MODULES)

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import contextlib
 import os
 import re
 import secrets
@@ -24,7 +23,7 @@ from tinymlaas.broker.farm_publisher import FarmPublisher
 from tinymlaas.broker.publisher import Publisher
 from tinymlaas.broker.subscriptions import for_kills
 from tinymlaas.broker.topology import Names, worker_topology
-from tinymlaas.contract.errors import RetryableFailure, StoreError
+from tinymlaas.contract.errors import RetryableFailure
 from tinymlaas.contract.job.delivery import Delivery
 from tinymlaas.contract.job.pool_messages import TaskEnd
 from tinymlaas.contract.wire import MalformedMessage
@@ -37,11 +36,11 @@ from tinymlaas.farm.self_checks import SelfChecks
 from tinymlaas.farm.signals import Stop, kill_own_process
 from tinymlaas.farm.spans import open_tracing
 from tinymlaas.farm.stall_detector import StallDetector
+from tinymlaas.farm.store_probes import watch_store
 from tinymlaas.farm.task_logging import TaskTracer
 from tinymlaas.module.source_digest import service_digest
 from tinymlaas.observability.logs import WORKER_SERVICE, add_process_fields, get_logger
 from tinymlaas.observability.metrics import WorkerMetrics
-from tinymlaas.storage import keys
 from tinymlaas.storage.damage import count_unusable
 from tinymlaas.storage.observed import ObservedStore
 from tinymlaas.storage.rights import Rights
@@ -107,6 +106,8 @@ class WorkerProcess(ABC):
         names = services.names
         self._trail = TaskTracer(self._tracing, names.pool_queue(pool), names.workers_exchange)
         publisher = FarmPublisher(self._publisher, names, pool, self._metrics.count_publish)
+        self._store_health = watch_store(services.store, self._report_store)
+        self._metrics.export_cut_off(lambda: self._store_health.is_cut_off)
         self._worker = self._make_pool_worker(
             services, BrokerOutbox(publisher, lambda: stop.stop_requested)
         )
@@ -141,6 +142,15 @@ class WorkerProcess(ABC):
         """Return what keeps the worker from taking tasks for now, if anything does."""
         return None
 
+    def _find_hindrance(self) -> str | None:
+        if self._store_health.lacks_store:
+            return "the store does not answer"
+        return self._reason_to_pause()
+
+    def _report_store(self, has_store: bool) -> None:
+        if self._worker is not None:
+            self._worker.send_heartbeat(has_probed_store=has_store)
+
     def run(self) -> None:
         """Run tasks until told to stop, then drain."""
         assert self._worker is not None  # noqa: S101 - made by __init__
@@ -168,11 +178,11 @@ class WorkerProcess(ABC):
         self._drain(self._worker)
 
     def _take_tasks_if_able(self) -> bool:
-        """Start or stop consuming the pool's queue, depending on `_reason_to_pause`.
+        """Start or stop consuming the pool's queue, depending on `_find_hindrance`.
 
         Return True if consuming was started or stopped.
         """
-        hindrance = self._reason_to_pause()
+        hindrance = self._find_hindrance()
         if self._taking is not None and self._idle and (hindrance or self._paused):
             _log.warning("taking no tasks", reason=hindrance)
             self._stop_consuming()
@@ -249,7 +259,7 @@ class WorkerProcess(ABC):
             with self._metrics.track_busy_time():
                 end = self._worker.handle(body.encode(), earlier + 1)
         finally:
-            if self._reason_to_pause() is not None and self._taking is not None:
+            if self._find_hindrance() is not None and self._taking is not None:
                 stop_consuming(self._taking[1])  # the main loop would be too late for the next task
                 self._paused = True
             self._idle = True
@@ -258,10 +268,8 @@ class WorkerProcess(ABC):
     def _record_task_metrics(self, end: TaskEnd) -> None:
         self._metrics.task_ended(end)
         digest = end.build_outcome.archive_digest if end.build_outcome and not end.cached else None
-        if digest is not None:
-            with contextlib.suppress(StoreError):  # only a metric is missing then
-                info = self._store.head(keys.module_archive(digest))
-                self._metrics.record_module_size(info.size if info else 0)
+        if digest is not None and self._worker is not None:
+            self._metrics.record_module_size(self._worker.module_bytes)
 
     def _handle_kill_message(self, delivery: Delivery) -> None:
         assert self._worker is not None  # noqa: S101 - made by __init__
@@ -294,6 +302,8 @@ class WorkerProcess(ABC):
             return Health(False, "no connection to RabbitMQ")
         if (alarm := self._publisher.alarm) is not None:
             return Health(False, f"waiting for {alarm}")
+        if self._store_health.is_cut_off:
+            return Health(False, "cut off from the store, which another worker can reach")
         awaited = self._worker.describe_store_outage()
         waits = [each for each in (awaited, self._reason_to_pause()) if each]
         waits += [each.waiting_status_text(self._pool_name) for each in self._checks.faults()]

@@ -7,6 +7,7 @@ from collections.abc import Callable
 from dataclasses import replace
 
 from tinymlaas.contract.job.pool_messages import PoolTask, TaskEnd, WorkerStanding
+from tinymlaas.storage.health import StoreHealth
 from tinymlaas.storage.port import ObjectStore
 from tinymlaas.workers.boards.images import Images
 from tinymlaas.workers.boards.owned_board import OwnedBoard, TimingContext
@@ -29,6 +30,7 @@ class BoardWorker(BaseWorker):
         count: Callable[[str], None],
         authenticate: Callable[[ObjectStore], ObjectStore],
         trace: Tracer = no_op_trace,
+        store_health: StoreHealth | None = None,
     ) -> None:
         """Create a farm worker that runs timing tasks on the physical `board`.
 
@@ -36,7 +38,7 @@ class BoardWorker(BaseWorker):
         `count` is called with each module's outcome; see `TimingContext`.
         `authenticate` wraps the store so that it signs times, and returns only authentic ones.
         """
-        super().__init__(identity, store, outbox, limits, trace=trace)
+        super().__init__(identity, store, outbox, limits, trace=trace, store_health=store_health)
         self._board = board
         times = authenticate(self._store)
         self._place = TimingContext(times, identity.pool, images(self._store), count=count)

@@ -47,9 +47,10 @@ from tinymlaas.contract.wire import MAX_TRUSTED_BYTES, parse, parse_stored
 from tinymlaas.signing.keys import PublicKey
 from tinymlaas.signing.stored_module import find_envelope
 from tinymlaas.storage import keys
+from tinymlaas.storage.health import StoreHealth
+from tinymlaas.storage.interruptible import InterruptibleStore, call_interruptibly
 from tinymlaas.storage.observed import failure_kind
-from tinymlaas.storage.outage import StoreOutageDetector
-from tinymlaas.storage.port import ObjectStore, ObjectUnusable
+from tinymlaas.storage.port import ObjectStore, ObjectUnusable, StoreUnavailable
 from tinymlaas.system import fork_server
 from tinymlaas.system.recent_values import RecentValues
 from tinymlaas.workers.tasks.health import MachineHealth
@@ -132,16 +133,20 @@ class BaseWorker(ABC):
         note: Callable[[TaskEvent], None] = lambda note: None,
         trace: Tracer = no_op_trace,
         authenticate: Callable[[ObjectStore], ObjectStore] = lambda store: store,
+        store_health: StoreHealth | None = None,
     ) -> None:
         """Set up a farm worker that looks in `store` for builds that are already finished.
 
         `signer` returns this worker's signing key. A module signed by another key only is treated
         as unfinished: its task just signs it again. `note` gets the observations of the task's
         process. `authenticate` wraps a store so that it returns only authentic results.
+        `store_health` says when to give a task back; it should report to `send_heartbeat`.
         """
         self._who = identity
-        self._watch = StoreOutageDetector()
-        self._store = self._watch.wrap_store(store, lambda *_: None)
+        self._watch = store_health or StoreHealth()
+        watched = self._watch.wrap_store(store, lambda *_: None)
+        self._store: ObjectStore = InterruptibleStore(watched, self._raise_if_cut_off)
+        self._given_back: deque[str] = deque(maxlen=_KILLS_REMEMBERED)  # actions
         self._outbox = outbox
         self._limits = limits
         self._signer = signer
@@ -161,6 +166,7 @@ class BaseWorker(ABC):
         self._short_until = 0.0
         self._leaving = False
         self._giving_up = False
+        self.module_bytes = 0  # of the module that a task has made last
         self.outdated = False  # the compiler changed: a new process has to describe it
 
     def handle(self, body: bytes, deliveries: int = 1) -> TaskEnd:
@@ -188,6 +194,8 @@ class BaseWorker(ABC):
                     end = self._make_end(task, TaskStatus.FAILED, reason, **rest)
                     encoded = self._encode_task_ended(end, trace.start_publish_span(end))
                 self._ends.put(task.task_id, end, len(encoded))
+                if end.status is TaskStatus.RETRY and self._watch.is_cut_off:
+                    self._given_back.append(task.action)
                 self._outbox.tell(encoded)
                 is_done = end.status is TaskStatus.DONE
         finally:
@@ -198,6 +206,16 @@ class BaseWorker(ABC):
             if not is_done or self._has_news():  # the result tells that this worker is idle
                 self.send_heartbeat()
         return end
+
+    def _raise_if_cut_off(self) -> None:
+        """End the running task if a peer has the store that this worker lacks.
+
+        An upload that fills a slow link can make probes fail on each worker in turn. So after two
+        such ends, only the time-outs of its own requests end the same work here.
+        """
+        task = self._task
+        if task and self._watch.is_cut_off and self._given_back.count(task.action) < DELIVERIES:
+            raise StoreUnavailable(f"worker {self._who.worker} is cut off from the store")
 
     def _has_news(self) -> bool:
         """Return whether more has changed since the last heartbeat than that its task is over."""
@@ -240,7 +258,11 @@ class BaseWorker(ABC):
             MalformedMessage: it is neither.
         """
         if RollCalled.TYPE.encode() in body:
-            is_known = self._digest in parse(body, RollCalled).data.known
+            call = parse(body, RollCalled).data
+            if call.peer_has_store is not None:
+                self._watch.on_peer_report(call.peer_has_store)
+                return
+            is_known = self._digest in call.known
             self._short_until = time.monotonic() + SHORT_HEARTBEAT_SECONDS if is_known else 0.0
             self.send_heartbeat()
             return
@@ -249,13 +271,18 @@ class BaseWorker(ABC):
             if task_id not in self._killed:
                 self._killed.append(task_id)
 
-    def send_heartbeat(self) -> None:
-        """Send the scheduler a heartbeat with this worker's state; call it every few seconds."""
+    def send_heartbeat(self, has_probed_store: bool = False) -> None:
+        """Send the scheduler a heartbeat with this worker's state; call it every few seconds.
+
+        With `has_probed_store`, it offers to take the work of peers that lack the store.
+        """
         with self._lock:
             task, self._beat_at = self._task, time.monotonic()
         name = f"{self._who.worker}-{self._beat_at:.3f}"
         source, standing = self._event_source(), self._status(task)
         self._reported = standing
+        if has_probed_store and not (standing.leaving or self._leaving):
+            standing = standing.model_copy(update={"has_store": True})
         # A scheduler that lacks the description could not ask for it after the last heartbeat.
         if self._beat_at < self._short_until and not standing.leaving:
             short = standing.model_copy(update={"description": None})
@@ -268,6 +295,7 @@ class BaseWorker(ABC):
         self._short_until = 0.0
 
     def _status(self, task: PoolTask | None) -> WorkerStanding:
+        lacks_store = self._watch.lacks_store
         return WorkerStanding(
             pool=self._who.pool,
             worker=self._who.worker,
@@ -276,7 +304,8 @@ class BaseWorker(ABC):
             description_digest=self._digest,
             action=task.action if task else None,
             task_id=task.task_id if task else None,
-            leaving=self._leaving and (task is None or self._giving_up),
+            leaving=(self._leaving or lacks_store) and (task is None or self._giving_up),
+            has_store=False if lacks_store else None,
             waits_for=self.describe_store_outage(),
             signer=self._key,
         )
@@ -380,6 +409,7 @@ class BaseWorker(ABC):
         progress = CoalescedProgress(send, 0.0 if is_suspect else self._progress_pause_seconds)
 
         def beat() -> None:
+            self._raise_if_cut_off()
             progress.send_if_due()
             if time.monotonic() - self._beat_at >= self._limits.heartbeat_seconds:
                 self.send_heartbeat()
@@ -390,16 +420,19 @@ class BaseWorker(ABC):
         )
         try:
             end, log = self._run(task, watch)
-        except StoreError as error:  # no credentials, or no room for the result
+        except StoreError as error:  # cut off, no credentials, or no room for the result
             self._watch.on_request_ended(_TASK, failure_kind(error))
             return make_end(task, self._who.worker, **retry_fields(error, task.pool))
         except (OSError, TinymlaasError) as error:  # no space for its folder, or no new process
             return self._retry_result(task, error)
         finally:
             self._watch.forget_request(_TASK)
-        end = validate_task_end(end, task, self._who.worker, self._store)
+        end = validate_task_end(end, task, self._who.worker, self._store, self._on_module_read)
         self.outdated |= end.status is TaskStatus.STALE and self._who.description is not None
         return end.model_copy(update={"log": self._store_log(log)})
+
+    def _on_module_read(self, archive: bytes) -> None:
+        self.module_bytes = len(archive)
 
     @abstractmethod
     def _run(self, task: PoolTask, watch: Monitor) -> tuple[TaskEnd, bytes]:
@@ -462,6 +495,7 @@ class PoolWorker(BaseWorker):
         try_write: Callable[[keys.Key, int], None] = lambda *_: None,
         health: MachineHealth | None = None,
         authenticate: Callable[[ObjectStore], ObjectStore] = lambda store: store,
+        store_health: StoreHealth | None = None,
     ) -> None:
         """Set up a worker that runs tasks in subprocesses; `BaseWorker` explains most arguments.
 
@@ -470,7 +504,9 @@ class PoolWorker(BaseWorker):
         would take so many bytes under a key. `health` checks the machine before each task, and
         after one that fails.
         """
-        super().__init__(identity, store, outbox, limits, signer, note, trace, authenticate)
+        super().__init__(
+            identity, store, outbox, limits, signer, note, trace, authenticate, store_health
+        )
         fork_server.preload(*_TASK_MODULES)
         self._opener = opener
         self._try_write = try_write
@@ -512,12 +548,16 @@ class PoolWorker(BaseWorker):
         """
         if self._unwritten is not None:
             try:
-                self._try_write(*self._unwritten)
+                call_interruptibly(self._raise_if_cut_off, self._try_write, *self._unwritten)
             except StoreError as error:
                 if retry_fields(error, task.pool)["waits_for"]:
                     raise
         self._unwritten = None
-        opener = self._opener if isinstance(self._opener, ToolsFactory) else self._opener()
+        opener = self._opener
+        if not isinstance(opener, ToolsFactory):
+            self._watch.on_request_started(_TASK)  # it may renew the credentials
+            opener = call_interruptibly(self._raise_if_cut_off, opener)
+            self._watch.forget_request(_TASK)
         end, log = run_task(task, self._who.worker, opener, watch)
         if end.waits_for is None:
             self._unwritten = None

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from typing import Any
 
 from tinymlaas.contract.errors import StoreError, TinymlaasError
@@ -50,13 +51,19 @@ def retry_fields(error: TinymlaasError, pool: str) -> dict[str, Any]:
     }
 
 
-def validate_task_end(end: TaskEnd, task: PoolTask, worker: str, store: ObjectStore) -> TaskEnd:
+def validate_task_end(
+    end: TaskEnd,
+    task: PoolTask,
+    worker: str,
+    store: ObjectStore,
+    on_module_read: Callable[[bytes], None] = lambda _: None,
+) -> TaskEnd:
     """Validate the result that a task's process returned; replace a bad one with a failure.
 
     Reads a module's archive: it must exist and match its digest.
     """
     try:
-        wrong = _why_invalid(end, task, worker, store)
+        wrong = _why_invalid(end, task, worker, lambda key: on_module_read(store.get(key)))
     except StoreError as error:  # the store is away: the result may be right
         return end.model_copy(update={**retry_fields(error, task.pool), "outcome": None})
     if wrong is None:
@@ -65,7 +72,9 @@ def validate_task_end(end: TaskEnd, task: PoolTask, worker: str, store: ObjectSt
     return make_end(task, worker, status=TaskStatus.FAILED, reasons=reasons, seconds=end.seconds)
 
 
-def _why_invalid(end: TaskEnd, task: PoolTask, worker: str, store: ObjectStore) -> str | None:
+def _why_invalid(
+    end: TaskEnd, task: PoolTask, worker: str, read_module: Callable[[keys.Key], None]
+) -> str | None:
     claimed = (end.task_id, end.action, end.pool, end.worker)
     if claimed != (task.task_id, task.action, task.pool, worker):
         return "the result of another task"
@@ -79,7 +88,7 @@ def _why_invalid(end: TaskEnd, task: PoolTask, worker: str, store: ObjectStore) 
     archive = end.outcome.archive_digest
     try:
         if archive is not None:
-            store.get(keys.module_archive(archive))
+            read_module(keys.module_archive(archive))
     except (ObjectNotFound, ObjectDamaged):
         return "an outcome whose module does not match its digest"
     return None

@@ -230,6 +230,58 @@ tests:
   - eval_time: 10m
     alertname: TinymlaasStoreAway
     exp_alerts: []
+- name: TinymlaasStoreAway is silent
+  interval: 1m
+  input_series:
+  - series: tinymlaas_store_away{instance="a"}
+    values: 1x20
+  - series: tinymlaas_store_cut_off{instance="a"}
+    values: 1x20
+  alert_rule_test:
+  - eval_time: 10m
+    alertname: TinymlaasStoreAway
+    exp_alerts: []
+- name: TinymlaasCutOffFromStore fires
+  interval: 1m
+  input_series:
+  - series: tinymlaas_store_cut_off{instance="a"}
+    values: 1x9
+  alert_rule_test:
+  - eval_time: 4m
+    alertname: TinymlaasCutOffFromStore
+    exp_alerts:
+    - exp_labels:
+        severity: warning
+        instance: a
+      exp_annotations:
+        summary: a cannot reach the object store
+        description: Its peers can, and do its work. Check the network of its machine.
+        runbook_url: https://docs.example.com/tinymlaas/observability.html#tinymlaascutofffromstore
+        dashboard_url: https://grafana.example.com/d/tinymlaas-reliability?viewPanel=17
+- name: TinymlaasCutOffFromStore is silent
+  interval: 1m
+  input_series:
+  - series: tinymlaas_store_cut_off{instance="a"}
+    values: 0 1 1 0x9
+  alert_rule_test:
+  - eval_time: 3m
+    alertname: TinymlaasCutOffFromStore
+    exp_alerts: []
+- name: TinymlaasPoolWithoutWorkers is silent
+  interval: 1m
+  input_series:
+  - series: tinymlaas_scheduler_active{job="tinymlaas-scheduler", instance="a:9100"}
+    values: 1x400
+  - series: tinymlaas_pool_tasks{job="tinymlaas-scheduler", instance="a:9100", pool="tvm", state="waiting"}
+    values: 1x20
+  - series: tinymlaas_pool_workers{job="tinymlaas-scheduler", instance="a:9100", pool="tvm", state="idle"}
+    values: '0x20'
+  - series: tinymlaas_store_away{job="tinymlaas-scheduler", instance="a:9100"}
+    values: 1x20
+  alert_rule_test:
+  - eval_time: 20m
+    alertname: TinymlaasPoolWithoutWorkers
+    exp_alerts: []
 - name: TinymlaasPoolWithoutWorkers fires
   interval: 1m
   input_series:

@@ -12,9 +12,10 @@ from tests.unit.scheduler.farm import Farm
 from tests.unit.scheduler.world import SERVICE, START, World, board, ended, request
 from tinymlaas.contract.job.client_messages import JobChanged, JobName, JobStanding, JobState
 from tinymlaas.contract.job.delivery import Reply
-from tinymlaas.contract.job.pool_messages import TaskStatus
+from tinymlaas.contract.job.pool_messages import TaskStatus, WorkerStanding
 from tinymlaas.contract.results.report import CandidateStatus
 from tinymlaas.scheduler.core import Core
+from tinymlaas.scheduler.farm_status import farm_overview
 from tinymlaas.scheduler.jobs.admission import Policy
 from tinymlaas.scheduler.ports import Unreachable
 from tinymlaas.scheduler.runtime.in_memory import SystemClock
@@ -172,3 +173,37 @@ def test_a_missing_pool_is_noted_if_the_job_should_have_had_it(
     world.beats(60)
     assert ended(world)[0].state is JobState.DONE
     assert [said in note for note in world.events[0].user_notes] == [True] * (said is not None)
+
+
+def test_a_job_waits_for_the_store_while_all_workers_pause_for_lack_of_it() -> None:
+    world = World(policy=Policy(retries=0))
+    worker = world.workers.pop(0)
+    paused = WorkerStanding(
+        pool="cc",
+        worker=worker.name,
+        service=SERVICE,
+        leaving=True,
+        waits_for=STORE,
+        has_store=False,
+    )
+    world.submit(request("a", "1"))
+    for _ in range(100):
+        world.core.on_heartbeat(paused)
+        wait(world, 5, step=5)
+    view = farm_overview(world.core, most=10)
+    assert (view.jobs[0].waits_for, view.without_store) == (STORE, ("worker cc-0",))
+    assert farm_overview(world.core, "a", most=10).without_store == ()
+    assert len(world.queues["cc"]) == 1
+    world.workers.append(worker)
+    world.beat()
+    world.dispatch()
+    assert ended(world)[0].state is JobState.DONE
+
+
+def test_a_scheduler_without_the_lock_does_not_end_its_former_jobs() -> None:
+    world = slow(World())
+    world.submit(request("a", "1", deadline=START + timedelta(seconds=5)))
+    world.settle()
+    world.core.on_deactivated()
+    wait(world, 10)
+    assert not world.records

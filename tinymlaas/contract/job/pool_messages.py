@@ -438,6 +438,8 @@ class WorkerStanding(Model):
     single heartbeat, with `leaving` and the `fault`. A worker that owns a `board` reports `leaving`
     for as long as the board does not work. With `description_digest`, it offers to leave its
     `description` out; see `RollCall`. A paused worker reports `leaving` and its machine's `fault`.
+    `has_store` is false while it lacks the store, and then an idle worker reports `leaving` too.
+    It is true only in the answer to a `RollCall` about a peer without the store.
     """
 
     pool: PoolName
@@ -453,6 +455,7 @@ class WorkerStanding(Model):
     signer: Sha256 | None = omittable(None)
     board: BoardOffer | None = omittable(None)
     description_digest: Sha256 | None = omittable(None)
+    has_store: bool | None = omittable(None)
 
 
 class WorkerSeen(ExtendedEvent):
@@ -469,6 +472,7 @@ class WorkerSeen(ExtendedEvent):
         "fault": True,
         "signer": True,
         "description_digest": True,
+        "has_store": True,
     }
     type: Literal["tinymlaas.pool.hello.v1"] = "tinymlaas.pool.hello.v1"
     data: WorkerStanding
@@ -508,18 +512,19 @@ class RollCall(Model):
     """Names the worker pool whose workers are asked to send a heartbeat now.
 
     Those whose description's digest is `known` may send short heartbeats for 90 seconds, or until
-    a roll call does not name it.
+    a roll call does not name it. `peer_has_store` passes on a worker's `has_store`.
     """
 
     pool: PoolName
     known: tuple[Sha256, ...] = omittable(())
+    peer_has_store: bool | None = omittable(None)
 
 
 class RollCalled(ExtendedEvent):
     """The scheduler asks all workers of a pool for a heartbeat, first when it becomes active."""
 
     TYPE: ClassVar[str] = "tinymlaas.pool.rollcall.v1"
-    NEWER: ClassVar[Fields] = {"known": True}
+    NEWER: ClassVar[Fields] = {"known": True, "peer_has_store": True}
     type: Literal["tinymlaas.pool.rollcall.v1"] = "tinymlaas.pool.rollcall.v1"
     data: RollCall
 

@@ -174,12 +174,14 @@ class FarmView(QueueOverview):
     """The counts of jobs, with lists of unfinished and finished ones.
 
     `jobs` has running jobs before waiting ones. `ended` has the latest that finished under this
-    `scheduler`, newest first.
+    `scheduler`, newest first. `without_store` names the schedulers and workers that cannot reach
+    the store; a tenant is not told.
     """
 
     scheduler: str = ""
     jobs: tuple[JobLine, ...] = ()
     ended: tuple[EndLine, ...] = ()
+    without_store: tuple[str, ...] = omittable(())
 
 
 class QueueStatusReply(ExtendedEvent):
@@ -190,6 +192,7 @@ class QueueStatusReply(ExtendedEvent):
     NEWER: ClassVar[Fields] = {
         "pools": {EACH: {"missing_kernels": True, "paused": True}},
         "ended": {EACH: {"figures": True}},
+        "without_store": True,
     }
     type: Literal["tinymlaas.queue.state.v1"] = "tinymlaas.queue.state.v1"
     data: FarmView

@@ -123,6 +123,7 @@ class FarmMetrics(ProcessMetrics):
         super().__init__(version, process, publishes)
         self._blocked = self.gauge(table.BROKER_BLOCKED)
         self._store_away = self.gauge(table.STORE_AWAY)
+        self._cut_off = self.gauge(table.STORE_CUT_OFF)
         self._fault = self.gauge(table.FAULT)
         self._fault_labels = {
             (pool or "scheduler", cause.value) for cause in Cause if cause not in PAUSE_CAUSES
@@ -135,6 +136,10 @@ class FarmMetrics(ProcessMetrics):
         self._fault_labels |= now
         for labels in self._fault_labels:
             self._fault.labels(*labels).set(labels in now)
+
+    def export_cut_off(self, is_cut_off: Callable[[], bool]) -> None:
+        """Export whether a peer has the store that this process lacks."""
+        self._cut_off.set_function(is_cut_off)
 
     def set_outages(self, blocked: Callable[[], object], store_away: Callable[[], object]) -> None:
         """Export whether RabbitMQ is blocked and whether the store is down, as the

@@ -109,6 +109,11 @@ STORE_AWAY = _gauge(
     "1 while the process's requests to the object store fail or hang.",
     (*SCHEDULER, *WORKER),
 )
+STORE_CUT_OFF = _gauge(
+    "tinymlaas_store_cut_off",
+    "1 while the process cannot reach the object store, and leaves its work to a peer that can.",
+    (*SCHEDULER, *WORKER),
+)
 FAULT = _gauge(
     "tinymlaas_fault",
     "1 while the scheduler or a pool (`part`) has a fault that only the operator can fix.",

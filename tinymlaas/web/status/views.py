@@ -39,6 +39,7 @@ def overview_values(view: FarmView) -> dict[str, Any]:
         for each in describe_missing_kernels(pool.missing_kernels)
     ]
     limitations += [line for pool in view.pools for line in pool.describe_pauses()]
+    limitations += [f"The {name} cannot reach the store" for name in view.without_store]
     return {"view": view, "counts": counts, "limitations": limitations}
 
 

@@ -68,6 +68,8 @@ spec:
 
         unless on (pool) tinymlaas_board_pool
 
+        unless on () max(tinymlaas_store_away unless tinymlaas_store_cut_off == 1) == 1
+
         unless on () max(tinymlaas_broker_blocked) == 1'
       for: 10m
       labels:
@@ -270,7 +272,7 @@ spec:
         runbook_url: https://docs.example.com/tinymlaas/observability.html#tinymlaasbrokeralarm
         dashboard_url: https://grafana.example.com/d/tinymlaas-reliability?viewPanel=17
     - alert: TinymlaasStoreAway
-      expr: max(tinymlaas_store_away) == 1
+      expr: max(tinymlaas_store_away unless tinymlaas_store_cut_off == 1) == 1
       for: 5m
       labels:
         severity: critical
@@ -278,6 +280,16 @@ spec:
         summary: The farm waits for the object store
         description: It, or the service that gives its credentials, does not answer; jobs wait for it.
         runbook_url: https://docs.example.com/tinymlaas/observability.html#tinymlaasstoreaway
+        dashboard_url: https://grafana.example.com/d/tinymlaas-reliability?viewPanel=17
+    - alert: TinymlaasCutOffFromStore
+      expr: max by (instance) (tinymlaas_store_cut_off) == 1
+      for: 2m
+      labels:
+        severity: warning
+      annotations:
+        summary: '{{ $labels.instance }} cannot reach the object store'
+        description: Its peers can, and do its work. Check the network of its machine.
+        runbook_url: https://docs.example.com/tinymlaas/observability.html#tinymlaascutofffromstore
         dashboard_url: https://grafana.example.com/d/tinymlaas-reliability?viewPanel=17
     - alert: TinymlaasBrokerFlaps
       expr: increase(tinymlaas_broker_connections_total{link!="control"}[15m]) > 5

@@ -1,0 +1,69 @@
+"""Lets schedulers tell each other whether they can reach the store."""
+
+from __future__ import annotations
+
+import contextlib
+import time
+from collections.abc import Callable
+
+from pydantic import ValidationError
+
+from tinymlaas.broker.consumer import Consumer, Subscription
+from tinymlaas.broker.publisher import Message, Publisher
+from tinymlaas.broker.topology import Names
+from tinymlaas.contract.base import Model
+from tinymlaas.contract.job.delivery import Delivery
+from tinymlaas.contract.wire import parse_stored
+
+# On the exchange for workers, which only schedulers may write. No pool's name has a dot.
+_KEY = "scheduler.peers"
+_PREFETCH = 16
+
+
+class _Report(Model):
+    scheduler: str
+    has_store: bool
+
+
+class SchedulerPeers:
+    """Sends this scheduler's reports, and receives those of all. A report may be lost."""
+
+    def __init__(self, url: str, names: Names, publisher: Publisher, own_name: str) -> None:
+        """Prepare to send through `publisher`; `start` begins to receive."""
+        self._exchange = names.kill_exchange
+        self._publisher = publisher
+        self._own_name = own_name
+        self._lacked_at: dict[str, float] = {}
+        reports = Subscription("peers", _PREFETCH, self._exchange, _KEY)
+        self._consumer = Consumer(url, "scheduler peers", [reports])
+
+    def start(self, on_report: Callable[[bool], None]) -> None:
+        """Call `on_report` with whether a peer has the store, each time that one says so."""
+
+        def receive(delivery: Delivery) -> None:
+            self._consumer.ack(delivery.token)
+            with contextlib.suppress(ValidationError):
+                report = parse_stored(delivery.body, _Report)
+                if not report.has_store:
+                    self._lacked_at[report.scheduler] = time.monotonic()
+                if report.scheduler != self._own_name:
+                    on_report(report.has_store)
+
+        self._consumer.start(receive)
+
+    def report(self, has_store: bool) -> None:
+        """Tell all schedulers whether this one has the store."""
+        if self._publisher.is_ready:  # it would be outdated when the connection is back
+            body = _Report(scheduler=self._own_name, has_store=has_store).model_dump_json()
+            self._publisher.publish(Message(self._exchange, _KEY, body.encode(), lasting=False))
+
+    def list_without_store(self, seconds: float) -> tuple[str, ...]:
+        """Return the schedulers that have lacked the store within the last `seconds`."""
+        for name, at in list(self._lacked_at.items()):
+            if time.monotonic() - at > seconds:
+                del self._lacked_at[name]
+        return tuple(sorted(self._lacked_at))
+
+    def close(self) -> None:
+        """Stop receiving."""
+        self._consumer.close()

@@ -1,0 +1,133 @@
+"""The rule by which a scheduler or worker steps back while it cannot reach the store.
+
+A process cannot tell by itself whether the store is down or only its own way to it. So one that
+*lacks* the store says so to its peers, which probe the store and answer if they have it. It is
+*cut off* if a probe that it starts after such an answer fails too. That order matters: when an
+outage of the store begins or ends, processes do not notice at the same moment.
+"""
+
+from __future__ import annotations
+
+import math
+import threading
+import time
+from collections.abc import Callable, Hashable
+from functools import partial
+
+from tinymlaas.storage.outage import AWAY, StoreOutageDetector
+
+PEER_SECONDS = 10.0  # for which a peer's report counts
+_REPEAT_SECONDS = 2.0  # between two probes or reports; also how long a request hangs before a probe
+_PROBE_SECONDS = 5.0  # allows for one dead connection
+_SECOND_PROBE_SECONDS = 3.0
+
+ProbeEnded = Callable[[str | None], None]
+"""Takes a probe's `failure_kind`."""
+
+
+class StoreHealth(StoreOutageDetector):
+    """Decides whether this process lacks the store, and whether it is cut off. Thread-safe.
+
+    A healthy process sends no probe and no report unless a peer lacks the store.
+    """
+
+    def __init__(
+        self,
+        start_probe: Callable[[ProbeEnded], None] = lambda _: None,
+        report: Callable[[bool], None] = lambda _: None,
+        now: Callable[[], float] = time.monotonic,
+    ) -> None:
+        """Start healthy. Neither callback may block; `report` tells peers if we have the store."""
+        super().__init__(now)
+        self._start_probe = start_probe
+        self._report = report
+        self._lock = threading.RLock()
+        self._fault: str | None = None
+        self._has_doubt = False
+        self._is_asked = False
+        self._is_probing = False
+        self._probed_at = -math.inf
+        self._reported_at = -math.inf
+        self._answered_at = -math.inf
+        self._first_peer_at = -math.inf
+        self._last_peer_at = -math.inf
+
+    @property
+    def lacks_store(self) -> bool:
+        """Whether the store does not answer this process, which must then take no work."""
+        return self._fault is not None
+
+    @property
+    def is_cut_off(self) -> bool:
+        """Whether a peer has the store that this process lacks, and so should get its work."""
+        now = self._now()
+        has_peer = now - self._last_peer_at < PEER_SECONDS
+        return self.lacks_store and has_peer and now - self._first_peer_at > _SECOND_PROBE_SECONDS
+
+    def describe_outage(self) -> str | None:
+        """Return what jobs wait for, or None if the store answers."""
+        return AWAY.get(self._fault or "") or super().describe_outage()
+
+    def request_probe(self) -> None:
+        """Have the store probed soon, because some request has got no answer."""
+        self._has_doubt = True
+
+    def on_request_ended(self, who: Hashable, fault: str | None) -> None:
+        """Record the end of a request. A refusal is an answer: it needs an operator, not a peer."""
+        super().on_request_ended(who, fault)
+        if fault in AWAY:
+            self.request_probe()
+        else:
+            self._answered_at = self._now()
+
+    def on_peer_report(self, has_store: bool) -> None:
+        """Process a peer's report."""
+        with self._lock:
+            if not self.lacks_store:
+                self._is_asked |= not has_store
+            elif has_store:
+                now = self._now()
+                if now - self._last_peer_at >= PEER_SECONDS:
+                    self._first_peer_at = now
+                    self._probe()
+                self._last_peer_at = now
+
+    def tick(self) -> None:
+        """Start a probe and send a report if they are due. Call this about twice a second."""
+        with self._lock:
+            now = self._now()
+            if self._is_probing:
+                if now - max(self._probed_at, self._answered_at) > _PROBE_SECONDS:
+                    self._fault = self._fault or "unavailable"
+            elif now - self._probed_at >= _REPEAT_SECONDS and self._needs_probe():
+                self._probe()
+            if self.lacks_store and now - self._reported_at >= _REPEAT_SECONDS:
+                self._reported_at = now
+                self._report(False)
+
+    def _needs_probe(self) -> bool:
+        hangs = self.seconds_without_answer() > _REPEAT_SECONDS
+        return hangs or self.lacks_store or self._has_doubt or self._is_asked
+
+    def _probe(self) -> None:
+        self._probed_at = self._now()
+        on_end = partial(self._on_probe_ended, self._probed_at, self._is_asked)
+        self._is_probing = True
+        self._has_doubt = False
+        self._is_asked = False
+        self._start_probe(on_end)
+
+    def _on_probe_ended(self, began: float, was_asked: bool, fault: str | None) -> None:
+        with self._lock:
+            if began != self._probed_at:  # a later probe has replaced it
+                return
+            self._is_probing = False
+            self.on_request_ended(self, fault)
+            is_prompt = self._now() - began <= _PROBE_SECONDS
+            if fault in AWAY:
+                self._fault = fault
+            elif is_prompt or not self.is_cut_off:  # a slow store is better than none
+                self._fault = None
+                self._last_peer_at = -math.inf
+            if was_asked and is_prompt and fault is None:
+                self._report(True)
