@@ -31,7 +31,7 @@ from tinymlaas.contract.job.task_adapter import infer_label
 from tinymlaas.contract.module.board_times import BoardTime
 from tinymlaas.contract.results.history import RaceRecord
 from tinymlaas.contract.wire import MalformedMessage
-from tinymlaas.scheduler.dispatch.actions import Actions
+from tinymlaas.scheduler.dispatch.actions import WAKE_ACTION, Actions
 from tinymlaas.scheduler.dispatch.board_pools import BoardPools
 from tinymlaas.scheduler.dispatch.descriptions import Descriptions
 from tinymlaas.scheduler.dispatch.faults import Faults, NoKeyring, PoolKeys
@@ -122,7 +122,7 @@ class Core:
         self._meter = meter or NullMeter()
         self._trail: JobObserver = trail or NullJobObserver()
         self._cancellations = PendingCancellations()
-        self.known = KnownPools(pools, service)
+        self.known = KnownPools(pools, service, policy)
         self.descriptions = Descriptions(self._effects)
         self._board_pools = BoardPools(policy.boards, policy.worker_seconds)
         self._status = StatusMessages(self._effects, clock)
@@ -160,21 +160,21 @@ class Core:
             self.finished_jobs,
         )
         shared = SharedState(
-            self._jobs,
-            self._effects,
-            self._clock,
-            self._turns,
-            self.actions,
-            self.known,
-            self._status,
-            self._ending,
-            self._meter,
-            self._trail,
-            self._current,
-            self._policy,
-            self._boards,
-            self._board_pools,
-            self._events,
+            jobs=self._jobs,
+            effects=self._effects,
+            clock=self._clock,
+            turns=self._turns,
+            actions=self.actions,
+            pools=self.known,
+            status=self._status,
+            ending=self._ending,
+            meter=self._meter,
+            trail=self._trail,
+            current=self._current,
+            policy=self._policy,
+            boards=self._boards,
+            board_pools=self._board_pools,
+            event_counts=self._events,
         )
         self._lifecycle = Lifecycle(shared)
         self._outages = Outages(shared, self.faults)
@@ -205,6 +205,7 @@ class Core:
 
     def on_deactivated(self) -> None:
         """Drop all jobs and pending effects, since another scheduler may have these jobs now."""
+        self.known = self.known.copy_without_descriptions()  # pools may change meanwhile
         self._drop_jobs()
         self._effects.clear()
         self.faults.requests.clear()
@@ -469,10 +470,9 @@ class Core:
         elif self.actions.is_long(standing.action) and workers.count() > 1:
             news = None  # it may drain for minutes: new tasks need the version of the others
         else:
-            # Stored descriptions are unsigned, so no job may deliver what a wrong one has chosen.
             if self.known.contradicts_store(standing):
                 self._lifecycle.discard_candidates(standing.pool)
-            news = self.known.on_heartbeat(standing)
+            news = self.known.on_heartbeat(standing, now)
         if news is not None:
             self._emit(StorePool(news))
         if not standing.leaving and workers.last_heartbeat_time(standing.worker) is None:
@@ -499,6 +499,8 @@ class Core:
         end = self.faults.retry_if_signer_untrusted(check_outcome_matches_task(end))
         wanted = self.actions.get(end.action)
         action = self.actions.on_task_end(end, self._clock.seconds())
+        if end.action == WAKE_ACTION:
+            return
         self._meter.task_ended(end, wanted.need.label if wanted else infer_label(end))
         if action is None:
             again = end.status in (TaskStatus.RETRY, TaskStatus.SUSPECT, TaskStatus.STALE)
@@ -550,6 +552,9 @@ class Core:
                     self._ending.end_with_state(job, JobState.FAILED, (reason,))
         for end in self.actions.tick(now, cut_off=self.away.broker is not None):
             self.on_task_ended(end)
+        for pool in self.actions.pools.values():
+            if not pool.workers.count():
+                self.known.on_pool_empty(pool.name)
         self._count_waiting_time(now)
         self._turns.workers = sum(pool.workers.count() for pool in self.actions.pools.values())
         self._lifecycle.tick()

@@ -15,6 +15,8 @@ from tinymlaas.contract.digest import sha256
 from tinymlaas.contract.errors import NotInstalled
 from tinymlaas.contract.job.load import PoolLoad
 from tinymlaas.contract.job.pool_messages import (
+    InspectTask,
+    ModelFile,
     PoolTask,
     RollCall,
     RollCalled,
@@ -38,6 +40,7 @@ from tinymlaas.scheduler.jobs.job import CurrentJobs, FarmJob
 from tinymlaas.scheduler.work_items import WorkItem
 
 SOURCE = "tinymlaas/scheduler"
+WAKE_ACTION = sha256(b"wake up")
 
 
 def task_message(action: Action, policy: Policy, sent: TraceContexts | None) -> bytes:
@@ -65,6 +68,22 @@ def task_message(action: Action, policy: Policy, sent: TraceContexts | None) -> 
         tracestate=None if sent else first.tracestate,
     )
     return event.to_json()
+
+
+def wake_message(pool: str, now: float) -> bytes:
+    """Return a task whose only use is to make an autoscaler start a worker.
+
+    No worker has its version, so those of any release return it untried.
+    """
+    task = PoolTask(
+        task_id=sha256(f"wake {pool} {now!r}".encode())[:32],
+        action=WAKE_ACTION,
+        pool=pool,
+        service="wake-up call",
+        seconds=1.0,
+        work=InspectTask(model=ModelFile(digest=WAKE_ACTION)),
+    )
+    return TaskSent(id=task.task_id, source=SOURCE, data=task).to_json()
 
 
 def kill_message(task_id: str, action: str) -> bytes:
@@ -152,6 +171,11 @@ class Actions:
             self._trail.on_task_requested(job, need)
             if action.sent is None and action.retry_at is None:
                 self._lane_of(action).add(job, need.action, may_catch_up=job.may_catch_up(now))
+
+    def wake(self, name: str) -> None:
+        """Have a worker of a pool started, unless it has a worker or a task."""
+        pool = self.pool(name)
+        pool.should_wake = not pool.workers.count() and not pool.out
 
     def send_next(self, job: FarmJob, digest: str) -> None:
         """Move an action to the front, as the rest of the turn of `job`.
@@ -262,6 +286,8 @@ class Actions:
                 if (left := self._actions.get(digest)) is not None:
                     left.begun.pop(standing.worker, None)
             return
+        pool.should_wake = False
+        pool.has_wake_call = False
         action = self._find_action_in_pool(standing.pool, standing.action or "")
         if action is not None:
             self._mark_running(action, standing.task_id or "", now)
@@ -525,6 +551,11 @@ class Actions:
         if now < self._send_from:
             return
         for pool in self.pools.values():
+            if pool.should_wake:  # its tasks may come from a description that nobody has signed
+                if not pool.has_wake_call:
+                    pool.has_wake_call = True
+                    self._effects.append(SendTask(pool.name, wake_message(pool.name, now)))
+                continue
             self._release_siblings(pool)
             window = max(pool.workers.count(), 1) * self._policy.per_worker
             while len(pool.out) < window:
@@ -658,7 +689,7 @@ class Actions:
             name: PoolLoad(
                 pool.workers.count(),
                 pool.workers.count() - pool.workers.count_idle(),
-                waiting[name],
+                max(waiting[name], int(pool.has_wake_call)),
                 len(pool.out),
                 oldest.get(name, 0.0),
             )

@@ -17,6 +17,7 @@ from tinymlaas.contract.job.pool_messages import (
 from tinymlaas.contract.module.board_times import BoardOffer
 from tinymlaas.contract.module.compiler import CompilerDescription
 from tinymlaas.scheduler.dispatch.lanes import Lane, moving_average
+from tinymlaas.scheduler.dispatch.pool_versions import PoolVersions
 from tinymlaas.scheduler.dispatch.sibling_builds import SiblingBuilds
 from tinymlaas.scheduler.dispatch.worker_deaths import DEATHS, can_blame
 from tinymlaas.scheduler.effects import JobKey
@@ -197,19 +198,31 @@ class KnownPools:
     An expected pool that is still unknown is *missing*. Jobs that may need its compiler wait for
     it, but only for a while: then jobs for any compiler are planned without it, and their result
     says so.
+
+    A stored description is *unconfirmed* unless it is authentic, and a scheduler of our version has
+    heard it from a worker. Jobs wake such a pool and wait, until it is *overdue*.
     """
 
-    def __init__(self, expected: Sequence[str], service: str) -> None:
+    def __init__(self, expected: Sequence[str], service: str, policy: Policy | None = None) -> None:
         """Start with no pool known. `expected` are the names of pools, `service` is our own
         version.
         """
         self._expected = tuple(expected)
         self._own = service
         self._descriptions: dict[str, PoolDescription] = {}
-        self._unconfirmed: set[str] = set()  # pools that are known only from the store
+        self._policy = policy or Policy()
+        self._versions: dict[str, PoolVersions] = {}
+        self._only_stored: set[str] = set()
+        self._unconfirmed: set[str] = set()
+        self._overdue: set[str] = set()
+        self._woken_at: dict[str, float] = {}
         self._described: tuple[CompilerDescription, ...] | None = None
         self._since: float | None = None
         self.not_installed: Sequence[str] = ()  # compilers that a laptop could have
+
+    def copy_without_descriptions(self) -> KnownPools:
+        """Return the same expected pools, all of them missing."""
+        return KnownPools(self._expected, self._own, self._policy)
 
     def seconds_waited_for_pools(self, now: float) -> float:
         """Return for how many seconds jobs have waited for missing pools."""
@@ -218,7 +231,8 @@ class KnownPools:
         return now - self._since
 
     def restart_wait_timer(self) -> None:
-        """Restart the timer that limits how long jobs wait for pools that never had a worker."""
+        """Restart the timers that limit how long jobs wait for missing and unconfirmed pools."""
+        self._woken_at.clear()
         self._since = None
 
     def missing_pools(self) -> list[str]:
@@ -234,38 +248,82 @@ class KnownPools:
         names = required_pools(compiler, self.all_compilers())
         return [pool for pool in missing if pool in names]
 
-    def contradicts_store(self, standing: WorkerStanding) -> bool:
-        """Return whether a pool's first worker has another compiler than the store describes."""
-        return (
-            standing.pool in self._unconfirmed
-            and not standing.leaving
-            and standing.description != self._descriptions[standing.pool].description
-        )
+    def unconfirmed_pools_for(self, compiler: str) -> list[str]:
+        """Return the unconfirmed pools that an order for `compiler` depends on."""
+        if compiler in RACES or not self._unconfirmed:
+            return sorted(self._unconfirmed)
+        needed = {PREPARE_POOL, *required_pools(compiler, self.all_compilers())}
+        return sorted(self._unconfirmed & needed)
 
-    def on_heartbeat(self, standing: WorkerStanding) -> PoolDescription | None:
-        """Process a worker's description of its pool. Return it if it is new and should be
-        stored.
+    def waking_pools_for(self, compiler: str) -> list[str]:
+        """Return the unconfirmed pools of compilers that an order still has to wait for."""
+        pools = self.unconfirmed_pools_for(compiler)
+        return [pool for pool in pools if pool != PREPARE_POOL and pool not in self._overdue]
+
+    def overdue_pools_for(self, compiler: str) -> list[str]:
+        """Return the pools whose unconfirmed descriptions are used for an order."""
+        return [pool for pool in self.unconfirmed_pools_for(compiler) if pool in self._overdue]
+
+    def start_wake_timer(self, pool: str, now: float) -> None:
+        """Note that a job waits for an unconfirmed pool. The first job's time counts for all."""
+        self._woken_at.setdefault(pool, now)
+
+    def mark_overdue(self, now: float) -> set[str]:
+        """Stop waiting for the pools that have not woken in time, and return those that are new."""
+        late = {
+            name for name, at in self._woken_at.items() if now - at >= self._policy.wake_seconds
+        }
+        new = (late & self._unconfirmed) - self._overdue
+        self._overdue |= new
+        return new
+
+    def contradicts_store(self, standing: WorkerStanding) -> bool:
+        """Return whether a pool's first worker outdates what was planned from the store."""
+        if standing.pool not in self._only_stored or standing.leaving:
+            return False
+        stored = self._descriptions[standing.pool]
+        return standing.pool in self._overdue or standing.description != stored.description
+
+    def on_heartbeat(self, standing: WorkerStanding, now: float) -> PoolDescription | None:
+        """Process a worker's description of its pool. Return a description to store, if any.
+
+        Jobs are planned for the worker that was heard last, so that each version gets work.
         """
-        description = PoolDescription(
-            pool=standing.pool,
-            service=standing.service,
-            description=standing.description,
-        )
         if standing.leaving:
             return None
-        self._unconfirmed.discard(standing.pool)
-        if self._descriptions.get(standing.pool) == description:
-            return None
-        self._descriptions[standing.pool] = description
-        self._described = None
-        return description
+        pool = standing.pool
+        heard = PoolDescription(
+            pool=pool,
+            service=standing.service,
+            description=standing.description,
+            signature=standing.description_signature,
+            confirmed_by=self._own,
+        )
+        for names in (self._only_stored, self._unconfirmed, self._overdue):
+            names.discard(pool)
+        self._use(heard)
+        if pool not in self._versions:
+            self._versions[pool] = PoolVersions(self._own, self._policy.worker_seconds)
+        return self._versions[pool].on_heartbeat(heard, now)
+
+    def on_pool_empty(self, pool: str) -> None:
+        """Plan for the version that was stored, whichever worker was the last to go."""
+        if (versions := self._versions.get(pool)) is not None and versions.chosen is not None:
+            self._use(versions.chosen)
+
+    def _use(self, new: PoolDescription) -> None:
+        old = self._descriptions.get(new.pool)
+        if old is None or (old.service, old.description) != (new.service, new.description):
+            self._descriptions[new.pool] = new
+            self._described = None
 
     def load_stored_description(self, description: PoolDescription) -> None:
         """Add a stored description, unless a worker has already described the pool."""
         if description.pool in self._expected and description.pool not in self._descriptions:
-            self._descriptions[description.pool] = description
-            self._unconfirmed.add(description.pool)
-            self._described = None
+            self._use(description)
+            self._only_stored.add(description.pool)
+            if description.confirmed_by != self._own:
+                self._unconfirmed.add(description.pool)
 
     def work_item(self, task: Model, pool: str = PREPARE_POOL) -> WorkItem:
         """Return the item that sends `task` to `pool`, for the version that its workers have."""
@@ -274,7 +332,8 @@ class KnownPools:
     def service_version(self, pool: str) -> str:
         """Return the version of our software that the workers of `pool` run."""
         description = self._descriptions.get(pool)
-        return description.service if description is not None else self._own
+        is_waking = pool in self._unconfirmed and pool not in self._overdue
+        return self._own if description is None or is_waking else description.service
 
     def missing_kernels(self) -> dict[str, dict[str, str]]:
         """Return for each pool the kernel libraries that it cannot build with, and why."""
@@ -339,7 +398,7 @@ class Pool:
 
     `out` holds the work items that have been sent to it. `average` is the time of a task, and
     `averages` that of each kind. `long_passed_over` is the time since which long work has waited
-    while none was running.
+    while none was running. While it `should_wake`, it gets only a wake-up call.
     """
 
     def __init__(self, name: str, policy: Policy) -> None:
@@ -348,6 +407,8 @@ class Pool:
         self.workers = LiveWorkers(policy.worker_seconds)
         self.short, self.long = Lane(policy), Lane(policy)
         self.out: set[str] = set()
+        self.should_wake = False
+        self.has_wake_call = False
         self.siblings = SiblingBuilds(self.out)
         self.average: float | None = None
         self.averages: dict[str, float] = {}

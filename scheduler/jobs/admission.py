@@ -44,6 +44,7 @@ class Policy:
     causes. A job is planned again up to `replans` times if no worker of its version
     takes it. Pools that have never had a worker are waited for up to `pool_seconds`. A scheduler
     that becomes active sends nothing for `settle_seconds`, in which workers report their tasks.
+    A pool whose stored description is not confirmed is waited for up to `wake_seconds`.
 
     With `signs_winners_only`, only a job's winner gets a signature and an image for devices, in a
     task of its own. A laptop makes no images, so there each build signs its module.
@@ -69,6 +70,7 @@ class Policy:
     patient: bool = True
     replans: int = 10
     pool_seconds: float = 30.0
+    wake_seconds: float = 300.0
     settle_seconds: float = 1.0
     monthly: MonthlyLimits = field(default_factory=MonthlyLimits)
     monthly_of: Mapping[str, MonthlyLimits] = field(default_factory=dict)

@@ -46,7 +46,7 @@ class ListedCandidates(NamedTuple):
     candidates: list[WorkItem | CandidateReport]
 
 
-@dataclass(frozen=True)
+@dataclass(frozen=True, kw_only=True)
 class SharedState:
     """The scheduler's state that all phases share. Phases request I/O by appending to `effects`."""
 

@@ -81,7 +81,11 @@ def _labels(job: FarmJob) -> dict[str, str] | None:
 
 def _describe_missing_pools(plan: Plan, known: KnownPools) -> list[str]:
     needed = known.missing_pools_for(plan.order.compiler)
-    return [f"pool {name}, which has never had a worker" for name in needed]
+    waking = known.waking_pools_for(plan.order.compiler)
+    return [
+        *(f"pool {name}, which has never had a worker" for name in needed),
+        *(f"pool {name}, which must start a worker to confirm its version" for name in waking),
+    ]
 
 
 def missed_deadline_message(job: FarmJob, actions: Actions, known: KnownPools) -> str:

@@ -1,11 +1,12 @@
 """Moves each job through its phases. This is the only place that says which follows which.
 
 A job's files are stored, and it is queued. When its turn comes, it gets a plan and passes through
-`SEQUENCE`. There are seven other transitions:
+`SEQUENCE`. There are eight other transitions:
 
 - After new times from a board it goes back, since the winner may have changed (`next_phase`).
 - If a task meets a worker of another version, it is queued again (`Lifecycle.replan`).
 - So it is if a worker contradicts its pool's stored description (`discard_candidates`).
+- So it is if `prepare` does not wake after an upgrade (`_use_earlier_inspections`).
 - So it is if its tenant has too many planned jobs after a pool was away (`_requeue_surplus`).
 - If a stored object is lost, even while the job ends, it is queued again (`Lifecycle.repair`).
 - If a worker finds that a file must be unpacked, the job is queued again, and begins with that.
@@ -21,7 +22,7 @@ from typing import NamedTuple
 from tinymlaas.contract.codes import Code
 from tinymlaas.contract.job.client_messages import JobState
 from tinymlaas.contract.job.jobs import Outcome
-from tinymlaas.contract.job.pool_messages import TaskEnd, TaskStatus
+from tinymlaas.contract.job.pool_messages import PREPARE_POOL, TaskEnd, TaskStatus
 from tinymlaas.contract.module.board_times import BoardTime
 from tinymlaas.contract.results.history import RaceRecord
 from tinymlaas.scheduler.effects import JobKey
@@ -40,6 +41,7 @@ from tinymlaas.scheduler.phases.preparation import (
     TrainModel,
     UnpackFiles,
 )
+from tinymlaas.scheduler.phases.waking import wake_pools
 from tinymlaas.scheduler.ports import OrderFacts
 from tinymlaas.scheduler.rules.unpacking import has_zipped_samples
 from tinymlaas.scheduler.work_items import WorkItem
@@ -144,6 +146,8 @@ class Lifecycle:
             self._plan_again(job)
         while job.plan is not None and not _present_phase(job).is_waiting():
             self._enter(job, next_phase(job.phase, job.plan))
+        if job.plan is not None:
+            wake_pools(job.plan, self._shared)
         if job.phase is Phase.WAITING_FOR_POOL:
             self._waiting_for_pool[job.key] = None
 
@@ -229,6 +233,8 @@ class Lifecycle:
 
     def tick(self) -> None:
         """Check planned jobs' time limits and pools, move them on, and plan waiting jobs."""
+        if PREPARE_POOL in self._shared.pools.mark_overdue(self._shared.clock.seconds()):
+            self._use_earlier_inspections()
         for job in self._shared.turns.planned_jobs():
             with self._shared.current.mark_in_progress(job.key):
                 _present_phase(job).tick()
@@ -237,6 +243,12 @@ class Lifecycle:
                     _present_phase(job).park_if_no_workers()
         self._requeue_surplus()
         self.plan_waiting_jobs()
+
+    def _use_earlier_inspections(self) -> None:
+        """Have jobs that wait for their model look it up under the pool's stored version."""
+        for job in self._shared.turns.planned_jobs():
+            if job.phase in (Phase.CHECKING_ORDER, Phase.PREPARING_MODEL):
+                plan_of(job).is_outdated = True
 
     def _requeue_surplus(self) -> None:
         """Requeue a tenant's active jobs that exceed its share and so delay other tenants."""

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from functools import partial
 
+from tinymlaas.contract.codes import Code
 from tinymlaas.contract.compiler_names import RACES
 from tinymlaas.contract.device import DeviceProfile
 from tinymlaas.contract.errors import Rejection
@@ -40,7 +41,7 @@ class WaitForPools(JobPhase):
     """Waits until each pool that the job needs has had a worker, and so described its compiler.
 
     A pool that the order names is waited for without limit. For an order for any compiler there
-    is a limit, as a pool may be gone for good.
+    is a limit, as a pool may be gone for good. A pool that is being woken has a limit of its own.
     """
 
     def start(self) -> None:
@@ -52,6 +53,8 @@ class WaitForPools(JobPhase):
     def is_waiting(self) -> bool:
         """Return whether the job should still wait for a pool that has had no worker yet."""
         shared = self.shared
+        if shared.pools.waking_pools_for(self.plan.order.compiler):
+            return True
         if not shared.pools.missing_pools_for(self.plan.order.compiler):
             return False
         if self.plan.order.compiler not in RACES:
@@ -68,10 +71,15 @@ class ListCandidates(JobPhase):
         plan = self.plan
         pools = self.shared.pools
         missing = pools.missing_pools_for(plan.order.compiler)
+        overdue = pools.overdue_pools_for(plan.order.compiler)
+        doubts = tuple(Code.POOL_NOT_WOKEN(pool=name) for name in overdue)
+        plan.notes += doubts
         try:
             plan.table = hold_back_fallbacks(self._make_table(missing))
         except Rejection as error:
-            self.end_job(JobState.FAILED if missing else JobState.REJECTED, error.reasons)
+            self.end_job(
+                JobState.FAILED if missing or overdue else JobState.REJECTED, error.reasons
+            )
             return
         drop_skipped_compilers(plan, pools)
         activate_reserve_compilers(plan)

@@ -66,6 +66,7 @@ class Outages:
             return None
         if job.phase is Phase.WAITING_FOR_POOL:
             pools = self._shared.pools.missing_pools_for(plan.order.compiler)
+            pools += self._shared.pools.waking_pools_for(plan.order.compiler)
         else:
             idle = filter(actions.has_no_workers, sorted(plan.wants))
             pools = [each.need.pool for each in map(actions.get, idle) if each is not None]

@@ -29,7 +29,7 @@ from tinymlaas.contract.errors import TinymlaasError
 from tinymlaas.contract.job.client_messages import JobEnded, JobState, routing_key
 from tinymlaas.contract.job.delivery import AckToken, Delivery, Reply
 from tinymlaas.contract.job.faults import Fault, find_causing_fault
-from tinymlaas.contract.job.pool_messages import PREPARE_POOL
+from tinymlaas.contract.job.pool_messages import PREPARE_POOL, PoolDescription
 from tinymlaas.contract.module.board_times import BoardTime
 from tinymlaas.observability.log_context import bind
 from tinymlaas.scheduler import effects as do
@@ -116,6 +116,7 @@ class Service:
         )  # cancellations and workers' messages never wait for the store
         self._taken = self._reading = 0
         self._upload_bytes = 0
+        self._unstored_pools: dict[str, PoolDescription] = {}
         self._pending_refusals: deque[do.ReadBeforeRefusing] = deque()
         self._record_was_read = RecentValues[do.JobKey, bool](_PLANNED_JOBS_BYTES)
         self._model_is_new = RecentValues[do.JobKey, bool](_PLANNED_JOBS_BYTES)
@@ -415,9 +416,25 @@ class Service:
             case do.KillTask(pool, body) | do.PollWorkers(pool, body):
                 ports.pools.kill(pool, body)
             case do.StorePool(description):
-                self._query(lambda: ports.store.store_pool_description(description), lambda _: None)
+                is_storing = description.pool in self._unstored_pools
+                self._unstored_pools[description.pool] = description
+                if not is_storing:
+                    self._store_description(description)
             case do.ReadPools(pools):
                 self._query(lambda: ports.store.read_pools(pools), self._core.on_stored_pools_read)
+
+    def _store_description(self, description: PoolDescription) -> None:
+        """Store a pool's description, and only then a later one, which must not be overtaken."""
+
+        def store_next(_: object) -> None:
+            latest = self._unstored_pools[description.pool]
+            if latest is description:
+                del self._unstored_pools[description.pool]
+            else:
+                self._store_description(latest)
+
+        write = partial(self._ports.store.store_pool_description, description)
+        self._query(partial(self._call_in_term, self._term, write), store_next, store_next)
 
     def _read_board_times(self, wanted: do.ReadBoardTimes) -> Mapping[str, BoardTime]:
         read = partial(self._ports.store.read_board_times, wanted.pool, wanted.modules)

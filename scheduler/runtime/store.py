@@ -92,6 +92,7 @@ class FarmStore:
         recorded: Callable[[JobEnded, bool], None] = lambda *_: None,
         accepted: _Signers | None = None,
         finish: Finish | None = None,
+        is_authentic: Callable[[PoolDescription], bool] = lambda _: True,
     ) -> None:
         """Use `store`, which must be thread-safe.
 
@@ -106,11 +107,13 @@ class FarmStore:
             accepted: Returns the keys whose signatures are copied to a tenant, by default those of
                 `signers`. A key that is being rotated out may have signed while the job ran.
             finish: Performs copies and writes, by default in this process.
+            is_authentic: Returns whether a stored description has its pool's signature.
         """
         self._store = store
         self._signers = signers
         self._accepted = accepted or signers
         self._recorded = recorded
+        self._is_authentic = is_authentic
         self._finish = finish or Finisher(store).perform
         names = partial(RecentValues[str, int], _NAME_BYTES, _REMEMBERED_SECONDS, now)
         self._files = names()  # uploads that their tenants are known to have
@@ -302,12 +305,17 @@ class FarmStore:
             raise
 
     def read_pools(self, names: Sequence[str]) -> Sequence[PoolDescription]:
-        """Return the stored descriptions of the worker pools `names`, leaving out damaged ones."""
+        """Return the stored descriptions of the worker pools `names`, leaving out damaged ones.
+
+        One that is not authentic loses its confirmation.
+        """
         found = []
         for name in names:
             with contextlib.suppress(ObjectNotFound, ValidationError):
                 data = self._store.get(keys.pool_description(name))
                 stored = parse_stored(data, PoolDescription)
+                if stored.confirmed_by and not self._is_authentic(stored):
+                    stored = stored.model_copy(update={"confirmed_by": None})
                 compiler = stored.description
                 if stored.pool == name and (compiler is None or compiler.name == name):
                     found.append(stored)
@@ -315,14 +323,8 @@ class FarmStore:
 
     def store_pool_description(self, description: PoolDescription) -> None:
         """Store a worker pool's description, replacing an outdated one."""
-        key, data = keys.pool_description(description.pool), description.model_dump_json().encode()
-        if self._store.put_if_absent(key, data):
-            return
-        with contextlib.suppress(ObjectNotFound):
-            if self._store.get(key) == data:
-                return
-        self._store.delete(key)  # a compiler was upgraded
-        self._store.put_if_absent(key, data)
+        key = keys.pool_description(description.pool)
+        self._store.overwrite(key, description.model_dump_json().encode())
 
     def read_race_records(self, core: str) -> Sequence[RaceRecord]:
         """Return how candidates ranked in past jobs on this kind of core; empty on a StoreError."""

@@ -105,6 +105,10 @@ class Code(Enum):
         "it, or give the file to the tinymlaas command"
     )
     UNTRUSTED_POOL = "in pool {pool}, {why}"
+    POOL_NOT_WOKEN = (
+        "no worker of pool {pool} has started, so this result may be that of an earlier release: "
+        "ask the farm's operator to start one, and compile again"
+    )
     NO_SANDBOX = "no sandbox: parsers and compilers run with all your rights, as asked ({flag})"
     NOT_TIMED = "the candidates could not be timed: {why}"
     NOT_TIMED_ON_BOARD = "the time was not measured on a board: {why}"

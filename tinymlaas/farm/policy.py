@@ -5,6 +5,7 @@
     build_seconds = 1500       # what one task may take
     retries = 5                # of a task whose store or broker was away
     board_seconds = 120        # how long a job waits for a real board that does not work
+    wake_seconds = 300         # and for a pool's first worker after an upgrade
     tenants = ["acme", "lab"]  # only these are served; without it everybody is
 
     [monthly]                  # for each tenant; a class may have its own
@@ -55,6 +56,7 @@ class _PolicyFile(Model):
     build_seconds: Annotated[float, Field(gt=0, le=7 * 24 * 3600), SECONDS] = Policy.build_seconds
     worker_seconds: Annotated[float, Field(ge=10, le=3600), SECONDS] = Policy.worker_seconds
     board_seconds: Annotated[float, Field(ge=0, le=7 * 24 * 3600), SECONDS] = Policy.board_seconds
+    wake_seconds: Annotated[float, Field(ge=0, le=7 * 24 * 3600), SECONDS] = Policy.wake_seconds
     retries: Annotated[int, Field(ge=0, le=100)] = Policy.retries
     tenants: tuple[TenantName, ...] | None = None
     monthly: MonthlyLimits = MonthlyLimits()
@@ -114,6 +116,7 @@ def _build_policy(found: _PolicyFile) -> Policy:
         build_seconds=found.build_seconds,
         worker_seconds=found.worker_seconds,
         board_seconds=found.board_seconds,
+        wake_seconds=found.wake_seconds,
         retries=found.retries,
         monthly=found.monthly,
         monthly_of={

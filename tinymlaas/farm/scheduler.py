@@ -53,6 +53,7 @@ from tinymlaas.settings.sandbox import ignore_user_choice
 from tinymlaas.signing.authenticated_store import AuthenticatedStore
 from tinymlaas.signing.farm_keyring import FarmKeyring
 from tinymlaas.signing.keys import PublicKey
+from tinymlaas.signing.pool_descriptions import is_signed_by_pool
 from tinymlaas.signing.result_keys import PoolResultKeys
 from tinymlaas.signing.stored_module import check_envelope
 from tinymlaas.signing.trust import make_pool_key_lookup
@@ -346,6 +347,7 @@ class _Scheduler:
             recorded=self._history.add,
             accepted=make_pool_key_lookup(environment.own, include_retiring=True),
             finish=self._finish,
+            is_authentic=partial(is_signed_by_pool, trusted),
         )
 
     def _start_http_api(

@@ -152,6 +152,8 @@ class _CompilingWorker(WorkerProcess):
         self._signer, self._socket = _open_signer(pool, environment)
         self._has_checked_key = False
         self._connect(bucket_rights(pool))
+        with suppress(StoreFault):  # so that the first heartbeat is signed
+            self._check_signer()
         self._checks.add("signer", self._check_signer, _SIGNER_SECONDS)
         self._checks.add("machine", self._health.check, _HEALTH_SECONDS)
         self._checks.add("children", resume_stopped_children, _RESUME_SECONDS)
@@ -238,6 +240,8 @@ class _CompilingWorker(WorkerProcess):
         assert self._worker is not None  # noqa: S101 - made by __init__
         try:
             self._worker.fetch_signer_fingerprint()
+            if self._socket is not None:
+                self._worker.update_description_signature(RemoteSigner(self._socket))
         except TinymlaasError as error:
             fault = Fault(cause=Cause.SIGNER, summary="the signer does not answer with a key")
             raise StoreFault(*error.reasons, fault=fault) from error

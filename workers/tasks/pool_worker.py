@@ -28,6 +28,7 @@ from tinymlaas.contract.errors import MachineFault, RetryableFailure, StoreError
 from tinymlaas.contract.job.jobs import Outcome
 from tinymlaas.contract.job.pool_messages import (
     SHORT_HEARTBEAT_SECONDS,
+    PoolDescription,
     PoolTask,
     RollCalled,
     TaskEnd,
@@ -44,7 +45,8 @@ from tinymlaas.contract.job.pool_messages import (
 from tinymlaas.contract.job.task_adapter import decode_task
 from tinymlaas.contract.module.compiler import CompilerDescription
 from tinymlaas.contract.wire import MAX_TRUSTED_BYTES, parse, parse_stored
-from tinymlaas.signing.keys import PublicKey
+from tinymlaas.signing.keys import PublicKey, SignatureRefused, Signer
+from tinymlaas.signing.pool_descriptions import sign_description
 from tinymlaas.signing.stored_module import find_envelope
 from tinymlaas.storage import keys
 from tinymlaas.storage.health import StoreHealth
@@ -152,6 +154,8 @@ class BaseWorker(ABC):
         self._signer = signer
         self._authenticate = authenticate
         self._key: str | None = None
+        self._description_key: PublicKey | None = None
+        self._description_signature: str | None = None
         self._note = note
         self._trace = trace
         self._lock = threading.Lock()
@@ -240,6 +244,20 @@ class BaseWorker(ABC):
         """
         self._key = None if self._signer is None else self._signer().fingerprint
 
+    def update_description_signature(self, signer: Signer) -> None:
+        """Sign the description in the heartbeats, unless this key has been asked to before.
+
+        Raises:
+            Failure: the signer does not answer.
+        """
+        if signer.public_key == self._description_key:
+            return
+        who = self._who
+        described = PoolDescription(pool=who.pool, service=who.service, description=who.description)
+        with contextlib.suppress(SignatureRefused):  # it is too old to sign results
+            self._description_signature = sign_description(described, signer)
+        self._description_key = signer.public_key
+
     def _encode_task_ended(self, end: TaskEnd, traceparent: str | None) -> bytes:
         return TaskEnded(
             id=f"{end.task_id}-end",
@@ -302,6 +320,7 @@ class BaseWorker(ABC):
             service=self._who.service,
             description=self._who.description,
             description_digest=self._digest,
+            description_signature=self._description_signature,
             action=task.action if task else None,
             task_id=task.task_id if task else None,
             leaving=(self._leaving or lacks_store) and (task is None or self._giving_up),

@@ -241,7 +241,7 @@ def heartbeat(pools: KnownPools, pool: str, **offer) -> None:
         pool=pool, worker=pool, service="s", description=described(pool), **offer
     )
     sent = WorkerSeen(id="1", source="test", data=standing).to_json()
-    pools.on_heartbeat(parse(sent, WorkerSeen).data)
+    pools.on_heartbeat(parse(sent, WorkerSeen).data, 0.0)
 
 
 def test_older_worker_cannot_substitute_for_the_native_pool():

@@ -102,7 +102,9 @@ def test_a_pool_that_was_known_once_is_planned_for_while_it_has_no_worker() -> N
 def test_an_edited_description_does_not_choose_what_is_built(is_edited: bool) -> None:
     world = Away()
     stored = compiler("late").model_copy(update={"kernels": ("edited",)} if is_edited else {})
-    world.told["late"] = PoolDescription(pool="late", service=SERVICE, description=stored)
+    world.told["late"] = PoolDescription(
+        pool="late", service=SERVICE, description=stored, confirmed_by=SERVICE
+    )
     world.kill_scheduler()
     world.submit(request("a", "1", compiler="late"))
     world.run(until=1)
@@ -128,7 +130,9 @@ def test_tenants_get_fair_shares_when_a_pool_gets_its_first_workers(is_model_new
         inspected=not is_model_new,
         seconds_of=lambda task: 1.0 if task.pool == "late" else 0.0,
     )
-    world.told["late"] = PoolDescription(pool="late", service=SERVICE, description=compiler("late"))
+    world.told["late"] = PoolDescription(
+        pool="late", service=SERVICE, description=compiler("late"), confirmed_by=SERVICE
+    )
     world.kill_scheduler()
     for tenant in "abcde":
         for number in range(50):

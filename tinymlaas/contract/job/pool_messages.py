@@ -42,6 +42,7 @@ PoolName = Annotated[str, Field(pattern=rf"^{POOL}$")]
 WorkerName = Annotated[str, Field(pattern=r"^[A-Za-z0-9][A-Za-z0-9_.@-]{0,99}$")]
 TaskId = Annotated[str, Field(pattern=r"^[0-9a-f]{32}$")]
 
+DescriptionSignature = Annotated[str, Field(max_length=200)]
 Awaited = Annotated[str, Field(max_length=2000)]
 
 PREPARE_POOL = patterns.PREPARE_POOL
@@ -440,6 +441,7 @@ class WorkerStanding(Model):
     `description` out; see `RollCall`. A paused worker reports `leaving` and its machine's `fault`.
     `has_store` is false while it lacks the store, and then an idle worker reports `leaving` too.
     It is true only in the answer to a `RollCall` about a peer without the store.
+    `description_signature` is stored as `PoolDescription.signature`.
     """
 
     pool: PoolName
@@ -456,6 +458,7 @@ class WorkerStanding(Model):
     board: BoardOffer | None = omittable(None)
     description_digest: Sha256 | None = omittable(None)
     has_store: bool | None = omittable(None)
+    description_signature: DescriptionSignature | None = omittable(None)
 
 
 class WorkerSeen(ExtendedEvent):
@@ -473,6 +476,7 @@ class WorkerSeen(ExtendedEvent):
         "signer": True,
         "description_digest": True,
         "has_store": True,
+        "description_signature": True,
     }
     type: Literal["tinymlaas.pool.hello.v1"] = "tinymlaas.pool.hello.v1"
     data: WorkerStanding
@@ -530,10 +534,16 @@ class RollCalled(ExtendedEvent):
 
 
 class PoolDescription(Model):
-    """A worker pool's compiler description, stored for times when it has no workers."""
+    """A worker pool's compiler description, stored for times when it has no workers.
+
+    `signature` is the pool's, over `service` and `description`: a key's id, a colon and base64.
+    `confirmed_by` is the source digest of the scheduler that has heard it from a live worker.
+    """
 
     pool: PoolName
     service: str
     description: CompilerDescription | None = None
     native: CompilerDescription | None = omittable(None)
     board: BoardOffer | None = omittable(None)
+    signature: DescriptionSignature | None = omittable(None)
+    confirmed_by: str | None = omittable(None)

@@ -1,0 +1,44 @@
+"""Chooses which description of a pool is stored while its workers have several versions."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+
+from tinymlaas.contract.job.pool_messages import PoolDescription
+
+
+@dataclass(slots=True)
+class _Version:
+    description: PoolDescription
+    heard_at: float
+
+
+class PoolVersions:
+    """Prefers the scheduler's own version, and then the one that has appeared last."""
+
+    def __init__(self, own_service: str, worker_seconds: float) -> None:
+        """Start with none. A version counts as gone after `worker_seconds` of silence."""
+        self._own = own_service
+        self._worker_seconds = worker_seconds
+        self._live: list[_Version] = []  # the newest first
+        self.chosen: PoolDescription | None = None
+
+    def on_heartbeat(self, heard: PoolDescription, now: float) -> PoolDescription | None:
+        """Process a worker's description; return `chosen` if that has changed."""
+        identity = _identify(heard)
+        known = next((each for each in self._live if _identify(each.description) == identity), None)
+        if known is None:
+            self._live.insert(0, _Version(heard, now))
+        else:
+            known.heard_at = now
+        self._live = [each for each in self._live if now - each.heard_at <= self._worker_seconds]
+        best = max(self._live, key=lambda each: each.description.service == self._own).description
+        if best is self.chosen:
+            return None
+        self.chosen = best
+        return best
+
+
+def _identify(pool: PoolDescription) -> object:
+    """Return what equal workers share. Their signatures differ, but not the key's id."""
+    return pool.service, pool.description, (pool.signature or "").partition(":")[0]

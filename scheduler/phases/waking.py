@@ -1,0 +1,22 @@
+"""Wakes the pools that a job will need, before it has a task for them."""
+
+from __future__ import annotations
+
+from tinymlaas.contract.job.pool_messages import PREPARE_POOL
+from tinymlaas.scheduler.jobs.plan import Plan
+from tinymlaas.scheduler.phases.base import SharedState
+from tinymlaas.scheduler.rules.former_names import likely_pools
+
+
+def wake_pools(plan: Plan, shared: SharedState) -> None:
+    """Wake the pools whose descriptions must be confirmed.
+
+    If the job waits for `prepare` to start, its likely pools start meanwhile.
+    """
+    choice = plan.order.compiler
+    for name in shared.pools.unconfirmed_pools_for(choice):
+        shared.pools.start_wake_timer(name, shared.clock.seconds())
+        shared.actions.wake(name)
+    if plan.wants and not plan.table and not shared.actions.pool(PREPARE_POOL).workers.count():
+        for name in likely_pools(choice, shared.pools.all_compilers()):
+            shared.actions.wake(name)

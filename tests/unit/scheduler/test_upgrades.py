@@ -1,0 +1,170 @@
+"""A farm that is upgraded while its pools have no workers."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from functools import partial
+from typing import Any
+
+import pytest
+
+from tests.unit.scheduler.facts import compiler
+from tests.unit.scheduler.test_outages import wait
+from tests.unit.scheduler.test_rolling_update import NEW, Updating
+from tests.unit.scheduler.world import SERVICE, Worker, board, request
+from tinymlaas.contract.codes import Code
+from tinymlaas.contract.job.client_messages import JobState
+from tinymlaas.contract.job.pool_messages import PREPARE_POOL, PoolDescription
+from tinymlaas.scheduler import effects as do
+from tinymlaas.scheduler.core import Core
+from tinymlaas.scheduler.dispatch.actions import WAKE_ACTION
+from tinymlaas.scheduler.runtime.store import FarmStore
+from tinymlaas.signing.keys import LocalSigner
+from tinymlaas.signing.pool_descriptions import is_signed_by_pool, sign_description
+from tinymlaas.storage.memory import MemoryStore
+
+
+class Upgrading(Updating):
+    """Only the inspections of `inspected_by` are stored."""
+
+    release = SERVICE
+    inspected_by: str | None = SERVICE
+    writes = 0
+
+    def _scheduler(self) -> Core:
+        policy = replace(self.policy, settle_seconds=0.0)
+        return Core(policy, self, board, [*self.pools, PREPARE_POOL], self.release)
+
+    def _do(self, effect: do.Effect) -> None:
+        self.writes += isinstance(effect, do.StorePool)
+        self.inspected = self.core.known.service_version(PREPARE_POOL) == self.inspected_by
+        super()._do(effect)
+
+    def restart_asleep(self, release: str) -> None:
+        self.workers.clear()
+        self.release = release
+        self.kill_scheduler()
+
+    def send(self, job: str, **changes: Any) -> None:
+        self.submit(request("a", job, compiler="cc", **changes))
+        self.settle()
+
+    def start_workers(self, service: str) -> None:
+        self.workers += [Worker(pool, pool, service=service) for pool in ("cc", PREPARE_POOL)]
+        self.beat()
+        self.dispatch()
+        self.beats(60)
+        self.run()
+
+    def woken_pools(self) -> set[str]:
+        loads = self.core.current_pool_loads()
+        names = {name for name, tasks in self.queues.items() if tasks}
+        assert names == {name for name, load in loads.items() if load.waiting + load.running}
+        return names
+
+    def build_of(self, job: str) -> str:
+        end = self.records["a", job].data
+        assert end.state is JobState.DONE
+        return end.result.candidates[end.result.chosen].action_digest
+
+
+@pytest.fixture
+def world() -> Upgrading:
+    made = Upgrading(pools={"cc": 1, "other": 1})
+    made.send("before")
+    made.run()
+    return made
+
+
+@pytest.mark.parametrize("workers", [NEW, SERVICE])
+def test_the_first_job_after_an_upgrade_wakes_its_pools(world: Upgrading, workers: str) -> None:
+    world.restart_asleep(NEW)
+    world.send("after")
+    wait(world, 200, step=10)
+    assert (len(world.events), world.woken_pools()) == (1, {"cc", PREPARE_POOL})
+    world.start_workers(workers)
+    assert (world.build_of("after") == world.build_of("before")) == (workers == SERVICE)
+
+    world.inspected_by = workers
+    world.restart_asleep(NEW)
+    world.send("confirmed")
+    assert (world.build_of("confirmed"), world.woken_pools()) == (world.build_of("after"), set())
+
+
+def test_an_unconfirmed_description_refuses_nothing(world: Upgrading) -> None:
+    world.inspected_by = NEW
+    world.restart_asleep(NEW)
+    world.submit(request("a", "after", compiler="cc/added"))
+    wait(world, 10)
+    world.described = partial(compiler, kernels=("added",))
+    world.start_workers(NEW)
+    assert world.build_of("after")
+
+
+def test_a_job_goes_on_with_a_note_if_no_pool_wakes(world: Upgrading) -> None:
+    world.restart_asleep(NEW)
+    world.send("after")
+    wait(world, 310, step=10)
+    world.send("next")
+    for job in ("after", "next"):
+        assert world.build_of(job) == world.build_of("before")
+        assert Code.POOL_NOT_WOKEN(pool="cc") in world.records["a", job].data.result.notes
+
+
+def test_an_unsigned_description_chooses_no_build_even_after_the_wait(world: Upgrading) -> None:
+    edited = compiler("cc", kernels=("edited",))
+    world.told["cc"] = PoolDescription(pool="cc", service=SERVICE, description=edited)
+    world.restart_asleep(SERVICE)
+    world.send("after", name="new")
+    wait(world, 400, step=10)
+    assert [task.action for task, _ in world.queues["cc"]] == [WAKE_ACTION]
+    world.start_workers(SERVICE)
+    assert [task.work.job.task.kernels for _, _, task in world.started] == ["generated"] * 2
+    assert not world.records["a", "after"].data.result.notes
+
+
+def test_two_versions_do_not_overwrite_each_other(world: Upgrading) -> None:
+    world.restart_asleep(NEW)
+    world.writes = 0
+    world.workers = [Worker("cc", "new", service=NEW), Worker("cc", "old")]
+    wait(world, 100, step=5)
+    world.workers = []
+    wait(world, 20, step=5)
+    assert (world.writes, world.core.known.service_version("cc")) == (1, NEW)
+    world.workers = [Worker("cc", "old")]
+    wait(world, 100, step=5)
+    assert (world.writes, world.told["cc"].service) == (2, SERVICE)
+
+
+def test_a_new_model_wakes_prepare_and_its_compiler_together(world: Upgrading) -> None:
+    world.inspected_by = None
+    world.restart_asleep(SERVICE)
+    world.send("new", model="new")
+    assert world.woken_pools() == {"cc", PREPARE_POOL}
+    world.start_workers(SERVICE)
+    assert world.build_of("new")
+
+
+@pytest.mark.parametrize(
+    "edit",
+    [
+        {},
+        {"service": NEW},
+        {"description": compiler("cc", kernels=("edited",))},
+        {"signature": None},
+        {"signature": "a:é"},
+    ],
+)
+@pytest.mark.parametrize("is_pools_key", [True, False])
+def test_only_a_description_signed_by_its_pool_stays_confirmed(
+    edit: dict[str, object], is_pools_key: bool
+) -> None:
+    own = LocalSigner.generate()
+    store = FarmStore(
+        MemoryStore(), is_authentic=partial(is_signed_by_pool, lambda _: [own.public_key])
+    )
+    pool = PoolDescription(pool="cc", service=SERVICE, description=compiler("cc"), confirmed_by=NEW)
+    signature = sign_description(pool, own if is_pools_key else LocalSigner.generate())
+    store.store_pool_description(pool.model_copy(update={"signature": signature} | edit))
+    (found,) = store.read_pools(["cc"])
+    assert found.confirmed_by == (NEW if is_pools_key and not edit else None)
