@@ -22,7 +22,7 @@ from tinymlaas.broker.link import Reconnector, SetupStep
 from tinymlaas.broker.topology import FINISHER_SECONDS, Names, finisher_queue
 from tinymlaas.contract.errors import StoreError
 
-_AT_ONCE = 32  # as many as the active scheduler has threads that wait for answers
+_AT_ONCE = 40  # as many as the active scheduler has threads that wait for answers
 _POLL_SECONDS = 1.0
 _SILENCE_SECONDS = 10.0  # without any answer; then the finishers count as hanging
 _PAUSE_SECONDS = 30.0

@@ -356,7 +356,7 @@ class Core:
         if job.deadline is not None:
             self._deadlines.add(job.deadline, job.key)
         if files:
-            self._emit(StoreFiles(job.key, files))
+            self._emit(StoreFiles(job.key, files, job.priority))
         else:
             self._lifecycle.enqueue(job)
 
@@ -598,6 +598,10 @@ class Core:
     def reject(self, token: AckToken, reasons: tuple[str, ...]) -> None:
         """Move a message to the dead letters."""
         self._emit(DeadLetter(token, "; ".join(reasons)))
+
+    def tenant_weight(self, tenant: str) -> float:
+        """Return a tenant's share. Any thread may call this."""
+        return self._policy.weight(tenant)
 
     def job_log_fields(self, key: JobKey) -> dict[str, str]:
         """Return the log fields of a job: tenant, id and trace."""

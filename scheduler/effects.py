@@ -75,6 +75,7 @@ class StoreFiles:
 
     key: JobKey
     files: tuple[bytes, ...]
+    priority: int = 0
 
 
 @dataclass(frozen=True, slots=True)

@@ -33,7 +33,7 @@ if TYPE_CHECKING:
 DEFAULT_REGION = "us-east-1"
 _ATTEMPTS = 4
 _CONNECT_SECONDS = 5.0
-_CONNECTIONS = 32
+_CONNECTIONS = 96  # for all threads of a scheduler; they are opened on demand
 # Besides every 5xx: https://docs.aws.amazon.com/AmazonS3/latest/API/ErrorResponses.html
 _TRANSIENT_CODES = {"SlowDown", "RequestTimeout", "ConditionalRequestConflict", "OperationAborted"}
 # Of the token service, with status 400: its API reference, "Common Errors" and the errors of

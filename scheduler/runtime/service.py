@@ -46,6 +46,7 @@ from tinymlaas.scheduler.ports import (
     Unreachable,
 )
 from tinymlaas.scheduler.runtime.busy_time import BusyTime
+from tinymlaas.scheduler.runtime.fair_threads import FairThreads
 from tinymlaas.scheduler.runtime.inbox import MessageDispatcher, MessageMemoryBudget
 from tinymlaas.system.recent_values import RecentValues
 
@@ -54,6 +55,7 @@ _TICK_SECONDS = 1.0
 _BATCH = 256
 _PLANNED_JOBS_BYTES = 4 << 20
 _REFUSAL_CHECKS_AT_ONCE = 4  # the other threads are left to the jobs that were accepted
+_UPLOAD_THREADS = 8  # at 75 ms a request, they store 50 models a second
 _LETTER_SECONDS = 1.0
 _RECORD_SECONDS = 10.0
 _FIRST_RETRY_SECONDS = 0.1
@@ -62,6 +64,7 @@ _FAULT_TRIES = 2  # earlier refusals may pass, as when a damaged record is being
 _REPLY_TRIES = 15  # about a minute: a client's queue may refuse for ever
 
 T = TypeVar("T")
+_Submit = Callable[[Callable[[], None]], object]
 
 
 class QueueRole(Enum):
@@ -99,7 +102,7 @@ class Service:
     """Runs one scheduler. It may be killed at any moment, and loses nothing."""
 
     def __init__(self, core: Core, ports: Ports, threads: int = 32, name: str = "") -> None:
-        """Prepare to run. Up to `threads` calls wait for the store at a time.
+        """Prepare to run. Up to `threads` calls wait for the store at a time, besides uploads.
 
         `name` is the scheduler's name on status pages.
         """
@@ -107,6 +110,7 @@ class Service:
         self._ports = ports
         self._inbox: queue.SimpleQueue[Callable[[], None]] = queue.SimpleQueue()
         self._store_threads = ThreadPoolExecutor(max_workers=threads, thread_name_prefix="store")
+        self._upload_threads = FairThreads(_UPLOAD_THREADS, "upload", core.tenant_weight)
         self._later: list[tuple[float, int, Callable[[], None]]] = []
         self._order = itertools.count()
         self._stopping = threading.Event()
@@ -181,6 +185,7 @@ class Service:
         ports.source.stop()
         for roll_call in self._core.descriptions.closing_roll_calls(ports.clock.seconds()):
             self._perform_pool_effect(roll_call)
+        self._upload_threads.shutdown()
         self._store_threads.shutdown(wait=True, cancel_futures=True)
 
     def _run_once(self) -> None:
@@ -404,7 +409,13 @@ class Service:
             release()
             self._core.fail_job(key, reason)
 
-        self._query_cached(lambda store: store.store_files(key[0], effect.files), kept, broken, key)
+        self._query_cached(
+            lambda store: store.store_files(key[0], effect.files),
+            kept,
+            broken,
+            key,
+            submit=partial(self._upload_threads.submit, key[0], effect.priority),
+        )
 
     def _perform_pool_effect(
         self, effect: do.SendTask | do.KillTask | do.PollWorkers | do.StorePool | do.ReadPools
@@ -591,6 +602,7 @@ class Service:
         answer: Callable[[T], None],
         broken: Callable[[str], None],
         job: do.JobKey,
+        submit: _Submit | None = None,
     ) -> None:
         """Answer a store query from the in-memory cache if possible, or else like `_query`.
 
@@ -604,7 +616,7 @@ class Service:
                 found = partial(contextvars.copy_context().run, answer, ask(memory))
                 self._inbox.put(partial(self._call_in_term, self._term, found))
                 return
-        self._query(lambda: ask(store), answer, broken, job)
+        self._query(lambda: ask(store), answer, broken, job, submit=submit)
 
     def _query(
         self,
@@ -613,13 +625,15 @@ class Service:
         broken: Callable[[str], None] = lambda _: None,
         job: do.JobKey | None = None,
         tries: int = 0,
+        submit: _Submit | None = None,
     ) -> None:
         """Call `ask` in another thread, and then `answer` with its result in the loop.
 
         If the store does not answer or refuses access, it is asked again until it answers: nothing
         is lost meanwhile. A refusal that lasts is a fault, which the status of the `job` names. For
         any other exception `broken` is called with a reason. If the lock is lost, a `job`'s query
-        is dropped, or its result would be published by two schedulers.
+        is dropped, or its result would be published by two schedulers. `submit` replaces the usual
+        threads.
         """
         here, there = contextvars.copy_context(), contextvars.copy_context()
         in_term = partial(self._call_in_term, None if job is None else self._term)
@@ -637,7 +651,7 @@ class Service:
                 fault = find_causing_fault(error)
                 problem = "the store does not answer" if fault is None else fault.summary
                 _log.warning(problem, extra=_reason_field(error))
-                again = partial(self._query, ask, answer, broken, job, tries + 1)
+                again = partial(self._query, ask, answer, broken, job, tries + 1, submit)
                 then(partial(self._retry_later, tries, partial(in_term, again)), fault)
             except Exception as error:
                 _log.exception("internal error in the scheduler")
@@ -645,7 +659,7 @@ class Service:
             else:
                 then(partial(answer, found))
 
-        self._store_threads.submit(there.run, in_term, asked)
+        (submit or self._store_threads.submit)(partial(there.run, in_term, asked))
 
     def _set_fault(self, request: Hashable, fault: Fault | None) -> None:
         if fault is None:
