@@ -77,9 +77,8 @@ class ListCandidates(JobPhase):
         try:
             plan.table = hold_back_fallbacks(self._make_table(missing))
         except Rejection as error:
-            self.end_job(
-                JobState.FAILED if missing or overdue else JobState.REJECTED, error.reasons
-            )
+            state = JobState.FAILED if missing or overdue else JobState.REJECTED
+            self.end_job(state, (*error.reasons, *doubts))
             return
         drop_skipped_compilers(plan, pools)
         activate_reserve_compilers(plan)
