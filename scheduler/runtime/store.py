@@ -8,7 +8,7 @@ from __future__ import annotations
 import contextlib
 import copy
 import time
-from collections.abc import Callable, Collection, Mapping, Sequence
+from collections.abc import Callable, Collection, Hashable, Mapping, Sequence
 from functools import partial
 from typing import Any
 
@@ -93,6 +93,7 @@ class FarmStore:
         accepted: _Signers | None = None,
         finish: Finish | None = None,
         is_authentic: Callable[[PoolDescription], bool] = lambda _: True,
+        keyring_version: Callable[[], Hashable] = lambda: None,
     ) -> None:
         """Use `store`, which must be thread-safe.
 
@@ -108,18 +109,21 @@ class FarmStore:
                 `signers`. A key that is being rotated out may have signed while the job ran.
             finish: Performs copies and writes, by default in this process.
             is_authentic: Returns whether a stored description has its pool's signature.
+            keyring_version: Returns a value that changes with the keyring. Results are cached
+                under it, since their key may be revoked.
         """
         self._store = store
         self._signers = signers
         self._accepted = accepted or signers
         self._recorded = recorded
+        self._keyring_version = keyring_version
         self._is_authentic = is_authentic
         self._finish = finish or Finisher(store).perform
         names = partial(RecentValues[str, int], _NAME_BYTES, _REMEMBERED_SECONDS, now)
         self._files = names()  # uploads that their tenants are known to have
         self._shared = names()  # uploads that workers can read
-        # The modules already copied to their tenants, each with `_rotations` at that time.
-        self._given = RecentValues[str, int](_NAME_BYTES, _BURST_CHECK_SECONDS, now)
+        # The modules already copied to their tenants, each with the state of the keys then.
+        self._given = RecentValues[str, Hashable](_NAME_BYTES, _BURST_CHECK_SECONDS, now)
         # The copies that a job has just got.
         self._in_burst = RecentValues[str, bool](_NAME_BYTES, _BURST_GAP_SECONDS, now)
         # Files that were not stored again because `_files` had them, in case that was wrong.
@@ -128,8 +132,8 @@ class FarmStore:
         self._new = RecentValues[str, bool](2 * _NAME_BYTES, _NEW_SECONDS, now)
         self._rotations = 1
         seconds = _REMEMBERED_SECONDS
-        self._inspections = RecentValues[str, Inspection](_INSPECTION_BYTES, seconds, now)
-        self._outcomes = RecentValues[str, Outcome](_OUTCOME_BYTES, seconds, now)
+        self._inspections = RecentValues[Hashable, Inspection](_INSPECTION_BYTES, seconds, now)
+        self._outcomes = RecentValues[Hashable, Outcome](_OUTCOME_BYTES, seconds, now)
         self._races = RecentValues[str, list[RaceRecord]](_RACE_BYTES, seconds, now)
 
     def cache_only_view(self) -> FarmStore:
@@ -223,7 +227,8 @@ class FarmStore:
 
     def _read_inspection(self, model: str, facts: str) -> Inspection | None:
         key = keys.model_summary(model, facts[:40])
-        found = self._inspections.get(key.path)
+        name = key.path, self._keyring_version()
+        found = self._inspections.get(name)
         if found is not None:
             return found
         try:
@@ -233,7 +238,7 @@ class FarmStore:
             return None
         if self._store.head(keys.blob(found.static_digest)) is None:
             return None
-        self._inspections.put(key.path, found, len(data))
+        self._inspections.put(name, found, len(data))
         return found
 
     def read_outcomes(self, actions: Mapping[str, str]) -> Mapping[str, Outcome]:
@@ -242,7 +247,10 @@ class FarmStore:
         A result is left out if it is damaged or belongs to other work, or if its module is lost or
         has to be signed again.
         """
-        found = {action: self._read_outcome(pool, action) for action, pool in actions.items()}
+        keyring = self._keyring_version()
+        found = {
+            action: self._read_outcome(pool, action, keyring) for action, pool in actions.items()
+        }
         return with_stored_times(found, self._read_timings)
 
     def read_board_times(
@@ -257,9 +265,9 @@ class FarmStore:
         except (ObjectUnusable, ValidationError):
             return None
 
-    def _read_outcome(self, pool: str, action: str) -> Outcome | None:
+    def _read_outcome(self, pool: str, action: str, keyring: Hashable) -> Outcome | None:
         key = keys.action_outcome(pool, action)
-        found = self._outcomes.get(key.path)
+        found = self._outcomes.get((key.path, keyring))
         if found is not None:
             return found
         try:
@@ -272,7 +280,7 @@ class FarmStore:
         archive = found.archive_digest
         if archive is not None and not self._has_usable_module(pool, archive, found.report):
             return None
-        self._outcomes.put(key.path, found, len(data))
+        self._outcomes.put((key.path, keyring), found, len(data))
         return found
 
     def _has_usable_module(self, pool: str, archive: str, report: CandidateReport) -> bool:
@@ -352,11 +360,11 @@ class FarmStore:
             ModuleLost: the module is missing or damaged, and the job has no earlier record.
         """
         end = record.data
-        rotations = self._rotations
+        key_state = self._rotations, self._keyring_version()
         result = end.result
         winner = result.candidates[result.chosen] if result and result.chosen is not None else None
         path = result.module if result else None
-        to_copy = path if path and not self._reuse_check_of_copy(path) else None
+        to_copy = path if path and not self._reuse_check_of_copy(path, key_state) else None
         work = StoreResult(
             tenant=end.tenant,
             job_id=end.job_id,
@@ -372,7 +380,7 @@ class FarmStore:
         if receipt.lost is not None and receipt.record is None:
             raise ModuleLost(receipt.lost)
         if to_copy and receipt.lost is None:
-            self._given.put(to_copy, rotations)
+            self._given.put(to_copy, key_state)
             self._in_burst.put(to_copy, True)
         stored = record if receipt.written else self._use_earlier_record(end, receipt.record)
         if stored is None:
@@ -380,9 +388,9 @@ class FarmStore:
         self._recorded(stored, receipt.written)
         return stored
 
-    def _reuse_check_of_copy(self, path: str) -> bool:
+    def _reuse_check_of_copy(self, path: str, key_state: Hashable) -> bool:
         """Add a job to the burst of the tenant's copy `path`; False if the copy must be checked."""
-        if not self._in_burst.get(path) or self._given.get(path) != self._rotations:
+        if not self._in_burst.get(path) or self._given.get(path) != key_state:
             return False
         self._in_burst.put(path, True)
         return True

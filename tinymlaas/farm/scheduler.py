@@ -347,6 +347,7 @@ class _Scheduler:
             recorded=self._history.add,
             accepted=make_pool_key_lookup(environment.own, include_retiring=True),
             finish=self._finish,
+            keyring_version=trusted.read_version,
             is_authentic=partial(is_signed_by_pool, trusted),
         )
 

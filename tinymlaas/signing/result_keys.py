@@ -47,12 +47,17 @@ class PoolResultKeys:
         known = (key for of_builder in self._load().values() for key in of_builder)
         return next((key for key in known if key.fingerprint == fingerprint), None)
 
-    def _load(self) -> dict[str, list[PublicKey]]:
+    def read_version(self) -> tuple[int, int, int] | None:
+        """Return numbers that change with the keyring's file; None if there is none."""
         try:
             status = os.stat(self._path)
         except OSError:
+            return None
+        return status.st_ino, status.st_mtime_ns, status.st_size
+
+    def _load(self) -> dict[str, list[PublicKey]]:
+        if (version := self.read_version()) is None:
             return {}
-        version = (status.st_ino, status.st_mtime_ns, status.st_size)
         if version != self._loaded[0]:
             self._loaded = (version, _group_by_builder(read_farm_keyring(self._path)))
         return self._loaded[1]

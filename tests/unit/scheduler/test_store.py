@@ -2,6 +2,10 @@
 
 from __future__ import annotations
 
+from datetime import UTC, datetime
+from pathlib import Path
+from types import SimpleNamespace
+
 import pytest
 
 from tests.unit.scheduler.world import SERVICE, request
@@ -19,7 +23,11 @@ from tinymlaas.contract.wire import MAX_TRUSTED_BYTES
 from tinymlaas.scheduler.ports import ModuleLost
 from tinymlaas.scheduler.runtime import finisher
 from tinymlaas.scheduler.runtime.store import FarmStore
+from tinymlaas.signing import key_folder, own_keyring
+from tinymlaas.signing.authenticated_store import AuthenticatedStore
 from tinymlaas.signing.dsse import MAX_ENVELOPE_BYTES
+from tinymlaas.signing.provenance import pool_builder
+from tinymlaas.signing.result_keys import PoolResultKeys
 from tinymlaas.storage import keys
 from tinymlaas.storage.memory import MemoryStore
 
@@ -223,3 +231,22 @@ def test_an_unsigned_build_counts_as_stored_only_if_a_last_step_will_sign_it() -
         store.put_if_absent(keys.action_outcome("tvm", action), outcome.model_dump_json().encode())
     library = FarmStore(store, signers=lambda _: ("1" * 64,))
     assert [*library.read_outcomes({build: "tvm", last_step: "tvm"})] == [build]
+
+
+def test_a_revoked_keys_result_is_not_served_from_memory(tmp_path: Path) -> None:
+    signer = key_folder.signing_key(tmp_path, pool_builder("tvm")).signer
+    trusted = PoolResultKeys(SimpleNamespace(keyring=own_keyring.add_folder_keys(tmp_path)))
+    store = MemoryStore()
+    action = "a" * 64
+    report = CandidateReport(
+        compiler="tvm", kernels="", status=CandidateStatus.REJECTED, action_digest=action
+    )
+    outcome = Outcome(report=report).model_dump_json().encode()
+    AuthenticatedStore(store, signer).overwrite(keys.action_outcome("tvm", action), outcome)
+    library = FarmStore(
+        AuthenticatedStore(store, pool_keys=trusted), keyring_version=trusted.read_version
+    )
+    assert library.read_outcomes({action: "tvm"})
+    assert library.cache_only_view().read_outcomes({action: "tvm"})
+    own_keyring.revoke(tmp_path, signer.public_key.fingerprint, "stolen", datetime.now(UTC))
+    assert not library.read_outcomes({action: "tvm"})
