@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import json
+import re
 from collections.abc import Sequence
 from typing import Any
 
@@ -25,12 +27,39 @@ def document(operations: Sequence[Route]) -> dict[str, Any]:
         separate_input_output_schemas=False,
     )
     found["components"]["securitySchemes"] = {"token": {"type": "http", "scheme": "bearer"}}
+    _describe_defaults_in_words(found)
     for route in operations:
         if (kind := route.body_model) is not None:
             (method,) = route.methods or set()
             content = found["paths"][route.path_format][method.lower()]["requestBody"]["content"]
             schema = found["components"]["schemas"][kind.__name__]
             content[FORM] = {"schema": _to_form_schema(schema, file_fields(kind))}
+    return found
+
+
+def _describe_defaults_in_words(api: dict[str, Any]) -> None:
+    """Move the defaults of the fields that only requests have into their descriptions.
+
+    openapi-typescript takes a field with a default for one that is always present (its option
+    ``defaultNonNullable``). That is true of responses, but would make every option required.
+    """
+    schemas = api["components"]["schemas"]
+    operations = [each for methods in api["paths"].values() for each in methods.values()]
+    sent = _find_schemas([each.get("requestBody") for each in operations], schemas)
+    received = _find_schemas([each["responses"] for each in operations], schemas)
+    for name in sent - received:
+        for field in schemas[name].get("properties", {}).values():
+            if (default := field.pop("default", None)) is not None:
+                words = f"{field.get('description', '')}\n\nDefault: `{json.dumps(default)}`."
+                field["description"] = words.lstrip()
+
+
+def _find_schemas(part: object, schemas: dict[str, Any]) -> set[str]:
+    """Return the names of the `schemas` that `part` refers to, directly or not."""
+    found: set[str] = set()
+    while new := set(re.findall(r'"#/components/schemas/([^"/]+)"', json.dumps(part))) - found:
+        found |= new
+        part = [schemas[name] for name in new]
     return found
 
 

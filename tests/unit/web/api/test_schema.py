@@ -139,3 +139,11 @@ def test_every_answer_has_a_schema_and_downloads_are_binary() -> None:
     module = schemas["/v1/jobs/{id}/module", "application/zip"]
     assert (module["type"], module["format"]) == ("string", "binary")
     assert schemas["/v1/jobs/{id}/log", "text/plain"] == {"type": "string"}
+
+
+@pytest.mark.parametrize(("name", "minimal"), [("NewJob", {"model", "board"}), ("File", {*FILE})])
+def test_a_typescript_client_needs_only_a_minimal_job(name: str, minimal: set[str]) -> None:
+    """openapi-typescript 7 requires each field with a default (src/transform/schema-object.ts)."""
+    schema = DOCUMENT["components"]["schemas"][name]
+    with_default = {field for field, about in schema["properties"].items() if "default" in about}
+    assert with_default.union(schema.get("required", ())) <= minimal
