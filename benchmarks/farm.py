@@ -29,6 +29,7 @@ from benchmarks.farm_figures import (
     idle,
     memory,
     must_hold,
+    network,
     over_http,
     overhead,
     scale,
@@ -125,6 +126,11 @@ def _on_default_farm(
         return measure(running)
 
 
+def _native_capacity() -> list[Figure]:
+    with _real_farm("native", schedulers=0) as running:
+        return capacity.capacity(running)
+
+
 def _scale() -> list[Figure]:
     with _real_farm(cold.COMPILER) as running:
         return scale.scale(running)
@@ -160,6 +166,7 @@ def _measures(seed: int, jobs: int = endurance.FULL_JOBS) -> dict[str, Callable[
         "overhead": _overhead,
         "stored": lambda: _on_default_farm(stored.stored),
         "capacity": lambda: _on_default_farm(capacity.capacity, schedulers=0),
+        "capacity-native": _native_capacity,
         "scale": _scale,
         "endurance": lambda: _endurance(jobs),
         "http": _http,
@@ -169,6 +176,8 @@ def _measures(seed: int, jobs: int = endurance.FULL_JOBS) -> dict[str, Callable[
         "merge": lambda: _at_a_desk(must_hold.merge),
         "cancel": lambda: _at_a_desk(must_hold.cancel),
         "malformed": lambda: _at_a_desk(must_hold.malformed),
+        "distant": network.distant_store,
+        "cut": network.cut_links,
         "takeover": _takeover,
         "memory": _memory,
         "watchers": _watchers,

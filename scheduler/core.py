@@ -374,6 +374,7 @@ class Core:
         with self._current.mark_in_progress(key):
             if (job := self._end_store_read(key, Phase.CHECKING_ORDER)) is None:
                 return
+            job.has_new_model = facts.model_is_new
             record = facts.record
             if record is None or (has_same_order(job, record) and retries_failure(job, record)):
                 self._lifecycle.on_order_facts_read(job, facts)

@@ -216,6 +216,11 @@ def quantisation_outcome(request_digest: str) -> Key:
     return Key(f"quantisations/{checked_digest(request_digest)}/outcome.json")
 
 
+def references_prefix(pool: str, model_digest: str) -> str:
+    """Return the key prefix of a model's reference outputs and shared steps in `pool`."""
+    return f"references/{pool}/{checked_digest(model_digest)}/"
+
+
 def pool_of_result(key: Key) -> str | None:
     """Return the pool whose workers store a result under `key`; None for any other object."""
     folder, name, _ = key.path.split("/", 2)

@@ -25,6 +25,12 @@ class ObjectDamaged(ObjectUnusable):
     """An object's bytes do not match the digest in its key, or its signature."""
 
 
+class ObjectTooLarge(ObjectDamaged):
+    """An object has `size` bytes, which is more than its reader allows."""
+
+    size = 0
+
+
 class ObjectNotAuthentic(ObjectDamaged):
     """A stored result has no signature by a key that is trusted for it."""
 
@@ -171,9 +177,11 @@ def read_at_most(store: ObjectStore, key: Key, max_bytes: int) -> bytes:
 
 
 def check_size(key: Key, size: int, max_bytes: int) -> None:
-    """Raise ObjectDamaged if an object's `size` exceeds `max_bytes`."""
+    """Raise ObjectTooLarge if an object's `size` exceeds `max_bytes`."""
     if size > max_bytes:
-        raise ObjectDamaged(f"{key.path} has {size:,} bytes; the limit is {max_bytes:,}")
+        error = ObjectTooLarge(f"{key.path} has {size:,} bytes; the limit is {max_bytes:,}")
+        error.size = size
+        raise error
 
 
 def check_content_digest(key: Key, data: bytes) -> None:

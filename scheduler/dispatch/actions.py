@@ -38,12 +38,15 @@ from tinymlaas.scheduler.effects import Effect, KillTask, PollWorkers, SendTask
 from tinymlaas.scheduler.jobs.admission import Policy
 from tinymlaas.scheduler.jobs.job import CurrentJobs, FarmJob
 from tinymlaas.scheduler.work_items import WorkItem
+from tinymlaas.system.recent_values import RecentValues
 
 SOURCE = "tinymlaas/scheduler"
 WAKE_ACTION = sha256(b"wake up")
 
 
-def task_message(action: Action, policy: Policy, sent: TraceContexts | None) -> bytes:
+def task_message(
+    action: Action, policy: Policy, sent: TraceContexts | None, *, is_first: bool = False
+) -> bytes:
     """Return the message that sends a task to its worker pool.
 
     `sent` holds the trace contexts.
@@ -59,6 +62,7 @@ def task_message(action: Action, policy: Policy, sent: TraceContexts | None) -> 
         work=encode_task(need.work),
         links=sent.others if sent else (),
         signs_winners_only=policy.signs_winners_only and need.runs_compiler,
+        is_first=is_first,
     )
     event = TaskSent(
         id=action.task_id,
@@ -101,6 +105,7 @@ def heartbeat_request_message(
 
 
 _REMEMBERED = 10_000
+_SENT_MODELS_BYTES = 4 << 20
 _NO_END = frozenset(
     {TaskStatus.KILLED, TaskStatus.RETRY, TaskStatus.SUSPECT}
 )  # task ends after which the work is still to be done
@@ -140,6 +145,7 @@ class Actions:
         self._actions: dict[str, Action] = {}
         self._retries: dict[str, Action] = {}
         self._over: OrderedDict[str, None] = OrderedDict()  # recently finished tasks
+        self._sent_models = RecentValues[tuple[str, str, str], bool](_SENT_MODELS_BYTES)
         self.pools: dict[str, Pool] = {}
         self.merged = 0
 
@@ -639,8 +645,18 @@ class Actions:
         if action.need.is_long:
             pool.long_passed_over = None
         sent = self._trail.on_task_sent(action)
-        message = task_message(action, self._policy, sent)
+        message = task_message(action, self._policy, sent, is_first=self._claim_first(action))
         self._effects.append(SendTask(pool.name, message))
+
+    def _claim_first(self, action: Action) -> bool:
+        """Note that `action` is sent, and return `PoolTask.is_first` for it."""
+        need = action.need
+        if (candidate := need.kind.candidate(need.work)) is None:
+            return False
+        name = need.pool, need.kind.name, candidate.static_digest
+        was_sent = self._sent_models.get(name)
+        self._sent_models.put(name, True)
+        return not was_sent and any(job.has_new_model for job in action.waiters.values())
 
     def has_no_workers(self, digest: str) -> bool:
         """Return whether the pool of an action has no workers."""

@@ -56,6 +56,7 @@ class FarmJob:
     replans: int = 0
     repairs: int = 0  # how often it was planned again because a stored object could not be used
     has_packed_file: bool = False  # a worker has found that one of its files must be unpacked
+    has_new_model: bool = False  # see `OrderFacts.model_is_new`
     cancel_requested: bool = False
     until: float | None = None
     since: float = 0.0

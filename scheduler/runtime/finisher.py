@@ -8,8 +8,8 @@ from __future__ import annotations
 
 import contextlib
 import functools
-import threading
 from collections.abc import Callable, Sequence
+from concurrent.futures import ThreadPoolExecutor
 from itertools import islice
 from typing import Annotated
 
@@ -20,6 +20,7 @@ from tinymlaas.contract.errors import StoreError
 from tinymlaas.contract.job.order import MAX_FILE_BYTES
 from tinymlaas.contract.wire import MAX_TRUSTED_BYTES, parse_stored
 from tinymlaas.module.stored_zip import MAX_ARCHIVE_BYTES
+from tinymlaas.scheduler.runtime.file_memory import FileMemory, Read
 from tinymlaas.scheduler.runtime.finisher_work import (
     InputFile,
     Receipt,
@@ -43,7 +44,7 @@ from tinymlaas.storage.port import (
     read_at_most,
 )
 
-_FILES_AT_ONCE = 4  # large files in memory: uploads up to `MAX_FILE_BYTES`, and archives
+_THREADS = 48  # for the files of modules, which are moved side by side
 _MAX_ENVELOPES = 64  # copied for a tenant if the signers are not known
 
 
@@ -70,7 +71,8 @@ class Finisher:
         self._store = store
         self._read_envelope = read_envelope
         self._count = count
-        self._large_files = threading.Semaphore(_FILES_AT_ONCE)
+        self._memory = FileMemory(store)
+        self._threads = ThreadPoolExecutor(_THREADS, "copy")
 
     def perform(self, work: Work) -> Receipt:
         """Do `work` in this process. After a StoreError, call this again."""
@@ -119,7 +121,8 @@ class Finisher:
         for file in work.files:
             upload = keys.tenant_blob(work.tenant, file.digest)
             try:
-                sizes[upload.path] = self._share_input(upload, file)
+                share = functools.partial(self._share_input, upload, file)
+                sizes[upload.path] = self._memory.run(share)
             except ObjectNotFound:
                 missing.append(file.digest)
             except ObjectDamaged as error:
@@ -132,16 +135,15 @@ class Finisher:
             return Receipt(sizes=sizes, missing=tuple(missing))
         return Receipt(sizes=sizes, record=self._read_record(work.tenant, work.job_id))
 
-    def _share_input(self, upload: keys.Key, file: InputFile) -> int:
+    def _share_input(self, upload: keys.Key, file: InputFile, read: Read) -> int:
         """Check an upload, copy it if workers will read it, and return its size.
 
         An object of that name proves nothing, as a tenant who knows a digest could store anything
         under it. So the whole object is read, which checks its digest.
         """
-        with self._large_files:
-            data = read_at_most(self._store, upload, MAX_FILE_BYTES)
-            if file.share:
-                self._store.put(keys.blob(file.digest), data)
+        data = read(upload, MAX_FILE_BYTES)
+        if file.share:
+            self._store.put(keys.blob(file.digest), data)
         return len(data)
 
     def _store_result(self, work: StoreResult) -> Receipt:
@@ -154,7 +156,7 @@ class Finisher:
         sizes = {}
         if work.module is not None:
             try:
-                sizes = self._deliver_module(work, work.module)
+                sizes = self._memory.run(functools.partial(self._deliver_module, work, work.module))
             except ObjectUnusable as error:
                 report_unusable(error)
                 # A job that has ended before keeps its result, whatever has become of its module.
@@ -169,7 +171,7 @@ class Finisher:
         except ObjectNotFound:
             return None
 
-    def _deliver_module(self, work: StoreResult, digest: str) -> dict[str, int]:
+    def _deliver_module(self, work: StoreResult, digest: str, read: Read) -> dict[str, int]:
         """Copy a module's archive, image and signatures to the tenant, unless it has them intact.
 
         The result maps the path of the tenant's archive to its size in bytes.
@@ -180,20 +182,21 @@ class Finisher:
         own = keys.ModuleCopy(work.tenant, digest)
         archive = keys.module_archive(digest)
         envelopes = self._list_envelopes(digest, work.signers)
-        with self._large_files:
-            files = self._find_whole_module(own, envelopes) if work.was_stored else None
-            if files is None:
-                files = self._read_module(keys.ModuleCopy(None, digest), envelopes)
-                for key, data in files.items():
-                    self._store.overwrite(own.key_for(key), data)
-            return {own.key_for(archive).path: len(files[archive])}
+        files = self._find_whole_module(own, envelopes, read) if work.was_stored else None
+        if files is None:
+            files = self._read_module(keys.ModuleCopy(None, digest), envelopes, read)
+            copies = {own.key_for(key): data for key, data in files.items() if key != archive}
+            list(self._threads.map(self._store.overwrite, copies.keys(), copies.values()))
+            # Last, so that a copy is complete once it has the archive.
+            self._store.overwrite(own.key_for(archive), files[archive])
+        return {own.key_for(archive).path: len(files[archive])}
 
     def _find_whole_module(
-        self, copy: keys.ModuleCopy, envelopes: Sequence[keys.Key]
+        self, copy: keys.ModuleCopy, envelopes: Sequence[keys.Key], read: Read
     ) -> dict[keys.Key, bytes] | None:
         """Return the files of a module, or None if any is missing, damaged or outdated."""
         try:
-            files = self._read_module(copy, envelopes)
+            files = self._read_module(copy, envelopes, read)
             has_image = any(key.path.startswith(keys.images_prefix(copy.digest)) for key in files)
             # An image that failed may have been made since, and then the envelope has changed.
             if not has_image and not all(
@@ -209,12 +212,11 @@ class Finisher:
         return files if files.keys() >= set(envelopes) else None
 
     def _read_module(
-        self, copy: keys.ModuleCopy, envelopes: Sequence[keys.Key]
+        self, copy: keys.ModuleCopy, envelopes: Sequence[keys.Key], read: Read
     ) -> dict[keys.Key, bytes]:
         """Read a module's intact signature `envelopes`, its image and its archive, by key.
 
-        They are read from `copy`. The archive comes last, so that a copy written in this order is
-        complete once it has the archive.
+        They are read from `copy`.
 
         Raises:
             ObjectUnusable: the archive, its image or every envelope cannot be used.
@@ -237,9 +239,9 @@ class Finisher:
         if not files:
             raise problem
         images = [keys.module_image(copy.digest, image)] if image else []
-        for key in (*images, keys.module_archive(copy.digest)):
-            files[key] = read_at_most(self._store, copy.key_for(key), MAX_ARCHIVE_BYTES)
-        return files
+        large = (keys.module_archive(copy.digest), *images)
+        contents = self._threads.map(lambda key: read(copy.key_for(key), MAX_ARCHIVE_BYTES), large)
+        return files | dict(zip(large, contents, strict=True))
 
     def _list_envelopes(self, digest: str, signers: Sequence[str]) -> list[keys.Key]:
         if signers:

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from concurrent.futures import ThreadPoolExecutor
+
 from pydantic import ValidationError
 
 from tinymlaas.contract.results.history import RaceRecord
@@ -11,10 +13,14 @@ from tinymlaas.storage import keys
 from tinymlaas.storage.port import ObjectDamaged, ObjectNotFound, ObjectStore
 
 
-def read_race_records(core: str, store: ObjectStore) -> list[RaceRecord]:
+def read_race_records(core: str, store: ObjectStore, threads: int = 1) -> list[RaceRecord]:
     """Return the stored candidate comparisons for one kind of CPU core, at most 256."""
-    found = (_read_race_record(info.key, store) for info in store.list(keys.races_prefix(core)))
-    return [record for record in found if record is not None]
+    listed = store.list(keys.races_prefix(core))
+    with ThreadPoolExecutor(threads) as pool:
+        found = (pool.map if threads > 1 else map)(
+            lambda x: _read_race_record(x.key, store), listed
+        )
+        return [record for record in found if record is not None]
 
 
 def store_race_record(

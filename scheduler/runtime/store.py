@@ -62,6 +62,7 @@ _INLINE_BYTES = 4 << 20  # of the files that came inside requests
 _OUTCOME_BYTES = 16 << 20  # of JSON, which takes several times as much once it is parsed
 _INSPECTION_BYTES = _RACE_BYTES = 8 << 20  # likewise
 _NAME_BYTES = 4 << 20  # of the names of files
+_RACE_THREADS = 8
 _NEW_SECONDS = 3600.0  # a job may wait so long in the queue, and still save its lookups
 
 _Signers = Callable[[str], Collection[str]]
@@ -339,7 +340,7 @@ class FarmStore:
         found = self._races.get(core)
         if found is None:
             try:
-                found = read_race_records(core, self._store)
+                found = read_race_records(core, self._store, _RACE_THREADS)
             except StoreError:
                 return ()
             self._races.put(core, found, sum(len(each.model_dump_json()) for each in found))

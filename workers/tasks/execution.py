@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from contextlib import nullcontext
 from dataclasses import replace
 
 from tinymlaas.contract.codes import Code
@@ -20,13 +21,16 @@ from tinymlaas.storage.port import ObjectUnusable
 from tinymlaas.workers.build.build_tools import BuildTools
 from tinymlaas.workers.build.candidate import CompilerVersionChanged
 from tinymlaas.workers.tasks.handlers import run_handler
+from tinymlaas.workers.tasks.stored_results import overlap_requests
 from tinymlaas.workers.tasks.task_end import make_end, retry_fields
 
 # Faults of the store itself, after which another try may succeed. A damaged object is none.
 _STORE_AWAY = {*AWAY, "refused"}
 
 
-def execute_task(task: PoolTask, worker: str, bench: BuildTools) -> TaskEnd:
+def execute_task(
+    task: PoolTask, worker: str, bench: BuildTools, *, is_store_distant: bool = False
+) -> TaskEnd:
     """Run a farm `task` and return its result message, which also reports any errors."""
     store_faults: set[str | None] = set()
     refusals: list[StoreFault] = []
@@ -35,7 +39,8 @@ def execute_task(task: PoolTask, worker: str, bench: BuildTools) -> TaskEnd:
     )
     bench = replace(bench, store=watched)
     try:
-        facts = run_handler(task, bench)
+        with overlap_requests(task, bench) if is_store_distant else nullcontext(bench) as tools:
+            facts = run_handler(task, tools)
     except Rejection as error:
         lacks = isinstance(error, UnsupportedModel)
         facts = {"refused": True, "unsupported": lacks, "reasons": error.reasons}

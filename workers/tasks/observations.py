@@ -70,6 +70,11 @@ class TaskEvent(NamedTuple):
 Notes = Callable[[TaskEvent], None]
 
 
+def count_open_requests(before: int, note: TaskEvent) -> int:
+    """Return how many of a task's store requests are open after `note`, which is about one."""
+    return before + 1 if note.what is EventKind.STORE_CALL else max(0, before - 1)
+
+
 def instrument_context(bench: BuildTools, note: Notes) -> BuildTools:
     """Instrument a workbench: report store requests, signatures and sandbox stops to `note`."""
 

@@ -56,7 +56,7 @@ from tinymlaas.storage.port import ObjectStore, ObjectUnusable, StoreUnavailable
 from tinymlaas.system import fork_server
 from tinymlaas.system.recent_values import RecentValues
 from tinymlaas.workers.tasks.health import MachineHealth
-from tinymlaas.workers.tasks.observations import EventKind, TaskEvent
+from tinymlaas.workers.tasks.observations import EventKind, TaskEvent, count_open_requests
 from tinymlaas.workers.tasks.progress import PAUSE_SECONDS, STARTING, CoalescedProgress
 from tinymlaas.workers.tasks.task_end import make_end, retry_fields, validate_task_end
 from tinymlaas.workers.tasks.task_process import Monitor, ToolsFactory, run_task
@@ -164,6 +164,7 @@ class BaseWorker(ABC):
         # A task comes again if its connection is lost, often to the same worker.
         self._ends: RecentValues[str, TaskEnd] = RecentValues(_ENDS_BYTES)
         self._beat_at = 0.0
+        self._open_requests = 0  # of the task's process, to the store
         self._reported: WorkerStanding | None = None
         about = identity.description
         self._digest = None if about is None else sha256(about.model_dump_json().encode())
@@ -351,7 +352,7 @@ class BaseWorker(ABC):
         if not self._not_cancelled(task):
             return self._make_end(task, TaskStatus.KILLED)
         try:
-            outcome = self._load_stored_outcome(task)
+            outcome = self._load_stored_outcome(task, deliveries)
         except (StoreError, RetryableFailure) as error:
             return make_end(task, self._who.worker, **retry_fields(error, task.pool))
         if outcome is not None:
@@ -368,7 +369,7 @@ class BaseWorker(ABC):
         with self._lock:
             return task.task_id not in self._killed
 
-    def _load_stored_outcome(self, task: PoolTask) -> Outcome | None:
+    def _load_stored_outcome(self, task: PoolTask, deliveries: int = 1) -> Outcome | None:
         """Return the stored outcome of a build if its module is there, and signed if need be."""
         kind, work = decode_task(task.work)
         if (candidate := kind.candidate(work)) is None:
@@ -376,6 +377,8 @@ class BaseWorker(ABC):
         pool = candidate.compiler
         # Asked first, because a build could not be stored while the signer is away.
         signer = None if self._signer is None else self._signer()
+        if task.is_first and deliveries == 1:  # its process looks too
+            return None
         try:
             data = self._authenticate(self._store).get(keys.action_outcome(pool, task.action))
             found = parse_stored(data, Outcome)
@@ -445,6 +448,7 @@ class BaseWorker(ABC):
         except (OSError, TinymlaasError) as error:  # no space for its folder, or no new process
             return self._retry_result(task, error)
         finally:
+            self._open_requests = 0
             self._watch.forget_request(_TASK)
         end = validate_task_end(end, task, self._who.worker, self._store, self._on_module_read)
         self.outdated |= end.status is TaskStatus.STALE and self._who.description is not None
@@ -458,12 +462,14 @@ class BaseWorker(ABC):
         """Execute a farm task, and return its result message and its log output."""
 
     def _on_event(self, note: TaskEvent) -> None:
-        if note.what is EventKind.STORE_CALL:
-            self._watch.on_request_started(_TASK)
-            return
         if note.what is EventKind.STORE:
             self._watch.on_request_ended(_TASK, note.detail or None)
-        self._note(note)
+        if note.what in (EventKind.STORE_CALL, EventKind.STORE):
+            self._open_requests = count_open_requests(self._open_requests, note)
+            if self._open_requests:
+                self._watch.on_request_started(_TASK)
+        if note.what is not EventKind.STORE_CALL:
+            self._note(note)
 
     def _retry_result(self, task: PoolTask, error: OSError | TinymlaasError) -> TaskEnd:
         """Return a retry result for a task that this worker could not start."""
@@ -584,7 +590,8 @@ class PoolWorker(BaseWorker):
 
     def _on_event(self, note: TaskEvent) -> None:
         if note.what is EventKind.STORE_WRITE_FAILED:
-            self._unwritten = keys.Key(note.name), int(note.detail)
+            if self._unwritten is None or int(note.detail) > self._unwritten[1]:  # the largest
+                self._unwritten = keys.Key(note.name), int(note.detail)
         else:
             super()._on_event(note)
 

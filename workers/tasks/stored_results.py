@@ -2,16 +2,27 @@
 
 from __future__ import annotations
 
+import contextlib
 from collections.abc import Callable, Iterator, Mapping
+from dataclasses import replace
 from typing import Any
 
 from pydantic import create_model
 
 from tinymlaas.contract.base import Model
-from tinymlaas.contract.job.pool_messages import PREPARE_POOL, ModelFile, PoolTask
+from tinymlaas.contract.job.pool_messages import (
+    PREPARE_POOL,
+    BuildTask,
+    FinishTask,
+    InspectTask,
+    ModelFile,
+    PoolTask,
+)
+from tinymlaas.contract.job.task_adapter import decode_task
 from tinymlaas.contract.job.task_kinds import kind_of
 from tinymlaas.storage import keys
 from tinymlaas.storage.finished_work import load_or_compute
+from tinymlaas.storage.overlapping import OverlappingStore
 from tinymlaas.workers.build.build_tools import BuildTools
 from tinymlaas.workers.build.task_keys import make_result_key
 
@@ -41,6 +52,40 @@ def load_or_handle(
         bench.store, key, holder, lambda: holder(value=compute()), inputs=inputs
     )
     return found.value
+
+
+@contextlib.contextmanager
+def overlap_requests(task: PoolTask, bench: BuildTools) -> Iterator[BuildTools]:
+    """Yield `bench` with an `OverlappingStore` that has begun to read what `task` needs.
+
+    Raises:
+        StoreError: a write in the background has failed.
+    """
+    kind, work = decode_task(task.work)
+    job = kind.candidate(work)
+    steps = () if job is None else (keys.references_prefix(bench.pool, job.static_digest),)
+    store = OverlappingStore(
+        bench.store, lambda key: key.path.startswith(steps), has_steps=not task.is_first
+    )
+    with contextlib.closing(store):
+        store.prefetch(_list_first_reads(work, task))
+        yield replace(bench, store=store)
+        store.flush()
+
+
+def _list_first_reads(work: Model, task: PoolTask) -> Iterator[keys.Key]:
+    """Yield what the three tasks of every new model read before they work."""
+    match work:
+        case InspectTask():
+            yield keys.blob(work.model.digest)
+        case BuildTask(job=job):
+            yield keys.action_outcome(job.compiler, task.action)
+            yield keys.blob(job.static_digest)
+            yield keys.blob(job.source_digest)
+        case FinishTask(job=job):
+            yield keys.action_outcome(job.compiler, task.action)
+            yield keys.action_outcome(job.compiler, job.action_digest)
+            yield keys.module_archive(work.module)
 
 
 def _make_holder(result: Any) -> Any:

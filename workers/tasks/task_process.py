@@ -32,7 +32,12 @@ from tinymlaas.system.fork_server import last_log_line, launch
 from tinymlaas.toolchain import kernel_objects
 from tinymlaas.workers.build.build_tools import BuildTools
 from tinymlaas.workers.tasks.execution import execute_task
-from tinymlaas.workers.tasks.observations import EventKind, TaskEvent, instrument_context
+from tinymlaas.workers.tasks.observations import (
+    EventKind,
+    TaskEvent,
+    count_open_requests,
+    instrument_context,
+)
 from tinymlaas.workers.tasks.task_end import make_end
 
 POLL_SECONDS = 0.1
@@ -96,7 +101,7 @@ def _task_process_main(
     tool_versions.add_known(versions)
     reporter = _Reporter(pipe)
     bench = replace(instrument_context(opener.open(), reporter.send_to_parent), progress=reporter)
-    end = execute_task(PoolTask.model_validate_json(task), worker, bench)
+    end = execute_task(PoolTask.model_validate_json(task), worker, bench, is_store_distant=True)
     pipe.send(tool_versions.export_known())
     pipe.send(end)
 
@@ -199,12 +204,14 @@ class _StoreWaitTimer:
 
     def __init__(self) -> None:
         self._before = 0.0
+        self._open_requests = 0
         self._since: float | None = None
 
     def record_event(self, note: TaskEvent) -> None:
         if note.what in (EventKind.STORE_CALL, EventKind.STORE):
             self._before = self.seconds()
-            self._since = time.monotonic() if note.what is EventKind.STORE_CALL else None
+            self._open_requests = count_open_requests(self._open_requests, note)
+            self._since = time.monotonic() if self._open_requests else None
 
     def seconds(self) -> float:
         return self._before + (0.0 if self._since is None else time.monotonic() - self._since)

@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+import threading
+import time
+from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 
 import pytest
@@ -9,6 +12,7 @@ from pydantic import ValidationError
 
 from tests.unit.scheduler.world import SERVICE, request
 from tinymlaas.contract.digest import sha256
+from tinymlaas.scheduler.runtime import file_memory
 from tinymlaas.scheduler.runtime.busy_time import BusyTime
 from tinymlaas.scheduler.runtime.finisher import Finisher
 from tinymlaas.scheduler.runtime.finisher_work import StoreResult
@@ -131,3 +135,27 @@ def test_load_is_the_average_of_all_threads_and_includes_unfinished_work() -> No
             assert busy.seconds() == (2 + 2 * 3) / 4
     clock[0] = 100.0
     assert busy.seconds() == 2
+
+
+@pytest.mark.parametrize(("size", "at_once"), [(10, 12), (30, 3), (500, 1)])
+def test_copies_are_limited_by_their_bytes(
+    monkeypatch: pytest.MonkeyPatch, size: int, at_once: int
+) -> None:
+    monkeypatch.setattr(file_memory, "_SMALL_BYTES", 10)
+    monkeypatch.setattr(file_memory, "_LARGE_BYTES", 100)
+    store = MemoryStore()
+    key = keys.blob_of(bytes(size))
+    store.put(key, bytes(size))
+    together = threading.Barrier(at_once, timeout=60)
+    held: list[bytes] = []
+
+    def copy(read: file_memory.Read) -> int:
+        held.append(read(key, 1000))
+        time.sleep(0.01)  # for others to come in, if they may
+        count = len(held)
+        together.wait()
+        held.pop()
+        return count
+
+    with ThreadPoolExecutor(12) as threads:
+        assert max(threads.map(file_memory.FileMemory(store).run, [copy] * 12)) == at_once

@@ -7,9 +7,11 @@ from functools import partial
 
 import pytest
 
+from tests.unit.scheduler.facts import compiler
 from tests.unit.scheduler.world import World, request
 from tinymlaas.scheduler import effects as do
 from tinymlaas.scheduler.jobs.admission import Policy
+from tinymlaas.scheduler.ports import OrderFacts
 
 
 class FarmWithSlowRecordWrites(World):
@@ -52,3 +54,15 @@ def test_tenant_with_a_huge_weight_leaves_room_to_plan_the_jobs_of_others() -> N
     world.settle()
     planned = Counter(job.tenant for job in world.core._turns.planned_jobs())
     assert planned == {"a": 1, "b": 8, "c": 4}
+
+
+@pytest.mark.parametrize("is_new", [False, True])
+def test_only_the_first_build_of_a_new_model_skips_its_lookups(is_new: bool) -> None:
+    world = World(described=partial(compiler, kernels=("a", "b")))
+    world.settle()
+    world.submit(request("a", "1"))
+    world.core.on_files_stored(("a", "1"))
+    world.core.drain_effects()
+    world.core.on_order_facts_read(("a", "1"), OrderFacts(model_is_new=is_new))
+    world.run()
+    assert [task.is_first for _, _, task in world.started if task.pool == "cc"] == [is_new, False]

@@ -108,7 +108,7 @@ def test_a_job_goes_on_with_a_note_if_no_pool_wakes(world: Upgrading) -> None:
     world.send("next")
     for job in ("after", "next"):
         assert world.build_of(job) == world.build_of("before")
-        assert Code.POOL_NOT_WOKEN(pool="cc") in world.records["a", job].data.result.notes
+        assert Code.POOL_NOT_WOKEN(pool="cc") in world.records["a", job].notes
 
 
 def test_an_unsigned_description_chooses_no_build_even_after_the_wait(world: Upgrading) -> None:
@@ -120,7 +120,7 @@ def test_an_unsigned_description_chooses_no_build_even_after_the_wait(world: Upg
     assert [task.action for task, _ in world.queues["cc"]] == [WAKE_ACTION]
     world.start_workers(SERVICE)
     assert [task.work.job.task.kernels for _, _, task in world.started] == ["generated"] * 2
-    assert not world.records["a", "after"].data.result.notes
+    assert not world.records["a", "after"].notes
 
 
 def test_two_versions_do_not_overwrite_each_other(world: Upgrading) -> None:

@@ -6,6 +6,7 @@ the tests.
 
 from __future__ import annotations
 
+import contextlib
 import itertools
 import json
 import subprocess
@@ -18,11 +19,13 @@ from pathlib import Path
 import pytest
 
 from benchmarks.farm_figures.load import metric_total
-from tests.integration.farm.versions.released import BEFORE_FINISHERS, released
+from tests.integration.farm.jobs.desk import Desk
+from tests.integration.farm.versions.released import BEFORE_FINISHERS, BEFORE_SIGNED_POOLS, released
 from tests.support.farm import FarmProcess, RunningFarm, farm, stop
 from tests.support.stub_compiler import FAST, install, model
 from tests.support.waiting import until
 from tests.unit.project.project import ROOT
+from tinymlaas.broker.connection import connect
 from tinymlaas.storage.ledger import read_ledger
 
 SECONDS = 120
@@ -195,3 +198,33 @@ def test_every_mix_of_old_and_new_versions_completes_jobs(
             stop([first])
             running.await_ready()
         Farm(running, tmp_path).ask(sources[client], 4, 100).check()
+
+
+@pytest.mark.slow
+def test_sleeping_pools_are_woken_until_they_have_signed_their_descriptions(tmp_path: Path) -> None:
+    stub = install(tmp_path / "stub")
+    pools = ("stub", "prepare")
+    with (
+        released(BEFORE_SIGNED_POOLS) as old,
+        farm(tmp_path / "farm", ["stub"], compilers=[stub.folder], PYTHONPATH=str(old)) as running,
+        contextlib.closing(Desk(running)) as desk,
+    ):
+        order = stub.order("a", "same")
+
+        def submit_to_sleeping_farm(sources: Path) -> str:
+            stop(running.processes())
+            with connect(running.amqp_url, "test") as connection:  # they expire after a minute
+                connection.channel().queue_purge(running.names.heartbeat_queue)
+            running.scheduler(PYTHONPATH=str(sources))
+            running.await_ready()
+            return desk.submit(order)
+
+        assert desk.end(desk.submit(order)).state == "done"
+        for workers, builds in ((old, 1), (ROOT, 2)):
+            job = submit_to_sleeping_farm(ROOT)
+            desk.until(lambda: all(desk.count(running.names.pool_queue(x)) for x in pools))
+            for pool in pools:
+                running.worker(pool, PYTHONPATH=str(workers))
+            assert (desk.end(job).state, len(stub.begun())) == ("done", builds)
+        for scheduler in (ROOT, old):
+            assert desk.end(submit_to_sleeping_farm(scheduler)).state == "done"
