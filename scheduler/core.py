@@ -89,6 +89,7 @@ from tinymlaas.scheduler.ports import Boards, Clock, OrderFacts, Unreachable
 
 _BUSY_REJECTIONS = 10_000
 _REDELIVERY_SECONDS = 1.0  # enough for most unacknowledged messages to be delivered again
+_BACKLOG_SETTLE_TIMES = 3  # times `settle_seconds`, in which the heartbeats that waited are read
 _TOO_LATE = (
     "its deadline passed before the scheduler received it: send it again with a later deadline"
 )
@@ -114,6 +115,7 @@ class Core:
     ) -> None:
         """Start with no job. `pools` are the expected pools, and `service` is our own version."""
         self._policy = policy
+        self._service = service
         self._quota = quota
         self._clock = clock
         self._boards = boards
@@ -470,6 +472,8 @@ class Core:
             news = self._board_pools.on_heartbeat(standing, now)
         elif self.actions.is_long(standing.action) and workers.count() > 1:
             news = None  # it may drain for minutes: new tasks need the version of the others
+        elif self._may_predate_upgrade(standing, now):
+            news = None
         else:
             if self.known.contradicts_store(standing):
                 self._lifecycle.discard_candidates(standing.pool)
@@ -480,6 +484,15 @@ class Core:
             self.faults.on_worker_started(standing.pool)
         self.faults.on_heartbeat(standing, now)
         self.actions.on_heartbeat(standing, now)
+
+    def _may_predate_upgrade(self, standing: WorkerStanding, now: float) -> bool:
+        """Return whether a heartbeat of another version may be that of a worker that is gone.
+
+        Heartbeats wait in their queue while no scheduler is active. They must confirm nothing.
+        """
+        is_early = now < self._active_since + _BACKLOG_SETTLE_TIMES * self._policy.settle_seconds
+        has_our_task = standing.action == WAKE_ACTION or standing.action in self.actions
+        return is_early and standing.service != self._service and not has_our_task
 
     def on_task_progress(self, standing: TaskStanding) -> None:
         """Process a task's progress, and publish it for all jobs that wait for the task."""

@@ -39,7 +39,7 @@ class Wire:
 
     def restart(self) -> None:
         clock = SimpleNamespace(seconds=lambda: self.now, utc=lambda: datetime.now(UTC))
-        self.core = Core(Policy(), clock, None, ["cc"])
+        self.core = Core(Policy(), clock, None, ["cc"], "s")
         self.core.on_activated()
 
     def add_worker(self, version: str = "1") -> IdleWorker:

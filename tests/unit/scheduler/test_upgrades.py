@@ -30,9 +30,10 @@ class Upgrading(Updating):
     release = SERVICE
     inspected_by: str | None = SERVICE
     writes = 0
+    settle_seconds = 0.0
 
     def _scheduler(self) -> Core:
-        policy = replace(self.policy, settle_seconds=0.0)
+        policy = replace(self.policy, settle_seconds=self.settle_seconds)
         return Core(policy, self, board, [*self.pools, PREPARE_POOL], self.release)
 
     def _do(self, effect: do.Effect) -> None:
@@ -89,6 +90,16 @@ def test_the_first_job_after_an_upgrade_wakes_its_pools(world: Upgrading, worker
     world.restart_asleep(NEW)
     world.send("confirmed")
     assert (world.build_of("confirmed"), world.woken_pools()) == (world.build_of("after"), set())
+
+
+def test_heartbeats_from_before_the_upgrade_confirm_nothing(world: Upgrading) -> None:
+    world.release = NEW
+    world.settle_seconds = 1.0
+    world.kill_scheduler()  # the new one hears each worker once
+    world.workers.clear()
+    world.send("after")
+    wait(world, 30, step=5)
+    assert (len(world.events), world.woken_pools()) == (1, {"cc", PREPARE_POOL})
 
 
 def test_an_unconfirmed_description_refuses_nothing(world: Upgrading) -> None:

@@ -25,7 +25,6 @@ from tests.support.farm import FarmProcess, RunningFarm, farm, stop
 from tests.support.stub_compiler import FAST, install, model
 from tests.support.waiting import until
 from tests.unit.project.project import ROOT
-from tinymlaas.broker.connection import connect
 from tinymlaas.storage.ledger import read_ledger
 
 SECONDS = 120
@@ -213,8 +212,6 @@ def test_sleeping_pools_are_woken_until_they_have_signed_their_descriptions(tmp_
 
         def submit_to_sleeping_farm(sources: Path) -> str:
             stop(running.processes())
-            with connect(running.amqp_url, "test") as connection:  # they expire after a minute
-                connection.channel().queue_purge(running.names.heartbeat_queue)
             running.scheduler(PYTHONPATH=str(sources))
             running.await_ready()
             return desk.submit(order)

@@ -44,7 +44,7 @@ class Farm:
         self.requests, self.pool_events = MemorySource("requests"), MemorySource("pool")
         self.pools, self.events = MemoryPools(), MemoryPublisher()
         clock = SystemClock()
-        self.core = Core(Policy(), clock, catalog.get, ["handmade", PREPARE_POOL])
+        self.core = Core(Policy(), clock, catalog.get, ["handmade", PREPARE_POOL], SERVICE)
         library = FarmStore(self.bench.store)
         control = MemorySource("control")
         ports = Ports(
