@@ -128,7 +128,7 @@ def _on_default_farm(
 
 def _native_capacity() -> list[Figure]:
     with _real_farm("native", schedulers=0) as running:
-        return capacity.capacity(running)
+        return capacity.capacity(running, capacity.MIN_NATIVE_WORKERS)
 
 
 def _scale() -> list[Figure]:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import ctypes
 import time
+from collections.abc import Mapping
 from dataclasses import dataclass
 
 from benchmarks.farm_figures.figure import Figure
@@ -20,6 +21,7 @@ _IDLE_SECONDS = 20.0
 _HISTORY_SECONDS = 3.0  # until the last job is in the history
 _WORKER_SECONDS = "tinymlaas_worker_cpu_seconds_total"
 _MIN_WORKERS = {"one scheduler": 25, "three replicas": 80}
+MIN_NATIVE_WORKERS = {"one scheduler": 5, "three replicas": 50}  # the sizes in docs/farm.md
 _MAX_REQUESTS = 15
 
 
@@ -31,7 +33,7 @@ class _Cost:
     requests: list[str]
 
 
-def capacity(farm: RunningFarm) -> list[Figure]:
+def capacity(farm: RunningFarm, min_workers: Mapping[str, int] = _MIN_WORKERS) -> list[Figure]:
     """Divide the workers' processor time for new models by the active scheduler's.
 
     What both take while they are idle is left out. On a crowded machine jobs take so long that this
@@ -41,10 +43,13 @@ def capacity(farm: RunningFarm) -> list[Figure]:
         alone = _measure(farm, client, paths)
         add_standbys(farm, 2)
         replicated = _measure(farm, client, paths)
-    return [*_to_figures("one scheduler", alone), *_to_figures("three replicas", replicated)]
+    return [
+        *_to_figures("one scheduler", alone, min_workers),
+        *_to_figures("three replicas", replicated, min_workers),
+    ]
 
 
-def _to_figures(case: str, cost: _Cost) -> list[Figure]:
+def _to_figures(case: str, cost: _Cost, min_workers: Mapping[str, int]) -> list[Figure]:
     seconds = cost.seconds
     history = sum("/history/" in path or "/usage/" in path for path in cost.requests)
     return [
@@ -53,7 +58,7 @@ def _to_figures(case: str, cost: _Cost) -> list[Figure]:
             f"workers' time over the active scheduler's, {case}",
             seconds["workers"] / seconds["active"],
             "",
-            least=_MIN_WORKERS[case],
+            least=min_workers[case],
             beside=", ".join(f"{name} {1000 * each:.0f} ms" for name, each in seconds.items()),
         ),
         Figure(
