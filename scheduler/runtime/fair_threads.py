@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import threading
+from collections import Counter
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 
@@ -10,26 +11,39 @@ from tinymlaas.scheduler.jobs.fair_queue import FairQueue
 
 
 class FairThreads:
-    """Makes calls in the order of a `FairQueue`, each when a thread becomes free."""
+    """Makes calls in the order of a `FairQueue`, and gives no tenant more than half the threads."""
 
     def __init__(self, threads: int, name: str, weight: Callable[[str], float]) -> None:
         """Use up to `threads` threads. `weight` returns a tenant's share."""
         self._threads = ThreadPoolExecutor(threads, name)
-        self._waiting = FairQueue[Callable[[], None]](weight)
+        self._waiting = FairQueue[tuple[str, Callable[[], None]]](weight)
+        self._running = Counter[str]()
+        self._max_per_tenant = max(1, threads // 2)
         self._lock = threading.Lock()
 
     def submit(self, tenant: str, priority: int, call: Callable[[], None]) -> None:
         """Queue `call`, which must differ from all that wait."""
         with self._lock:
-            self._waiting.push(tenant, priority, call)
-        self._threads.submit(self._run_next)
+            self._waiting.push(tenant, priority, (tenant, call))
+        self._threads.submit(self._run_waiting)
 
     def shutdown(self) -> None:
         """Wait for the running calls, and drop the others."""
+        self._max_per_tenant = 0
         self._threads.shutdown(wait=True, cancel_futures=True)
 
-    def _run_next(self) -> None:
-        with self._lock:
-            call = self._waiting.pop()
-        if call is not None:
-            call()
+    def _run_waiting(self) -> None:
+        while True:
+            with self._lock:
+                found = self._waiting.pop(
+                    lambda name, _: self._running[name] < self._max_per_tenant
+                )
+                if found is None:
+                    return
+                tenant, call = found
+                self._running[tenant] += 1
+            try:
+                call()
+            finally:
+                with self._lock:
+                    self._running -= Counter([tenant])

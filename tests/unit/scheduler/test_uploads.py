@@ -32,11 +32,8 @@ def test_a_job_with_a_new_model_passes_another_tenants_uploads() -> None:
     for number in range(100):  # they all wait when the scheduler starts, as after a takeover
         farm.requests.put(request("crowd", f"c{number}", model=f"m{number}").to_json())
     farm.requests.put(request("single", "one").to_json())
-    farm.requests.put(b"the last request")
     with scheduler(farm):
         try:
-            farm.until(lambda: bool(farm.requests.dead))
-            store.gate.release(2)
             farm.until(lambda: farm.ends().get("one") is JobState.DONE)
         finally:
             store.gate.release(100)
