@@ -41,4 +41,5 @@ class PoolVersions:
 
 def _identify(pool: PoolDescription) -> object:
     """Return what equal workers share. Their signatures differ, but not the key's id."""
-    return pool.service, pool.description, (pool.signature or "").partition(":")[0]
+    key_id = (pool.signature or "").partition(":")[0]
+    return pool.service, pool.description, pool.missing_extras, key_id

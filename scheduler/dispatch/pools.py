@@ -298,6 +298,7 @@ class KnownPools:
             description=standing.description,
             signature=standing.description_signature,
             confirmed_by=self._own,
+            missing_extras=standing.missing_extras,
         )
         for names in (self._only_stored, self._unconfirmed, self._overdue):
             names.discard(pool)

@@ -12,6 +12,7 @@ from collections.abc import Sequence
 from contextlib import ExitStack, suppress
 from dataclasses import replace
 from functools import partial
+from importlib.util import find_spec
 from pathlib import Path
 
 from tinymlaas import sandbox
@@ -161,7 +162,9 @@ class _CompilingWorker(WorkerProcess):
     def _make_pool_worker(self, services: Services, outbox: Outbox) -> PoolWorker:
         pool, socket = self._pool_name, self._socket
         worker = PoolWorker(
-            WorkerIdentity(pool, self._name, self._version, self._described),
+            WorkerIdentity(
+                pool, self._name, self._version, self._described, _list_missing_extras(pool)
+            ),
             partial(self._make_tools_factory, services),
             self._store,
             outbox,
@@ -260,6 +263,12 @@ class _CompilingWorker(WorkerProcess):
                 self._metrics.count_sandbox_stop(note.name, note.detail)
             case EventKind.UNUSABLE_OBJECT:
                 self._report_unusable(note.name, note.detail)
+
+
+def _list_missing_extras(pool: str) -> tuple[str, ...]:
+    """Return the pip extras without which this worker cannot train, or read Keras files."""
+    needed = {"sklearn": "sklearn", "quantize": "tensorflow"} if pool == PREPARE_POOL else {}
+    return tuple(extra for extra, module in needed.items() if find_spec(module) is None)
 
 
 def _set_up_sandbox(contained: sandbox.Settings) -> None:

@@ -101,13 +101,14 @@ class Outbox(Protocol):
 class WorkerIdentity:
     """A farm worker's pool, name, tinymlaas version and compiler description.
 
-    The description is None in the pool that prepares models.
+    The description is None in the pool that prepares models, which alone has `missing_extras`.
     """
 
     pool: str
     worker: str
     service: str
     description: CompilerDescription | None = None
+    missing_extras: tuple[str, ...] = ()
 
 
 @dataclass(frozen=True)
@@ -321,6 +322,7 @@ class BaseWorker(ABC):
             service=self._who.service,
             description=self._who.description,
             description_digest=self._digest,
+            missing_extras=self._who.missing_extras,
             description_signature=self._description_signature,
             action=task.action if task else None,
             task_id=task.task_id if task else None,

@@ -43,6 +43,7 @@ WorkerName = Annotated[str, Field(pattern=r"^[A-Za-z0-9][A-Za-z0-9_.@-]{0,99}$")
 TaskId = Annotated[str, Field(pattern=r"^[0-9a-f]{32}$")]
 
 DescriptionSignature = Annotated[str, Field(max_length=200)]
+ExtraNames = Annotated[tuple[Annotated[str, Field(max_length=40)], ...], Field(max_length=20)]
 Awaited = Annotated[str, Field(max_length=2000)]
 
 PREPARE_POOL = patterns.PREPARE_POOL
@@ -445,6 +446,7 @@ class WorkerStanding(Model):
     `has_store` is false while it lacks the store, and then an idle worker reports `leaving` too.
     It is true only in the answer to a `RollCall` about a peer without the store.
     `description_signature` is stored as `PoolDescription.signature`.
+    `missing_extras` are the pip extras for training and for Keras that a worker of `prepare` lacks.
     """
 
     pool: PoolName
@@ -462,6 +464,7 @@ class WorkerStanding(Model):
     description_digest: Sha256 | None = omittable(None)
     has_store: bool | None = omittable(None)
     description_signature: DescriptionSignature | None = omittable(None)
+    missing_extras: ExtraNames = omittable(())
 
 
 class WorkerSeen(ExtendedEvent):
@@ -480,6 +483,7 @@ class WorkerSeen(ExtendedEvent):
         "description_digest": True,
         "has_store": True,
         "description_signature": True,
+        "missing_extras": True,
     }
     type: Literal["tinymlaas.pool.hello.v1"] = "tinymlaas.pool.hello.v1"
     data: WorkerStanding
@@ -550,3 +554,4 @@ class PoolDescription(Model):
     board: BoardOffer | None = omittable(None)
     signature: DescriptionSignature | None = omittable(None)
     confirmed_by: str | None = omittable(None)
+    missing_extras: ExtraNames = omittable(())

@@ -222,9 +222,13 @@ class FarmCompiler(Model):
 
 
 class FarmCompilers(Model):
-    """The compilers of a farm."""
+    """The compilers of a farm.
+
+    `missing_extras` has `sklearn` if the farm cannot train, and `quantize` if it cannot read Keras.
+    """
 
     compilers: tuple[FarmCompiler, ...]
+    missing_extras: tuple[str, ...] = omittable(())
 
 
 class QueueReport(QueueOverview):

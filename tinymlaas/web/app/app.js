@@ -47,7 +47,9 @@ async function signIn() {
 }
 
 async function listCompilers() {
-  const names = (await get("compilers")).compilers.flatMap(({ pool, description }) => {
+  const { compilers, missing_extras: missing = [] } = await get("compilers");
+  for (const note of document.querySelectorAll("[data-missing]")) note.hidden = !missing.includes(note.dataset.missing);
+  const names = compilers.flatMap(({ pool, description }) => {
     const kernels = description?.kernels.length > 1 ? description.kernels : [];
     return [pool, ...kernels.map((each) => `${pool}/${each}`)].map((name) => new Option(name));
   });

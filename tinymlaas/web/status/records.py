@@ -239,12 +239,17 @@ class Records:
             raise NoScheduler("no scheduler is answering: compilers cannot be listed without one")
         found = []
         for pool in (each for each in queue.pools if each.pool != PREPARE_POOL):
-            described = None
-            with contextlib.suppress(ObjectNotFound, ValidationError), self._acquire_read_slot():
-                data = self._store.get(keys.pool_description(pool.pool))
-                described = parse_stored(data, PoolDescription).description
+            stored = self._read_pool_description(pool.pool)
+            described = stored.description if stored else None
             found.append(FarmCompiler(pool=pool.pool, workers=pool.workers, description=described))
-        return FarmCompilers(compilers=tuple(found))
+        prepare = self._read_pool_description(PREPARE_POOL)
+        missing = prepare.missing_extras if prepare else ()
+        return FarmCompilers(compilers=tuple(found), missing_extras=missing)
+
+    def _read_pool_description(self, pool: str) -> PoolDescription | None:
+        with contextlib.suppress(ObjectNotFound, ValidationError), self._acquire_read_slot():
+            return parse_stored(self._store.get(keys.pool_description(pool)), PoolDescription)
+        return None
 
     @contextlib.contextmanager
     def _acquire_read_slot(self) -> Iterator[None]:
