@@ -115,6 +115,7 @@ SHORT_INTEGRATION_TESTS: dict[str, tuple[str, ...]] = {
     "security/forged/test_envelopes.py": WHOLE_FILE,
     "security/forged/test_trust.py": WHOLE_FILE,
     # A device's update
+    "integration/devices/test_long_run.py": WHOLE_FILE,
     "integration/devices/test_over_http.py": WHOLE_FILE,
     "integration/devices/test_resume.py": WHOLE_FILE,
     # What is released
