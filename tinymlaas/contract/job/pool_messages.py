@@ -10,7 +10,7 @@ from pydantic import Field
 from pydantic.json_schema import SkipJsonSchema
 
 from tinymlaas.contract import patterns
-from tinymlaas.contract.additions import Fields
+from tinymlaas.contract.additions import EACH, Fields
 from tinymlaas.contract.base import Model, omittable
 from tinymlaas.contract.coded_model import CodedModel, Sentences
 from tinymlaas.contract.compiler_names import NATIVE
@@ -386,7 +386,8 @@ class TaskEnded(ExtendedEvent):
                 "sample_work": True,
                 "movable_weights": True,
                 "built_digest": True,
-            }
+            },
+            "variants": {EACH: {"flash_bytes": True, "ram_bytes": True}},
         },
         "check": True,
         "evaluation": True,
