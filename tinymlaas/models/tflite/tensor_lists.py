@@ -21,13 +21,14 @@ from tinymlaas.contract.errors import UnsupportedModel
 from tinymlaas.models.library_output import suppress_output
 from tinymlaas.models.tflite.editing import add_buffer, pack, unpack
 from tinymlaas.models.tflite.loop_shapes import Shape, run_on_zeros
-from tinymlaas.models.tflite.model import TfliteGraph, TfliteModel, read_tflite
+from tinymlaas.models.tflite.model import TfliteGraph, TfliteModel, constant_bytes, read_tflite
 
 _LIST = "VARIANT"
 _PREFIX = "CUSTOM.FlexTensorList"
 _MAX_ELEMENTS = 1 << 22
 _LAST_INDEX = "last index of tensor list"
 _OTHER_USE = "are not simply read or filled by one loop"
+_WRONG_SIZE = f"must hold 1 to {_MAX_ELEMENTS:,} numbers each"
 
 
 @dataclass(frozen=True)
@@ -69,6 +70,7 @@ def replace_tensor_lists(data: bytes, inputs: Mapping[int, Shape]) -> bytes:
     try:
         lists = list(_find_lists(model))
         _require_no_other_use(model, lists)
+        _check_constant_lengths(main, constant_bytes(data))
         trial = run_on_zeros(_Rewriter(data, model).rewrite(lists, None), inputs)
         shapes = {each: _read_shape(trial, main, each) for each in lists if each.write is not None}
         return _Rewriter(data, model).rewrite(lists, shapes)
@@ -129,13 +131,22 @@ def _require_no_other_use(model: TfliteModel, lists: Sequence[_LoopList]) -> Non
                 raise _refusal(_OTHER_USE)
 
 
+def _check_constant_lengths(main: TfliteGraph, buffers: Sequence[bytes]) -> None:
+    """Refuse a list that is too long before the trial allocates its rows."""
+    for operator in main.operators:
+        if operator.name == _PREFIX + "Reserve":
+            length = buffers[main.tensors[operator.inputs[1]].buffer]  # empty if computed
+            if int.from_bytes(length, "little") > _MAX_ELEMENTS:
+                raise _refusal(_WRONG_SIZE)
+
+
 def _read_shape(trial: Any, main: TfliteGraph, found: _LoopList) -> Shape:
     """Return a list's length and the shape of its items, from the interpreter of the trial."""
     length = trial.get_tensor(main.operators[found.source].inputs[1]).item()
     latest = trial.get_tensor(main.operators[found.loop].outputs[found.position])
     shape = (length, *latest.shape[1:])
     if not 0 < prod(shape) <= _MAX_ELEMENTS:
-        raise _refusal(f"must hold 1 to {_MAX_ELEMENTS:,} numbers each")
+        raise _refusal(_WRONG_SIZE)
     with suppress_output():
         body = trial.get_tensor_details(main.operators[found.loop].subgraphs[1])
     (marker,) = (each for each in body if each["name"] == f"{_LAST_INDEX} {found.position}")

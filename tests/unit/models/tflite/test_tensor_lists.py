@@ -88,3 +88,10 @@ def test_lists_become_tensors_and_a_note_says_so(batch, tmp_path):
 def test_other_lists_are_refused_with_the_cause(change, why):
     with pytest.raises(UnsupportedModel, match=f"{why}.*unroll=True"):
         inspect(running_sums(**change), "sums", {"x": (STEPS, 1, 3)})
+
+
+@pytest.mark.parametrize("length", [-1, 1 << 30])
+def test_impossible_length_is_refused_before_the_trial_allocates_it(length, monkeypatch):
+    monkeypatch.delattr("tinymlaas.models.tflite.tensor_lists.run_on_zeros")
+    with pytest.raises(UnsupportedModel, match="must hold 1 to"):
+        inspect(running_sums(length), "sums", {"x": (STEPS, 1, 3)})
