@@ -15,6 +15,7 @@ from tinymlaas.storage.port import (
     ObjectInfo,
     ObjectNotFound,
     ObjectStore,
+    ObjectTooLarge,
     StoreUnavailable,
     read_at_most,
 )
@@ -117,8 +118,8 @@ class _RequestTimer:
 
 
 def failure_kind(error: BaseException | None) -> str | None:
-    """Return the kind of failure that `error` is; a missing object is not a failure."""
-    if error is None or isinstance(error, ObjectNotFound) or not isinstance(error, Exception):
+    """Return the kind of failure that `error` is; a missing or too large object is none."""
+    if isinstance(error, ObjectNotFound | ObjectTooLarge) or not isinstance(error, Exception):
         return None
     if isinstance(error, StoreUnavailable) and not isinstance(error, StoreFault):
         return "credentials" if isinstance(error, CredentialsUnavailable) else "unavailable"

@@ -159,3 +159,13 @@ def test_copies_are_limited_by_their_bytes(
 
     with ThreadPoolExecutor(12) as threads:
         assert max(threads.map(file_memory.FileMemory(store).run, [copy] * 12)) == at_once
+
+
+def test_reading_a_large_file_counts_no_store_error() -> None:
+    data = bytes(2 << 20)
+    key = keys.blob_of(data)
+    faults: set[str | None] = set()
+    store = ObservedStore(MemoryStore(), lambda _, fault, __: faults.add(fault))
+    store.put(key, data)
+    assert file_memory.FileMemory(store).run(lambda read: read(key, len(data))) == data
+    assert faults == {None}
