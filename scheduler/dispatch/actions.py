@@ -45,7 +45,7 @@ WAKE_ACTION = sha256(b"wake up")
 
 
 def task_message(
-    action: Action, policy: Policy, sent: TraceContexts | None, *, is_first: bool = False
+    action: Action, policy: Policy, sent: TraceContexts | None, *, is_new_model: bool = False
 ) -> bytes:
     """Return the message that sends a task to its worker pool.
 
@@ -62,7 +62,7 @@ def task_message(
         work=encode_task(need.work),
         links=sent.others if sent else (),
         signs_winners_only=policy.signs_winners_only and need.runs_compiler,
-        is_first=is_first,
+        is_new_model=is_new_model,
     )
     event = TaskSent(
         id=action.task_id,
@@ -645,11 +645,11 @@ class Actions:
         if action.need.is_long:
             pool.long_passed_over = None
         sent = self._trail.on_task_sent(action)
-        message = task_message(action, self._policy, sent, is_first=self._claim_first(action))
+        message = task_message(action, self._policy, sent, is_new_model=self._claim_first(action))
         self._effects.append(SendTask(pool.name, message))
 
     def _claim_first(self, action: Action) -> bool:
-        """Note that `action` is sent, and return `PoolTask.is_first` for it."""
+        """Note that `action` is sent, and return `PoolTask.is_new_model` for it."""
         need = action.need
         if (candidate := need.kind.candidate(need.work)) is None:
             return False

@@ -379,7 +379,7 @@ class BaseWorker(ABC):
         pool = candidate.compiler
         # Asked first, because a build could not be stored while the signer is away.
         signer = None if self._signer is None else self._signer()
-        if task.is_first and deliveries == 1:  # its process looks too
+        if task.is_new_model and deliveries == 1:  # its process looks too
             return None
         try:
             data = self._authenticate(self._store).get(keys.action_outcome(pool, task.action))

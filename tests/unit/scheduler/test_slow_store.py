@@ -65,4 +65,7 @@ def test_only_the_first_build_of_a_new_model_skips_its_lookups(is_new: bool) -> 
     world.core.drain_effects()
     world.core.on_order_facts_read(("a", "1"), OrderFacts(model_is_new=is_new))
     world.run()
-    assert [task.is_first for _, _, task in world.started if task.pool == "cc"] == [is_new, False]
+    assert [task.is_new_model for _, _, task in world.started if task.pool == "cc"] == [
+        is_new,
+        False,
+    ]

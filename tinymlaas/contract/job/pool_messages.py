@@ -257,7 +257,7 @@ class PoolTask(Model):
     while running it: it is then tried once per dispatch instead of twice. `links` are the trace
     contexts of further jobs that wait for it. With `signs_winners_only` a build leaves its module
     unsigned and without an image, since the scheduler sends a `FinishTask` for every winner.
-    `is_first` marks the first task of its kind for a new model, which looks up no stored steps.
+    `is_new_model` marks the first task of its kind for a model, which looks up no stored steps.
     """
 
     task_id: TaskId
@@ -269,7 +269,7 @@ class PoolTask(Model):
     work: Work
     links: Annotated[tuple[Traceparent, ...], Field(max_length=MAX_LINKS)] = ()
     signs_winners_only: bool = omittable(False)
-    is_first: bool = omittable(False)
+    is_new_model: bool = omittable(False)
 
 
 class TaskSent(ExtendedEvent):
@@ -288,7 +288,7 @@ class TaskSent(ExtendedEvent):
             ),
         },
         "signs_winners_only": True,
-        "is_first": True,
+        "is_new_model": True,
     }
     type: Literal["tinymlaas.pool.task.v1"] = "tinymlaas.pool.task.v1"
     data: PoolTask
