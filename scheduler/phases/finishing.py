@@ -164,7 +164,9 @@ def _collect_facts(plan: Plan, row: CandidateRow, winner: CandidateReport) -> Jo
     outputs = row.summary.outputs if row.summary else ()
     is_updatable = winner.options.get(WEIGHTS_BLOCK) == "on"
     mixed = row.quantisation.layers if row.quantisation and is_updatable else None
-    keeps_limits = is_updatable or plan.model.trained or winner.real_time
+    # A measured time would make a plain stream differ from job to job; see `may_record_time`.
+    has_modelled_pace = winner.cycle_level is not Level.MEASURED and _find_pace(row, winner)
+    keeps_limits = is_updatable or plan.model.trained or has_modelled_pace
     return JobFacts(
         headings=prepared.headings,
         task=find_task(winner, meanings, outputs[0].name) if outputs else None,

@@ -19,6 +19,7 @@ from tinymlaas.contract.requests.options import Options
 from tinymlaas.devices.export import export_agent_sources
 from tinymlaas.module.archive import Archive, read_archive
 from tinymlaas.module.image import HEADER_BYTES, Image
+from tinymlaas.module.record import read_record
 from tinymlaas.tools.module_tools.images import warn_of_short_hop
 
 ROUND = 1000  # readings for each update
@@ -127,3 +128,10 @@ def test_image_warns_if_two_modules_exceed_a_hop(cli, updatable: bool) -> None:
     assert cli(*words, "--rate", f"{1000 * 70 / load:.0f}").status == 0
     made = cli("image", *(["net.onnx", "--for"] if updatable else []), module, "-o", "new.tmi")
     assert "runs two modules" in made.out + made.err
+
+
+def test_plain_stream_without_a_modelled_time_records_no_limits(cli) -> None:
+    write_classifier(cli.home / "net.onnx", "GRU", 32, seed=0)
+    words = ["compile", "net.onnx", "--board", "host", "--state", "h=H", "--rate", "10"]
+    assert cli(*words, "--compiler", "native", "--first").status == 0
+    assert read_record(read_archive((cli.home / "net-host.zip").read_bytes())).limits is None
