@@ -37,8 +37,8 @@ COSTLY_UNIT_FILES = {
     "contract": "asyncapi costly_texts",
     "deploy": "*",
     "devices": (
-        "agent_weights export idle_server large_fleet released_agent rollout_answers "
-        "rollout_evaluation"
+        "agent_weights export firmware_overlap idle_server large_fleet released_agent "
+        "rollout_answers rollout_evaluation"
     ),
     "docs": "*",
     "evaluate": "dependence detection evaluation task_metrics",
