@@ -122,9 +122,22 @@ def _full_module_name(name: str) -> str:
     return "tinymlaas." + name.removeprefix("tinymlaas.")
 
 
+class _BoardsPackage(ModuleType):
+    """Importing this package replaces the function `tinymlaas.boards`, so it serves as that too."""
+
+    @property
+    def __wrapped__(self) -> Callable[[], object]:
+        from tinymlaas.checks.fit.interface import boards
+
+        return boards
+
+    def __call__(self) -> object:
+        return self.__wrapped__()
+
+
 class _Loader:
-    def create_module(self, spec: ModuleSpec) -> None:
-        return None
+    def create_module(self, spec: ModuleSpec) -> ModuleType | None:
+        return _BoardsPackage(spec.name) if spec.name == "tinymlaas.boards" else None
 
     def exec_module(self, module: ModuleType) -> None:
         # Python shows this category only if it is blamed on the program, past importlib's frames.

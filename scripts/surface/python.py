@@ -85,8 +85,8 @@ class _Reader:
         self.found[name] = {}
         if inspect.isclass(value):
             self._follow(name, [value])
-        elif inspect.isfunction(value):
-            self._function(name, value)
+        elif callable(value) and inspect.isfunction(function := inspect.unwrap(value)):
+            self._function(name, function)
 
     def _follow(self, owner: str, classes: list[type]) -> None:
         """Note the types of `owner`, and read them."""

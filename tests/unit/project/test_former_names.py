@@ -34,3 +34,11 @@ def test_worker_modules_import_under_old_and_new_names(package: str, tmp_path: P
         check=False,
     )
     assert run.returncode == 0, run.stderr
+
+
+def test_the_retired_package_boards_does_not_hide_the_function() -> None:
+    program = (
+        "import tinymlaas.boards.catalog\n"
+        "assert tinymlaas.boards.catalog.get('rpi-pico') in tinymlaas.boards()"
+    )
+    subprocess.run([sys.executable, "-c", program], check=True)
