@@ -35,8 +35,14 @@ def test_a_repeated_stored_job_only_writes_its_record(version: str) -> None:
     farm.store = ObservedStore(farm.store, lambda operation, *_: requests.append(operation))
     worker = WorkerStanding(pool=PREPARE_POOL, worker="prepare-0", service=version)
     with scheduler(farm) as core:
+
+        def repeat_heartbeat() -> bool:
+            """The first ones of another release may predate an upgrade, so they do not count."""
+            farm.pool.put(WorkerSeen(id="h", source="w", data=worker).to_json())
+            return core.known.service_version(PREPARE_POOL) == version
+
         farm.hello()
-        farm.pool.put(WorkerSeen(id="h", source="w", data=worker).to_json())
+        farm.until(repeat_heartbeat)
         farm.until(lambda: not len(farm.pool) and core.known.all_compilers() != ())
         for number in range(3):  # built, read from the store, and known
             requests.clear()
