@@ -151,6 +151,19 @@ def test_a_second_hit_is_a_false_alarm_unless_the_event_outlasts_the_window():
     assert report.false_alarms_per_hour.value == pytest.approx(2 * 3600 / 20)
 
 
+@pytest.mark.parametrize(("faint_takes", "threshold_is_lowered"), [(1, False), (8, True)])
+def test_only_several_faint_takes_lower_the_threshold(faint_takes, threshold_is_lowered):
+    events = [Event(1, at, at + 10, at, at + 10) for at in range(40, 840, 40)]
+    scores = np.zeros((900, 3), "f4")
+    for number, event in enumerate(events):
+        scores[event.start : event.end, 1] = 0.65 if number < faint_takes else 1
+    scores[:, 0] = 1 - scores[:, 1]
+    stream = Stream(scores, events, 860, 20, False, 0, ["ann"] * len(events))
+    scored = score_stream(lambda x: x[:, -1], stream, DESIGN)
+    detector = Playback([scored] * 5, DESIGN, 10).choose_detector(plays=5)
+    assert detector.threshold < 0.65 if threshold_is_lowered else detector.threshold == 0.8
+
+
 @pytest.mark.parametrize(
     ("fields", "message"),
     [

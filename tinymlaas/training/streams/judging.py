@@ -27,10 +27,11 @@ _MIN_TOLERANCE_SECONDS = 1.0
 _MIN_BACKGROUND_SECONDS = 1.0
 _THRESHOLDS = np.arange(30, 98, 2) / 100
 _USUAL_THRESHOLD = 0.8
+_THRESHOLD_PER_MISTAKE = 0.1  # a threshold so far from the usual one must save a mistake
 _NEIGHBOURS = np.array([1, 2, 3, 4, 3, 2, 1]) / 16
-# The settings to try, as shares of a window. In a tie, the first one wins.
+# The settings to try, as shares of a window, in order of preference.
 _SMOOTHINGS = (0.16, 0.25, 0.08)
-_PAUSES = (0.6, 0.8, 0.4, 1.0)
+_PAUSES = (0.8, 0.6, 0.4, 1.0)  # after a short one, the same event can be reported again
 
 
 @dataclass(frozen=True)
@@ -113,12 +114,12 @@ class Playback:
         false_hops = others[~is_repeat]
         return Tally(is_found, smoothed.best[false_hops], false_hops, int(is_repeat.sum()))
 
-    def choose_detector(self) -> HeaderDetector:
+    def choose_detector(self, plays: int) -> HeaderDetector:
         """Return the threshold, smoothing and pause that give the fewest misses and false alarms.
 
         Counts are averaged over neighbouring thresholds, to avoid one that is good by luck. Few
-        recordings show few of the false alarms that a device will meet, so a tie goes to a strict
-        threshold.
+        recordings show few of the false alarms that a device will meet, so one odd take must not
+        displace the usual, strict settings. `plays` is how often the streams hold each take.
         """
         options = []
         for smooth in self._to_hops(_SMOOTHINGS):
@@ -126,8 +127,8 @@ class Playback:
             for pause in self._to_hops(_PAUSES):
                 counted = [self._count(smoothed, each, pause).cost for each in _THRESHOLDS]
                 padded = np.pad(counted, len(_NEIGHBOURS) // 2, "edge")
-                costs = np.convolve(padded, _NEIGHBOURS, "valid")
-                costs += np.abs(_THRESHOLDS - _USUAL_THRESHOLD)
+                costs = np.convolve(padded, _NEIGHBOURS, "valid") / plays
+                costs += np.abs(_THRESHOLDS - _USUAL_THRESHOLD) / _THRESHOLD_PER_MISTAKE
                 detector = HeaderDetector(
                     threshold=float(_THRESHOLDS[costs.argmin()]),
                     smooth=smoothed.smooth,
@@ -135,7 +136,8 @@ class Playback:
                     ignore=(BACKGROUND_NAME,),
                 )
                 options.append((costs.min(), detector))
-        return min(options, key=lambda each: each[0])[1]
+        lowest = min(cost for cost, _ in options)
+        return next(detector for cost, detector in options if cost <= lowest + 1)
 
     def _to_hops(self, shares: Sequence[float]) -> list[int]:
         return list(dict.fromkeys(max(round(x * self._hops_per_window), 1) for x in shares))

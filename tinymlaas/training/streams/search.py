@@ -106,7 +106,7 @@ class _Search:
         except UsageError:  # too few to divide again; the test still judges the result
             sides = (data, data)
         progress("splicing streams", 0.0)
-        orders = self._count_orders(data)
+        orders = self._orders = self._count_orders(data)
         fitted, self._validation = (self._splice(each, orders) for each in sides)
         self.streams = [*fitted, *self._validation]
         played = _limit_hops(sides[1], first, _MAX_PLAYED_HOPS // orders, request.seed)
@@ -238,7 +238,7 @@ class _Search:
         graph = complete_graph(network.to_graph(model)[0], examples.scaler, examples.typical)
         scored = [score_stream(partial(run_graph, graph), x, design) for x in self._validation]
         played = Playback(scored, design, self._rate)
-        detector = played.choose_detector()
+        detector = played.choose_detector(plays=self._orders)
         return _Trial(design, model, detector, played.count(detector))
 
     def quantise(self, model: network.Network) -> ModelFile:
