@@ -128,3 +128,16 @@ def test_a_single_short_log_is_filled_only_for_a_module_of_whole_takes():
     assert read.inputs[0][..., 0].ravel().tolist() == [3, 1, 2, 2, 2]
     with pytest.raises(UsageError, match="has 3 readings, and a window takes 5"):
         load(ExcerptReader(log), "tap.csv", replace(ends, step=2))
+
+
+@pytest.mark.parametrize(
+    ("counts", "last_readings"),
+    [((3, 6, 2), [2, 5, 1]), ((3, 5, 2, 4), [2, 4, 1, 3]), ((4, 4, 4), [1, 3])],
+    ids=["short and long", "all short", "a logger's buffers"],
+)
+def test_each_take_of_a_single_log_gets_a_window(counts, last_readings):
+    takes = [b"-,-\n" + b"".join(b"%d,0.5\n" % at for at in range(count)) for count in counts]
+    spec = TensorSpec(name="x", shape=(1, 6, 2), dtype=DType.FLOAT32)
+    log = ExcerptReader(Excerpt.whole(b"a,b\n" + b"".join(takes)))
+    read = load(log, "takes.csv", ModelTensors([spec], pads_takes=True))
+    assert read.inputs[0][..., -1, 0].ravel().tolist() == last_readings

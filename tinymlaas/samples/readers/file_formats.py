@@ -472,8 +472,11 @@ def _cut_windows(
     groups = None if table.groups is None else table.groups[rows]
     takes = take_groups(table.takes, rows)
     starts = find_window_starts(groups, takes, len(values), length)
-    if pads and len(values) and not len(starts):
-        stretches = find_stretches(number_recordings(groups, takes), len(values))
+    stretches = find_stretches(number_recordings(groups, takes), len(values))
+    sizes = [end - first for first, end in stretches]
+    # Short parts of one length are probably a logger's buffers; the outer ones may be cut off.
+    has_buffers = len(starts) and max(sizes) < length and len(set(sizes[1:-1])) == 1
+    if pads and 0 < min(sizes) < length and not has_buffers:
         windows = list_padded_windows(stretches, length)
         remark = f"{name}: has a take under {length:,} readings, so its last one was repeated"
         return values[windows], rows[windows[:, -1]], remark
