@@ -94,3 +94,30 @@ def test_the_header_is_enough_to_feed_a_trained_module(cli: Cli) -> None:
         log.write_text("\n".join([f"battery,count,{headings}", *rows, ""]))
     ran = cli("run", MODULE, "swapped")
     assert re.search(r"accuracy +100", ran.out), ran.out + ran.err
+
+
+def write_ramps(path: Path, names: list[str], rate: int, random: np.random.Generator) -> None:
+    """Write a log of ramps, each 0.64 s long; their spectra do not tell "up" from "down"."""
+    ramp = np.linspace(-1, 1, round(0.64 * rate))
+    rows = [(value if name == "up" else -value, name) for name in names for value in ramp]
+    lines = [
+        f"{at / rate:.3f},{random.normal(value, 0.05):.3f},{random.normal(0, 0.05):.3f},{name}"
+        for at, (value, name) in enumerate(rows)
+    ]
+    path.parent.mkdir(exist_ok=True)
+    path.write_text("\n".join(["time (s),pitch,roll,label", *lines, ""]))
+
+
+@pytest.mark.slow
+def test_a_module_without_a_front_end_runs_a_long_log_of_another_rate(cli: Cli) -> None:
+    random = np.random.default_rng(0)
+    for number, name in enumerate(["up", "down"] * 12):
+        write_ramps(cli.home / f"logs/{number}.csv", [name], 50, random)
+    trained = cli("train", "logs", "--board", "nucleo-l4r5zi", "--window", "32", *QUICK)
+    assert trained.status == 0, trained.err
+    assert not list(cli.home.glob("*.features.toml"))
+
+    write_ramps(cli.home / "later/1.csv", ["up", "down", "down", "up", "up"], 100, random)
+    for samples in ("later/1.csv", "later"):
+        ran = cli("run", MODULE, samples)
+        assert "100.00% (5 of 5)" in ran.out, ran.out + ran.err

@@ -123,11 +123,12 @@ def test_the_flicker_of_a_coarse_sensor_is_no_event(noise, step):
 
 def test_a_single_short_log_is_filled_only_for_a_module_of_whole_takes():
     log = Excerpt.whole(b"a,b\n3,0.5\n1,0.5\n2,0.5\n")
-    ends = ModelTensors([TensorSpec(name="x", shape=(1, 5, 2), dtype=DType.FLOAT32)])
+    spec = TensorSpec(name="x", shape=(1, 5, 2), dtype=DType.FLOAT32)
+    ends = ModelTensors([spec], is_raw_window=True)
     read = load(ExcerptReader(log), "tap.csv", replace(ends, pads_takes=True))
     assert read.inputs[0][..., 0].ravel().tolist() == [3, 1, 2, 2, 2]
     with pytest.raises(UsageError, match="has 3 readings, and a window takes 5"):
-        load(ExcerptReader(log), "tap.csv", replace(ends, step=2))
+        load(ExcerptReader(log), "tap.csv", ends)
 
 
 @pytest.mark.parametrize(
@@ -139,5 +140,5 @@ def test_each_take_of_a_single_log_gets_a_window(counts, last_readings):
     takes = [b"-,-\n" + b"".join(b"%d,0.5\n" % at for at in range(count)) for count in counts]
     spec = TensorSpec(name="x", shape=(1, 6, 2), dtype=DType.FLOAT32)
     log = ExcerptReader(Excerpt.whole(b"a,b\n" + b"".join(takes)))
-    read = load(log, "takes.csv", ModelTensors([spec], pads_takes=True))
+    read = load(log, "takes.csv", ModelTensors([spec], pads_takes=True, is_raw_window=True))
     assert read.inputs[0][..., -1, 0].ravel().tolist() == last_readings

@@ -40,6 +40,8 @@ class ModelTensors:
         columns: The input columns that hold text categories or are unused.
         keeps_foreign: Whether samples with an unknown label are kept, and labelled `UNJUDGED`.
         pads_takes: Whether a take that is shorter than the window is filled with its last reading.
+        is_raw_window: Whether `train` made the model for windows of [readings, axes].
+        trained_rate: The rate of those readings in hertz, if it is known.
     """
 
     inputs: Sequence[TensorSpec]
@@ -60,6 +62,8 @@ class ModelTensors:
     columns: Sequence[InputColumn] = ()
     keeps_foreign: bool = False
     pads_takes: bool = False
+    is_raw_window: bool = False
+    trained_rate: float | None = None
 
     @classmethod
     def of(
@@ -144,11 +148,12 @@ class ModelTensors:
         if width is None and self.front_end is not None:
             features = self.front_end.features.definition
             width = features.axes if features.kind == "motion" else None
-        elif width is None and self.pads_takes:  # trained on raw windows of [readings, axes]
+        elif width is None and self.is_raw_window:
             width = self.inputs[0].shape[-1]
         elif width is None and self.rate is not None:  # a stream that has only state
             width = self.inputs[0].size
-        return replace(found, width=width, rate=self.rate, pads_takes=self.pads_takes)
+        rate = self.rate or self.trained_rate
+        return replace(found, width=width, rate=rate, pads_takes=self.pads_takes)
 
     def log_signal(self, cut: CutSettings) -> ColumnSelection:
         """Return the columns and the rate to read from each sensor log of a folder.
@@ -163,7 +168,7 @@ class ModelTensors:
         columns = self.sensor.columns if self.sensor else None
         return ColumnSelection(
             step,
-            self.rate,
+            self.rate or self.trained_rate,
             columns,
             known_headings=self.known_headings,
             tells_position=self.tells_position,

@@ -80,8 +80,12 @@ def get_io_tensors(archive: Archive, *, quantised: bool | None = None) -> ModelT
     )
     # One score is evaluated as the header splits it.
     head = Head.SIGNED if record.logit else Head.OTHER
-    pads_takes = record.training is not None and record.training.whole_takes
-    return replace(ends, head=head, known_headings=record.known_headings, pads_takes=pads_takes)
+    ends = replace(ends, head=head, known_headings=record.known_headings)
+    if (training := record.training) is None or training.is_table or training.stream:
+        return ends
+    if ends.front_end is None:
+        ends = replace(ends, is_raw_window=True, trained_rate=training.rate)
+    return replace(ends, pads_takes=training.whole_takes)
 
 
 def run_archive(
