@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, replace
+from functools import cached_property
 
 import numpy as np
 from numpy.lib.stride_tricks import sliding_window_view
@@ -114,30 +115,47 @@ class Playback:
         false_hops = others[~is_repeat]
         return Tally(is_found, smoothed.best[false_hops], false_hops, int(is_repeat.sum()))
 
-    def choose_detector(self, plays: int) -> HeaderDetector:
-        """Return the threshold, smoothing and pause that give the fewest misses and false alarms.
+    def count_at_best(self) -> Tally:
+        """Return the tally with the settings that suit these streams best, to compare networks."""
+        costs = self._costs
+        return self.count(min(costs, key=lambda x: costs[x] + abs(x.threshold - _USUAL_THRESHOLD)))
 
-        Counts are averaged over neighbouring thresholds, to avoid one that is good by luck. Few
-        recordings show few of the false alarms that a device will meet, so one odd take must not
-        displace the usual, strict settings. `plays` is how often the streams hold each take.
+    def choose_detector(self, plays: int) -> HeaderDetector:
+        """Return a device's threshold, smoothing and pause, for few misses and false alarms.
+
+        Few recordings show few of the false alarms that a device will meet, so one odd take must
+        not displace the usual, strict settings. `plays` is how often the streams hold each take.
         """
-        options = []
+        costs = {
+            each: cost / plays + abs(each.threshold - _USUAL_THRESHOLD) / _THRESHOLD_PER_MISTAKE
+            for each, cost in self._costs.items()
+        }
+        lowest = min(costs.values())
+        preferred = next((x.smooth, x.pause) for x in costs if costs[x] <= lowest + 1)
+        return min((x for x in costs if (x.smooth, x.pause) == preferred), key=lambda x: costs[x])
+
+    @cached_property
+    def _costs(self) -> dict[HeaderDetector, float]:
+        """The misses and false alarms of all settings, in order of preference.
+
+        Counts are averaged over neighbouring thresholds, to avoid one that is good by luck.
+        """
+        costs = {}
         for smooth in self._to_hops(_SMOOTHINGS):
             smoothed = SmoothedScores(self._scores, min(smooth, MAX_SMOOTHED), [BACKGROUND])
             for pause in self._to_hops(_PAUSES):
                 counted = [self._count(smoothed, each, pause).cost for each in _THRESHOLDS]
                 padded = np.pad(counted, len(_NEIGHBOURS) // 2, "edge")
-                costs = np.convolve(padded, _NEIGHBOURS, "valid") / plays
-                costs += np.abs(_THRESHOLDS - _USUAL_THRESHOLD) / _THRESHOLD_PER_MISTAKE
-                detector = HeaderDetector(
-                    threshold=float(_THRESHOLDS[costs.argmin()]),
-                    smooth=smoothed.smooth,
-                    pause=pause,
-                    ignore=(BACKGROUND_NAME,),
-                )
-                options.append((costs.min(), detector))
-        lowest = min(cost for cost, _ in options)
-        return next(detector for cost, detector in options if cost <= lowest + 1)
+                averaged = np.convolve(padded, _NEIGHBOURS, "valid")
+                for threshold, cost in zip(_THRESHOLDS, averaged, strict=True):
+                    detector = HeaderDetector(
+                        threshold=float(threshold),
+                        smooth=smoothed.smooth,
+                        pause=pause,
+                        ignore=(BACKGROUND_NAME,),
+                    )
+                    costs[detector] = float(cost)
+        return costs
 
     def _to_hops(self, shares: Sequence[float]) -> list[int]:
         return list(dict.fromkeys(max(round(x * self._hops_per_window), 1) for x in shares))
