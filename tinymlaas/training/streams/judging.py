@@ -28,7 +28,8 @@ _MIN_TOLERANCE_SECONDS = 1.0
 _MIN_BACKGROUND_SECONDS = 1.0
 _THRESHOLDS = np.arange(30, 98, 2) / 100
 _USUAL_THRESHOLD = 0.8
-_THRESHOLD_PER_MISTAKE = 0.1  # a threshold so far from the usual one must save a mistake
+_THRESHOLD_PER_MISTAKE = 0.1  # a threshold this far from the usual one must save a mistake
+_TIED_MISTAKES = 1  # a preferred smoothing and pause win within this many of the best
 _NEIGHBOURS = np.array([1, 2, 3, 4, 3, 2, 1]) / 16
 # The settings to try, as shares of a window, in order of preference.
 _SMOOTHINGS = (0.16, 0.25, 0.08)
@@ -131,7 +132,7 @@ class Playback:
             for each, cost in self._costs.items()
         }
         lowest = min(costs.values())
-        preferred = next((x.smooth, x.pause) for x in costs if costs[x] <= lowest + 1)
+        preferred = next((x.smooth, x.pause) for x in costs if costs[x] <= lowest + _TIED_MISTAKES)
         return min((x for x in costs if (x.smooth, x.pause) == preferred), key=lambda x: costs[x])
 
     @cached_property

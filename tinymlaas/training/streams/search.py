@@ -71,7 +71,7 @@ _REPORTS_AT_REST = "At rest, the detector will keep reporting one of its classes
 
 @dataclass(frozen=True)
 class _Trial:
-    """A briefly trained `model`, its best `detector` settings, and their validation `tally`."""
+    """A briefly trained `model`, its `detector` settings, and its best `tally` in validation."""
 
     design: Design
     model: network.Network
