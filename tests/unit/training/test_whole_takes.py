@@ -84,16 +84,19 @@ def test_rest_continues_each_end_of_the_whole_take():
     assert len(np.unique(windows.argmax(axis=1))) > 3
 
 
-def read_logs(counts, window, repeats=1):
+def read_logs(counts, window, repeats=1, min_take_share=0):
     takes = [b"".join(b"%d,0.5\n" % at for at in range(count)) for count in counts]
     logs = [b"a,b\n" + b"\n".join([each] * repeats) for each in takes]
+    spec = TensorSpec(name="x", shape=(1, window, 2), dtype=DType.FLOAT32)
+    return read_folder(logs, ModelTensors([spec], min_take_share=min_take_share))
+
+
+def read_folder(logs, ends):
     packed = {
         naming.LOGS: np.frombuffer(b"".join(logs), np.uint8),
         log_files.SIZES: np.array([*map(len, logs)]),
         log_files.NAMES: np.array(["short.csv", "long.csv"]),
     }
-    spec = TensorSpec(name="x", shape=(1, window, 2), dtype=DType.FLOAT32)
-    ends = ModelTensors([spec], pads_takes=True)
     return log_files.read_log_files(InMemoryArrays(packed), ends, CutSettings(None), "logs")
 
 
@@ -125,7 +128,7 @@ def test_a_single_short_log_is_filled_only_for_a_module_of_whole_takes():
     log = Excerpt.whole(b"a,b\n3,0.5\n1,0.5\n2,0.5\n")
     spec = TensorSpec(name="x", shape=(1, 5, 2), dtype=DType.FLOAT32)
     ends = ModelTensors([spec], is_raw_window=True)
-    read = load(ExcerptReader(log), "tap.csv", replace(ends, pads_takes=True))
+    read = load(ExcerptReader(log), "tap.csv", replace(ends, min_take_share=0))
     assert read.inputs[0][..., 0].ravel().tolist() == [3, 1, 2, 2, 2]
     with pytest.raises(UsageError, match="has 3 readings, and a window takes 5"):
         load(ExcerptReader(log), "tap.csv", ends)
@@ -133,12 +136,35 @@ def test_a_single_short_log_is_filled_only_for_a_module_of_whole_takes():
 
 @pytest.mark.parametrize(
     ("counts", "last_readings"),
-    [((3, 6, 2), [2, 5, 1]), ((3, 5, 2, 4), [2, 4, 1, 3]), ((4, 4, 4), [1, 3])],
+    [((3, 6, 2), [2, 5, 1]), ((3, 5, 2), [2, 4, 1]), ((4, 4, 4), [1, 3])],
     ids=["short and long", "all short", "a logger's buffers"],
 )
 def test_each_take_of_a_single_log_gets_a_window(counts, last_readings):
     takes = [b"-,-\n" + b"".join(b"%d,0.5\n" % at for at in range(count)) for count in counts]
     spec = TensorSpec(name="x", shape=(1, 6, 2), dtype=DType.FLOAT32)
     log = ExcerptReader(Excerpt.whole(b"a,b\n" + b"".join(takes)))
-    read = load(log, "takes.csv", ModelTensors([spec], pads_takes=True, is_raw_window=True))
+    read = load(log, "takes.csv", ModelTensors([spec], min_take_share=0, is_raw_window=True))
     assert read.inputs[0][..., -1, 0].ravel().tolist() == last_readings
+
+
+def test_a_nearly_full_take_is_filled_and_an_aborted_one_is_left_out():
+    read = read_logs((2, 5), 6, min_take_share=0.5)
+    assert read.get(naming.ANONYMOUS)[..., 0].tolist() == [[0, 1, 2, 3, 4, 4]]
+    assert "logs/short.csv: was left out: a window takes 6 readings" in read.remarks
+
+
+@pytest.mark.parametrize(
+    "cells",
+    [
+        {f"{'xyz'[axis]}_{step}": 3 * step + axis for axis in range(3) for step in range(32)},
+        {f"{'xyz'[axis]}[{step}]": 3 * step + axis for step in range(32) for axis in range(3)},
+    ],
+    ids=["axis after axis", "axes in turn"],
+)
+def test_a_window_in_each_row_is_read_alike_from_a_file_and_a_folder(cells):
+    table = f"{','.join(cells)}\n{','.join(map(str, cells.values()))}\n".encode()
+    spec = TensorSpec(name="x", shape=(1, 32, 3), dtype=DType.FLOAT32)
+    ends = ModelTensors([spec], is_raw_window=True)
+    from_file = load(ExcerptReader(Excerpt.whole(table)), "rows.csv", ends).inputs[0]
+    from_folder = read_folder([table] * 2, ends).get(naming.ANONYMOUS)[0]
+    assert from_file.ravel().tolist() == from_folder.ravel().tolist() == list(range(96))

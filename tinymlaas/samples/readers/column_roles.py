@@ -463,9 +463,11 @@ def _roles_for_readings(
     if len(data) == width:
         places = {at: axis for each in triples for at, axis in zip(sorted(each), each, strict=True)}
         return replace(found, data=[places.get(at, at) for at in data])
-    if data and all(headings.is_numbered(names[at]) for at in data) and not len(data) % width:
+    axes = headings.find_window_axes([names[at] for at in data])
+    has_steps = len(axes) == width and len(data) >= MIN_ROW_WINDOW  # also as in x[0]
+    is_numbered = has_steps or all(headings.is_numbered(names[at]) for at in data)
+    if data and is_numbered and not len(data) % width:
         # Each row is a clip. Its headings may show that one axis follows the other.
-        axes = headings.find_window_axes([names[at] for at in data])
         steps = [data[at] for step in zip(*axes, strict=True) for at in step]
         return replace(found, data=steps, by_name=True) if len(axes) == width else found
     if 3 * len(triples) == width and len(data) <= width + _MAX_EXTRA_COLUMNS:

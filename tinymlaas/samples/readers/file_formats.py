@@ -23,6 +23,7 @@ from tinymlaas.samples.readers.column_roles import (
     take_role_columns,
 )
 from tinymlaas.samples.readers.groups import (
+    are_buffers,
     find_stretches,
     find_window_starts,
     list_padded_windows,
@@ -387,7 +388,7 @@ def _split_table(
         remarks += timed
         if size is not None and size > signal.width:
             values, rows, cut = _cut_windows(
-                table, values, rows, size // signal.width, name, pads=signal.pads_takes
+                table, values, rows, size // signal.width, name, min_share=signal.min_take_share
             )
             remarks.append(cut)
     elif found.data == list(range(table.values.shape[1])):
@@ -459,7 +460,7 @@ def _are_named(columns: tuple[str, ...], signal: ColumnSelection) -> bool:
 
 
 def _cut_windows(
-    table: Table, values: Array, rows: Array, length: int, name: str, *, pads: bool
+    table: Table, values: Array, rows: Array, length: int, name: str, *, min_share: float
 ) -> tuple[Array, Array, str]:
     """Cut [readings, width] into [windows, length, width], dropping an incomplete last window.
 
@@ -467,17 +468,15 @@ def _cut_windows(
     remark for the user.
 
     Raises:
-        UnfitLog: the readings do not fill one window, and `pads` does not allow filling it.
+        UnfitLog: the readings do not fill `min_share` of one window.
     """
     groups = None if table.groups is None else table.groups[rows]
     takes = take_groups(table.takes, rows)
     starts = find_window_starts(groups, takes, len(values), length)
     stretches = find_stretches(number_recordings(groups, takes), len(values))
-    sizes = [end - first for first, end in stretches]
-    # Short parts of one length are probably a logger's buffers; the outer ones may be cut off.
-    has_buffers = len(starts) and max(sizes) < length and len(set(sizes[1:-1])) == 1
-    if pads and 0 < min(sizes) < length and not has_buffers:
-        windows = list_padded_windows(stretches, length)
+    has_buffers = len(starts) and are_buffers([[end - first for first, end in stretches]], length)
+    windows = None if has_buffers else list_padded_windows(stretches, length, min_share)
+    if windows is not None:
         remark = f"{name}: has a take under {length:,} readings, so its last one was repeated"
         return values[windows], rows[windows[:, -1]], remark
     left = len(values) - len(starts) * length

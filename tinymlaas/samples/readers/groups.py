@@ -70,8 +70,27 @@ def find_window_starts(groups: Array | None, takes: Array | None, count: int, le
     return np.concatenate([np.arange(first, end - length + 1, length) for first, end in stretches])
 
 
-def list_padded_windows(takes: list[tuple[int, int]], length: int) -> Array:
-    """Return the rows of each window of the `takes`; a short take repeats its last row."""
+def are_buffers(logs: Sequence[Sequence[int]], length: int) -> bool:
+    """Return whether parts of logs, given by their sizes, are a logger's buffers and not takes.
+
+    Buffers have one size, below the window's `length`; a log's outer ones may be cut off.
+    """
+    sizes = [size for log in logs for size in log]
+    full = max(sizes, default=0)
+    inner = {size for log in logs for size in log[1:-1]}
+    return inner == {full} and full < length and sizes.count(full) > 1
+
+
+def list_padded_windows(
+    takes: list[tuple[int, int]], length: int, min_share: float
+) -> Array | None:
+    """Return the rows of each window of the `takes`; None if no take needs padding.
+
+    A short take repeats its last row, or is left out if it has less than `min_share` of a window.
+    """
+    takes = [(first, end) for first, end in takes if end - first >= max(min_share * length, 1)]
+    if all(end - first >= length for first, end in takes):
+        return None
     windows = [
         np.minimum(start + np.arange(length), end - 1)
         for first, end in takes

@@ -5,9 +5,10 @@ Each log is read as it would be alone, and no window reaches from one into the n
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
 from dataclasses import replace
+from functools import cache
 from itertools import islice, pairwise
 
 import numpy as np
@@ -34,6 +35,7 @@ from tinymlaas.samples.readers.file_labels import to_labels
 from tinymlaas.samples.readers.foreign_labels import find_foreign_labels, list_known_classes
 from tinymlaas.samples.readers.groups import (
     Groups,
+    are_buffers,
     choose_file_groups,
     find_stretches,
     find_window_starts,
@@ -42,6 +44,7 @@ from tinymlaas.samples.readers.groups import (
     number_recordings,
     to_names,
 )
+from tinymlaas.samples.readers.headings import find_window_axes
 from tinymlaas.samples.readers.log_reading import Log, LogFile, peek_table, read_log_file
 from tinymlaas.samples.readers.model_tensors import ModelTensors
 from tinymlaas.samples.readers.naming import ANONYMOUS, LABELS, LOGS
@@ -81,16 +84,16 @@ def read_log_files(packed: Arrays, ends: ModelTensors, cut: CutSettings, name: s
         )
     spec, notes, stream = ends.inputs[0], FileNotes(), cut.stream or cut.window is not None
     logs, counts, held, steps = list[Log](), list[int](), 0, 0
-    pads_takes = ends.pads_takes and not stream
-    has_buffers = pads_takes and _has_buffers(
-        _iter_logs(packed, ends, cut, name, FileNotes()), spec
+    pads_takes = ends.min_take_share < 1 and not stream
+    has_buffers = cache(
+        lambda: _has_buffers(_iter_logs(packed, ends, cut, name, FileNotes()), spec)
     )
     for log in islice(_iter_logs(packed, ends, cut, name, notes), cut.limit if stream else None):
         counts.append(0)
         if log is None:
             continue
         if pads_takes and log.rows.shape[1] < spec.size:
-            samples, last_rows = _cut_takes(log, spec, notes, has_buffers=has_buffers)
+            samples, last_rows = _cut_takes(log, spec, notes, ends.min_take_share, has_buffers)
         else:
             samples, last_rows = _cut_log(log, spec, cut.window, notes)
         logs.append(log.select(samples, last_rows))
@@ -131,7 +134,7 @@ def _iter_logs(
         label, group = (None if each is None else each[at] for each in (labels, groups))
         file = LogFile(path, content.tobytes(), label, group, periods[at])
         is_foreign = foreign is not None and foreign.mask[at]
-        own = _infer_signal(file, spec, signal, ends.gaps) if is_first else signal
+        own = _infer_signal(file, ends, signal) if is_first else signal
         try:
             log = read_log_file(file, own, spec.size, notes, gaps=ends.gaps)
         except UsageError:
@@ -194,19 +197,22 @@ def _iter_files(packed: Arrays, name: str) -> Iterator[tuple[str, Array]]:
         yield f"{name}/{file}", content[start:end]
 
 
-def _infer_signal(
-    file: LogFile, spec: TensorSpec, signal: ColumnSelection, gaps: bool
-) -> ColumnSelection:
+def _infer_signal(file: LogFile, ends: ModelTensors, signal: ColumnSelection) -> ColumnSelection:
     """Infer how many values a log has for each time step, and return `signal` with that `width`.
 
-    `signal` is unchanged if it has a width already, or if each row is a whole input of the model.
+    `signal` is unchanged if it has a width already, or if each row is a whole input of the model
+    whose headings do not name the axes.
     """
-    if signal.width or (table := peek_table(file.data, signal, gaps=gaps)) is None:
+    spec = ends.inputs[0]
+    if signal.width or (table := peek_table(file.data, signal, gaps=ends.gaps)) is None:
         return signal
     with suppress(UnfitLog):  # reading it says why
         rows = take_role_columns(table, spec.size, signal, file.name)
-        if len(assign_column_roles(rows, spec.size, signal, file.name).data) == spec.size:
-            return signal
+        data = assign_column_roles(rows, spec.size, signal, file.name).data
+        if len(data) == spec.size:
+            axes = len(find_window_axes([rows.columns[at] for at in data if rows.columns]))
+            names_axes = ends.is_raw_window and 1 < axes == spec.shape[-1]
+            return replace(signal, width=axes) if names_axes else signal
     bare = take_role_columns(replace(table, lacking=()), None, signal, file.name)
     counts = [count_reading_columns(each, signal) for each in (table, bare)]
     lengths = sorted((each for each in spec.shape if each > 1), reverse=True)
@@ -223,26 +229,26 @@ def _has_buffers(logs: Iterator[Log | None], spec: TensorSpec) -> bool:
 
     They are then probably a logger's buffers. One log cannot show that, as it may be a short class.
     """
-    sizes = set[int]()
-    for log in logs:
-        if log is not None and log.takes is not None:
-            inner = list(find_stretches(log.takes, len(log.rows)))[1:-1]  # the ends may be cut off
-            sizes.update(log.rows[first:end].size for first, end in inner)
-    return len(sizes) == 1 and max(sizes) < spec.size
+    sizes = [
+        [log.rows[first:end].size for first, end in find_stretches(log.takes, len(log.rows))]
+        for log in logs
+        if log is not None and log.takes is not None
+    ]
+    return are_buffers(sizes, spec.size)
 
 
 def _cut_takes(
-    log: Log, spec: TensorSpec, notes: FileNotes, *, has_buffers: bool
+    log: Log, spec: TensorSpec, notes: FileNotes, min_share: float, has_buffers: Callable[[], bool]
 ) -> tuple[Array, Array]:
     """Cut a log into windows as `_cut_log` does, but fill a short take with its last reading."""
     length = spec.size // log.rows.shape[1]
-    if has_buffers and log.takes is not None:
+    if log.takes is not None and has_buffers():
         notes.add(log.name, "was read as one signal: its parts are equal and shorter than a window")
         log = replace(log, takes=None)
     takes = list(find_stretches(number_recordings(log.groups, log.takes), len(log.rows)))
-    if any(end - first < length for first, end in takes):
-        notes.add(log.name, f"has a take under {length:,} readings, so its last one was repeated")
-    rows = list_padded_windows(takes, length)
+    if (rows := list_padded_windows(takes, length, min_share)) is None:
+        return _cut_log(log, spec, None, notes)
+    notes.add(log.name, f"has a take under {length:,} readings, so its last one was repeated")
     return log.rows[rows], rows[:, -1]
 
 

@@ -39,7 +39,7 @@ class ModelTensors:
         known_headings: See `ColumnSelection`.
         columns: The input columns that hold text categories or are unused.
         keeps_foreign: Whether samples with an unknown label are kept, and labelled `UNJUDGED`.
-        pads_takes: Whether a take that is shorter than the window is filled with its last reading.
+        min_take_share: The share of a window that a take needs; its last reading fills the rest.
         is_raw_window: Whether `train` made the model for windows of [readings, axes].
         trained_rate: The rate of those readings in hertz, if it is known.
     """
@@ -61,7 +61,7 @@ class ModelTensors:
     tells_position: bool = False
     columns: Sequence[InputColumn] = ()
     keeps_foreign: bool = False
-    pads_takes: bool = False
+    min_take_share: float = 1
     is_raw_window: bool = False
     trained_rate: float | None = None
 
@@ -153,7 +153,7 @@ class ModelTensors:
         elif width is None and self.rate is not None:  # a stream that has only state
             width = self.inputs[0].size
         rate = self.rate or self.trained_rate
-        return replace(found, width=width, rate=rate, pads_takes=self.pads_takes)
+        return replace(found, width=width, rate=rate, min_take_share=self.min_take_share)
 
     def log_signal(self, cut: CutSettings) -> ColumnSelection:
         """Return the columns and the rate to read from each sensor log of a folder.

@@ -87,7 +87,7 @@ class ColumnSelection:
         takes_row_windows: Whether a row may be a whole window of any length.
         layout: The headings and the column count of the table that `columns` were chosen for.
         label_is_value: Whether the `label` column holds regression targets, which may be missing.
-        pads_takes: Whether a log that fills no window is filled with its last reading.
+        min_take_share: See `ModelTensors`.
     """
 
     width: int | None = None
@@ -104,4 +104,4 @@ class ColumnSelection:
     takes_row_windows: bool = False
     layout: tuple[tuple[str, ...], int] | None = None
     label_is_value: bool = False
-    pads_takes: bool = False
+    min_take_share: float = 1

@@ -85,7 +85,11 @@ def get_io_tensors(archive: Archive, *, quantised: bool | None = None) -> ModelT
         return ends
     if ends.front_end is None:
         ends = replace(ends, is_raw_window=True, trained_rate=training.rate)
-    return replace(ends, pads_takes=training.whole_takes)
+    if training.whole_takes:
+        return replace(ends, min_take_share=0)
+    # As in training, less than half a window is an aborted take. Padding would seem an anomaly.
+    is_padded = training.padding == "last" and training.false_alarms is None
+    return replace(ends, min_take_share=0.5) if is_padded else ends
 
 
 def run_archive(
