@@ -45,8 +45,8 @@ def list_training_facts(report: TrainingReport) -> Iterator[tuple[str, str]]:
     has_windows = not (report.stream or report.is_table or report.mae)
     is_classifier = has_windows and report.false_alarms is None
     lacks_background = is_classifier and not any(map(is_background_name, report.classes))
-    advice = "; rest gets a class too, so for live events use --stream" if lacks_background else ""
-    yield "tested on", _describe_test(report) + advice
+    advice = "; it names a class even when nothing happens, so for live events use --stream"
+    yield "tested on", _describe_test(report) + (advice if lacks_background else "")
     if doubt := describe_doubt(report):
         yield "unproven", doubt
     if report.record_next:

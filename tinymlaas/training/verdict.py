@@ -62,4 +62,4 @@ def _advise_by_figures(report: TrainingReport) -> str:
         return "normal running under other conditions" if report.auc else "some faults, as a test"
     if (weakest := report.weakest_class) and weakest[0] < _GOOD_RECALL:
         return f"more of '{weakest[1]}'"
-    return "a test where the device will be used"
+    return "some takes where the device will be used, to test the module on them"
