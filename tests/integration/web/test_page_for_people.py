@@ -588,6 +588,10 @@ def test_example_builds_a_module_that_a_third_party_can_verify(real_page, tmp_pa
     ran = stranger(*command.replace("MODULE.zip", module.name).split()[1:], cwd=tmp_path)
     assert ran.status == 0, ran.err
 
+    assert "did not race" not in text(page)
+    page.find_element(By.ID, "explain").click()
+    assert "did not race" in shown(page, "race")
+
 
 @pytest.mark.slow
 def test_web_app_shows_figures_while_the_race_is_running(real_page):

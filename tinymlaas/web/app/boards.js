@@ -38,7 +38,7 @@ function matching(query) {
 
 function formatSize(bytes) {
   const [size, unit] = [[2 ** 30, "GiB"], [2 ** 20, "MiB"]].find(([each]) => bytes % each === 0) ?? [1024, "KiB"];
-  return `${(bytes / size).toLocaleString("en")} ${unit}`;
+  return `${(bytes / size).toLocaleString("en", { maximumFractionDigits: 1 })} ${unit}`;
 }
 
 function factsOf(board, { withClock = true } = {}) {

@@ -103,7 +103,10 @@ export function draw(job, race) {
   else $("progress").removeAttribute("value");
   fill($("figures"), ...(chosen ? figures(chosen, board, job.training) : []));
   fill($("reasons"), ...job.reasons.map((line) => element("p", "", hint(line))));
-  fill($("notes"), ...job.notes.map((line) => element("li", "", hint(line))));
+  const skipped = job.codes?.find((each) => each.code === "did-not-race")?.text;
+  const notes = job.notes.filter((line) => line !== skipped || !chosen);
+  fill($("notes"), ...notes.map((line) => element("li", "", hint(line))));
+  fill($("skipped"), chosen && skipped ? hint(skipped) : "");
   const reports = standings.map((each) => each.report);
   const withAccuracy = reports.some((each) => each?.accuracy != null);
   const rows = standings.map((each, index) => row(each, board, index === job.chosen, withAccuracy, reports));
