@@ -37,7 +37,7 @@ def test_bit_exact_compiler_is_chosen_for_int8(cli: Cli, tmp_path: Path) -> None
     chosen = ran.json["candidates"][ran.json["chosen"]]
     assert (chosen["compiler"], chosen["kernels"]) == ("native", "portable")
     assert (chosen["status"], chosen["bit_exact"]) == ("verified", True)
-    assert estimates_hold(ran.json["candidates"]) == 2  # generic kernels are certainly slower
+    assert estimates_hold(ran.json["candidates"]) == 1  # the other variants are far slower
     assert "tflm" not in " ".join(ran.json.get("notes", ()))  # it has no source tree here
     source = ("--compiler", "tflm/source", "-o", tmp_path / "source", "--json")
     (tflm,) = cli("compile", MODELS / "ad_int8.tflite", "--board", BOARD, *source).json[

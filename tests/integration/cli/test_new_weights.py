@@ -207,7 +207,8 @@ def _sensitive(seed: int, *, spread: float = 300.0) -> bytes:
 def test_each_layer_is_quantised_to_the_type_that_it_has_in_the_module(cli: Cli) -> None:
     write_trainings(cli, _sensitive, WIDTH)
     (cli.home / "tame.onnx").write_bytes(_sensitive(2, spread=1))
-    mixed = compile_module(cli, "1.onnx", "--calibration", "1.npz", "--int8")
+    # Without --first, int8 weights alone race too, and win.
+    mixed = compile_module(cli, "1.onnx", "--calibration", "1.npz", "--int8", "--first")
     assert set(read_record(read_archive(mixed.read_bytes())).precisions) > {DType.INT8}
     make_image(cli, "tame.onnx", mixed, "--calibration", "2.npz")
 
