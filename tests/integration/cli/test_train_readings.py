@@ -96,7 +96,7 @@ def test_the_header_is_enough_to_feed_a_trained_module(cli: Cli) -> None:
     assert re.search(r"accuracy +100", ran.out), ran.out + ran.err
 
 
-def write_ramps(path: Path, names: list[str], rate: int, random: np.random.Generator) -> None:
+def write_ramp_log(path: Path, names: list[str], rate: int, random: np.random.Generator) -> None:
     """Write a log of ramps, each 0.64 s long; their spectra do not tell "up" from "down"."""
     ramp = np.linspace(-1, 1, round(0.64 * rate))
     rows = [(value if name == "up" else -value, name) for name in names for value in ramp]
@@ -112,12 +112,12 @@ def write_ramps(path: Path, names: list[str], rate: int, random: np.random.Gener
 def test_a_module_without_a_front_end_runs_a_long_log_of_another_rate(cli: Cli) -> None:
     random = np.random.default_rng(0)
     for number, name in enumerate(["up", "down"] * 12):
-        write_ramps(cli.home / f"logs/{number}.csv", [name], 50, random)
+        write_ramp_log(cli.home / f"logs/{number}.csv", [name], 50, random)
     trained = cli("train", "logs", "--board", "nucleo-l4r5zi", "--window", "32", *QUICK)
     assert trained.status == 0, trained.err
     assert not list(cli.home.glob("*.features.toml"))
 
-    write_ramps(cli.home / "later/1.csv", ["up", "down", "down", "up", "up"], 100, random)
+    write_ramp_log(cli.home / "later/1.csv", ["up", "down", "down", "up", "up"], 100, random)
     for samples in ("later/1.csv", "later"):
         ran = cli("run", MODULE, samples)
         assert "100.00% (5 of 5)" in ran.out, ran.out + ran.err

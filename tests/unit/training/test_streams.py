@@ -161,7 +161,7 @@ def test_only_several_faint_takes_lower_the_threshold(faint_takes, threshold_is_
     stream = Stream(scores, events, 860, 20, False, 0, ["ann"] * len(events))
     scored = score_stream(lambda x: x[:, -1], stream, DESIGN)
     played = Playback([scored] * 5, DESIGN, 10)
-    assert played.count_at_best().cost == 0
+    assert played.count_with_best_settings().cost == 0
     detector = played.choose_detector(plays=5)
     assert detector.threshold < 0.65 if threshold_is_lowered else detector.threshold == 0.8
 

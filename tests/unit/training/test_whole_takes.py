@@ -88,10 +88,10 @@ def read_logs(counts, window, repeats=1, min_take_share=0):
     takes = [b"".join(b"%d,0.5\n" % at for at in range(count)) for count in counts]
     logs = [b"a,b\n" + b"\n".join([each] * repeats) for each in takes]
     spec = TensorSpec(name="x", shape=(1, window, 2), dtype=DType.FLOAT32)
-    return read_folder(logs, ModelTensors([spec], min_take_share=min_take_share))
+    return read_logs_as_folder(logs, ModelTensors([spec], min_take_share=min_take_share))
 
 
-def read_folder(logs, ends):
+def read_logs_as_folder(logs, ends):
     packed = {
         naming.LOGS: np.frombuffer(b"".join(logs), np.uint8),
         log_files.SIZES: np.array([*map(len, logs)]),
@@ -161,10 +161,10 @@ def test_a_nearly_full_take_is_filled_and_an_aborted_one_is_left_out():
     ],
     ids=["axis after axis", "axes in turn"],
 )
-def test_a_window_in_each_row_is_read_alike_from_a_file_and_a_folder(cells):
+def test_file_and_folder_give_the_same_order_for_one_window_per_row(cells):
     table = f"{','.join(cells)}\n{','.join(map(str, cells.values()))}\n".encode()
     spec = TensorSpec(name="x", shape=(1, 32, 3), dtype=DType.FLOAT32)
     ends = ModelTensors([spec], is_raw_window=True)
     from_file = load(ExcerptReader(Excerpt.whole(table)), "rows.csv", ends).inputs[0]
-    from_folder = read_folder([table] * 2, ends).get(naming.ANONYMOUS)[0]
+    from_folder = read_logs_as_folder([table] * 2, ends).get(naming.ANONYMOUS)[0]
     assert from_file.ravel().tolist() == from_folder.ravel().tolist() == list(range(96))

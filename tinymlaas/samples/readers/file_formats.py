@@ -23,7 +23,7 @@ from tinymlaas.samples.readers.column_roles import (
     take_role_columns,
 )
 from tinymlaas.samples.readers.groups import (
-    are_buffers,
+    are_logger_buffers,
     find_stretches,
     find_window_starts,
     list_padded_windows,
@@ -474,7 +474,9 @@ def _cut_windows(
     takes = take_groups(table.takes, rows)
     starts = find_window_starts(groups, takes, len(values), length)
     stretches = find_stretches(number_recordings(groups, takes), len(values))
-    has_buffers = len(starts) and are_buffers([[end - first for first, end in stretches]], length)
+    has_buffers = len(starts) and are_logger_buffers(
+        [[end - first for first, end in stretches]], length
+    )
     windows = None if has_buffers else list_padded_windows(stretches, length, min_share)
     if windows is not None:
         remark = f"{name}: has a take under {length:,} readings, so its last one was repeated"

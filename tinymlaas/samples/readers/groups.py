@@ -70,7 +70,7 @@ def find_window_starts(groups: Array | None, takes: Array | None, count: int, le
     return np.concatenate([np.arange(first, end - length + 1, length) for first, end in stretches])
 
 
-def are_buffers(logs: Sequence[Sequence[int]], length: int) -> bool:
+def are_logger_buffers(logs: Sequence[Sequence[int]], length: int) -> bool:
     """Return whether parts of logs, given by their sizes, are a logger's buffers and not takes.
 
     Buffers have one size, below the window's `length`; a log's outer ones may be cut off.

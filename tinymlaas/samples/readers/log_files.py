@@ -35,7 +35,7 @@ from tinymlaas.samples.readers.file_labels import to_labels
 from tinymlaas.samples.readers.foreign_labels import find_foreign_labels, list_known_classes
 from tinymlaas.samples.readers.groups import (
     Groups,
-    are_buffers,
+    are_logger_buffers,
     choose_file_groups,
     find_stretches,
     find_window_starts,
@@ -85,6 +85,7 @@ def read_log_files(packed: Arrays, ends: ModelTensors, cut: CutSettings, name: s
     spec, notes, stream = ends.inputs[0], FileNotes(), cut.stream or cut.window is not None
     logs, counts, held, steps = list[Log](), list[int](), 0, 0
     pads_takes = ends.min_take_share < 1 and not stream
+    # This parses every log again, so it waits until one has several takes.
     has_buffers = cache(
         lambda: _has_buffers(_iter_logs(packed, ends, cut, name, FileNotes()), spec)
     )
@@ -134,7 +135,7 @@ def _iter_logs(
         label, group = (None if each is None else each[at] for each in (labels, groups))
         file = LogFile(path, content.tobytes(), label, group, periods[at])
         is_foreign = foreign is not None and foreign.mask[at]
-        own = _infer_signal(file, ends, signal) if is_first else signal
+        own = _infer_reading_width(file, ends, signal) if is_first else signal
         try:
             log = read_log_file(file, own, spec.size, notes, gaps=ends.gaps)
         except UsageError:
@@ -197,7 +198,9 @@ def _iter_files(packed: Arrays, name: str) -> Iterator[tuple[str, Array]]:
         yield f"{name}/{file}", content[start:end]
 
 
-def _infer_signal(file: LogFile, ends: ModelTensors, signal: ColumnSelection) -> ColumnSelection:
+def _infer_reading_width(
+    file: LogFile, ends: ModelTensors, signal: ColumnSelection
+) -> ColumnSelection:
     """Infer how many values a log has for each time step, and return `signal` with that `width`.
 
     `signal` is unchanged if it has a width already, or if each row is a whole input of the model
@@ -234,7 +237,7 @@ def _has_buffers(logs: Iterator[Log | None], spec: TensorSpec) -> bool:
         for log in logs
         if log is not None and log.takes is not None
     ]
-    return are_buffers(sizes, spec.size)
+    return are_logger_buffers(sizes, spec.size)
 
 
 def _cut_takes(

@@ -116,9 +116,9 @@ class Playback:
         false_hops = others[~is_repeat]
         return Tally(is_found, smoothed.best[false_hops], false_hops, int(is_repeat.sum()))
 
-    def count_at_best(self) -> Tally:
+    def count_with_best_settings(self) -> Tally:
         """Return the tally with the settings that suit these streams best, to compare networks."""
-        costs = self._costs
+        costs = self._mistakes_by_settings
         return self.count(min(costs, key=lambda x: costs[x] + abs(x.threshold - _USUAL_THRESHOLD)))
 
     def choose_detector(self, plays: int) -> HeaderDetector:
@@ -129,14 +129,14 @@ class Playback:
         """
         costs = {
             each: cost / plays + abs(each.threshold - _USUAL_THRESHOLD) / _THRESHOLD_PER_MISTAKE
-            for each, cost in self._costs.items()
+            for each, cost in self._mistakes_by_settings.items()
         }
         lowest = min(costs.values())
         preferred = next((x.smooth, x.pause) for x in costs if costs[x] <= lowest + _TIED_MISTAKES)
         return min((x for x in costs if (x.smooth, x.pause) == preferred), key=lambda x: costs[x])
 
     @cached_property
-    def _costs(self) -> dict[HeaderDetector, float]:
+    def _mistakes_by_settings(self) -> dict[HeaderDetector, float]:
         """The misses and false alarms of all settings, in order of preference.
 
         Counts are averaged over neighbouring thresholds, to avoid one that is good by luck.

@@ -239,7 +239,7 @@ class _Search:
         scored = [score_stream(partial(run_graph, graph), x, design) for x in self._validation]
         played = Playback(scored, design, self._rate)
         detector = played.choose_detector(plays=self._orders)
-        return _Trial(design, model, detector, played.count_at_best())
+        return _Trial(design, model, detector, played.count_with_best_settings())
 
     def quantise(self, model: network.Network) -> ModelFile:
         """Return the quantised file of `model`."""
