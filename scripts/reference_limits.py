@@ -24,7 +24,9 @@ from tinymlaas.devices.management import fleet_devices
 from tinymlaas.farm import http_server
 from tinymlaas.models.model_limits import DEFAULT_LIMITS as MODEL
 from tinymlaas.module import archive, stored_zip
-from tinymlaas.samples.readers import file_formats, folders, loading, picture_files, table_text
+from tinymlaas.samples.readers import folder_samples, loading
+from tinymlaas.samples.readers.formats import file_formats, picture_files
+from tinymlaas.samples.readers.tables import table_text
 from tinymlaas.samples.user_files import excerpts, unzipping
 from tinymlaas.signing import dsse, keyring, trust
 from tinymlaas.storage import s3_download
@@ -69,7 +71,7 @@ def _files() -> Rows:
         ),
         "table (CSV and the like)": _size(table_text.MAX_TEXT_BYTES),
         "PNG or JPEG file; camera's frame": (
-            f"{_size(folders.MAX_PICTURE_BYTES)} and {picture_files.MAX_PIXELS:,} pixels; "
+            f"{_size(folder_samples.MAX_PICTURE_BYTES)} and {picture_files.MAX_PIXELS:,} pixels; "
             f"{_size(MAX_FRAME_BYTES)}"
         ),
         "ZIP file (`.npz`, `.keras`)": (

@@ -45,8 +45,35 @@ _MOVED = {
     ("client", "devices.management"): "fleet",
     ("client", "checks"): "conformance doctor gate",
 }
+# The readers' modules, by the subpackage that now has them.
+_READERS = {
+    "tables": (
+        "clocks column_roles headings logs number_notation parsed_table table_dialect "
+        "table_headings table_text takes text_columns time_stamps"
+    ),
+    "formats": (
+        "clips edge_impulse file_formats iterables picture_files picture_truth pictures "
+        "python_objects subsampling wav"
+    ),
+    "labels": "answers foreign_labels truth_arrays",
+    "folders": (
+        "annotations data_sets event_files file_labels log_files log_reading zipped_folders"
+    ),
+    "training_sets": (
+        "array_recordings given_recordings log_survey recording_order recording_reader "
+        "whole_data_set"
+    ),
+}
+_MOVED |= {
+    (former, f"samples.readers.{package}"): names
+    for former in ("models.samples", "samples.readers")
+    for package, names in _READERS.items()
+}
 _PRESENT_NAMES = {
     "models.samples": "samples.readers",
+    "models.samples.folders": "samples.readers.folder_samples",
+    "models.samples.labels": "samples.readers.labels.class_labels",
+    "models.samples.tables": "samples.readers.tables.parsing",
     "client.inputs.frameworks": "frameworks.dispatch",
     "client.errors": "contract.client_errors",
     "client.reports": "reports",

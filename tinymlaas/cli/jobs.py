@@ -67,7 +67,7 @@ def submit(
     as_json: JsonOption = False,
 ) -> None:
     """Submit a model to a farm; print the job's id without waiting."""
-    from tinymlaas.samples.readers.zipped_folders import is_folder_or_zipped
+    from tinymlaas.samples.readers.folders.zipped_folders import is_folder_or_zipped
     from tinymlaas.tools.python_interface import with_cli_flags
 
     options = options.checked(flag)

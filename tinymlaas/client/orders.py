@@ -198,7 +198,7 @@ def load_job_model(model: Source, options: Options, example: object = None) -> U
 
 def _samples_for_conversion(options: Options) -> UserSamples:
     """Return a job's files of samples, but for large ones and pipes, which can be read once."""
-    from tinymlaas.samples.readers.python_objects import take_first_sample
+    from tinymlaas.samples.readers.formats.python_objects import take_first_sample
 
     options, files = options.checked(), []
     first: dict[str, Any] = {}
@@ -294,7 +294,7 @@ def _describe_preparation(model: UserFile, options: Options) -> Prepared | None:
     first = options.data if options.calibration is None else options.calibration
     if first is None or isinstance(first, _FILES) or options.columns:
         return model.prepared
-    from tinymlaas.samples.readers.python_objects import list_lost_headings
+    from tinymlaas.samples.readers.formats.python_objects import list_lost_headings
 
     headings = list_lost_headings(first)
     if len(headings) < 2 or names_json_bytes(headings) > MAX_HEADINGS_BYTES:
@@ -400,7 +400,7 @@ def _pack_samples_for_farm(
         return _load_input_file(bytes(source), what)
     from tinymlaas.models.input_columns import read_embedded
     from tinymlaas.samples.readers import check_file
-    from tinymlaas.samples.readers.zipped_folders import is_folder_or_zipped
+    from tinymlaas.samples.readers.folders.zipped_folders import is_folder_or_zipped
 
     if isinstance(source, str | Path) and is_folder_or_zipped(Path(source)):
         file = _load_input_file(open_job_samples(source, what, whole, options), what)

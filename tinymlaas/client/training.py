@@ -58,7 +58,7 @@ from tinymlaas.tools.python_interface import python_interface, warn
 if TYPE_CHECKING:
     from tinymlaas.client.http.client import HttpClient
     from tinymlaas.module.exports.systems import BuildSystem
-    from tinymlaas.samples.readers.whole_data_set import DataSet
+    from tinymlaas.samples.readers.training_sets.whole_data_set import DataSet
     from tinymlaas.tools.modules import CheckedModule
 
 # How a server of an earlier version refuses the field `training`, or a newer field inside it.
@@ -194,7 +194,10 @@ def prepare_training(
     Raises:
         UsageError: the recordings or an argument are not acceptable.
     """
-    from tinymlaas.samples.readers.given_recordings import name_classes, read_for_training
+    from tinymlaas.samples.readers.training_sets.given_recordings import (
+        name_classes,
+        read_for_training,
+    )
     from tinymlaas.training.packing import pack_data_set
     from tinymlaas.training.units import check_units, restore_counts
 

@@ -14,7 +14,7 @@ from tinymlaas.frameworks.conversion import SampleFile, UserSamples
 from tinymlaas.models.arrays import Array
 from tinymlaas.samples.readers import LoadResult, ModelTensors, load
 from tinymlaas.samples.readers.feature_samples import load_as_features
-from tinymlaas.samples.readers.python_objects import take_first_sample
+from tinymlaas.samples.readers.formats.python_objects import take_first_sample
 from tinymlaas.samples.user_files.excerpts import Excerpt, ExcerptReader
 
 MAX_USER_SAMPLES = 256

@@ -21,12 +21,12 @@ from tinymlaas.quantise.glitches import find_outlier_samples
 from tinymlaas.quantise.playback import Playback
 from tinymlaas.samples.readers import LoadResult, ModelTensors, Samples
 from tinymlaas.samples.readers.feature_samples import load_as_features
-from tinymlaas.samples.readers.file_formats import open_arrays
+from tinymlaas.samples.readers.formats.file_formats import open_arrays
+from tinymlaas.samples.readers.formats.subsampling import stratified_rows
 from tinymlaas.samples.readers.groups import take_groups
 from tinymlaas.samples.readers.loading import MAX_OUT_BYTES
 from tinymlaas.samples.readers.naming import has_array
 from tinymlaas.samples.readers.network_inputs import Run
-from tinymlaas.samples.readers.subsampling import stratified_rows
 from tinymlaas.samples.user_files.excerpts import Excerpt, ExcerptReader
 
 MAX_SAMPLES = 1000

@@ -43,7 +43,7 @@ from tinymlaas.quantise.deviation import Play, with_real_values
 from tinymlaas.quantise.evaluator import Evaluator, Outputs
 from tinymlaas.quantise.mixed_graph import Types, build_graph
 from tinymlaas.quantise.scales import reroll_with_ranges
-from tinymlaas.samples.readers.subsampling import stratified_rows
+from tinymlaas.samples.readers.formats.subsampling import stratified_rows
 
 INT8_RUNS, INT16_RUNS = 48, 16
 """The most runs over the samples that finding the operators of each type may take."""

@@ -37,10 +37,10 @@ from tinymlaas.module.image_layers import read_cycle_counts
 from tinymlaas.module.record import read_record
 from tinymlaas.module.stored_zip import MAX_ARCHIVE_BYTES
 from tinymlaas.samples.readers import ModelTensors
-from tinymlaas.samples.readers.foreign_labels import UNJUDGED
-from tinymlaas.samples.readers.labels import class_warning, predictions
-from tinymlaas.samples.readers.logs import describe_use_by_position
-from tinymlaas.samples.readers.python_objects import list_lost_headings, pack_samples
+from tinymlaas.samples.readers.formats.python_objects import list_lost_headings, pack_samples
+from tinymlaas.samples.readers.labels.class_labels import class_warning, predictions
+from tinymlaas.samples.readers.labels.foreign_labels import UNJUDGED
+from tinymlaas.samples.readers.tables.logs import describe_use_by_position
 from tinymlaas.settings import KEYRING_VARIABLE, Settings, from_environment
 from tinymlaas.settings.sandbox import configure_sandbox, is_disabled
 from tinymlaas.signing import key_folder, known_farms

@@ -20,8 +20,12 @@ from tinymlaas.contract.front_ends.sensor import MAX_COLUMNS
 from tinymlaas.evaluate.runs import count_overlapping_windows, find_correlated_runs
 from tinymlaas.evaluate.text import name_list
 from tinymlaas.models.arrays import Array
-from tinymlaas.samples.readers.recording_reader import Recording
-from tinymlaas.samples.readers.whole_data_set import UNLABELLED, DataSet, is_for_testing
+from tinymlaas.samples.readers.training_sets.recording_reader import Recording
+from tinymlaas.samples.readers.training_sets.whole_data_set import (
+    UNLABELLED,
+    DataSet,
+    is_for_testing,
+)
 from tinymlaas.training.folds import make_folds
 from tinymlaas.training.levels import describe_telling_levels
 from tinymlaas.training.request import Request

@@ -11,7 +11,7 @@ import numpy as np
 from tinymlaas.contract.front_ends.feature_keys import Features
 from tinymlaas.models.arrays import Array
 from tinymlaas.samples.features.extraction import extract_features
-from tinymlaas.samples.readers.whole_data_set import DataSet
+from tinymlaas.samples.readers.training_sets.whole_data_set import DataSet
 
 Keys = dict[str, Any]
 ASSUMED_RATE = 100.0

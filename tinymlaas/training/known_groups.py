@@ -7,8 +7,8 @@ from dataclasses import replace
 
 import numpy as np
 
-from tinymlaas.samples.readers.recording_reader import Recording
-from tinymlaas.samples.readers.whole_data_set import DataSet
+from tinymlaas.samples.readers.training_sets.recording_reader import Recording
+from tinymlaas.samples.readers.training_sets.whole_data_set import DataSet
 from tinymlaas.training.data_checks import class_of, count_dependent_windows
 
 _PARTS = 5  # the last one is held out

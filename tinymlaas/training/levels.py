@@ -9,8 +9,8 @@ import numpy as np
 from tinymlaas.contract.codes import Code
 from tinymlaas.evaluate.text import name_list
 from tinymlaas.models.arrays import Array
-from tinymlaas.samples.readers.recording_reader import Recording
-from tinymlaas.samples.readers.whole_data_set import DataSet
+from tinymlaas.samples.readers.training_sets.recording_reader import Recording
+from tinymlaas.samples.readers.training_sets.whole_data_set import DataSet
 from tinymlaas.system.host import quote_argument
 
 _EDGE_READINGS = 5

@@ -18,8 +18,8 @@ import numpy as np
 
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.models.arrays import Array
-from tinymlaas.samples.readers.recording_reader import Recording
-from tinymlaas.samples.readers.whole_data_set import DataSet
+from tinymlaas.samples.readers.training_sets.recording_reader import Recording
+from tinymlaas.samples.readers.training_sets.whole_data_set import DataSet
 
 _MAGIC = b"tinymlaas recordings 1\n"
 _STATED_GROUPS = b"stated groups\n"

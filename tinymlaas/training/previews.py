@@ -9,7 +9,7 @@ import numpy as np
 
 from tinymlaas.contract.module.training_report import ClassPreview, DataPreview, Mistake
 from tinymlaas.models.arrays import Array
-from tinymlaas.samples.readers.whole_data_set import UNLABELLED, DataSet, Windows
+from tinymlaas.samples.readers.training_sets.whole_data_set import UNLABELLED, DataSet, Windows
 from tinymlaas.training.detectors import THRESHOLD
 from tinymlaas.training.request import WrongAnswer
 from tinymlaas.training.streams.recordings import find_runs

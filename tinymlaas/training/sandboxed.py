@@ -18,8 +18,8 @@ from tinymlaas.contract.progress import Progress
 from tinymlaas.models import class_names
 from tinymlaas.models.column_names import join_names
 from tinymlaas.models.readings import encode_readings
-from tinymlaas.samples.readers.python_objects import encode_npz
-from tinymlaas.samples.readers.whole_data_set import DataSet
+from tinymlaas.samples.readers.formats.python_objects import encode_npz
+from tinymlaas.samples.readers.training_sets.whole_data_set import DataSet
 from tinymlaas.training.data_checks import has_named_groups
 from tinymlaas.training.packing import unpack_data_set
 from tinymlaas.training.request import Design, Request, Result

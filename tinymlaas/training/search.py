@@ -19,7 +19,7 @@ from tinymlaas.contract.module.training_report import TrainingCandidate, Trainin
 from tinymlaas.evaluate import intervals
 from tinymlaas.evaluate.anomalies import FALSE_ALARMS
 from tinymlaas.models.arrays import Array
-from tinymlaas.samples.readers.whole_data_set import Windows
+from tinymlaas.samples.readers.training_sets.whole_data_set import Windows
 from tinymlaas.training import classical, detectors, filters, networks
 from tinymlaas.training.data_checks import (
     Parts,

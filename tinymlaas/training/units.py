@@ -9,7 +9,7 @@ import numpy as np
 from tinymlaas.contract.codes import Code
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.module.training_report import TrainingReport
-from tinymlaas.samples.readers.whole_data_set import DataSet
+from tinymlaas.samples.readers.training_sets.whole_data_set import DataSet
 
 _STEPS = 1 << 15  # of an int16, on each side of zero
 _NOTED_SHARE, _REFUSED_SHARE = 0.01, 0.1  # of an axis's readings are beyond the range

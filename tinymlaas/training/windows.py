@@ -13,8 +13,8 @@ from tinymlaas.contract.codes import Code
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.evaluate.event_classes import is_background_name
 from tinymlaas.models.arrays import Array
-from tinymlaas.samples.readers.recording_reader import Recording
-from tinymlaas.samples.readers.whole_data_set import DataSet, Windows
+from tinymlaas.samples.readers.training_sets.recording_reader import Recording
+from tinymlaas.samples.readers.training_sets.whole_data_set import DataSet, Windows
 from tinymlaas.training.data_checks import Parts, class_of
 from tinymlaas.training.folds import Fold, make_folds
 from tinymlaas.training.front_ends import compute_inputs

@@ -26,7 +26,7 @@ from tinymlaas.models.arrays import Array
 from tinymlaas.models.quantising import to_real_values
 from tinymlaas.module.archive import Archive, read_archive
 from tinymlaas.module.record import read_record
-from tinymlaas.samples.readers.labels import confusion_counts
+from tinymlaas.samples.readers.labels.class_labels import confusion_counts
 from tinymlaas.samples.readers.network_inputs import history_in_calls
 from tinymlaas.samples.user_files.excerpts import UserFile
 from tinymlaas.storage import keys

@@ -133,7 +133,7 @@ def _read_model(path: Path, name: str) -> _Content:
 
 
 def _read_samples(folder: Path, task: UnpackTask) -> _Content:
-    from tinymlaas.samples.readers.folders import open_job_path
+    from tinymlaas.samples.readers.folder_samples import open_job_path
 
     packed = open_job_path(
         folder,
@@ -146,8 +146,8 @@ def _read_samples(folder: Path, task: UnpackTask) -> _Content:
 
 
 def _read_recordings(path: Path, task: UnpackTask) -> _Content:
-    from tinymlaas.samples.readers import given_recordings
-    from tinymlaas.samples.readers.recording_reader import ReadOptions
+    from tinymlaas.samples.readers.training_sets import given_recordings
+    from tinymlaas.samples.readers.training_sets.recording_reader import ReadOptions
     from tinymlaas.training.packing import pack_data_set
 
     sensor = task.sensor or Sensor()

@@ -13,7 +13,7 @@ import pytest
 
 from tests.integration.farm.versions.released import released
 from tinymlaas import Options, RolloutPlan, UnknownJob, moved_modules
-from tinymlaas.samples.readers import labels
+from tinymlaas.samples.readers.labels import class_labels
 
 pytestmark = pytest.mark.filterwarnings("error::DeprecationWarning")
 
@@ -48,7 +48,7 @@ def test_a_split_module_has_all_its_released_classes(former: str, package: str) 
 
 def test_a_module_of_a_moved_package_has_the_same_objects() -> None:
     former = importlib.import_module("tinymlaas.models.samples.labels")
-    assert former.accuracy is labels.accuracy
+    assert former.accuracy is class_labels.accuracy
 
 
 def test_a_name_that_never_existed_is_not_found() -> None:

@@ -12,8 +12,8 @@ from tests.unit.training.recordings import make_recording, make_request, make_to
 from tests.unit.training.test_verdict import write_table
 from tinymlaas.contract.front_ends.stream import HeaderDetector
 from tinymlaas.reports.training import list_sketch_lines
-from tinymlaas.samples.readers.given_recordings import read_recordings
-from tinymlaas.samples.readers.recording_reader import ReadOptions
+from tinymlaas.samples.readers.training_sets.given_recordings import read_recordings
+from tinymlaas.samples.readers.training_sets.recording_reader import ReadOptions
 from tinymlaas.training.previews import make_preview
 from tinymlaas.training.request import Design
 from tinymlaas.training.search import train_model

@@ -10,7 +10,7 @@ import pytest
 from tests.unit.training.recordings import make_recording, make_request, make_tone
 from tinymlaas.contract.errors import DoesNotFit, UsageError
 from tinymlaas.contract.front_ends.stream import HeaderDetector
-from tinymlaas.samples.readers.recording_reader import Recording
+from tinymlaas.samples.readers.training_sets.recording_reader import Recording
 from tinymlaas.training.request import Design
 from tinymlaas.training.streams.examples import label_windows
 from tinymlaas.training.streams.judging import Playback, score_stream

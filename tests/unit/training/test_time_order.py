@@ -9,8 +9,8 @@ import numpy as np
 import pytest
 
 from tests.unit.training.recordings import make_recording, make_request
-from tinymlaas.samples.readers.given_recordings import read_recordings
-from tinymlaas.samples.readers.recording_reader import ReadOptions
+from tinymlaas.samples.readers.training_sets.given_recordings import read_recordings
+from tinymlaas.samples.readers.training_sets.recording_reader import ReadOptions
 from tinymlaas.training.data_checks import split_into_folds, split_recordings
 from tinymlaas.training.packing import pack_data_set, unpack_data_set
 

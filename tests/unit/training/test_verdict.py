@@ -13,10 +13,10 @@ from tinymlaas.contract.codes import Code
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.models.evaluation import Interval
 from tinymlaas.reports.training import hide_detail_lines, list_training_facts
-from tinymlaas.samples.readers.given_recordings import read_recordings
-from tinymlaas.samples.readers.parsed_table import ColumnSelection
-from tinymlaas.samples.readers.recording_reader import ReadOptions
-from tinymlaas.samples.readers.tables import read_table
+from tinymlaas.samples.readers.tables.parsed_table import ColumnSelection
+from tinymlaas.samples.readers.tables.parsing import read_table
+from tinymlaas.samples.readers.training_sets.given_recordings import read_recordings
+from tinymlaas.samples.readers.training_sets.recording_reader import ReadOptions
 from tinymlaas.samples.user_files.excerpts import Excerpt, ExcerptReader
 from tinymlaas.training.verdict import add_verdict
 

@@ -11,9 +11,10 @@ from scipy.signal import lfilter
 from tests.unit.training.recordings import make_recording, make_request
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.tensors import DType, TensorSpec
-from tinymlaas.samples.readers import log_files, naming
-from tinymlaas.samples.readers.clips import CutSettings
-from tinymlaas.samples.readers.file_formats import InMemoryArrays
+from tinymlaas.samples.readers import naming
+from tinymlaas.samples.readers.folders import log_files
+from tinymlaas.samples.readers.formats.clips import CutSettings
+from tinymlaas.samples.readers.formats.file_formats import InMemoryArrays
 from tinymlaas.samples.readers.loading import load
 from tinymlaas.samples.readers.model_tensors import ModelTensors
 from tinymlaas.samples.user_files.excerpts import Excerpt, ExcerptReader

@@ -44,9 +44,9 @@ from tinymlaas.module.image import Image
 from tinymlaas.module.updatable import linked_weights
 from tinymlaas.module.weights_image import decode_weights
 from tinymlaas.samples.readers import ModelTensors, Samples
-from tinymlaas.samples.readers.clips import CutSettings
-from tinymlaas.samples.readers.folders import open_samples
-from tinymlaas.samples.readers.python_objects import pack_samples
+from tinymlaas.samples.readers.folder_samples import open_samples
+from tinymlaas.samples.readers.formats.clips import CutSettings
+from tinymlaas.samples.readers.formats.python_objects import pack_samples
 from tinymlaas.settings import from_environment
 from tinymlaas.settings.sandbox import configure_sandbox
 from tinymlaas.verify.replay.recordings import load_in_parts

@@ -1,11 +1,18 @@
 """Reads users' samples and labels, with the same rules for all models and modules.
 
-`file_formats` reads the formats, `naming` assigns arrays to inputs and labels, `array_layout` finds
-the samples in an array, `numbers` converts their elements, and `labels` reads their classes. `load`
-combines these.
+Each part uses only those above it:
+
+- `samples.file_types` declares the formats; `naming`, `groups` and `numbers` are helpers.
+- `tables` parses text, and finds its columns' roles, its clock and its takes.
+- `formats` opens one file or Python object as named arrays.
+- `labels` reads the truth: classes, values, masks and boxes.
+- `folders` finds a folder's files, splits and annotations, and reads its logs.
+- `loading` and `recordings` combine these for a model; `folder_samples` packs a folder for them.
+- `training_sets` reads a whole data set without a model.
 """
 
-from tinymlaas.samples.readers.labels import accuracy
+from tinymlaas.samples.readers.formats.python_objects import encode_npz
+from tinymlaas.samples.readers.labels.class_labels import accuracy
 from tinymlaas.samples.readers.loading import (
     MAX_SAMPLES_BYTES,
     LoadResult,
@@ -19,7 +26,6 @@ from tinymlaas.samples.readers.loading import (
     prefetch_sampled_rows,
     require_labels,
 )
-from tinymlaas.samples.readers.python_objects import encode_npz
 
 __all__ = [
     "MAX_SAMPLES_BYTES",

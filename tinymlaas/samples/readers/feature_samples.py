@@ -10,7 +10,7 @@ from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.front_ends.features import GivenFeatures, front_end
 from tinymlaas.contract.front_ends.image_front_end import ImageFrontEnd, image_front_end
 from tinymlaas.contract.front_ends.stream import StreamRequest
-from tinymlaas.samples.readers.file_formats import open_arrays
+from tinymlaas.samples.readers.formats.file_formats import open_arrays
 from tinymlaas.samples.readers.loading import MAX_OUT_BYTES, LoadResult, ModelTensors, load
 from tinymlaas.samples.readers.naming import LOGS, PICTURES
 from tinymlaas.samples.readers.recordings import load_windows

@@ -17,12 +17,6 @@ from tinymlaas.evaluate.truth import Truth, take_truth
 from tinymlaas.models import column_names
 from tinymlaas.models.arrays import Array
 from tinymlaas.samples.readers import naming, numbers
-from tinymlaas.samples.readers.answers import (
-    read_answers,
-    read_class_labels,
-    read_class_names,
-    read_groups,
-)
 from tinymlaas.samples.readers.array_layout import (
     Layout,
     LayoutMismatch,
@@ -30,8 +24,9 @@ from tinymlaas.samples.readers.array_layout import (
     layout_of,
     reorder_code,
 )
-from tinymlaas.samples.readers.clips import Clips, CutSettings
-from tinymlaas.samples.readers.file_formats import (
+from tinymlaas.samples.readers.folders.log_files import read_log_files
+from tinymlaas.samples.readers.formats.clips import Clips, CutSettings
+from tinymlaas.samples.readers.formats.file_formats import (
     MAX_SAMPLES_BYTES,
     READ_WHOLE,
     Arrays,
@@ -39,25 +34,30 @@ from tinymlaas.samples.readers.file_formats import (
     open_arrays,
     read_number,
 )
-from tinymlaas.samples.readers.file_formats import (
+from tinymlaas.samples.readers.formats.file_formats import (
     column_names as read_headings,
 )
-from tinymlaas.samples.readers.foreign_labels import UNJUDGED, ForeignLabels
+from tinymlaas.samples.readers.formats.pictures import Pictures, find_pictures
+from tinymlaas.samples.readers.formats.subsampling import SubsampledArrays
+from tinymlaas.samples.readers.formats.wav import is_wav
 from tinymlaas.samples.readers.groups import take_groups
-from tinymlaas.samples.readers.labels import (
+from tinymlaas.samples.readers.labels.answers import (
+    read_answers,
+    read_class_labels,
+    read_class_names,
+    read_groups,
+)
+from tinymlaas.samples.readers.labels.class_labels import (
     Labels,
     is_text,
 )
-from tinymlaas.samples.readers.log_files import read_log_files
+from tinymlaas.samples.readers.labels.foreign_labels import UNJUDGED, ForeignLabels
+from tinymlaas.samples.readers.labels.truth_arrays import may_hold_truth
 from tinymlaas.samples.readers.model_tensors import ModelTensors
-from tinymlaas.samples.readers.parsed_table import ColumnSelection
-from tinymlaas.samples.readers.pictures import Pictures, find_pictures
 from tinymlaas.samples.readers.sensors import are_raw_counts
-from tinymlaas.samples.readers.subsampling import SubsampledArrays
-from tinymlaas.samples.readers.table_text import MAX_TEXT_BYTES
-from tinymlaas.samples.readers.text_columns import TextColumns
-from tinymlaas.samples.readers.truth_arrays import may_hold_truth
-from tinymlaas.samples.readers.wav import is_wav
+from tinymlaas.samples.readers.tables.parsed_table import ColumnSelection
+from tinymlaas.samples.readers.tables.table_text import MAX_TEXT_BYTES
+from tinymlaas.samples.readers.tables.text_columns import TextColumns
 from tinymlaas.samples.user_files.excerpts import Excerpt, ExcerptReader, MissingRange, try_read
 from tinymlaas.samples.user_files.npz import ArrayHeader
 

@@ -13,9 +13,9 @@ from tinymlaas.contract.module.input_columns import InputColumn
 from tinymlaas.contract.tensors import TensorSpec
 from tinymlaas.models import column_names
 from tinymlaas.models.class_names import index_by_output
-from tinymlaas.samples.readers.clips import CutSettings
-from tinymlaas.samples.readers.parsed_table import ColumnSelection
-from tinymlaas.samples.readers.text_columns import TextColumns
+from tinymlaas.samples.readers.formats.clips import CutSettings
+from tinymlaas.samples.readers.tables.parsed_table import ColumnSelection
+from tinymlaas.samples.readers.tables.text_columns import TextColumns
 
 _FASTEST_AUDIO = 400_000  # Hz; recorders for bats reach 384 kHz
 

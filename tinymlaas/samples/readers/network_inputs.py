@@ -18,7 +18,7 @@ from tinymlaas.contract.models.model import ModelSummary
 from tinymlaas.contract.tensors import TensorSpec
 from tinymlaas.models.arrays import Array
 from tinymlaas.models.quantising import to_real_values
-from tinymlaas.samples.readers.clips import CutSettings
+from tinymlaas.samples.readers.formats.clips import CutSettings
 from tinymlaas.samples.readers.groups import take_groups
 from tinymlaas.samples.readers.loading import MAX_OUT_BYTES, LoadResult, ModelTensors, Samples
 from tinymlaas.samples.readers.recordings import Recording, load_recording_part, split_into_calls

@@ -15,9 +15,8 @@ from tinymlaas.contract.tensors import TensorSpec
 from tinymlaas.evaluate.truth import take_truth
 from tinymlaas.models.arrays import Array
 from tinymlaas.samples.readers import naming
-from tinymlaas.samples.readers.clips import CutSettings
-from tinymlaas.samples.readers.column_roles import assign_column_roles, take_role_columns
-from tinymlaas.samples.readers.file_formats import (
+from tinymlaas.samples.readers.formats.clips import CutSettings
+from tinymlaas.samples.readers.formats.file_formats import (
     READ_WHOLE,
     column_names,
     is_cut_by_reader,
@@ -25,12 +24,13 @@ from tinymlaas.samples.readers.file_formats import (
     open_arrays,
     read_any_table,
 )
+from tinymlaas.samples.readers.formats.subsampling import stratified_rows
 from tinymlaas.samples.readers.groups import take_groups
 from tinymlaas.samples.readers.loading import MAX_OUT_BYTES, LoadResult, ModelTensors, Samples, load
-from tinymlaas.samples.readers.logs import LogClock, compare_clock
-from tinymlaas.samples.readers.parsed_table import ColumnSelection, UnfitLog
-from tinymlaas.samples.readers.subsampling import stratified_rows
-from tinymlaas.samples.readers.table_text import NotATable
+from tinymlaas.samples.readers.tables.column_roles import assign_column_roles, take_role_columns
+from tinymlaas.samples.readers.tables.logs import LogClock, compare_clock
+from tinymlaas.samples.readers.tables.parsed_table import ColumnSelection, UnfitLog
+from tinymlaas.samples.readers.tables.table_text import NotATable
 from tinymlaas.samples.user_files.excerpts import Excerpt, ExcerptReader, MissingRange, try_read
 
 

@@ -169,7 +169,7 @@ def _list_digests_of(
     """
     from tinymlaas.frameworks.model_folders import find_model
     from tinymlaas.frameworks.plain_models import read_plain_model
-    from tinymlaas.samples.readers.zipped_folders import is_folder_or_zipped
+    from tinymlaas.samples.readers.folders.zipped_folders import is_folder_or_zipped
     from tinymlaas.tools.inputs.sample_files import read_samples_each_way
 
     found = set() if path.is_dir() else {UserFile.at(path, "file", _MAX_FILE_BYTES).digest}

@@ -39,7 +39,7 @@ from tinymlaas.evaluate.text import name_list, time_text
 from tinymlaas.models.arrays import Array
 from tinymlaas.module.archive import Archive
 from tinymlaas.module.record import read_record
-from tinymlaas.samples.readers.python_objects import pack_samples
+from tinymlaas.samples.readers.formats.python_objects import pack_samples
 from tinymlaas.samples.user_files.excerpts import UserFile
 from tinymlaas.settings import from_environment
 from tinymlaas.settings.sandbox import configure_sandbox

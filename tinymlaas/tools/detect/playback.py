@@ -15,14 +15,15 @@ from tinymlaas.contract.front_ends.stream import window_of
 from tinymlaas.contract.module.manifest import ModuleManifest
 from tinymlaas.evaluate.events import LabelledClip, LabelledEvent
 from tinymlaas.models.quantising import quantised
+from tinymlaas.samples import file_types
 from tinymlaas.samples.readers import ModelTensors, Samples
-from tinymlaas.samples.readers.clips import check_one_rate, needs_no_resampling
-from tinymlaas.samples.readers.clocks import DAY_SECONDS
-from tinymlaas.samples.readers.folders import open_samples
+from tinymlaas.samples.readers.folder_samples import open_samples
+from tinymlaas.samples.readers.formats.clips import check_one_rate, needs_no_resampling
+from tinymlaas.samples.readers.formats.wav import open_wav, resampled_note
 from tinymlaas.samples.readers.loading import MAX_OUT_BYTES
-from tinymlaas.samples.readers.logs import LogClock
 from tinymlaas.samples.readers.recordings import Recording
-from tinymlaas.samples.readers.wav import open_wav, resampled_note
+from tinymlaas.samples.readers.tables.clocks import DAY_SECONDS
+from tinymlaas.samples.readers.tables.logs import LogClock
 from tinymlaas.samples.user_files.excerpts import UserFile
 from tinymlaas.tools.detect.sources import Source
 from tinymlaas.verify.replay.long_runs import Call, Hop
@@ -58,7 +59,7 @@ class Player:
         self._kept, self.starts = dict[Path, Samples](), list[int]()
         self.marked, self.leads, self.remarks = list[LabelledClip](), list[int](), dict[str, None]()
         for at, source in enumerate(sources):
-            if source.path.suffix.lower() == ".wav":
+            if file_types.WAV.has_suffix(source.path):
                 with open_wav(source.path) as wav:
                     self._wavs[at] = wav.rate, wav.frames
         rates, spec = sorted({rate for rate, _ in self._wavs.values()}), ends.inputs[0]
@@ -227,7 +228,7 @@ class Player:
         seconds = len(loaded.samples) * self.hop_seconds
         if loaded.labels is None or source.marked_in is not None:
             clock = None
-            if source.marks and source.path.suffix.lower() not in (".npy", ".npz"):
+            if source.marks and source.path.suffix.lower() not in file_types.ARRAY_SUFFIXES:
                 clock = read_clock(self._manifest, _open_recording(source), self._ends)
             return _label_events(
                 source, seconds, self._ends.rate or 1.0, meant, self.hop_seconds, clock

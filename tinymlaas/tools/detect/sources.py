@@ -13,9 +13,8 @@ from pathlib import Path, PurePosixPath
 
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.text import path_text
-from tinymlaas.samples.readers import edge_impulse
-from tinymlaas.samples.readers.data_sets import (
-    WAV,
+from tinymlaas.samples import file_types
+from tinymlaas.samples.readers.folders.data_sets import (
     FileNotes,
     find_splits,
     find_subfolder,
@@ -23,19 +22,18 @@ from tinymlaas.samples.readers.data_sets import (
     is_text,
     walk,
 )
-from tinymlaas.samples.readers.event_files import (
+from tinymlaas.samples.readers.folders.event_files import (
     MAX_FILE_BYTES,
     MarkedEvent,
     NotEventFile,
     read_events,
 )
-from tinymlaas.samples.readers.file_labels import label_loose_files
-from tinymlaas.samples.readers.zipped_folders import unpack_if_zipped
+from tinymlaas.samples.readers.folders.file_labels import label_loose_files
+from tinymlaas.samples.readers.folders.zipped_folders import unpack_if_zipped
+from tinymlaas.samples.readers.formats import edge_impulse
 from tinymlaas.samples.user_files.excerpts import UserFile
 from tinymlaas.system.inputs import read_input
 
-_ARRAYS = (".npy", ".npz")
-_OTHER_AUDIO = (".flac", ".mp3", ".ogg", ".opus", ".m4a")
 _LABEL_FILES = (".labels.txt", ".labels.csv", ".txt", ".csv", ".tsv")
 
 
@@ -86,7 +84,7 @@ def find_recordings(
             continue
         if not path.exists():
             raise UsageError(f"there is no recording or folder {path}")
-        if path.suffix.lower() in _OTHER_AUDIO and not path.is_dir():
+        if path.suffix.lower() in file_types.OTHER_AUDIO.suffixes and not path.is_dir():
             raise UsageError(f"{path} is not a WAV file: {_ffmpeg_conversion_hint(path)}")
         root = path if cleanup is None else cleanup.enter_context(unpack_if_zipped(path))
         inside = _find_recordings(root, events, classes, remarks)
@@ -119,10 +117,12 @@ def _find_recordings(
     Each is labelled as in any data set. One that gets no class has the name of its `folder`.
     """
     files = [file for file in walk(folder) if events is None or file.resolve() != events.resolve()]
-    wavs = [file for file in files if file.suffix.lower() in WAV]
-    logs = (file for file in files if is_log(file) or file.suffix.lower() in _ARRAYS)
+    wavs = [file for file in files if file_types.WAV.has_suffix(file)]
+    logs = (
+        file for file in files if is_log(file) or file.suffix.lower() in file_types.ARRAY_SUFFIXES
+    )
     recordings = wavs or list(logs) or list(filter(is_text, files))
-    if others := [file for file in files if file.suffix.lower() in _OTHER_AUDIO]:
+    if others := [file for file in files if file.suffix.lower() in file_types.OTHER_AUDIO.suffixes]:
         said = f"{len(others):,} files such as {others[0]} are not WAV files"
         if not wavs:
             raise UsageError(f"{said}: {_ffmpeg_conversion_hint(others[0])}")
@@ -163,7 +163,7 @@ def _with_label_file_events(source: Source, transcripts: list[Path], notes: File
     """
     path = source.path
     # A table beside a log is more likely another log, or this very one.
-    endings = _LABEL_FILES if path.suffix.lower() == ".wav" else _LABEL_FILES[:3]
+    endings = _LABEL_FILES if file_types.WAV.has_suffix(path) else _LABEL_FILES[:3]
     for ending in () if source.data else endings:
         for spelt in (ending, ending.upper()):
             beside = path.with_name(path.stem + spelt)

@@ -68,7 +68,7 @@ def _load_clip(
     """
     import numpy as np
 
-    from tinymlaas.samples.readers.wav import is_wav_file, open_wav
+    from tinymlaas.samples.readers.formats.wav import is_wav_file, open_wav
 
     path = Path(clip) if isinstance(clip, str | PathLike) else None
     if path or is_log(clip, found):
@@ -96,8 +96,8 @@ def _read_array(path: Path) -> Array:
     """Return the one array of real numbers in a file."""
     import numpy as np
 
-    from tinymlaas.samples.readers.file_formats import open_arrays
-    from tinymlaas.samples.readers.wav import is_wav
+    from tinymlaas.samples.readers.formats.file_formats import open_arrays
+    from tinymlaas.samples.readers.formats.wav import is_wav
     from tinymlaas.samples.user_files.excerpts import Excerpt, ExcerptReader
 
     data = read_input(path, "features", MAX_FILE_BYTES)

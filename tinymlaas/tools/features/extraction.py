@@ -156,8 +156,8 @@ def _compute_image_features(
     from tinymlaas.samples.features.image import preprocess
 
     if isinstance(signal, str | PathLike):
-        from tinymlaas.samples.readers.folders import MAX_PICTURE_BYTES
-        from tinymlaas.samples.readers.picture_files import FrameConverter
+        from tinymlaas.samples.readers.folder_samples import MAX_PICTURE_BYTES
+        from tinymlaas.samples.readers.formats.picture_files import FrameConverter
 
         data = read_input(Path(signal), "picture", MAX_PICTURE_BYTES)
         signal = FrameConverter(features).convert_file(data, str(signal))
@@ -168,7 +168,7 @@ def _compute_image_features(
 
 def is_log(signal: object, features: Definition) -> bool:
     """Return whether `signal` is a DataFrame with a sensor's log, which is read by its headings."""
-    from tinymlaas.samples.readers.python_objects import has_headings
+    from tinymlaas.samples.readers.formats.python_objects import has_headings
 
     return features.kind == "motion" and has_headings(signal)
 
@@ -188,11 +188,11 @@ def read_recording(
         UsageError: it cannot be read, or is no recording for these features.
     """
     from tinymlaas.contract.requests.options import Options, flag
-    from tinymlaas.samples.readers.parsed_table import ColumnSelection
-    from tinymlaas.samples.readers.python_objects import pack_samples
+    from tinymlaas.samples.readers.formats.python_objects import pack_samples
+    from tinymlaas.samples.readers.formats.wav import is_wav_file, resampled_note
     from tinymlaas.samples.readers.recordings import read_log
-    from tinymlaas.samples.readers.table_text import MAX_TEXT_BYTES
-    from tinymlaas.samples.readers.wav import is_wav_file, resampled_note
+    from tinymlaas.samples.readers.tables.parsed_table import ColumnSelection
+    from tinymlaas.samples.readers.tables.table_text import MAX_TEXT_BYTES
 
     frame = None if isinstance(source, str | PathLike) else pack_samples(source, "signal")
     path = Path(frame.name if frame else source)
@@ -237,7 +237,7 @@ def _read_wav(path: Path, wanted: float | None, most: int | None = None) -> tupl
     """Return a file's samples at the `wanted` rate, and the rate that it was recorded at."""
     import numpy as np
 
-    from tinymlaas.samples.readers.wav import open_wav
+    from tinymlaas.samples.readers.formats.wav import open_wav
 
     with open_wav(path) as wav:
         return np.concatenate(list(wav.mono_blocks(wanted, most))), wav.rate

@@ -23,7 +23,7 @@ from tinymlaas.tools.python_interface import python_interface
 
 if TYPE_CHECKING:
     from tinymlaas.models.arrays import Array
-    from tinymlaas.samples.readers.recording_reader import ReadOptions, Recording
+    from tinymlaas.samples.readers.training_sets.recording_reader import ReadOptions, Recording
 
 _AT_ONCE = 1 << 20  # samples
 _MAX_SAMPLES = 1 << 24
@@ -52,7 +52,7 @@ def write_features(
         UsageError: the features are malformed, or a recording cannot be read.
         Failure: `output` cannot be written.
     """
-    from tinymlaas.samples.readers.zipped_folders import unpack_if_zipped
+    from tinymlaas.samples.readers.folders.zipped_folders import unpack_if_zipped
 
     described = signal_features(features)
     found, target = described.definition, Path(output)
@@ -100,9 +100,9 @@ class _ClipFeatures:
     """Cuts the recordings of a folder's training split into clips, and computes their features."""
 
     def __init__(self, features: Features, folder: Path, options: ReadOptions) -> None:
-        from tinymlaas.samples.readers.data_sets import choose_split
-        from tinymlaas.samples.readers.folders import Folder, LogFolder, open_split
-        from tinymlaas.samples.readers.recording_reader import RecordingReader
+        from tinymlaas.samples.readers.folder_samples import Folder, LogFolder, open_split
+        from tinymlaas.samples.readers.folders.data_sets import choose_split
+        from tinymlaas.samples.readers.training_sets.recording_reader import RecordingReader
 
         if not folder.is_dir():
             raise UsageError(f"{folder} is not a folder of recordings")
@@ -151,8 +151,8 @@ class _ClipFeatures:
         """
         import numpy as np
 
-        from tinymlaas.samples.readers.file_labels import to_labels
-        from tinymlaas.samples.readers.whole_data_set import number_classes_and_groups
+        from tinymlaas.samples.readers.folders.file_labels import to_labels
+        from tinymlaas.samples.readers.training_sets.whole_data_set import number_classes_and_groups
 
         found = number_classes_and_groups(self._clips)
         clips, counts = found.recordings, [len(each.readings) for each in found.recordings]

@@ -15,13 +15,16 @@ from tinymlaas.contract.quantities import parse, parse_count
 from tinymlaas.contract.requests.options import Options, flag
 from tinymlaas.contract.results.data_set_summary import DataSetPart, DataSetSummary
 from tinymlaas.contract.text import path_text
+from tinymlaas.samples import file_types
 from tinymlaas.tools.python_interface import python_interface
 
 if TYPE_CHECKING:
-    from tinymlaas.samples.readers.recording_reader import ReadOptions
-    from tinymlaas.samples.readers.whole_data_set import DataSet
+    from tinymlaas.samples.readers.training_sets.recording_reader import ReadOptions
+    from tinymlaas.samples.readers.training_sets.whole_data_set import DataSet
 
-_DATA_SUFFIXES = (".csv", ".tsv", ".txt", ".dat", ".log", ".wav", ".npy", ".npz", ".data")
+_DATA_SUFFIXES = file_types.ARRAY_SUFFIXES + file_types.list_suffixes(
+    file_types.TABLE, file_types.TEXT, file_types.OTHER_TEXT, file_types.WAV
+)
 _MODEL_MEMBERS = frozenset(
     (
         "MLmodel",
@@ -71,11 +74,12 @@ def is_data_set(path: Path) -> bool:
 def _is_only_a_model(names: Iterable[str]) -> bool:
     """Return whether the file `names` include a model, and no data files such as pictures."""
     from tinymlaas.frameworks.model_folders import find_kind
-    from tinymlaas.samples.readers.data_sets import PICTURES
 
     has_model = False
     for name in names:
-        if name.lower().endswith((*_DATA_SUFFIXES, *PICTURES)) and not _BESIDE_MODEL.search(name):
+        if name.lower().endswith(
+            (*_DATA_SUFFIXES, *file_types.PICTURE.suffixes)
+        ) and not _BESIDE_MODEL.search(name):
             return False
         has_model = has_model or find_kind(name) is not None
     return has_model
@@ -87,7 +91,7 @@ def to_read_options(options: Options, axes: int | str | None = None) -> ReadOpti
     Raises:
         UsageError: one is malformed.
     """
-    from tinymlaas.samples.readers.recording_reader import ReadOptions
+    from tinymlaas.samples.readers.training_sets.recording_reader import ReadOptions
 
     checked = options.checked(flag)
     count = None if axes is None else parse(lambda x: parse_count(x, 1 << 16), axes, "--axes")
@@ -124,8 +128,8 @@ def inspect_data(
     Raises:
         UsageError: it cannot be read, or could be read in several ways.
     """
-    from tinymlaas.samples.readers.given_recordings import name_classes
-    from tinymlaas.samples.readers.whole_data_set import HasPictures, read_data_set
+    from tinymlaas.samples.readers.training_sets.given_recordings import name_classes
+    from tinymlaas.samples.readers.training_sets.whole_data_set import HasPictures, read_data_set
     from tinymlaas.tools.inputs.class_files import classes_of
 
     given = Options(
@@ -181,9 +185,9 @@ def _iter_shares(found: DataSet) -> Iterator[_Share]:
 
 
 def _summarise_pictures(path: Path, options: ReadOptions) -> DataSetSummary:
-    from tinymlaas.samples.readers.folders import PictureFolder
-    from tinymlaas.samples.readers.whole_data_set import open_splits
-    from tinymlaas.samples.readers.zipped_folders import unpack_if_zipped
+    from tinymlaas.samples.readers.folder_samples import PictureFolder
+    from tinymlaas.samples.readers.folders.zipped_folders import unpack_if_zipped
+    from tinymlaas.samples.readers.training_sets.whole_data_set import open_splits
 
     notes, shares = list[str](), list[_Share]()
     with unpack_if_zipped(path) as unpacked:

@@ -14,7 +14,7 @@ from tinymlaas.samples.user_files.excerpts import UserFile
 from tinymlaas.tools.inputs.class_files import classes_of
 
 if TYPE_CHECKING:
-    from tinymlaas.samples.readers.iterables import InputShapes
+    from tinymlaas.samples.readers.formats.iterables import InputShapes
 
 DATA = "data"
 
@@ -31,8 +31,8 @@ def read_samples_each_way(
     Raises:
         UsageError: they cannot be read in any way.
     """
-    from tinymlaas.samples.readers.folders import open_job_path
-    from tinymlaas.samples.readers.zipped_folders import is_folder_or_zipped
+    from tinymlaas.samples.readers.folder_samples import open_job_path
+    from tinymlaas.samples.readers.folders.zipped_folders import is_folder_or_zipped
 
     pattern = Options(file_pattern=pattern).checked().file_pattern
     ways: list[tuple[bool, tuple[str, ...]]] = [(False, ()), (True, ())]
@@ -66,7 +66,7 @@ def collect_job_samples(options: Options, inputs: InputShapes) -> tuple[Options,
         source = options[name]
         if isinstance(source, str | Path | bytes | UserFile | None):  # which need no NumPy
             continue
-        from tinymlaas.samples.readers.iterables import collect_samples, is_iterable_source
+        from tinymlaas.samples.readers.formats.iterables import collect_samples, is_iterable_source
 
         if id(source) not in collected and is_iterable_source(source):
             collected[id(source)], found = collect_samples(source, name, inputs, in_order=in_order)
@@ -82,7 +82,7 @@ def _attach_groups(options: Options) -> Options:
     Raises:
         UsageError: it is not one value per sample, or fits neither, or fits two different sets.
     """
-    from tinymlaas.samples.readers.python_objects import add_groups, count_samples, to_array
+    from tinymlaas.samples.readers.formats.python_objects import add_groups, count_samples, to_array
 
     groups = to_array(options.groups, "groups")
     if not groups.ndim or groups.size != len(groups):
@@ -113,8 +113,8 @@ def open_job_samples(source: Samples, what: str, whole: bool, options: Options) 
     Raises:
         UsageError: they cannot be read.
     """
-    from tinymlaas.samples.readers.folders import CALIBRATION_SAMPLES, open_job_path
-    from tinymlaas.samples.readers.python_objects import pack_samples
+    from tinymlaas.samples.readers.folder_samples import CALIBRATION_SAMPLES, open_job_path
+    from tinymlaas.samples.readers.formats.python_objects import pack_samples
 
     if isinstance(source, str | Path):
         named = options.classes

@@ -22,7 +22,7 @@ from tinymlaas.contract.requests.options import Options
 from tinymlaas.contract.text import path_text
 from tinymlaas.models.model_limits import DEFAULT_LIMITS
 from tinymlaas.models.state_pairs import may_declare_state
-from tinymlaas.samples.readers.folders import open_samples
+from tinymlaas.samples.readers.folder_samples import open_samples
 from tinymlaas.settings.sandbox import configure_sandbox
 from tinymlaas.tools.inputs.class_files import classes_of
 from tinymlaas.tools.inputs.model_files import read_model

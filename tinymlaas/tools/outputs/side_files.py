@@ -39,8 +39,12 @@ def find_headings(options: Options) -> tuple[str, ...]:
 
 
 def _read_headings(samples: object) -> tuple[str, ...]:
-    from tinymlaas.samples.readers.python_objects import list_headings
-    from tinymlaas.samples.readers.table_headings import HEAD_BYTES, may_be_table, read_headings
+    from tinymlaas.samples.readers.formats.python_objects import list_headings
+    from tinymlaas.samples.readers.tables.table_headings import (
+        HEAD_BYTES,
+        may_be_table,
+        read_headings,
+    )
 
     if not isinstance(samples, str | Path):
         return list_headings(samples)

@@ -17,7 +17,7 @@ from tinymlaas.contract.text import path_text
 from tinymlaas.evaluate.truth import join_truths
 from tinymlaas.models.arrays import Array
 from tinymlaas.samples.readers import ModelTensors, Samples
-from tinymlaas.samples.readers.folders import (
+from tinymlaas.samples.readers.folder_samples import (
     AT_ONCE,
     ArrayFolder,
     Folder,
@@ -27,9 +27,9 @@ from tinymlaas.samples.readers.folders import (
     open_folder,
     open_samples,
 )
+from tinymlaas.samples.readers.folders.zipped_folders import unpack_if_zipped
 from tinymlaas.samples.readers.groups import number_groups
 from tinymlaas.samples.readers.recordings import Recording
-from tinymlaas.samples.readers.zipped_folders import unpack_if_zipped
 from tinymlaas.samples.user_files.excerpts import UserFile
 from tinymlaas.verify.replay.archive_run import merge_runs
 from tinymlaas.verify.replay.evaluating import may_be_autoencoder

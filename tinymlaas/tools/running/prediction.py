@@ -21,11 +21,8 @@ from tinymlaas.models import class_names
 from tinymlaas.models.arrays import Array
 from tinymlaas.module.archive import Archive
 from tinymlaas.samples.readers import ModelTensors
-from tinymlaas.samples.readers.iterables import collect_samples, is_iterable_source
-from tinymlaas.samples.readers.logs import describe_use_by_position
-from tinymlaas.samples.readers.naming import name_list
-from tinymlaas.samples.readers.network_inputs import real_values
-from tinymlaas.samples.readers.python_objects import (
+from tinymlaas.samples.readers.formats.iterables import collect_samples, is_iterable_source
+from tinymlaas.samples.readers.formats.python_objects import (
     has_headings,
     list_lost_headings,
     name_inputs,
@@ -33,6 +30,9 @@ from tinymlaas.samples.readers.python_objects import (
     to_array,
     to_text_rows,
 )
+from tinymlaas.samples.readers.naming import name_list
+from tinymlaas.samples.readers.network_inputs import real_values
+from tinymlaas.samples.readers.tables.logs import describe_use_by_position
 from tinymlaas.settings import from_environment
 from tinymlaas.settings.sandbox import configure_sandbox
 from tinymlaas.tools.running.batches import BatchRunner

@@ -10,13 +10,13 @@ import numpy as np
 
 from tinymlaas.contract.module.training_report import TrainingReport
 from tinymlaas.models.arrays import Array
-from tinymlaas.samples.readers import python_objects as objects
-from tinymlaas.samples.readers.given_recordings import (
+from tinymlaas.samples.readers.formats import python_objects as objects
+from tinymlaas.samples.readers.training_sets.given_recordings import (
     is_list_of_recordings,
     read_recordings,
     to_steps,
 )
-from tinymlaas.samples.readers.recording_reader import ReadOptions
+from tinymlaas.samples.readers.training_sets.recording_reader import ReadOptions
 
 _DETECTOR_THRESHOLD = 0.5
 

@@ -15,8 +15,8 @@ from tinymlaas.contract.errors import UsageError
 from tinymlaas.evaluate.event_classes import is_background_name
 from tinymlaas.evaluate.text import name_list
 from tinymlaas.models.arrays import Array
-from tinymlaas.samples.readers.recording_reader import Recording
-from tinymlaas.samples.readers.whole_data_set import UNLABELLED, DataSet
+from tinymlaas.samples.readers.training_sets.recording_reader import Recording
+from tinymlaas.samples.readers.training_sets.whole_data_set import UNLABELLED, DataSet
 from tinymlaas.training.data_checks import (
     MIN_READINGS,
     add_test_to_training,

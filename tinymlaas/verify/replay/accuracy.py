@@ -9,7 +9,7 @@ from pathlib import Path
 from tinymlaas.contract.models.evaluation import Meaning, MetricLimit
 from tinymlaas.module.archive import Archive, read_archive
 from tinymlaas.module.record import read_record
-from tinymlaas.samples.readers.labels import confusion_counts
+from tinymlaas.samples.readers.labels.class_labels import confusion_counts
 from tinymlaas.samples.user_files.excerpts import UserFile
 from tinymlaas.storage import keys
 from tinymlaas.storage.accuracies import Accuracy, accuracy_key

@@ -23,7 +23,7 @@ from tinymlaas.evaluate.meanings import Context, infer_meanings
 from tinymlaas.evaluate.runs import with_estimated_overlap
 from tinymlaas.models.arrays import Array
 from tinymlaas.samples.readers import ModelTensors, Samples
-from tinymlaas.samples.readers.foreign_labels import UNJUDGED
+from tinymlaas.samples.readers.labels.foreign_labels import UNJUDGED
 from tinymlaas.samples.readers.network_inputs import real_values
 from tinymlaas.samples.readers.recordings import Recording
 

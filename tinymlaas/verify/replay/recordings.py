@@ -12,15 +12,15 @@ from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.front_ends.stream import window_of
 from tinymlaas.contract.module.manifest import ModuleManifest
 from tinymlaas.samples.readers import ModelTensors, Samples
-from tinymlaas.samples.readers.clips import CutSettings
-from tinymlaas.samples.readers.folders import AT_ONCE
+from tinymlaas.samples.readers.folder_samples import AT_ONCE
+from tinymlaas.samples.readers.formats.clips import CutSettings
 from tinymlaas.samples.readers.loading import MAX_OUT_BYTES, LoadResult
-from tinymlaas.samples.readers.logs import LogClock
 from tinymlaas.samples.readers.recordings import (
     load_recording_part,
     read_log_clock,
     split_into_calls,
 )
+from tinymlaas.samples.readers.tables.logs import LogClock
 from tinymlaas.samples.user_files.excerpts import UserFile
 from tinymlaas.system.host import is_linux
 

@@ -13,7 +13,7 @@ from tinymlaas.contract.models.model import ModelSummary
 from tinymlaas.contract.tensors import DType, TensorSpec
 from tinymlaas.models.summary import inspect
 from tinymlaas.samples.readers import ModelTensors
-from tinymlaas.samples.readers.clips import CutSettings
+from tinymlaas.samples.readers.formats.clips import CutSettings
 from tinymlaas.samples.readers.recordings import load_recording_part
 from tinymlaas.samples.user_files.excerpts import Excerpt, UserFile
 from tinymlaas.verify.reference import budget, jobs

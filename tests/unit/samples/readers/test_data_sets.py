@@ -19,8 +19,8 @@ from tinymlaas.contract.front_ends.sensor import Sensor
 from tinymlaas.contract.front_ends.stream import StreamRequest, Window
 from tinymlaas.quantise.calibration import load_calibration
 from tinymlaas.samples.readers import ModelTensors, check_file
-from tinymlaas.samples.readers.clips import CutSettings
-from tinymlaas.samples.readers.folders import open_samples
+from tinymlaas.samples.readers.folder_samples import open_samples
+from tinymlaas.samples.readers.formats.clips import CutSettings
 from tinymlaas.samples.readers.recordings import load_recording_part, split_into_calls
 from tinymlaas.tools.detect.sources import find_recordings
 

@@ -7,8 +7,8 @@ from pathlib import Path
 import pytest
 
 from tinymlaas.contract.errors import UsageError
-from tinymlaas.samples.readers.data_sets import FileNotes
-from tinymlaas.samples.readers.event_files import NotEventFile, read_events
+from tinymlaas.samples.readers.folders.data_sets import FileNotes
+from tinymlaas.samples.readers.folders.event_files import NotEventFile, read_events
 from tinymlaas.tools.detect import sources
 
 BOTH = [(1.5, 2.25, "hey robot"), (61.0, 62.0, "stop")]

@@ -11,8 +11,8 @@ from tinymlaas.contract.front_ends.stream import Window
 from tinymlaas.contract.requests.options import Options
 from tinymlaas.quantise.calibration import load_calibration
 from tinymlaas.samples.readers import ModelTensors
-from tinymlaas.samples.readers.clips import CutSettings
-from tinymlaas.samples.readers.folders import open_samples
+from tinymlaas.samples.readers.folder_samples import open_samples
+from tinymlaas.samples.readers.formats.clips import CutSettings
 from tinymlaas.samples.readers.recordings import load_recording_part, split_into_calls
 from tinymlaas.tools.inputs.sample_files import collect_job_samples, open_job_samples
 

@@ -9,7 +9,7 @@ from tests.unit.samples.readers.files import int8, npz, read, spec
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.tensors import DType
 from tinymlaas.samples.readers import accuracy
-from tinymlaas.samples.readers.labels import class_warning, non_probability_warning
+from tinymlaas.samples.readers.labels.class_labels import class_warning, non_probability_warning
 
 X = np.zeros((3, 4))
 TRUE = np.array([2, 0, 1])

@@ -21,11 +21,11 @@ from tinymlaas.samples.readers import (
     ModelTensors,
     check_file,
     encode_npz,
-    folders,
+    folder_samples,
     load,
 )
-from tinymlaas.samples.readers.clips import CutSettings
 from tinymlaas.samples.readers.feature_samples import load_as_features
+from tinymlaas.samples.readers.formats.clips import CutSettings
 from tinymlaas.samples.user_files.excerpts import Excerpt, ExcerptReader
 
 KEYS = {"kind": "image", "format": "rgb888", "width": 16, "height": 8, "deviation": 1}
@@ -127,35 +127,35 @@ def test_picture_with_the_models_aspect_ratio_is_not_cropped(resize) -> None:
 def test_a_folder_has_classes_and_any_case_of_suffixes(tmp_path) -> None:
     levels = {"cat/a.PNG": 10, "cat/b.jpeg": 20, "dog/c.JPG": 30, "dog/.hidden.png": 40}
     write(tmp_path, levels | {"dog/d.bmp": 50, "dog/Thumbs.db": 60})
-    file = folders.open_samples(tmp_path, "data")
+    file = folder_samples.open_samples(tmp_path, "data")
     check_file(file.data, "pets", need_labels=True)
     found = read(file.data, camera(["dog", "cat"]))
     assert found.inputs[0][:, 0, 0, 0, 0].tolist() == [10, 30, 20]
     assert found.labels.tolist() == [1, 0, 1]
     assert "given: left out 1 of its pictures, which are not PNG or JPEG" in found.remarks
     assert "compile with --labels" in read(file.data).unlabelled
-    classes = folders.open_folder(tmp_path, "data", folders.FolderChoice()).load_class_labels(
-        camera(["dog", "cat"])
-    )
+    classes = folder_samples.open_folder(
+        tmp_path, "data", folder_samples.FolderChoice()
+    ).load_class_labels(camera(["dog", "cat"]))
     assert classes.labels.tolist() == [1, 0, 1]
     assert not any("Hz" in remark for remark in classes.remarks)
 
 
 def test_a_large_folder_is_run_in_pieces_and_thinned_for_calibration(tmp_path, monkeypatch) -> None:
     write(tmp_path, {f"{n % 2}/{n:02}.png": n for n in range(20)})
-    found = read(folders.open_samples(tmp_path, "data").data, limit=4, spread=True)
+    found = read(folder_samples.open_samples(tmp_path, "data").data, limit=4, spread=True)
     assert sorted(found.labels) == [0, 0, 1, 1]
     assert (found.inputs[0][:, 0, 0, 0, 0] % 2 == found.labels).all()
-    monkeypatch.setattr(folders, "MAX_OUT_BYTES", 600)
-    monkeypatch.setattr(folders, "_SAMPLE_BYTES_AT_ONCE", 6 * PIXELS.size)
+    monkeypatch.setattr(folder_samples, "MAX_OUT_BYTES", 600)
+    monkeypatch.setattr(folder_samples, "_SAMPLE_BYTES_AT_ONCE", 6 * PIXELS.size)
     with pytest.raises(UsageError, match="give fewer or smaller ones here"):
-        folders.open_samples(tmp_path, "data")
-    pieces = folders.open_folder(tmp_path, "data", folders.FolderChoice()).split_into_batches(
-        camera(), CutSettings()
-    )
+        folder_samples.open_samples(tmp_path, "data")
+    pieces = folder_samples.open_folder(
+        tmp_path, "data", folder_samples.FolderChoice()
+    ).split_into_batches(camera(), CutSettings())
     levels = [read(each.pack().data).inputs[0][:, 0, 0, 0, 0].tolist() for each in pieces]
     assert levels == [[*range(first, min(first + 6, 20))] for first in range(0, 20, 6)]
-    thinned = read(folders.open_samples(tmp_path, "calibration", 20, spread=True).data)
+    thinned = read(folder_samples.open_samples(tmp_path, "calibration", 20, spread=True).data)
     assert set(thinned.labels) == {0, 1}
     assert f"only {len(thinned.labels)} pictures were read" in thinned.remarks[0]
 
@@ -175,12 +175,12 @@ def test_a_large_folder_is_run_in_pieces_and_thinned_for_calibration(tmp_path, m
 def test_bad_picture_file_is_named(tmp_path, content, message) -> None:
     (write(tmp_path, {"0/a.png": 1}) / "0" / "b.png").write_bytes(content)
     with pytest.raises(UsageError, match=f"given/0/b.png: {message}"):
-        read(folders.open_samples(tmp_path, "data").data)
+        read(folder_samples.open_samples(tmp_path, "data").data)
 
 
 def test_folders_without_pictures_and_wrongly_packed_ones_are_refused(tmp_path) -> None:
     with pytest.raises(UsageError, match=r"no WAV, PNG or JPEG files.*such as a\.heic"):
-        folders.open_samples(write(tmp_path, {"a.heic": 1}), "data")
+        folder_samples.open_samples(write(tmp_path, {"a.heic": 1}), "data")
     with pytest.raises(UsageError, match="with the size of each"):
         read(encode_npz({"picture_files": PIXELS.ravel(), "picture_sizes": [1, 2]}))
 

@@ -8,7 +8,7 @@ import pytest
 from tests.unit.samples.readers.files import read, spec, values
 from tinymlaas import compute_features
 from tinymlaas.contract.errors import UsageError
-from tinymlaas.samples.readers.python_objects import pack_samples
+from tinymlaas.samples.readers.formats.python_objects import pack_samples
 
 X = np.random.default_rng(0).normal(size=(12, 3)).astype("f4")
 Y = np.arange(12) % 2

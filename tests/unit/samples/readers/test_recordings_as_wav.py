@@ -18,8 +18,8 @@ from tinymlaas.contract.front_ends.sensor import Sensor
 from tinymlaas.contract.front_ends.stream import Window
 from tinymlaas.contract.tensors import TensorSpec
 from tinymlaas.samples.readers import ModelTensors, encode_npz, load
-from tinymlaas.samples.readers.clips import CutSettings
-from tinymlaas.samples.readers.folders import open_samples
+from tinymlaas.samples.readers.folder_samples import open_samples
+from tinymlaas.samples.readers.formats.clips import CutSettings
 from tinymlaas.samples.readers.recordings import (
     load_recording_part,
     split_into_calls,

@@ -9,11 +9,11 @@ import pytest
 
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.job.training import Training
-from tinymlaas.samples.readers.file_formats import open_arrays
-from tinymlaas.samples.readers.given_recordings import read_for_training
-from tinymlaas.samples.readers.parsed_table import ColumnSelection
-from tinymlaas.samples.readers.recording_reader import ReadOptions
-from tinymlaas.samples.readers.whole_data_set import read_data_set
+from tinymlaas.samples.readers.formats.file_formats import open_arrays
+from tinymlaas.samples.readers.tables.parsed_table import ColumnSelection
+from tinymlaas.samples.readers.training_sets.given_recordings import read_for_training
+from tinymlaas.samples.readers.training_sets.recording_reader import ReadOptions
+from tinymlaas.samples.readers.training_sets.whole_data_set import read_data_set
 from tinymlaas.samples.user_files.excerpts import Excerpt, ExcerptReader
 
 READINGS = np.random.default_rng(0).integers(-999, 999, (400, 3)) / 8

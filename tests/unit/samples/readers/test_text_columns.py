@@ -11,7 +11,7 @@ from tinymlaas.contract.module.input_columns import InputColumn
 from tinymlaas.contract.tensors import DType, TensorSpec
 from tinymlaas.models.input_columns import encode_columns, read_embedded
 from tinymlaas.samples.readers import ModelTensors, load_excerpt
-from tinymlaas.samples.readers.python_objects import pack_samples
+from tinymlaas.samples.readers.formats.python_objects import pack_samples
 from tinymlaas.samples.user_files.excerpts import Excerpt
 from tinymlaas.toolchain.c_helpers import category_code
 

@@ -17,7 +17,7 @@ from tinymlaas.contract.front_ends.image_keys import ImageFeatures
 from tinymlaas.contract.tensors import DType, TensorSpec
 from tinymlaas.samples.features.image import ImagePlan
 from tinymlaas.samples.readers import ModelTensors, encode_npz, load
-from tinymlaas.samples.readers.folders import open_samples
+from tinymlaas.samples.readers.folder_samples import open_samples
 from tinymlaas.samples.user_files.excerpts import Excerpt, ExcerptReader
 
 MASKS = np.arange(60).reshape(3, 4, 5) % 3

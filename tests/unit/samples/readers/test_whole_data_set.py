@@ -18,13 +18,13 @@ from tinymlaas.contract.front_ends.sensor import Sensor
 from tinymlaas.contract.front_ends.stream import Window
 from tinymlaas.contract.requests.options import Options
 from tinymlaas.samples.readers import ModelTensors
-from tinymlaas.samples.readers.annotations import find_annotations
-from tinymlaas.samples.readers.clips import CutSettings
-from tinymlaas.samples.readers.folders import FolderChoice, open_folder, open_samples
-from tinymlaas.samples.readers.python_objects import add_groups, pack_samples
-from tinymlaas.samples.readers.recording_reader import ReadOptions
+from tinymlaas.samples.readers.folder_samples import FolderChoice, open_folder, open_samples
+from tinymlaas.samples.readers.folders.annotations import find_annotations
+from tinymlaas.samples.readers.formats.clips import CutSettings
+from tinymlaas.samples.readers.formats.python_objects import add_groups, pack_samples
 from tinymlaas.samples.readers.recordings import load_recording_part, split_into_calls
-from tinymlaas.samples.readers.whole_data_set import read_data_set
+from tinymlaas.samples.readers.training_sets.recording_reader import ReadOptions
+from tinymlaas.samples.readers.training_sets.whole_data_set import read_data_set
 
 CLASSES, PEOPLE, STEPS = ("idle", "walk", "wave"), ("ann", "bob"), 32
 MOTION = {"kind": "motion", "sample_rate": 50, "axes": 3, "resolution": 0.01, "window": STEPS}

@@ -10,7 +10,7 @@ import pytest
 from tests.unit.samples.readers.files import spec, values
 from tinymlaas.contract.errors import CompilerCrashed, UsageError
 from tinymlaas.samples.readers import LoadResult, ModelTensors, load_excerpt
-from tinymlaas.samples.readers.table_text import MAX_TEXT_BYTES
+from tinymlaas.samples.readers.tables.table_text import MAX_TEXT_BYTES
 from tinymlaas.samples.user_files.excerpts import Excerpt, MissingRange, UserFile
 
 ROWS, SIZE = 3000, 5000  # 15 MB of bytes

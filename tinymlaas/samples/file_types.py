@@ -1,0 +1,109 @@
+"""Declares each format of samples once: its suffixes, and the first bytes that identify it.
+
+Suffixes select the files of a folder. The first bytes decide how a file is opened; text has none.
+To read a new format, declare it here, and give it an opener in `readers.formats.file_formats`.
+"""
+
+from __future__ import annotations
+
+import re
+from dataclasses import dataclass
+from pathlib import PurePath
+
+SIGNATURE_BYTES = 64
+
+
+@dataclass(frozen=True)
+class FileType:
+    """A format of samples.
+
+    Attributes:
+        name: What messages call such a file.
+        suffixes: In lower case.
+        signature: A regular expression for the file's first bytes.
+        advice: For a format that is not read, how to convert the file ``{}``.
+    """
+
+    name: str
+    suffixes: tuple[str, ...] = ()
+    signature: bytes = b""
+    advice: str = ""
+
+    def has_suffix(self, path: PurePath | str) -> bool:
+        """Return whether `path` is named like a file of this format."""
+        return str(path).lower().endswith(self.suffixes)
+
+    def matches(self, start: bytes) -> bool:
+        """Return whether a file that begins with `start` has this format."""
+        return bool(self.signature and re.match(self.signature, start[:SIGNATURE_BYTES], re.DOTALL))
+
+
+def _advise_saving(array: str) -> str:
+    return f'np.savez("samples.npz", x={array}, labels=…) writes a file that can be read'
+
+
+NPZ = FileType("NumPy's arrays", (".npz",), rb"PK\x03\x04|PK\x05\x06")
+NPY = FileType("a NumPy array", (".npy",), rb"\x93NUMPY")
+WAV = FileType("a WAV file", (".wav",), rb"(RIFF|RF64)....WAVE")
+PICTURE = FileType(
+    "a picture", (".png", ".jpg", ".jpeg", ".jpe", ".jfif"), rb"\x89PNG|\xff\xd8\xff"
+)
+TABLE = FileType("a table", (".csv", ".tsv"))
+TEXT = FileType("text, which may be a table", (".txt",))
+OTHER_TEXT = FileType("text that is as often no table", (".dat", ".data", ".log"))
+CBOR = FileType("a sample of Edge Impulse", (".cbor",))
+JSON = FileType("JSON, which may be a sample of Edge Impulse", (".json",))
+OTHER_PICTURE = FileType(
+    "a picture, but neither PNG nor JPEG",
+    (".bmp", ".gif", ".tif", ".tiff", ".webp", ".heic", ".avif", ".ppm", ".pgm"),
+)
+OTHER_AUDIO = FileType(
+    "a recording, but no WAV file",
+    (".m4a", ".mp3", ".flac", ".ogg", ".opus", ".aac", ".aiff", ".webm", ".3gp"),
+    rb"fLaC|OggS|ID3[\x03\x04]|....ftyp(M4A|mp4|3gp|isom)",
+    _advise_saving('librosa.load("{}", sr=None)[0]'),
+)
+WORKBOOK = FileType(
+    "an Excel workbook",
+    (".xlsx", ".xls"),
+    rb"PK\x03\x04.*\[Content_Types]\.xml",
+    "save its sheet as CSV",
+)
+ARRAY_SUFFIXES = NPY.suffixes + NPZ.suffixes
+# The first match counts, so the special ZIP files come before NumPy's.
+_BINARY = (
+    WORKBOOK,
+    FileType(
+        "a PyTorch file",
+        signature=rb"PK\x03\x04.*data\.pkl",
+        advice='np.savez("samples.npz", x=torch.load("{}").numpy())',
+    ),
+    NPZ,
+    NPY,
+    WAV,
+    PICTURE,
+    OTHER_AUDIO,
+    FileType("HDF5", (), rb"\x89HDF", _advise_saving('h5py.File("{}")["…"][:]')),
+    FileType("a MATLAB file", (), b"MATLAB 5", _advise_saving('scipy.io.loadmat("{}")["…"]')),
+    FileType("Parquet", (), b"PAR1", _advise_saving('pandas.read_parquet("{}").to_numpy()')),
+    FileType(
+        "a pickle, which is not read",
+        signature=rb"\x80",
+        advice=_advise_saving('numpy.load("{}", allow_pickle=True)'),
+    ),
+    FileType(
+        "gzip-compressed",
+        signature=rb"\x1f\x8b",
+        advice=_advise_saving('numpy.loadtxt("{}", delimiter=",")'),
+    ),
+)
+
+
+def identify(start: bytes) -> FileType | None:
+    """Return the binary format of a file that begins with `start`; None if it may be a table."""
+    return next((each for each in _BINARY if each.matches(start)), None)
+
+
+def list_suffixes(*types: FileType) -> tuple[str, ...]:
+    """Return the suffixes of all these `types`."""
+    return tuple(suffix for each in types for suffix in each.suffixes)

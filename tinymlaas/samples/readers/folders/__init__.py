@@ -1,0 +1,1 @@
+"""Finds a folder's files, splits and annotations, and reads its logs."""

@@ -1,0 +1,228 @@
+"""Finds the files of a data set in a folder, and its splits. All commands use these rules."""
+
+from __future__ import annotations
+
+import os
+import re
+from collections import defaultdict
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass
+from itertools import zip_longest
+from pathlib import Path
+
+from tinymlaas.contract.codes import about_file, with_text
+from tinymlaas.contract.text import path_text
+from tinymlaas.samples import file_types
+from tinymlaas.samples.readers.formats import edge_impulse
+
+_NOISES = "_background_noise_"
+_LOGS = file_types.list_suffixes(file_types.TABLE, file_types.CBOR)
+_NO_LOG = re.compile(r"readme|licen[cs]e|notes|classes|(.*\.)?labels", re.IGNORECASE)
+_TRAINING, _TESTING = ("train", "training"), ("test", "testing", "val", "valid", "validation")
+_SPLIT_IN_NAME = re.compile(
+    r"[ _.-]*(train(?:ing)?|test(?:ing)?|(?<![a-z])val(?:id|idation)?)\d*$"
+    r"|^(train(?:ing)?|test(?:ing)?|val(?:id|idation)?)[ _-]+(?=[a-z])",
+    re.IGNORECASE,
+)
+_FIGURES = re.compile(r"(?<= )\d[\d,.]*(?= |:|,|$)( places?)?")
+_MAX_NOTES = 20
+
+
+@dataclass(frozen=True)
+class Split:
+    """A part of a data set, such as its test split.
+
+    Attributes:
+        name: The split's name; empty for a data set that is not split.
+        folder: The folder with its files.
+        only: If set, only these files of the folder belong to it.
+    """
+
+    name: str
+    folder: Path
+    only: frozenset[Path] | None = None
+
+    @property
+    def is_training(self) -> bool:
+        """Whether its name says that it is for training."""
+        return self.name.casefold() in _TRAINING
+
+    def select(self, files: Sequence[Path]) -> list[Path]:
+        """Return those of the folder's `files` that belong to it."""
+        return [file for file in files if self.only is None or file in self.only]
+
+
+def walk(folder: Path) -> Iterator[Path]:
+    """Yield the files at any depth of `folder`, skipping files and folders that begin with a dot.
+
+    A folder's own files come first, sorted by name, and then those of its subfolders, also by name.
+    Symbolic links to folders are followed, but a folder that was already visited under another path
+    is skipped, so a cycle of links ends.
+    """
+    seen = set()
+    for parent, folders, files in os.walk(folder, followlinks=True):
+        real = os.path.realpath(parent)
+        folders[:] = [] if real in seen else sorted(f for f in folders if not f.startswith("."))
+        if real not in seen:
+            yield from (Path(parent, name) for name in sorted(files) if not name.startswith("."))
+        seen.add(real)
+
+
+def list_sample_files(folder: Path, suffixes: Sequence[str]) -> list[Path]:
+    """Return the files with one of the `suffixes` in `folder`, at any depth.
+
+    The subfolders take turns, so that the first few files cover all classes. Speech Commands keeps
+    long noises in `_NOISES`, which is skipped; its ``_silence_`` and ``_unknown_`` are classes.
+    """
+    classes = defaultdict[str | None, list[Path]](list)
+    for file in walk(folder):
+        if file.suffix.lower() in suffixes:
+            classes[find_subfolder(folder, file)].append(file)
+    classes.pop(_NOISES, None)
+    return [file for turn in zip_longest(*classes.values()) for file in turn if file is not None]
+
+
+def list_logs(folder: Path) -> list[Path]:
+    """Return the sensors' logs in `folder`, in the order of `list_sample_files`."""
+    files = list_sample_files(
+        folder, _LOGS + file_types.list_suffixes(file_types.TEXT, file_types.JSON)
+    )
+    logs = {file for file in files if is_log(file)}
+    # A .txt file with the same stem as a log lists that log's events, and is not a log itself.
+    stems = {file.with_suffix("") for file in logs}
+    found = [f for f in files if f in logs or (is_text(f) and f.with_suffix("") not in stems)]
+    others = [] if logs else list_sample_files(folder, file_types.OTHER_TEXT.suffixes)
+    return max(found, others, key=len)
+
+
+def is_log(file: Path) -> bool:
+    """Return whether a file of a data set is a table, or one of Edge Impulse's samples."""
+    return (file.suffix.lower() in _LOGS or _is_json_log(file)) and not _NO_LOG.fullmatch(file.stem)
+
+
+def is_text(file: Path) -> bool:
+    """Return whether a file of a data set is a ``.txt`` file that may be a log."""
+    return file_types.TEXT.has_suffix(file) and not _NO_LOG.fullmatch(file.stem)
+
+
+def _is_json_log(path: Path) -> bool:
+    if not file_types.JSON.has_suffix(path):
+        return False
+    try:
+        with path.open("rb") as file:
+            return edge_impulse.is_sample(file.read(edge_impulse.START_BYTES))
+    except OSError:  # reading it says why
+        return True
+
+
+def find_splits(folder: Path) -> list[Path]:
+    """Return the subfolders of a split data set, such as ``training`` and ``testing``."""
+    found = sorted(each for each in folder.glob("[!.]*") if each.is_dir())
+    named = [each for each in found if each.name.casefold() in (*_TRAINING, *_TESTING)]
+    if (folder / edge_impulse.LABEL_FILE).is_file() or len(named) == len(found) > 1:
+        return named
+    # A lone folder named "train" or "test" may be a class, such as the sound of a train.
+    return named if _has_both_splits([each.name for each in named]) else []
+
+
+def list_splits(folder: Path, notes: list[str]) -> list[Split]:
+    """Return the training, validation and test splits of the data set in `folder`.
+
+    They are recognised by the names of subfolders or of files. Without any, the whole folder is one
+    unnamed split. What belongs to no split is reported in `notes`.
+    """
+    # Ultralytics has its parts as images/train and images/val, beside labels/train and so on.
+    folders = find_splits(folder) or find_splits(folder / "images")
+    if filled := [each for each in folders if any(_iter_content(each))]:
+        beside = sorted(each for each in filled[0].parent.glob("[!.]*") if each not in folders)
+        if others := [each.name for each in beside if each.is_dir() and any(walk(each))]:
+            notes.append(describe_left_out(others, "a folder beside the splits"))
+        return [Split(each.name, each) for each in filled]
+    tables = [
+        x for x in folder.glob("[!.]*") if is_log(x) or is_text(x) or file_types.NPY.has_suffix(x)
+    ]
+    names = {file: _find_split_in_name(file.stem) for file in sorted(tables)}
+    others = [file.name for file, name in names.items() if not name]
+    if not _has_both_splits([*names.values()]) or 2 * len(others) >= len(names):
+        return [Split("", folder)]
+    suffixes = _LOGS + file_types.list_suffixes(file_types.WAV, file_types.PICTURE)
+    if any(file.parent != folder for file in list_sample_files(folder, suffixes)):
+        return [Split("", folder)]  # the tables list the files of the folders
+    notes += [describe_left_out(others, "in none of the splits")] if others else []
+    return [
+        Split(split, folder, frozenset(file for file, name in names.items() if name == split))
+        for split in sorted(set(names.values()) - {""})
+    ]
+
+
+def choose_split(folder: Path, notes: list[str], *, training: bool) -> Split:
+    """Return a data set's training split if `training` is set, and otherwise its test split.
+
+    If it lacks that split, another one or the whole folder is used. `notes` gets what was skipped.
+    """
+    splits = list_splits(folder, notes)
+    order = ("", *_TRAINING, *_TESTING) if training else ("", *_TESTING, *_TRAINING)
+    chosen = min(splits, key=lambda each: order.index(each.name.casefold()))
+    if others := [each.name for each in splits if each != chosen]:
+        kind = "folder" if chosen.only is None else "split"
+        notes.append(f"only the {kind} {chosen.name} was read, and not {' or '.join(others)}")
+    return chosen
+
+
+def strip_split(stem: str) -> str:
+    """Remove a word such as ``train`` or ``test`` from the start or the end of a file's name."""
+    found = _SPLIT_IN_NAME.search(stem)
+    # Only a separate word counts: the "test" in "contest" stays.
+    return _SPLIT_IN_NAME.sub("", stem) if found and not found[0].isalnum() else stem
+
+
+def describe_left_out(names: Sequence[str], why: str) -> str:
+    """Return the note that the files or folders with these `names` were left out."""
+    more = f" and {len(names) - 1:,} more" if names[1:] else ""
+    return path_text(f"left out {names[0]}{more}: {why}")
+
+
+def _find_split_in_name(stem: str) -> str:
+    found = _SPLIT_IN_NAME.search(stem)
+    return (found[1] or found[2]).casefold() if found else ""
+
+
+def _has_both_splits(names: Sequence[str]) -> bool:
+    folded = {*map(str.casefold, names)}
+    return not folded.isdisjoint(_TRAINING) and not folded.isdisjoint(_TESTING)
+
+
+def _iter_content(folder: Path) -> Iterator[Path]:
+    lists = (edge_impulse.LABEL_FILE, edge_impulse.BOX_FILE)
+    return (file for file in walk(folder) if file.name not in lists)
+
+
+def find_subfolder(folder: Path, file: Path) -> str | None:
+    """Return the name of the subfolder of `folder` that has `file`; None if it is in none."""
+    first, *deeper = file.parts[len(folder.parts) :]
+    return first if deeper else None
+
+
+class FileNotes:
+    """Collects remarks on many files, so that each kind is told once, with its first file."""
+
+    def __init__(self) -> None:
+        """Start without remarks."""
+        self._files: dict[str, list[tuple[str, str]]] = {}
+
+    def add(self, file: str, remark: str) -> None:
+        """Record a `remark` on `file`; it may begin with that name."""
+        plain = with_text(remark, remark.removeprefix(f"{file}: "))
+        self._files.setdefault(_FIGURES.sub("#", plain), []).append((file, plain))
+
+    def summarise(self) -> tuple[str, ...]:
+        """Return the remarks for the user, at most `_MAX_NOTES` and a count of the others."""
+        notes = list[str]()
+        for (first, text), *more in self._files.values():
+            others = {file for file, _ in more} - {first}
+            count = f" and {len(others):,} more" if others else ""
+            if others and any(each != text for _, each in more):
+                count = f" (and {len(others):,} more, with other figures)"
+            notes.append(about_file(path_text(first + count), text))
+        rest = [f"and {len(notes) - _MAX_NOTES:,} more notes"] if notes[_MAX_NOTES:] else []
+        return (*notes[:_MAX_NOTES], *rest)

@@ -1,0 +1,289 @@
+"""Reads the files in which people mark events: Audacity's label tracks, and tables.
+
+A label track has a line ``start<TAB>end<TAB>text`` for each label, in seconds, and may follow it by
+a line that begins with a backslash and has frequencies. A table has headings, such as DCASE's
+``filename onset offset event_label`` or Raven's ``Begin Time (s)``, or else that same order.
+Encodings, separators and numbers are those of `tables`.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass, field
+from itertools import takewhile
+from math import isclose, isfinite, nan
+from typing import NamedTuple
+
+from tinymlaas.contract.codes import Code
+from tinymlaas.contract.errors import UsageError
+from tinymlaas.samples import file_types
+from tinymlaas.samples.readers.folders.data_sets import FileNotes
+from tinymlaas.samples.readers.naming import name_list
+from tinymlaas.samples.readers.tables.clocks import is_stamp, read_clock
+from tinymlaas.samples.readers.tables.number_notation import Row, is_number
+from tinymlaas.samples.readers.tables.parsing import find_notation, is_total, read_cells
+from tinymlaas.samples.readers.tables.table_text import NotATable, UnclearNumber
+
+MAX_FILE_BYTES = 16 << 20
+_ROLES = {  # Praat's tmin comes before t, or it would be a time in minutes
+    "start": "start|begin|onset|from|time|timestamp|tmin|t|position|in",
+    "end": "end|stop|offset|to|out|tmax",
+    "duration": "duration|length",
+    "label": "label|eventlabel|class|classname|event|word|keyword|annotation|species|tag|text|name|"
+    "labels|activity|action|gesture|behaviour|behavior|category|eventtype",
+    "file": "file|filename|beginfile|path|beginpath|recording|audio|wav",
+}
+_UNITS = {
+    **dict.fromkeys(("", "s", "sec", "secs", "second", "seconds"), 1.0),
+    **dict.fromkeys(("ms", "msec", "millis", "milliseconds"), 1e-3),
+    **dict.fromkeys(("min", "minutes"), 60.0),
+}
+_RECORDINGS = file_types.list_suffixes(file_types.WAV, file_types.TABLE)
+_SAMPLES = ("sample", "samples")
+_TIMES = ("start", "end", "duration")
+
+
+class NotEventFile(UsageError):
+    """A supposed file of labelled events has no times, so it may be a transcript or the like."""
+
+
+class MarkedEvent(NamedTuple):
+    """One labelled event, read from `line` of an annotation file.
+
+    Its times are seconds, or samples if `in_samples`. `file` names its recording, if the table has
+    a column for that.
+    """
+
+    start: float
+    end: float
+    label: str
+    file: str
+    line: int
+    in_samples: bool = False
+
+
+@dataclass(frozen=True)
+class _Layout:
+    """Which columns of an event annotation table hold start, end, label and file.
+
+    `columns` maps each role of `_ROLES` that is present to its column. `units` maps the roles that
+    are times to the seconds in one of their units. With `in_samples`, the times count samples.
+    """
+
+    columns: dict[str, int]
+    units: dict[str, float] = field(default_factory=dict)
+    in_samples: bool = False
+
+
+def read_events(data: bytes, name: str, notes: FileNotes | None = None) -> list[MarkedEvent]:
+    """Return the events in the file called `name`; an empty file marks none.
+
+    An event that is listed several times is returned once. Unread columns are added to `notes`.
+
+    Raises:
+        NotEventFile: no line has a time.
+        UsageError: a line is malformed, or the headings or the numbers are not clear.
+    """
+    rows, separator = _read_rows(data, name)
+    if not rows:
+        return []
+    above = list(takewhile(lambda row: not any(map(_is_time, row[1])), rows))
+    named = [(at, each) for at, row in enumerate(above) if (each := _named_layout(row[1], name))]
+    layout, headings = None, list[str]()
+    if named:  # a title may happen to name one column
+        at, layout = max(named, key=lambda each: len(each[1].columns))
+        headings, rows = rows[at][1], rows[at + 1 :]
+        if rows and (measured := _with_row_of_units(layout, rows[0][1])):
+            layout, rows = measured, rows[1:]
+    elif len(above) == len(rows):
+        raise NotEventFile(f"{name}: has no times: give a line 'start, end, label' for each event")
+    elif above:
+        raise UsageError(
+            f"{name}: none of its headings names the start of an event: call the columns start, "
+            "end and label"
+        )
+    laid_out = [(line, cells, layout or _infer_layout(cells)) for line, cells in rows]
+    plain = _find_notation(laid_out, separator, name)
+    if _ends_with_totals(laid_out, plain):
+        line = laid_out.pop()[0]
+        if notes is not None:
+            notes.add(name, f"its last line, {line:,}, is a total and was not read")
+    marks = (_parse_event(cells, each, plain, name, line) for line, cells, each in laid_out)
+    # Raven lists each selection once for each view, and one hit could not find both.
+    distinct: dict[MarkedEvent, MarkedEvent] = {}
+    for mark in filter(None, marks):
+        distinct.setdefault(mark._replace(line=0), mark)
+    unread = {
+        at
+        for _, cells, each in laid_out
+        for at, cell in enumerate(cells)
+        if cell and at not in each.columns.values()
+    }
+    if notes is not None and unread:
+        names = ["".join(headings[at : at + 1])[:40] or str(at + 1) for at in sorted(unread)]
+        notes.add(name, Code.COLUMNS_NOT_READ(columns=name_list(names)))
+    return list(distinct.values())
+
+
+def _read_rows(data: bytes, name: str) -> tuple[list[Row], str]:
+    """Return the rows of a table or a label track, and its separator; "" stands for spaces."""
+    try:
+        rows, separator = read_cells(data, lambda cell: _is_time(cell) or _names_start(cell))
+        # Times that spaces separate may have decimal commas, and their label may have a comma.
+        if separator == "," and re.match(r"\d+([.,]\d+)? +\d", ",".join(rows[0][1])):
+            rows, separator = read_cells(data, lambda _: False)
+    except NotATable as error:
+        raise UsageError(f"{name}: {error}") from None
+    if not separator:
+        rows = [(line, _split_times_and_label(text)) for line, (text,) in rows]
+    return [(line, cells) for line, cells in rows if not cells[0].startswith("\\")], separator
+
+
+def _find_notation(
+    rows: Sequence[tuple[int, list[str], _Layout]], separator: str, name: str
+) -> Callable[[str], str]:
+    """Return the function that rewrites the table's times as plain numbers."""
+    times = [
+        (
+            line,
+            [
+                cells[at]
+                for role in _TIMES
+                if (at := each.columns.get(role, len(cells))) < len(cells)
+            ],
+        )
+        for line, cells, each in rows
+    ]
+    commas = any("," in cell for _, cells in times for cell in cells)
+    try:
+        return find_notation(times)
+    except UnclearNumber as error:
+        # Programs write seconds with three decimals, and a point beside commas is always decimal.
+        seconds = all(not each.in_samples and each.units.get("start", 1) >= 1 for *_, each in rows)
+        if not commas if separator == "," else seconds:
+            return lambda cell: cell.replace(",", ".")
+        raise UsageError(f"{name}, {error}") from None
+    except NotATable as error:
+        raise UsageError(f"{name}, {error}") from None
+
+
+def _ends_with_totals(
+    rows: Sequence[tuple[int, list[str], _Layout]], plain: Callable[[str], str]
+) -> bool:
+    """Return whether the last row adds up the others; an event may be called 'total' too."""
+    if len(rows) < 2 or not any(map(is_total, rows[-1][1])):
+        return False
+    *starts, last = (
+        _parse_time("".join(cells[each.columns["start"] :][:1]), plain, 1.0)
+        for _, cells, each in rows
+    )
+    return not isfinite(last) or isclose(last, sum(filter(isfinite, starts)), rel_tol=0.01)
+
+
+def _split_times_and_label(line: str) -> list[str]:
+    """Split a line at spaces into its times and one label, which may contain spaces.
+
+    A sentence that only happens to contain a number is returned as a single cell.
+    """
+    words = line.split()
+    timed = [_is_time(word) for word in words[:3]]
+    for count in (2, 3):
+        if timed[count - 2 : count] == [True, True]:
+            return [*words[:count], " ".join(words[count:])]
+    if timed[0] and not words[0].isdecimal():
+        return [words[0], " ".join(words[1:])]
+    return [line] if any(_is_time(word) for word in words) else words
+
+
+def _is_time(cell: str) -> bool:
+    return (is_number(cell) and any(map(str.isdigit, cell))) or is_stamp(cell)
+
+
+def _parse_time(cell: str, plain: Callable[[str], str], unit: float) -> float:
+    """Return the seconds of a number of `unit`, of ``02:01.5`` or of a date; otherwise NaN."""
+    if not is_number(cell):
+        return float(read_clock("", [cell]).seconds[0])
+    try:
+        return float(plain(cell)) * unit if _is_time(cell) else nan
+    except ValueError:
+        return nan
+
+
+def _named_layout(cells: Sequence[str], name: str) -> _Layout | None:
+    """Return the layout that the headings describe, or None if none names the start of an event."""
+    plain = [re.sub("[^a-z]", "", cell.lower()) for cell in cells]
+    unit = "|".join([*_UNITS, *_SAMPLES])
+    columns, units = dict[str, int](), dict[str, str]()
+    for role, words in _ROLES.items():
+        timed = role not in ("label", "file")
+        for word in words.split("|"):  # an earlier word is the clearer one
+            pattern = f"(?:event)?{word}(?:time)?(?:in)?({unit})" if timed else f"{word}()"
+            for at, heading in enumerate(plain):
+                if role not in columns and (found := re.fullmatch(pattern, heading)):
+                    columns[role] = at
+                    units |= {role: found[1]} if timed else {}
+    if "start" not in columns:
+        return None
+    # A unit that only the start names is that of the end too.
+    units = {role: each or units["start"] for role, each in units.items()}
+    in_samples = {each in _SAMPLES for each in units.values()}
+    if len(in_samples) > 1:
+        raise UsageError(f"{name}: its times are partly in samples: give all in one unit")
+    return _Layout(columns, {k: _UNITS.get(v, 1.0) for k, v in units.items()}, in_samples.pop())
+
+
+def _names_start(heading: str) -> bool:
+    return _named_layout([heading], "") is not None
+
+
+def _with_row_of_units(layout: _Layout, cells: Sequence[str]) -> _Layout | None:
+    """Return `layout` with the units in a row below the headings; None if it is no such row."""
+    places = {role: layout.columns[role] for role in layout.units}
+    units = {role: "".join(cells[at : at + 1]).strip("()[]").lower() for role, at in places.items()}
+    if not all(each and each in _UNITS for each in units.values()):
+        return None
+    return _Layout(layout.columns, {role: _UNITS[each] for role, each in units.items()})
+
+
+def _infer_layout(cells: Sequence[str]) -> _Layout:
+    """Return the layout of a line without headings: one or two times, and texts around them."""
+    start = next((at for at, cell in enumerate(cells) if _is_time(cell)), 0)
+    columns, after = {"start": start}, start + 1
+    if after < len(cells) and _is_time(cells[after]):
+        columns["end"], after = after, after + 1
+    if start and (after < len(cells) or cells[0].lower().endswith(_RECORDINGS)):
+        columns["file"] = 0
+    return _Layout(
+        columns | {"label": start - 1 if start > len(columns.keys() & {"file"}) else after}
+    )
+
+
+def _parse_event(
+    cells: Sequence[str], layout: _Layout, plain: Callable[[str], str], name: str, line: int
+) -> MarkedEvent | None:
+    """Return the event of a row; None for a row that only lists a file without events."""
+    texts = {role: cells[at] for role, at in layout.columns.items() if at < len(cells)}
+    if texts.get("file") and not any(map(texts.get, _TIMES)):
+        return None
+    if cells[0].lower().endswith(_RECORDINGS) and not any(cells[1:]):
+        return None
+    times = {}
+    for role in _TIMES:
+        if role == "start" or texts.get(role):
+            text = texts.get(role, "")
+            times[role] = _parse_time(text, plain, layout.units.get(role, 1.0))
+            if not isfinite(times[role]):
+                raise UsageError(
+                    f"{name}, line {line:,}: the {role} {text[:40]!a} is not a time: write "
+                    "seconds, as in 12.5 or 01:12.5"
+                )
+    start = times["start"]
+    end = times.get("end", start + times.get("duration", 0.0))
+    if end < max(start, 0):
+        raise UsageError(
+            f"{name}, line {line:,}: the event ends at {end:g}, before it or the recording starts; "
+            "if the second number is a duration, add the headings start, duration, label"
+        )
+    label, file = texts.get("label", ""), texts.get("file", "")
+    return MarkedEvent(max(start, 0.0), end, label, file, line, layout.in_samples)

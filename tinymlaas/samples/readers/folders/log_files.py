@@ -1,0 +1,313 @@
+"""Cuts the logs of a packed folder (see `folders`) into a model's samples: windows, hops or rows.
+
+Each log is read as it would be alone, and no window reaches from one into the next.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import suppress
+from dataclasses import replace
+from functools import cache
+from itertools import islice, pairwise
+
+import numpy as np
+
+from tinymlaas.contract.codes import Code, about_file
+from tinymlaas.contract.errors import UsageError
+from tinymlaas.contract.front_ends.stream import Window
+from tinymlaas.contract.tensors import TensorSpec
+from tinymlaas.models.arrays import Array
+from tinymlaas.samples.readers import naming
+from tinymlaas.samples.readers.folders.data_sets import FileNotes
+from tinymlaas.samples.readers.folders.file_labels import to_labels
+from tinymlaas.samples.readers.folders.log_reading import Log, LogFile, peek_table, read_log_file
+from tinymlaas.samples.readers.formats.clips import CutSettings
+from tinymlaas.samples.readers.formats.edge_impulse import Period
+from tinymlaas.samples.readers.formats.file_formats import (
+    Arrays,
+    InMemoryArrays,
+)
+from tinymlaas.samples.readers.groups import (
+    Groups,
+    are_logger_buffers,
+    choose_file_groups,
+    find_stretches,
+    find_window_starts,
+    list_padded_windows,
+    number_groups,
+    number_recordings,
+    to_names,
+)
+from tinymlaas.samples.readers.labels.foreign_labels import find_foreign_labels, list_known_classes
+from tinymlaas.samples.readers.model_tensors import ModelTensors
+from tinymlaas.samples.readers.naming import ANONYMOUS, LABELS, LOGS
+from tinymlaas.samples.readers.tables.column_roles import (
+    assign_column_roles,
+    count_reading_columns,
+    take_role_columns,
+)
+from tinymlaas.samples.readers.tables.headings import find_window_axes
+from tinymlaas.samples.readers.tables.parsed_table import ColumnSelection, UnfitLog
+
+SIZES, NAMES = "log_sizes", "log_names"
+"""The arrays with the bytes and the name of each file in `LOGS`."""
+_PERIODS, _PERIOD_LABELS = "log_periods", "log_period_labels"
+MAX_FILES = 1 << 20
+_MAX_VALUES = 1 << 26  # of all logs together, after resampling and padding
+_MAX_NAME_BYTES = 1 << 28
+
+
+class LogFiles(InMemoryArrays):
+    """The samples cut from a folder of logs; `starts` has the index of each log's first sample.
+
+    With `by_rows`, the labels come from the logs' rows, and not from their folders or names.
+    """
+
+    starts: Array
+    by_rows = False
+    group_names: tuple[str, ...] = ()
+
+
+def read_log_files(packed: Arrays, ends: ModelTensors, cut: CutSettings, name: str) -> LogFiles:
+    """Parse a folder's sensor logs, and cut them into samples for a model with one input.
+
+    `packed` holds the files' names and bytes, and `ends` describes the model.
+
+    Raises:
+        UsageError: a log cannot be read or does not suit the model, or all are too short.
+    """
+    if len(ends.inputs) != 1:
+        raise UsageError(
+            f"{name}: has logs for one input, but the model has {len(ends.inputs)}: "
+            f"{naming.savez_hint(ends.inputs)} makes samples for all"
+        )
+    spec, notes, stream = ends.inputs[0], FileNotes(), cut.stream or cut.window is not None
+    logs, counts, held, steps = list[Log](), list[int](), 0, 0
+    pads_takes = ends.min_take_share < 1 and not stream
+    # This parses every log again, so it waits until one has several takes.
+    has_buffers = cache(
+        lambda: _has_buffers(_iter_logs(packed, ends, cut, name, FileNotes()), spec)
+    )
+    for log in islice(_iter_logs(packed, ends, cut, name, notes), cut.limit if stream else None):
+        counts.append(0)
+        if log is None:
+            continue
+        if pads_takes and log.rows.shape[1] < spec.size:
+            samples, last_rows = _cut_takes(log, spec, notes, ends.min_take_share, has_buffers)
+        else:
+            samples, last_rows = _cut_log(log, spec, cut.window, notes)
+        logs.append(log.select(samples, last_rows))
+        counts[-1], held, steps = len(samples), held + samples.size, spec.size // log.rows.shape[1]
+        if held > _MAX_VALUES:
+            raise UsageError(f"{name}: its logs have more than {_MAX_VALUES:,} values: give fewer")
+    if not held:
+        lacks = f"the {steps:,} readings of a window" if logs else "a row of numbers"
+        raise UnfitLog(f"{name}: none of its logs has {lacks}")
+    arrays, unlabelled = _join_labels([log.labels for log in logs])
+    by_rows = any(log.has_row_labels for log in logs)
+    remarks = [*packed.remarks, *notes.summarise()]
+    remarks += [about_file(name, Code.JUDGED_AT_END())] if stream and not by_rows else []
+    groups = _join_groups(logs, name)
+    arrays |= {ANONYMOUS: np.concatenate([log.rows for log in logs])}
+    arrays |= {naming.GROUPS: groups.numbers} if len(groups.names) > 1 else {}
+    result = LogFiles(arrays, tuple(remarks), unlabelled)
+    result.starts, result.by_rows = np.cumsum([0, *counts[:-1]]), by_rows
+    result.group_names = groups.names if len(groups.names) > 1 else ()
+    return result
+
+
+def _iter_logs(
+    packed: Arrays, ends: ModelTensors, cut: CutSettings, name: str, notes: FileNotes
+) -> Iterator[Log | None]:
+    """Parse each of the `packed` logs for the model `ends`; yield None for one that is left out.
+
+    A log is left out, with a note, if it is empty or its class is not the model's. The first usable
+    log sets the number of values in a time step.
+    """
+    files, spec = list(_iter_files(packed, name)), ends.inputs[0]
+    labels, groups = (packed.get(each) for each in (LABELS, naming.GROUPS))
+    periods = _read_periods(packed, len(files), name)
+    signal = replace(ends.log_signal(cut), guesses_labels=labels is None)
+    known = () if ends.any_labels else list_known_classes(ends.classes, ends.outputs)
+    foreign, is_first = find_foreign_labels(labels, known), True
+    for at, (path, content) in enumerate(files):
+        label, group = (None if each is None else each[at] for each in (labels, groups))
+        file = LogFile(path, content.tobytes(), label, group, periods[at])
+        is_foreign = foreign is not None and foreign.mask[at]
+        own = _infer_reading_width(file, ends, signal) if is_first else signal
+        try:
+            log = read_log_file(file, own, spec.size, notes, gaps=ends.gaps)
+        except UsageError:
+            if not is_foreign:
+                raise
+            log = None
+        if is_foreign and (log is None or not (log.has_row_labels or ends.keeps_foreign)):
+            notes.add(path, f"was left out: the model has no class {str(label)[:40]!r}")
+            log = None
+        if log is not None:
+            signal, is_first = own, False
+        yield log
+
+
+def pack_periods(periods: Sequence[Sequence[Period]]) -> dict[str, Array]:
+    """Pack the labelled periods of all logs into two arrays: their ends and their labels.
+
+    An end of 2.5 means halfway through the log with index 2.
+    """
+    ends = np.array([number + each.end for number, own in enumerate(periods) for each in own])
+    labels = to_labels([each.label for own in periods for each in own])
+    return {_PERIODS: ends, _PERIOD_LABELS: labels} if periods else {}
+
+
+def _read_periods(packed: Arrays, count: int, name: str) -> list[tuple[Array, Array] | None]:
+    """Unpack the labelled time spans of each of `count` logs; None for a log without any.
+
+    Each log gets the spans' ends, as fractions of its length, and their labels. Raises UsageError
+    if the arrays are not as `pack_periods` writes them.
+    """
+    if _PERIODS not in packed.names or _PERIOD_LABELS not in packed.names:
+        return [None] * count
+    heads = packed.head(_PERIODS), packed.head(_PERIOD_LABELS)
+    alike = heads[0].dtype.kind == "f" and heads[0].shape == heads[1].shape
+    if not alike or len(heads[0].shape) != 1 or max(x.bytes for x in heads) > _MAX_NAME_BYTES:
+        raise UsageError(f"{name}: '{_PERIODS}' must have an end for each of '{_PERIOD_LABELS}'")
+    ends, labels = np.asarray(packed.get(_PERIODS)), np.asarray(packed.get(_PERIOD_LABELS))
+    edges = enumerate(pairwise(np.searchsorted(ends, np.arange(count + 1), "right")))
+    return [(ends[a:b] - at, labels[a:b]) if b > a else None for at, (a, b) in edges]
+
+
+def _iter_files(packed: Arrays, name: str) -> Iterator[tuple[str, Array]]:
+    """Yield the name and the bytes of each packed log; raise UsageError for malformed arrays."""
+    wrong = UsageError(
+        f"{name}: '{LOGS}' must be the bytes of files, with '{SIZES}' and '{NAMES}' for each"
+    )
+    if not {SIZES, NAMES} <= set(packed.names):
+        raise wrong
+    arrays = (LOGS, SIZES, NAMES, LABELS, naming.GROUPS)
+    heads = [packed.head(each) for each in arrays if each in packed.names]
+    kinds = [(head.dtype.kind, len(head.shape)) for head in heads[:3]]
+    if kinds != [("u", 1), ("i", 1), ("U", 1)] or len({head.shape for head in heads[1:]}) > 1:
+        raise wrong
+    if heads[1].shape[0] > MAX_FILES or max(head.bytes for head in heads) > _MAX_NAME_BYTES:
+        raise wrong
+    content, sizes, names = (np.asarray(packed.get(each)) for each in (LOGS, SIZES, NAMES))
+    if not sizes.size or sizes.min() < 0 or sizes.sum() != content.nbytes:
+        raise wrong
+    for file, (start, end) in zip(names, pairwise([0, *sizes.cumsum()]), strict=True):
+        yield f"{name}/{file}", content[start:end]
+
+
+def _infer_reading_width(
+    file: LogFile, ends: ModelTensors, signal: ColumnSelection
+) -> ColumnSelection:
+    """Infer how many values a log has for each time step, and return `signal` with that `width`.
+
+    `signal` is unchanged if it has a width already, or if each row is a whole input of the model
+    whose headings do not name the axes.
+    """
+    spec = ends.inputs[0]
+    if signal.width or (table := peek_table(file.data, signal, gaps=ends.gaps)) is None:
+        return signal
+    with suppress(UnfitLog):  # reading it says why
+        rows = take_role_columns(table, spec.size, signal, file.name)
+        data = assign_column_roles(rows, spec.size, signal, file.name).data
+        if len(data) == spec.size:
+            axes = len(find_window_axes([rows.columns[at] for at in data if rows.columns]))
+            names_axes = ends.is_raw_window and 1 < axes == spec.shape[-1]
+            return replace(signal, width=axes) if names_axes else signal
+    bare = take_role_columns(replace(table, lacking=()), None, signal, file.name)
+    counts = [count_reading_columns(each, signal) for each in (table, bare)]
+    lengths = sorted((each for each in spec.shape if each > 1), reverse=True)
+    if len(lengths) < 2:  # a flat window
+        return replace(
+            signal, width=next((x for x in counts[::-1] if x and not spec.size % x), None)
+        )
+    widths = [spec.size // length for length in lengths]
+    return replace(signal, width=next((each for each in counts if each in widths), widths[0]))
+
+
+def _has_buffers(logs: Iterator[Log | None], spec: TensorSpec) -> bool:
+    """Return whether the takes of all `logs` have one length, which is too short for the window.
+
+    They are then probably a logger's buffers. One log cannot show that, as it may be a short class.
+    """
+    sizes = [
+        [log.rows[first:end].size for first, end in find_stretches(log.takes, len(log.rows))]
+        for log in logs
+        if log is not None and log.takes is not None
+    ]
+    return are_logger_buffers(sizes, spec.size)
+
+
+def _cut_takes(
+    log: Log, spec: TensorSpec, notes: FileNotes, min_share: float, has_buffers: Callable[[], bool]
+) -> tuple[Array, Array]:
+    """Cut a log into windows as `_cut_log` does, but fill a short take with its last reading."""
+    length = spec.size // log.rows.shape[1]
+    if log.takes is not None and has_buffers():
+        notes.add(log.name, "was read as one signal: its parts are equal and shorter than a window")
+        log = replace(log, takes=None)
+    takes = list(find_stretches(number_recordings(log.groups, log.takes), len(log.rows)))
+    if (rows := list_padded_windows(takes, length, min_share)) is None:
+        return _cut_log(log, spec, None, notes)
+    notes.add(log.name, f"has a take under {length:,} readings, so its last one was repeated")
+    return log.rows[rows], rows[:, -1]
+
+
+def _cut_log(
+    log: Log, spec: TensorSpec, window: Window | None, notes: FileNotes
+) -> tuple[Array, Array]:
+    """Cut a log into the model's inputs; return them, and the index of each one's last row.
+
+    The inputs are single rows or windows that do not overlap. With a streaming model's `window`
+    they are hops, and the log is padded at the start with its first reading.
+    """
+    count, width = log.rows.shape
+    if width == spec.size and window is None:
+        return log.rows, np.arange(count)
+    if window is None:
+        length = spec.size // width
+        starts = find_window_starts(log.groups, log.takes, count, length)
+        if not len(starts):
+            notes.add(log.name, f"was left out: a window takes {length:,} readings")
+        elif count > length:
+            notes.add(log.name, f"was cut into windows of {length:,} readings")
+        return log.rows[starts[:, None] + np.arange(length)], starts + length - 1
+    # The log ends with a hop and fills the window. Before it the sensor is taken to be at rest.
+    steps = max(-(-count // window.hop), window.hops) * window.hop
+    if count < window.length:
+        notes.add(log.name, "is shorter than the window, so its first reading was repeated")
+    rows = np.maximum(np.arange(count - steps, count), 0)
+    others = [size for axis, size in enumerate(spec.shape) if axis != window.axis]
+    hops = np.moveaxis(log.rows[rows].reshape(-1, window.hop, *others), 1, 1 + window.axis)
+    return hops, rows[window.hop - 1 :: window.hop]
+
+
+def _join_labels(labels: Sequence[Array | None]) -> tuple[dict[str, Array], str]:
+    """Concatenate all logs' labels into ``{"labels": array}``; {} if any log has none.
+
+    The second result is the explanation to show if the labels are missing or prove unusable.
+    """
+    known = [each for each in labels if each is not None]
+    if len(known) < len(labels):
+        return {}, "only some of its logs have a column of labels" if known else ""
+    if all(each.dtype.kind != "U" for each in known):
+        return {LABELS: np.concatenate(known)}, ""
+    return {LABELS: np.concatenate([*map(to_names, known)])}, naming.FOLDERS_NAME_CLASSES
+
+
+def _join_groups(logs: Sequence[Log], name: str) -> Groups:
+    """Return which person or machine each sample of the concatenated `logs` is from.
+
+    A log that does not state this gets its file or folder as its group.
+    """
+    files = [log.name.removeprefix(f"{name}/") for log in logs]
+    kinds = [() if x.labels is None else to_names(np.unique(x.labels)).tolist() for x in logs]
+    known, parts = dict[str, int](), []
+    for log, group in zip(logs, choose_file_groups(files, kinds), strict=True):
+        by_file = Groups(np.zeros(len(log.rows), np.int64), (f"{name}/{group}",))
+        own = by_file if log.groups is None else number_groups(log.groups)
+        numbers = [known.setdefault(each, len(known)) for each in own.names]
+        parts.append(np.array(numbers, np.int64)[own.numbers])
+    return Groups(np.concatenate(parts), tuple(known))

@@ -1,0 +1,295 @@
+"""Presents WAV files as a model's samples: at its rate, and cut into its clips or hops."""
+
+from __future__ import annotations
+
+from abc import ABC, abstractmethod
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass
+
+import numpy as np
+
+from tinymlaas.contract.codes import Code, about_file
+from tinymlaas.contract.errors import UsageError
+from tinymlaas.contract.front_ends.features import FrontEnd
+from tinymlaas.contract.front_ends.stream import Window
+from tinymlaas.contract.tensors import DType, TensorSpec
+from tinymlaas.models.arrays import Array
+from tinymlaas.samples.readers.formats.wav import Wav, resampled_note
+from tinymlaas.samples.readers.naming import ANONYMOUS, FOLDERS_NAME_CLASSES, LABELS
+from tinymlaas.samples.readers.resampling import Resampler
+from tinymlaas.samples.user_files.npz import ArrayHeader, Npz
+
+RATE = "wav_sample_rate"
+"""The ``.npz`` array with the sample rate, which marks the file as int16 audio recordings."""
+LENGTHS = "wav_lengths"
+"""The array with the length of each of these recordings, unless they are all alike."""
+_MAX_FILES = 1 << 22
+_ROUNDED = 0.02
+
+
+@dataclass(frozen=True)
+class CutSettings:
+    """How recordings are cut: into the hops of a `window`, or else into clips.
+
+    `limit` counts the files of a folder, or the hops or clips of one file. Of one file only a part
+    may be read: from the hop or clip number `first` on, about `at_once` of the file's samples.
+    A `stream` without a window takes hops too. An `aligned` file has silence put before it so that
+    it ends with a hop, as the files of a folder do; a `padded` one has it put after it. Audio is
+    played at exactly `rate` Hz, if that is given.
+    """
+
+    window: Window | None = None
+    limit: int | None = None
+    first: int = 0
+    at_once: int | None = None
+    stream: bool = False
+    aligned: bool = False
+    padded: bool = False
+    rate: float | None = None
+
+
+class Clips(ABC):
+    """Audio recordings presented as an array of `count` clips of `length` samples each.
+
+    `fit_to_input` adapts them to a model. `starts` are the rows at which the files of a folder
+    begin. `total` counts the rows in all parts of one file.
+    """
+
+    names: tuple[str, ...] = (ANONYMOUS,)
+    remarks: tuple[str, ...] = ()
+    unlabelled = ""
+    starts: Array | None = None
+    total = 0
+
+    def __init__(self, name: str, rates: Sequence[int], count: int, length: int) -> None:
+        """Store the audio file's `name` for messages, and the sample `rates` that occur in it."""
+        self._name, self._count, self._length = name, count, length
+        self._resamplers = {rate: Resampler(rate, rate, name) for rate in rates}
+        self._steps = False
+
+    def fit_to_input(
+        self,
+        inputs: Sequence[TensorSpec],
+        front_end: FrontEnd | None,
+        wanted: float | None,
+        cut: CutSettings | None,
+    ) -> None:
+        """Resample and cut the audio to fit a model's input, and record notes for the user.
+
+        Raises:
+            UsageError: the model takes no audio, or there are several rates and it has none.
+        """
+        spec = inputs[0] if len(inputs) == 1 else None
+        wave = spec is not None and spec.size and spec.size == max(spec.shape, default=1)
+        if spec is None or not wave or (front_end and front_end.features.kind == "motion"):
+            raise UsageError(
+                f"{self._name}: is audio, but the model does not take one channel of audio; if its "
+                "input is features, compile it with --features FILE.toml"
+            )
+        rates, cut = list(self._resamplers), cut or CutSettings()
+        if (wanted := cut.rate or wanted) is None:
+            check_one_rate(self._name, rates)
+            said = [f"is recorded at {rates[0]:,} Hz; the model does not say its own rate"]
+        else:
+            near = [rate for rate in rates if needs_no_resampling(rate, wanted, front_end)]
+            others = [rate for rate in rates if rate not in ([wanted] if cut.rate else near)]
+            self._resamplers |= {rate: Resampler(rate, wanted, self._name) for rate in others}
+            said = [resampled_note(rate, wanted) for rate in others]
+        self._steps = spec.dtype is DType.INT16 and spec.quantization is None
+        self._length = spec.size
+        said += self._plan_cuts(cut)
+        self.remarks += tuple(about_file(self._name, text) for text in said)
+
+    def head(self, name: str) -> ArrayHeader:
+        """Return the shape and type of the array of audio clips, without decoding them."""
+        return ArrayHeader((self._count, self._length), np.dtype(np.float32), fortran=False)
+
+    def get(self, name: str, rows: int | None = None) -> Array | None:
+        """Return the first `rows` audio clips, or None for any other array name."""
+        if name != ANONYMOUS:
+            return None
+        clips = self._read_clips(self._count if rows is None else min(rows, self._count))
+        return audio_to_int16(clips) if self._steps else clips
+
+    @abstractmethod
+    def _plan_cuts(self, cut: CutSettings) -> Iterator[str]:
+        """Decide how the audio is cut into clips, and yield notes on that for the user."""
+
+    @abstractmethod
+    def _read_clips(self, count: int) -> Array:
+        """Return the first `count` clips, with the shape (clips, audio samples)."""
+
+
+class CutRecording(Clips):
+    """One WAV file, cut into a stream's hops or into clips, the last padded with silence."""
+
+    def __init__(self, wav: Wav, length: int | None) -> None:
+        """Cut a WAV file into clips of `length` samples; without `length` it is one clip."""
+        length = length or wav.frames
+        super().__init__(wav.name, [wav.rate], -(-wav.frames // length), length)
+        self._wav, self._first, self._silence = wav, 0, 0
+
+    def _plan_cuts(self, cut: CutSettings) -> Iterator[str]:
+        wav, length = self._wav, self._length
+        samples = self._resamplers[wav.rate].out_length(wav.frames)
+        count, left = divmod(samples, length)
+        if wav.channels > 1:
+            yield f"its {wav.channels} channels were averaged"
+        if cut.aligned:
+            count, self._silence = count + bool(left), -samples % length
+        elif cut.window is None or cut.padded:
+            count += bool(left)
+            if count > 1 and length > 1:
+                yield f"was cut into {count:,} clips of {length:,} samples"
+            if left:
+                yield f"{length - left:,} samples of silence were added at its end"
+        elif not count:
+            raise UsageError(f"{wav.name}: has {left:,} steps of time, and a hop takes {length:,}")
+        elif left and count <= (cut.limit or count):
+            yield f"its last {left:,} steps of time do not fill a hop"
+        self.total, self._first = min(count, cut.limit or count), cut.first
+        self._count = self.total - cut.first
+        if cut.at_once is not None:
+            part = cut.at_once * count // max(wav.frames * wav.channels, samples)
+            self._count = min(self._count, max(part, 1))
+
+    def _read_clips(self, count: int) -> Array:
+        wav, resampler = self._wav, self._resamplers[self._wav.rate]
+        first, wanted = self._first * self._length, count * self._length
+        before, first = max(self._silence - first, 0), max(first - self._silence, 0)
+        there = min(wanted - before, resampler.out_length(wav.frames) - first)
+        samples = resampler.resample_range(wav.read_mono, wav.frames, first, there)
+        return np.pad(samples, (before, wanted - before - there)).reshape(count, -1)
+
+
+class Recordings(Clips):
+    """A folder's WAV files as `folders` packs them. Each is one clip, or some hops of a stream.
+
+    The recordings are the rows of their array, or follow each other if that has one axis. Remarks
+    count no files, so that they hold for any piece of a folder.
+    """
+
+    def __init__(self, file: Npz, name: str, remarks: tuple[str, ...] = ()) -> None:
+        """Open a packed folder of WAV recordings; raise `UsageError` if it is malformed."""
+        self._file, self.remarks = file, remarks
+        self._rates, self._lengths, self._offsets = _read_recording_index(file, name)
+        rates, count = np.unique(self._rates).tolist(), len(self._lengths)
+        super().__init__(name, rates, count, int(self._lengths.mean()))
+        self._hops: Array | None = None  # of each recording, for a stream
+        self.names = tuple(each for each in file.names if each not in (RATE, LENGTHS))
+        if LABELS in file.names and file.head(LABELS).dtype.kind == "U":
+            self.unlabelled = FOLDERS_NAME_CLASSES
+
+    def head(self, name: str) -> ArrayHeader:
+        """Return the shape and type of the audio or label array, without reading it."""
+        if name == ANONYMOUS:
+            return super().head(name)
+        head = self._file.head(name)
+        if self._hops is None or head.shape[:1] != self._lengths.shape:
+            return head
+        return ArrayHeader((self._count, *head.shape[1:]), head.dtype, head.fortran)
+
+    def get(self, name: str, rows: int | None = None) -> Array | None:
+        """Return the audio clips or their labels. Each hop has the label of its recording."""
+        if name == ANONYMOUS:
+            return super().get(name, rows)
+        array = self._file.get(name, rows if self._hops is None else None)
+        if self._hops is None or array is None or array.shape[:1] != self._lengths.shape:
+            return array
+        return array[: len(self._hops)].repeat(self._hops, axis=0)[:rows]
+
+    def _plan_cuts(self, cut: CutSettings) -> Iterator[str]:
+        length, pairs = self._length, zip(self._rates.tolist(), self._lengths.tolist(), strict=True)
+        lengths = np.array([self._resamplers[rate].out_length(n) for rate, n in pairs])[: cut.limit]
+        if cut.window is None and not cut.stream:
+            self.starts = np.arange(len(lengths))
+            if lengths.max() > length:
+                yield f"longer recordings were cut after {length:,} samples"
+            if lengths.min() < length:
+                yield f"shorter recordings were filled with silence to {length:,} samples"
+            return
+        self._hops = np.maximum(-(-lengths // length), cut.window.hops if cut.window else 1)
+        self.starts, self._count = self._hops.cumsum() - self._hops, int(self._hops.sum())
+        yield Code.JUDGED_AT_END()
+        if cut.window and lengths.min() < cut.window.length:
+            yield (
+                f"recordings shorter than the window of {cut.window.length:,} samples had silence "
+                "put before them"
+            )
+
+    def _read_clips(self, count: int) -> Array:
+        steps = np.asarray(self._file.get(ANONYMOUS)).ravel()
+        result = np.zeros((self._count if self._hops is not None else count, self._length), "f4")
+        if self._hops is None:
+            for number, row in enumerate(result):
+                samples = self._read_recording(steps, number, self._length)
+                row[: len(samples)] = samples
+        else:
+            for number, end in enumerate(self._hops.cumsum() * self._length):
+                samples = self._read_recording(steps, number, end)
+                result.reshape(-1)[end - len(samples) : end] = samples
+        result /= 32768
+        return result[:count]
+
+    def _read_recording(self, steps: Array, number: int, most: int) -> Array:
+        """Return up to `most` samples of one audio recording, resampled to the model's rate."""
+        own = steps[self._offsets[number] :][: self._lengths[number]]
+        resampler = self._resamplers[int(self._rates[number])]
+        count = min(resampler.out_length(len(own)), most)
+        return resampler.resample_range(lambda at, size: own[at : at + size], len(own), 0, count)
+
+
+def _read_recording_index(file: Npz, name: str) -> tuple[Array, Array, Array]:
+    """Return the rate, the length and the first sample of each recording in a packed folder."""
+    wrong = UsageError(
+        f"{name}: '{RATE}' must be one integer, beside int16 clips in '{ANONYMOUS}'; or it and "
+        f"'{LENGTHS}' have a positive integer for each clip"
+    )
+
+    def integers(array: str) -> Array:
+        head = file.head(array)
+        if head.dtype.kind != "i" or len(head.shape) > 1 or head.bytes > 8 * _MAX_FILES:
+            raise wrong
+        values = np.asarray(file.get(array), np.int64).reshape(-1)
+        if not values.size or values.min() < 1 or values.max() >= 1 << 32:
+            raise wrong
+        return values
+
+    head = file.head(ANONYMOUS) if ANONYMOUS in file.names else None
+    if head is None or head.dtype != np.int16 or not head.bytes:
+        raise wrong
+    rates, lengths = integers(RATE), integers(LENGTHS) if LENGTHS in file.names else None
+    if len(head.shape) == 2 and head.shape[0] <= _MAX_FILES:
+        count, width = head.shape
+        lengths = np.full(count, width) if lengths is None else lengths
+        if len(lengths) != count or lengths.max() > width:
+            raise wrong
+        offsets = np.arange(count) * width
+    elif lengths is not None and head.shape == (lengths.sum(),):
+        offsets = lengths.cumsum() - lengths
+    else:
+        raise wrong
+    if len(rates) not in (1, len(lengths)):
+        raise wrong
+    return np.broadcast_to(rates, lengths.shape), lengths, offsets
+
+
+def needs_no_resampling(rate: int, wanted: float, front_end: FrontEnd | None) -> bool:
+    """Return whether audio at `rate` needs no resampling for a module that takes `wanted`."""
+    # --rate is also a budget of time, which users round.
+    return abs(rate - wanted) <= (0 if front_end else _ROUNDED * wanted)
+
+
+def check_one_rate(name: str, rates: Sequence[int]) -> None:
+    """Refuse recordings of several `rates`, for a model that does not say which one it takes."""
+    if len(rates) > 1:
+        raise UsageError(
+            f"{name}: the recordings have different rates, such as {rates[0]:,} and {rates[-1]:,} "
+            "Hz, and the model does not say its own: convert them, as with 'sox IN.wav -r RATE "
+            "OUT.wav'"
+        )
+
+
+def audio_to_int16(audio: Array) -> Array:
+    """Return audio from −1 to 1 as int16."""
+    return np.asarray(np.round(audio.clip(-1, 32767 / 32768) * 32768), np.int16)

@@ -1,0 +1,246 @@
+"""Collects the samples of a training framework's data loader or generator into arrays.
+
+That is TFLite's ``representative_dataset`` function, a generator, ``tf.data``, Keras's
+``PyDataset``, and PyTorch's ``Dataset`` and ``DataLoader``. None of the libraries is imported.
+"""
+
+from __future__ import annotations
+
+import inspect
+import math
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from dataclasses import dataclass
+from os import PathLike
+from typing import Any
+
+import numpy as np
+
+from tinymlaas.contract.codes import Code
+from tinymlaas.contract.errors import UsageError
+from tinymlaas.models.arrays import Array
+from tinymlaas.samples.readers import naming
+from tinymlaas.samples.readers.formats.python_objects import to_array
+from tinymlaas.samples.user_files.excerpts import UserFile
+
+MAX_SAMPLES = 10_000
+MAX_BYTES = 256 << 20
+_NOT_ITERATED = (str, bytes, bytearray, memoryview, PathLike, UserFile, Mapping, tuple, type)
+
+InputShapes = Sequence[Sequence[int | None] | None]
+"""The shape of each of a model's inputs, with its batch axis, as far as it is known."""
+
+
+@dataclass(frozen=True)
+class _Item:
+    """One item of an iterable, as `arrays` named as in a samples file. The first is an input."""
+
+    arrays: dict[str, Array]
+    is_batch: bool
+
+
+def is_iterable_source(source: Any) -> bool:
+    """Return whether `source` yields its samples, and is no array, table or file."""
+    if isinstance(source, list):  # as list(loader) gives, unlike rows of numbers
+        return bool(source) and _holds_arrays(source[0])
+    if isinstance(source, _NOT_ITERATED) or hasattr(source, "shape"):
+        return False
+    if hasattr(source, "__array__") or isinstance(source, Sequence):
+        return False
+    return callable(source) or isinstance(source, Iterable) or _is_indexed(source)
+
+
+def _holds_arrays(item: object) -> bool:
+    """Return whether `item` is a dictionary, or a pair of a sample and its label."""
+    if isinstance(item, tuple | list) and len(item) == 2:
+        shapes = [getattr(each, "shape", ()) for each in item]
+        return len(shapes[0]) > len(shapes[1])
+    return isinstance(item, Mapping)
+
+
+def collect_samples(
+    source: Any, name: str, inputs: InputShapes = (), *, in_order: bool = False
+) -> tuple[dict[str, Array], tuple[str, ...]]:
+    """Return the arrays of an iterable `source` by name, and a note if not all of it was read.
+
+    Its items are samples or batches: an array, a list of the inputs, a dictionary, or a tuple of
+    the inputs and their truth. The model's `inputs` decide where an item can be read in two ways.
+    With `in_order`, a long data set gives its first samples, and not a random choice.
+
+    Raises:
+        UsageError: it yields nothing, something else, or samples of several shapes.
+    """
+    if callable(source) and not isinstance(source, Iterable) and not _is_indexed(source):
+        source = _call_for_iterable(source, name)
+    batched = _yields_batches(source)
+    is_loader, at_random = batched is not None, _is_indexed(source) and not in_order
+    parts: dict[str, list[Array]] = {}
+    count = size = 0
+    is_cut = False
+    for given in _iterate_source(source, at_random=at_random):
+        if count >= MAX_SAMPLES or size >= MAX_BYTES:
+            is_cut = True
+            break
+        item = _read_item(given, name, len(inputs), from_loader=is_loader)
+        if not parts and (batched is None or hasattr(source, "element_spec")):
+            # The first item decides. tf.data also makes the windows of a sample with `batch`.
+            batched = _is_batch(item, inputs[0] if inputs else None, usually=batched)
+        if parts and parts.keys() != item.arrays.keys():
+            raise UsageError(f"{name}: its items differ in their parts: give items of one kind")
+        for key, array in item.arrays.items():  # a copy, since a generator may refill one buffer
+            parts.setdefault(key, []).append(np.array(array if batched else array[None], ndmin=1))
+            size += array.nbytes
+        count += max(len(parts[next(iter(parts))][-1]), 1)
+    if not parts:
+        raise UsageError(
+            f"{name}: yields no samples; a generator can be read only once, so make a new one"
+        )
+    joined = {key: _join(each, name) for key, each in parts.items()}
+    count = len(next(iter(joined.values())))
+    notes = (_describe_cut(name, min(count, MAX_SAMPLES), at_random=at_random),) * (
+        is_cut or count > MAX_SAMPLES
+    )
+    return {key: each[:MAX_SAMPLES] for key, each in joined.items()}, notes
+
+
+def _call_for_iterable(function: Any, name: str) -> Any:
+    needed = [
+        each
+        for each in inspect.signature(function).parameters.values()
+        if each.default is each.empty and each.kind not in (each.VAR_POSITIONAL, each.VAR_KEYWORD)
+    ]
+    if needed or not isinstance(made := function(), Iterable):
+        raise UsageError(f"{name}: a function must take no arguments, and yield the samples")
+    return made
+
+
+def _is_indexed(source: object) -> bool:
+    """Return whether `source` is a map-style data set; PyTorch's other kind has `__iter__`."""
+    has_items = hasattr(source, "__getitem__") and hasattr(source, "__len__")
+    return has_items and not isinstance(source, Iterable)
+
+
+def _iterate_source(source: Any, *, at_random: bool) -> Iterator[Any]:
+    """Yield the items of `source`. `at_random` samples a long data set, which may be sorted."""
+    if hasattr(source, "on_epoch_end") and hasattr(source, "__getitem__") and _has_length(source):
+        return (source[at] for at in range(len(source)))  # iterating Keras's may never end
+    if not _is_indexed(source):
+        return iter(source)
+    count = len(source)
+    places: Iterable[int] = range(count)
+    if at_random and count and (count > MAX_SAMPLES or count * _count_bytes(source[0]) > MAX_BYTES):
+        places = np.random.default_rng(0).choice(count, min(count, MAX_SAMPLES + 1), False).tolist()
+    return (source[at] for at in places)
+
+
+def _has_length(source: Any) -> bool:
+    try:
+        return len(source) >= 0
+    except (TypeError, NotImplementedError):
+        return False
+
+
+def _count_bytes(item: object) -> int:
+    if isinstance(item, Mapping):
+        item = list(item.values())
+    if isinstance(item, tuple | list):
+        return sum(map(_count_bytes, item))
+    return int(getattr(item, "nbytes", 0))
+
+
+def _describe_cut(name: str, count: int, *, at_random: bool) -> str:
+    which = "a random choice of" if at_random else "the first"
+    return Code.SAMPLES_CUT(source=name, which=which, samples=count)
+
+
+def _yields_batches(source: Any) -> bool | None:
+    """Return whether the items of `source` are batches; None if its kind does not tell."""
+    if hasattr(source, "on_epoch_end"):  # Keras
+        return True
+    if hasattr(source, "batch_sampler"):  # a DataLoader
+        return True if source.batch_sampler is not None else None
+    if _is_indexed(source):
+        return False
+    while hasattr(source, "element_spec"):  # tf.data, whose last step of batching decides
+        kind = type(source).__name__
+        if "batch" in kind.lower():
+            return "Unbatch" not in kind
+        source = getattr(source, "_input_dataset", None)
+    return None
+
+
+def _read_item(given: Any, name: str, count: int, *, from_loader: bool) -> _Item:
+    """Convert one item of a data loader or generator to named arrays of inputs and labels.
+
+    `count` is the number of the model's inputs, or 0 if unknown. An empty item raises UsageError.
+    """
+    if isinstance(given, tuple | list | Mapping) and not given:
+        raise UsageError(f"{name}: yields an empty item: give samples, or pairs (x, y)")
+    is_batch, truth = False, None
+    if isinstance(given, tuple) and len(given) == 2 and isinstance(given[0], str):
+        given = given[1]  # TFLite's (signature, inputs)
+    if isinstance(given, tuple | list) and not all(map(np.isscalar, given)):
+        if isinstance(given[0], tuple | list | Mapping) and _has_arrays(given[0]):
+            given, truth = given[0], given[1] if len(given) > 1 else None
+        else:
+            # TFLite's list has only inputs, but a DataLoader turns a tuple into a list too.
+            has_label = len(given) > 1 and len(getattr(given[-1], "shape", ())) < 2
+            only_inputs = isinstance(given, list) and not from_loader and not has_label
+            count = count or (len(given) if only_inputs else 1)
+            is_batch = only_inputs
+            given, truth = given[:count], given[count] if len(given) > count else None
+    elif not isinstance(given, Mapping):
+        given = [given]
+    if not isinstance(given, Mapping):
+        names = map(naming.name_by_position, range(len(given)))
+        given = dict(zip(names, given, strict=True)) if given[1:] else {naming.ANONYMOUS: given[0]}
+    named = dict(sorted(given.items(), key=lambda each: naming.is_label(str(each[0]))))
+    if isinstance(truth, Mapping) and len(truth) > 1:
+        named |= {f"{naming.OF_OUTPUT}{key}": each for key, each in truth.items()}
+    elif truth is not None:
+        label = naming.LABELS if "y" in named else "y"
+        named[label] = next(iter(truth.values())) if isinstance(truth, Mapping) else truth
+    return _Item({str(key): _to_array(each, name) for key, each in named.items()}, is_batch)
+
+
+def _has_arrays(parts: Any) -> bool:
+    return isinstance(parts, Mapping) or any(getattr(each, "shape", ()) for each in parts)
+
+
+def _to_array(given: Any, name: str) -> Array:
+    if isinstance(given, bytes) or getattr(getattr(given, "dtype", None), "name", "") == "string":
+        return np.char.decode(np.asarray(given).astype(bytes))  # as TensorFlow holds text
+    return to_array(given, name)
+
+
+def _is_batch(item: _Item, shape: Sequence[int | None] | None, usually: bool | None) -> bool:
+    """Return whether an `item` holds a batch; `shape` is that of the model's first input.
+
+    `usually` is the answer to give if the shapes leave it open.
+    """
+    x, *others = item.arrays.values()
+    if not x.ndim or any(each.shape[:1] != x.shape[:1] for each in others):
+        return False
+    if shape is not None and None not in shape[1:]:
+        size = math.prod(each or 1 for each in shape[1:])
+        if size in (x.size, math.prod(x.shape[1:])):
+            return size == math.prod(x.shape[1:])
+    elif shape is not None:
+        return x.ndim >= len(shape)
+    if usually is not None:
+        return usually
+    return x.ndim > 1 and bool(item.is_batch or others or len(x) == 1)
+
+
+def _join(batches: Sequence[Array], name: str) -> Array:
+    shapes = list(dict.fromkeys(each.shape[1:] for each in batches))
+    if len(shapes) == 1:
+        return np.concatenate(batches)
+    # Bare batches were taken for samples, until the last one turned out to be shorter.
+    if len(shapes) == 2 and shapes[0][1:] == shapes[1][1:] and len(shapes[0]) > 1:
+        *full, last = batches
+        if last.shape[1] < full[0].shape[1] and all(x.shape == full[0].shape for x in full):
+            return np.concatenate([each[0] for each in batches])
+    raise UsageError(
+        f"{name}: yields samples of the shapes {shapes[0]} and {shapes[1]}: a module takes one "
+        "shape, so pad or cut them to it"
+    )

@@ -1,0 +1,281 @@
+"""Presents PNG and JPEG files, or an array of pictures, as the samples of a model or module."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from functools import cached_property
+from math import prod
+from typing import TYPE_CHECKING
+
+import numpy as np
+
+from tinymlaas.contract.errors import UsageError
+from tinymlaas.contract.front_ends.image_front_end import (
+    ImageFrontEnd,
+    image_front_end,
+    sizes_by_layout,
+)
+from tinymlaas.contract.tensors import DType, TensorSpec
+from tinymlaas.models.arrays import Array
+from tinymlaas.samples.readers import naming
+from tinymlaas.samples.readers.formats.file_formats import Arrays
+from tinymlaas.samples.readers.naming import ANONYMOUS, FOLDERS_NAME_CLASSES, LABELS, PICTURES
+from tinymlaas.samples.user_files.npz import ArrayHeader
+
+if TYPE_CHECKING:
+    from tinymlaas.samples.readers.formats.picture_files import FrameConverter
+
+SIZES, NAMES = "picture_sizes", "picture_names"
+"""The arrays with the bytes and the name of each file in `PICTURES`, unless it is only one."""
+LEFT_OUT = "pictures_left_out"
+"""The array that counts a folder's pictures that had no room, and those of other formats."""
+MAX_FILES = 1 << 20
+_NAME_BYTES = 4096
+_OF_PLACES = (naming.BOXES, naming.MASK_PICTURES)
+_USUAL_RANGES = ((0, 1), (-1, 1), (0, 255))
+_NEARLY = 0.02  # of such a range
+_ADVICE = 'compile with --features FILE.toml, with kind = "image" (see docs/cameras.md)'
+
+
+class Pictures:
+    """A samples file whose `array` holds `count` pictures, converted to samples on demand.
+
+    A sample is a `camera`'s frame; for a model without a camera, it is the model's real input.
+    """
+
+    remarks: tuple[str, ...] = ()
+    unlabelled = ""
+
+    def __init__(
+        self, arrays: Arrays, array: str, count: int, camera: ImageFrontEnd, name: str
+    ) -> None:
+        """Wrap the `arrays` of the samples file called `name`, converting pictures for `camera`."""
+        self._arrays, self._array, self._count, self._name = arrays, array, count, name
+        self._camera, self._direct = camera, False
+        self.names = arrays.names
+
+    @cached_property
+    def _frame_converter(self) -> FrameConverter:
+        from tinymlaas.samples.readers.formats.picture_files import (
+            FrameConverter,  # it loads Pillow
+        )
+
+        return FrameConverter(self._camera.features)
+
+    def head(self, name: str) -> ArrayHeader:
+        """Return the shape and type of an array, as it is after converting the pictures."""
+        if name != self._array:
+            return self._arrays.head(name)
+        spec = self._camera.feeds if self._direct else self._camera.input
+        dtype = np.dtype(np.float32 if self._direct else np.uint8)
+        return ArrayHeader((self._count, *spec.shape), dtype, fortran=False)
+
+    def get(self, name: str, rows: int | None = None) -> Array | None:
+        """Return the first `rows` of an array, with pictures converted to samples."""
+        if name != self._array:
+            return self._arrays.get(name, rows)
+        return self._convert_rows(np.arange(self._count)[:rows])
+
+    def conversion_remarks(self) -> list[str]:
+        """Return notes for the user on how the pictures were scaled, cropped or recoloured."""
+        return [f"{self._name}: {remark}" for remark in self._frame_converter.remarks]
+
+    def _convert_rows(self, rows: Array) -> Array:
+        head = self.head(self._array)
+        result = np.empty((len(rows), *head.shape[1:]), head.dtype)
+        self._convert_into(result, rows)
+        return result
+
+    def _convert_into(self, result: Array, rows: Array) -> None:
+        pixels = np.asarray(self._arrays.get(self._array, len(rows)))
+        for at, picture in enumerate(pixels):
+            result[at] = self._frame_converter.convert_array(picture)
+
+
+class PictureFiles(Pictures):
+    """One PNG or JPEG file, or those of a folder as `folders` packs them."""
+
+    def __init__(
+        self, arrays: Arrays, inputs: Sequence[TensorSpec], camera: ImageFrontEnd | None, name: str
+    ) -> None:
+        """Open packed picture files; raise `UsageError` if damaged or unfit for the `inputs`."""
+        if len(inputs) != 1:
+            raise UsageError(
+                f"{name}: has pictures for one input, but the model has {len(inputs)}: "
+                f"{naming.savez_hint(inputs)} makes samples for all"
+            )
+        made, remarks = (camera, []) if camera else _infer_image_front_end(inputs[0], name)
+        self._ends = _file_offsets(arrays, name)
+        super().__init__(arrays, ANONYMOUS, len(self._ends) - 1, made, name)
+        self._direct = camera is None
+        self.names = (
+            ANONYMOUS,
+            *(each for each in (LABELS, naming.GROUPS, *_OF_PLACES) if each in arrays.names),
+        )
+        if LABELS in arrays.names and arrays.head(LABELS).dtype.kind == "U":
+            self.unlabelled = FOLDERS_NAME_CLASSES
+        if LEFT_OUT in arrays.names:
+            too_many, others = np.asarray(arrays.get(LEFT_OUT)).tolist()
+            if too_many:
+                remarks.append(
+                    f"only {self._count:,} pictures were read, since they are so large: scale them "
+                    "down to use more"
+                )
+            if others:
+                remarks.append(f"left out {others:,} of its pictures, which are not PNG or JPEG")
+        self.remarks = (*arrays.remarks, *(f"{name}: {remark}" for remark in remarks))
+
+    def head(self, name: str) -> ArrayHeader:
+        """Return the shape and type of an array, as it is after decoding pictures and masks."""
+        if name != naming.MASK_PICTURES:
+            return super().head(name)
+        from tinymlaas.samples.readers.formats.picture_truth import input_size
+
+        shape = (self._count, *input_size(self._camera.features)[::-1])
+        return ArrayHeader(shape, np.dtype(np.int16), fortran=False)
+
+    def get(self, name: str, rows: int | None = None) -> Array | None:
+        """Return the first `rows` of an array, with boxes and masks as the network sees them."""
+        if name in _OF_PLACES:
+            return self._place_truth(name, np.arange(self._count)[:rows])
+        return super().get(name, rows)
+
+    def _place_truth(self, name: str, rows: Array) -> Array:
+        from tinymlaas.samples.readers.formats.picture_truth import place_boxes, place_mask
+
+        keys, given, names = self._camera.features, self._arrays.get(name), self._arrays.get(NAMES)
+        are_boxes, in_pixels = name == naming.BOXES, naming.IN_PIXELS in self._arrays.names
+        array, sizes = (PICTURES, SIZES) if are_boxes else (name, naming.MASK_SIZES)
+        ends = _file_offsets(self._arrays, self._name, array, sizes)
+        fits = not are_boxes or self._arrays.head(name).shape[::2] == (self._count, 5)
+        if (
+            given is None
+            or given.dtype.kind not in "fu"
+            or len(ends) != self._count + 1
+            or not fits
+        ):
+            raise UsageError(f"{self._name}: '{name}' does not match its pictures")
+        content, placed = np.asarray(self._arrays.get(array)), []
+        for row in rows.tolist():
+            file = self._name if names is None else f"{self._name}/{names[row]}"
+            data = content[ends[row] : ends[row + 1]].tobytes()
+            placed.append(
+                place_boxes(given[row], data, file, keys, in_pixels=in_pixels)
+                if are_boxes
+                else place_mask(data, f"the mask of {file}", keys)
+            )
+        return np.array(placed)
+
+    def rows_at(self, name: str, rows: Array) -> Array:
+        """Decode only the pictures with the indices `rows`, or return those rows of the labels."""
+        if name in _OF_PLACES:
+            return self._place_truth(name, rows)
+        if name == ANONYMOUS:
+            return self._convert_rows(rows)
+        return np.asarray(np.asarray(self.get(name))[rows])
+
+    def _convert_into(self, result: Array, rows: Array) -> None:
+        from tinymlaas.samples.features.image import ImagePlan
+
+        content, names = np.asarray(self._arrays.get(PICTURES)), self._arrays.get(NAMES)
+        plan = ImagePlan(self._camera.features)
+        for at, row in enumerate(rows.tolist()):
+            name = self._name if names is None else f"{self._name}/{names[row]}"
+            data = content[self._ends[row] : self._ends[row + 1]].tobytes()
+            frame = self._frame_converter.convert_file(data, name)
+            result[at] = (plan(frame) if self._direct else frame).reshape(result.shape[1:])
+
+
+def find_pictures(
+    arrays: Arrays, inputs: Sequence[TensorSpec], camera: ImageFrontEnd | None, name: str
+) -> Pictures | None:
+    """Return the pictures among the `arrays` of the file `name`, if there are any.
+
+    For a `camera`, an array of uint8 pictures counts too, unless it has the size of frames.
+
+    Raises:
+        UsageError: there are files of pictures, which the model does not take.
+    """
+    if PICTURES in arrays.names:
+        return PictureFiles(arrays, inputs, camera, name)
+    if camera is None or len(inputs) != 1:
+        return None
+
+    def are_pictures(array: str) -> bool:
+        try:
+            head = arrays.head(array)
+        except UsageError:
+            return False
+        shape, frame = head.shape, inputs[0].size
+        coloured = len(shape) == 4 and shape[3] in (1, 3)
+        grey = len(shape) == 3 and shape[2] > 4
+        frames = frame in (prod(shape), prod(shape[1:]))
+        return head.dtype == np.uint8 and (coloured or grey) and all(shape) and not frames
+
+    try:
+        (array,) = naming.assign_roles(arrays.names, inputs, are_pictures, name).inputs
+    except UsageError:  # `load` says what is wrong
+        return None
+    if not are_pictures(array):
+        return None
+    return Pictures(arrays, array, arrays.head(array).shape[0], camera, name)
+
+
+def _file_offsets(arrays: Arrays, name: str, files: str = PICTURES, lengths: str = SIZES) -> Array:
+    """Return where each file begins in the array `files`, and where the last one ends."""
+
+    def has(array: str, shape: tuple[int, ...], kind: str) -> bool:
+        if array not in arrays.names:
+            return True
+        head = arrays.head(array)
+        return (head.shape, head.dtype.kind) == (shape, kind) and head.dtype.itemsize <= _NAME_BYTES
+
+    content = arrays.head(files)
+    count = prod(arrays.head(lengths).shape) if lengths in arrays.names else 1
+    parts = ((lengths, (count,), "i"), (NAMES, (count,), "U"), (LEFT_OUT, (2,), "i"))
+    if has(files, (content.bytes,), "u") and count <= MAX_FILES and all(has(*p) for p in parts):
+        sizes = np.asarray(arrays.get(lengths) if lengths in arrays.names else [content.bytes])
+        if (sizes >= 0).all() and sizes.sum() == content.bytes:
+            return np.concatenate([[0], sizes.cumsum()])
+    raise UsageError(
+        f"{name}: '{files}' must be the bytes of files, with the size of each in '{lengths}'"
+    )
+
+
+def _infer_image_front_end(spec: TensorSpec, name: str) -> tuple[ImageFrontEnd, list[str]]:
+    """Infer the image front end of a model that has none from its input's shape and quantisation.
+
+    Returns the front end, and a remark on what was assumed.
+
+    Raises:
+        UsageError: the input is not an image, or its type does not show how pixels are scaled.
+    """
+    from tinymlaas.contract.front_ends.image_keys import MAX_FRAME_BYTES, ImageFeatures
+
+    images = set(sizes_by_layout(spec.shape).values())
+    if len(images) != 1 or 3 * prod(min(images)[:2]) > MAX_FRAME_BYTES:
+        raise UsageError(
+            f"{name}: has pictures, but the model's input '{spec.name[:80]}' does not have a "
+            f"picture's shape; if it takes pictures, {_ADVICE}"
+        )
+    mean, deviation = 0.0, 1.0
+    if (steps := spec.quantization) is not None:
+        mean, deviation = (
+            steps.zero_point + (128 if spec.dtype is DType.INT8 else 0),
+            1 / steps.scale,
+        )
+    ends = np.array([-mean, 255 - mean]) / deviation
+    usual = [each for each in _USUAL_RANGES if abs(ends - each).max() <= _NEARLY * np.ptp(each)]
+    if not usual or not (spec.dtype is DType.UINT8 or (spec.dtype is DType.INT8 and steps)):
+        raise UsageError(
+            f"{name}: has pictures, but the model does not show how their pixels must be scaled: "
+            f"{_ADVICE}"
+        )
+    ((height, width, depth),), (low, high) = images, usual[0]
+    keys = {"kind": "image", "format": "rgb888", "width": width, "height": height, "resize": "fit"}
+    features = ImageFeatures.model_validate(keys | {"mean": mean, "deviation": deviation})
+    remark = (
+        f"pictures were given to the model {'in grey' if depth == 1 else 'as RGB'}, from {low} to "
+        f"{high} as the range of its input suggests; to change that, use --features"
+    )
+    return image_front_end(features, spec), [remark]

@@ -1,0 +1,202 @@
+"""Reads WAV files as recorders save them: PCM of 8 to 32 bits or floats, plain or extensible.
+
+The layout is that of Microsoft's RIFF specification, of WAVEFORMATEXTENSIBLE, and of RF64.
+"""
+
+from __future__ import annotations
+
+import re
+import struct
+from collections.abc import Iterator
+from contextlib import contextmanager
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Protocol
+
+import numpy as np
+
+from tinymlaas.contract.errors import UsageError
+from tinymlaas.models.arrays import Array
+from tinymlaas.samples import file_types
+from tinymlaas.samples.readers.resampling import Resampler
+
+_PCM, _FLOAT, _EXTENSIBLE = 1, 3, 0xFFFE
+_WIDTHS = {_PCM: (1, 2, 3, 4), _FLOAT: (4, 8)}
+_CODECS = {2: "ADPCM", 6: "A-law", 7: "µ-law", 0x11: "ADPCM", 0x55: "MP3"}
+_SEE_DS64 = 0xFFFFFFFF
+_MAX_CHUNKS = 1000  # before the samples
+_CHUNK_NAME = re.compile(rb"[A-Za-z_][A-Za-z0-9 ]{3}")
+_AT_ONCE = 1 << 18  # frames
+
+
+class _SeekableFile(Protocol):
+    def read(self, size: int, /) -> bytes: ...
+
+    def seek(self, offset: int, /) -> int: ...
+
+
+def is_wav(start: bytes) -> bool:
+    """Return whether a file with this beginning is a WAV file."""
+    return file_types.WAV.matches(start)
+
+
+def is_wav_file(path: Path) -> bool:
+    """Return whether a WAV file can be read at `path`."""
+    try:
+        with path.open("rb") as file:
+            return is_wav(file.read(12))
+    except OSError:
+        return False
+
+
+def resampled_note(rate: int, wanted: float) -> str:
+    """Return the note for a recording that was converted to the `wanted` rate."""
+    note = f"audio at {rate:,} Hz was resampled to {wanted:,.10g} Hz"
+    return note if rate > wanted else f"{note}, and has nothing above {rate / 2:,.10g} Hz"
+
+
+@dataclass(frozen=True)
+class Wav:
+    """An open WAV file, with `frames` of one sample per channel from byte `start` on.
+
+    A sample takes `width` bytes, of which the lowest `unused` are padding.
+    """
+
+    file: _SeekableFile
+    name: str
+    rate: int
+    channels: int
+    width: int
+    floats: bool
+    start: int
+    frames: int
+    unused: int = 0
+
+    @staticmethod
+    def from_file(file: _SeekableFile, size: int, name: str) -> Wav:
+        """Parse the header of a WAV file of `size` bytes.
+
+        Raises:
+            UsageError: it is no WAV file, is damaged, or is compressed.
+        """
+        file.seek(0)
+        if not is_wav(file.read(12)):
+            raise UsageError(f"{name}: is not a WAV file")
+        at, form, long = 12, b"", 0
+        for _ in range(_MAX_CHUNKS):
+            if at + 8 > size:
+                break
+            file.seek(at)
+            kind, length = struct.unpack("<4sI", file.read(8))
+            at += 8
+            if kind == b"fmt ":
+                earlier, form = form, file.read(min(length, 40))
+                if earlier and earlier != form:
+                    raise _header_error(name, "it describes two formats")
+            elif kind == b"ds64":  # RF64's sizes: of the file, then of the samples
+                long = int.from_bytes(file.read(min(length, 16))[8:], "little")
+            elif kind == b"data" and len(form) >= 16:
+                length = long if length == _SEE_DS64 else length
+                if not length and _is_chunk(file.read(8), size - at):
+                    raise UsageError(f"{name}: the WAV file holds no samples")
+                # A recorder that was stopped, or wrote to a pipe, leaves 0 or too much here.
+                return _parse_format(file, name, form, at, min(length or size, size - at))
+            at += length + length % 2
+        raise UsageError(f"{name}: the WAV file is damaged or cut short: it has no samples")
+
+    def mono_blocks(self, rate: float | None = None, most: int | None = None) -> Iterator[Array]:
+        """Yield up to `most` samples of mono audio in blocks, resampled to `rate` if it is given.
+
+        Raises:
+            UsageError: the samples are damaged, or see `Resampler`.
+        """
+        resampler = Resampler(self.rate, self.rate if rate is None else rate, self.name)
+        total = resampler.out_length(self.frames)
+        total = min(total, most or total)
+        step = min(resampler.out_length(_AT_ONCE), _AT_ONCE)
+        for first in range(0, total, step):
+            yield resampler.resample_range(
+                self.read_mono, self.frames, first, min(step, total - first)
+            )
+
+    def read_mono(self, start: int, count: int) -> Array:
+        """Return the mean of the channels of `count` frames from `start` on, from −1 to 1."""
+        result = np.empty(count, np.float32)
+        block = self.channels * self.width
+        self.file.seek(self.start + start * block)
+        whole = self.file.read(count * block)  # each read of an excerpt begins the work again
+        for first in range(0, count, _AT_ONCE):
+            part = result[first : first + _AT_ONCE]
+            data = whole[first * block : (first + _AT_ONCE) * block]
+            with np.errstate(all="ignore"):
+                part[:] = self._decode(data).reshape(-1, self.channels).mean(axis=1, dtype="f8")
+        if not np.isfinite(result).all():
+            raise UsageError(f"{self.name}: the WAV file holds NaN or infinity")
+        return result
+
+    def _decode(self, data: bytes) -> Array:
+        if self.floats:
+            return np.frombuffer(data, f"<f{self.width}")
+        if self.width == 1:
+            return np.frombuffer(data, np.uint8) / 128 - 1
+        words = np.zeros((len(data) // self.width, 4), np.uint8)
+        words[:, 4 - self.width :] = np.frombuffer(data, np.uint8).reshape(-1, self.width)
+        if words[:, 4 - self.width : 4 - self.width + self.unused].any():
+            bits = 8 * (self.width - self.unused)
+            raise _header_error(self.name, f"it says {bits} bits, but the samples have more")
+        return words.view("<i4") / 2**31
+
+
+@contextmanager
+def open_wav(path: Path) -> Iterator[Wav]:
+    """Open the WAV file at `path`.
+
+    Raises:
+        UsageError: it cannot be read.
+    """
+    try:
+        with path.open("rb") as file:
+            yield Wav.from_file(file, path.stat().st_size, str(path))
+    except OSError as error:
+        raise UsageError(f"cannot read the recording {path}: {error.strerror or error}") from None
+
+
+def _parse_format(file: _SeekableFile, name: str, form: bytes, start: int, length: int) -> Wav:
+    codec, channels, rate, byte_rate, block, bits = struct.unpack_from("<HHIIHH", form)
+    if codec == _EXTENSIBLE and len(form) >= 26:
+        (codec,) = struct.unpack_from("<H", form, 24)
+    if codec not in _WIDTHS:
+        raise UsageError(
+            f"{name}: the WAV file is compressed ({_CODECS.get(codec, f'format {codec}')}): save "
+            "it as PCM, as with 'sox IN.wav -e signed -b 16 OUT.wav'"
+        )
+    width = -(-bits // 8)
+    if bits and block != channels * width:
+        # The bits, the block size and the byte rate each give the size of a frame. Two must agree.
+        if byte_rate == rate * channels * width:
+            block = channels * width
+        elif byte_rate != rate * block or block < channels * width or codec == _FLOAT:
+            raise _header_error(
+                name,
+                f"{channels} × {bits} bits at {rate:,} Hz do not make frames of {block} bytes and "
+                f"{byte_rate:,} bytes a second",
+            )
+    if not channels or not rate or block % channels or block // channels not in _WIDTHS[codec]:
+        raise UsageError(f"{name}: the WAV file is damaged: its format makes no sense")
+    if length < block:
+        raise UsageError(f"{name}: the WAV file holds no samples")
+    stored = block // channels
+    unused = stored - width if bits else 0
+    return Wav(file, name, rate, channels, stored, codec == _FLOAT, start, length // block, unused)
+
+
+def _is_chunk(start: bytes, room: int) -> bool:
+    """Return whether these eight bytes begin a RIFF chunk that fits into `room` bytes."""
+    return bool(_CHUNK_NAME.match(start)) and 8 + int.from_bytes(start[4:], "little") <= room
+
+
+def _header_error(name: str, what: str) -> UsageError:
+    return UsageError(
+        f"{name}: the WAV header contradicts itself: {what}; correct the program that wrote it, or "
+        "import the file into an audio editor as raw data and save it again"
+    )

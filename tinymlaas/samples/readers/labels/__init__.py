@@ -1,0 +1,1 @@
+"""Reads the truth of samples: classes, values, masks and boxes."""

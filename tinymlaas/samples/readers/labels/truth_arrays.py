@@ -1,0 +1,165 @@
+"""Reads truth that is more than one class for each sample: values, marks, masks and boxes."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from math import prod
+
+import numpy as np
+
+from tinymlaas.contract.errors import UsageError
+from tinymlaas.contract.front_ends.image_front_end import sizes_by_layout
+from tinymlaas.contract.tensors import TensorSpec
+from tinymlaas.evaluate.truth import NO_BOX, Truth, TruthKind
+from tinymlaas.models.arrays import Array
+from tinymlaas.samples.readers.formats.file_formats import Arrays
+from tinymlaas.samples.readers.naming import BOXES, LABELS, MASK_PICTURES, OF_OUTPUT
+from tinymlaas.samples.readers.numbers import is_whole
+
+_BOX = 5  # class, centre x, centre y, width, height
+_MAX_OVERHANG = 1.5  # of the frame
+_NOT_JUDGED = (255, -1, -100)  # as Pascal VOC, Keras and PyTorch mark such pixels
+_MAX_CLASSES_BY_MISTAKE = 20
+_OF_CLASSES = (LABELS, "label", "class")
+_CLASS_OUTPUTS = ("label", "argmax", "arg_max", "class")
+
+
+def may_hold_truth(arrays: Arrays, array: str | None) -> bool:
+    """Return whether `array` has numbers that only a model can tell from unusable labels."""
+    if array is None:
+        return False
+    head = arrays.head(array)
+    if array == MASK_PICTURES:
+        return True
+    several = head.dtype.kind in "biu" and prod(head.shape[1:]) > 1
+    return bool(head.shape) and (head.dtype.kind == "f" or several)
+
+
+def read_truth(
+    arrays: Arrays,
+    array: str | None,
+    inputs: Sequence[TensorSpec],
+    outputs: Sequence[TensorSpec],
+    file: str,
+    rows: int | None,
+) -> tuple[Truth, int] | None:
+    """Return the truth in the first `rows` of `array`, and the number of the output that it is for.
+
+    Returns None if it has one class for each sample, or suits no output.
+
+    Raises:
+        UsageError: its boxes are not in the form that is read.
+    """
+    values = None if array is None or not outputs else arrays.get(array, rows)
+    if array is None or values is None or values.dtype.kind not in "biuf" or not values.size:
+        return None
+    if not values.ndim or not np.isfinite(values).all():
+        return None
+    if array == BOXES:
+        bare = [at for at, each in enumerate(outputs) if _BOX - 1 in _squeeze(each.shape)[-2:]]
+        listed = [at for at in bare if len(_squeeze(outputs[at].shape)) == 2]
+        largest = max(listed or range(len(outputs)), key=lambda at: outputs[at].size)
+        return _read_boxes(values, inputs[0], file), largest
+    if array == MASK_PICTURES:
+        return _fit_mask_pictures(values, outputs, file)
+    values = values.reshape(len(values), *_squeeze(values.shape[1:]))
+    named = [at for at, each in enumerate(outputs) if OF_OUTPUT + each.name == array]
+    candidates = named if array.startswith(OF_OUTPUT) else range(len(outputs))
+    if not candidates or _are_classes(values, [outputs[at] for at in candidates], array):
+        return None
+    found = ((_truth_for(values, outputs[at]), at) for at in candidates)
+    return next(((truth, at) for truth, at in found if truth is not None), None)
+
+
+def _squeeze(shape: Sequence[int]) -> tuple[int, ...]:
+    return tuple(size for size in shape if size != 1)
+
+
+def _is_real(output: TensorSpec) -> bool:
+    return output.quantization is not None or output.dtype.startswith("float")
+
+
+def _are_classes(values: Array, outputs: Sequence[TensorSpec], array: str) -> bool:
+    """Return whether `values` are meant as one class for each sample, even if wrongly."""
+    if values.ndim > 1:  # one-hot rows, or probabilities
+        shares = values.ndim == 2 and values.min() >= 0 and values.max() <= 1
+        return bool(shares and np.allclose(values.sum(axis=1), 1, atol=0.01))
+    if not is_whole(values):
+        return False
+    # Whole numbers are true values too, if a model that has one real number cannot have them.
+    if any(each.size > 1 or not _is_real(each) for each in outputs):
+        return True
+    kinds = np.unique(values)
+    called_classes = array.casefold() in _OF_CLASSES or array.startswith(OF_OUTPUT)
+    numbered = any(word in each.name.lower() for each in outputs for word in _CLASS_OUTPUTS)
+    few = len(kinds) <= (_MAX_CLASSES_BY_MISTAKE if called_classes else 2)
+    return numbered or few
+
+
+def _truth_for(values: Array, output: TensorSpec) -> Truth | None:
+    shape, given = _squeeze(output.shape), values.shape[1:]
+    if given == shape or (shape and given == (output.size,)):
+        values = values.reshape(len(values), *shape)
+        if _is_real(output):
+            return _truth_for_each_element(values)
+        return _as_masks(values, None) if shape else None
+    layouts = ((shape[:-1], shape[-1]), (shape[1:], shape[0])) if len(shape) > 1 else ()
+    found = (_as_masks(values, classes) for positions, classes in layouts if positions == given)
+    return next(filter(None, found), None)
+
+
+def _truth_for_each_element(values: Array) -> Truth | None:
+    # Painting programs save a mask as 0 and 255.
+    if not (np.isin(values, (0, 1)).all() or (values.ndim > 2 and np.isin(values, (0, 255)).all())):
+        return Truth(TruthKind.VALUES, values.astype(np.float64))
+    for axis in (-1, 1) if values.ndim > 2 else ():
+        if (values.sum(axis=axis) == 1).all():  # one-hot masks
+            return _as_masks(values.argmax(axis=axis), values.shape[axis])
+    return Truth(TruthKind.MARKS, values != 0)
+
+
+def _fit_mask_pictures(masks: Array, outputs: Sequence[TensorSpec], file: str) -> tuple[Truth, int]:
+    """Scale masks from the size of the network's input to that of its largest output."""
+    at = max(range(len(outputs)), key=lambda each: outputs[each].size)
+    shape, (height, width) = _squeeze(outputs[at].shape), masks.shape[1:]
+    grids = dict.fromkeys((shape[:2], shape[-2:])) if len(shape) in (2, 3) else {}
+    if np.isin(masks, (-1, 0, 255)).all() or (len(shape) == 2 and _is_real(outputs[at])):
+        masks = np.minimum(masks, 1)  # white, and not a pixel to leave out
+    for down, along in sorted(grids, key=lambda each: abs(each[0] / each[1] - height / width)):
+        rows, columns = (
+            (2 * np.arange(a) + 1) * b // (2 * a) for a, b in ((down, height), (along, width))
+        )
+        scaled = masks[:, rows[:, None], columns]
+        single = len(shape) == 2 and _is_real(outputs[at])
+        if truth := _truth_for(np.maximum(scaled, 0) if single else scaled, outputs[at]):
+            return truth, at
+    raise UsageError(
+        f"{file}: its masks do not suit output '{outputs[at].name[:80]}' of shape "
+        f"{outputs[at].shape}: each pixel must hold the number of a class, or 255 to leave it out"
+    )
+
+
+def _as_masks(values: Array, classes: int | None) -> Truth | None:
+    if not is_whole(values):
+        return None
+    judged = values[~np.isin(values, _NOT_JUDGED)]
+    if judged.min(initial=0) < 0 or judged.max(initial=0) >= (classes or 1 << 15):
+        return None
+    return Truth(TruthKind.MASKS, values.astype(np.int16))
+
+
+def _read_boxes(values: Array, picture: TensorSpec, file: str) -> Truth:
+    form = (
+        f"{file}: '{BOXES}' must have the shape (samples, boxes, {_BOX}), with rows of class, "
+        "centre x, centre y, width and height as shares of the picture, and class "
+        f"{NO_BOX} in unused rows"
+    )
+    if values.ndim != 3 or values.shape[2] != _BOX:
+        raise UsageError(f"{form}; it has {values.shape}")
+    boxes = values.astype(np.float64)
+    boxes[(boxes[..., 3:] <= 0).any(axis=-1), 0] = NO_BOX  # rows of zeros fill up too
+    used = boxes[boxes[..., 0] != NO_BOX]
+    if used.size and (np.abs(used[:, 1:]).max() > _MAX_OVERHANG or not is_whole(used[:, 0])):
+        raise UsageError(f"{form}; divide pixels by the picture's size")
+    sizes = set(sizes_by_layout(picture.shape).values())
+    return Truth(TruthKind.BOXES, boxes, min(sizes)[1::-1] if len(sizes) == 1 else ())

@@ -1,0 +1,643 @@
+"""Decides what each column of a table is: an input, the time, the labels, the groups or unused.
+
+Columns of text get their roles before the numbers are parsed. A column of numbers that is headed
+``subject`` or ``activity`` may as well be an input, so it gets its role only if the model does not
+need it. Without a model, the values show which columns only count rows or mark recordings.
+"""
+
+from __future__ import annotations
+
+import re
+from collections import Counter
+from collections.abc import Collection, Sequence
+from dataclasses import dataclass, replace
+
+import numpy as np
+
+from tinymlaas.contract.errors import UsageError
+from tinymlaas.models.arrays import Array
+from tinymlaas.models.column_names import to_key
+from tinymlaas.samples.readers.naming import GROUPS, LABELS, is_label, name_list
+from tinymlaas.samples.readers.numbers import is_whole
+from tinymlaas.samples.readers.tables import headings
+from tinymlaas.samples.readers.tables.clocks import is_stamp
+from tinymlaas.samples.readers.tables.parsed_table import ColumnSelection, Table, UnfitLog
+from tinymlaas.system.host import quote_argument
+
+TARGETS = "targets"
+MIN_ROW_WINDOW = 24
+"""So many values in a row are a window, and not the axes of one reading."""
+_MAX_CLASSES = 100
+_RARE_CHANGES = 0.02  # of a log's rows
+_NEIGHBOURS = 8
+_MAX_EXTRA_COLUMNS = 2  # columns beside the axes; three may be another sensor
+_RISING = 0.95  # of the steps of a counter or a clock, which starts anew with each recording
+_MIN_ROWS = 16  # fewer show no pattern
+_TARGET_HEADINGS = (r"(target|label)s?([ _.-].+|[0-9]+)", r"y[_ ]?[0-9]+")
+
+
+@dataclass(frozen=True)
+class TextRoles:
+    """Which columns hold a table's labels and groups. These columns are read as text.
+
+    Attributes:
+        label: The index of the label column, if any.
+        group: The index of the group column, if any.
+        is_label_named: Whether the user named the label column.
+        lacking: An error message for each column that the user named and the table lacks.
+    """
+
+    label: int | None = None
+    group: int | None = None
+    is_label_named: bool = False
+    lacking: tuple[str, ...] = ()
+
+
+@dataclass(frozen=True)
+class ColumnRoles:
+    """The positions of a table's columns, by what they are used for.
+
+    Attributes:
+        data: The model's inputs, in the model's order.
+        label: The column with the classes, if any.
+        times: The columns with time stamps.
+        by_name: Whether `data` was ordered by matching known headings.
+    """
+
+    data: list[int]
+    label: int | None
+    times: list[int]
+    by_name: bool = False
+
+
+# --------------------------------------------------------------------------------- columns of text
+
+
+def find_text_roles(
+    names: Sequence[str], first: Sequence[str], worded: Sequence[int], named: ColumnSelection
+) -> TextRoles:
+    """Find a table's label and group columns: as `named` by the user, or else by guessing.
+
+    `names` are the headings, if any. `first` is the first row. Only the columns in `worded`, which
+    hold text, are guessed.
+    """
+    wanted = {"--label-column": named.label, "--group-column": named.group}
+    found = {flag: _find_named(names, len(first), x) for flag, x in wanted.items() if x}
+    has = name_list([each[:40] for each in names]) if names else f"{len(first)} without headings"
+    lacking = tuple(
+        f"has no single column '{str(wanted[flag])[:40]}' (it has {has}): give {flag} a heading, "
+        "or a number from 1"
+        for flag, at in found.items()
+        if at is None
+    )
+    label, group = (found.get(flag) for flag in wanted)
+    free = [at for at in worded if at not in (label, group)]
+    is_named = label is not None
+    if label is None and names:
+        signs = (LABELS.__eq__, is_label, headings.may_be_label)
+        label = next((at for sign in signs for at in free if sign(names[at])), None)
+    elif label is None and named.guesses_labels:
+        words = [at for at in free if first[at] and not is_stamp(first[at])]
+        label = words[0] if len(words) == 1 else None
+    if group is None and names:
+        place = headings.find_group_heading([names[at] for at in free])
+        group = None if place is None else free[place]
+    return TextRoles(label, group, is_named, lacking)
+
+
+def list_unused_columns(
+    names: Sequence[str], among: Sequence[int], signal: ColumnSelection
+) -> list[int]:
+    """Return the column indices in `among` that ``--columns`` omits, except labels and times."""
+    if not signal.columns or signal.layout:
+        return []
+    needed = {_find_named(names, max(among) + 1, each) for each in signal.columns}
+    needed |= _find_labels_and_times(names)
+    return [] if None in needed else [at for at in among if at not in needed]
+
+
+def are_columns_spare(
+    doubtful: Collection[int], names: Sequence[str], among: Sequence[int], signal: ColumnSelection
+) -> bool:
+    """Return whether the inputs are complete without the `doubtful` columns `among` a table's.
+
+    A model that reads by position spares none, since the next column would take its place.
+    """
+    roles = _find_labels_and_times(names)
+    if roles.intersection(doubtful):
+        return False
+    if wanted := signal.columns or signal.named or signal.known_headings:
+        inputs = (each for each in wanted if not _find_labels_and_times([each]))
+        found = {_find_named(names, max(among) + 1, each) for each in inputs}
+        if signal.columns or None not in found:
+            return found.isdisjoint(doubtful)
+    axes = {at for each in headings.find_xyz_columns(names) for at in each}
+    if axes.intersection(doubtful):
+        return False
+    if signal.takes_row_windows:  # there is no model yet
+        return len(axes | set(among).difference(roles, doubtful)) > len(doubtful)
+    return len(axes) == signal.width
+
+
+def _find_labels_and_times(names: Sequence[str]) -> set[int]:
+    signs = (is_label, headings.may_be_label, headings.is_time)
+    return {at for at, name in enumerate(names) if any(sign(name) for sign in signs)}
+
+
+def _find_named(names: Sequence[str], width: int, wanted: str) -> int | None:
+    if found := headings.find_heading(names, wanted):
+        return found[0] if len(found) == 1 else None
+    is_number = wanted.isdecimal() and len(wanted) < 10 and 0 < int(wanted) <= width
+    return int(wanted) - 1 if is_number else None
+
+
+# ------------------------------------------------- labels, groups and true values that are numbers
+
+
+def take_role_columns(table: Table, size: int | None, signal: ColumnSelection, name: str) -> Table:
+    """Turn numeric columns such as ``activity`` or ``subject`` into a table's labels and groups.
+
+    A column is taken only if the model does not need it as an input. `size` is the number of values
+    in the model's input, and `name` the file's name for messages.
+
+    Raises:
+        UnfitLog: it lacks a column that the user named, and does not suit the model as it is.
+    """
+    if table.lacking and _find_needed(table, size, signal, name) is None:
+        raise UnfitLog(f"{name}: {table.lacking[0]}")
+    table = replace(table, remarks=(*table.remarks, *table.lacking))
+    if not table.columns:
+        return _take_label_at_end(table, size, signal)
+    roles = _find_roles_by_heading(table)
+    if not roles or len(roles) == len(table.columns):
+        return table
+    if (needed := _find_needed(table, size, signal, name)) is not None:
+        return _take(table, {role: at for role, at in roles.items() if at not in needed})
+    tried = [_take(table, each) for each in (roles, *({role: roles[role]} for role in roles))]
+    return next((x for x in tried if _find_needed(x, size, signal, name) is not None), tried[0])
+
+
+def split_target_columns(table: Table, size: int | None) -> tuple[Table, Array | None]:
+    """Split the target columns off a table; return the remaining table and the targets.
+
+    They are only taken out if the model's `size` inputs do not need them, since y1 and y2 may as
+    well be coordinates.
+    """
+    for heading in (re.compile(each, re.IGNORECASE) for each in _TARGET_HEADINGS):
+        found = [at for at, name in enumerate(table.columns) if heading.fullmatch(name.strip())]
+        kept = [at for at in range(len(table.columns)) if at not in found]
+        if found and size is not None and len(kept) == size:
+            return table.keep_columns(kept), table.values[:, found]
+    return table, None
+
+
+def _is_stepwise(values: Array) -> bool:
+    """Return whether a log's column has whole numbers that seldom change, as labels do."""
+    changes = np.count_nonzero(np.diff(values))
+    return is_whole(values) and bool(changes <= _RARE_CHANGES * len(values))
+
+
+def _find_label_end(values: Array) -> int | None:
+    """Return the index of the first or last column if it looks like labels; None if both do.
+
+    The result is also None if neither does.
+    """
+    last = values.shape[1] - 1
+    sides = {0: values[:, 1 : 1 + _NEIGHBOURS], last: values[:, -1 - _NEIGHBOURS : -1]}
+    found = [at for at, beside in sides.items() if last and _has_classes(values[:, at], beside)]
+    return found[0] if len(found) == 1 else None
+
+
+def _has_classes(column: Array, beside: Array) -> bool:
+    kinds = len(np.unique(column))
+    if not is_whole(column) or not 2 <= kinds <= min(_MAX_CLASSES, len(column) // 2):
+        return False
+    return all(not is_whole(each) or len(np.unique(each)) > 3 * kinds for each in beside.T)
+
+
+def _find_roles_by_heading(table: Table) -> dict[str, int]:
+    groups = headings.find_group_heading(table.columns)
+    labels = [at for at, each in enumerate(table.columns) if headings.may_be_label(each)]
+    certain = [each for each in table.columns if is_label(each) and each.casefold() != "y"]
+    found = {} if groups is None or table.groups is not None else {GROUPS: groups}
+    if len(labels) == 1 and table.words is None and not certain:
+        found[LABELS] = labels[0]
+    return found
+
+
+def _find_needed(
+    table: Table, size: int | None, signal: ColumnSelection, name: str
+) -> Collection[int] | None:
+    """Return the indices of the columns that feed the model; None if the table does not fit it."""
+    try:
+        found = assign_column_roles(table, size, signal, name)
+    except UnfitLog:
+        return None
+    fits = len(found.data) in (signal.width, size) or (signal.apart and not found.by_name)
+    return found.data if fits or signal.columns or (found.by_name and signal.named) else None
+
+
+def _take_label_at_end(table: Table, size: int | None, signal: ColumnSelection) -> Table:
+    """Move a spare first or last column of a headerless table to its labels, if it has classes."""
+    rows, width = table.values.shape
+    if table.words is not None or signal.columns or not signal.guesses_labels:
+        return table
+    found = None
+    if signal.width == width - 1:
+        ends = [at for at in (0, width - 1) if _is_stepwise(table.values[:, at])]
+        found = ends[0] if len(ends) == 1 and np.ptp(table.values[:, ends[0]]) else None
+    elif size == width - 1 or (size in (None, signal.width) and width > MIN_ROW_WINDOW):
+        is_open = size == width - 1 or signal.takes_row_windows
+        found = _find_label_end(table.values) if is_open and rows else None
+    return table if found is None else _take(table, {LABELS: found})
+
+
+def _take(table: Table, roles: dict[str, int]) -> Table:
+    if not roles:
+        return table
+    kept = [at for at in range(table.values.shape[1]) if at not in roles.values()]
+    for role, at in roles.items():
+        shown = f"'{table.columns[at][:40]}'" if table.columns else table.places[at] + 1
+        table = replace(table, remarks=(*table.remarks, f"column {shown} has the {role}"))
+        cells = table.values[:, at].copy()
+        if role == GROUPS:
+            table = replace(table, groups=cells)
+        else:
+            table = replace(table, words=cells, are_labels_settled=True)
+    return table.keep_columns(kept)
+
+
+# ------------------------------------------------------------------ a model's inputs, and the time
+
+
+def assign_column_roles(
+    table: Table, size: int | None, signal: ColumnSelection, name: str
+) -> ColumnRoles:
+    """Decide which of a table's columns are the model's inputs, the labels and the time stamps.
+
+    A row is a sample of `size` values, or one time step of `signal.width` values. Columns that the
+    user or the model names are used first; otherwise the headings decide.
+
+    Raises:
+        UnfitLog: the columns are not there, or their headings leave the choice open.
+    """
+    names, everything = table.columns, range(table.values.shape[1])
+    if signal.columns:
+        if signal.layout not in (None, (names, len(everything))):
+            raise UnfitLog(
+                f"{name}: has other columns than most logs: leave it out with --file-pattern"
+            )
+        data = [_find_column(table, wanted, name) for wanted in signal.columns]
+        if signal.width and len(data) % signal.width:
+            raise UnfitLog(
+                f"{name}: --columns names {len(data)} columns, but a reading has {signal.width}"
+            )
+        others = [at for at in range(len(names)) if at not in data]
+        label = _find_label_column(names, others, sure=_has_axis_y(names, log=True))
+        times = _find_time_columns(table) or _find_by_time_unit(table, others)
+        return ColumnRoles(data, label, times)
+    if not names:
+        return ColumnRoles(list(everything), None, [])
+    if not signal.width and (data := _find_named_columns(names, signal.named, name)):
+        others = [at for at in everything if at not in data]
+        return ColumnRoles(data, _find_label_column(names, others, sure=False), [], by_name=True)
+    order = find_known_order(names, signal.known_headings)
+    is_moved = order != list(everything)
+    table = table.keep_columns(order) if is_moved else table
+    found = _guess_roles(table, size, signal, name)
+    taken = [table.columns[at] for at in sorted(found.data)]
+    check_known_places(taken, signal.known_headings, name)
+    label = None if found.label is None else order[found.label]
+    data, times = ([order[at] for at in each] for each in (found.data, found.times))
+    return ColumnRoles(data, label, times, by_name=is_moved)
+
+
+def find_known_order(names: Sequence[str], known: Sequence[str]) -> list[int]:
+    """Return the column indices, reordered so that `known` headings are in their known order.
+
+    All other columns keep their places.
+    """
+    exact = {heading: at for at, heading in enumerate(known)}
+    loose = {to_key(heading): at for at, heading in enumerate(known)}
+    ranks = {at: exact.get(each, loose.get(to_key(each), -1)) for at, each in enumerate(names)}
+    found = [at for at, rank in ranks.items() if rank >= 0]
+    if len({ranks[at] for at in found}) < len(found):  # equal headings tell no order
+        return list(ranks)
+    in_order = iter(sorted(found, key=ranks.__getitem__))
+    return [at if rank < 0 else next(in_order) for at, rank in ranks.items()]
+
+
+def check_known_places(taken: Sequence[str], known: Sequence[str], name: str) -> None:
+    """Refuse a table that has unknown headings, and a `known` one in the wrong position.
+
+    `known` are the model's headings, and `taken` those of the columns that will be read.
+
+    Raises:
+        UnfitLog: a known column is in the wrong position.
+    """
+    keys = [*map(to_key, taken)]
+    present, all_known = set(keys), set(map(to_key, known))
+    expected = [
+        x for x in known if to_key(x) in present or not (is_label(x) or headings.is_time(x))
+    ]
+    if present <= all_known or len(expected) != len(keys):
+        return
+    if any(key in all_known and key != to_key(x) for key, x in zip(keys, expected, strict=True)):
+        lacking = name_list([repr(x[:40]) for x in expected if to_key(x) not in present])
+        raise UnfitLog(
+            f"{name}: has no column of numbers {lacking}, with which the module was compiled: "
+            "rename one, or give --columns the headings in the model's order"
+        )
+
+
+def _guess_roles(table: Table, size: int | None, signal: ColumnSelection, name: str) -> ColumnRoles:
+    """Guess the input, label and time columns from their headings, if nobody has named them.
+
+    `size` is the number of values in the model's input. Raises UnfitLog if a log does not fit it.
+    """
+    names, everything = table.columns, range(table.values.shape[1])
+    wanted = signal.width or size
+    times = _find_time_columns(table) if wanted else []
+    likely = [0] if headings.begins_like_time(names[0]) else _find_by_time_unit(table, everything)
+    if not times and wanted and likely:
+        alone = _assign_roles(names, likely, wanted, log=True)
+        whole = _assign_roles(names, [], wanted, log=True)
+        times = likely if len(whole.data) != wanted and not len(alone.data) % wanted else []
+    if signal.width:
+        return _roles_for_readings(names, times, signal.width, signal.known_headings, name)
+    plain = _assign_roles(names, [], size, log=False)
+    if table.words is not None and len(names) == size:  # the labels are words, in another column
+        plain = ColumnRoles(list(everything), None, [])
+    if not times or size is None:
+        return plain
+    # In a table of samples the time is a feature like any other, if the model has room for it.
+    timeless = _assign_roles(names, times, size, log=True)
+    y_is_axis = plain.label in timeless.data and "x" in map(str.casefold, names)
+    if len(plain.data) == size and not y_is_axis:
+        return plain
+    return timeless if timeless.data and not len(timeless.data) % size else plain
+
+
+def _find_named_columns(names: Sequence[str], wanted: Sequence[str], name: str) -> list[int]:
+    """Return the index in `names` of each heading in `wanted`; empty if none of them is there.
+
+    Raises:
+        UnfitLog: the table has only some of them, so that the rest might be taken in a wrong order.
+    """
+    exact = {heading: at for at, heading in enumerate(names)}
+    keys = Counter(map(to_key, names))
+    loose = {key: at for at, key in enumerate(map(to_key, names)) if keys[key] == 1}
+    found = [exact.get(each, loose.get(to_key(each))) for each in wanted]
+    lacking = [repr(each[:40]) for each, at in zip(wanted, found, strict=True) if at is None]
+    if 0 < len(lacking) < len(wanted):
+        raise UnfitLog(
+            f"{name}: has no column of numbers {name_list(lacking)}, which the model takes: add "
+            "it, or give --columns the headings in the model's order"
+        )
+    return [at for at in found if at is not None]
+
+
+def _assign_roles(
+    names: Sequence[str], times: list[int], width: int | None, *, log: bool
+) -> ColumnRoles:
+    """Find the label column by the headings `names`; all others but the `times` become inputs.
+
+    `width` is the number of inputs expected, if known. `log` says that rows are time steps.
+    """
+    left = [at for at in range(len(names)) if at not in times]
+    sure = _has_axis_y(names, log=log) or len(left) == width
+    label = _find_label_column(names, left, sure=sure) if len(left) > 1 else None
+    return ColumnRoles([at for at in left if at != label], label, times)
+
+
+def _has_axis_y(names: Sequence[str], *, log: bool) -> bool:
+    """Return whether the column y is a sensor's axis, and so not a column of labels.
+
+    In a `log` it is if there are columns x and z too. In a table of samples it must be between
+    them.
+    """
+    axes = "".join(name for name in map(str.casefold, names) if name in ("x", "y", "z"))
+    return set(axes) == set("xyz") if log else axes in ("xyz", "zyx")
+
+
+def _find_label_column(names: Sequence[str], among: Sequence[int], *, sure: bool) -> int | None:
+    """Find the one column of labels `among` a table's columns; None if none or several.
+
+    With `sure`, a column headed y does not count as labels.
+    """
+    found = [at for at in among if is_label(names[at])]
+    found = [at for at in found if names[at] == LABELS] or found
+    certain = [at for at in found if names[at].casefold() != "y"]
+    found = certain if certain or sure else found
+    return found[0] if len(found) == 1 else None
+
+
+def _find_time_columns(table: Table) -> list[int]:
+    """Return the indices of a sensor log's time stamp columns."""
+    if found := [at for at, name in enumerate(table.columns) if headings.is_time(name)]:
+        return found
+    short = [at for at, name in enumerate(table.columns) if headings.may_be_time(name)]
+    return [at for at in short if table.clock is None and _is_monotonic(table.values[:, at])][:1]
+
+
+def _find_by_time_unit(table: Table, among: Sequence[int]) -> list[int]:
+    """Return the first column with a unit of time in its heading whose values only rise or fall."""
+    timed = [at for at in among if headings.has_time_unit(table.columns[at])]
+    return [at for at in timed if _is_monotonic(table.values[:, at])][:1]
+
+
+def _is_monotonic(values: Array) -> bool:
+    steps = np.diff(values)
+    return len(steps) > 1 and bool((steps > 0).all() or (steps < 0).all())
+
+
+def _roles_for_readings(
+    names: Sequence[str], times: list[int], width: int, known: Sequence[str], name: str
+) -> ColumnRoles:
+    found = _assign_roles(names, times, width, log=True)
+    familiar = [at for at in found.data if names[at] in known]
+    data = familiar if len(familiar) == len(known) == width else found.data
+    triples = [
+        [data[at] for at in each] for each in headings.find_xyz_columns([names[at] for at in data])
+    ]
+    if len(data) == width:
+        places = {at: axis for each in triples for at, axis in zip(sorted(each), each, strict=True)}
+        return replace(found, data=[places.get(at, at) for at in data])
+    axes = headings.find_window_axes([names[at] for at in data])
+    has_steps = len(axes) == width and len(data) >= MIN_ROW_WINDOW  # also as in x[0]
+    is_numbered = has_steps or all(headings.is_numbered(names[at]) for at in data)
+    if data and is_numbered and not len(data) % width:
+        # Each row is a clip. Its headings may show that one axis follows the other.
+        steps = [data[at] for step in zip(*axes, strict=True) for at in step]
+        return replace(found, data=steps, by_name=True) if len(axes) == width else found
+    if 3 * len(triples) == width and len(data) <= width + _MAX_EXTRA_COLUMNS:
+        return replace(found, data=[at for each in triples for at in each])
+    if not times and not triples:
+        return found  # the headings say nothing
+    columns = "1 column" if len(data) == 1 else f"{len(data)} columns"
+    has = f"has {columns} of readings ({name_list([names[at][:40] for at in data])})"
+    if found.label is not None:
+        has += f" and labels in '{names[found.label][:40]}'"
+    if len(data) < width:
+        beside = "; a time stamp is used as an input only if --columns names it" if times else ""
+        raise UnfitLog(f"{name}: {has}, but the model takes {width}{beside}")
+    example = [at for each in triples for at in each] if 3 * len(triples) > width else data
+    raise UnfitLog(
+        f"{name}: {has}, but the model takes {width}: choose them, as in --columns "
+        + quote_argument(",".join(names[at][:40] for at in example[:width][:12]))
+    )
+
+
+def _find_column(table: Table, wanted: str, name: str) -> int:
+    """Return the index of the column `wanted`, given as a heading or as a number from 1.
+
+    A heading's case and unit may differ. Raises UnfitLog unless exactly one column matches.
+    """
+    found = headings.find_heading(table.columns, wanted)
+    if len(found) == 1:
+        return found[0]
+    if found:
+        raise UnfitLog(
+            f"{name}: several columns are headed '{wanted[:40]}': give --columns the whole "
+            "heading, or the column's number"
+        )
+    if wanted.isdecimal() and len(wanted) < 10 and int(wanted) - 1 in table.places:
+        return table.places.index(int(wanted) - 1)
+    has = name_list([each[:40] for each in table.columns]) if table.columns else "no headings"
+    raise UnfitLog(
+        f"{name}: has no column of numbers '{wanted[:40]}' (it has {has}): give --columns their "
+        "headings, or their numbers from 1"
+    )
+
+
+# --------------------------------------------------------------------------------- without a model
+
+
+def count_reading_columns(table: Table, signal: ColumnSelection) -> int:
+    """Return the number of a log's sensor columns, such as 3 for ``time,x,y,z,label``."""
+    return len(signal.columns or find_reading_columns(table).data)
+
+
+def find_reading_columns(table: Table) -> ColumnRoles:
+    """Sort a log's columns into sensor values, label and time stamps, without knowing a model."""
+    everything = range(table.values.shape[1])
+    if not table.columns:
+        return ColumnRoles(list(everything), None, [])
+    times = _find_time_columns(table) or _find_by_time_unit(table, everything)
+    return _assign_roles(table.columns, times, None, log=True)
+
+
+def check_label_words(tables: Sequence[Table], signal: ColumnSelection, name: str) -> None:
+    """Raise UsageError if it is unclear whether the logs' paths or a column give their labels.
+
+    That is so if logs without headings have a column of varying text, and the user named no
+    columns.
+    """
+    if signal.guesses_labels or signal.label or signal.columns or tables[0].columns:
+        return
+    if any(x.words is not None and len(np.unique(x.words)) > 1 for x in tables):
+        column = next(at for at in range(len(tables[0].places) + 1) if at not in tables[0].places)
+        raise _doubt_error(name, str(column + 1))
+
+
+def _doubt_error(name: str, column: str) -> UsageError:
+    quoted = quote_argument(column)
+    return UsageError(
+        f"{name}: column {column} may hold the labels: give --label-column {quoted}, or "
+        f"--group-column {quoted} if it tells recordings apart, or name the readings with --columns"
+    )
+
+
+def find_unusual_times(table: Table, found: ColumnRoles) -> list[int]:
+    """Find a time column that has no standard heading; return a list of at most one index.
+
+    The column must be unused and rising. If there are headings, its heading must contain "time".
+    """
+    spare = [at for at in range(table.values.shape[1]) if at not in (*found.data, found.label)]
+    timed = [at for at in spare if not table.columns or "time" in table.columns[at].casefold()]
+    return [at for at in timed if _is_rising(table.values[:, at])][:1]
+
+
+def drop_counters_and_marks(
+    tables: Sequence[Table],
+    found: ColumnRoles,
+    signal: ColumnSelection,
+    notes: list[str],
+    name: str,
+) -> tuple[ColumnRoles, ColumnSelection]:
+    """Drop the input columns that only rise or seldom change, because they would leak the class.
+
+    Also sorts the axes as x, y, z, and adds to `notes`. If the logs have no headings or labels, a
+    column that seldom changes becomes the label column of the returned selection.
+
+    Raises:
+        UsageError: it is unclear whether such a column holds the labels.
+    """
+    first = tables[0]
+    names = [first.columns[at] for at in found.data] if first.columns else []
+    triples = headings.find_xyz_columns(names)
+    in_order = {at: axis for each in triples for at, axis in zip(sorted(each), each, strict=True)}
+    data = [found.data[in_order.get(at, at)] for at in range(len(found.data))]
+    free = [at for place, at in enumerate(found.data) if place not in in_order]
+    if min(len(each.values) for each in tables) < _MIN_ROWS or signal.width == len(data):
+        return replace(found, data=data), signal
+    marks = [at for at in free if all(_is_stepwise(x.values[:, at]) for x in tables)]
+    rising = [at for at in free if all(_is_rising(x.values[:, at]) for x in tables)]
+    rising = [at for at in rising if at not in marks]
+    kept = [at for at in data if at not in (*rising, *marks)]
+    if not kept:
+        return replace(found, data=data), signal
+    changing = [at for at in marks if any(np.ptp(x.values[:, at]) for x in tables)]
+    is_settled = signal.width and first.columns and not signal.guesses_labels  # as for a model
+    if changing and first.words is None and found.label is None and not is_settled:
+        column = first.name_column(changing[-1])
+        if first.columns or changing[1:] or not signal.guesses_labels:
+            raise _doubt_error(name, column)
+        signal = replace(signal, label=column)
+        notes.append(f"column {column} has the labels")
+        marks.remove(changing[-1])
+    notes += _describe_left_out(first, {"only rise, as times do": rising, "seldom change": marks})
+    return replace(found, data=kept), signal
+
+
+def choose_feature_columns(table: Table, notes: list[str]) -> list[int]:
+    """Return the indices of a table's columns to train on.
+
+    Labels, times, row numbers and mostly empty columns are left out. `notes` reports the last two.
+    """
+    found = find_reading_columns(table)
+    data = found.data
+    if table.words is not None and found.label is not None:
+        is_coordinate = table.columns[found.label].casefold() == "y"
+        data = sorted([*data, found.label]) if is_coordinate else data
+    empty = [at for at in data if np.isnan(table.values[:, at]).mean() > 0.5]
+    serial = [at for at in data if _is_serial_number(table, at)]
+    kept = [at for at in data if at not in (*empty, *serial)]
+    if not kept:
+        return data
+    notes += _describe_left_out(table, {"number the rows": serial, "are mostly empty": empty})
+    return kept
+
+
+def _is_serial_number(table: Table, at: int) -> bool:
+    steps = np.diff(table.values[:, at])
+    counts = len(steps) >= _MIN_ROWS and np.mean(steps == 1) >= _RISING
+    is_named_id = to_key(table.name_column(at)).split("_")[-1] == "id"  # but so is a current
+    return bool(counts) or (is_named_id and is_whole(np.nan_to_num(table.values[:, at])))
+
+
+def _describe_left_out(table: Table, by_reason: dict[str, list[int]]) -> list[str]:
+    names = {why: [table.name_column(at)[:40] for at in own] for why, own in by_reason.items()}
+    return [
+        f"left out columns that {why}: {name_list(own)}; to use them, name them in --columns"
+        for why, own in names.items()
+        if own
+    ]
+
+
+def _is_rising(values: Array) -> bool:
+    """Return whether a column's values nearly always rise, like a time stamp or a counter."""
+    steps = np.diff(values)
+    ups, downs = np.count_nonzero(steps > 0), np.count_nonzero(steps < 0)
+    counts = ups > 2 and 2 * np.count_nonzero(steps == 1) > ups  # some may be discarded
+    return bool(ups >= _RISING * (ups + downs) and (counts or ups > len(steps) / 4))

@@ -1,0 +1,200 @@
+"""Reads a sensor's log, a table with a row for each reading, as the signal that a model takes.
+
+`column_roles` has chosen the columns. Time stamps never reach the model unless the
+user names them: they give the order of the rows, and the rate.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import dataclass
+
+import numpy as np
+
+from tinymlaas.contract.codes import Code, about_file
+from tinymlaas.models.arrays import Array
+from tinymlaas.models.column_names import to_key
+from tinymlaas.samples.readers.naming import name_list
+from tinymlaas.samples.readers.resampling import resample
+from tinymlaas.samples.readers.tables import headings
+from tinymlaas.samples.readers.tables.clocks import Clock
+from tinymlaas.samples.readers.tables.column_roles import (
+    ColumnRoles,
+)
+from tinymlaas.samples.readers.tables.parsed_table import ColumnSelection, Table, UnfitLog
+from tinymlaas.samples.readers.tables.time_stamps import (
+    LogTiming,
+    check_timing,
+    measure_rate,
+    note_unchecked_rate,
+)
+from tinymlaas.system.host import quote_argument
+
+_MAX_RATIO = 100  # between two rates; beyond it a unit is wrong
+_MAX_VALUES = 1 << 26  # after resampling
+
+
+@dataclass(frozen=True)
+class LogClock:
+    """Maps the time of a log's playback to the log's own time stamps.
+
+    Attributes:
+        start: The log's time at the start of the playback.
+        lags: [2, points], in seconds: playback times, and how far the log's clock is ahead at each.
+    """
+
+    start: float
+    lags: Array
+
+
+def find_log_rate(table: Table, found: ColumnRoles) -> tuple[float, str] | None:
+    """Return the rate in hertz that a log's time stamps show, and a remark if it is a guess."""
+    names = table.columns or [f"column {place + 1}" for place in table.places]
+    stamps = [(names[at], table.values[:, at], headings.time_unit(names[at])) for at in found.times]
+    if (clock := table.clock) is not None and not clock.unreadable:
+        stamps.append((clock.heading, clock.seconds, "s"))
+    if not stamps:
+        return None
+    heading, column, unit = next((each for each in stamps if each[2]), stamps[0])
+    if (measured := measure_rate(column, unit)) is None:
+        return None
+    guess = f"'{heading[:40]}' was taken to be in {measured[1]}; if it is not, give --rate"
+    return measured[0], "" if unit else guess
+
+
+def find_time_span(table: Table, found: ColumnRoles) -> tuple[float, float] | None:
+    """Return a log's earliest and latest time stamp, in its own unit; None if it has none.
+
+    Of several clocks, the one with the largest values is taken: a date, and not an uptime.
+    """
+    clocks = [table.values[:, at] for at in found.times]
+    clocks += [] if table.clock is None else [table.clock.seconds]
+    known = (each[np.isfinite(each)] for each in clocks)
+    return max(((float(x.min()), float(x.max())) for x in known if len(x)), default=None)
+
+
+def describe_column_use(table: Table, found: ColumnRoles, signal: ColumnSelection) -> list[str]:
+    """Return remarks on which columns were used, and which were not."""
+    names = [name[:40] for name in table.columns] or [str(at + 1) for at in table.places]
+    used = set(found.data)
+    times = [at for at in found.times if at not in used]
+    unused = [at for at in range(len(names)) if at not in used and at not in (*times, found.label)]
+    clocks = [names[at] for at in times[:1]]
+    if not clocks and table.clock is not None and np.isfinite(table.clock.seconds).any():
+        clocks = [table.clock.heading[:40]]
+    remarks = [f"the column '{name}' is the time and was ignored as an input" for name in clocks]
+    unused = sorted((*unused, *times[1:]))
+    if found.label is not None and table.unlabelled and not table.are_labels_settled:
+        remarks.append(f"the labels are those in '{names[found.label]}': {table.unlabelled}")
+    is_moved = found.data != sorted(found.data)
+    is_log = table.columns and len(found.data) == signal.width
+    if signal.columns or unused or is_log or (is_moved and signal.known_headings):
+        rest = f"; not used: {name_list([names[at] for at in unused])}" if unused else ""
+        remarks.append(
+            f"columns used, in this order: {name_list([names[at] for at in found.data])}{rest}"
+        )
+    elif signal.tells_position and table.columns and not found.by_name:
+        taken = [table.columns[at] for at in found.data]
+        remarks += describe_use_by_position(taken, signal.known_headings)
+    if is_moved and not signal.columns and not found.by_name:
+        as_written = ",".join(names[at] for at in sorted(found.data)[:12])
+        remarks.append(
+            "the axes were put in the order x, y, z; if the model was trained on the file's order, "
+            f"give --columns {quote_argument(as_written)}"
+        )
+    return remarks
+
+
+def describe_use_by_position(taken: Sequence[str], known: Sequence[str]) -> list[str]:
+    """Return a note that columns are read by position, if some headings `taken` are not `known`."""
+    if len(taken) < 2 or {*map(to_key, taken)} <= {*map(to_key, known)}:
+        return []
+    return [Code.READ_BY_POSITION(columns=name_list([each[:40] for each in taken]))]
+
+
+def _best_time_column(
+    table: Table, found: ColumnRoles, rate: float | None
+) -> tuple[str, LogTiming]:
+    """Choose a log's time column, preferably one with a unit; return its heading and its timing."""
+    clocks = [(table.columns[at], table.values[:, at]) for at in found.times]
+    stamps = [(heading, column, headings.time_unit(heading)) for heading, column in clocks]
+    if (clock := table.clock) is not None and not clock.unreadable:
+        stamps.append((clock.heading, _to_seconds(clock, rate), "s"))
+    if not stamps and clock is not None:
+        why = f"{clock.unreadable[:40]!a} in '{clock.heading[:40]}' is not a time: write seconds"
+        return "", LogTiming(remarks=(note_unchecked_rate(rate, why),))
+    if not stamps and rate is not None:
+        why = "no column has time stamps: give one the heading 'time'"
+        return "", LogTiming(remarks=(note_unchecked_rate(rate, why),))
+    if not stamps or len(table.values) < 2:
+        return "", LogTiming()
+    heading, column, unit = next((each for each in stamps if each[2]), stamps[0])
+    return heading, check_timing(column, heading, unit, rate)
+
+
+def _to_seconds(clock: Clock, rate: float | None) -> Array:
+    """Return a log's time stamps in seconds.
+
+    A stamp like 07:30 is read as mm:ss or as hh:mm, whichever better matches the sample `rate`.
+    """
+    known = clock.seconds[np.isfinite(clock.seconds)]
+    if not clock.may_be_hours or rate is None:
+        return clock.seconds
+    too_fast = len(known) / max(float(np.ptp(known)), 1.0) / rate
+    return clock.seconds * 60 if too_fast > 60**0.5 else clock.seconds
+
+
+def compare_clock(table: Table, found: ColumnRoles, rate: float) -> LogClock | None:
+    """Compare a log's time stamps with its playback at `rate` Hz; None if they cannot be used.
+
+    The two drift apart because gaps are not played, and because a sensor may be slightly off its
+    rate without being resampled.
+    """
+    _, seen = _best_time_column(table, found, rate)
+    if seen.seconds is None:
+        return None
+    # Of rows that share a coarse time stamp, only the first was read at that time.
+    rows = np.flatnonzero(np.diff(seen.seconds, prepend=-1.0))
+    rows = rows[1:] if rows[1] > 1 else rows
+    played = rows / (seen.rate or rate)
+    ahead = seen.seconds[rows] - played
+    # A long log needs only the points between which the lag changes by a step of time.
+    changes = np.diff(np.rint(ahead * rate), prepend=np.inf, append=np.inf) != 0
+    lags = np.stack([played, ahead - ahead[0]])[:, changes[:-1] | changes[1:]]
+    return LogClock(seen.start + float(ahead[0]), lags)
+
+
+def order_and_resample(
+    table: Table, found: ColumnRoles, rate: float | None, name: str, *, whole: bool
+) -> tuple[Array, Array, list[str]]:
+    """Reverse a log that runs backwards, and resample it to `rate` Hz if it has another rate.
+
+    `whole` says that the table has all rows of its file. Returns the readings as [readings, width],
+    the table's row that is nearest to each, and remarks for the user.
+
+    Raises:
+        UnfitLog: the log runs backwards and was not read whole, or it cannot be resampled.
+    """
+    values, rows = table.values[:, found.data], np.arange(len(table.values))
+    heading, seen = _best_time_column(table, found, rate)
+    remarks = [about_file(name, remark) for remark in seen.remarks]
+    if seen.reversed:
+        if not whole:
+            raise UnfitLog(
+                f"{name}: has its newest row first, and is too large to reverse: sort it by time"
+            )
+        values, rows = values[::-1], rows[::-1]
+    if seen.rate is None or rate is None:
+        return values, rows, remarks
+    shown = f"{name}: its time stamps show {seen.rate:.4g} Hz"
+    ratio = rate / seen.rate
+    if not 1 / _MAX_RATIO <= ratio <= _MAX_RATIO or values.size * ratio > _MAX_VALUES:
+        raise UnfitLog(
+            f"{shown}, too far from the model's {rate:g} Hz to resample it: check the unit in the "
+            f"heading '{heading[:40]}'"
+        )
+    if not np.isfinite(values).all():
+        raise UnfitLog(f"{shown}, not {rate:g} Hz, and missing values cannot be resampled")
+    values = resample(values, seen.rate, rate, name)
+    nearest = np.rint(np.arange(len(values)) / ratio).astype(np.intp).clip(max=len(rows) - 1)
+    return values, rows[nearest], [*remarks, f"{shown}, so it was resampled to {rate:g} Hz"]

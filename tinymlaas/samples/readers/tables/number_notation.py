@@ -1,0 +1,85 @@
+"""Recognises numbers in a table's cells, and finds their decimal mark and thousands separator."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterable
+
+from tinymlaas.samples.readers.tables.table_text import NotATable, UnclearNumber
+
+CERTAIN_LINES = 1000  # lines after which a decimal mark that was found is certain
+NUMBER = re.compile(
+    r"[+-]?(?:\d[\d.,]*|[.,]\d+)(?:[eE][+-]?\d+)?|[+-]?(?:nan|inf|infinity)", re.IGNORECASE
+)
+_DOTTED_DATE = re.compile(r"\d{1,4}\.\d\d?\.\d{1,4}")
+BOOLEANS = {"true": "1", "false": "0"}
+Row = tuple[int, list[str]]
+"""The number of a line, from 1, and its cells."""
+
+
+def is_number(cell: str) -> bool:
+    """Return whether a cell holds a number, in any notation, or True or False."""
+    if NUMBER.fullmatch(cell):
+        return not _DOTTED_DATE.fullmatch(cell)
+    return cell.casefold() in BOOLEANS
+
+
+def infer_number_separators(rows: Iterable[Row]) -> tuple[str, str]:
+    """Infer a CSV table's decimal mark and thousands separator from its unambiguous numbers.
+
+    Raises:
+        NotATable: two numbers contradict each other, or no number is unambiguous.
+    """
+    shown: dict[str, tuple[int, str]] = {}  # by decimal mark: an example and its line
+    open_: tuple[int, str] | None = None
+    marked: set[str] = set()
+    for count, (at, cells) in enumerate(rows):
+        for cell in cells:
+            if ("." not in cell and "," not in cell) or not is_number(cell):
+                continue
+            marked |= {mark for mark in ".," if mark in cell}
+            mark = _decimal_mark_of(cell)
+            if mark:
+                shown.setdefault(mark, (at, cell))
+            elif open_ is None:
+                open_ = (at, cell)
+        if (
+            shown and count > CERTAIN_LINES
+        ):  # later contradictions are found when the numbers are read
+            break
+    if len(shown) > 1:
+        (first, one), (second, other) = sorted(shown.values())
+        places = f"{_locate(first, one)} and {_locate(second, other)}"
+        raise NotATable(f"{places} have different decimal marks")
+    if not shown and open_ is not None:
+        raise UnclearNumber(
+            f"{_locate(*open_)} may have a decimal mark or a thousands separator: remove the "
+            "separator, or add a decimal digit"
+        )
+    decimal = next(iter(shown), ".")
+    grouping = "." if decimal == "," else ","
+    return decimal, grouping if grouping in marked else ""
+
+
+def _decimal_mark_of(cell: str) -> str:
+    """Return the decimal mark of the number in a CSV cell, or "" if it is ambiguous."""
+    digits = re.sub(r"[eE].*", "", cell.lstrip("+-"))
+    last = max(digits.rfind("."), digits.rfind(","))
+    mark, other = digits[last], "," if digits[last] == "." else "."
+    if other in digits:
+        return mark if digits.count(mark) == 1 else other
+    if digits.count(mark) > 1:
+        return other  # 1.234.567: a repeated mark separates thousands
+    whole, fraction = digits.split(mark)
+    grouped = len(fraction) == 3 and 1 <= len(whole) <= 3 and not whole.startswith("0")
+    return "" if grouped and digits == cell.lstrip("+-") else mark
+
+
+def _locate(line: int, cell: str) -> str:
+    return f"line {line}: {cell[:40]!a}"
+
+
+def has_spaced_decimal_commas(line: str) -> bool:
+    """Return whether a line is like ``0,5 1,25``: each comma lies within a number of its own."""
+    cells = [cell for cell in line.split() if "," in cell]
+    return len(cells) > 1 and all(re.fullmatch(r"[+-]?\d+,\d+([eE][+-]?\d+)?", x) for x in cells)

@@ -1,0 +1,107 @@
+"""Defines a parsed table, and the selection of columns to read from it."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import dataclass, replace
+
+from tinymlaas.contract.errors import UsageError
+from tinymlaas.models.arrays import Array
+from tinymlaas.samples.readers.tables.clocks import Clock
+from tinymlaas.samples.readers.tables.text_columns import TextColumns
+
+
+@dataclass(frozen=True)
+class Table:
+    """A parsed table of numbers.
+
+    Attributes:
+        columns: The headings, if any.
+        values: The numbers, as [rows, columns].
+        lines: Each row's line number in the file.
+        remarks: Notes for the user on how the table was read.
+        unlabelled: Why the label column could not be read as numbers.
+        words: The cells of the label column.
+        places: Each column's position in the file.
+        clock: Time stamps that are not plain numbers, such as dates.
+        groups: The cells of the group column.
+        are_labels_settled: Whether `words` are the labels even if another column has a heading like
+            "label". They may then be numbers.
+        lacking: A message for each column that the user named and the table lacks.
+        takes: Each row's take (repetition), if a log has several.
+        is_sound: Whether the file declares its values to be 16-bit audio.
+        has_subjects: Whether a heading, also of a column of text, names people or machines.
+    """
+
+    columns: tuple[str, ...]
+    values: Array
+    lines: Array
+    remarks: tuple[str, ...] = ()
+    unlabelled: str = ""
+    words: Array | None = None
+    places: tuple[int, ...] = ()
+    clock: Clock | None = None
+    groups: Array | None = None
+    are_labels_settled: bool = False
+    lacking: tuple[str, ...] = ()
+    takes: Array | None = None
+    is_sound: bool = False
+    has_subjects: bool = False
+
+    def keep_columns(self, kept: Sequence[int], *remarks: str) -> Table:
+        """Return the table with only the columns `kept`, in that order, and further `remarks`."""
+        return replace(
+            self,
+            columns=tuple(self.columns[at] for at in kept) if self.columns else (),
+            values=self.values[:, list(kept)],
+            places=tuple(self.places[at] for at in kept),
+            remarks=(*self.remarks, *remarks),
+        )
+
+    def name_column(self, at: int) -> str:
+        """Return a column's heading, or its number if the heading does not tell it from others."""
+        heading = self.columns[at] if self.columns else ""
+        return heading if heading and self.columns.count(heading) == 1 else str(self.places[at] + 1)
+
+
+class UnfitLog(UsageError):
+    """A sensor's CSV log does not match the columns or the rate that the model takes."""
+
+
+@dataclass(frozen=True)
+class ColumnSelection:
+    """Says which columns to read from a table, and how.
+
+    Attributes:
+        width: The number of values in a reading. None if rows are independent samples.
+        rate: The sample rate in hertz, if it is known.
+        columns: The input columns that the user named.
+        named: The model's own names for its columns.
+        apart: Whether each of the `named` columns is a separate input of the model.
+        known_headings: If no columns are named, those with these headings are read in this order.
+        tells_position: Whether to add a remark if columns are read by position.
+        text_columns: The columns that hold categories, or that the model does not use.
+        label: The label column that the user named.
+        group: The group column that the user named.
+        guesses_labels: Whether a spare column of a table without headings may be taken as labels.
+        takes_row_windows: Whether a row may be a whole window of any length.
+        layout: The headings and the column count of the table that `columns` were chosen for.
+        label_is_value: Whether the `label` column holds regression targets, which may be missing.
+        min_take_share: See `ModelTensors`.
+    """
+
+    width: int | None = None
+    rate: float | None = None
+    columns: tuple[str, ...] | None = None
+    named: tuple[str, ...] = ()
+    apart: bool = False
+    known_headings: tuple[str, ...] = ()
+    tells_position: bool = False
+    text_columns: TextColumns | None = None
+    label: str | None = None
+    group: str | None = None
+    guesses_labels: bool = True
+    takes_row_windows: bool = False
+    layout: tuple[tuple[str, ...], int] | None = None
+    label_is_value: bool = False
+    min_take_share: float = 1

@@ -1,0 +1,442 @@
+"""Reads samples from text with one sample per line: CSV, TSV and exports of spreadsheets.
+
+Encoding, separator, header and decimal mark are found from the text itself. A number that could be
+read in two ways is refused, with its line: 1,250 may be 1.25 or 1250.
+"""
+
+from __future__ import annotations
+
+import itertools
+import re
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from contextlib import suppress
+from dataclasses import replace
+
+import numpy as np
+
+from tinymlaas.contract.digest import sha256
+from tinymlaas.models.arrays import Array
+from tinymlaas.samples.readers.naming import is_label, name_list
+from tinymlaas.samples.readers.tables.clocks import (
+    Clock,
+    is_stamp,
+    read_clock,
+    strip_serial_monitor,
+)
+from tinymlaas.samples.readers.tables.column_roles import are_columns_spare, list_unused_columns
+from tinymlaas.samples.readers.tables.headings import (
+    is_subject,
+    is_time,
+    may_be_time,
+)
+from tinymlaas.samples.readers.tables.number_notation import (
+    Row,
+    infer_number_separators,
+    is_number,
+)
+from tinymlaas.samples.readers.tables.parsed_table import ColumnSelection, Table
+from tinymlaas.samples.readers.tables.table_dialect import (
+    EMPTY,
+    MISSING,
+    SEPARATORS,
+    SPACE,
+    Dialect,
+    detect_dialect,
+    detect_separator,
+    find_declared_separator,
+    split_line,
+    with_decimal_mark,
+)
+from tinymlaas.samples.readers.tables.table_text import (
+    HEAD_LINES,
+    NotATable,
+    read_text,
+    split_lines,
+    strip_final_semicolons,
+)
+from tinymlaas.samples.readers.tables.takes import number_takes, remove_take_marks
+from tinymlaas.samples.readers.tables.text_columns import TextColumns, UnknownCategory
+from tinymlaas.samples.user_files.excerpts import Excerpt, ExcerptReader
+
+_SPARE = 100  # extra lines to read, for headers and empty lines
+_ALIKE = 8  # lines whose numbers must be written alike, to notice one that is cut off
+_MAX_LABEL_CHARS = 200  # NumPy gives every cell the room of the longest
+_TOTAL = re.compile(r"(grand )?totals?:?|sum(me)?:?|gesamt:?", re.IGNORECASE)
+_COMMENT = re.compile(r"#(?!N/A|[A-Z/0]+[!?])")  # but not a spreadsheet's error, such as #DIV/0!
+_UNNAMED = ColumnSelection()
+
+
+def read_table(
+    file: ExcerptReader,
+    rows: int | None = None,
+    *,
+    gaps: bool = False,
+    log: bool = False,
+    signal: ColumnSelection = _UNNAMED,
+) -> Table:
+    """Return the table in `file`, or its first `rows`; with `gaps`, missing values are NaN.
+
+    In a sensor's `log`, times of day are read too, and the last line may be cut off. The
+    categories of the `signal`'s text columns become their codes. Its columns of labels and groups
+    may hold anything.
+
+    Raises:
+        NotATable: it is no text, or a line has anything but numbers, or an ambiguous number.
+    """
+    text = read_text(file, None if rows is None else rows + _SPARE)
+    lines, stamps = strip_serial_monitor(split_lines(text))
+    marks = remove_take_marks(lines)
+    if signal.text_columns is not None:
+        lines = _encode_categories(lines, signal.text_columns, gaps=gaps)
+    lines = strip_final_semicolons(lines)
+    form = detect_dialect(lines, signal)
+    body = lines[form.begin :]
+    if total := _find_total_line(body, form):
+        remark = f"its last line, {form.begin + total + 1}, is a total and was not read"
+        body, form = [*body[:total], ""], replace(form, remarks=(*form.remarks, remark))
+    if log and (cut := _find_truncated_line(body, form)):
+        remark = f"its last line, {form.begin + cut + 1}, is cut off and was not read"
+        body, form = body[:cut], replace(form, remarks=(*form.remarks, remark))
+    form = with_decimal_mark(form, body)
+    try:
+        values = _parse(body, form, rows)
+    except NotATable:
+        sparse = _with_sparse_labels(form, body) if log else None
+        lenient = _drop_spare_columns_with_units(sparse or form, body, signal)
+        lenient = _without_unused_text(lenient, body, signal)
+        if not gaps and lenient == form:
+            raise
+        form = lenient
+        values = _parse(body, replace(form, gaps=gaps), rows)  # slower, so only if it is needed
+    names = tuple(form.columns[column] for column in form.used) if form.columns else ()
+    clock = _read_time_column(body, form, len(values)) if log else None
+    numbers = _line_numbers(body, form, len(values))
+    if log and stamps and clock is None and not _may_have_numeric_time(form):
+        clock = read_clock("Serial Monitor", [stamps[line - 1] for line in numbers.tolist()])
+    timed = clock.heading if clock is not None and np.isfinite(clock.seconds).any() else None
+    remarks = form.remarks
+    if unread := [name for name in form.unread if name != timed]:
+        remarks += (f"columns without numbers were not read: {name_list(unread)}",)
+    takes = number_takes(lines, numbers, marks) if log else None
+    table = Table(names, values, numbers, remarks, places=form.used, clock=clock, takes=takes)
+    form = replace(form, gaps=signal.label_is_value)
+    return _sort_numbered_columns(_drop_index_column(_with_text_roles(table, body, form)))
+
+
+def _with_text_roles(table: Table, body: Sequence[str], form: Dialect) -> Table:
+    """Read the label and group columns from the lines `body`; return `table` with them added."""
+    roles, rows = form.roles, len(table.values)
+    words, groups = (_read_cells_at(body, form, rows, at) for at in (roles.label, roles.group))
+    has_subjects = any(map(is_subject, form.columns))
+    table = replace(table, groups=groups, lacking=roles.lacking, has_subjects=has_subjects)
+    if roles.group is not None:
+        remark = f"column {form.quote_heading(roles.group)} has the groups"
+        table = replace(table, remarks=(*table.remarks, remark))
+    if roles.label is None:
+        return table
+    table = replace(table, are_labels_settled=roles.is_label_named)
+    if roles.is_label_named and words is not None:
+        with suppress(ValueError):
+            kinds, places = np.unique(words, return_inverse=True)
+            numbers = [float(form.plain_number(each)) for each in kinds.tolist()]
+            return replace(table, words=np.array(numbers)[places])
+    why = f"column {form.quote_heading(roles.label)} holds no numbers: number the classes from 0"
+    return replace(table, words=words, unlabelled=why)
+
+
+def read_cells(data: bytes, is_value: Callable[[str], bool]) -> tuple[list[Row], str]:
+    """Return the rows of a table whose cells may be text and may be missing, and its separator.
+
+    The separator must split off a cell for which `is_value` holds. If none does, it is "" and each
+    line is one cell. Empty lines and comments are left out.
+
+    Raises:
+        NotText: it is not text.
+    """
+    lines = split_lines(read_text(ExcerptReader(Excerpt.whole(data)), None))
+    declared = find_declared_separator(lines)
+    numbered = list(enumerate(lines, 1))[bool(declared) :]
+    kept = [(at, line) for at, line in numbered if line.strip(EMPTY) and not _COMMENT.match(line)]
+    head = [line for _, line in kept[:HEAD_LINES]]
+
+    def fits(separator: str) -> bool:
+        rows = [row for line in head if len(row := split_line(line, separator)) > 1]
+        return any(is_value(cell.strip()) for row in rows for cell in row)
+
+    likely = (detect_separator(head), *SEPARATORS) if head else ()
+    separator = declared or next((each for each in likely if each != SPACE and fits(each)), "")
+    if not separator:
+        return [(at, [line.strip()]) for at, line in kept], ""
+    return [
+        (at, [cell.strip() for cell in split_line(line, separator)]) for at, line in kept
+    ], separator
+
+
+def find_notation(rows: Iterable[Row]) -> Callable[[str], str]:
+    """Return the function that rewrites numbers like those in `rows` as Python writes them.
+
+    It raises ValueError for a number in another notation.
+
+    Raises:
+        NotATable: two numbers contradict each other; or `UnclearNumber`.
+    """
+    decimal, grouping = infer_number_separators(rows)
+    return Dialect("", 0, 0, (), (), decimal=decimal, grouping=grouping).plain_number
+
+
+def _encode_categories(lines: list[str], columns: TextColumns, *, gaps: bool) -> list[str]:
+    head = list(itertools.islice((line for line in lines if line.strip(EMPTY)), HEAD_LINES))
+    separator = find_declared_separator(lines) or (detect_separator(head) if head else SPACE)
+    if separator == SPACE:  # such a table has only numbers
+        return lines
+    try:
+        return columns.encode(lines, separator, lambda x: split_line(x, separator), gaps=gaps)
+    except UnknownCategory as error:
+        raise NotATable(str(error)) from None
+
+
+def _with_sparse_labels(form: Dialect, body: Sequence[str]) -> Dialect | None:
+    """Return `form` with its numeric column of labels read as text, if that has empty cells.
+
+    Returns None if there is no such column.
+    """
+    names = [form.columns[at] if form.columns else "" for at in form.used]
+    found = [name for name in names if is_label(name) and name.casefold() != "y"]
+    if len(found) != 1 or len(names) < 2 or form.roles.label is not None:
+        return None
+    column = form.columns.index(found[0])
+    if all(form.split(line)[column : column + 1] != [""] for line in _lines(body, form)):
+        return None
+    used = tuple(at for at in form.used if at != column)
+    return replace(form, used=used, roles=replace(form.roles, label=column))
+
+
+def _drop_spare_columns_with_units(
+    form: Dialect, body: Sequence[str], signal: ColumnSelection
+) -> Dialect:
+    """Return `form` without the columns of cells such as 15% or 0x1F, unless they are needed."""
+    rows = map(form.split, itertools.islice(_lines(body, form), HEAD_LINES))
+    whole = [row for row in rows if len(row) == form.width]
+    doubtful = []
+    for at in form.used:
+        filled = [row[at] for row in whole if row[at].casefold() not in MISSING]
+        odd = [cell for cell in filled if not is_number(cell)]
+        if 2 * len(odd) > len(filled):
+            doubtful.append(at)
+    used = tuple(at for at in form.used if at not in doubtful)
+    if not (doubtful and used and are_columns_spare(doubtful, form.columns, form.used, signal)):
+        return form
+    names = name_list([form.quote_heading(at) for at in doubtful])
+    remark = (
+        f"left out columns that have units or other text: {names}; to use them, write plain numbers"
+    )
+    return replace(form, used=used, remarks=(*form.remarks, remark))
+
+
+def _without_unused_text(form: Dialect, body: Sequence[str], signal: ColumnSelection) -> Dialect:
+    """Return `form` without the columns that --columns leaves out, if they hold text."""
+    unused = list_unused_columns(form.columns, form.used, signal)
+    rows = map(form.split, _lines(body, form) if unused else ())
+    worded = {at for row in rows for at in unused if at < len(row) and not is_number(row[at])}
+    return replace(form, used=tuple(at for at in form.used if at not in worded))
+
+
+# ---------------------------------------------------------------------------------- the numbers
+
+
+def _parse(body: Sequence[str], form: Dialect, rows: int | None) -> Array:
+    """Parse a table's numeric columns as float64, up to `rows` rows; or raise NotATable."""
+    plain = form.decimal == "." and not form.needs_cell_rewrite
+    try:
+        values = np.loadtxt(
+            _lines(body, form) if plain else _normalised_lines(body, form),
+            np.float64,
+            comments=None,
+            delimiter=None if form.separator == SPACE else form.separator,
+            quotechar='"',
+            ndmin=2,
+            max_rows=rows,
+            usecols=form.used,
+            encoding="utf-8",
+        )
+    except ValueError as error:
+        raise NotATable(_parse_error_message(body, form) or str(error)) from None
+    if line := _too_many_cells_message(body, form, len(values)):
+        raise NotATable(line)
+    return values
+
+
+def _lines(body: Sequence[str], form: Dialect) -> Iterator[str]:
+    return (line for line in body if not form.is_skipped_line(line))
+
+
+def _line_numbers(body: Sequence[str], form: Dialect, rows: int) -> Array:
+    """Return the line of each row, counted from 1."""
+    if len(body) - (not body[-1]) == rows:
+        return np.arange(rows) + form.begin + 1
+    kept = (at for at, line in enumerate(body, form.begin + 1) if not form.is_skipped_line(line))
+    return np.fromiter(itertools.islice(kept, rows), np.int64)
+
+
+def _read_cells_at(
+    body: Sequence[str], form: Dialect, rows: int, column: int | None
+) -> Array | None:
+    """Return the cells of a `column` of labels or groups; None if a label is too long."""
+    if column is None:
+        return None
+    lines = itertools.islice(_lines(body, form), rows)
+    cells = ["".join(form.split(line)[column : column + 1]) for line in lines]
+    if column == form.roles.group:
+        cells = [_hash_long_group_name(each) for each in cells]
+    return np.array(cells) if max(map(len, cells), default=0) <= _MAX_LABEL_CHARS else None
+
+
+def _hash_long_group_name(name: str) -> str:
+    """Replace a very long name by its digest: groups only have to differ from each other."""
+    return name if len(name) <= _MAX_LABEL_CHARS else sha256(name.encode())
+
+
+def is_total(cell: str) -> bool:
+    """Return whether a cell has a word with which spreadsheets mark a row of totals."""
+    return _TOTAL.fullmatch(cell) is not None
+
+
+def _find_total_line(body: Sequence[str], form: Dialect) -> int | None:
+    """Return the index in `body` of the last row, if it is a spreadsheet's row of totals."""
+    last = next((at for at in reversed(range(len(body))) if not form.is_skipped_line(body[at])), 0)
+    labelled = form.roles.label == 0 or (
+        form.columns and is_label(form.columns[0])
+    )  # 'sum' may be a class
+    return last if last and not labelled and is_total(form.split(body[last])[0]) else None
+
+
+def _find_truncated_line(body: Sequence[str], form: Dialect) -> int | None:
+    """Return the index in `body` of the last row, if the logger stopped in the middle of it."""
+    last = next((at for at in reversed(range(len(body))) if not form.is_skipped_line(body[at])), 0)
+    if not last:
+        return None
+    cells = form.split(body[last])
+    if len(cells) < form.width:
+        return last
+    if last < len(body) - 1 or len(cells) > form.width:
+        return None
+    if form.width - 1 not in form.used:
+        labelled = form.roles.label == form.width - 1
+        return last if labelled and _is_truncated_label(cells[-1], body[:last], form) else None
+    if not is_number(cells[-1]):
+        return last
+    # Without a line end, fewer decimals than in all lines before it are a sign too.
+    before = [form.split(line)[-1] for line in _lines(body[max(last - HEAD_LINES, 0) : last], form)]
+    alike = len(before) >= _ALIKE and len(set(map(_count_decimals, before))) == 1
+    return last if alike and _count_decimals(cells[-1]) < _count_decimals(before[0]) else None
+
+
+def _is_truncated_label(word: str, earlier: Sequence[str], form: Dialect) -> bool:
+    """Return whether a log's last `word` is a truncated form of an `earlier` line's label."""
+    begins = False
+    for line in _lines(earlier[::-1], form):
+        label = "".join(form.split(line)[-1:])
+        if label == word:
+            return False
+        begins = begins or label.startswith(word)
+    return begins
+
+
+def _count_decimals(cell: str) -> tuple[int, bool]:
+    """Return the number of digits after the decimal mark, and whether an exponent follows."""
+    found = re.search(r"[.,](\d*)([eE].*)?$", cell[-_MAX_LABEL_CHARS:])
+    return (len(found[1]), bool(found[2])) if found else (0, False)
+
+
+def _read_time_column(body: Sequence[str], form: Dialect, rows: int) -> Clock | None:
+    """Return the first `rows` of a column of dates or times, found by its heading or its cells.
+
+    Returns None if there is no such column, or if another column has the time as numbers.
+    """
+    times = [at for at, name in enumerate(form.columns) if is_time(name)]
+    if any(at in form.used for at in times):
+        return None
+    first = form.split(next(_lines(body, form), ""))
+    stamped = [at for at, cell in enumerate(first) if at not in form.used and is_stamp(cell)]
+    if not times and (not stamped or _may_have_numeric_time(form)):
+        return None
+    # If date and time of day are in separate columns, prefer the time of day.
+    column = min({*times, *stamped}, key=lambda at: (":" not in "".join(first[at : at + 1]), at))
+    lines = itertools.islice(_lines(body, form), rows)
+    cells = ["".join(form.split(line)[column : column + 1]) for line in lines]
+    return read_clock(form.columns[column] if form.columns else str(column + 1), cells)
+
+
+def _may_have_numeric_time(form: Dialect) -> bool:
+    names = [form.columns[at] for at in form.used] if form.columns else []
+    return any(is_time(name) or may_be_time(name) for name in names)
+
+
+def _normalised_lines(body: Sequence[str], form: Dialect) -> Iterator[str]:
+    used = frozenset(form.used)
+    for line in _lines(body, form):
+        if form.separator != "," and "." not in line and not form.needs_cell_rewrite:
+            yield line.replace(",", ".")
+        else:
+            cells = enumerate(form.split(line))
+            yield form.separator.join(form.plain_number(c) if i in used else "0" for i, c in cells)
+
+
+def _too_many_cells_message(body: Sequence[str], form: Dialect, rows: int) -> str:
+    """Return the error for a line with more cells than the others: NumPy skips these."""
+    for line in itertools.islice(_lines(body, form), rows):
+        gaps = len(line.split()) - 1 if form.separator == SPACE else line.count(form.separator)
+        if gaps > form.width - 1 and len(form.split(line)) > form.width:
+            return _parse_error_message(body, form)
+    return ""
+
+
+def _parse_error_message(body: Sequence[str], form: Dialect) -> str:
+    """Return an error message that names the first CSV line and cell that cannot be parsed."""
+    for at, line in enumerate(body):
+        if form.is_skipped_line(line):
+            continue
+        cells = form.split(line)
+        if len(cells) != form.width:
+            return f"line {form.begin + at + 1} has {len(cells)} columns, not {form.width}"
+        for column in form.used:
+            cell = cells[column]
+            try:
+                float(form.plain_number(cell))
+            except ValueError:
+                name = form.columns[column] if form.columns else ""
+                what = f"{cell[:40]!a}, not a number" if cell else "nothing"
+                where = f"in column {column + 1}" + (f" '{name[:40]}'" if name else "")
+                axis = name.casefold() == "y" and "z" in map(str.casefold, form.columns)
+                hint = ": number the classes from 0" if cell and is_label(name) and not axis else ""
+                return f"line {form.begin + at + 1} holds {what}, {where}{hint}"
+    return ""
+
+
+def _drop_index_column(table: Table) -> Table:
+    """Remove the column with pandas' row numbers."""
+    first = table.columns[0].casefold() if table.columns else "-"
+    if first not in ("", "unnamed: 0", "index") or table.values.shape[1] < 2:
+        return table
+    numbers = table.values[:, 0]
+    # The rows may have been shuffled, filtered or joined. A column 'index' may also be a feature.
+    repeats = first == "index" and len(np.unique(numbers)) < len(numbers)
+    if repeats or (numbers != np.floor(numbers)).any():
+        return table
+    remark = "the first column is a row index and was ignored"
+    return table.keep_columns(range(1, len(table.columns)), remark)
+
+
+def _sort_numbered_columns(table: Table) -> Table:
+    """Sort columns with numbered names (p0, p1, …) by their numbers."""
+    data = [i for i, name in enumerate(table.columns) if not is_label(name)]
+    parts = [re.fullmatch(r"(.*?)([0-9]{1,9})", table.columns[i]) for i in data]
+    if len(data) < 2 or len({part and part[1] for part in parts}) != 1 or None in parts:
+        return table
+    numbers = [int(part[2]) for part in parts if part]
+    first = min(numbers)
+    if sorted(numbers) != list(range(first, first + len(numbers))) or numbers == sorted(numbers):
+        return table
+    order = [column for _, column in sorted(zip(numbers, data, strict=True))]
+    order += [i for i in range(len(table.columns)) if i not in data]
+    return table.keep_columns(order, "columns were sorted by the numbers in their names")

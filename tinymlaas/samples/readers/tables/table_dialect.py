@@ -1,0 +1,288 @@
+"""Finds how a table is written: its separator, header, kinds of columns and decimal mark."""
+
+from __future__ import annotations
+
+import csv
+import itertools
+import re
+from collections import Counter
+from collections.abc import Sequence
+from dataclasses import dataclass, replace
+
+from tinymlaas.samples.readers.naming import LABELS, is_label
+from tinymlaas.samples.readers.tables.column_roles import TextRoles, find_text_roles
+from tinymlaas.samples.readers.tables.headings import (
+    find_group_heading,
+    is_time,
+    may_be_label,
+)
+from tinymlaas.samples.readers.tables.number_notation import (
+    BOOLEANS,
+    CERTAIN_LINES,
+    NUMBER,
+    Row,
+    has_spaced_decimal_commas,
+    infer_number_separators,
+    is_number,
+)
+from tinymlaas.samples.readers.tables.parsed_table import ColumnSelection
+from tinymlaas.samples.readers.tables.table_text import (
+    HEAD_LINES,
+    NoNumbers,
+    NotATable,
+)
+
+SEPARATORS = ("\t", ";", "|", ",")
+SPACE = " "  # any number of spaces, as written by numpy.savetxt and in tables for people
+# How pandas, R, spreadsheets, databases and Weka write a missing value.
+MISSING = ("", "na", "n/a", "#n/a", "null", "?")
+# Values of a column that are neither numbers nor unusual spellings of them: words, names such as
+# 0_NoGas and 12.png, and times.
+_NO_NUMBER = re.compile(
+    r"\D.*|\d[\d_]*(?:_[^\W\d_]|[-.][^\W\d_]{3}).*|.*\d:\d\d.*|\d{1,4}([-/.])\d{1,2}\1\d{1,4}(\b|T).*|",
+    re.DOTALL,
+)
+# Text that begins with a digit, unlike a number with a unit: 1 Mar 2026, 3rd floor, 7f3a, 1.2.0.
+_DIGITS_IN_TEXT = re.compile(
+    r"(?!0x)\d+(?:(?:st|nd|rd|th)\b|[ /-]?[^\W\d]{3,}[ /.,-]+\d\d"
+    r"|[a-f]+\d+[a-f]|\.\d{1,2}\.\d|-\w).*",
+    re.IGNORECASE,
+)
+_QUOTED_COMMA = re.compile(r'"\s*[+-]?\d[\d.]*,\d[^"]*"')
+EMPTY = " \t;,|\"'"
+# A cell between spaces: quoted, or with the unit that follows a heading, as in time (ms).
+_SPACED_CELL = re.compile(r'"[^"]*"|\S+(?: [(\[][^\s)\]]*[)\]])?')
+
+
+@dataclass(frozen=True)
+class Dialect:
+    """How a CSV table is written.
+
+    Attributes:
+        separator: The text between two cells.
+        begin: The first line of data, counted from 0.
+        width: The number of columns.
+        columns: The headings, if any.
+        remarks: Notes for the user.
+        used: The columns that hold numbers.
+        roles: The label and group columns, which are read as text.
+        decimal: The decimal mark.
+        grouping: The thousands separator.
+        words: Whether cells contain True and False.
+        gaps: Whether cells may be empty.
+        unread: The names of the other columns without numbers.
+    """
+
+    separator: str
+    begin: int
+    width: int
+    columns: tuple[str, ...]
+    remarks: tuple[str, ...]
+    used: tuple[int, ...] = ()
+    roles: TextRoles = TextRoles()  # noqa: RUF009 - it is frozen
+    decimal: str = "."
+    grouping: str = ""
+    words: bool = False
+    gaps: bool = False
+    unread: tuple[str, ...] = ()
+
+    @property
+    def needs_cell_rewrite(self) -> bool:
+        """Whether each CSV cell must be rewritten before NumPy can parse the table."""
+        return bool(self.grouping) or self.words or self.gaps
+
+    def quote_heading(self, column: int) -> str:
+        """Return a column's heading for a message, or else its number."""
+        return f"'{self.columns[column][:40]}'" if self.columns else str(column + 1)
+
+    def split(self, line: str) -> list[str]:
+        """Return the cells of a line, without quotes and surrounding space."""
+        if self.separator == SPACE:
+            plain = '"' not in line and "(" not in line and "[" not in line
+            return line.split() if plain else [x.strip('"') for x in _SPACED_CELL.findall(line)]
+        row = split_line(line, self.separator)
+        if len(row) == self.width + 1 and not row[-1].strip():
+            row.pop()  # each line ends with a separator
+        return [cell.strip() for cell in row]
+
+    def is_skipped_line(self, line: str) -> bool:
+        """Return whether to skip a line: it is empty, or a comment."""
+        if not line.strip(EMPTY):
+            return True
+        return _is_comment(line) and len(self.split(line)) != self.width
+
+    def plain_number(self, cell: str) -> str:
+        """Normalise a CSV cell's number: a decimal point, and no thousands separators.
+
+        Raises:
+            ValueError: its notation differs from the rest of the table.
+        """
+        if self.gaps and cell.casefold() in MISSING:
+            return "nan"
+        if self.words:
+            cell = BOOLEANS.get(cell.casefold(), cell)
+        if self.grouping and self.grouping in cell:
+            whole, mark, fraction = cell.partition(self.decimal)
+            first, *groups = whole.lstrip("+-").split(self.grouping)
+            if not 1 <= len(first) <= 3 or any(len(group) != 3 for group in groups):
+                raise ValueError(cell)
+            cell = whole.replace(self.grouping, "") + mark + fraction
+        if self.decimal == ",":
+            if "." in cell:
+                raise ValueError(cell)
+            cell = cell.replace(",", ".")
+        return cell
+
+
+def detect_dialect(lines: Sequence[str], named: ColumnSelection) -> Dialect:
+    """Find a table's separator, its header, and its columns of numbers, labels and groups.
+
+    Only the first lines are examined. `named` has the columns that the user named.
+
+    Raises:
+        NotATable: there is no row or column of numbers.
+    """
+    declared = find_declared_separator(lines)
+    start = int(bool(declared))
+    filled = ((i, line) for i, line in enumerate(lines) if i >= start and line.strip(EMPTY))
+    head = list(itertools.islice(filled, HEAD_LINES))
+    if not head:
+        raise NoNumbers("it holds no numbers")
+    form = Dialect(declared or detect_separator([line for _, line in head]), 0, 0, (), ())
+    every = [(i, form.split(line.lstrip("#") if _is_comment(line) else line)) for i, line in head]
+    widths = Counter(len(row) for _, row in every)
+    width = max(widths, key=lambda each: (widths[each], each))
+    if width > 1 and not any(row[-1] for _, row in every if len(row) == width):
+        every = [(i, row[: width - 1]) for i, row in every]  # each line ends with a separator
+        width -= 1
+    rows = [(i, row) for i, row in every if len(row) == width]
+    heads: list[list[str]] = []
+    while rows and not _is_data_row(rows[0][1], first=not heads):
+        heads.append(rows.pop(0)[1])
+    if not rows:
+        raise NoNumbers(f"line {head[0][0] + 1} holds no numbers: {head[0][1][:60]!a}")
+    begin = rows[0][0]
+    above = [(i + 1, row) for i, row in every if i < begin]
+    if above and not heads and _has_row_names(above[-1][1], rows, lines[begin]):
+        heads = [["", *above[-1][1]]]
+    # A title, or a row that groups the columns, fills fewer cells than the headings do.
+    fullest = max(heads, key=lambda row: sum(map(bool, row)), default=[])
+    names = tuple(next((row for row in heads if _has_label_heading(row)), fullest))
+    remarks = (f"lines {above[0][0]} to {above[-1][0]} were read as a header",) if above[1:] else ()
+    form = Dialect(form.separator, begin, width, names, remarks)
+    return _with_column_kinds(form, [row for _, row in rows], named)
+
+
+def _has_row_names(header: Sequence[str], rows: Sequence[Row], first_line: str) -> bool:
+    """Return whether the first column has no heading, as R's ``write.table`` leaves it out."""
+    firsts = [row[0] for _, row in rows]
+    if len(header) + 1 != len(rows[0][1]) or any(map(is_number, header)) or not header[1:]:
+        return False
+    if first_line.lstrip().startswith('"'):
+        return len(set(firsts)) == len(firsts)
+    counts = [int(each) for each in firsts if each.isdecimal() and len(each) < 10]
+    return counts == [*range(1, len(firsts) + 1)] and not is_time(header[0])
+
+
+def _with_column_kinds(form: Dialect, rows: Sequence[list[str]], named: ColumnSelection) -> Dialect:
+    """Return a copy of `form` that says which columns hold numbers, labels and groups.
+
+    This is judged from the headings, the first `rows`, and the columns that the user has `named`.
+    """
+    names = form.columns
+    # The name of a class may begin with a digit.
+    labelled = {
+        at for at, name in enumerate(names) if name.casefold() == LABELS or may_be_label(name)
+    }
+    worded = [
+        column
+        for column in range(form.width)
+        if not any(is_number(row[column]) for row in rows)
+        and (column in labelled or _holds_text([row[column] for row in rows]))
+    ]
+    group = find_group_heading(names)
+    if group is not None and group not in worded:  # such as 7, 8 and 9b
+        cells = (row[group] for row in rows if row[group].casefold() not in MISSING)
+        worded = worded if all(map(is_number, cells)) else sorted([*worded, group])
+    roles = find_text_roles(names, rows[0], worded, named)
+    taken = (roles.label, roles.group)
+    used = tuple(sorted(set(range(form.width)).difference(worded, taken)))
+    if not used:
+        raise NotATable("it has no columns of numbers besides its labels and groups")
+    unread = tuple((names and names[at]) or str(at + 1) for at in worded if at not in taken)
+    words = any(cell.casefold() in BOOLEANS for row in rows for cell in row)
+    return replace(form, used=used, roles=roles, words=words, unread=unread)
+
+
+def _holds_text(cells: Sequence[str]) -> bool:
+    """Return whether a column without a number has text, and not numbers that are oddly written."""
+    return all(map(_NO_NUMBER.fullmatch, cells)) or any(map(_DIGITS_IN_TEXT.fullmatch, cells))
+
+
+def find_declared_separator(lines: Sequence[str]) -> str:
+    """Return the separator that the first line names as a hint for Excel, or ""."""
+    found = re.fullmatch(r'"?sep=(.)"?[,;]*', lines[0].strip("\n ")) if lines else None
+    return found[1] if found else ""
+
+
+def _is_comment(line: str) -> bool:
+    return line.lstrip().startswith("#")
+
+
+def split_line(line: str, separator: str) -> list[str]:
+    """Return the cells of a line, which may be quoted."""
+    if '"' not in line:
+        return line.split(separator)
+    try:
+        return next(csv.reader([line], delimiter=separator, skipinitialspace=True), [])
+    except csv.Error:  # a cell over 128 KiB: this separator does not fit
+        return [line]
+
+
+def detect_separator(lines: Sequence[str]) -> str:
+    """Return the separator that splits most lines into the same number of cells."""
+    for separator in SEPARATORS:
+        if separator == "," and has_spaced_decimal_commas(lines[-1]):
+            break
+        widths = Counter(len(split_line(line, separator)) for line in lines[-40:])
+        width, count = widths.most_common(1)[0]
+        if width > 1 and 2 * count > min(len(lines), 40):
+            return separator
+    parts = [_SPACED_CELL.findall(line.lstrip("# ")) for line in lines[-40:]]
+    if len(parts[-1]) > 1 and all(map(NUMBER.fullmatch, parts[-1])):
+        return SPACE
+    # With words among them, the numbers must stand in the same places in most lines.
+    kinds = Counter(tuple(map(is_number, cells)) for cells in parts)
+    numeric, count = kinds.most_common(1)[0]
+    is_regular = count > 1 and 2 * count > len(parts)
+    return SPACE if is_regular and len(numeric) > 1 and 2 * sum(numeric) >= len(numeric) else ","
+
+
+def _is_data_row(row: Sequence[str], *, first: bool) -> bool:
+    """Return whether a CSV row is data. A first row of 0, 1, 2, … is pandas' header."""
+    names = [cell for cell in row if cell and not is_label(cell)]
+    if first and len(names) > 2 and names == [str(i) for i in range(len(names))]:
+        return False
+    return any(map(is_number, row))
+
+
+def _has_label_heading(row: Sequence[str]) -> bool:
+    return any(map(is_label, row))
+
+
+def with_decimal_mark(form: Dialect, body: Sequence[str]) -> Dialect:
+    """Return `form` with the decimal mark and thousands separator used in the lines of `body`.
+
+    The mark is normally a point if commas or spaces separate the cells. Raises NotATable if the
+    numbers are ambiguous or contradict each other.
+    """
+    plain = form.separator == "," and not any(map(_QUOTED_COMMA.search, body))
+    if plain or (
+        form.separator == SPACE and not any(map(has_spaced_decimal_commas, body[:CERTAIN_LINES]))
+    ):
+        return form
+    marked = (
+        (at, line) for at, line in enumerate(body, form.begin + 1) if "." in line or "," in line
+    )
+    decimal, grouping = infer_number_separators((at, form.split(line)) for at, line in marked)
+    return replace(form, decimal=decimal, grouping=grouping)

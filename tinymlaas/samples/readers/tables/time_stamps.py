@@ -1,0 +1,166 @@
+"""Checks the time stamps of a sensor's log: their order, their gaps and their rate."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, field
+from math import log
+
+import numpy as np
+
+from tinymlaas.contract.codes import Code
+from tinymlaas.contract.front_ends.sensor import RATE_TOLERANCE
+from tinymlaas.models.arrays import Array
+from tinymlaas.samples.readers.numbers import is_whole
+from tinymlaas.samples.readers.tables.headings import SECONDS_IN
+
+_GAP = 1.75  # usual steps: one missing reading makes 2, and jitter stays below
+_MAX_GUESS_RATIO = 10  # units are 1,000 apart, so one that gives a rate this near is the right one
+_MAX_PERIOD_SECONDS = 3600
+_SINCE_1970 = (1e9, 4e9)  # seconds, from 2001 to 2096
+
+
+@dataclass(frozen=True)
+class LogTiming:
+    """What a log's time stamps show.
+
+    `reversed` means that the newest row is first. `rate` is the measured rate in Hz, and is only
+    set if it differs from the wanted one. `seconds` has the time of each row since the oldest,
+    oldest first; it is None if the times are not known or jump back. `start` is the oldest
+    time stamp, in seconds.
+    """
+
+    reversed: bool = False
+    rate: float | None = None
+    remarks: tuple[str, ...] = ()
+    seconds: Array | None = field(default=None, compare=False)
+    start: float = 0.0
+
+
+def check_timing(stamps: Array, heading: str, unit: str | None, wanted: float | None) -> LogTiming:
+    """Check a sensor log's time `stamps` for order, gaps, and the `wanted` sample rate.
+
+    If `unit` is None, the unit of the time stamps is guessed.
+    """
+    column = f"'{heading[:40]}'"
+    known, remarks = np.flatnonzero(np.isfinite(stamps)), []
+    if len(known) < len(stamps):
+        if len(known) < max(len(stamps) / 2, 2):
+            return LogTiming(remarks=(f"{column} has missing values, so the time was not checked",))
+        remarks.append(f"{column} has missing values, so the time was checked on the other rows")
+        rows = np.arange(known[0], known[-1] + 1)
+        stamps = np.interp(rows, known, stamps[known])
+    steps = np.diff(stamps)
+    # A clock that was set while it logged leaves single steps in the other direction.
+    backwards = bool((steps < 0).sum() > (steps > 0).sum())
+    if backwards:
+        stamps, steps = stamps[::-1], -steps[::-1]
+        remarks.append(f"{column} runs backwards, so the rows were read from the last to the first")
+    if not (steps > 0).any():
+        return LogTiming(remarks=(f"{column} never changes, so the time was not checked",))
+
+    def row(step: int) -> int:
+        return int(known[0]) + (len(steps) - step if backwards else step + 1)
+
+    if (jumps := np.flatnonzero(steps < 0)).size:
+        remarks.append(
+            f"{column} jumps back in {_format_places(len(jumps))}, first after row "
+            f"{row(int(jumps[0])):,}: the rows were not sorted; if they are several recordings, "
+            "split the file"
+        )
+    # Not the median: readings that arrive in packets have many short steps and a few long ones.
+    usual = float(np.quantile(steps[steps > 0], 0.9, method="lower"))
+    ticks, repeats = np.flatnonzero(steps), bool((steps == 0).any())
+    period, counted = _mean_period(steps, usual)
+    if (gaps := np.flatnonzero(steps > _GAP * usual)).size:
+        missing = float(steps[gaps].sum()) / period - len(gaps)
+        remarks.append(
+            f"{column} has a gap in {_format_places(len(gaps))}, first after row "
+            f"{row(int(gaps[0])):,}: about {missing:,.0f} readings are missing, and were not "
+            "filled in"
+        )
+    once = repeats and len(ticks) < 2
+    if wanted is None or once:
+        why = f"{column} changes only once" if wanted else "the model does not state one"
+        remarks.append(note_unchecked_rate(wanted, why))
+        return LogTiming(backwards, None, tuple(remarks))
+    stated, unit = unit, unit or _guess_time_unit(stamps, period, wanted)
+    guessed = "" if stated else f"{column} was taken to be in {unit}"
+    if unit is None:
+        why = f"the unit of {column} is not known: write it in the heading, as in 'time (ms)'"
+        remarks.append(note_unchecked_rate(wanted, why))
+        return LogTiming(backwards, None, tuple(remarks))
+    rate = 1 / (period * SECONDS_IN[unit])
+    # A packet of readings with one time stamp may be late by a step; a whole second by a row.
+    late = 1 if usual * SECONDS_IN[unit] >= 1 else usual / period
+    coarse = late / counted if repeats else 0.0
+    spanned = steps[ticks[0] + 1 : ticks[-1] + 1] if repeats else steps
+    overall = len(spanned) / (float(np.abs(spanned).sum()) * SECONDS_IN[unit])
+    seconds = None if jumps.size else (stamps - stamps[0]) * SECONDS_IN[unit]
+    start = float(stamps[0]) * SECONDS_IN[unit]
+    if min(abs(rate / wanted - 1), abs(overall / wanted - 1)) <= RATE_TOLERANCE + coarse:
+        return LogTiming(backwards, None, tuple(remarks), seconds, start)
+    return LogTiming(backwards, rate, tuple(filter(None, (*remarks, guessed))), seconds, start)
+
+
+def measure_rate(stamps: Array, unit: str | None) -> tuple[float, str] | None:
+    """Return the rate in hertz that time `stamps` show, and their unit; None if they show none.
+
+    Without a `unit` it is the one that makes them a Unix time. Otherwise it is the largest unit
+    that gives more than about 1 Hz.
+    """
+    stamps = stamps[np.isfinite(stamps)]
+    steps = np.diff(stamps)
+    steps = -steps if (steps < 0).sum() > (steps > 0).sum() else steps
+    if (steps > 0).sum() < 2:
+        return None
+    period = _mean_period(steps, float(np.quantile(steps[steps > 0], 0.9, method="lower")))[0]
+    units, (first, last) = ("s", "ms", "us", "ns"), _SINCE_1970
+    # A counter of nanoseconds or microseconds since the start reaches such numbers too.
+    dated = [x for x in units if first < stamps[0] * SECONDS_IN[x] < last]
+    dated = [x for x in dated if period * SECONDS_IN[x] <= _MAX_PERIOD_SECONDS]
+    if unit is None and not dated and is_whole(steps) and period <= 1:
+        return None  # it counts rows, or whole seconds
+    slowest = 1 if is_whole(steps) else 2  # a clock of 1 Hz has jitter
+    fast = (each for each in units if period * SECONDS_IN[each] < slowest)
+    unit = unit or next(iter(dated), None) or next(fast, None)
+    return None if unit is None else (1 / (period * SECONDS_IN[unit]), unit)
+
+
+def note_unchecked_rate(wanted: float | None, why: str) -> str:
+    """Return the remark that a log's rate was not compared with the `wanted` one."""
+    return Code.RATE_NOT_CHECKED(against=f" against {wanted:g} Hz" if wanted else "", why=why)
+
+
+def _mean_period(steps: Array, usual: float) -> tuple[float, int]:
+    """Return a log's mean sampling period, ignoring gaps, and the rows that it was measured on."""
+    ticks = np.flatnonzero(steps)
+    regular = (steps[ticks] > 0) & (steps[ticks] <= _GAP * usual)
+    between = regular[1:] & regular[:-1]
+    # A coarse clock tells nothing about the rows before its first tick and after its last.
+    if len(ticks) < len(steps) and (rows := int(np.diff(ticks)[between].sum())):
+        return float(steps[ticks[1:]][between].sum()) / rows, rows
+    even = steps[np.abs(steps) <= _GAP * usual]
+    return float(even.mean()) if even.sum() > 0 else usual, len(even)
+
+
+def _format_places(count: int) -> str:
+    return "1 place" if count == 1 else f"{count:,} places"
+
+
+def _guess_time_unit(stamps: Array, period: float, wanted: float) -> str | None:
+    """Guess the unit of time stamps that are `period` apart; return None if none is plausible.
+
+    The unit is the one that gives roughly the `wanted` rate in Hz, or else the one that makes the
+    first stamp a Unix time between 2001 and 2096.
+    """
+    units = ("s", "ms", "us", "ns")
+
+    def distance(unit: str) -> float:
+        return abs(log(period) + log(SECONDS_IN[unit] * wanted))
+
+    nearest = min(units, key=distance)
+    counts_rows = bool((np.diff(stamps) == 1).all())
+    if distance(nearest) <= (RATE_TOLERANCE if counts_rows else log(_MAX_GUESS_RATIO)):
+        return nearest
+    first, last = _SINCE_1970
+    return next((unit for unit in units if first < stamps[0] * SECONDS_IN[unit] < last), None)

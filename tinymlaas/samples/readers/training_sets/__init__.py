@@ -1,0 +1,1 @@
+"""Reads a whole data set without a model, for `train` and `inspect`."""

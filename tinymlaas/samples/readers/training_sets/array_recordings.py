@@ -1,0 +1,136 @@
+"""Reads recordings with their labels and groups from a NumPy file, without needing a model."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, replace
+
+import numpy as np
+
+from tinymlaas.contract.errors import UsageError
+from tinymlaas.contract.front_ends.sensor import USUAL_LABELS
+from tinymlaas.contract.tensors import DType, TensorSpec
+from tinymlaas.models.arrays import Array
+from tinymlaas.samples.readers import naming
+from tinymlaas.samples.readers.folders.log_reading import Log
+from tinymlaas.samples.readers.formats.file_formats import Arrays, open_arrays, read_number
+from tinymlaas.samples.readers.labels.answers import read_class_labels, read_groups
+from tinymlaas.samples.readers.model_tensors import ModelTensors
+from tinymlaas.samples.readers.tables.column_roles import MIN_ROW_WINDOW
+from tinymlaas.samples.readers.training_sets.recording_reader import (
+    ReadOptions,
+    Recording,
+    split_log,
+)
+from tinymlaas.samples.user_files.excerpts import ExcerptReader, UserFile
+
+_RATES, _TEST = ("rate", "sample_rate", "fs", "sr"), "test"
+_ANY_INPUT = TensorSpec(name=naming.ANONYMOUS, shape=(1,), dtype=DType.FLOAT32)
+
+
+@dataclass(frozen=True)
+class ArrayRecordings:
+    """The `recordings` of a NumPy file, their `rate` if it is known, and `notes` for the user.
+
+    `resolution` is what the file's integers were multiplied by.
+    """
+
+    recordings: list[Recording]
+    rate: float | None
+    notes: list[str]
+    resolution: float | None = None
+
+
+def read_array_recordings(file: UserFile, options: ReadOptions, most: int) -> ArrayRecordings:
+    """Read the windows or the continuous recording in a NumPy file, with labels, groups and rate.
+
+    A file with more than `most` values is refused.
+
+    Raises:
+        UsageError: it cannot be read, or holds something else.
+    """
+    name, arrays = file.name, open_arrays(ExcerptReader(file.whole()), file.name)
+    names = [each for each in arrays.names if each not in (*_RATES, naming.RESOLUTION, _TEST)]
+    names = [x for x in names if x != options.regression or naming.is_label(x)]
+    chosen = naming.assign_roles(names, [_ANY_INPUT], lambda x: len(arrays.head(x).shape) > 1, name)
+    x, axes = _read_rows(arrays, chosen.inputs[0], options.axes, most, name)
+    resolution = None if x.dtype.kind == "f" else read_number(arrays, (naming.RESOLUTION,))
+    if resolution:
+        x = x * np.float32(resolution)
+    labels, why = _read_truth(arrays, chosen, options, name)
+    if labels is not None and len(labels) != len(x):
+        raise UsageError(f"{name}: has {len(x):,} rows, but {len(labels):,} labels")
+    groups = read_groups(arrays, chosen.groups, len(x), len(x)) if chosen.groups else None
+    log = Log(
+        name,
+        x,
+        labels,
+        None if groups is None else np.array(groups.names)[groups.numbers],
+        has_row_labels=True,
+    )
+    recordings = list(split_log(log, axes, options))
+    rest = [each for each in chosen.rest if each not in (naming.CLASS_NAMES, naming.FILES)]
+    rest += [naming.GROUPS] if chosen.groups and groups is None else []
+    tested = arrays.get(_TEST) if _TEST in arrays.names else None
+    if tested is not None and tested.dtype == bool and tested.shape == (len(recordings),):
+        splits = np.where(tested, "test", "train").tolist()
+        recordings = [replace(x, split=own) for x, own in zip(recordings, splits, strict=True)]
+    elif tested is not None:
+        rest.append(_TEST)
+    notes = [*arrays.remarks, *([f"no labels were read: {why}"] if why else [])]
+    notes += [f"left out the arrays {naming.name_list(rest)}"] if rest else []
+    return ArrayRecordings(recordings, _read_rate(arrays, options.rate, name), notes, resolution)
+
+
+def _read_truth(
+    arrays: Arrays, chosen: naming.ArrayRoles, options: ReadOptions, name: str
+) -> tuple[Array | None, str]:
+    """Return each row's class name or regression target, or None and the reason for having none."""
+    if options.regression is None:
+        any_model = ModelTensors([_ANY_INPUT], any_labels=True)
+        labels, why = read_class_labels(arrays, chosen, any_model, name)
+        why += "; to predict values, give train --regression" if why else ""
+        return None if labels is None else np.array(labels.words)[labels.classes], why
+    array = chosen.labels if options.regression == USUAL_LABELS else options.regression
+    values = arrays.get(array) if array and array in arrays.names else None
+    if values is not None and values.shape[:1] != (values.size,):
+        raise UsageError(f"{name}: '{array}' has the shape {values.shape}: give one value a row")
+    return None if values is None else values.ravel(), ""
+
+
+def _read_rows(
+    arrays: Arrays, array: str, axes: int | None, most: int, name: str
+) -> tuple[Array, int]:
+    """Read `array` as one row per window or time step; return it and the number of sensor axes.
+
+    Raises:
+        UsageError: it has the wrong type or shape, NaN, infinity, or more than `most` values.
+    """
+    head = arrays.head(array)
+    shape = (*head.shape[:1], *(size for size in head.shape[1:] if size != 1))
+    if head.dtype.kind not in "iuf" or not 0 < len(shape) <= 3 or not head.bytes:
+        raise UsageError(
+            f"{name}: '{array}' is {head.dtype} of shape {head.shape}: give numbers as (windows, "
+            "steps, axes), or a recording as (steps, axes)"
+        )
+    if head.bytes > most * head.dtype.itemsize:
+        raise UsageError(f"{name}: has more than {most:,} values: give fewer")
+    x = np.asarray(arrays.get(array)).reshape(shape)
+    if not np.isfinite(x).all():
+        raise UsageError(f"{name}: holds NaN or infinity: fill in its missing values")
+    if x.ndim == 3:
+        is_time_last = x.shape[2] != axes and (x.shape[1] == axes or x.shape[1] < x.shape[2])
+        x = x.swapaxes(1, 2) if is_time_last else x
+        return x.reshape(len(x), -1), x.shape[2]
+    x = x.reshape(len(x), -1)
+    is_window = x.shape[1] >= MIN_ROW_WINDOW or len(head.shape) > 2
+    axes = axes or (1 if is_window else x.shape[1])
+    if x.shape[1] % axes:
+        raise UsageError(f"{name}: a row has {x.shape[1]:,} values, which are not {axes} axes")
+    return x, axes
+
+
+def _read_rate(arrays: Arrays, given: float | None, name: str) -> float | None:
+    own = read_number(arrays, _RATES)
+    if own and given and own != given:
+        raise UsageError(f"{name}: is at {own:g} Hz, and arrays are not resampled: drop --rate")
+    return own or given

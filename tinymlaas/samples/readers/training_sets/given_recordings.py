@@ -1,0 +1,233 @@
+"""Turns what a user gives `train` into a data set: a path, arrays, a DataFrame or a list."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import replace
+from os import PathLike
+from pathlib import Path
+from tempfile import TemporaryDirectory
+from typing import Any
+
+import numpy as np
+
+from tinymlaas.contract.codes import Code
+from tinymlaas.contract.errors import UsageError
+from tinymlaas.contract.job.training import Training
+from tinymlaas.models.arrays import Array
+from tinymlaas.samples.readers.folders.log_reading import Log
+from tinymlaas.samples.readers.formats import python_objects as objects
+from tinymlaas.samples.readers.numbers import is_whole
+from tinymlaas.samples.readers.tables.number_notation import is_number
+from tinymlaas.samples.readers.training_sets import whole_data_set as whole
+from tinymlaas.samples.readers.training_sets.recording_order import sort_by_time
+from tinymlaas.samples.readers.training_sets.recording_reader import (
+    MAX_MAGNITUDE,
+    MAX_TABLE_FILES,
+    PCM_STEP,
+    ReadOptions,
+    Recording,
+    split_log,
+)
+from tinymlaas.samples.readers.training_sets.whole_data_set import DataSet
+
+_MANY_NUMBERED_CLASSES = 20
+_ROWS_LOOKED_AT = 2000
+_MIN_CORRELATION = 0.3  # of a signal's successive readings
+_MIN_SOUND_RATE = 8000
+
+
+def read_recordings(source: Any, groups: Any, options: ReadOptions) -> DataSet:
+    """Read a data set from `source`: a path, readings ``x``, or a pair ``(x, y)`` with labels.
+
+    `groups` is only for data in memory. It has the person or machine that each entry of ``x`` is
+    from. Files are put into the order in which they were recorded.
+
+    Raises:
+        UsageError: it cannot be read, is ambiguous, or is too large.
+    """
+    if not isinstance(source, str | PathLike):
+        data = _read_objects(source, groups, options)
+        if objects.split_pair(source)[1] is not None and not (data.classes or data.has_values):
+            raise UsageError(
+                "y must have a class for each row: a whole number or a name; to predict "
+                "values, give `regression=True`"
+            )
+    elif groups is None:
+        data = whole.read_data_set(Path(source), options)
+        data = replace(data, recordings=sort_by_time(data.recordings))
+    else:
+        raise UsageError("`groups` is for arrays: files take --group-column or --file-pattern")
+    for each in data.recordings:
+        if not len(each.readings) or not float(np.abs(each.readings).max()) < MAX_MAGNITUDE:
+            raise UsageError(
+                f"{each.file}: has no readings, NaN, or values beyond ±{MAX_MAGNITUDE:g}: fill in "
+                "missing values, or leave the recording out"
+            )
+    data = replace(data, is_table=options.table, notes=(*data.notes, *_list_hints(data)))
+    if options.table:
+        return replace(data, rate=None)
+    return data if data.resolution else _find_resolution(data)
+
+
+def read_for_training(
+    source: Any, groups: Any, options: ReadOptions, training: Training
+) -> DataSet:
+    """Read a data set as `read_recordings` does, as a table or regression if `training` says so.
+
+    If no recording fills the window, logs are read again without dividing them at empty lines.
+
+    Raises:
+        UsageError: it cannot be read, or no recording fills the window that the user has given.
+    """
+    options = replace(options, table=training.table, regression=training.regression)
+    data = read_recordings(source, groups, options)
+    window = training.window or (training.design or {}).get("window")
+    if training.stream or not isinstance(window, int):  # a stream's window may span several takes
+        return data
+    if window > _measure_longest(data):  # some loggers print an empty line after each buffer
+        data = read_recordings(source, groups, replace(options, finds_takes=False))
+    if training.window and window > (longest := _measure_longest(data)):
+        raise UsageError(f"--window is longer than every recording: give at most {longest:,}")
+    return data
+
+
+def _measure_longest(data: DataSet) -> int:
+    return max(len(each.readings) for each in data.recordings)
+
+
+def _list_hints(data: DataSet) -> list[str]:
+    """Return notes on data that seems meant for --table or --regression."""
+    hints: list[str] = [Code.LOOKS_LIKE_TABLE()] if _has_unrelated_rows(data) else []
+    are_numbers = all(is_number(each) for each in data.classes)
+    are_whole = all(each.removeprefix("-").isdecimal() for each in data.classes)
+    if are_numbers and (len(data.classes) > _MANY_NUMBERED_CLASSES or not are_whole):
+        hints.append(Code.LOOKS_LIKE_VALUES(count=len(data.classes)))
+    return hints
+
+
+def _has_unrelated_rows(data: DataSet) -> bool:
+    """Return whether a table's rows look like independent samples, and not like a signal."""
+    longest = max(data.recordings, key=lambda each: len(each.readings))
+    rows = longest.readings[:_ROWS_LOOKED_AT].astype(np.float64)
+    if data.rate or longest.is_window or min(rows.shape) < 2:
+        return False
+    if len({each.file for each in data.recordings}) > MAX_TABLE_FILES:
+        return False
+    labels = np.zeros(len(rows)) if longest.labels is None else longest.labels[: len(rows)]
+    for each in np.unique(labels):
+        rows[labels == each] -= rows[labels == each].mean(axis=0)
+    correlations = (rows[1:] * rows[:-1]).sum(axis=0) / np.maximum((rows**2).sum(axis=0), 1e-30)
+    return bool(np.median(np.abs(correlations)) < _MIN_CORRELATION)
+
+
+def _find_resolution(data: DataSet) -> DataSet:
+    """Set a data set's `resolution` to 1 if all readings are whole numbers.
+
+    Mono 16-bit integers at an audio rate are taken as sound instead, and scaled to [-1, 1].
+    """
+    parts = [each.readings for each in data.recordings]
+    if (data.rate or 0) >= _MIN_SOUND_RATE and all(
+        x.dtype.kind == "i" and x.shape[1] == 1 and max(-int(x.min()), x.max()) <= 1 / PCM_STEP
+        for x in parts
+    ):
+        scaled = [replace(x, readings=x.readings * np.float32(PCM_STEP)) for x in data.recordings]
+        data = replace(data, recordings=scaled, is_audio=True)
+    if data.is_audio:
+        return replace(data, resolution=PCM_STEP)
+    return replace(data, resolution=1.0) if all(is_whole(x) for x in parts) else data
+
+
+def _read_objects(source: Any, groups: Any, options: ReadOptions) -> DataSet:
+    x, y = objects.split_pair(source)
+    if not (count := objects.count_samples(x)):
+        raise UsageError("give the path of recordings, or (x, y) with windows or recordings in x")
+    if groups is not None:
+        groups = objects.to_array(groups, "groups")
+        if groups.shape[:1] != (count,) or groups.size != count:
+            raise UsageError(f"x has {count:,} rows, and `groups` has the shape {groups.shape}")
+        groups = groups.ravel()
+    if is_list_of_recordings(x):
+        return _read_list(x, y, groups, options)
+    if isinstance(x, list | tuple):
+        x = objects.to_array(x, "x")
+    given = (x, y) if groups is None else objects.add_groups((x, y), groups)
+    file = objects.pack_samples(given, "x", suffix=True)
+    if file.name.endswith(".npz"):
+        return whole.read_arrays([("", replace(file, name="x"))], options, [])
+    with TemporaryDirectory() as folder:  # a table is surveyed as its file would be
+        (path := Path(folder, file.name)).write_bytes(file.data or b"")
+        return whole.read_data_set(path, options)
+
+
+def is_list_of_recordings(x: Any) -> bool:
+    """Return whether `x` is a list of DataFrames or of arrays that cannot simply be stacked."""
+    holds_objects = getattr(x, "dtype", None) == np.dtype(object) and x.ndim == 1
+    if not (isinstance(x, list | tuple) or holds_objects):
+        return False
+    if any(map(objects.has_headings, x)):
+        return True
+    shapes = {objects.to_array(each, "x").shape for each in x}
+    return () not in shapes and (holds_objects or len(shapes) > 1)
+
+
+def to_steps(recording: Any, axes: int, name: str) -> Array:
+    """Return a recording with the shape (steps, `axes`), transposing it if necessary.
+
+    Raises:
+        UsageError: it has no such shape.
+    """
+    x = _to_numbers(recording, name)
+    shape, x = x.shape, x.squeeze() if x.ndim > 2 else x
+    x = x.reshape(-1, 1) if x.ndim < 2 else x
+    if x.ndim != 2 or axes not in x.shape or x.dtype.kind not in "biuf" or not x.size:
+        raise UsageError(f"{name} is {x.dtype} of shape {shape}: give numbers as (steps, {axes})")
+    return x if x.shape[1] == axes else x.T
+
+
+def _to_numbers(recording: Any, name: str) -> Array:
+    """Return a recording as an array; a DataFrame without its columns of times and labels."""
+    if objects.has_headings(recording):
+        recording = recording[[x for x in recording.columns if objects.is_reading(str(x))]]
+    return objects.to_array(recording, name)
+
+
+def _read_list(x: Any, y: Any, groups: Array | None, options: ReadOptions) -> DataSet:
+    """Read recordings of different lengths; `y` has a label for each, or for each of its steps."""
+    arrays = [_to_numbers(each, "x") for each in x]
+    truth = [None] * len(arrays) if y is None else [y] if np.isscalar(y) else list(y)
+    if len(truth) != len(arrays):
+        raise UsageError(f"x has {len(arrays):,} recordings, and y {len(truth):,} labels")
+    if sum(each.size for each in arrays) > whole.MAX_VALUES:
+        raise UsageError(f"x has more than {whole.MAX_VALUES:,} values: give fewer")
+    longest = max(arrays, key=np.size)
+    axes = options.axes or (min(longest.shape) if longest.ndim > 1 else 1)
+    recordings = list[Recording]()
+    for at, (array, own) in enumerate(zip(arrays, truth, strict=True)):
+        readings = to_steps(array, axes, name := f"x[{at}]")
+        labels = None if own is None else objects.to_array(own, "y").ravel()
+        if labels is not None and len(labels) not in (1, len(readings)):
+            raise UsageError(f"{name} has {len(readings):,} steps, and y[{at}] {len(labels):,}")
+        labels = None if labels is None else np.broadcast_to(labels, len(readings))
+        group = np.broadcast_to(name if groups is None else groups[at], len(readings))
+        recordings += split_log(
+            Log(name, readings, labels, group, has_row_labels=True), axes, options
+        )
+    data = whole.number_classes_and_groups(recordings)
+    return replace(data, rate=options.rate, has_stated_groups=groups is not None)
+
+
+def name_classes(data: DataSet, names: Sequence[str]) -> DataSet:
+    """Return `data` with its classes 0, 1, 2 and so on renamed to `names`, unless it has those.
+
+    Raises:
+        UsageError: its labels are no such numbers.
+    """
+    if {*data.classes} <= {*names} and data.classes:
+        return data
+    if not data.classes or not all(x.isdecimal() and int(x) < len(names) for x in data.classes):
+        raise UsageError(
+            f"--labels names {len(names):,} classes by their numbers from 0, and the recordings "
+            f"have {', '.join(data.classes[:6]) or 'none'}: leave it out"
+        )
+    return replace(data, classes=tuple(names[int(each)] for each in data.classes))

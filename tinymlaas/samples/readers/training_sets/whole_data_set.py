@@ -1,0 +1,343 @@
+"""Reads a whole data set without a model, and cuts it into windows with labels and groups."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterable, Sequence
+from dataclasses import dataclass, replace
+from pathlib import Path
+
+import numpy as np
+
+from tinymlaas.contract.errors import UsageError
+from tinymlaas.contract.text import path_text
+from tinymlaas.models.arrays import Array
+from tinymlaas.samples import file_types
+from tinymlaas.samples.readers.folder_samples import (
+    AnyFolder,
+    ArrayFolder,
+    Folder,
+    LogFolder,
+    PictureFolder,
+    open_split,
+)
+from tinymlaas.samples.readers.folders.data_sets import Split, list_splits
+from tinymlaas.samples.readers.folders.zipped_folders import unpack_if_zipped
+from tinymlaas.samples.readers.formats.file_formats import MAX_SAMPLES_BYTES
+from tinymlaas.samples.readers.formats.wav import is_wav_file
+from tinymlaas.samples.readers.groups import choose_file_groups
+from tinymlaas.samples.readers.training_sets.array_recordings import read_array_recordings
+from tinymlaas.samples.readers.training_sets.recording_reader import (
+    ReadOptions,
+    Recording,
+    RecordingReader,
+)
+from tinymlaas.samples.user_files.excerpts import UserFile
+
+MAX_VALUES = 1 << 28
+"""The limit of a data set in memory, and of its windows: 1 GiB as float32."""
+UNLABELLED = -1
+"""The label of a step whose cell is empty, or whose file has no label while others have one."""
+_SINGLE_LETTER = re.compile(r"(?<![^\W\d_])[^\W\d_](?![^\W_])")
+_AS_FOUND = ReadOptions()
+
+
+class HasPictures(UsageError):
+    """A data set holds pictures, where recordings are needed."""
+
+
+@dataclass(frozen=True)
+class Windows:
+    """The windows cut from a data set, in the order in which they were recorded.
+
+    Attributes:
+        x: The readings, as float32 [windows, steps, axes].
+        labels: The class of each window's last step, as an index into the data set's `classes`.
+        is_mixed: Marks the windows in which the label changes.
+        groups: Each window's index into the data set's `groups`.
+        recordings: Each window's index into the data set's `recordings`.
+        is_test: Marks the windows of a split that is not for training.
+        overlap: The largest number of windows that share a step.
+        values: For a regression, the target at each window's last step.
+    """
+
+    x: Array
+    labels: Array
+    groups: Array
+    recordings: Array
+    is_test: Array
+    is_mixed: Array
+    overlap: float
+    values: Array | None = None
+
+
+@dataclass(frozen=True)
+class DataSet:
+    """A whole data set in memory.
+
+    Attributes:
+        recordings: In real units; audio is from −1 to 1. Each has a group, and the same `classes`.
+        rate: The sample rate in hertz, if it is known.
+        axes: The names of a reading's values, if they have any.
+        notes: How the data was read, and what was left out.
+        resolution: The real value of one step, if the readings were integers and it is known.
+        is_table: Whether each recording is one row of a table of samples.
+        has_stated_groups: Whether an option, or a heading such as ``machine``, gave the groups.
+    """
+
+    recordings: Sequence[Recording]
+    classes: tuple[str, ...]
+    groups: tuple[str, ...]
+    rate: float | None
+    axes: tuple[str, ...] = ()
+    is_audio: bool = False
+    notes: tuple[str, ...] = ()
+    resolution: float | None = None
+    is_table: bool = False
+    has_stated_groups: bool = False
+
+    @property
+    def has_values(self) -> bool:
+        """Whether it is for a regression."""
+        return self.recordings[0].values is not None
+
+    @property
+    def window(self) -> int | None:
+        """The window length, if all recordings are pre-cut windows of one length; else None."""
+        lengths = {len(each.readings) if each.is_window else None for each in self.recordings}
+        return lengths.pop() if len(lengths) == 1 else None
+
+    def cut_windows(self, length: int, step: int | None = None, *, pad: bool = False) -> Windows:
+        """Cut windows of `length` readings, every `step` readings or else without overlap.
+
+        No window spans two recordings. A recording shorter than `length` is left out, or with `pad`
+        is filled up with zeros. In a labelled data set, windows without a label are left out.
+
+        Raises:
+            UsageError: there would be no window, or too many.
+        """
+        step, width = length if step is None else step, self.recordings[0].readings.shape[1]
+        if length < 1 or step < 1:
+            raise UsageError("a window and its step have at least one reading each")
+        sizes = np.array([len(each.readings) for each in self.recordings])
+        counts = np.maximum((sizes - length) // step + 1, int(pad))
+        if (total := int(counts.sum())) * length * width > MAX_VALUES:
+            raise UsageError(
+                f"{total:,} windows of {length:,} readings are more than {MAX_VALUES:,} values: "
+                "take a longer step"
+            )
+        starts = [
+            self._list_starts(x, n, length, step)
+            for x, n in zip(self.recordings, counts, strict=True)
+        ]
+        owners = np.arange(len(starts)).repeat(list(map(len, starts)))
+        if not len(owners):
+            raise UsageError(f"no recording has the {length:,} labelled readings of a window")
+        x = np.zeros((len(owners), length, width), np.float32)
+        labels, is_mixed = np.full(len(x), UNLABELLED), np.zeros(len(x), bool)
+        values = np.zeros(len(x), np.float32) if self.has_values else None
+        edges = np.searchsorted(owners, range(len(starts) + 1))
+        for at, (recording, own) in enumerate(zip(self.recordings, starts, strict=True)):
+            rows = slice(edges[at], edges[at + 1])
+            _copy_windows(recording, own, x[rows], labels[rows], is_mixed[rows])
+            if values is not None and recording.values is not None:
+                values[rows] = recording.values[np.minimum(own + length, sizes[at]) - 1]
+        numbers = {name: at for at, name in enumerate(self.groups)}
+        groups = np.array([numbers[each.group or ""] for each in self.recordings])
+        is_test = np.array([is_for_testing(each.split) for each in self.recordings])
+        overlap = max(length / step, 1.0) if counts.max() > 1 else 1.0
+        return Windows(
+            x, labels, groups[owners], owners, is_test[owners], is_mixed, overlap, values
+        )
+
+    def _list_starts(self, recording: Recording, count: int, length: int, step: int) -> Array:
+        starts = np.arange(count) * step
+        ends = np.minimum(starts + length, len(recording.readings))
+        if recording.values is not None:
+            return np.asarray(starts[~np.isnan(recording.values[ends - 1])])
+        if recording.labels is None:
+            return starts[:0] if self.classes else starts
+        return np.asarray(starts[recording.labels[ends - 1] != UNLABELLED])
+
+
+def is_for_testing(split: str) -> bool:
+    """Return whether `split` names a test or validation split; False if it is empty."""
+    return bool(split) and not Split(split, Path()).is_training
+
+
+def _copy_windows(
+    recording: Recording, starts: Array, x: Array, labels: Array, is_mixed: Array
+) -> None:
+    """Copy the windows of `recording` that begin at `starts` into `x`.
+
+    `labels` receives each window's last label, and `is_mixed` whether the label changes within it.
+    """
+    length = min(x.shape[1], len(recording.readings))
+    views = np.lib.stride_tricks.sliding_window_view(recording.readings, length, axis=0)
+    x[:, :length] = views[starts].swapaxes(1, 2)
+    if recording.labels is not None:
+        labels[:] = recording.labels[starts + length - 1]
+        changes = np.flatnonzero(np.diff(recording.labels))
+        is_mixed[:] = changes.searchsorted(starts) < changes.searchsorted(starts + length - 1)
+
+
+def read_data_set(path: Path, options: ReadOptions = _AS_FOUND) -> DataSet:
+    """Read all splits of a folder or ZIP file of recordings, or one table, WAV or NumPy file.
+
+    Raises:
+        UsageError: it cannot be read, is ambiguous, holds pictures, or is too large.
+    """
+    with unpack_if_zipped(path) as unpacked:
+        notes = list[str]()
+        if not unpacked.is_dir() and unpacked.suffix.lower() in file_types.ARRAY_SUFFIXES:
+            file = UserFile.at(unpacked, "data set", MAX_SAMPLES_BYTES)
+            return read_arrays([("", file)], options, notes)
+        splits = open_splits(unpacked, options, notes)
+        if arrays := [(x.name, own.pack()) for x, own in splits if isinstance(own, ArrayFolder)]:
+            return read_arrays(arrays, options, notes)
+        reader = open_reader(unpacked, splits, options)
+        recordings = _collect(reader.iter_recordings(), path)
+    if not recordings:
+        raise UsageError(f"{path}: has no row of numbers", *reader.notes[-1:])
+    found = number_classes_and_groups(recordings)
+    found = replace(found, has_stated_groups=reader.has_stated_groups)
+    notes = [*notes, *reader.notes, *found.notes]
+    return replace(
+        found, rate=reader.rate, axes=reader.axes, is_audio=reader.is_audio, notes=(*notes,)
+    )
+
+
+def open_splits(
+    path: Path, options: ReadOptions, notes: list[str]
+) -> list[tuple[Split, AnyFolder]]:
+    """Return (split, its files) for each split of the data set at `path`, training first.
+
+    If `path` is a single file, it becomes one unnamed split.
+
+    Raises:
+        UsageError: see `open_samples`.
+    """
+    if path.is_dir():
+        splits = sorted(list_splits(path, notes), key=lambda each: not each.is_training)
+        return [(x, open_split(x, "data set", options.folder_choice, [])) for x in splits]
+    if not path.exists():
+        raise UsageError(f"there is no file or folder {path}")
+    whole = Split("", path.parent)
+    if is_wav_file(path):
+        return [(whole, Folder.from_files(path.parent, [path], "data set", None, spread=False))]
+    return [(whole, LogFolder(path.parent, [path], None))]
+
+
+def open_reader(
+    path: Path, splits: Sequence[tuple[Split, AnyFolder]], options: ReadOptions
+) -> RecordingReader:
+    """Return the reader of the `splits` of the data set at `path`.
+
+    Raises:
+        UsageError: they are not all WAV files or all logs, or see `RecordingReader`.
+    """
+    usable = [(x, own) for x, own in splits if isinstance(own, Folder | LogFolder)]
+    if any(isinstance(own, PictureFolder) for _, own in splits):
+        raise HasPictures(f"{path} has pictures: give WAV files, or logs of a sensor")
+    if len(usable) < len(splits) or len({type(own) for _, own in usable}) > 1:
+        raise UsageError(f"{path} has other files too: give only WAV files, or only logs")
+    return RecordingReader(path if path.is_dir() else path.parent, usable, options)
+
+
+def read_arrays(
+    files: Sequence[tuple[str, UserFile]], options: ReadOptions, notes: list[str]
+) -> DataSet:
+    """Read a data set of NumPy `files`, each with the name of its split.
+
+    Raises:
+        UsageError: see `read_array_recordings`.
+    """
+    recordings, rate, resolution = list[Recording](), None, None
+    has_groups = False
+    for split, file in files:
+        read = read_array_recordings(file, options, MAX_VALUES // len(files))
+        for each in read.recordings:
+            has_groups |= each.group is not None
+            own = split or each.split
+            group = f"{own}/{file.name}" if own and each.group is None else each.group
+            name = f"{split}/{file.name}" if split else file.name
+            recordings.append(replace(each, file=name, split=own, group=group))
+        rate, notes = rate or read.rate, notes + read.notes
+        resolution = resolution or read.resolution
+    if len({each.readings.shape[1] for each in recordings}) > 1:
+        raise UsageError(f"{files[0][1].name}: its splits have different numbers of axes")
+    found = replace(number_classes_and_groups(recordings), has_stated_groups=has_groups)
+    return replace(found, rate=rate, resolution=resolution, notes=(*notes, *found.notes))
+
+
+def _collect(recordings: Iterable[Recording], path: Path) -> list[Recording]:
+    found, held = [], 0
+    for each in recordings:
+        found.append(replace(each, readings=each.readings.astype(np.float32, copy=False)))
+        if (held := held + each.readings.size) > MAX_VALUES:
+            raise UsageError(
+                f"{path}: has more than {MAX_VALUES:,} values: choose some files with "
+                "--file-pattern, or give a lower --rate"
+            )
+    return found
+
+
+def number_classes_and_groups(recordings: Sequence[Recording]) -> DataSet:
+    """Join `recordings` into a data set, renumbering their labels for one sorted list of classes.
+
+    Names that differ only in case are merged. A recording without a group gets its file or folder.
+    """
+    recordings, notes = _unify_spellings(recordings)
+    # If any log has a label column, only the labels in such columns count as classes.
+    trusted = [each for each in recordings if each.has_row_labels] or recordings
+    names = {name for each in trusted for name in each.classes} - {""}
+    recordings = [x if names & {*x.classes} else replace(x, labels=None) for x in recordings]
+    are_numbers = all(name.removeprefix("-").isdecimal() and len(name) < 19 for name in names)
+    classes = tuple(sorted(names, key=int) if are_numbers else sorted(names))
+    numbers, result = {name: at for at, name in enumerate(classes)}, []
+    for each, group in zip(recordings, _choose_groups(recordings), strict=True):
+        labels = each.labels
+        if labels is not None:
+            table = np.array([numbers.get(name, UNLABELLED) for name in each.classes], np.int32)
+            is_constant = len(table) == 1
+            labels = np.broadcast_to(table, labels.shape) if is_constant else table[labels]
+        result.append(replace(each, labels=labels, classes=classes, group=group))
+    groups = tuple(dict.fromkeys(str(each.group) for each in result))
+    lacking = [x.file for x in recordings if classes and (x.labels is None or "" in x.classes)]
+    notes += [f"left out readings without a label, first in {lacking[0]}"] if lacking else []
+    return DataSet(result, tuple(map(path_text, classes)), groups, None, notes=tuple(notes))
+
+
+def _unify_spellings(recordings: Sequence[Recording]) -> tuple[list[Recording], list[str]]:
+    """Give classes and groups that differ only in letter case their first spelling; add a note."""
+    classes = _find_respellings(name for each in recordings for name in each.classes)
+    groups = _find_respellings(each.group for each in recordings if each.group)
+    if not (both := classes | groups):
+        return list(recordings), []
+    other, first = next(iter(both.items()))
+    return [
+        replace(
+            each,
+            classes=tuple(classes.get(name, name) for name in each.classes),
+            group=each.group and groups.get(each.group, each.group),
+        )
+        for each in recordings
+    ], [path_text(f"names such as {first!r} and {other!r} were treated as one name")]
+
+
+def _find_respellings(names: Iterable[str]) -> dict[str, str]:
+    firsts = dict[str, str]()
+    # The case of a single letter may be what tells two gestures apart.
+    words = (name for name in dict.fromkeys(names) if not _SINGLE_LETTER.search(name))
+    found = {name: firsts.setdefault(name.casefold(), name) for name in words}
+    return {name: first for name, first in found.items() if name != first}
+
+
+def _choose_groups(recordings: Sequence[Recording]) -> list[str]:
+    """Return a group name for each recording: its own `group`, or else its file or folder."""
+    paths = [each.file.removeprefix(f"{each.split}/") for each in recordings]
+    chosen = choose_file_groups(paths, [each.classes for each in recordings])
+    return [
+        each.group if each.group is not None else each.file if own == path else own
+        for each, path, own in zip(recordings, paths, chosen, strict=True)
+    ]
