@@ -16,17 +16,6 @@ AWAY = {
 }
 _SLOW_SECONDS = 10.0  # a frozen server takes connections, so a request fails only much later
 _REMEMBERED_SECONDS = 30.0  # longer than the pause between two tries
-_listener: list[Callable[[], None]] = [lambda: None]
-
-
-def on_unanswered(listener: Callable[[], None]) -> None:
-    """Call `listener` whenever an attempt of any S3 client of this process fails."""
-    _listener[0] = listener
-
-
-def report_unanswered() -> None:
-    """Report an attempt that has got no answer, or a server's error."""
-    _listener[0]()
 
 
 class StoreOutageDetector:
@@ -70,6 +59,11 @@ class StoreOutageDetector:
         if fault in AWAY and (self._open or self._now() - at < _REMEMBERED_SECONDS):
             return AWAY[fault]
         return AWAY["unavailable"] if self.seconds_without_answer() > _SLOW_SECONDS else None
+
+    def oldest_request_seconds(self) -> float:
+        """Return for how long the oldest open request has waited."""
+        now = self._now()
+        return now - min([now, *self._open.values()])
 
     def seconds_without_answer(self) -> float:
         """Return for how long requests have been open without any of them ending."""

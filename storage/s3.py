@@ -24,6 +24,7 @@ from typing import TYPE_CHECKING, Any, BinaryIO
 
 from tinymlaas.contract.errors import StoreError
 from tinymlaas.storage import port
+from tinymlaas.storage.attempts import StoreAttempts
 from tinymlaas.storage.keys import Key, checked_prefix
 from tinymlaas.storage.port import ObjectInfo, ObjectNotFound, StoreFull, StoreUnavailable
 from tinymlaas.storage.s3_client import (
@@ -37,7 +38,7 @@ from tinymlaas.storage.s3_client import (
 )
 from tinymlaas.storage.s3_credentials import TemporaryCredentials
 from tinymlaas.storage.s3_options import parse_bucket_location
-from tinymlaas.storage.s3_probe import check_conditional_writes
+from tinymlaas.storage.s3_probe import check_conditional_writes, send_probes_whole
 
 if TYPE_CHECKING:
     from botocore.exceptions import ClientError
@@ -73,7 +74,8 @@ def open_s3(
     """
     driver = S3ClientFactory(endpoint, region)
     client = driver.client()
-    store = S3Store(client, bucket)
+    send_probes_whole(client)
+    store = S3Store(client, bucket, attempts=driver.attempts)
     store.lend = driver.credentials_for_child
     _open_bucket(client, store.bucket, create=create)
     # A process that starts all the same can serve what is stored, and raise the alert.
@@ -88,22 +90,37 @@ def reopen_s3(
     endpoint: str | None = None,
     region: str | None = None,
     lent: TemporaryCredentials | None = None,
+    latency: float = 0.0,
 ) -> S3Store:
     """Return a store that `open_s3` has checked before, without sending any request.
 
-    boto3's client is made on first use. `lent` is what `lend` of the other store has returned.
+    boto3's client is made on first use. `lent` is what `lend` of the other store has returned,
+    and `latency` what its `attempts` have measured.
 
     Raises:
         StoreError: boto3 is missing.
     """
-    return S3Store(LazyClient(S3ClientFactory(endpoint, region, lent)), bucket)
+    driver = S3ClientFactory(endpoint, region, lent)
+    driver.attempts.on_answer(latency)
+    return S3Store(LazyClient(driver), bucket, attempts=driver.attempts)
 
 
 class S3Store:
     """`ObjectStore` in a bucket; safe to share between threads. Made by `open_s3`."""
 
-    def __init__(self, client: Any, bucket: str, *, part_bytes: int = PART_BYTES) -> None:
-        """Use `client`, a boto3 S3 client; larger objects than `part_bytes` go up in parts."""
+    def __init__(
+        self,
+        client: Any,
+        bucket: str,
+        *,
+        part_bytes: int = PART_BYTES,
+        attempts: StoreAttempts | None = None,
+    ) -> None:
+        """Use `client`, a boto3 S3 client; larger objects than `part_bytes` go up in parts.
+
+        `attempts` are those that the client follows.
+        """
+        self.attempts = attempts or StoreAttempts()
         self.client = client
         where = parse_bucket_location(bucket)
         self.bucket, self.prefix = where.bucket, where.prefix
@@ -125,6 +142,31 @@ class S3Store:
         """Store `data` in the S3 bucket, whether or not `key` exists."""
         port.check_content_digest(key, data)
         self._write(key, data)
+
+    def replace(self, key: Key, old: bytes, new: bytes) -> bool:
+        """Store `new` in the S3 bucket if `key` holds `old`; return whether it was written.
+
+        The statuses are those of the API reference, PutObject, ``If-Match``.
+        """
+        from botocore.exceptions import ClientError
+
+        port.check_content_digest(key, new)
+        place = {"Bucket": self.bucket, "Key": self._path(key)}
+        with translate_errors("write", key.path):
+            try:
+                found = self.client.get_object(**place)
+                if found["Body"].read() != old:
+                    return False
+                # A proxy that compresses an answer marks its tag as weak, which matches nothing.
+                tag = found["ETag"].removeprefix("W/")
+                self.client.put_object(**place, Body=new, IfMatch=tag)
+            except ClientError as error:
+                if is_missing(error) or http_status_of(error) in (409, 412):
+                    return False
+                if http_status_of(error) != 501:
+                    raise
+                self._write(key, new)  # a server need only implement If-None-Match
+        return True
 
     def _write(self, key: Key, data: bytes) -> None:
         with translate_errors("write", key.path):

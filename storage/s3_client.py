@@ -1,6 +1,6 @@
 """Creates the boto3 client, sets its timeouts and retries, and translates its errors.
 
-The retries of conditional writes are in `s3.py`, and the waits for answers in `s3_timeouts.py`.
+The retries of conditional writes are in `s3.py`, and all others in `s3_timeouts.py`.
 """
 
 from __future__ import annotations
@@ -20,6 +20,7 @@ from typing import TYPE_CHECKING, Any
 from tinymlaas.contract.errors import StoreError
 from tinymlaas.contract.job.faults import Cause, Fault, StoreFault
 from tinymlaas.storage import s3_options
+from tinymlaas.storage.attempts import ANSWER_SECONDS, StoreAttempts
 from tinymlaas.storage.port import CredentialsUnavailable, StoreFull, StoreUnavailable
 from tinymlaas.storage.s3_credentials import TemporaryCredentials
 from tinymlaas.system import extras
@@ -31,7 +32,6 @@ if TYPE_CHECKING:
     from tinymlaas.system.routes import Route
 
 DEFAULT_REGION = "us-east-1"
-_ATTEMPTS = 4
 _CONNECT_SECONDS = 5.0
 _CONNECTIONS = 96  # for all threads of a scheduler; they are opened on demand
 # Besides every 5xx: https://docs.aws.amazon.com/AmazonS3/latest/API/ErrorResponses.html
@@ -77,9 +77,10 @@ class S3ClientFactory:
         self._lock = threading.Lock()
         self._made: Any = None
         self.endpoint = endpoint or None
+        self.attempts = StoreAttempts()
         try:
             core = _spare_sessions.pop() if _spare_sessions else RoutedSession()
-            core.has_short_timeouts = True
+            core.attempts = self.attempts
             core.load_secrets()
             core.register_component("data_loader", _model_loader())
             if lent is not None:
@@ -158,10 +159,12 @@ class S3ClientFactory:
     def _create_client(self) -> Any:
         from botocore.config import Config
 
+        from tinymlaas.storage.s3_timeouts import replace_retry_rule
+
         self.credentials()  # so that a service that is away does not look like a wrong endpoint
         config = Config(
             signature_version="s3v4",
-            retries={"total_max_attempts": _ATTEMPTS, "mode": "standard"},
+            retries={"total_max_attempts": len(ANSWER_SECONDS), "mode": "standard"},
             connect_timeout=_CONNECT_SECONDS,
             max_pool_connections=_CONNECTIONS,
             # Servers other than AWS do not know the newer checksums: see `_add_checksum`.
@@ -170,6 +173,7 @@ class S3ClientFactory:
             s3={"addressing_style": self.addressing, "payload_signing_enabled": True},
         )
         client = self._client_with(config)
+        replace_retry_rule(client, self.attempts)
         for upload in ("PutObject", "CreateMultipartUpload"):
             client.meta.events.register(f"provide-client-params.s3.{upload}", self._add_encryption)
         for upload in ("PutObject", "UploadPart"):

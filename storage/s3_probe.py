@@ -22,6 +22,8 @@ _WRITERS = 4
 _ROUNDS = 2
 _ROUND_TRIES = 3  # the first write to a new bucket may take longer than its time-out
 _FOLDER = ".probe"  # no key of the layout begins with a dot
+_RECORD_PATH = f"{_FOLDER}/record"
+_RECORD_BYTES = 16 << 10  # a job's record has some kilobytes, and a jumbo frame has nine
 
 
 def check_conditional_writes(client: Any, bucket: str, prefix: str = "") -> None:
@@ -68,6 +70,31 @@ class AccessProbe:
                 self._client.get_object(Bucket=self._bucket, Key=self._prefix + path)["Body"].read()
         self._folders.rotate(-1)
         self._passed = True
+
+
+def check_record_passes(client: Any, bucket: str, prefix: str) -> None:
+    """Send and read as many bytes as a job's record has: a link may lose only large packets.
+
+    The write is conditional, so a bucket with versions keeps only the first.
+
+    Raises:
+        StoreFault: the server refuses.
+        StoreUnavailable: it does not answer.
+    """
+    with translate_errors("write", _RECORD_PATH):
+        _put(client, bucket, prefix + _RECORD_PATH, secrets.token_bytes(_RECORD_BYTES))
+    with translate_errors("read", _RECORD_PATH):
+        client.get_object(Bucket=bucket, Key=prefix + _RECORD_PATH)["Body"].read()
+
+
+def send_probes_whole(client: Any) -> None:
+    """Have `client` send the body of `check_record_passes`, which the server would decline."""
+
+    def remove_expect_header(request: Any, **_: object) -> None:
+        if request.url.endswith(_RECORD_PATH):
+            del request.headers["Expect"]
+
+    client.meta.events.register("before-sign.s3.PutObject", remove_expect_header)
 
 
 def write_probe(client: Any, bucket: str, prefix: str, folder: str, size: int) -> None:

@@ -10,8 +10,8 @@ from botocore import exceptions
 from botocore.httpsession import URLLib3Session, get_cert_path
 from botocore.session import Session
 
-from tinymlaas.storage.outage import report_unanswered
-from tinymlaas.storage.s3_timeouts import POOL_CLASSES
+from tinymlaas.storage.attempts import StoreAttempts
+from tinymlaas.storage.s3_timeouts import make_pool_classes
 from tinymlaas.system import tls
 from tinymlaas.system.routes import Pools, Route, find_route, format_status
 from tinymlaas.system.secret_variables import AWS_SECRETS, read_store_credentials, with_secrets
@@ -37,7 +37,7 @@ class RefusedOnTheWay(exceptions.BotoCoreError):  # type: ignore[misc]
 class RoutedSession(Session):  # type: ignore[misc]
     """A botocore session whose clients use tinymlaas's proxy and CA settings."""
 
-    has_short_timeouts = False  # see `storage.s3_timeouts`
+    attempts: StoreAttempts | None = None  # None keeps botocore's own timeouts
 
     def load_secrets(self, *, for_farm: bool = True) -> None:
         """Load the S3 credentials from environment variables, or from the files that these name.
@@ -65,20 +65,23 @@ class RoutedSession(Session):  # type: ignore[misc]
         # botocore has no public way to give a client a TLS context.
         endpoint = client._endpoint
         route = self.route_to(client.meta.endpoint_url)
-        pool_classes = POOL_CLASSES if self.has_short_timeouts else None
-        endpoint.http_session = _RoutedConnections(route, endpoint.http_session, pool_classes)
+        endpoint.http_session = _RoutedConnections(route, endpoint.http_session, self.attempts)
         return client
 
 
 class _RoutedConnections(URLLib3Session):  # type: ignore[misc]
     """botocore's HTTP client with the pools of a `Route`, and with errors that say who failed."""
 
-    def __init__(self, route: Route, replaced: URLLib3Session, pool_classes: Any) -> None:
+    def __init__(
+        self, route: Route, replaced: URLLib3Session, attempts: StoreAttempts | None
+    ) -> None:
         proxy = route.proxy and route.proxy.url
         super().__init__(proxies={"http": proxy, "https": proxy})
         self._route = route
         options = replaced._get_pool_manager_kwargs()
-        self._pools = Pools(route, pool_classes or self._pool_classes_by_scheme, **options)
+        classes = make_pool_classes(attempts) if attempts else self._pool_classes_by_scheme
+        self._pools = Pools(route, classes, **options)
+        self._attempts = attempts or StoreAttempts()
 
     def close(self) -> None:
         self._pools.close()
@@ -94,12 +97,12 @@ class _RoutedConnections(URLLib3Session):  # type: ignore[misc]
             response = super().send(request)
         except (exceptions.ConnectionError, exceptions.HTTPClientError) as error:
             self._pools.close()  # a gateway that has dropped one connection has often dropped all
-            report_unanswered()
+            self._attempts.on_doubt()
             why = self._route.explain_failure(error)
             raise Unreachable(why=f"{self._route.origin} cannot be reached: {why}") from error
         status, headers = response.status_code, response.headers
         if status >= 500:
-            report_unanswered()
+            self._attempts.on_doubt()
         if not self._is_foreign(request.method, status, headers) or b"<Error" in response.content:
             return response
         why = self._route.explain_answer(status, headers, response.content) or (

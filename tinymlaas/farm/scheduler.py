@@ -309,7 +309,7 @@ class _Scheduler:
         if site is not None:
             self._records = Records(services.store)
             site.set_status_client(self._line.asking)
-        self._farm = RemoteFarm(environment.farm, _PATIENCE_SECONDS)
+        self._farm = RemoteFarm(environment.farm, _PATIENCE_SECONDS, services.store)
         self._webhooks = self._start_http_api(api, environment, services, store)
         self._redeclaring = TopologyDeclarer(
             amqp, services.wanted, self._publisher, self._source, checks=True

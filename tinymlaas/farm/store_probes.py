@@ -8,7 +8,6 @@ from collections.abc import Callable
 
 from tinymlaas.storage.health import ProbeEnded, StoreHealth
 from tinymlaas.storage.observed import failure_kind
-from tinymlaas.storage.outage import on_unanswered
 from tinymlaas.storage.s3 import S3Store
 from tinymlaas.storage.s3_probe import AccessProbe
 
@@ -38,6 +37,6 @@ def watch_store(store: S3Store, report: Callable[[bool], None]) -> StoreHealth:
             health.tick()
 
     health = StoreHealth(start_probe, report)
-    on_unanswered(health.request_probe)
+    store.attempts.on_doubt = health.request_probe
     threading.Thread(target=tick, name="store-health", daemon=True).start()
     return health

@@ -39,6 +39,7 @@ class WorkbenchConfig:
     own: Settings
     signer: Path | None
     credentials: TemporaryCredentials | None = None
+    store_latency: float = 0.0
 
 
 class NoSigner:
@@ -63,7 +64,9 @@ def open_workbench(place: WorkbenchConfig) -> BuildTools:
     name = place.compiler
     found = {} if name is None else registry.get_pool_compiler(name, place.own.compilers)
     signer = None if place.signer is None else RemoteSigner(place.signer)
-    store = reopen_s3(place.bucket, endpoint=place.endpoint, lent=place.credentials)
+    store = reopen_s3(
+        place.bucket, endpoint=place.endpoint, lent=place.credentials, latency=place.store_latency
+    )
     return BuildTools(
         registry.Registry(found, {}),
         WorkerResultSigner(name or PREPARE_POOL, signer, place.own).authenticate(store),

@@ -46,7 +46,7 @@ from tinymlaas.settings.sandbox import (
 from tinymlaas.signing.remote_signer import RemoteSigner
 from tinymlaas.signing.result_keys import WorkerResultSigner
 from tinymlaas.signing.signer_process import SignerProcess
-from tinymlaas.storage.s3_credentials import TemporaryCredentials
+from tinymlaas.storage.s3 import S3Store
 from tinymlaas.system import fork_server
 from tinymlaas.system.secret_variables import with_secrets
 from tinymlaas.web.status.application import Health
@@ -197,7 +197,7 @@ class _CompilingWorker(WorkerProcess):
                         f"{self._pool_name}, so work may be repeated: {step}"
                     )
                 self._has_checked_key = True
-        return _opener(self._pool_name, self._environment, self._socket, services.store.lend())
+        return _opener(self._pool_name, self._environment, self._socket, services.store)
 
     def _do_maintenance(self, *, heartbeat: bool) -> None:
         assert self._worker is not None  # noqa: S101 - made by __init__
@@ -323,9 +323,17 @@ def _open_signer(pool: str, environment: Environment) -> tuple[SignerProcess | N
 
 
 def _opener(
-    pool: str, environment: Environment, signer: Path | None, lent: TemporaryCredentials | None
+    pool: str, environment: Environment, signer: Path | None, store: S3Store
 ) -> ToolsFactory:
     compiler = None if pool == PREPARE_POOL else pool
     farm = environment.farm
-    place = WorkbenchConfig(compiler, farm.bucket, farm.endpoint, environment.own, signer, lent)
+    place = WorkbenchConfig(
+        compiler,
+        farm.bucket,
+        farm.endpoint,
+        environment.own,
+        signer,
+        credentials=store.lend(),
+        store_latency=store.attempts.latency,
+    )
     return ToolsFactory(open_workbench, place)

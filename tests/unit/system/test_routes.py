@@ -18,7 +18,7 @@ from tinymlaas.contract.errors import TinymlaasError
 from tinymlaas.farm.spans import open_tracing
 from tinymlaas.farm.trace_session import TraceSession
 from tinymlaas.settings.traces import route_to_collector
-from tinymlaas.storage import s3_client
+from tinymlaas.storage import attempts, s3_client
 from tinymlaas.web.api import oidc
 from tinymlaas.web.api.access_file import OidcRule
 from tinymlaas.webhooks import hosts, sending
@@ -94,7 +94,7 @@ def ca(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Authority:
     monkeypatch.setattr("requests.certs.where", lambda: public)
     monkeypatch.setenv("AWS_ACCESS_KEY_ID", "user")
     monkeypatch.setenv("AWS_SECRET_ACCESS_KEY", "secret")
-    monkeypatch.setattr(s3_client, "_ATTEMPTS", 1)
+    monkeypatch.setattr(attempts, "ANSWER_SECONDS", (3.0,))
     monkeypatch.setattr(socket, "getaddrinfo", lambda _, *a, **k: resolve("127.0.0.1", *a, **k))
     return made
 

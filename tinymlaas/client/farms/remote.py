@@ -28,8 +28,12 @@ _REUSE_UPLOAD_WITHIN = MIN_RETENTION / 2  # so that retention leaves it until it
 class RemoteFarm:
     """A remote `Farm`, reached through RabbitMQ and S3. Connections are opened on first use."""
 
-    def __init__(self, settings: FarmSettings, patience: float) -> None:
+    def __init__(
+        self, settings: FarmSettings, patience: float, store: S3Store | None = None
+    ) -> None:
         """Give up on services that do not answer for `patience` seconds.
+
+        `store` is the farm's store, if this process has opened it already.
 
         Raises:
             BrokerError: the broker's URL is malformed.
@@ -42,7 +46,7 @@ class RemoteFarm:
         self.connection = BrokerConnection(settings.amqp_url, settings.prefix, patience)
         self._endpoint = settings.endpoint
         self._guard = threading.Lock()
-        self._store: S3Store | None = None
+        self._store = store
 
     @property
     def store(self) -> S3Store:
