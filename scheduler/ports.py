@@ -174,20 +174,23 @@ class SchedulerStore(Protocol):
         """
         ...
 
-    def save_final(self, record: JobEnded, log: bytes | None = None, body: bytes = b"") -> JobEnded:
+    def save_final(
+        self,
+        record: JobEnded,
+        log: bytes | None = None,
+        body: bytes = b"",
+        replaces: JobEnded | None = None,
+    ) -> JobEnded:
         """Store `record` as the end of its job, unless there already is one. Return the stored
         record.
 
         `log` is a log that the record refers to. It is stored first. `body` is the record
-        encoded, if the caller has that already.
+        encoded, if the caller has that already. `replaces` is the record of a failed sending, which
+        gives way if it is still the stored one.
 
         Raises:
             ModuleLost: the record's module cannot be delivered, so no record was stored.
         """
-        ...
-
-    def delete_job_record(self, tenant: str, job_id: str) -> None:
-        """Delete a failed job's record, so that the record of its retry can be stored."""
         ...
 
 

@@ -79,6 +79,17 @@ class DirectoryStore:
         with self._translate_os_errors("write", key.path):
             self._write_in_folder(target, lambda: files.replace(target, data, self._scratch))
 
+    def replace(self, key: Key, old: bytes, new: bytes) -> bool:
+        """Store `new` in the directory if `key` holds `old`; return whether it was written.
+
+        This takes two steps, which suffices since no write to a folder comes late.
+        """
+        with contextlib.suppress(ObjectNotFound):
+            if self.get(key) == old:
+                self.overwrite(key, new)
+                return True
+        return False
+
     def get(self, key: Key) -> bytes:
         """Read an object from the directory, checking its digest if the key has one."""
         with self._translate_os_errors("read", key.path):

@@ -40,6 +40,15 @@ class MemoryStore:
         with self._lock:
             self._store_object(key, data)
 
+    def replace(self, key: Key, old: bytes, new: bytes) -> bool:
+        """Store `new` in memory if `key` holds `old`; return whether it was written."""
+        port.check_content_digest(key, new)
+        with self._lock:
+            if self._objects.get(key) != old:
+                return False
+            self._store_object(key, new)
+            return True
+
     def get(self, key: Key) -> bytes:
         """Read an object from memory, checking its digest if the key has one."""
         with self._lock:

@@ -58,6 +58,12 @@ class ObservedStore:
         with _RequestTimer(self, "put_if_absent", (key, len(data))):
             return self.inner.put_if_absent(key, data)
 
+    def replace(self, key: Key, old: bytes, new: bytes) -> bool:
+        """Store `new` in the wrapped store if `key` holds `old`; return whether it was written."""
+        self.begin()
+        with _RequestTimer(self, "put", (key, len(new))):
+            return self.inner.replace(key, old, new)
+
     def get(self, key: Key) -> bytes:
         """Read an object from the wrapped store, checking its digest if the key has one."""
         self.begin()

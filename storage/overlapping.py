@@ -87,6 +87,11 @@ class OverlappingStore:
             self._contents = RecentValues(_CACHE_BYTES)
         return self._inner.delete(key)
 
+    def replace(self, key: Key, old: bytes, new: bytes) -> bool:
+        """Store `new` if `key` holds `old`; return whether it was written."""
+        self._prepare_change(key)
+        return self._inner.replace(key, old, new)
+
     def get(self, key: Key) -> bytes:
         """Return an object, from memory if it is content-addressed and was seen before."""
         if (data := self._contents.get(key)) is not None:

@@ -89,6 +89,15 @@ class ObjectStore(Protocol):
         """
         ...
 
+    def replace(self, key: Key, old: bytes, new: bytes) -> bool:
+        """Store `new` if `key` holds `old`, in one step; return whether it was written.
+
+        A server may carry out a request long after its timeout. Unlike `delete` or `overwrite`,
+        this one then undoes no later write. After False, read the object again: an attempt whose
+        answer was lost may have written it.
+        """
+        ...
+
     def get(self, key: Key) -> bytes:
         """Return the whole object, its SHA-256 checked where `key` is content-addressed.
 

@@ -191,10 +191,9 @@ class _FinalRecordWriter:
             return kept, body
         # Receivers drop events whose id they know.
         self._event = self._event.model_copy(update={"id": digest_of([kept.id, "again"])[:32]})
-        self._store.delete_job_record(*self._effect.key)
-        return self._save()
+        return self._save(replaces=kept)
 
-    def _save(self) -> tuple[JobEnded, bytes]:
+    def _save(self, replaces: JobEnded | None = None) -> tuple[JobEnded, bytes]:
         body = self._event.to_json()
-        kept = self._store.save_final(self._event, self._effect.log, body)
+        kept = self._store.save_final(self._event, self._effect.log, body, replaces)
         return kept, body if kept is self._event else kept.to_json()

@@ -16,7 +16,7 @@ from pydantic import ValidationError
 
 from tinymlaas.contract.digest import sha256
 from tinymlaas.contract.errors import StoreError
-from tinymlaas.contract.job.client_messages import JobEnd, JobEnded
+from tinymlaas.contract.job.client_messages import JobEnded
 from tinymlaas.contract.job.jobs import Inspection, Outcome
 from tinymlaas.contract.job.order import CompileOrder, Payload
 from tinymlaas.contract.job.pool_messages import PoolDescription
@@ -350,12 +350,18 @@ class FarmStore:
         """Store how a job's candidates ranked, to order the builds of later jobs."""
         self._finish(StoreRace(core=core, record=record, is_new=is_new))
 
-    def save_final(self, record: JobEnded, log: bytes | None = None, body: bytes = b"") -> JobEnded:
+    def save_final(
+        self,
+        record: JobEnded,
+        log: bytes | None = None,
+        body: bytes = b"",
+        replaces: JobEnded | None = None,
+    ) -> JobEnded:
         """Store a job's final record unless it has one, and return the record that is stored.
 
         The job's log and module are first copied to the tenant's folder. `log` is the log's content
-        if no worker has stored it, and `body` the record's JSON if it is already encoded. After a
-        StoreError, call this again.
+        if no worker has stored it, and `body` the record's JSON if it is already encoded. A stored
+        record gives way if it is damaged or equals `replaces`. After a StoreError, call this again.
 
         Raises:
             ModuleLost: the module is missing or damaged, and the job has no earlier record.
@@ -378,16 +384,27 @@ class FarmStore:
             log_content=log,
         )
         receipt = self._finish(work)
-        if receipt.lost is not None and receipt.record is None:
+        earlier = _parse_record(receipt.record)
+        gives_way = receipt.record is not None and (
+            is_damaged(receipt.record) if earlier is None else earlier == replaces
+        )
+        if receipt.lost is not None and (receipt.record is None or gives_way):
             raise ModuleLost(receipt.lost)
         if to_copy and receipt.lost is None:
             self._given.put(to_copy, key_state)
             self._in_burst.put(to_copy, True)
-        stored = record if receipt.written else self._use_earlier_record(end, receipt.record)
-        if stored is None:
-            return record
-        self._recorded(stored, receipt.written)
-        return stored
+        if not receipt.written:
+            if receipt.record is None:
+                raise StoreError(f"the record of job {end.job_id} exists, but cannot be read")
+            if not gives_way:
+                if earlier is not None:  # else a newer version of tinymlaas has written it
+                    self._recorded(earlier, False)
+                return earlier or record
+            key = keys.job_result(end.tenant, end.job_id)
+            if not self._store.replace(key, receipt.record, work.record):
+                raise StoreError(f"the record of job {end.job_id} changed while it was replaced")
+        self._recorded(record, True)
+        return record
 
     def _reuse_check_of_copy(self, path: str, key_state: Hashable) -> bool:
         """Add a job to the burst of the tenant's copy `path`; False if the copy must be checked."""
@@ -395,26 +412,6 @@ class FarmStore:
             return False
         self._in_burst.put(path, True)
         return True
-
-    def _use_earlier_record(self, end: JobEnd, data: bytes | None) -> JobEnded | None:
-        """Parse `data`, a final record that was stored for this job before.
-
-        The result is None if a newer version of tinymlaas wrote it.
-
-        Raises:
-            StoreError: it has just been deleted, or was damaged and is deleted now.
-        """
-        if data is None:
-            raise StoreError(f"the record of job {end.job_id} exists, but cannot be read")
-        record = _parse_record(data)
-        if record is None and is_damaged(data):
-            self.delete_job_record(end.tenant, end.job_id)
-            raise StoreError(f"the record of job {end.job_id} is damaged and will be replaced")
-        return record
-
-    def delete_job_record(self, tenant: str, job_id: str) -> None:
-        """Delete a failed job's record, so that the record of its retry can be stored."""
-        self._store.delete(keys.job_result(tenant, job_id))
 
 
 def _parse_record(data: bytes | None) -> JobEnded | None:

@@ -64,6 +64,10 @@ class AuthenticatedStore:
         """Store `data` whether or not `key` exists; see `put_if_absent`."""
         self.inner.overwrite(key, self._sign(key, data))
 
+    def replace(self, key: Key, old: bytes, new: bytes) -> bool:
+        """Store `new` if `key` holds `old`, which for a result includes its signature."""
+        return self.inner.replace(key, old, self._sign(key, new))
+
     def get(self, key: Key) -> bytes:
         """Return an object. A result is verified, and returned without its signature.
 

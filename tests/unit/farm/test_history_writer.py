@@ -90,10 +90,9 @@ def test_next_scheduler_writes_history_left_by_its_predecessor() -> None:
     store, active = Flaky(), [True]
     first = settled(HistoryWriter(store, active=lambda: active[0]))
     records = FarmStore(store, recorded=first.add)
-    records.save_final(record("a", "failed"))
+    failed = records.save_final(record("a", "failed"))
     settled(first)
-    records.delete_job_record("acme", "a")
-    records.save_final(record("a"))
+    records.save_final(record("a"), replaces=failed)
     records.save_final(record("b"))
     store.put_if_absent(keys.job_result("acme", "damaged"), b"{")
     active[0] = False

@@ -5,12 +5,12 @@ from __future__ import annotations
 from datetime import UTC, datetime
 from pathlib import Path
 from types import SimpleNamespace
+from unittest.mock import Mock
 
 import pytest
 
 from tests.unit.scheduler.world import SERVICE, request
 from tinymlaas.contract.digest import sha256
-from tinymlaas.contract.errors import StoreError
 from tinymlaas.contract.job.client_messages import JobEnd, JobEnded, JobState
 from tinymlaas.contract.job.jobs import Outcome
 from tinymlaas.contract.results.report import (
@@ -47,10 +47,21 @@ def test_unreadable_job_record_is_ignored_and_rewritten(damage: bytes) -> None:
     assert library.read_job_record("a", "1") is None
     facts = library.read_facts("a", "1", order, SERVICE)
     assert (facts.missing, facts.record) == ((), None)
-    with pytest.raises(StoreError, match="will be replaced"):
-        library.save_final(RECORD)
     assert library.save_final(RECORD) == RECORD
     assert library.read_job_record("a", "1") == RECORD
+
+
+def test_failure_is_replaced_without_a_write_that_could_undo_a_later_one() -> None:
+    store = Mock(wraps=MemoryStore())
+    library = FarmStore(store)
+    second, third = (RECORD.model_copy(update={"id": name}) for name in ("second", "third"))
+    failed = library.save_final(RECORD)
+    assert library.save_final(second, replaces=failed) == second
+    assert library.save_final(third, replaces=failed) == second
+    assert library.save_final(third, replaces=second) == third
+    for name, arguments, _ in list(store.method_calls):  # the server carries each out again, late
+        getattr(store, name)(*arguments)
+        assert library.read_job_record("a", "1") == third
 
 
 def test_first_stored_job_result_is_not_replaced() -> None:

@@ -118,10 +118,15 @@ class LocalStore:
         except StoreError as error:
             self._remark(f"the results were not saved for later jobs: {error}")
 
-    def save_final(self, record: JobEnded, log: bytes | None = None, body: bytes = b"") -> JobEnded:
+    def save_final(
+        self,
+        record: JobEnded,
+        log: bytes | None = None,
+        body: bytes = b"",
+        replaces: JobEnded | None = None,
+    ) -> JobEnded:
         """Keep a finished job's record in memory, unless it has one; return the record kept."""
-        return self._records.setdefault((record.data.tenant, record.data.job_id), record)
-
-    def delete_job_record(self, tenant: str, job_id: str) -> None:
-        """Delete a job's record from memory; see `SchedulerStore.delete_job_record`."""
-        self._records.pop((tenant, job_id), None)
+        key = record.data.tenant, record.data.job_id
+        if replaces is not None and self._records.get(key) == replaces:
+            self._records[key] = record
+        return self._records.setdefault(key, record)

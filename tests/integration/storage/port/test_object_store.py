@@ -42,6 +42,14 @@ def store(request: Request, tmp_path: Path) -> ObjectStore:
     return STORES[request.param](tmp_path / "store", request)
 
 
+def test_replace_writes_only_over_the_expected_content(store: ObjectStore) -> None:
+    assert not store.replace(OUTCOME, b"first", b"second")
+    assert store.put_if_absent(OUTCOME, b"first")
+    assert store.replace(OUTCOME, b"first", b"second")
+    assert not store.replace(OUTCOME, b"first", b"third")
+    assert store.get(OUTCOME) == b"second"
+
+
 def test_get_returns_the_bytes_that_were_put(store: ObjectStore) -> None:
     for data in (b"", b"x", bytes(range(256)) * 5000):
         key = keys.blob_of(data)

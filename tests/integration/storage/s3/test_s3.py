@@ -254,3 +254,16 @@ def test_every_kind_of_write_has_the_checksum_that_object_lock_requires(s3_store
         assert header == base64.b64encode(hashlib.md5(body).digest()).decode()
     assert s3_store.get(keys.blob_of(b"file")) == b"file"
     assert s3_store.get(keys.blob_of(large)) == large
+
+
+def test_replacement_that_arrives_late_leaves_a_newer_object(s3_store: S3Store) -> None:
+    key = keys.job_result("a", "1")
+
+    def put_object(**asked: Any) -> Any:
+        s3_store.overwrite(key, b"newer")
+        return s3_store.client.put_object(**asked)
+
+    s3_store.overwrite(key, b"old")
+    late = S3Store(Wrapped(s3_store.client, put_object=put_object), s3_store.bucket)
+    assert not late.replace(key, b"old", b"late")
+    assert s3_store.get(key) == b"newer"
