@@ -111,7 +111,7 @@ class Core:
         pools: Sequence[str],
         service: str = "unknown",
         meter: Meter | None = None,
-        trail: JobObserver | None = None,
+        observer: JobObserver | None = None,
         quota: Quota | None = None,
         keys: PoolKeys | None = None,
     ) -> None:
@@ -124,7 +124,7 @@ class Core:
         self._pools = (*pools, *policy.boards)
         self._effects: list[Effect] = []
         self._meter = meter or NullMeter()
-        self._trail: JobObserver = trail or NullJobObserver()
+        self._observer: JobObserver = observer or NullJobObserver()
         self._cancellations = PendingCancellations()
         self.known = KnownPools(pools, service, policy)
         self.descriptions = Descriptions(self._effects)
@@ -153,7 +153,9 @@ class Core:
         self._deadlines = Deadlines(self._jobs)
         self._turns = PlanningQueue(self._policy)
         self.unfinished = UnfinishedJobs(self._jobs, self._turns, self._clock)
-        self.actions = Actions(self._policy, self._effects, self._meter, self._current, self._trail)
+        self.actions = Actions(
+            self._policy, self._effects, self._meter, self._current, self._observer
+        )
         self._ending = JobFinisher(
             self._jobs,
             self._effects,
@@ -161,7 +163,7 @@ class Core:
             self._turns,
             self.actions,
             self._meter,
-            self._trail,
+            self._observer,
             self.ended,
             self.finished_jobs,
         )
@@ -175,7 +177,7 @@ class Core:
             status=self._status,
             ending=self._ending,
             meter=self._meter,
-            trail=self._trail,
+            observer=self._observer,
             current=self._current,
             policy=self._policy,
             boards=self._boards,
@@ -218,7 +220,7 @@ class Core:
 
     def _drop_jobs(self) -> None:
         self.finished_jobs.forget_unfinished()
-        self._trail.on_all_jobs_dropped()
+        self._observer.on_all_jobs_dropped()
         self._reset_state()
 
     def on_stored_pools_read(self, descriptions: Sequence[PoolDescription]) -> None:
@@ -294,7 +296,7 @@ class Core:
         self._turns.withdraw(job)
         self._ending.drop_plan(job)
         self._jobs.pop(job.key, None)
-        self._trail.on_request_refused(job, reason)
+        self._observer.on_request_refused(job, reason)
         if job.order:
             self._admission.release(job.tenant, job.order)
         self._events["refused"] += 1
@@ -466,49 +468,49 @@ class Core:
 
     # Workers
 
-    def on_heartbeat(self, heartbeat: WorkerStanding) -> None:
+    def on_heartbeat(self, received: WorkerStanding) -> None:
         """Process a worker's heartbeat, full or short."""
-        if (standing := self.descriptions.complete(heartbeat, self._clock.seconds())) is None:
+        if (heartbeat := self.descriptions.complete(received, self._clock.seconds())) is None:
             return
-        workers, now = self.actions.pool(standing.pool).workers, self._clock.seconds()
-        self._heard_workers.on_heartbeat(standing.worker, now, is_leaving=standing.leaving)
-        if standing.has_store is not None:
-            self.descriptions.relay_store_report(standing.pool, standing.has_store, now)
-        if standing.board is not None:
-            news = self._board_pools.on_heartbeat(standing, now)
-        elif self.actions.is_long(standing.action) and workers.count() > 1:
+        workers, now = self.actions.pool(heartbeat.pool).workers, self._clock.seconds()
+        self._heard_workers.on_heartbeat(heartbeat.worker, now, is_leaving=heartbeat.leaving)
+        if heartbeat.has_store is not None:
+            self.descriptions.relay_store_report(heartbeat.pool, heartbeat.has_store, now)
+        if heartbeat.board is not None:
+            news = self._board_pools.on_heartbeat(heartbeat, now)
+        elif self.actions.is_long(heartbeat.action) and workers.count() > 1:
             news = None  # it may drain for minutes: new tasks need the version of the others
-        elif self._may_predate_upgrade(standing, now):
+        elif self._may_predate_upgrade(heartbeat, now):
             news = None
         else:
-            if self.known.contradicts_store(standing):
-                self._lifecycle.discard_candidates(standing.pool)
-            news = self.known.on_heartbeat(standing, now)
+            if self.known.contradicts_store(heartbeat):
+                self._lifecycle.discard_candidates(heartbeat.pool)
+            news = self.known.on_heartbeat(heartbeat, now)
         if news is not None:
             self._emit(StorePool(news))
-        if not standing.leaving and workers.last_heartbeat_time(standing.worker) is None:
-            self.faults.on_worker_started(standing.pool)
-        self.faults.on_heartbeat(standing, now)
-        self.actions.on_heartbeat(standing, now)
+        if not heartbeat.leaving and workers.last_heartbeat_time(heartbeat.worker) is None:
+            self.faults.on_worker_started(heartbeat.pool)
+        self.faults.on_heartbeat(heartbeat, now)
+        self.actions.on_heartbeat(heartbeat, now)
 
-    def _may_predate_upgrade(self, standing: WorkerStanding, now: float) -> bool:
+    def _may_predate_upgrade(self, heartbeat: WorkerStanding, now: float) -> bool:
         """Return whether a heartbeat of another version may be that of a worker that is gone.
 
         Heartbeats wait in their queue while no scheduler is active. They must confirm nothing.
         """
         is_early = now < self._active_since + _BACKLOG_SETTLE_TIMES * self._policy.settle_seconds
-        has_our_task = standing.action == WAKE_ACTION or standing.action in self.actions
-        return is_early and standing.service != self._service and not has_our_task
+        has_our_task = heartbeat.action == WAKE_ACTION or heartbeat.action in self.actions
+        return is_early and heartbeat.service != self._service and not has_our_task
 
-    def on_task_progress(self, standing: TaskStanding) -> None:
+    def on_task_progress(self, progress: TaskStanding) -> None:
         """Process a task's progress, and publish it for all jobs that wait for the task."""
-        action = self.actions.on_task_progress(standing, self._clock.seconds())
+        action = self.actions.on_task_progress(progress, self._clock.seconds())
         for key in self._current.iterate_marking_current(list(action.waiters) if action else ()):
-            progress = plan_of(self._jobs[key]).progress
-            if progress.get(standing.action) == standing:  # repeated, in case it was lost
+            latest = plan_of(self._jobs[key]).progress
+            if latest.get(progress.action) == progress:  # repeated, in case it was lost
                 continue
-            progress.pop(standing.action, None)
-            progress[standing.action] = standing
+            latest.pop(progress.action, None)
+            latest[progress.action] = progress
             self._status.publish_change(self._jobs[key])
             self._lifecycle.on_task_begun(self._jobs[key])
 
@@ -522,7 +524,7 @@ class Core:
         if end.action == WAKE_ACTION:
             self.actions.pool(end.pool).wake_calls.on_taken(self._clock.seconds())
             return
-        self._meter.task_ended(end, wanted.need.label if wanted else infer_label(end))
+        self._meter.task_ended(end, wanted.item.label if wanted else infer_label(end))
         if action is None:
             again = end.status in (TaskStatus.RETRY, TaskStatus.SUSPECT, TaskStatus.STALE)
             self._events["retried" if again else "unwanted"] += 1
@@ -535,11 +537,11 @@ class Core:
             job.build_seconds += share
             if (note := self.faults.keyring_note(end)) is not None and note not in plan.notes:
                 plan.notes += (note,)
-            self._trail.on_task_end(job, action.need, end, traceparent)
+            self._observer.on_task_end(job, action.item, end, traceparent)
             if end.status is TaskStatus.QUARANTINED:
                 last_words = last_log_lines(action.died.values())
                 plan.failures.last_words = last_words or plan.failures.last_words
-            self._lifecycle.on_task_end(job, action.need, end)
+            self._lifecycle.on_task_end(job, action.item, end)
 
     # Clients and the clock
 

@@ -35,13 +35,13 @@ from tinymlaas.contract.results.report import CandidateReport
 
 @dataclass(frozen=True, slots=True)
 class WorkItem:
-    """One piece of work for `pool`. Its result is stored under the name `action`.
+    """One piece of work for `pool`. Its result is stored under the name `digest`.
 
     `service` is the version of our software for which that name was made. A build has the
     `abilities` of its compiler.
     """
 
-    action: str
+    digest: str
     pool: str
     work: Model
     service: str
@@ -186,7 +186,7 @@ def make_judge_task(
     )
 
 
-def candidate_of(need: WorkItem) -> CandidateJob:
+def candidate_of(item: WorkItem) -> CandidateJob:
     """Return the candidate that a build is for."""
-    assert isinstance(need.work, BuildTask)  # noqa: S101 - for the type checker
-    return need.work.job
+    assert isinstance(item.work, BuildTask)  # noqa: S101 - for the type checker
+    return item.work.job

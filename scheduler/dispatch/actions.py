@@ -60,14 +60,14 @@ class Actions:
         effects: list[Effect],
         meter: Meter,
         current: CurrentJobs,
-        trail: JobObserver,
+        observer: JobObserver,
     ) -> None:
         """Start with no pending work and no known worker pools."""
         self._policy = policy
         self._effects = effects
         self._meter = meter
         self._current = current
-        self._trail = trail
+        self._observer = observer
         self._suspects = SuspectTasks(policy.worker_seconds)
         self._send_from = 0.0
         self._sendings = 0
@@ -90,22 +90,22 @@ class Actions:
             self.pools[name] = Pool(name, self._policy)
         return self.pools[name]
 
-    def add_waiting_job(self, job: FarmJob, needs: Iterable[WorkItem], now: float) -> None:
-        """Make `job` wait for the work items `needs`.
+    def add_waiting_job(self, job: FarmJob, items: Iterable[WorkItem], now: float) -> None:
+        """Make `job` wait for the work items `items`.
 
         Work that another job also needs is shared.
         """
-        for need in needs:
-            action = self._actions.get(need.action)
+        for item in items:
+            action = self._actions.get(item.digest)
             if action is None:
-                action = self._actions[need.action] = Action(need, idle_since=now)
+                action = self._actions[item.digest] = Action(item, idle_since=now)
             else:
                 self.merged += 1
                 self._meter.count_shared_task(job.tenant)
             action.waiters[job.key] = job
-            self._trail.on_task_requested(job, need)
+            self._observer.on_task_requested(job, item)
             if action.sent is None and action.retry_at is None:
-                self._lane_of(action).add(job, need.action, may_catch_up=job.may_catch_up(now))
+                self._lane_of(action).add(job, item.digest, may_catch_up=job.may_catch_up(now))
 
     def wake(self, name: str) -> None:
         """Have a worker of a pool started, unless it has a worker or a task."""
@@ -123,7 +123,7 @@ class Actions:
             self._lane_of(action).ready.appendleft(digest)
 
     def _lane_of(self, action: Action) -> Lane:
-        return self.pool(action.need.pool).lane_of(action.need)
+        return self.pool(action.item.pool).lane_of(action.item)
 
     def detach(self, job: FarmJob, actions: Iterable[str]) -> None:
         """Stop `job` from waiting for `actions`.
@@ -134,7 +134,7 @@ class Actions:
             action = self._actions.get(digest)
             if action is None or action.waiters.pop(job.key, None) is None:
                 continue
-            self._trail.on_task_abandoned(job, digest)
+            self._observer.on_task_abandoned(job, digest)
             self._lane_of(action).discard(job)
             if action.waiters:
                 self._requeue(action)  # perhaps it was queued only in this job's group
@@ -147,7 +147,7 @@ class Actions:
         """Make sure that an unsent work item is in its pool's queue, under one of the jobs that
         need it.
         """
-        digest, lane = action.need.action, self._lane_of(action)
+        digest, lane = action.item.digest, self._lane_of(action)
         if action.sent is not None or action.retry_at is not None or digest in lane.ready:
             return
         if not any(digest in lane.groups.get(key, ()) for key in action.waiters):
@@ -155,7 +155,7 @@ class Actions:
 
     def _kill(self, action: Action) -> None:
         action.killed = True
-        self._kill_task(action.need.pool, action.task_id, action.need.action)
+        self._kill_task(action.item.pool, action.task_id, action.item.digest)
 
     def _kill_task(self, pool: str, task_id: str, action: str) -> None:
         self._effects.append(KillTask(pool, kill_message(task_id, action)))
@@ -178,7 +178,7 @@ class Actions:
 
     def _remove_action(self, digest: str) -> None:
         if (action := self._actions.pop(digest, None)) is not None:
-            self.pool(action.need.pool).siblings.forget(digest)
+            self.pool(action.item.pool).siblings.forget(digest)
         self._retries.forget(digest)
         self._suspects.forget(digest)
 
@@ -204,42 +204,42 @@ class Actions:
                 else:
                     self._remove_action(digest)
 
-    def on_heartbeat(self, standing: WorkerStanding, now: float) -> None:
+    def on_heartbeat(self, heartbeat: WorkerStanding, now: float) -> None:
         """Process a worker's heartbeat. The task it reports is not sent again, whichever scheduler
         sent it.
         """
         if (
-            standing.task_id in self._over
+            heartbeat.task_id in self._over
         ):  # heartbeats come by another queue, so this one may be late
-            standing = standing.model_copy(update={"action": None, "task_id": None})
-        self._suspects.on_heartbeat(standing.worker, now)
-        pool = self.pool(standing.pool)
-        pool.workers.on_heartbeat(standing, now)
-        if standing.leaving:  # it stopped properly, so its task did not kill it
-            self._suspects.on_worker_stopped(standing.worker)
+            heartbeat = heartbeat.model_copy(update={"action": None, "task_id": None})
+        self._suspects.on_heartbeat(heartbeat.worker, now)
+        pool = self.pool(heartbeat.pool)
+        pool.workers.on_heartbeat(heartbeat, now)
+        if heartbeat.leaving:  # it stopped properly, so its task did not kill it
+            self._suspects.on_worker_stopped(heartbeat.worker)
             for digest in pool.out:
                 if (left := self._actions.get(digest)) is not None:
-                    left.begun.pop(standing.worker, None)
+                    left.begun.pop(heartbeat.worker, None)
             return
         pool.wake_calls = WakeCalls()
-        action = self._find_action_in_pool(standing.pool, standing.action or "")
+        action = self._find_action_in_pool(heartbeat.pool, heartbeat.action or "")
         if action is not None:
-            self._mark_running(action, standing.task_id or "", now)
-            action.begun.setdefault(standing.worker, heartbeat_to_progress(standing))
+            self._mark_running(action, heartbeat.task_id or "", now)
+            action.begun.setdefault(heartbeat.worker, heartbeat_to_progress(heartbeat))
 
-    def on_task_progress(self, standing: TaskStanding, now: float) -> Action | None:
+    def on_task_progress(self, progress: TaskStanding, now: float) -> Action | None:
         """Process a task's progress. Return its action if any job waits for it."""
-        action = self._find_action_in_pool(standing.pool, standing.action)
+        action = self._find_action_in_pool(progress.pool, progress.action)
         if action is None:
             return None
-        if action.suspected is not None and standing.task_id == action.task_id:
-            action.begun[standing.worker] = (
-                standing  # progress comes by another queue, so it may be late
+        if action.suspected is not None and progress.task_id == action.task_id:
+            action.begun[progress.worker] = (
+                progress  # progress comes by another queue, so it may be late
             )
-        if standing.task_id in self._over:
+        if progress.task_id in self._over:
             return None
-        self._mark_running(action, standing.task_id, now)
-        action.begun[standing.worker] = standing
+        self._mark_running(action, progress.task_id, now)
+        action.begun[progress.worker] = progress
         return action
 
     def _find_action_in_pool(self, pool: str, digest: str) -> Action | None:
@@ -247,13 +247,13 @@ class Actions:
         it.
         """
         action = self._actions.get(digest)
-        return action if action is not None and action.need.pool == pool else None
+        return action if action is not None and action.item.pool == pool else None
 
     def _mark_running(self, action: Action, task_id: str, now: float) -> None:
         action.seen = now
         if action.sent is None and action.retry_at is None:  # an earlier scheduler has sent it
             action.sent, action.task_id = now, task_id
-            self.pool(action.need.pool).out.add(action.need.action)
+            self.pool(action.item.pool).out.add(action.item.digest)
         self._record_wait(action, now)
         if (
             action.killed and not action.waiters
@@ -264,7 +264,7 @@ class Actions:
         """End the action's wait for a worker, if it was waiting."""
         if action.idle_since is not None:
             waited, action.idle_since = max(0.0, began - action.idle_since), None
-            self._meter.record_task_wait(action.need.pool, action.need.label, waited)
+            self._meter.record_task_wait(action.item.pool, action.item.label, waited)
 
     def on_task_end(self, end: TaskEnd, now: float) -> Action | None:
         """Process the end of a task.
@@ -287,7 +287,7 @@ class Actions:
         if status is TaskStatus.DONE:
             self._record_wait(action, now - end.seconds)  # its progress may be lost, or late
         if status is TaskStatus.DONE and end.seconds > 0:
-            pool.record_task_duration(action.need, end.seconds)
+            pool.record_task_duration(action.item, end.seconds)
         if not action.waiters:
             self._remove_action(digest)
         elif status is TaskStatus.SUSPECT:
@@ -302,7 +302,7 @@ class Actions:
         action = self._actions.get(digest)
         if action is None:
             return None
-        return action.waits_for or self.pool(action.need.pool).workers.blocker(digest)
+        return action.waits_for or self.pool(action.item.pool).workers.blocker(digest)
 
     def any_blocked(self) -> bool:
         """Return whether any task may be blocked by the outage of a service."""
@@ -338,9 +338,9 @@ class Actions:
         """Decide on a task that is suspected of crashing workers: return its failure, or
         resend it.
         """
-        end = self._suspects.quarantine_if_guilty(action, self.pool(action.need.pool), now)
+        end = self._suspects.quarantine_if_guilty(action, self.pool(action.item.pool), now)
         if not action.waiters:
-            self._remove_action(action.need.action)
+            self._remove_action(action.item.digest)
             return None
         if end is None:
             action.sent, action.killed = None, False
@@ -363,8 +363,8 @@ class Actions:
         end = partial(
             TaskEnd, task_id=action.task_id, action=digest, pool=pool.name, worker="unknown"
         )
-        capable = pool.workers.other_capable_workers(action.need, "")
-        if is_dropped_by_older_workers(action.need.kind) and len(capable) < pool.workers.count():
+        capable = pool.workers.other_capable_workers(action.item, "")
+        if is_dropped_by_older_workers(action.item.kind) and len(capable) < pool.workers.count():
             return end(status=TaskStatus.STALE)
         action.unseen += 1
         if action.unseen > _UNSEEN_SENDINGS:
@@ -411,12 +411,12 @@ class Actions:
         for action in filter(None, map(self._actions.get, pool.siblings.release())):
             action.held_once = True
             if len(lane.ready) < pool.workers.count():
-                lane.ready.append(action.need.action)
+                lane.ready.append(action.item.digest)
             elif action.sent is None:
                 further.append(action)
         for action in reversed(further):
             job = next(iter(action.waiters.values()))
-            lane.add(job, action.need.action)
+            lane.add(job, action.item.digest)
             lane.queue.move_to_front(job.tenant, job.priority, job.key)
 
     def _open_lanes(self, pool: Pool, now: float) -> tuple[Lane, ...]:
@@ -449,7 +449,7 @@ class Actions:
     def is_long(self, digest: str | None) -> bool:
         """Return whether `digest` is that of a pending action of the long lane."""
         action = self._actions.get(digest or "")
-        return action is not None and action.need.is_long
+        return action is not None and action.item.is_long
 
     def _pop_next_action(self, pool: Pool, lane: Lane, now: float) -> Action | None:
         while (digest := lane.pop()) is not None:
@@ -458,7 +458,7 @@ class Actions:
                 continue
             if (task := pool.workers.task_id_for_action(digest)) is not None:
                 self._mark_running(action, task, now)  # an earlier scheduler has sent it
-            elif action.held_once or not pool.siblings.hold(action.need):
+            elif action.held_once or not pool.siblings.hold(action.item):
                 return action
         return None
 
@@ -466,24 +466,24 @@ class Actions:
         self._sendings += 1
         action.sent = action.seen = now
         action.tries += 1
-        facts = f"{action.need.action} {now!r} {self._sendings} {id(self)}"
+        facts = f"{action.item.digest} {now!r} {self._sendings} {id(self)}"
         action.task_id = sha256(facts.encode())[:32]
         action.begun = {}
         action.patience = 1 if action.is_crash_suspect else DEATHS
-        pool.out.add(action.need.action)
-        if action.need.is_long:
+        pool.out.add(action.item.digest)
+        if action.item.is_long:
             pool.long_passed_over = None
-        sent = self._trail.on_task_sent(action)
+        sent = self._observer.on_task_sent(action)
         message = task_message(action, self._policy, sent, is_new_model=self._claim_first(action))
         self._effects.append(SendTask(pool.name, message))
 
     def _claim_first(self, action: Action) -> bool:
         """Note that `action` is sent, and return `PoolTask.is_new_model` for it."""
-        need = action.need
+        item = action.item
         is_new = any(job.has_new_model for job in action.waiters.values())
-        if (candidate := need.kind.candidate(need.work)) is None:
-            return is_new and need.kind is INSPECT
-        name = need.pool, need.kind.name, candidate.static_digest
+        if (candidate := item.kind.candidate(item.work)) is None:
+            return is_new and item.kind is INSPECT
+        name = item.pool, item.kind.name, candidate.static_digest
         was_sent = self._sent_models.get(name)
         self._sent_models.put(name, True)
         return is_new and not was_sent
@@ -491,11 +491,11 @@ class Actions:
     def has_no_workers(self, digest: str) -> bool:
         """Return whether the pool of an action has no workers."""
         action = self._actions.get(digest)
-        return action is not None and not self.pool(action.need.pool).workers.count()
+        return action is not None and not self.pool(action.item.pool).workers.count()
 
     def has_work(self, pool: str) -> bool:
         """Return whether any job waits for an action of `pool`. Takes O(actions)."""
-        return any(action.need.pool == pool for action in self._actions.values())
+        return any(action.item.pool == pool for action in self._actions.values())
 
     def get(self, digest: str) -> Action | None:
         """Return the pending work item with the digest `digest`, or None."""
@@ -512,24 +512,24 @@ class Actions:
 
     def is_running(self, action: Action) -> bool:
         """Return whether a live worker is working on `action`."""
-        return self.pool(action.need.pool).is_running(action)
+        return self.pool(action.item.pool).is_running(action)
 
     def oldest_requests(self) -> dict[str, float]:
         """Return for each pool when the oldest job came that waits for a worker. O(actions)."""
         found: dict[str, float] = {}
         for action in self._actions.values():
             if action.waiters and not self.is_running(action):
-                first, pool = next(iter(action.waiters.values())).received, action.need.pool
+                first, pool = next(iter(action.waiters.values())).received, action.item.pool
                 found[pool] = min(first, found.get(pool, first))
         return found
 
     def current_pool_loads(self, now: float) -> dict[str, PoolLoad]:
         """Return the load of each pool. Takes O(actions)."""
-        waiting = Counter(a.need.pool for a in self._actions.values() if a.sent is None)
+        waiting = Counter(a.item.pool for a in self._actions.values() if a.sent is None)
         oldest: dict[str, float] = {}
         for action in self._actions.values():
             if action.idle_since is not None:
-                pool = action.need.pool
+                pool = action.item.pool
                 oldest[pool] = max(oldest.get(pool, 0.0), now - action.idle_since)
         return {
             name: PoolLoad(

@@ -23,12 +23,12 @@ class BoardPools:
         self._worker_seconds = worker_seconds
         self._offers: dict[str, dict[str, tuple[BoardOffer, float]]] = {}
 
-    def on_heartbeat(self, standing: WorkerStanding, now: float) -> PoolDescription | None:
+    def on_heartbeat(self, heartbeat: WorkerStanding, now: float) -> PoolDescription | None:
         """Record which board a worker offers.
 
         If the offer is new, return a description to store.
         """
-        offer, pool = standing.board, standing.pool
+        offer, pool = heartbeat.board, heartbeat.pool
         if offer is None or pool not in self.boards:
             return None
         before = self.offers(pool)
@@ -37,10 +37,10 @@ class BoardPools:
             offer = offer.model_copy(update={"clock_hz": before[0].clock_hz})
         others = self._offers.get(pool, {}).items()
         recent = {name: each for name, each in others if now - each[1] <= self._worker_seconds}
-        self._offers[pool] = recent | {standing.worker: (offer, now)}
+        self._offers[pool] = recent | {heartbeat.worker: (offer, now)}
         if _without_problem(offer) in map(_without_problem, before):
             return None
-        return PoolDescription(pool=pool, service=standing.service, board=_without_problem(offer))
+        return PoolDescription(pool=pool, service=heartbeat.service, board=_without_problem(offer))
 
     def load_stored_description(self, description: PoolDescription) -> None:
         """Load a board pool's description from the store, unless a worker has already sent one."""

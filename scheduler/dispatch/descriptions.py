@@ -31,30 +31,30 @@ class Descriptions:
         self._called: dict[str, float] = {}
         self._relayed: dict[tuple[str, bool], float] = {}
 
-    def complete(self, standing: WorkerStanding, now: float) -> WorkerStanding | None:
+    def complete(self, heartbeat: WorkerStanding, now: float) -> WorkerStanding | None:
         """Return a worker's heartbeat with the cached compiler description filled in.
 
         The result is None if the heartbeat names a description that is not cached. A full
         heartbeat's description is added to the cache. Now and then, the pool is told which ones are
         cached.
         """
-        digest, pool = standing.description_digest, standing.pool
+        digest, pool = heartbeat.description_digest, heartbeat.pool
         if digest is None:  # the worker has no compiler, or is of an earlier version
-            return standing
+            return heartbeat
         known = self._known[pool]
-        was_short = standing.description is None
-        description = known.pop(digest, None) if was_short else standing.description
+        was_short = heartbeat.description is None
+        description = known.pop(digest, None) if was_short else heartbeat.description
         if description is not None:
             known[digest] = description
             if len(known) > _MAX_DESCRIPTIONS:
                 del known[next(iter(known))]
         pause = _RENEW_SECONDS if was_short and description is not None else _MIN_PAUSE_SECONDS
-        if not standing.leaving and now - self._called.get(pool, -math.inf) >= pause:
+        if not heartbeat.leaving and now - self._called.get(pool, -math.inf) >= pause:
             self._called[pool] = now
             self._effects.append(PollWorkers(pool, heartbeat_request_message(pool, now, (*known,))))
         if description is None:
             return None
-        return standing.model_copy(update={"description": description}) if was_short else standing
+        return heartbeat.model_copy(update={"description": description}) if was_short else heartbeat
 
     def relay_store_report(self, pool: str, has_store: bool, now: float) -> None:
         """Tell a pool whether one of its workers has the store; they cannot tell each other."""

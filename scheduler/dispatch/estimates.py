@@ -22,8 +22,8 @@ def estimate_seconds(job: FarmJob, actions: Actions, now: float) -> float | None
     """Return the seconds until the tasks that `job` waits for have ended, or None if unknown."""
     by_lane: dict[tuple[Pool, Lane], list[Action]] = {}
     for action in actions.wanted_by(job):
-        pool = actions.pool(action.need.pool)
-        by_lane.setdefault((pool, pool.lane_of(action.need)), []).append(action)
+        pool = actions.pool(action.item.pool)
+        by_lane.setdefault((pool, pool.lane_of(action.item)), []).append(action)
     try:
         ends = [_end_in_lane(job, own, *where, actions, now) for where, own in by_lane.items()]
     except _Unknown:
@@ -61,8 +61,8 @@ def _when_workers_are_free(pool: Pool, lane: Lane, actions: Actions, now: float)
     """Return for each worker that serves `lane` the seconds until its task has ended."""
     workers, out = pool.workers.count(), actions.sent_to(pool)
     if workers > 1:
-        long = [each for each in out if each.need.is_long]
-        short = [each for each in out if not each.need.is_long]
+        long = [each for each in out if each.item.is_long]
+        short = [each for each in out if not each.item.is_long]
         out, workers = (long, workers - 1) if lane is pool.long else (short, workers - len(long))
     left = [_seconds_left(each, pool, now) for each in out]
     if not left and workers < 1:  # the pool has lost the worker that was kept for short tasks
@@ -71,7 +71,7 @@ def _when_workers_are_free(pool: Pool, lane: Lane, actions: Actions, now: float)
 
 
 def _seconds_left(action: Action, pool: Pool, now: float) -> float:
-    usual = _known(pool.averages.get(action.need.label))
+    usual = _known(pool.averages.get(action.item.label))
     spent = now - action.sent if action.sent is not None and action.begun else 0.0
     if spent > _OVERDUE * usual + _OVERDUE_SLACK_SECONDS:
         raise _Unknown

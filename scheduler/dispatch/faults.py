@@ -55,15 +55,15 @@ class Faults:
         """Whether there is a fault that may be blocking a job."""
         return bool(self.requests or self._actions or self._starts or self._paused)
 
-    def on_heartbeat(self, standing: WorkerStanding, now: float) -> None:
+    def on_heartbeat(self, heartbeat: WorkerStanding, now: float) -> None:
         """Process a worker's heartbeat."""
-        self._paused.pop((standing.pool, standing.worker), None)
-        if standing.fault is not None and standing.fault.cause in PAUSE_CAUSES:
-            self._paused[standing.pool, standing.worker] = standing.fault, now
-        elif standing.fault is not None:
-            self._starts[standing.pool] = standing.fault, now
-        elif standing.signer is not None and not standing.leaving:
-            self._signers[standing.pool, standing.signer] = now
+        self._paused.pop((heartbeat.pool, heartbeat.worker), None)
+        if heartbeat.fault is not None and heartbeat.fault.cause in PAUSE_CAUSES:
+            self._paused[heartbeat.pool, heartbeat.worker] = heartbeat.fault, now
+        elif heartbeat.fault is not None:
+            self._starts[heartbeat.pool] = heartbeat.fault, now
+        elif heartbeat.signer is not None and not heartbeat.leaving:
+            self._signers[heartbeat.pool, heartbeat.signer] = now
 
     def on_worker_started(self, pool: str) -> None:
         """Record that `pool` has a worker that was not there before."""

@@ -29,17 +29,17 @@ def task_message(
 
     `sent` holds the trace contexts.
     """
-    need, first = action.need, next(iter(action.waiters.values()))
+    item, first = action.item, next(iter(action.waiters.values()))
     task = PoolTask(
         task_id=action.task_id,
-        action=need.action,
-        pool=need.pool,
-        service=need.service,
+        action=item.digest,
+        pool=item.pool,
+        service=item.service,
         seconds=policy.build_seconds,
         suspect=action.is_crash_suspect,
-        work=encode_task(need.work),
+        work=encode_task(item.work),
         links=sent.others if sent else (),
-        signs_winners_only=policy.signs_winners_only and need.runs_compiler,
+        signs_winners_only=policy.signs_winners_only and item.runs_compiler,
         is_new_model=is_new_model,
     )
     event = TaskSent(

@@ -49,14 +49,14 @@ class LiveWorker:
     board: BoardOffer | None = None
     kill_sent: bool = False
 
-    def can_do(self, need: WorkItem) -> bool:
-        """Return whether the worker has the versions, or the board, that `need` was planned for."""
-        kind = need.kind
-        if (board_and_tenant := kind.board(need.work)) is not None:
+    def can_do(self, item: WorkItem) -> bool:
+        """Return whether the worker has the versions, or the board, that `item` was planned for."""
+        kind = item.kind
+        if (board_and_tenant := kind.board(item.work)) is not None:
             return self.board is not None and self.board.is_usable_by(*board_and_tenant)
-        if kind.compiler(need.work) not in (None, self.compiler):
+        if kind.compiler(item.work) not in (None, self.compiler):
             return False
-        return self.service == need.service
+        return self.service == item.service
 
 
 class LiveWorkers:
@@ -73,36 +73,36 @@ class LiveWorkers:
         # Each one's last heartbeat, and its time. Those that are idle do not count as workers.
         self.without_store: dict[str, tuple[WorkerStanding, float]] = {}
 
-    def on_heartbeat(self, standing: WorkerStanding, now: float) -> None:
+    def on_heartbeat(self, heartbeat: WorkerStanding, now: float) -> None:
         """Process a heartbeat."""
-        if standing.has_store is False:
-            self.without_store[standing.worker] = standing, now
+        if heartbeat.has_store is False:
+            self.without_store[heartbeat.worker] = heartbeat, now
         else:
-            self.without_store.pop(standing.worker, None)
-        if standing.leaving:
-            self._remove(standing.worker)
+            self.without_store.pop(heartbeat.worker, None)
+        if heartbeat.leaving:
+            self._remove(heartbeat.worker)
             return
-        known, task = self._workers.get(standing.worker), standing.task_id or ""
+        known, task = self._workers.get(heartbeat.worker), heartbeat.task_id or ""
         if known is None:
             self._last_join = now
         since = known.since if known is not None and known.task == task else now
-        about = standing.description
+        about = heartbeat.description
         compiler = None if about is None else (about.version, about.build)
-        self._workers[standing.worker] = LiveWorker(
+        self._workers[heartbeat.worker] = LiveWorker(
             now,
-            standing.action,
+            heartbeat.action,
             task,
             since,
-            standing.service,
+            heartbeat.service,
             compiler,
-            standing.waits_for,
-            standing.board,
+            heartbeat.waits_for,
+            heartbeat.board,
         )
-        self._reindex(standing.worker, known.action if known else None, standing.action)
-        if standing.waits_for:
-            self._blocked[standing.worker] = standing.waits_for
+        self._reindex(heartbeat.worker, known.action if known else None, heartbeat.action)
+        if heartbeat.waits_for:
+            self._blocked[heartbeat.worker] = heartbeat.waits_for
         else:
-            self._blocked.pop(standing.worker, None)
+            self._blocked.pop(heartbeat.worker, None)
 
     def _remove(self, name: str) -> None:
         self._blocked.pop(name, None)
@@ -170,7 +170,7 @@ class LiveWorkers:
             return words[0] if all(words) else None
         if len(self._blocked) < len(self._workers):
             return None
-        paused = (standing.waits_for for standing, _ in self.without_store.values())
+        paused = (heartbeat.waits_for for heartbeat, _ in self.without_store.values())
         return next(iter(self._blocked.values()), None) or next(paused, None)
 
     def any_blocked(self) -> bool:
@@ -181,9 +181,9 @@ class LiveWorkers:
         """Return the workers that have a task."""
         return [worker for worker in self._workers.values() if worker.action is not None]
 
-    def other_capable_workers(self, need: WorkItem, *excluded: str) -> list[LiveWorker]:
-        """Return the pool's workers, other than `excluded`, that can run the task `need`."""
-        return [w for name, w in self._workers.items() if name not in excluded and w.can_do(need)]
+    def other_capable_workers(self, item: WorkItem, *excluded: str) -> list[LiveWorker]:
+        """Return the pool's workers, other than `excluded`, that can run the task `item`."""
+        return [w for name, w in self._workers.items() if name not in excluded and w.can_do(item)]
 
     def mark_task_finished(self, worker: str, action: str) -> None:
         """Record that `worker` has finished a task, before its next heartbeat says so."""
@@ -280,28 +280,28 @@ class KnownPools:
         mark = {"overdue_for": self._own}
         return [self._descriptions[name].model_copy(update=mark) for name in sorted(new)]
 
-    def contradicts_store(self, standing: WorkerStanding) -> bool:
+    def contradicts_store(self, heartbeat: WorkerStanding) -> bool:
         """Return whether a pool's first worker outdates what was planned from the store."""
-        if standing.pool not in self._only_stored or standing.leaving:
+        if heartbeat.pool not in self._only_stored or heartbeat.leaving:
             return False
-        stored = self._descriptions[standing.pool]
-        return standing.pool in self._overdue or standing.description != stored.description
+        stored = self._descriptions[heartbeat.pool]
+        return heartbeat.pool in self._overdue or heartbeat.description != stored.description
 
-    def on_heartbeat(self, standing: WorkerStanding, now: float) -> PoolDescription | None:
+    def on_heartbeat(self, heartbeat: WorkerStanding, now: float) -> PoolDescription | None:
         """Process a worker's description of its pool. Return a description to store, if any.
 
         Jobs are planned for the worker that was heard last, so that each version gets work.
         """
-        if standing.leaving:
+        if heartbeat.leaving:
             return None
-        pool = standing.pool
+        pool = heartbeat.pool
         heard = PoolDescription(
             pool=pool,
-            service=standing.service,
-            description=standing.description,
-            signature=standing.description_signature,
+            service=heartbeat.service,
+            description=heartbeat.description,
+            signature=heartbeat.description_signature,
             confirmed_by=self._own,
-            missing_extras=standing.missing_extras,
+            missing_extras=heartbeat.missing_extras,
         )
         for names in (self._only_stored, self._unconfirmed, self._overdue):
             names.discard(pool)
@@ -370,7 +370,7 @@ class Action:
     `failed_seconds` is the time of these tries together.
     """
 
-    need: WorkItem
+    item: WorkItem
     waiters: dict[JobKey, FarmJob] = field(default_factory=dict)
     task_id: str = ""
     sent: float | None = None
@@ -419,18 +419,18 @@ class Pool:
         self.averages: dict[str, float] = {}
         self.long_passed_over: float | None = None
 
-    def lane_of(self, need: WorkItem) -> Lane:
-        """Return the lane in which `need` waits."""
-        return self.long if need.is_long else self.short
+    def lane_of(self, item: WorkItem) -> Lane:
+        """Return the lane in which `item` waits."""
+        return self.long if item.is_long else self.short
 
     def is_running(self, action: Action) -> bool:
         """Return whether a live worker has begun the present task of `action`."""
         heard = map(self.workers.last_heartbeat_time, action.begun)
         return action.sent is not None and any(each is not None for each in heard)
 
-    def record_task_duration(self, need: WorkItem, seconds: float) -> None:
+    def record_task_duration(self, item: WorkItem, seconds: float) -> None:
         """Add a task's duration to the moving averages."""
-        lane = self.lane_of(need)
+        lane = self.lane_of(item)
         lane.average = moving_average(lane.average, seconds)
         self.average = moving_average(self.average, seconds)
-        self.averages[need.label] = moving_average(self.averages.get(need.label), seconds)
+        self.averages[item.label] = moving_average(self.averages.get(item.label), seconds)

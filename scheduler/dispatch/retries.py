@@ -64,7 +64,7 @@ class Retries:
     def requeue_due(self, now: float) -> None:
         """Queue the actions whose pause is over."""
         for action in [a for a in self._paused.values() if (a.retry_at or 0.0) <= now]:
-            del self._paused[action.need.action]
+            del self._paused[action.item.digest]
             action.retry_at = action.waits_for = None
             self._requeue(action)
 
@@ -83,15 +83,15 @@ class Retries:
         """
         if end.status is not TaskStatus.STALE:
             return False
-        workers = self._pools[action.need.pool].workers
+        workers = self._pools[action.item.pool].workers
         patient = action.misdelivered < _MISDELIVERIES + workers.count()
         return patient and bool(self._other_capable_workers(action, end.worker))
 
     def _other_capable_workers(self, action: Action, *excluded: str) -> list[LiveWorker]:
         """Return the workers besides `excluded` that can do `action`, and may soon be free."""
-        others = self._pools[action.need.pool].workers.other_capable_workers(action.need, *excluded)
+        others = self._pools[action.item.pool].workers.other_capable_workers(action.item, *excluded)
         tasks = ((each, self._actions.get(each.action or "")) for each in others)
-        return [each for each, running in tasks if running is None or not running.need.is_long]
+        return [each for each, running in tasks if running is None or not running.item.is_long]
 
     def _resend_to_another_worker(self, action: Action, worker: str, now: float) -> None:
         """Resend a task that `worker` cannot do because its pool runs two versions during an
@@ -100,7 +100,7 @@ class Retries:
         RabbitMQ serves idle workers in turn. A job that was planned again for the version of
         `worker` would therefore reach the other version next, time after time.
         """
-        workers = self._pools[action.need.pool].workers
+        workers = self._pools[action.item.pool].workers
         others = self._other_capable_workers(action, worker)
         action.sent, action.killed = None, False
         action.begun.pop(worker, None)
@@ -115,7 +115,7 @@ class Retries:
             self._requeue(action)
         else:
             action.retry_at = now + _FIRST_RETRY_SECONDS
-            self._paused[action.need.action] = action
+            self._paused[action.item.digest] = action
 
     def _may_succeed_elsewhere(self, action: Action, end: TaskEnd) -> bool:
         """Return whether a task may have failed by its machine, and another has yet to try it."""
@@ -144,7 +144,7 @@ class Retries:
         action.sent = None
         action.killed = False
         action.retry_at = now + _backoff_seconds(repeats, _MAX_OUTAGE_SECONDS)
-        self._paused[action.need.action] = action
+        self._paused[action.item.digest] = action
 
     def _schedule_retry(self, action: Action, status: TaskStatus, now: float) -> None:
         action.sent, action.killed = None, False
@@ -152,7 +152,7 @@ class Retries:
             self._requeue(action)
             return
         action.retry_at = now + _backoff_seconds(action.tries - 1, _MAX_RETRY_SECONDS)
-        self._paused[action.need.action] = action
+        self._paused[action.item.digest] = action
 
     def _retry_after_outage(self, action: Action, service: str, now: float) -> None:
         """Schedule a retry of a task that failed because `service` was down, without
@@ -162,7 +162,7 @@ class Retries:
         action.retry_at = now + _backoff_seconds(action.outages, _MAX_OUTAGE_SECONDS)
         action.tries -= 1
         action.outages += 1
-        self._paused[action.need.action] = action
+        self._paused[action.item.digest] = action
 
 
 def _backoff_seconds(tries: int, longest: float) -> float:

@@ -29,24 +29,24 @@ class SiblingBuilds:
         self._families: dict[str, Hashable] = {}  # of the first ones, by action
         self._held: dict[str, list[str]] = {}  # by the action that they wait for
 
-    def hold(self, need: WorkItem) -> bool:
-        """Hold the task `need` back if a sibling build is running, and return whether it is held.
+    def hold(self, item: WorkItem) -> bool:
+        """Hold the task `item` back if a sibling build is running, and return whether it is held.
 
         If it is not held, the caller must send it now.
         """
-        job = need.kind.candidate(need.work)
+        job = item.kind.candidate(item.work)
         if job is None or not job.task.target.memory:
             return False
-        family = need.kind, _family_of(job)
+        family = item.kind, _family_of(job)
         target = job.task.target
         first, its_target = self._first.get(family, ("", target))
         if first not in self._out:
             self.forget(first)
-            self._first[family], self._families[need.action] = (need.action, target), family
+            self._first[family], self._families[item.digest] = (item.digest, target), family
             return False
         if its_target == target:  # then something else differs, which the steps may depend on
             return False
-        self._held.setdefault(first, []).append(need.action)
+        self._held.setdefault(first, []).append(item.digest)
         return True
 
     def release(self) -> Iterator[str]:

@@ -68,7 +68,7 @@ class SuspectTasks:
         action.deliveries += action.patience
         action.suspected = now
         action.suspicions += 1
-        self._held[action.need.action] = action
+        self._held[action.item.digest] = action
 
     def forget(self, digest: str) -> None:
         """Stop tracking a work item that was suspected of crashing workers."""
@@ -89,7 +89,7 @@ class SuspectTasks:
             held = now - (action.suspected or 0.0) - self._hold_seconds(action)
             if held <= 0.0:
                 continue
-            harmless = not can_blame(self._dead_workers_reports(action, known[action.need.pool]))
+            harmless = not can_blame(self._dead_workers_reports(action, known[action.item.pool]))
             watched = now - self._listening >= _WATCH * self._seconds
             if harmless or (watched and (clear or held > _WATCH * self._seconds)):
                 found.append(action)
@@ -108,9 +108,9 @@ class SuspectTasks:
         """
         since = (action.suspected or 0.0) + _LATE_SECONDS
         return action.died | {
-            worker: standing
-            for worker, standing in action.begun.items()
-            if (pool.workers.last_heartbeat_time(worker) or 0.0) <= since and has_begun(standing)
+            worker: progress
+            for worker, progress in action.begun.items()
+            if (pool.workers.last_heartbeat_time(worker) or 0.0) <= since and has_begun(progress)
         }
 
     def quarantine_if_guilty(self, action: Action, pool: Pool, now: float) -> TaskEnd | None:
@@ -119,19 +119,19 @@ class SuspectTasks:
         """
         action.died = self._dead_workers_reports(action, pool)
         for each in self._held.values():
-            self._toll.attribute_to_action(each.need.action, {*each.begun, *each.died})
-        others = self._toll.count_other_causes(action.need.action, self._held, now)
+            self._toll.attribute_to_action(each.item.digest, {*each.begun, *each.died})
+        others = self._toll.count_other_causes(action.item.digest, self._held, now)
         action.suspected, action.begun = None, {}
-        self.forget(action.need.action)
+        self.forget(action.item.digest)
         if not is_guilty(len(action.died), action.suspicions, others):
             if action.died:
-                self._sent_again[action.need.action] = action
+                self._sent_again[action.item.digest] = action
             return None
-        self._toll.forget_caused_by(action.need.action)
+        self._toll.forget_caused_by(action.item.digest)
         return TaskEnd(
             task_id=action.task_id,
-            action=action.need.action,
-            pool=action.need.pool,
+            action=action.item.digest,
+            pool=action.item.pool,
             worker=[*action.died][-1] if action.died else "unknown",
             status=TaskStatus.QUARANTINED,
             reasons=(explain(action.died.values(), action.deliveries, others),),

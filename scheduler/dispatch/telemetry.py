@@ -97,11 +97,11 @@ class JobObserver(Protocol):
         """Record that the candidates are known, and which of them are in the store."""
         return None
 
-    def on_stored_result_found(self, job: FarmJob, need: WorkItem, report: CandidateReport) -> None:
+    def on_stored_result_found(self, job: FarmJob, item: WorkItem, report: CandidateReport) -> None:
         """Record that a candidate's build result was found in the store."""
         return None
 
-    def on_task_requested(self, job: FarmJob, need: WorkItem) -> None:
+    def on_task_requested(self, job: FarmJob, item: WorkItem) -> None:
         """Record that the job waits for a task."""
         return None
 
@@ -110,7 +110,7 @@ class JobObserver(Protocol):
         return None
 
     def on_task_end(
-        self, job: FarmJob, need: WorkItem, end: TaskEnd, traceparent: str | None
+        self, job: FarmJob, item: WorkItem, end: TaskEnd, traceparent: str | None
     ) -> None:
         """Record the result of a task that the job waits for, and the trace it was published in."""
         return None

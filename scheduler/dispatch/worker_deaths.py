@@ -89,21 +89,21 @@ class RecentDeaths:
         return len(others - {action, *suspects})
 
 
-def heartbeat_to_progress(standing: WorkerStanding) -> TaskStanding:
+def heartbeat_to_progress(heartbeat: WorkerStanding) -> TaskStanding:
     """Convert a worker's heartbeat into a progress report for its task, at an unknown stage."""
     return TaskStanding(
-        task_id=standing.task_id or "0" * 32,
-        action=standing.action or "",
-        pool=standing.pool,
-        worker=standing.worker,
+        task_id=heartbeat.task_id or "0" * 32,
+        action=heartbeat.action or "",
+        pool=heartbeat.pool,
+        worker=heartbeat.worker,
         attempt=1,
         stage=UNKNOWN,
     )
 
 
-def has_begun(standing: TaskStanding) -> bool:
+def has_begun(progress: TaskStanding) -> bool:
     """Return whether a worker has reported getting past the start-up stage of its task."""
-    return standing.stage not in {STARTING, UNKNOWN}
+    return progress.stage not in {STARTING, UNKNOWN}
 
 
 def can_blame(died: Sized) -> bool:
@@ -132,8 +132,8 @@ def explain(died: Collection[TaskStanding], deliveries: int, others: int) -> str
     )
 
 
-def _last_line_suffix(standing: TaskStanding) -> str:
-    return f" ({standing.line})" if standing.line else ""
+def _last_line_suffix(progress: TaskStanding) -> str:
+    return f" ({progress.line})" if progress.line else ""
 
 
 def last_log_lines(died: Collection[TaskStanding]) -> bytes | None:

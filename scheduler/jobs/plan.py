@@ -65,7 +65,7 @@ class CandidateRow:
 
     summary: ModelSummary | None = None  # of the form of the model that it is built from
     quantisation: QuantisationReport | None = None  # how that form was made
-    need: WorkItem | None = None  # its build, until it has a `report`
+    item: WorkItem | None = None  # its build, until it has a `report`
     built: CandidateReport | None = None  # its report while it is being run on samples
     report: CandidateReport | None = None
     board: DeviceProfile | None = None
@@ -74,7 +74,7 @@ class CandidateRow:
     hops_per_second: float | None = None
     compression: Compression | None = None  # names a compressed form
     compressed_by: Model | None = None  # the task that made that form
-    build: WorkItem | None = None  # what `need` was
+    build: WorkItem | None = None  # what `item` was
     remarks: tuple[str, ...] = ()  # on its loss
     quality: QualityChecks | None = None
     evaluation: Evaluation | None = None  # of its module on the user's samples
@@ -106,8 +106,8 @@ class CandidateRow:
         Where they apply, the report gains the estimated time on the board, the CPU load, the
         results of quality checks, and how the model was quantised or compressed.
         """
-        self.build = self.need or self.build
-        self.need = self.built = None
+        self.build = self.item or self.build
+        self.item = self.built = None
         if report.movable_weights is not None:
             self.movable_weights = report.movable_weights
             report = report.model_copy(update={"movable_weights": None})
@@ -223,7 +223,7 @@ class Plan:
     @property
     def has_held_back(self) -> bool:
         """Whether any variant is still held back until its compiler's first variant is built."""
-        return any(row.after is not None and row.need is not None for row in self.table)
+        return any(row.after is not None and row.item is not None for row in self.table)
 
     def reports(self) -> list[CandidateReport]:
         """Return the reports of finished candidates, in order."""
@@ -232,4 +232,4 @@ class Plan:
     def pending_builds(self) -> list[WorkItem]:
         """Return the builds that the job still needs, except those held back for another build."""
         unbuilt = (row for row in self.table if row.built is None and row.after is None)
-        return [row.need for row in unbuilt if row.need is not None]
+        return [row.item for row in unbuilt if row.item is not None]

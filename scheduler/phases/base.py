@@ -59,7 +59,7 @@ class SharedState:
     status: StatusMessages
     ending: JobFinisher
     meter: Meter
-    trail: JobObserver
+    observer: JobObserver
     current: CurrentJobs
     policy: Policy
     boards: Boards
@@ -123,18 +123,18 @@ class JobPhase:
         self.plan.reads_store = True
         self.shared.effects.append(request)
 
-    def wait_for(self, need: WorkItem, on_end: OnTaskEnd) -> None:
-        """Request the task `need` from a worker, and call `on_end` when it has ended."""
-        self.wait_for_all([(need, on_end)])
+    def wait_for(self, item: WorkItem, on_end: OnTaskEnd) -> None:
+        """Request the task `item` from a worker, and call `on_end` when it has ended."""
+        self.wait_for_all([(item, on_end)])
 
     def wait_for_all(self, tasks: Sequence[AwaitedTask]) -> None:
         """Request `tasks` from workers. Each has a callback, which is called when it has ended."""
         if not tasks:
             return
         self.update_public_state()
-        self.plan.wants.update((need.action, on_end) for need, on_end in tasks)
-        needs = [need for need, _ in tasks]
-        self.shared.actions.add_waiting_job(self.job, needs, self.shared.clock.seconds())
+        self.plan.wants.update((item.digest, on_end) for item, on_end in tasks)
+        items = [item for item, _ in tasks]
+        self.shared.actions.add_waiting_job(self.job, items, self.shared.clock.seconds())
         self.park_if_no_workers()
         self.shared.status.publish_change(self.job)
 

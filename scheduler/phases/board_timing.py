@@ -49,7 +49,7 @@ class _Attempt:
     """One attempt to time the best modules."""
 
     task: MeasureTask
-    need: WorkItem
+    item: WorkItem
     stored: Mapping[str, BoardTime] = field(default_factory=dict)  # for some of its modules
     counted_until: float | None = None  # for the waiting time; None until the task is requested
 
@@ -102,7 +102,7 @@ class TimeOnBoard(JobPhase):
 
     def on_stored_times_read(self, action: str, stored: Mapping[str, BoardTime]) -> None:
         """Use the stored times if they cover all modules, or else have the modules timed."""
-        if self.attempt is None or self.attempt.need.action != action:
+        if self.attempt is None or self.attempt.item.digest != action:
             self.plan.reads_store = True  # this answers a question of an earlier plan
         elif stored.keys() >= set(self.attempt.task.modules):
             self._apply_timings(
@@ -118,14 +118,14 @@ class TimeOnBoard(JobPhase):
         def time_if_signed(*_: object) -> None:
             if not self.plan.wants:  # the board skips a module whose signing has failed
                 attempt.counted_until = self.shared.clock.seconds()
-                self.wait_for(attempt.need, partial(self._on_timed, attempt))
+                self.wait_for(attempt.item, partial(self._on_timed, attempt))
 
         unsigned = attempt.task.modules if self.shared.policy.signs_winners_only else ()
         signing = signing_work_items(self.plan, unsigned)
-        self.wait_for_all([(need, time_if_signed) for need in signing])
+        self.wait_for_all([(item, time_if_signed) for item in signing])
         if self.plan.core:  # it has waited its turn for builds, and must not wait again
-            for need in signing:
-                self.shared.actions.send_next(self.job, need.action)
+            for item in signing:
+                self.shared.actions.send_next(self.job, item.digest)
         time_if_signed()
 
     def _on_timed(self, attempt: _Attempt, _: WorkItem, end: TaskEnd) -> None:
@@ -140,7 +140,7 @@ class TimeOnBoard(JobPhase):
         if self.attempt is None or (since := self.attempt.counted_until) is None:
             return
         now = self.attempt.counted_until = self.shared.clock.seconds()
-        awaited = self.shared.actions.blocker(self.attempt.need.action)
+        awaited = self.shared.actions.blocker(self.attempt.item.digest)
         if self._has_workers(self.pool) and awaited is None:
             return
         self.seconds_without_board += now - since

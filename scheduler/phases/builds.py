@@ -77,11 +77,11 @@ class BudgetedPhase(JobPhase):
         """Mark the unfinished candidates as skipped, and stop waiting for them."""
         done = self.plan.reports()
         for row in self.plan.table:
-            if (need := row.need) is None:
+            if (item := row.item) is None:
                 continue
-            action = self.shared.actions.get(need.action)
+            action = self.shared.actions.get(item.digest)
             begun = row.built is not None or (action is not None and bool(action.begun))
-            row.record(self.plan.early_end_rules.skipped_report(candidate_of(need), begun, done))
+            row.record(self.plan.early_end_rules.skipped_report(candidate_of(item), begun, done))
         self.abandon_tasks()
 
 
@@ -106,7 +106,7 @@ class BuildCandidates(BudgetedPhase):
         """
         plan = self.plan
         pending = plan.pending_builds()
-        actions = {need.action: need.pool for need in (_all_builds(plan) if held_back else pending)}
+        actions = {item.digest: item.pool for item in (_all_builds(plan) if held_back else pending)}
         self.looked_up += tuple(actions)
         if self.job.repairs:  # only a worker reads the module that a stored result names
             actions = {}
@@ -117,7 +117,7 @@ class BuildCandidates(BudgetedPhase):
         self.read_store(ReadOutcomes(self.job.key, actions, core, plan.order.has_samples, outdated))
 
     def _has_looked_up(self, builds: Sequence[WorkItem]) -> bool:
-        return all(need.action in self.looked_up for need in builds)
+        return all(item.digest in self.looked_up for item in builds)
 
     def on_stored_outcomes_read(
         self, outcomes: Mapping[str, Outcome], races: Sequence[RaceRecord]
@@ -131,27 +131,27 @@ class BuildCandidates(BudgetedPhase):
         release_stored_variants(plan, outcomes)
         if not self.announced:
             self.announced = True
-            self.shared.trail.on_job_planned(self.job)
+            self.shared.observer.on_job_planned(self.job)
         judges = self._apply_stored_outcomes(outcomes)
-        needs = plan.pending_builds()
-        if not judges and not self._has_looked_up(needs):
+        items = plan.pending_builds()
+        if not judges and not self._has_looked_up(items):
             self._read_stored_builds()  # with `judges` it needs workers in any case
-        elif not needs and not judges:
+        elif not items and not judges:
             self._on_all_built()
         elif _may_end_early(self):
             self.end_early()
         else:
-            self._request_builds(_order_builds(needs, plan, races), judges)
+            self._request_builds(_order_builds(items, plan, races), judges)
 
     def _apply_stored_outcomes(self, outcomes: Mapping[str, Outcome]) -> list[AwaitedTask]:
         """Record the stored builds, and return the tasks that run them on samples."""
         judges = []
         rows = [*self.plan.rows_by_build.values()]
         for row in rows:
-            if row.need is not None and (outcome := outcomes.get(row.need.action)) is not None:
+            if row.item is not None and (outcome := outcomes.get(row.item.digest)) is not None:
                 cached = outcome.report.model_copy(update={"cached": True})
                 row.variants = outcome.variants
-                self.shared.trail.on_stored_result_found(self.job, row.need, cached)
+                self.shared.observer.on_stored_result_found(self.job, row.item, cached)
                 judges += self._record_report(row, cached)
                 rows += [*activate_fallbacks(self.plan, row), *self._release_held_variants()]
                 self.shared.event_counts["hit"] += 1
@@ -164,13 +164,13 @@ class BuildCandidates(BudgetedPhase):
         judged = plan.order.has_samples and not plan.has_loss_limit
         if (
             judged
-            and row.need
-            and (task := make_judge_task(plan.order, candidate_of(row.need), report))
+            and row.item
+            and (task := make_judge_task(plan.order, candidate_of(row.item), report))
         ):
-            need = self.shared.pools.work_item(task, row.need.pool)
+            item = self.shared.pools.work_item(task, row.item.pool)
             row.built = report
-            plan.rows_by_judge.setdefault(need.action, []).append(row)
-            return [(need, partial(self._on_judged, task))]
+            plan.rows_by_judge.setdefault(item.digest, []).append(row)
+            return [(item, partial(self._on_judged, task))]
         row.record(report)
         return []
 
@@ -182,20 +182,20 @@ class BuildCandidates(BudgetedPhase):
         plan = self.plan
         return release_variants(plan) if plan.has_held_back and not _may_end_early(self) else []
 
-    def _request_builds(self, needs: Sequence[WorkItem], judges: Sequence[AwaitedTask]) -> None:
-        if needs:  # many jobs share this string
-            self.plan.core = sys.intern(core_kind_digest(candidate_of(needs[0]).task.target))
-        self.wait_for_all([*judges, *((need, self._on_built) for need in needs)])
-        for need in needs:  # the description is large, so jobs share it
-            if (wanted := self.shared.actions.get(need.action)) is not None:
-                self.plan.rows_by_build[need.action].need = wanted.need
+    def _request_builds(self, items: Sequence[WorkItem], judges: Sequence[AwaitedTask]) -> None:
+        if items:  # many jobs share this string
+            self.plan.core = sys.intern(core_kind_digest(candidate_of(items[0]).task.target))
+        self.wait_for_all([*judges, *((item, self._on_built) for item in items)])
+        for item in items:  # the description is large, so jobs share it
+            if (wanted := self.shared.actions.get(item.digest)) is not None:
+                self.plan.rows_by_build[item.digest].item = wanted.item
         self.detect_begun_task()
 
-    def _on_built(self, need: WorkItem, end: TaskEnd) -> None:
+    def _on_built(self, item: WorkItem, end: TaskEnd) -> None:
         self.record_task_end(end)
         row = self.plan.rows_by_build[end.action]
         row.variants = end.outcome.variants if end.outcome else ()
-        judges = self._record_report(row, candidate_report_of(need, end))
+        judges = self._record_report(row, candidate_report_of(item, end))
         self._continue_race(judges, activate_fallbacks(self.plan, row))
 
     def _on_judged(self, task: JudgeTask, _: WorkItem, end: TaskEnd) -> None:
@@ -208,7 +208,7 @@ class BuildCandidates(BudgetedPhase):
 
     def _continue_race(self, judges: list[AwaitedTask], fallbacks: list[CandidateRow]) -> None:
         rows = fallbacks + self._release_held_variants()
-        self.wait_for_all([*judges, *((row.need, self._on_built) for row in rows if row.need)])
+        self.wait_for_all([*judges, *((row.item, self._on_built) for row in rows if row.item)])
         if not self.plan.wants:
             self._on_all_built()
         elif _may_end_early(self):
@@ -228,9 +228,9 @@ class TimeOnWorker(JobPhase):
 
     def start(self) -> None:
         """Request the timing, unless the job is to end early."""
-        need = timing_work_item(self.plan, self.shared.pools)
-        if need is not None and not _may_end_early(self):
-            self.wait_for(need, lambda _, end: apply_measured_times(self.plan, end))
+        item = timing_work_item(self.plan, self.shared.pools)
+        if item is not None and not _may_end_early(self):
+            self.wait_for(item, lambda _, end: apply_measured_times(self.plan, end))
 
     def tick(self) -> None:
         """Skip the timing if the job's ``--budget`` is spent."""
@@ -245,7 +245,7 @@ def _may_end_early(phase: JobPhase) -> bool:
 
 def _all_builds(plan: Plan) -> list[WorkItem]:
     rows = (row for each in plan.table for row in (each, each.spare, each.limited))
-    return [row.need for row in rows if row and row.need]
+    return [row.item for row in rows if row and row.item]
 
 
 def candidate_report_of(build: WorkItem, end: TaskEnd) -> CandidateReport:
@@ -303,17 +303,17 @@ def _compare_with_float(plan: Plan) -> None:
             row.report = row.quality.compare_with_float_module(row.report, row.evaluation, original)
 
 
-def _order_builds(needs: list[WorkItem], plan: Plan, races: Sequence[RaceRecord]) -> list[WorkItem]:
+def _order_builds(items: list[WorkItem], plan: Plan, races: Sequence[RaceRecord]) -> list[WorkItem]:
     """Return the builds in the order in which to send them.
 
     If the job may end early, the most promising come first. Otherwise the slow compilers start
     first, and the quick ones build meanwhile.
     """
     if not plan.early_end_rules.may_end_early:
-        return sorted(needs, key=lambda need: need.abilities.quick)
+        return sorted(items, key=lambda item: item.abilities.quick)
     weights = plan.order.race.of(plan.order.objective)
     races = races if plan.order.compiler in RACES else ()  # see `can_end_race_early`
     likely = [
-        needs[i] for i in rank_by_history([candidate_of(need) for need in needs], races, weights)
+        items[i] for i in rank_by_history([candidate_of(item) for item in items], races, weights)
     ]
-    return sorted(likely, key=lambda need: fallbacks_last_sort_key(need, plan))
+    return sorted(likely, key=lambda item: fallbacks_last_sort_key(item, plan))

@@ -133,8 +133,8 @@ class Compress(BudgetedPhase):
                 # A count of instructions includes no waits for memory.
                 timing=self.board.timing if order.race.limits.instructions is None else None,
             )
-            need = pools.work_item(make_compress_task(order, asked))
-            return [self._await(need, self._on_compressed)]
+            item = pools.work_item(make_compress_task(order, asked))
+            return [self._await(item, self._on_compressed)]
         if self.outclassed:  # no student has met the limits
             self.forms = self.outclassed
             self.outclassed = []
@@ -158,9 +158,9 @@ class Compress(BudgetedPhase):
         measuring = Measuring(checking=original.checking, most=order.race.limits.loss or 0.0)
         comparing = task.comparing.model_copy(update={"only": True})
         task = task.model_copy(update={"comparing": comparing, "measuring": measuring})
-        need = self.shared.pools.work_item(task, row.build.pool)
-        self.plan.rows_by_judge = {need.action: [row]}
-        return [self._await(need, lambda _, end: _apply_measured_loss(self.plan, end))]
+        item = self.shared.pools.work_item(task, row.build.pool)
+        self.plan.rows_by_judge = {item.digest: [row]}
+        return [self._await(item, lambda _, end: _apply_measured_loss(self.plan, end))]
 
     def _build_form(self, form: CompressedForm) -> list[AwaitedTask]:
         """Add the candidates for one compressed model to the job's table; return their builds."""
@@ -181,30 +181,30 @@ class Compress(BudgetedPhase):
             rows += [self._make_candidate_row(form, step) for step in steps]
         fresh = []
         for row in hold_back_fallbacks(rows):
-            if row.need is None or row.need.action not in plan.rows_by_build:
+            if row.item is None or row.item.digest not in plan.rows_by_build:
                 plan.table.append(row)
-            if row.need is not None and plan.rows_by_build.setdefault(row.need.action, row) is row:
-                fresh.append(self._await(row.need, self._on_built))
+            if row.item is not None and plan.rows_by_build.setdefault(row.item.digest, row) is row:
+                fresh.append(self._await(row.item, self._on_built))
         return fresh
 
-    def _await(self, need: WorkItem, apply_result: OnTaskEnd) -> AwaitedTask:
-        return need, partial(self._on_task_end, apply_result)
+    def _await(self, item: WorkItem, apply_result: OnTaskEnd) -> AwaitedTask:
+        return item, partial(self._on_task_end, apply_result)
 
-    def _on_task_end(self, apply_result: OnTaskEnd, need: WorkItem, end: TaskEnd) -> None:
+    def _on_task_end(self, apply_result: OnTaskEnd, item: WorkItem, end: TaskEnd) -> None:
         self.record_task_end(end)
         if end.refused and not end.unsupported:  # the samples are unusable
             self.end_job(JobState.REJECTED, end.reasons)
         else:
-            apply_result(need, end)
+            apply_result(item, end)
             self.start()
 
-    def _on_built(self, need: WorkItem, end: TaskEnd) -> None:
+    def _on_built(self, item: WorkItem, end: TaskEnd) -> None:
         row = self.plan.rows_by_build[end.action]
-        row.record(candidate_report_of(need, end))
+        row.record(candidate_report_of(item, end))
         rows = activate_fallbacks(self.plan, row)
-        self.wait_for_all([self._await(each.need, self._on_built) for each in rows if each.need])
+        self.wait_for_all([self._await(each.item, self._on_built) for each in rows if each.item])
 
-    def _on_compressed(self, need: WorkItem, end: TaskEnd) -> None:
+    def _on_compressed(self, item: WorkItem, end: TaskEnd) -> None:
         plan = self.plan
         self.round_ended = True
         self.last = None
@@ -214,7 +214,7 @@ class Compress(BudgetedPhase):
             plan.table.append(_compression_failure_row(status, failure_reasons(end)))
             return
         self.forms = [*end.compression.forms]
-        self.made_by |= {each.inspection.source_digest: need.work for each in self.forms}
+        self.made_by |= {each.inspection.source_digest: item.work for each in self.forms}
         made = (end.compression.plain, *(each.form for each in self.forms))
         self._postpone_outclassed_forms(plan.order.race.limits.loss or 0.0)
         self.variants = ()
@@ -242,7 +242,7 @@ class Compress(BudgetedPhase):
             action = compressed_action_digest(job.action_digest, original)
             origin = {"action_digest": action, "compressed_from": original}
             work = step.work.model_copy(update={"job": job.model_copy(update=origin)})
-            row.need = replace(step, action=action, work=work)
+            row.item = replace(step, digest=action, work=work)
             row.hops_per_second = hops_per_second(self.plan.order, form.inspection.summary)
         return row
 

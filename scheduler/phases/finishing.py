@@ -47,23 +47,23 @@ class FinishWinner(JobPhase):
     state = JobState.COMPILING
 
     result: CompileResult
-    need: WorkItem  # the task that finishes the winner
+    item: WorkItem  # the task that finishes the winner
 
     def start(self) -> None:
         """Choose the winner and request its finishing task. End the job if it needs none."""
         self._record_race()
         state, self.result = self.shared.ending.choose_result(self.job)
         always = self.shared.policy.signs_winners_only
-        if (need := finishing_work_item(self.plan, self.result, always=always)) is None:
+        if (item := finishing_work_item(self.plan, self.result, always=always)) is None:
             self.end_job(state, self.result.reasons, self.result)
             return
-        self.need = need
+        self.item = item
         if self.job.state is JobState.PLANNING:  # all else was in the store, so this may be too
             outdated = partial(retries_failure, self.job)
-            self.read_store(ReadOutcomes(self.job.key, {need.action: need.pool}, outdated=outdated))
+            self.read_store(ReadOutcomes(self.job.key, {item.digest: item.pool}, outdated=outdated))
         else:  # it has waited its turn, and must not wait again behind its tenant's other builds
-            self.wait_for(need, self._on_finished)
-            self.shared.actions.send_next(self.job, need.action)
+            self.wait_for(item, self._on_finished)
+            self.shared.actions.send_next(self.job, item.digest)
 
     def _record_race(self) -> None:
         plain = (row for row in self.plan.table if row.compression is None)
@@ -75,11 +75,11 @@ class FinishWinner(JobPhase):
         self, outcomes: Mapping[str, Outcome], races: Sequence[RaceRecord]
     ) -> None:
         """End the job if the store has its finished module, or else ask the pool for it."""
-        found = outcomes.get(self.need.action)
+        found = outcomes.get(self.item.digest)
         if found is not None and found.archive_digest is not None:
             self._end_with_module(found.archive_digest, found.report.reasons)
         else:
-            self.wait_for(self.need, self._on_finished)
+            self.wait_for(self.item, self._on_finished)
 
     def _on_finished(self, _: WorkItem, end: TaskEnd) -> None:
         """End the job with its finished module, or fail it if the finishing task has failed."""
@@ -93,7 +93,7 @@ class FinishWinner(JobPhase):
 
     def _end_with_module(self, digest: str, notes: tuple[str, ...]) -> None:
         self.plan.notes += notes
-        named = {"module_digest": digest, "finish_digest": self.need.action}
+        named = {"module_digest": digest, "finish_digest": self.item.digest}
         candidates = tuple(
             report.model_copy(update=named) if at == self.result.chosen else report
             for at, report in enumerate(self.result.candidates)

@@ -205,7 +205,7 @@ class JobFinisher:
         turns: PlanningQueue,
         actions: Actions,
         meter: Meter,
-        trail: JobObserver,
+        observer: JobObserver,
         count: Counter[JobState],
         finished_jobs: FinishedJobs,
     ) -> None:
@@ -216,7 +216,7 @@ class JobFinisher:
         self._turns = turns
         self._actions = actions
         self._meter = meter
-        self._trail = trail
+        self._observer = observer
         self._count = count
         self._finished_jobs = finished_jobs
         self._results = RecentValues[bytes, tuple[object, CompileResult]](
@@ -276,7 +276,7 @@ class JobFinisher:
         self._turns.on_record_write_started(job.key)
         job.phase = Phase.ENDING
         job.end = event
-        self._trail.on_job_ending(job, event)
+        self._observer.on_job_ending(job, event)
         for each in event.data.result.candidates if event.data.result else ():
             if each.status is CandidateStatus.FAILED:
                 self._meter.candidate_failed(each.compiler)
@@ -316,7 +316,7 @@ class JobFinisher:
         if job.order:
             admission.release(job.tenant, job.order)
         self._count[state] += 1
-        self._trail.on_finished(job, state)
+        self._observer.on_finished(job, state)
         seconds = self._clock.seconds() - job.received
         self.record_stage_duration(job, "publishing")
         self._meter.record_finished_job(job.tenant, state, seconds)

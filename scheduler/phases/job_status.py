@@ -54,10 +54,10 @@ def current_job_status(
         waits += _describe_missing_pools(plan, known)
     elif plan is not None and plan.wants:
         wanted = actions.wanted_by(job)
-        lanes = {actions.pool(each.need.pool).lane_of(each.need) for each in wanted}
+        lanes = {actions.pool(each.item.pool).lane_of(each.item) for each in wanted}
         position = max((lane.count_jobs_ahead(job) for lane in lanes), default=None)
-        for name in sorted({each.need.pool for each in wanted}):
-            own = [each for each in wanted if each.need.pool == name]
+        for name in sorted({each.item.pool for each in wanted}):
+            own = [each for each in wanted if each.item.pool == name]
             waits.append(_describe_pool_wait(job, own, actions.pool(name), actions))
         estimate = estimate_seconds(job, actions, now)
     progress = progress_of(job)
@@ -101,7 +101,7 @@ def missed_deadline_message(job: FarmJob, actions: Actions, known: KnownPools) -
     elif plan is not None and job.phase is Phase.WAITING_FOR_POOL:
         waits = _describe_missing_pools(plan, known)
     elif not any(action.sent is not None and action.begun for action in wanted):
-        for name in sorted({action.need.pool for action in wanted}):
+        for name in sorted({action.item.pool for action in wanted}):
             alive = actions.pool(name).workers.count()
             waits.append(f"a worker of pool {name}" + ("" if alive else ", which has none"))
     doing = f"waited for {' and for '.join(waits)}" if waits else f"was {job.state}"
@@ -128,8 +128,8 @@ def _candidate_statuses(plan: Plan, actions: Actions) -> Iterator[CandidateStand
         if report is not None:
             status = report.status if report.applicable else CandidateStatus.SKIPPED
             yield CandidateStanding(name=name_of(report), status=status, report=report)
-        elif place.need is not None:
-            digest = judging.get(id(place), place.need.action)
+        elif place.item is not None:
+            digest = judging.get(id(place), place.item.digest)
             action = actions.get(digest)
             begun = action is not None and bool(action.begun)
             progress = plan.progress.get(digest) if begun else None
@@ -156,7 +156,7 @@ def short_wait_reason(job: FarmJob, actions: Actions) -> str:
         return "its turn"
     if job.phase is Phase.WAITING_FOR_POOL:
         return "a pool's first worker"
-    names = {a.need.pool for digest in plan.wants if (a := actions.get(digest))}
+    names = {a.item.pool for digest in plan.wants if (a := actions.get(digest))}
     return f"pool {', '.join(sorted(names))}" if names else ""
 
 
@@ -190,12 +190,12 @@ def _candidate_name(plan: Plan, action: str) -> str | None:
     """
     judged = plan.rows_by_judge.get(action, [])
     place = judged[0] if judged else plan.rows_by_build.get(action)
-    return None if place is None or place.need is None else _candidate_name_for_row(place)
+    return None if place is None or place.item is None else _candidate_name_for_row(place)
 
 
 def _candidate_name_for_row(place: CandidateRow) -> str:
-    assert place.need is not None  # noqa: S101 - for the type checker: the caller has asked
-    job = candidate_of(place.need)
+    assert place.item is not None  # noqa: S101 - for the type checker: the caller has asked
+    job = candidate_of(place.item)
     quantised = place.quantisation is not None
     return candidate_name(
         job.compiler,
@@ -226,7 +226,7 @@ def _describe_pool_wait(job: FarmJob, own: list[Action], pool: Pool, actions: Ac
         return f"pool {pool.name}, which has no workers now"
     if any(each.sent is not None for each in own):
         return f"pool {pool.name}, which is working on it"
-    lane = pool.lane_of(own[0].need)
+    lane = pool.lane_of(own[0].item)
     busy = "whose worker is busy" if workers == 1 else f"whose {workers} workers are busy"
     if workers > 1 and lane is pool.long:
         busy = f"which compresses and trains on {workers - 1} of its {workers} workers"
@@ -248,7 +248,7 @@ class StatusMessages:
 
     def publish_change(self, job: FarmJob) -> None:
         """Publish the state and progress of `job`."""
-        standing = JobStanding(
+        status = JobStanding(
             tenant=job.tenant,
             job_id=job.job_id,
             state=job.state,
@@ -256,7 +256,7 @@ class StatusMessages:
             labels=_labels(job),
             **progress_of(job),
         )
-        self._emit_status(standing, job, None)
+        self._emit_status(status, job, None)
 
     def answer_query(
         self,
@@ -268,25 +268,25 @@ class StatusMessages:
         known: KnownPools,
     ) -> None:
         """Send a job's status to the client that asked for it."""
-        standing = current_job_status(job, queue, actions, known, self._clock.seconds())
+        status = current_job_status(job, queue, actions, known, self._clock.seconds())
         if name.details and job.order:
             details = job_details(job, actions, self._clock.seconds())
-            standing = standing.model_copy(update={"details": details})
-        self._emit_status(standing, job, reply)
+            status = status.model_copy(update={"details": details})
+        self._emit_status(status, job, reply)
 
     def answer_unknown_job(self, name: JobName, reply: Reply, busy: tuple[str, ...]) -> None:
         """Tell a client that its job is not in memory: it has ended, or was refused as `busy`."""
-        standing = JobStanding(tenant=name.tenant, job_id=name.job_id, state=None, reasons=busy)
-        self._emit_status(standing, None, reply)
+        status = JobStanding(tenant=name.tenant, job_id=name.job_id, state=None, reasons=busy)
+        self._emit_status(status, None, reply)
 
-    def _emit_status(self, standing: JobStanding, job: FarmJob | None, reply: Reply | None) -> None:
+    def _emit_status(self, status: JobStanding, job: FarmJob | None, reply: Reply | None) -> None:
         self.count += 1
         event = JobChanged(
-            id=f"{standing.job_id}-{self._clock.seconds():.6f}-{self.count}",
+            id=f"{status.job_id}-{self._clock.seconds():.6f}-{self.count}",
             source=SOURCE,
             time=self._clock.utc(),
             traceparent=job.traceparent if job else None,
-            data=standing,
+            data=status,
         )
         self._effects.append(PublishStatus(event, reply))
 

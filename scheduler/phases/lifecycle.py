@@ -125,7 +125,7 @@ class Lifecycle:
         order = read_order(job.order)
         job.plan = Plan(order, unpacks=job.has_packed_file or has_zipped_samples(order))
         shared.turns.mark_planned(job)
-        if (own := shared.trail.on_planning_started(job)) is not None:
+        if (own := shared.observer.on_planning_started(job)) is not None:
             job.traceparent = own
             job.tracestate = None
         self._enter(job, Phase.CHECKING_ORDER)
@@ -166,7 +166,7 @@ class Lifecycle:
         A job that is reading the object store restarts when that read ends.
         """
         for job in self._shared.turns.planned_jobs():
-            builds = (row.build or row.need for row in plan_of(job).table)
+            builds = (row.build or row.item for row in plan_of(job).table)
             if any(build is not None and build.pool == pool for build in builds):
                 with self._shared.current.mark_in_progress(job.key):
                     plan_of(job).is_outdated = True
@@ -214,21 +214,21 @@ class Lifecycle:
         """Pass on that a worker runs one of the job's tasks."""
         _present_phase(job).on_task_begun()
 
-    def on_task_end(self, job: FarmJob, need: WorkItem, end: TaskEnd) -> None:
+    def on_task_end(self, job: FarmJob, item: WorkItem, end: TaskEnd) -> None:
         """Pass a task's result to the callback that waits for it, and move the job on.
 
         The job is planned again instead if the worker has another version, a file must first be
         unpacked, or a stored object is unusable.
         """
-        on_end = plan_of(job).wants.pop(need.action)
+        on_end = plan_of(job).wants.pop(item.digest)
         # A new plan does not help if it is the worker's board that does not fit.
-        if end.status is TaskStatus.STALE and need.kind.board(need.work) is None:
+        if end.status is TaskStatus.STALE and item.kind.board(item.work) is None:
             self.replan(job)
         elif any(map(Code.NEEDS_UNPACKING.matches, end.reasons)) and not plan_of(job).unpacks:
             job.has_packed_file = True
             self._plan_again(job)
         elif not (any(map(Code.UNUSABLE_OBJECT.matches, end.reasons)) and self.repair(job)):
-            on_end(need, end)
+            on_end(item, end)
             self._advance(job)
 
     def tick(self) -> None:

@@ -86,7 +86,7 @@ class ListCandidates(JobPhase):
             reject_oversized(plan)
         hold_back_variants(plan, pools.all_compilers())
         plan.rows_by_build = {
-            row.need.action: row for row in plan.table if row.need and not row.after
+            row.item.digest: row for row in plan.table if row.item and not row.after
         }
         if not plan.rows_by_build and not plan.has_loss_limit:
             self.shared.ending.end_with_best_candidate(self.job)

@@ -69,5 +69,5 @@ class Outages:
             pools += self._shared.pools.waking_pools_for(plan.order.compiler)
         else:
             idle = filter(actions.has_no_workers, sorted(plan.wants))
-            pools = [each.need.pool for each in map(actions.get, idle) if each is not None]
+            pools = [each.item.pool for each in map(actions.get, idle) if each is not None]
         return next(filter(None, map(self._faults.worker_start_fault_text, pools)), None)

@@ -39,10 +39,10 @@ def reject_oversized(plan: Plan) -> None:
         plan.table = [row for row in plan.table if row.report is None or row.summary is not None]
     sizes = [row.summary.weight_bytes for row in plan.table if row.summary]
     for row in plan.table if limit is not None else ():
-        if row.need is None or row.summary is None or limit is None:
+        if row.item is None or row.summary is None or limit is None:
             continue
-        job, size = candidate_of(row.need), row.summary.weight_bytes
-        can = row.need.abilities
+        job, size = candidate_of(row.item), row.summary.weight_bytes
+        can = row.item.abilities
         may_fit = can.own_memory or (can.drops_weights and size == min(sizes))
         if size > _WEIGHT_SLACK * limit and not may_fit:
             row.spare = row.limited = None

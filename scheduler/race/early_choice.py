@@ -20,21 +20,21 @@ def is_fallback(options: Mapping[str, str], plan: Plan) -> bool:
     return "objective" in options and options["objective"] not in counted
 
 
-def _emulates_integers(need: WorkItem) -> bool:
-    return need.abilities.emulates(candidate_of(need).task.summary)
+def _emulates_integers(item: WorkItem) -> bool:
+    return item.abilities.emulates(candidate_of(item).task.summary)
 
 
-def fallbacks_last_sort_key(need: WorkItem, plan: Plan) -> tuple[bool, bool]:
+def fallbacks_last_sort_key(item: WorkItem, plan: Plan) -> tuple[bool, bool]:
     """Return a sort key that puts fallbacks late, and float emulations of integers last."""
-    return _emulates_integers(need), is_fallback(candidate_of(need).task.options, plan)
+    return _emulates_integers(item), is_fallback(candidate_of(item).task.options, plan)
 
 
 def _is_earlier_variant_pending(report: CandidateReport, plan: Plan) -> bool:
     place = next(number for number, row in enumerate(plan.table) if row.report is report)
     return any(
-        row.need is not None
+        row.item is not None
         and row.summary is plan.table[place].summary
-        and candidate_of(row.need).compiler == report.compiler
+        and candidate_of(row.item).compiler == report.compiler
         for row in plan.table[:place]
     )
 
@@ -48,7 +48,7 @@ def can_end_race_early(report: CandidateReport, plan: Plan) -> bool:
     """
     if not plan.early_end_rules.is_good_enough(report):
         return False
-    waiting = [row.need for row in plan.table if row.need is not None]
+    waiting = [row.item for row in plan.table if row.item is not None]
     if report.emulated and not all(map(_emulates_integers, waiting)):
         return False
     if plan.order.compiler not in RACES and _is_earlier_variant_pending(report, plan):

@@ -25,7 +25,7 @@ def hold_back_fallbacks(table: list[CandidateRow]) -> list[CandidateRow]:
     RAM limit becomes the `limited` of the same candidate without one.
     """
     table = _hold_back_ram_limited(table)
-    firsts = [row for row in table if row.need is not None and row.need.abilities.spare_kernels]
+    firsts = [row for row in table if row.item is not None and row.item.abilities.spare_kernels]
     left = []
     for row in table:
         first = next((each for each in firsts if _is_fallback_for(row, each)), None)
@@ -41,8 +41,8 @@ def _hold_back_ram_limited(table: list[CandidateRow]) -> list[CandidateRow]:
     plain: dict[object, CandidateRow] = {}
     left = []
     for row in table:
-        if row.need is not None:
-            job = candidate_of(row.need)
+        if row.item is not None:
+            job = candidate_of(row.item)
             options = dict(job.task.options)
             limit = options.pop(RAM_LIMIT, None)
             alike = (id(row.summary), job.compiler, job.task.kernels, *options.items())
@@ -59,11 +59,11 @@ def _is_fallback_for(row: CandidateRow, first: CandidateRow) -> bool:
 
     The options must match too, unless `row` is already rejected.
     """
-    if first.need is None or row.summary is not first.summary:
+    if first.item is None or row.summary is not first.summary:
         return False
-    job, spares = candidate_of(first.need), first.need.abilities.spare_kernels
-    if row.need is not None:
-        other = candidate_of(row.need)
+    job, spares = candidate_of(first.item), first.item.abilities.spare_kernels
+    if row.item is not None:
+        other = candidate_of(row.item)
         found = (other.compiler, spares.get(other.task.kernels), other.task.options)
         return found == (job.compiler, job.task.kernels, job.task.options)
     if row.report is None:
@@ -92,7 +92,7 @@ def activate_fallbacks(plan: Plan, place: CandidateRow) -> list[CandidateRow]:
 def _activate_ram_limited(plan: Plan, place: CandidateRow) -> list[CandidateRow]:
     row, report, place.limited = place.limited, place.built or place.report, None
     limit = plan.order.race.limits.ram_bytes
-    if row is None or row.need is None or report is None or limit is None:
+    if row is None or row.item is None or report is None or limit is None:
         return []
     if not _has_size(report) or (report.ram_bytes or 0) <= limit:
         return []
@@ -100,7 +100,7 @@ def _activate_ram_limited(plan: Plan, place: CandidateRow) -> list[CandidateRow]
     if plan.has_loss_limit and flash is not None and (report.flash_bytes or 0) > flash:
         return []  # less RAM takes no less flash, and a smaller model follows
     plan.table.insert(plan.table.index(place) + 1, row)
-    plan.rows_by_build[row.need.action] = row
+    plan.rows_by_build[row.item.digest] = row
     return [row]
 
 
@@ -110,10 +110,10 @@ def _replace_with_fallback(plan: Plan, place: CandidateRow) -> list[CandidateRow
     if spare is None or report is None or not _is_refusal(report):
         return []
     at = plan.table.index(place)
-    if spare.need is None:  # it says that these kernels are not installed
+    if spare.item is None:  # it says that these kernels are not installed
         plan.table.insert(at + 1, spare)
         return []
-    plan.table[at] = plan.rows_by_build[spare.need.action] = spare
+    plan.table[at] = plan.rows_by_build[spare.item.digest] = spare
     return [spare]
 
 
@@ -132,7 +132,7 @@ def activate_reserve_compilers(plan: Plan) -> bool:
         return False
     rows = left_out.outpaced if sized or left_out.outpaced else left_out.reserve
     plan.table += rows
-    plan.rows_by_build |= {row.need.action: row for row in rows if row.need is not None}
+    plan.rows_by_build |= {row.item.digest: row for row in rows if row.item is not None}
     left_out.reserve = [row for row in left_out.reserve if row not in rows]
     left_out.outpaced = []
     return bool(rows)

@@ -36,7 +36,7 @@ def drop_skipped_compilers(plan: Plan, pools: KnownPools) -> None:
     for row in table:
         lack = _not_installed_reason(row, compilers)
         absence = lack or _cannot_win_reason(row, compilers, plan)
-        if absence is not None and row.need is not None:
+        if absence is not None and row.item is not None:
             plan.left_out.reserve.append(row)
         if absence is None:
             plan.table.append(row)
@@ -70,7 +70,7 @@ def _hold_back_outpaced(plan: Plan) -> None:
     order = plan.order
     if order.compiler != AUTO or [*order.race.of(order.objective)] != [Objective.LATENCY]:
         return
-    jobs = [(row, candidate_of(row.need)) for row in plan.table if row.need]
+    jobs = [(row, candidate_of(row.item)) for row in plan.table if row.item]
     own = plan.left_out.own_compiler
     if plan.has_loss_limit or own is None or all(job.compiler != own.name for _, job in jobs):
         return
@@ -88,7 +88,7 @@ def _hold_back_lacking_options(plan: Plan, compilers: dict[str, CompilerDescript
     Its module would ignore them, and could still win. An option at its default asks for nothing.
     An accelerator's compiler stays out of this: an option must not move a model to other hardware.
     """
-    racing = {candidate_of(row.need).compiler for row in plan.table if row.need}
+    racing = {candidate_of(row.item).compiler for row in plan.table if row.item}
     offered = {name: compilers[name].options for name in racing if not compilers[name].accelerators}
     changed = {
         option
@@ -103,7 +103,7 @@ def _hold_back_lacking_options(plan: Plan, compilers: dict[str, CompilerDescript
     table = plan.table
     plan.table = []
     for row in table:
-        is_held = row.need is not None and candidate_of(row.need).compiler in held
+        is_held = row.item is not None and candidate_of(row.item).compiler in held
         (plan.left_out.reserve if is_held else plan.table).append(row)
 
 
@@ -112,18 +112,18 @@ def _hold_back_source_only(plan: Plan, compilers: dict[str, CompilerDescription]
     plan.left_out.own_compiler = next((c for c in compilers.values() if c.can.spare_kernels), None)
     table, plan.table = plan.table, []
     for row in table:
-        if row.need is None or not _emits_only_source(row.need):
+        if row.item is None or not _emits_only_source(row.item):
             plan.table.append(row)
             continue
         plan.left_out.reserve.append(row)
         if plan.order.compiler in RACES:
-            about = compilers[candidate_of(row.need).compiler]
+            about = compilers[candidate_of(row.item).compiler]
             absent = plan.left_out.not_installed if about.unavailable else plan.left_out.cannot_win
             absent[about.name] = next(iter(about.unavailable.values()), _ONLY_SOURCE)
 
 
-def _emits_only_source(need: WorkItem) -> bool:
-    return candidate_of(need).task.kernels in need.abilities.source_kernels
+def _emits_only_source(item: WorkItem) -> bool:
+    return candidate_of(item).task.kernels in item.abilities.source_kernels
 
 
 def _not_installed_reason(
@@ -144,7 +144,7 @@ def _cannot_win_reason(
 
     This also applies to its rejections, which would only obscure those of the competing compilers.
     """
-    order, made_by = plan.order, candidate_of(row.need) if row.need else row.report
+    order, made_by = plan.order, candidate_of(row.item) if row.item else row.report
     about = compilers.get(made_by.compiler) if made_by else None
     if about is None or row.summary is None or order.compiler != AUTO:
         return None
@@ -173,9 +173,9 @@ def skipped_compilers_note(plan: Plan, *, has_module: bool) -> tuple[str, ...]:
     if not absent:
         return ()
     held = (
-        row.need for row in plan.left_out.reserve if row.need and not _emits_only_source(row.need)
+        row.item for row in plan.left_out.reserve if row.item and not _emits_only_source(row.item)
     )
-    waiting = {candidate_of(need).compiler for need in held} - raced
+    waiting = {candidate_of(item).compiler for item in held} - raced
     more = (
         f"; to try every installed compiler, use --compiler {ALL}"
         if waiting or plan.left_out.needless

@@ -47,9 +47,9 @@ def hold_back_variants(plan: Plan, described: Sequence[CompilerDescription]) -> 
     compilers = {each.name: each for each in described}
     firsts: dict[object, tuple[CandidateRow, list[dict[str, str]]]] = {}
     for row in plan.table:
-        if row.need is None or not row.need.abilities.compares_variants:
+        if row.item is None or not row.item.abilities.compares_variants:
             continue
-        job = candidate_of(row.need)
+        job = candidate_of(row.item)
         family = (id(row.summary), job.compiler, job.task.kernels)
         if family not in firsts:
             firsts[family] = row, variants_to_estimate(compilers[job.compiler], job.task)
@@ -68,9 +68,9 @@ def release_stored_variants(plan: Plan, stored: Container[str]) -> None:
     `stored` holds action digests. Such variants need no build, so they all take part in the race.
     """
     for row in plan.table if plan.order.first else ():
-        if row.after is not None and row.need is not None and row.need.action in stored:
+        if row.after is not None and row.item is not None and row.item.digest in stored:
             row.after = None
-            plan.rows_by_build[row.need.action] = row
+            plan.rows_by_build[row.item.digest] = row
 
 
 def release_variants(plan: Plan) -> list[CandidateRow]:
@@ -81,10 +81,10 @@ def release_variants(plan: Plan) -> list[CandidateRow]:
     wanted = []
     for row in [*plan.table]:
         first = row.after
-        if first is None or first.report is None or row.need is None:
+        if first is None or first.report is None or row.item is None:
             continue
         row.after = None
-        task = candidate_of(row.need).task
+        task = candidate_of(row.item).task
         options = task.options
         estimate = _estimate_for(options, first.variants)
         waits = None
@@ -92,7 +92,7 @@ def release_variants(plan: Plan) -> list[CandidateRow]:
             waits = count_avoidable_waits(estimate, first.report, first.work, first.board)
         why = _skip_reason(plan, task, first.report, estimate, waits)
         if why is None:
-            plan.rows_by_build[row.need.action] = row
+            plan.rows_by_build[row.item.digest] = row
             wanted.append(row)
         else:
             plan.table.remove(row)

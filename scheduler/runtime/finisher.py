@@ -48,7 +48,7 @@ _THREADS = 48  # for the files of modules, which are moved side by side
 _MAX_ENVELOPES = 64  # copied for a tenant if the signers are not known
 
 
-class Finisher:
+class StoreWriter:
     """Does the scheduler's writes to the object store: uploads, results, history and rankings.
 
     It is thread-safe.

@@ -414,11 +414,11 @@ class Service:
         return partial(self._core.on_stored_outcomes_read, key, outcomes, races)
 
     def _publish_status(self, effect: do.PublishStatus) -> None:
-        standing, body = effect.event.data, effect.event.to_json()
+        status, body = effect.event.data, effect.event.to_json()
         if effect.reply is not None:
             self._ports.events.reply(effect.reply, body)
-        elif standing.state is not None:
-            key = routing_key(standing.tenant, standing.job_id, standing.state)
+        elif status.state is not None:
+            key = routing_key(status.tenant, status.job_id, status.state)
             self._ports.events.publish(key, body)
 
     def _after_refusal(self, effect: do.Refuse | do.ReplyBusy, error: Exception | None) -> None:

@@ -28,7 +28,7 @@ from tinymlaas.contract.wire import MAX_TRUSTED_BYTES, is_damaged, parse_stored
 from tinymlaas.module.stored_zip import MAX_ARCHIVE_BYTES
 from tinymlaas.scheduler.ports import CacheMiss, ModuleLost, OrderFacts
 from tinymlaas.scheduler.race.measured_times import with_stored_times
-from tinymlaas.scheduler.runtime.finisher import Finisher
+from tinymlaas.scheduler.runtime.finisher import StoreWriter
 from tinymlaas.scheduler.runtime.finisher_work import (
     Finish,
     InputFile,
@@ -119,7 +119,7 @@ class FarmStore:
         self._recorded = recorded
         self._keyring_version = keyring_version
         self._is_authentic = is_authentic
-        self._finish = finish or Finisher(store).perform
+        self._finish = finish or StoreWriter(store).perform
         names = partial(RecentValues[str, int], _NAME_BYTES, _REMEMBERED_SECONDS, now)
         self._files = names()  # uploads that their tenants are known to have
         self._shared = names()  # uploads that workers can read

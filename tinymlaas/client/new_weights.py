@@ -144,18 +144,18 @@ def make_weights(
     # As options, the limits would demand labels. The quantiser must know the classes they name.
     race = Race(limits=Limits(metrics=limits.metrics, accept_loss=limits.accept_loss))
     order = order.model_copy(update={"race": race, "sequence": limits.sequence})
-    bench = replace(_open_workbench(progress or Silent()), given={x.digest: x for x in files})
+    tools = replace(_open_workbench(progress or Silent()), given={x.digest: x for x in files})
     is_quantised = isinstance(loaded, ModelFile) and loaded.is_quantised
-    prepared = _prepare(order, record, bench, is_quantised=is_quantised)
+    prepared = _prepare(order, record, tools, is_quantised=is_quantised)
     job = _make_job(module, record, order, prepared.inspection)
-    own = class_names.read_embedded(fetch_model_files(job, bench.store).static)
+    own = class_names.read_embedded(fetch_model_files(job, tools.store).static)
     own = class_names.find_own_names(own) or own
     if not is_named and _has_new_names(own, record) and own != order.classes:
         order = order.model_copy(update={"classes": own})
         job = _make_job(module, record, order, prepared.inspection)
     samples = list({each.digest: each for each in reversed(files[1:])}.values())
     normal = files[1] if record.anomaly_threshold else None
-    new = make_new_weights(module, job, bench, samples, normal, limits_of(stated).seconds)
+    new = make_new_weights(module, job, tools, samples, normal, limits_of(stated).seconds)
     figures = Figures(None, prepared.quantisation, new.error, new.ran.instructions)
     # The quantiser and the threshold have their own figures on the calibration samples.
     if order.data or (order.calibration and not (prepared.quantisation or normal)):
@@ -288,7 +288,7 @@ def _open_workbench(progress: Progress) -> BuildTools:
 
 
 def _prepare(
-    order: CompileOrder, record: ModuleRecord, bench: BuildTools, *, is_quantised: bool
+    order: CompileOrder, record: ModuleRecord, tools: BuildTools, *, is_quantised: bool
 ) -> _Prepared:
     """Inspect the new model. If it is float and the module is quantised, quantise it first.
 
@@ -302,12 +302,12 @@ def _prepare(
 
     def inspect(quantised: str | None = None) -> Inspection:
         work = make_inspect_task(order, quantised)
-        return handlers.plan_inspect_task(work, service, bench).load_or_compute(bench.store)
+        return handlers.plan_inspect_task(work, service, tools).load_or_compute(tools.store)
 
     quantised = None
     is_calibrated = record.from_float and order.calibration is not None
     if (is_calibrated or order.wants_int8_weights) and not is_quantised:
-        quantised = _quantise(order, record, bench, inspect)
+        quantised = _quantise(order, record, tools, inspect)
     found = inspect(quantised.model_digest if quantised else None)
     if record.from_float and not found.summary.quantised:
         raise UsageError(
@@ -315,7 +315,7 @@ def _prepare(
         )
     of_keras = found.converted or (quantised and quantised.report.source is FloatFormat.KERAS)
     if of_keras and (check := make_compare_task(order)):
-        handlers.plan_compare_task(check, service, bench).load_or_compute(bench.store)
+        handlers.plan_compare_task(check, service, tools).load_or_compute(tools.store)
     if quantised is None:
         return _Prepared(found)
     notes = _judge_quantised(quantised, order)
@@ -325,7 +325,7 @@ def _prepare(
 
 
 def _quantise(
-    order: CompileOrder, record: ModuleRecord, bench: BuildTools, inspect: Callable[[], Inspection]
+    order: CompileOrder, record: ModuleRecord, tools: BuildTools, inspect: Callable[[], Inspection]
 ) -> QuantisationOutcome | None:
     """Quantise each layer to its type in the module; None if the model is quantised already."""
     from tinymlaas.workers.build.quantised_model import SECONDS
@@ -333,8 +333,8 @@ def _quantise(
     form = {"input_factors": bool(_first_step(record).get("input_factors"))}
     work = make_quantise_task(order).model_copy(update=form)
     try:
-        planned = handlers.plan_quantise_task(work, SECONDS, bench, record.precisions)
-        return planned.load_or_compute(bench.store)
+        planned = handlers.plan_quantise_task(work, SECONDS, tools, record.precisions)
+        return planned.load_or_compute(tools.store)
     except Rejection:
         if inspect().summary.quantised:
             return None

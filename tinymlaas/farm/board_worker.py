@@ -136,7 +136,7 @@ class BoardWorkerProcess(WorkerProcess):
             LIMITS,
             self._board_metrics.count_module,
             WorkerResultSigner(self._pool_name, None, self._environment.own).authenticate,
-            self._trail.trace_task,
+            self._tracer.trace_task,
             store_health=self._store_health,
         )
 

@@ -25,7 +25,7 @@ from tinymlaas.contract.job.job_filter import JobFilter
 from tinymlaas.contract.job.queue_messages import EndLine, summarise
 from tinymlaas.contract.job.usage import Amounts, MonthlyLimits, month_of
 from tinymlaas.contract.wire import parse_stored
-from tinymlaas.scheduler.runtime.finisher import Finisher
+from tinymlaas.scheduler.runtime.finisher import StoreWriter
 from tinymlaas.scheduler.runtime.finisher_work import Finish, StoreHistory
 from tinymlaas.storage import job_history, keys
 from tinymlaas.storage.ledger import UsageLedger, read_ledger
@@ -80,7 +80,7 @@ class HistoryWriter:
 
         `finish` performs the writes, by default in this process.
         """
-        self._finish = finish or Finisher(store).perform
+        self._finish = finish or StoreWriter(store).perform
         self.limits = limits
         self._store, self._active = store, active
         self._appender = job_history.Appender(store)

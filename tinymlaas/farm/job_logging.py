@@ -102,27 +102,27 @@ class JobLoggerAndTracer:
             known.phase.end()
             known.phase = INVALID_SPAN
 
-    def on_stored_result_found(self, job: FarmJob, need: WorkItem, report: CandidateReport) -> None:
+    def on_stored_result_found(self, job: FarmJob, item: WorkItem, report: CandidateReport) -> None:
         """Add a span for a candidate whose build result was found in the store."""
-        span = self._start_task_span(job, need)
+        span = self._start_task_span(job, item)
         span.set_attributes({spans.OUTCOME: report.status.value, spans.CACHED: True})
         span.end()
 
-    def on_task_requested(self, job: FarmJob, need: WorkItem) -> None:
+    def on_task_requested(self, job: FarmJob, item: WorkItem) -> None:
         """Open a span for a task that a job starts to wait for."""
         if (known := self._jobs.get(job.key)) is not None:
-            known.works[need.action] = self._start_task_span(job, need)
+            known.works[item.digest] = self._start_task_span(job, item)
 
     def on_task_sent(self, action: Action) -> TraceContexts | None:
         """Log that a task was sent to its pool, and return the trace contexts of its jobs."""
-        need, first = action.need, next(iter(action.waiters.values()))
-        names = {"action": need.action, "task_id": action.task_id, "pool": need.pool}
+        item, first = action.item, next(iter(action.waiters.values()))
+        names = {"action": item.digest, "task_id": action.task_id, "pool": item.pool}
         jobs = len(action.waiters)
         _log.info("task sent", **names, waiting_jobs=jobs, **_job_log_fields(first))
         contexts: list[str] = []
         for key in action.waiters:
             known = self._jobs.get(key)
-            span = known.works.get(need.action, INVALID_SPAN) if known else INVALID_SPAN
+            span = known.works.get(item.digest, INVALID_SPAN) if known else INVALID_SPAN
             if (own := reference_to(span)) is not None:
                 span.add_event("sent", {spans.TASK: action.task_id, spans.MERGED: jobs})
                 contexts.append(own.traceparent)
@@ -131,11 +131,11 @@ class JobLoggerAndTracer:
         return TraceContexts(contexts[0], tuple(contexts[1:])) if contexts else None
 
     def on_task_end(
-        self, job: FarmJob, need: WorkItem, end: TaskEnd, traceparent: str | None
+        self, job: FarmJob, item: WorkItem, end: TaskEnd, traceparent: str | None
     ) -> None:
         """Log a task's result, and end the job's span for that task."""
         outcome = task_outcome_label(end)
-        work = logged_name(encode_task(need.work))
+        work = logged_name(encode_task(item.work))
         names = {"action": end.action, "task_id": end.task_id, "pool": end.pool}
         facts = {"work": work, "outcome": outcome, "cached": end.cached, "worker": end.worker}
         reasons = {"reasons": end.reasons} if end.reasons else {}
@@ -204,18 +204,18 @@ class JobLoggerAndTracer:
         )
         return known.phase
 
-    def _start_task_span(self, job: FarmJob, need: WorkItem) -> Span:
+    def _start_task_span(self, job: FarmJob, item: WorkItem) -> Span:
         known = self._jobs.get(job.key)
         if known is None:
             return INVALID_SPAN
-        facts: dict[str, AttributeValue] = {spans.WORK: logged_name(encode_task(need.work))}
-        name = need.kind.span
-        if need.runs_compiler:
-            build = candidate_of(need)
+        facts: dict[str, AttributeValue] = {spans.WORK: logged_name(encode_task(item.work))}
+        name = item.kind.span
+        if item.runs_compiler:
+            build = candidate_of(item)
             task = build.task
             called = candidate_name(build.compiler, task.kernels, task.options)
             facts |= {spans.COMPILER: build.compiler, spans.CANDIDATE: called}
-        facts |= {spans.ACTION: need.action, spans.POOL: need.pool}
+        facts |= {spans.ACTION: item.digest, spans.POOL: item.pool}
         return self._tracing.begin(name, parent=known.request, facts=facts | _span_attributes(job))
 
     def _end_spans(self, key: JobKey, state: str, error: str) -> None:

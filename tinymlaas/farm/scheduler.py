@@ -43,7 +43,7 @@ from tinymlaas.observability.metrics import SchedulerMetrics
 from tinymlaas.scheduler.core import Core
 from tinymlaas.scheduler.jobs.admission import Policy, Quota
 from tinymlaas.scheduler.ports import Unreachable
-from tinymlaas.scheduler.runtime.finisher import Finisher
+from tinymlaas.scheduler.runtime.finisher import StoreWriter
 from tinymlaas.scheduler.runtime.finisher_work import Receipt, Work
 from tinymlaas.scheduler.runtime.in_memory import SystemClock
 from tinymlaas.scheduler.runtime.service import Ports, QueueRole, Service
@@ -156,7 +156,7 @@ def _process_display_name(contained: bool) -> str:
 
 
 def _read_envelope(trusted: PoolResultKeys, key: Key, envelope: bytes) -> str | None:
-    """Return the digest of the image that a module's envelope names; see `Finisher`."""
+    """Return the digest of the image that a module's envelope names; see `StoreWriter`."""
     return check_envelope(key, envelope, trusted.find(signer_of(key))).image_digest
 
 
@@ -278,14 +278,22 @@ class _Scheduler:
         clock = self._clock = SystemClock()
         self._tracing = open_tracing(environment.traces, SCHEDULER_SERVICE, {})
         names = services.names
-        self._trail = JobLoggerAndTracer(self._tracing, names.compile_queue, names.results)
+        self._observer = JobLoggerAndTracer(self._tracing, names.compile_queue, names.results)
         self._history = HistoryWriter(
             services.store, policy.limits, lambda: self._source.is_ready, self._finish
         )
         quota = Quota(policy.limits, self._history.cached_usage, clock.utc, self._history.has_usage)
         keyring = FarmKeyring(environment.own.keyring)
         core = self._core = _CoreWithMetrics(
-            policy, clock, catalog.get, pools, version, self._metrics, self._trail, quota, keyring
+            policy,
+            clock,
+            catalog.get,
+            pools,
+            version,
+            self._metrics,
+            self._observer,
+            quota,
+            keyring,
         )
         core.checks = _start_self_checks(services, keyring)
         core.metrics, core.history = self._metrics, self._history
@@ -331,7 +339,7 @@ class _Scheduler:
         amqp = environment.farm.amqp_url
         count_unusable(self._metrics.count_unusable_object)
         trusted = PoolResultKeys(environment.own)
-        self._finisher = Finisher(
+        self._finisher = StoreWriter(
             store, partial(_read_envelope, trusted), self._metrics.count_finisher_work
         )
         self._finishers = FinisherQueue(
@@ -410,7 +418,7 @@ class _Scheduler:
         self._direct.close()
         if self._webhooks is not None:
             self._webhooks.close()
-        self._trail.on_all_jobs_dropped()  # another scheduler takes the unfinished jobs
+        self._observer.on_all_jobs_dropped()  # another scheduler takes the unfinished jobs
         self._tracing.close()
         if broke:
             raise RetryableFailure("the scheduler's main loop failed; see the log")

@@ -172,7 +172,7 @@ class _CompilingWorker(WorkerProcess):
             # Asked each time, since a restarted signer may have another key.
             (lambda: RemoteSigner(socket).public_key) if socket and self._compiler else None,
             self._record_report,
-            self._trail.trace_task,
+            self._tracer.trace_task,
             partial(check_store_writable, services.store, bucket_rights(pool)),
             self._health,
             authenticate=lambda store: self._make_result_signer().authenticate(store),
@@ -251,7 +251,7 @@ class _CompilingWorker(WorkerProcess):
 
     def _record_report(self, note: TaskEvent) -> None:
         """Record a report from the task's process in the trace and the metrics."""
-        self._trail.record_report(note)
+        self._tracer.record_report(note)
         match note.what:
             case EventKind.STAGE:
                 self._metrics.record_stage_duration(note.name, note.seconds)

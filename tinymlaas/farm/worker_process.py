@@ -104,7 +104,7 @@ class WorkerProcess(ABC):
         facts = {spans.POOL: pool, "service.instance.id": name}
         self._tracing = open_tracing(environment.traces, WORKER_SERVICE, facts, follow_links=True)
         names = services.names
-        self._trail = TaskTracer(self._tracing, names.pool_queue(pool), names.workers_exchange)
+        self._tracer = TaskTracer(self._tracing, names.pool_queue(pool), names.workers_exchange)
         publisher = FarmPublisher(self._publisher, names, pool, self._metrics.count_publish)
         self._store_health = watch_store(services.store, self._report_store)
         self._metrics.export_cut_off(lambda: self._store_health.is_cut_off)

@@ -49,9 +49,9 @@ class BoardWorker(BaseWorker):
         An idle worker whose board does not work says that it is leaving, so that schedulers do not
         count on it.
         """
-        standing, offer = super()._status(task), self._board.offer
-        leaving = standing.leaving or (offer.problem is not None and task is None)
-        return standing.model_copy(update={"board": offer, "leaving": leaving})
+        heartbeat, offer = super()._status(task), self._board.offer
+        leaving = heartbeat.leaving or (offer.problem is not None and task is None)
+        return heartbeat.model_copy(update={"board": offer, "leaving": leaving})
 
     def _run(self, task: PoolTask, watch: Monitor) -> tuple[TaskEnd, bytes]:
         began = time.monotonic()

@@ -31,7 +31,7 @@ class CompilerVersionChanged(Failure):
 
 def build(
     job: CandidateJob,
-    bench: BuildTools,
+    tools: BuildTools,
     expected: tuple[str, str] | None = None,
     *,
     expected_module: str | None = None,
@@ -48,21 +48,21 @@ def build(
         ObjectUnusable: the model or the samples are missing from the store, or damaged.
         Failure: the signer or the store failed.
     """
-    return plan_build(job, bench, expected, expected_module).load_or_compute(bench.store)
+    return plan_build(job, tools, expected, expected_module).load_or_compute(tools.store)
 
 
 def plan_build(
     job: CandidateJob,
-    bench: BuildTools,
+    tools: BuildTools,
     expected: tuple[str, str] | None,
     expected_module: str | None = None,
 ) -> CachedWork[Outcome]:
     """Return the work that `build` does."""
 
     def compute() -> Outcome:
-        outcome = _try_build(job, bench, expected)
-        if bench.sign_first and outcome.archive_digest is not None:
-            load_module(outcome, job, bench)
+        outcome = _try_build(job, tools, expected)
+        if tools.sign_first and outcome.archive_digest is not None:
+            load_module(outcome, job, tools)
         return outcome
 
     def keep(outcome: Outcome) -> bool:
@@ -86,10 +86,10 @@ def reuse_outcome(stored: Outcome) -> Outcome | None:
     return stored.model_copy(update={"report": stored.report.model_copy(update={"cached": True})})
 
 
-def _try_build(job: CandidateJob, bench: BuildTools, expected: tuple[str, str] | None) -> Outcome:
+def _try_build(job: CandidateJob, tools: BuildTools, expected: tuple[str, str] | None) -> Outcome:
     """Build `job`, and turn the errors that concern only this candidate into its outcome."""
     try:
-        return _run_build(job, bench, expected)
+        return _run_build(job, tools, expected)
     except (CompilerVersionChanged, ObjectUnusable, SignerUnavailable):
         raise
     except (Rejection, Failure) as error:
@@ -98,47 +98,47 @@ def _try_build(job: CandidateJob, bench: BuildTools, expected: tuple[str, str] |
         return Outcome(report=_error_report(MachineFault.from_os_error(error), job))
 
 
-def _run_build(job: CandidateJob, bench: BuildTools, expected: tuple[str, str] | None) -> Outcome:
+def _run_build(job: CandidateJob, tools: BuildTools, expected: tuple[str, str] | None) -> Outcome:
     """Run all build stages for a candidate, store its module, and return the outcome."""
     from tinymlaas.workers.build.build_stages import Stages
     from tinymlaas.workers.build.reference_outputs import fetch_model_files
     from tinymlaas.workers.build.shared_objects import share_kernel_objects
     from tinymlaas.workers.build.shared_steps import share_steps
 
-    compiler = bench.compilers.get(job.compiler)
+    compiler = tools.compilers.get(job.compiler)
     if expected is not None:  # a user's folder of compilers may change while a worker runs
         found = compiler.describe()
         if (found.version, found.build) != expected:
             raise CompilerVersionChanged(f"{job.compiler} has changed since this worker started")
-    files = fetch_model_files(job, bench.store)
-    stages = Stages(job, compiler, bench.store, bench.toolchain_cache, bench.progress, bench.pool)
+    files = fetch_model_files(job, tools.store)
+    stages = Stages(job, compiler, tools.store, tools.toolchain_cache, tools.progress, tools.pool)
     try:
-        calibration = load_samples(job.calibration, bench) if job.calibration else None
+        calibration = load_samples(job.calibration, tools) if job.calibration else None
         with (
-            share_steps(bench.store, bench.pool, job.static_digest, job.task.target),
-            share_kernel_objects(bench.store, bench.pool, compiler),
+            share_steps(tools.store, tools.pool, job.static_digest, job.task.target),
+            share_kernel_objects(tools.store, tools.pool, compiler),
         ):
-            product = stages.run(files, _anomaly_threshold_samples(job, bench), calibration)
+            product = stages.run(files, _anomaly_threshold_samples(job, tools), calibration)
     except DoesNotFit as error:
         return Outcome(report=_size_report(job, error, stages.estimate), variants=stages.variants)
     digest = sha256(product.archive)
-    bench.store.put(keys.module_archive(digest), product.archive)
+    tools.store.put(keys.module_archive(digest), product.archive)
     report = _make_report(job, product, digest).model_copy(update=_estimate_fields(stages.estimate))
     if compiler.describe().can.emulates(job.task.summary):
         report = report.model_copy(update={"emulated": True})
     return Outcome(report=report, archive_digest=digest, variants=stages.variants)
 
 
-def _anomaly_threshold_samples(job: CandidateJob, bench: BuildTools) -> UserFile | None:
+def _anomaly_threshold_samples(job: CandidateJob, tools: BuildTools) -> UserFile | None:
     """Return the samples that the threshold of the module's anomaly score is taken from."""
     if job.anomaly is None or job.anomaly.known is not None:
         return None
-    return load_samples(job.anomaly.samples, bench)
+    return load_samples(job.anomaly.samples, tools)
 
 
-def load_samples(digest: str, bench: BuildTools) -> UserFile:
+def load_samples(digest: str, tools: BuildTools) -> UserFile:
     """Return a job's file of samples: from this machine if it is here, else from the store."""
-    return bench.given.get(digest) or UserFile.of(bench.store.get(keys.blob(digest)), "calibration")
+    return tools.given.get(digest) or UserFile.of(tools.store.get(keys.blob(digest)), "calibration")
 
 
 def _basic_report(

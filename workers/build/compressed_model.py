@@ -32,7 +32,7 @@ def compress_model(
     files: tuple[UserFile, UserFile, UserFile | None, UserFile | None],
     service: str,
     seconds: float,
-    bench: BuildTools,
+    tools: BuildTools,
 ) -> CompressionOutcome:
     """Compress a model in the sandbox, or only run it, and store the files that this makes.
 
@@ -42,7 +42,7 @@ def compress_model(
         Rejection: the samples do not match the model, or it cannot be compressed.
         CompilerCrashed: a library crashed or took longer than `seconds`.
     """
-    store = bench.store
+    store = tools.store
     model, calibration, data, student = files
     module = None
     if work.stream is not None or work.features is not None or may_declare_state(model.data or b""):
@@ -75,12 +75,12 @@ def compress_model(
             timing=asked.timing,
         )
         if asked.goal is None:
-            bench.progress.stage("original", "running the samples")
+            tools.progress.stage("original", "running the samples")
             result = sandboxed.select_test_set(request, log, seconds)
-            bench.progress.end("original", "done")
+            tools.progress.end("original", "done")
         else:
-            result = sandboxed.compress(request, log, bench.progress, seconds)
-            bench.progress.end(sandboxed.WHO, "done")
+            result = sandboxed.compress(request, log, tools.progress, seconds)
+            tools.progress.end(sandboxed.WHO, "done")
     forms, stream = [], _matching_stream_request(module)
     for each in result.forms:
         store.put(keys.blob_of(each.model), each.model)

@@ -26,7 +26,7 @@ from tinymlaas.workers.build.signing import load_module
 from tinymlaas.workers.build.stored_image import StoredImage, store_device_image
 
 
-def plan_finishing(work: FinishTask, action: str, bench: BuildTools) -> CachedWork[Outcome]:
+def plan_finishing(work: FinishTask, action: str, tools: BuildTools) -> CachedWork[Outcome]:
     """Return the work of adding the job's details to the winning module, and of signing it.
 
     If making the image fails, the module is delivered without one, and the next job tries again.
@@ -39,11 +39,11 @@ def plan_finishing(work: FinishTask, action: str, bench: BuildTools) -> CachedWo
 
     def compute() -> Outcome:
         nonlocal image
-        outcome, image = _pack_and_sign(work, action, bench)
+        outcome, image = _pack_and_sign(work, action, tools)
         return outcome
 
     def reuse(stored: Outcome) -> Outcome | None:
-        envelope = find_envelope(bench.store, stored.archive_digest or "", bench.signer.public_key)
+        envelope = find_envelope(tools.store, stored.archive_digest or "", tools.signer.public_key)
         return None if envelope is None else reuse_outcome(stored)
 
     pool = work.job.compiler
@@ -57,12 +57,12 @@ def plan_finishing(work: FinishTask, action: str, bench: BuildTools) -> CachedWo
     )
 
 
-def _pack_and_sign(work: FinishTask, action: str, bench: BuildTools) -> tuple[Outcome, StoredImage]:
+def _pack_and_sign(work: FinishTask, action: str, tools: BuildTools) -> tuple[Outcome, StoredImage]:
     job = work.job
-    store = bench.store
+    store = tools.store
     # Only an authentic outcome shows that this pool has built the module. Any other is built again.
     # This task names no version of the compiler, so ours may not be the one in the build's key.
-    built = build(job, bench, expected_module=work.module)
+    built = build(job, tools, expected_module=work.module)
     if built.report.status is CandidateStatus.FAILED:
         raise Failure(*built.report.reasons)
     if built.archive_digest != work.module:
@@ -72,10 +72,10 @@ def _pack_and_sign(work: FinishTask, action: str, bench: BuildTools) -> tuple[Ou
     if work.facts != JobFacts():
         archive = read_archive(module)
         trained = store.get(keys.blob(job.source_digest)) if work.facts.training else None
-        module = add_job_facts(archive, _with_headings(work.facts, archive, bench), trained)
+        module = add_job_facts(archive, _with_headings(work.facts, archive, tools), trained)
     digest = sha256(module)
     store.put(keys.module_archive(digest), module)
-    image = store_device_image(module, job, bench)
+    image = store_device_image(module, job, tools)
     report = CandidateReport(
         compiler=built.report.compiler,
         kernels=built.report.kernels,
@@ -87,11 +87,11 @@ def _pack_and_sign(work: FinishTask, action: str, bench: BuildTools) -> tuple[Ou
         sandbox=built.report.sandbox,
     )
     outcome = Outcome(report=report, archive_digest=digest)
-    load_module(outcome, job, bench, image)
+    load_module(outcome, job, tools, image)
     return outcome, image
 
 
-def _with_headings(facts: JobFacts, archive: Archive, bench: BuildTools) -> JobFacts:
+def _with_headings(facts: JobFacts, archive: Archive, tools: BuildTools) -> JobFacts:
     """Add the column headings of the job's sample table to `facts`, if the module needs them.
 
     If the module already names its columns, the headings are cleared instead.
@@ -102,7 +102,7 @@ def _with_headings(facts: JobFacts, archive: Archive, bench: BuildTools) -> JobF
     if facts.headings or facts.origin is None:
         return facts
     for digest in dict.fromkeys(filter(None, (facts.origin.calibration, facts.origin.data))):
-        head = load_samples(digest, bench).head(HEAD_BYTES)
+        head = load_samples(digest, tools).head(HEAD_BYTES)
         if may_be_table(head) and (headings := _read_in_sandbox(head)):
             return facts.model_copy(update={"headings": headings})
     return facts

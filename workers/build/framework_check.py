@@ -26,7 +26,7 @@ class Comparison(Model):
 
 
 def compare_with_conversion(
-    work: CompareTask, load: Callable[[ModelFile], UserFile], bench: BuildTools
+    work: CompareTask, load: Callable[[ModelFile], UserFile], tools: BuildTools
 ) -> Comparison:
     """Return on how many of the task's samples the model and its conversion agree.
 
@@ -39,7 +39,7 @@ def compare_with_conversion(
     )
     if not samples.files:
         return Comparison(compared_samples=0)
-    bench.progress.stage("model", "comparing on your samples")
+    tools.progress.stage("model", "comparing on your samples")
     with guardian.scratch_folder("compare") as scratch:
         count = sandbox.call(
             compare_on_samples,
@@ -50,5 +50,5 @@ def compare_with_conversion(
             what="comparing the model with Keras",
             preload=TENSORFLOW_MODULES,
         )
-    bench.progress.end("model", "compared")
+    tools.progress.end("model", "compared")
     return Comparison(compared_samples=count)

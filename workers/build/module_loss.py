@@ -140,7 +140,7 @@ def plan_loss(
     files: Sequence[UserFile],
     asked: Measuring,
     service: str,
-    bench: BuildTools,
+    tools: BuildTools,
     criteria: Criteria,
 ) -> CachedWork[MeasuredLoss]:
     """Return the work of measuring a module's accuracy loss against the original model.
@@ -154,19 +154,19 @@ def plan_loss(
         StoreError: the module or the original's outputs are missing from the store.
     """
     facts = {"loss": module, "checking": asked.checking, "service": service} | criteria.facts()
-    key = keys.accuracy(bench.pool, digest_of(facts | {"files": [each.digest for each in files]}))
+    key = keys.accuracy(tools.pool, digest_of(facts | {"files": [each.digest for each in files]}))
 
     def measure() -> MeasuredLoss:
-        archive = read_archive(bench.store.get(keys.module_archive(module)))
+        archive = read_archive(tools.store.get(keys.module_archive(module)))
         names = [spec.name for spec in get_io_tensors(archive).outputs]
-        checking = decode_outputs(bench.store.get(keys.blob(asked.checking)), names, criteria)
+        checking = decode_outputs(tools.store.get(keys.blob(asked.checking)), names, criteria)
         if (threshold := read_record(archive).anomaly_threshold) is not None:
             context = replace(checking.context, header_threshold=threshold.value)
             checking = replace(checking, context=context)
         file = files[0 if checking.of_data else -1]
-        if seen := list_seen_samples(job, files[-1], bench):
+        if seen := list_seen_samples(job, files[-1], tools):
             checking = _without_seen_samples(checking, archive, file, seen)
-        return _measure_loss(module, archive, job, file, checking, service, bench, criteria)
+        return _measure_loss(module, archive, job, file, checking, service, tools, criteria)
 
     def add_remarks(found: MeasuredLoss) -> MeasuredLoss:
         doubts = judging.check_limits(found.loss, criteria).doubts
@@ -198,14 +198,14 @@ def _measure_loss(
     file: UserFile,
     whole: HeldOutSet,
     service: str,
-    bench: BuildTools,
+    tools: BuildTools,
     criteria: Criteria,
 ) -> MeasuredLoss:
     manifest, ends, each = archive.manifest, get_io_tensors(archive), budget.user_count(job.task)
     loaded = load_samples(manifest, file, ends)
     if len(loaded.samples) <= whole.indices.max():
         raise Failure(f"{file.name} has fewer samples for the module than for the original")
-    player = _SampleRunner(archive, loaded.samples, each, bench, loaded.starts)
+    player = _SampleRunner(archive, loaded.samples, each, tools, loaded.starts)
     slow = record_of(job.task.target.core).slowness > 1
     checking, outputs, remarks = whole, None, tuple[str, ...]()
     if len(player.calls_for(whole.indices)) > (_FEW_SLOW_RUNS if slow else _FEW_RUNS) * each:
@@ -240,11 +240,11 @@ def _measure_loss(
             module,
             file.digest,
             service,
-            bench.pool,
+            tools.pool,
             meanings=criteria.meanings,
             limits=criteria.limits,
         )
-        bench.store.put_if_absent(key, found.model_dump_json().encode())
+        tools.store.put_if_absent(key, found.model_dump_json().encode())
     error = _max_relative_error(loss, checking.expected, got)
     played = manifest.stream is not None or manifest.front_end is not None
     return MeasuredLoss(loss=loss, max_error=error, remarks=remarks, played=played)
@@ -261,7 +261,7 @@ class _SampleRunner:
     archive: Archive
     calls: Tensors
     each: int
-    bench: BuildTools
+    tools: BuildTools
     starts: Sequence[int] = ()
 
     @property
@@ -295,13 +295,13 @@ class _SampleRunner:
 
     def run_in_simulator(self, wanted: Array) -> Tensors:
         """Run the module in its simulator, and return its outputs for the `wanted` samples."""
-        archive, bench = self.archive, self.bench
+        archive, tools = self.archive, self.tools
         run = partial(
             run_archive,
             archive,
-            cache=bench.toolchain_cache,
+            cache=tools.toolchain_cache,
             sequence=archive.manifest.is_streaming,
-            runners=bench.compilers.get,
+            runners=tools.compilers.get,
         )
         return self._run_in_batches(run, wanted, _RUNS_AT_ONCE * self.each)
 
@@ -316,7 +316,7 @@ class _SampleRunner:
         try:
             if (built := HostLibrary.of(self.archive)) is None:
                 return None
-            run = partial(built.run, cache=self.bench.toolchain_cache)
+            run = partial(built.run, cache=self.tools.toolchain_cache)
             here = self._run_in_batches(run, self.cross_check_samples, _RUNS * self.each)
             outputs = self._run_in_batches(run, wanted, _RUNS * self.each)
         except MachineFault:  # or a loss on the simulator's fewer samples would be stored
@@ -332,7 +332,7 @@ class _SampleRunner:
         outputs: list[Sequence[Array]] = []
         for first in range(0, len(wanted), at_once):
             stage = f"measuring the loss: {first:,} of {len(wanted):,}"
-            self.bench.progress.stage(self.archive.digest[:12], stage)
+            self.tools.progress.stage(self.archive.digest[:12], stage)
             part = wanted[first : first + at_once]
             calls = self.calls_for(part)
             resets = np.flatnonzero(np.isin(calls, self.starts)).tolist()

@@ -90,7 +90,7 @@ class NewWeights:
 def make_new_weights(
     stored: Archive,
     job: CandidateJob,
-    bench: BuildTools,
+    tools: BuildTools,
     samples: Sequence[UserFile] = (),
     normal: UserFile | None = None,
     max_seconds: float | None = None,
@@ -105,8 +105,8 @@ def make_new_weights(
         Failure: the module's code computes wrong numbers with them, or a tool failed.
     """
     require_verified(stored)
-    files, cache = fetch_model_files(job, bench.store), bench.toolchain_cache
-    bench.progress.stage(WHO, "encoding")
+    files, cache = fetch_model_files(job, tools.store), tools.toolchain_cache
+    tools.progress.stage(WHO, "encoding")
     constants = sandbox.call(
         encode_weights,
         *(read_layout(stored), files.static, files.summary),
@@ -117,26 +117,26 @@ def make_new_weights(
     _check_header_still_holds(stored, record, files.summary)
     module = with_constants(_as_module_of(stored, job, record), constants)
     # Only a quantised model that is not promised to be bit-exact needs a second build with taps.
-    compiler = bench.compilers.get(job.compiler)
+    compiler = tools.compilers.get(job.compiler)
     exact = promises_exactness(compiler.describe(), files.summary, job.task.kernels)
     prober = compiler if files.quantised and not exact else None
-    verdict, inputs, ran, tested = _verify(module, job, files, prober, bench)
+    verdict, inputs, ran, tested = _verify(module, job, files, prober, tools)
     module = _with_results(module, verdict, ran)
     run = NewWeightsRun(stored, module, ran, cache, inputs if files.summary.trees else ())
     notes = (*verdict.coverage.notes, *check_cost(run, max_seconds))
     error = verdict.numerics.max_rel_error
     if samples:
-        checked = compare_on_samples(module, job, samples, bench, shows_layers=bool(prober))
+        checked = compare_on_samples(module, job, samples, tools, shows_layers=bool(prober))
         notes = (*notes, *checked.remarks)
         error = max(error, checked.numerics.max_rel_error if checked.numerics else 0.0)
     if normal is not None:
-        bench.progress.stage(WHO, "scoring the normal samples")
-        threshold = _compute_threshold(module, job, files, normal, bench)
+        tools.progress.stage(WHO, "scoring the normal samples")
+        threshold = _compute_threshold(module, job, files, normal, tools)
         record = record.model_copy(update={"anomaly_threshold": threshold})
         module = replace(module, members={**module.members, **encode_record(record)})
         notes = (*notes, *filter(None, [threshold.doubt]))
     made = pack_weights(module, cache, ran, tested)
-    bench.progress.end(WHO, "verified")
+    tools.progress.end(WHO, "verified")
     return NewWeights(made, module, ran, notes, error)
 
 
@@ -254,7 +254,7 @@ def _verify(
     job: CandidateJob,
     files: ModelFiles,
     prober: Compiler | None,
-    bench: BuildTools,
+    tools: BuildTools,
 ) -> tuple[Verdict, Sequence[Sample], RunResult, Outputs]:
     """Run the module on generated inputs, and compare its outputs and arena with the reference.
 
@@ -265,17 +265,17 @@ def _verify(
     """
 
     def say(what: str) -> None:
-        bench.progress.stage(WHO, what)
+        tools.progress.stage(WHO, what)
 
     say("running the reference")
-    summary, target, cache = files.summary, job.task.target, bench.toolchain_cache
-    reference = load_or_make_reference(job, bench.pool, bench.store, lambda: make_reference(files))
+    summary, target, cache = files.summary, job.task.target, tools.toolchain_cache
+    reference = load_or_make_reference(job, tools.pool, tools.store, lambda: make_reference(files))
     reference = reference.head(budget.GOLDEN_SAMPLES + budget.extra_count(summary, target))
     say("running in the simulator")
     view = ArenaView.from_members(module.members)
     shown = view.samples_to_show(reference.inner, target)
     ran, tested = run_with_self_test(module, reference.samples, cache, thorough=True, shown=shown)
-    described = bench.compilers.get(job.compiler).describe()
+    described = tools.compilers.get(job.compiler).describe()
     exact = promises_exactness(described, summary, job.task.kernels)
     classes = read_record(module).classes
     judge = Verifier(job, files, prober, exact, cache, ran.machine, say, classes)
@@ -306,12 +306,12 @@ def _with_results(module: Archive, verdict: Verdict, ran: RunResult) -> Archive:
 
 
 def _compute_threshold(
-    module: Archive, job: CandidateJob, files: ModelFiles, normal: UserFile, bench: BuildTools
+    module: Archive, job: CandidateJob, files: ModelFiles, normal: UserFile, tools: BuildTools
 ) -> AnomalyThreshold:
     return compute_threshold(
         job.task,
         files,
         normal,
-        lambda some: run_archive(module, some, bench.toolchain_cache, sequence=False).outputs,
+        lambda some: run_archive(module, some, tools.toolchain_cache, sequence=False).outputs,
         job.sensor,
     )

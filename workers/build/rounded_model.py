@@ -77,7 +77,7 @@ def round_without_samples(model: bytes, name: str, task: QuantiseTask) -> Quanti
 
 
 def plan_rounding(
-    model: bytes, name: str, task: QuantiseTask, seconds: float, bench: BuildTools
+    model: bytes, name: str, task: QuantiseTask, seconds: float, tools: BuildTools
 ) -> CachedWork[QuantisationOutcome]:
     """Return the work of rounding a `model`'s weights to int8 in the sandbox, and storing it.
 
@@ -85,7 +85,7 @@ def plan_rounding(
     """
 
     def compute() -> QuantisationOutcome:
-        bench.progress.stage(WHO, "rounding the weights to int8")
+        tools.progress.stage(WHO, "rounding the weights to int8")
         with guardian.scratch_folder("quantise") as scratch:
             done = sandbox.call(
                 round_without_samples,
@@ -98,8 +98,8 @@ def plan_rounding(
                 what="rounding the weights",
                 preload=TENSORFLOW_MODULES if is_keras(model) else (),
             )
-        bench.progress.end(WHO, "done")
-        bench.store.put(keys.blob_of(done.model), done.model)
+        tools.progress.end(WHO, "done")
+        tools.store.put(keys.blob_of(done.model), done.model)
         return QuantisationOutcome(model_digest=sha256(done.model), report=done.report)
 
     converter = libraries.require_libraries(FloatFormat.KERAS) if is_keras(model) else ""

@@ -55,7 +55,7 @@ _FEATURES = (
 
 
 def plan_sample_check(
-    module: str, job: CandidateJob, files: Sequence[UserFile], service: str, bench: BuildTools
+    module: str, job: CandidateJob, files: Sequence[UserFile], service: str, tools: BuildTools
 ) -> CachedWork[SampleCheck]:
     """Return the work of comparing a module with the reference on the user's samples.
 
@@ -67,10 +67,10 @@ def plan_sample_check(
     """
 
     def compare() -> SampleCheck:
-        archive = read_archive(bench.store.get(keys.module_archive(module)))
-        return compare_on_samples(archive, job, files, bench)
+        archive = read_archive(tools.store.get(keys.module_archive(module)))
+        return compare_on_samples(archive, job, files, tools)
 
-    key = sample_check_key(module, [file.digest for file in files], service, bench.pool)
+    key = sample_check_key(module, [file.digest for file in files], service, tools.pool)
     return CachedWork(key, SampleCheck, compare, reads=[keys.module_archive(module)])
 
 
@@ -78,16 +78,16 @@ def compare_on_samples(
     archive: Archive,
     job: CandidateJob,
     files: Sequence[UserFile],
-    bench: BuildTools,
+    tools: BuildTools,
     *,
     shows_layers: bool = True,
 ) -> SampleCheck:
     """Compare a module on samples. Only if it `shows_layers` may the model be compiled again."""
 
     def say(what: str) -> None:
-        bench.progress.stage(archive.digest[:12], what)
+        tools.progress.stage(archive.digest[:12], what)
 
-    model, compiler = fetch_model_files(job, bench.store), bench.compilers.get(job.compiler)
+    model, compiler = fetch_model_files(job, tools.store), tools.compilers.get(job.compiler)
     samples: list[list[Array]] = []
     remarks: list[str] = []
     say("running the reference")
@@ -109,7 +109,7 @@ def compare_on_samples(
             "or its outputs are not finite"
         )
     say("running in the simulator")
-    cache = bench.toolchain_cache
+    cache = tools.toolchain_cache
     view = ArenaView.from_members(archive.members)
     ran = run_archive(
         archive,
@@ -119,7 +119,7 @@ def compare_on_samples(
         shown=view.samples_to_show(reference.inner, job.task.target),
         thorough=True,
         skip_repeats=is_slow_to_simulate(job.task),
-        runners=bench.compilers.get,
+        runners=tools.compilers.get,
     )
     exact = promises_exactness(compiler.describe(), model.summary, job.task.kernels)
     judge = Verifier(job, model, compiler if shows_layers else None, exact, cache, ran.machine, say)

@@ -18,7 +18,7 @@ from tinymlaas.workers.build.stored_image import StoredImage, store_device_image
 
 
 def load_module(
-    outcome: Outcome, job: CandidateJob, bench: BuildTools, image: StoredImage | None = None
+    outcome: Outcome, job: CandidateJob, tools: BuildTools, image: StoredImage | None = None
 ) -> tuple[bytes, bytes]:
     """Return a built candidate's module archive and its signature envelope, signing if needed.
 
@@ -31,14 +31,14 @@ def load_module(
     digest = outcome.archive_digest
     if digest is None:
         raise Failure(f"{job.compiler} produced no module")
-    archive = bench.store.get(keys.module_archive(digest))
-    signer = bench.signer.public_key
-    stored = find_envelope(bench.store, digest, signer)
+    archive = tools.store.get(keys.module_archive(digest))
+    signer = tools.signer.public_key
+    stored = find_envelope(tools.store, digest, signer)
     if stored is not None and not _says_less(stored.statement, outcome, image):
         return archive, stored.data
-    image = image or store_device_image(archive, job, bench)
-    envelope = _sign(archive, outcome.report.sandbox, image, job, bench)
-    bench.store.overwrite(keys.module_envelope(digest, signer.fingerprint), envelope)
+    image = image or store_device_image(archive, job, tools)
+    envelope = _sign(archive, outcome.report.sandbox, image, job, tools)
+    tools.store.overwrite(keys.module_envelope(digest, signer.fingerprint), envelope)
     return archive, envelope
 
 
@@ -51,7 +51,7 @@ def _says_less(statement: Statement, outcome: Outcome, image: StoredImage | None
 
 
 def _sign(
-    archive: bytes, contained: str | None, image: StoredImage, job: CandidateJob, bench: BuildTools
+    archive: bytes, contained: str | None, image: StoredImage, job: CandidateJob, tools: BuildTools
 ) -> bytes:
     asked = ExternalParameters(
         model=job.source_digest,
@@ -67,11 +67,11 @@ def _sign(
         normal_samples=job.anomaly and job.anomaly.samples,
         **job.task.build_options(),
     )
-    builder = Builder(id=bench.builder)
+    builder = Builder(id=tools.builder)
     return sign_module(
         archive,
         asked,
-        bench.signer,
+        tools.signer,
         builder,
         sandbox=contained,
         image=image.digest,

@@ -43,12 +43,12 @@ class StoredImage:
     micropython_glue: str = ""
 
 
-def store_device_image(module: bytes, job: CandidateJob, bench: BuildTools) -> StoredImage:
+def store_device_image(module: bytes, job: CandidateJob, tools: BuildTools) -> StoredImage:
     """Make and store the device image of the archive `module`, or say why there is none.
 
     On a laptop nothing is made. Faults of the store, the signer or this machine are raised.
     """
-    if bench.pool == keys.LOCAL_POOL:  # a laptop links an image when it needs one
+    if tools.pool == keys.LOCAL_POOL:  # a laptop links an image when it needs one
         return StoredImage()
     from tinymlaas.module.image_layers import encode_entries
     from tinymlaas.workers.build.device_image import make_image
@@ -57,14 +57,14 @@ def store_device_image(module: bytes, job: CandidateJob, bench: BuildTools) -> S
     archive = read_archive(module)
     target = archive.manifest.target
     try:
-        if bench.pool not in image.COMPILERS:
-            other = f"a farm makes no images for the compiler {bench.pool}; try `tinymlaas image`"
-            raise Rejection(image.unsupported_reason(target, bench.pool) or other)
+        if tools.pool not in image.COMPILERS:
+            other = f"a farm makes no images for the compiler {tools.pool}; try `tinymlaas image`"
+            raise Rejection(image.unsupported_reason(target, tools.pool) or other)
         if family_of(target.core) is CoreFamily.AVR:
             raise Rejection(f"an image for {target.core} {_NEEDS_ADDRESS}")
-        with share_steps(bench.store, bench.pool, job.static_digest, target):
-            unsigned = make_image(archive, bench.toolchain_cache)
-            glue = _link_micropython_glue(archive, unsigned.image, bench)
+        with share_steps(tools.store, tools.pool, job.static_digest, target):
+            unsigned = make_image(archive, tools.toolchain_cache)
+            glue = _link_micropython_glue(archive, unsigned.image, tools)
     except (StoreError, MachineFault, SignerUnavailable):
         raise
     except (Rejection, Failure) as error:
@@ -77,16 +77,16 @@ def store_device_image(module: bytes, job: CandidateJob, bench: BuildTools) -> S
             notes=(Code.NO_DEVICE_IMAGE(why=why),), failed=isinstance(error, Failure)
         )
     made = image.encode(unsigned.image)
-    bench.store.put(keys.module_image(archive.digest, sha256(made)), made)
+    tools.store.put(keys.module_image(archive.digest, sha256(made)), made)
     return StoredImage(sha256(made), encode_entries(unsigned.layers), micropython_glue=glue)
 
 
-def _link_micropython_glue(archive: Archive, made: image.Image, bench: BuildTools) -> str:
+def _link_micropython_glue(archive: Archive, made: image.Image, tools: BuildTools) -> str:
     """Link and encode the function through which MicroPython calls the image; "" if that fails."""
     from tinymlaas.workers.build.device_image import link_glue
 
     try:
-        glue = link_glue(archive, made, bench.toolchain_cache)
+        glue = link_glue(archive, made, tools.toolchain_cache)
     except (StoreError, MachineFault, SignerUnavailable):
         raise
     except (Rejection, Failure):

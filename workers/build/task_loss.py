@@ -42,7 +42,7 @@ MAX_SAMPLES_PER_RUN = 200  # so that a slow simulator keeps the sandbox's time l
 
 
 def plan_task_loss(
-    work: JudgeTask, job: CandidateJob, files: Sequence[UserFile], service: str, bench: BuildTools
+    work: JudgeTask, job: CandidateJob, files: Sequence[UserFile], service: str, tools: BuildTools
 ) -> CachedWork[SampleCheck]:
     """Return the work of measuring a module's loss against the model that `job` has compiled.
 
@@ -54,21 +54,21 @@ def plan_task_loss(
     """
     facts = {"task loss": work.module, "files": [each.digest for each in files], "service": service}
     asked = work.model_dump(mode="json", include={"sequence", "criteria"})
-    key = keys.accuracy(bench.pool, digest_of(facts | asked | {"all": _uses_test_samples(work)}))
+    key = keys.accuracy(tools.pool, digest_of(facts | asked | {"all": _uses_test_samples(work)}))
     reads = [keys.module_archive(work.module)]
     return CachedWork(
-        key, SampleCheck, lambda: _measure_task_loss(work, job, files, bench), reads=reads
+        key, SampleCheck, lambda: _measure_task_loss(work, job, files, tools), reads=reads
     )
 
 
 def list_seen_samples(
-    job: CandidateJob, calibration: UserFile, bench: BuildTools
+    job: CandidateJob, calibration: UserFile, tools: BuildTools
 ) -> list[list[Array]]:
     """Return the samples that the compiler of `job` was given, which must not judge its module."""
     if job.calibration is None:
         return []
-    most = bench.compilers.get(job.compiler).describe().can.calibration_samples
-    return select_calibration(calibration, job, bench.store.get(keys.blob(job.static_digest)), most)
+    most = tools.compilers.get(job.compiler).describe().can.calibration_samples
+    return select_calibration(calibration, job, tools.store.get(keys.blob(job.static_digest)), most)
 
 
 def _uses_test_samples(work: JudgeTask) -> bool:
@@ -76,14 +76,14 @@ def _uses_test_samples(work: JudgeTask) -> bool:
 
 
 def _measure_task_loss(
-    work: JudgeTask, job: CandidateJob, files: Sequence[UserFile], bench: BuildTools
+    work: JudgeTask, job: CandidateJob, files: Sequence[UserFile], tools: BuildTools
 ) -> SampleCheck:
-    archive = read_archive(bench.store.get(keys.module_archive(work.module)))
+    archive = read_archive(tools.store.get(keys.module_archive(work.module)))
     manifest, ends = archive.manifest, get_io_tensors(archive)
     linked = work.sequence or manifest.is_streaming
     loaded, remarks = load_samples(manifest, files[0], ends), list[str]()
     if manifest.front_end is None and not manifest.is_streaming:
-        rows = find_unseen(loaded.samples, list_seen_samples(job, files[-1], bench), ends.inputs)
+        rows = find_unseen(loaded.samples, list_seen_samples(job, files[-1], tools), ends.inputs)
         if _uses_test_samples(work) and (seen := len(loaded.samples) - len(rows)):
             remarks.append(
                 f"{seen:,} of {len(loaded.samples):,} samples were left out of the accuracy and "
@@ -94,9 +94,9 @@ def _measure_task_loss(
         loaded = _select_samples(loaded, rows)
     if not loaded.samples:
         return SampleCheck(remarks=tuple(remarks))
-    model = fetch_model_files(job, bench.store)
+    model = fetch_model_files(job, tools.store)
     right = compute_model_outputs(model, loaded.samples, sequence=linked, resets=loaded.starts)
-    got = _run_module(archive, loaded, bench, linked=linked)
+    got = _run_module(archive, loaded, tools, linked=linked)
     expected = split_samples(right, len(got))
     criteria = work.criteria or Criteria()
     numerics = check_plausible(ends.outputs, expected, got, job.compiler, "the reference")
@@ -129,18 +129,18 @@ def _select_samples(loaded: Samples, rows: Array) -> Samples:
 
 
 def _run_module(
-    archive: Archive, loaded: Samples, bench: BuildTools, *, linked: bool
+    archive: Archive, loaded: Samples, tools: BuildTools, *, linked: bool
 ) -> list[Sequence[Array]]:
     """Return the module's outputs. Samples that are `linked` by state take one run together."""
     samples, outputs = loaded.samples, list[Sequence[Array]]()
     at_once = len(samples) if linked else MAX_SAMPLES_PER_RUN
     for first in range(0, len(samples), at_once):
         stage = f"measuring the loss: {first:,} of {len(samples):,}"
-        bench.progress.stage(archive.digest[:12], stage)
+        tools.progress.stage(archive.digest[:12], stage)
         outputs += run_archive(
-            *(archive, samples[first : first + at_once], bench.toolchain_cache),
+            *(archive, samples[first : first + at_once], tools.toolchain_cache),
             sequence=linked,
-            runners=bench.compilers.get,
+            runners=tools.compilers.get,
             resets=loaded.starts if linked else (),
         ).outputs
     return outputs

@@ -21,7 +21,7 @@ def list_library_versions() -> list[str]:
 
 
 def train_model(
-    recordings: bytes, goal: TrainingGoal, seconds: float, bench: BuildTools
+    recordings: bytes, goal: TrainingGoal, seconds: float, tools: BuildTools
 ) -> TrainedModel:
     """Train a model in the sandbox, and store it with samples to verify its module on.
 
@@ -29,10 +29,10 @@ def train_model(
         Rejection: nothing can be learnt from the recordings, or no model is within the limits.
         Failure: the training crashed or took longer than `seconds`.
     """
-    bench.progress.stage(sandboxed.WHO, "starting")
+    tools.progress.stage(sandboxed.WHO, "starting")
     with guardian.scratch_folder("train") as scratch:
-        made = sandboxed.train(recordings, goal, scratch / "log", bench.progress, seconds)
+        made = sandboxed.train(recordings, goal, scratch / "log", tools.progress, seconds)
     for file in (made.model, made.samples):
-        bench.store.put(keys.blob_of(file), file)
-    bench.progress.end(sandboxed.WHO, "done")
+        tools.store.put(keys.blob_of(file), file)
+    tools.progress.end(sandboxed.WHO, "done")
     return made.facts

@@ -44,7 +44,7 @@ def needs_unpacking(data: bytes, role: str, name: str = "") -> bool:
     return is_zipped_folder(data, name) or (role in _MODEL_ROLES and may_hold_c_array(data))
 
 
-def unpack_upload(task: UnpackTask, bench: BuildTools) -> UnpackedFile:
+def unpack_upload(task: UnpackTask, tools: BuildTools) -> UnpackedFile:
     """Convert an uploaded ZIP file, C array or recording to the file that jobs read; store that.
 
     The work is done in the sandbox. The result is empty if the upload can be used as it is.
@@ -52,13 +52,13 @@ def unpack_upload(task: UnpackTask, bench: BuildTools) -> UnpackedFile:
     Raises:
         Rejection: it cannot be read, exceeds a limit, or holds a model that a farm does not load.
     """
-    if task.file.digest in bench.given:  # the client in this process has read it already
+    if task.file.digest in tools.given:  # the client in this process has read it already
         return UnpackedFile()
-    data = bench.store.get(keys.blob(task.file.digest))
+    data = tools.store.get(keys.blob(task.file.digest))
     if not needs_unpacking(data, task.role, task.file.filename):
         return UnpackedFile()
     step = "model" if task.role in _MODEL_ROLES else "samples"
-    bench.progress.stage(step, "unpacking")
+    tools.progress.stage(step, "unpacking")
     found = sandbox.call(
         read_upload,
         data,
@@ -67,8 +67,8 @@ def unpack_upload(task: UnpackTask, bench: BuildTools) -> UnpackedFile:
         what=f"unpacking {task.file.filename}",
         files=_SCRATCH_BYTES,
     )
-    bench.store.put(keys.blob_of(found.data), found.data)
-    bench.progress.end(step, "unpacked")
+    tools.store.put(keys.blob_of(found.data), found.data)
+    tools.progress.end(step, "unpacked")
     is_keras = task.role in _MODEL_ROLES and is_tensorflow_model(found.data)
     return UnpackedFile(
         digest=sha256(found.data), is_keras=is_keras, notes=found.notes[:_MAX_NOTES]

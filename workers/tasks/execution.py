@@ -29,18 +29,18 @@ _STORE_AWAY = {*AWAY, "refused"}
 
 
 def execute_task(
-    task: PoolTask, worker: str, bench: BuildTools, *, is_store_distant: bool = False
+    task: PoolTask, worker: str, tools: BuildTools, *, is_store_distant: bool = False
 ) -> TaskEnd:
     """Run a farm `task` and return its result message, which also reports any errors."""
     store_faults: set[str | None] = set()
     refusals: list[StoreFault] = []
     watched = ObservedStore(
-        bench.store, lambda _, fault, __: store_faults.add(fault), refused=refusals.append
+        tools.store, lambda _, fault, __: store_faults.add(fault), refused=refusals.append
     )
-    bench = replace(bench, store=watched)
+    tools = replace(tools, store=watched)
     try:
-        with overlap_requests(task, bench) if is_store_distant else nullcontext(bench) as tools:
-            facts = run_handler(task, tools)
+        with overlap_requests(task, tools) if is_store_distant else nullcontext(tools) as used:
+            facts = run_handler(task, used)
     except Rejection as error:
         lacks = isinstance(error, UnsupportedModel)
         facts = {"refused": True, "unsupported": lacks, "reasons": error.reasons}

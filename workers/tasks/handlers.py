@@ -86,7 +86,7 @@ def plans(
     return register
 
 
-def run_handler(task: PoolTask, bench: BuildTools) -> dict[str, object]:
+def run_handler(task: PoolTask, tools: BuildTools) -> dict[str, object]:
     """Do the work of `task`, and return the fields of the `TaskEnd` that reports its result.
 
     Raises:
@@ -95,84 +95,84 @@ def run_handler(task: PoolTask, bench: BuildTools) -> dict[str, object]:
     kind, work = decode_task(task.work)
     if kind not in HANDLERS:
         raise Failure(f"the workers of pool {task.pool} cannot do {kind.name!r}: upgrade them")
-    return encode_result(kind, run_plan(HANDLERS[kind](work, task, bench), bench))
+    return encode_result(kind, run_plan(HANDLERS[kind](work, task, tools), tools))
 
 
 @plans(kinds.BUILD)
-def _build(work: BuildTask, task: PoolTask, bench: BuildTools) -> TaskPlan[Outcome]:
+def _build(work: BuildTask, task: PoolTask, tools: BuildTools) -> TaskPlan[Outcome]:
     # Without a finishing step, the module may be delivered once its outcome is stored: sign it
     # first.
-    bench = replace(bench, sign_first=not task.signs_winners_only)
+    tools = replace(tools, sign_first=not task.signs_winners_only)
 
     def sign_if_cached(outcome: Outcome) -> Outcome:
-        if bench.sign_first and outcome.archive_digest is not None and outcome.report.cached:
-            load_module(outcome, work.job, bench)  # it may be signed by another key only
+        if tools.sign_first and outcome.archive_digest is not None and outcome.report.cached:
+            load_module(outcome, work.job, tools)  # it may be signed by another key only
         return outcome
 
-    return TaskPlan([plan_build(work.job, bench, (work.version, work.build))], sign_if_cached)
+    return TaskPlan([plan_build(work.job, tools, (work.version, work.build))], sign_if_cached)
 
 
 @plans(kinds.FINISH)
-def _finish(work: FinishTask, task: PoolTask, bench: BuildTools) -> TaskPlan[Outcome]:
+def _finish(work: FinishTask, task: PoolTask, tools: BuildTools) -> TaskPlan[Outcome]:
     from tinymlaas.workers.build.finishing import plan_finishing
 
-    return TaskPlan([plan_finishing(work, task.action, bench)])
+    return TaskPlan([plan_finishing(work, task.action, tools)])
 
 
 @handles(kinds.UNPACK)
-def _unpack(work: UnpackTask, _: PoolTask, bench: BuildTools) -> UnpackedFile:
-    return unpack_upload(work, bench)
+def _unpack(work: UnpackTask, _: PoolTask, tools: BuildTools) -> UnpackedFile:
+    return unpack_upload(work, tools)
 
 
 @plans(kinds.INSPECT)
-def _inspect(work: InspectTask, task: PoolTask, bench: BuildTools) -> TaskPlan[Inspection]:
-    return TaskPlan([plan_inspect_task(work, task.service, bench)])
+def _inspect(work: InspectTask, task: PoolTask, tools: BuildTools) -> TaskPlan[Inspection]:
+    return TaskPlan([plan_inspect_task(work, task.service, tools)])
 
 
-def plan_inspect_task(work: InspectTask, service: str, bench: BuildTools) -> CachedWork[Inspection]:
+def plan_inspect_task(work: InspectTask, service: str, tools: BuildTools) -> CachedWork[Inspection]:
     """Return the work of checking and summarising a task's model."""
-    given = bench.given.get(work.model.digest)
+    given = tools.given.get(work.model.digest)
     name = given.name if given is not None and given.name else work.model.filename
-    model = ModelSource(work.model.digest, name, lambda: _file_bytes(_load_file(work.model, bench)))
+    model = ModelSource(work.model.digest, name, lambda: _file_bytes(_load_file(work.model, tools)))
     return plan_inspection(
         model,
         work.shapes,
         service,
-        bench.store,
-        bench.progress,
+        tools.store,
+        tools.progress,
         signature=work.signature,
         stream=work.stream,
     )
 
 
 @plans(kinds.COMPARE)
-def _compare(work: CompareTask, task: PoolTask, bench: BuildTools) -> TaskPlan[int]:
-    comparison = plan_compare_task(work, task.service, bench)
+def _compare(work: CompareTask, task: PoolTask, tools: BuildTools) -> TaskPlan[int]:
+    comparison = plan_compare_task(work, task.service, tools)
     return TaskPlan([comparison], lambda found: found.compared_samples)
 
 
-def plan_compare_task(work: CompareTask, service: str, bench: BuildTools) -> CachedWork[Any]:
+def plan_compare_task(work: CompareTask, service: str, tools: BuildTools) -> CachedWork[Any]:
     """Return the work of checking that a Keras model and its conversion agree."""
     from tinymlaas.workers.build.framework_check import Comparison, compare_with_conversion
 
     def compare() -> Comparison:
-        return compare_with_conversion(work, lambda file: _load_file(file, bench), bench)
+        return compare_with_conversion(work, lambda file: _load_file(file, tools), tools)
 
     key = make_result_key(work, service, libraries.require_libraries(FloatFormat.KERAS))
     return CachedWork(key, Comparison, compare, inputs=[work.model.digest])
 
 
 @plans(kinds.TRAIN)
-def _train(work: TrainTask, task: PoolTask, bench: BuildTools) -> TaskPlan[TrainingOutcome]:
+def _train(work: TrainTask, task: PoolTask, tools: BuildTools) -> TaskPlan[TrainingOutcome]:
     from tinymlaas.training.sandboxed import WHO
     from tinymlaas.workers.build.trained_model import list_library_versions, train_model
 
     def train() -> TrainedModel:
-        recordings = _file_bytes(_load_file(work.recordings, bench))
-        return train_model(recordings, work.goal, task.seconds, bench)
+        recordings = _file_bytes(_load_file(work.recordings, tools))
+        return train_model(recordings, work.goal, task.seconds, tools)
 
     def reuse(stored: TrainedModel) -> TrainedModel:
-        bench.progress.end(WHO, "done, in the store")
+        tools.progress.end(WHO, "done, in the store")
         return stored
 
     key = make_result_key(work, task.service, list_library_versions())
@@ -183,15 +183,15 @@ def _train(work: TrainTask, task: PoolTask, bench: BuildTools) -> TaskPlan[Train
 
 @plans(kinds.QUANTISE)
 def _quantise(
-    work: QuantiseTask, task: PoolTask, bench: BuildTools
+    work: QuantiseTask, task: PoolTask, tools: BuildTools
 ) -> TaskPlan[QuantisationOutcome]:
-    return TaskPlan([plan_quantise_task(work, task.seconds, bench)])
+    return TaskPlan([plan_quantise_task(work, task.seconds, tools)])
 
 
 def plan_quantise_task(
     work: QuantiseTask,
     seconds: float,
-    bench: BuildTools,
+    tools: BuildTools,
     precisions: tuple[DType, ...] | None = None,
 ) -> CachedWork[QuantisationOutcome]:
     """Return the work of quantising a task's model within `seconds`.
@@ -201,14 +201,14 @@ def plan_quantise_task(
     from tinymlaas.workers.build.quantised_model import Request, plan_quantisation
     from tinymlaas.workers.build.rounded_model import plan_rounding
 
-    prefetch(bench, (keys.blob(x.digest) for x in (work.model, work.samples, work.data) if x))
-    model = _load_file(work.model, bench)
+    prefetch(tools, (keys.blob(x.digest) for x in (work.model, work.samples, work.data) if x))
+    model = _load_file(work.model, tools)
     given = work.samples or work.data  # int8 weights need no calibration
     if given is None:
         name = model.name or work.model.filename
-        return plan_rounding(_file_bytes(model), name, work, seconds, bench)
-    samples = _load_file(given, bench)
-    data = _load_file(work.data, bench) if work.data else None
+        return plan_rounding(_file_bytes(model), name, work, seconds, tools)
+    samples = _load_file(given, tools)
+    data = _load_file(work.data, tools) if work.data else None
     request = Request(
         _file_bytes(model),
         model.name or work.model.filename,
@@ -230,46 +230,46 @@ def plan_quantise_task(
         input_factors=work.input_factors,
         calibration_is_test_data=work.samples is None,
     )
-    return plan_quantisation(request, bench.store, seconds, bench.progress)
+    return plan_quantisation(request, tools.store, seconds, tools.progress)
 
 
 @handles(kinds.RUN_ORIGINAL)
 @handles(kinds.COMPRESS)
-def _compress(work: CompressTask, task: PoolTask, bench: BuildTools) -> CompressionOutcome:
+def _compress(work: CompressTask, task: PoolTask, tools: BuildTools) -> CompressionOutcome:
     from tinymlaas.workers.build.compressed_model import compress_model
 
     asked = work.compressing
-    data = _load_file(asked.data, bench) if asked.data else None
-    student = _load_file(asked.student, bench) if asked.student else None
-    files = _load_file(work.model, bench), _load_file(work.samples, bench), data, student
-    return compress_model(work, asked, files, task.service, task.seconds, bench)
+    data = _load_file(asked.data, tools) if asked.data else None
+    student = _load_file(asked.student, tools) if asked.student else None
+    files = _load_file(work.model, tools), _load_file(work.samples, tools), data, student
+    return compress_model(work, asked, files, task.service, task.seconds, tools)
 
 
 @plans(kinds.JUDGE)
-def _evaluate_module(work: JudgeTask, task: PoolTask, bench: BuildTools) -> TaskPlan[SampleResults]:
+def _evaluate_module(work: JudgeTask, task: PoolTask, tools: BuildTools) -> TaskPlan[SampleResults]:
     service = task.service
     comparing = work.comparing
     wants_accuracy = comparing is None or not comparing.only
     parts: dict[str, CachedWork[Any]] = {}
-    prefetch(bench, (keys.blob(each.digest) for each in (comparing.files if comparing else ())))
-    files = [_load_file(each, bench) for each in comparing.files] if comparing else []
-    if comparing and bench.compilers.get(comparing.job.compiler).describe().can.judged_by_loss:
+    prefetch(tools, (keys.blob(each.digest) for each in (comparing.files if comparing else ())))
+    files = [_load_file(each, tools) for each in comparing.files] if comparing else []
+    if comparing and tools.compilers.get(comparing.job.compiler).describe().can.judged_by_loss:
         from tinymlaas.workers.build.task_loss import plan_task_loss
 
-        parts["check"] = plan_task_loss(work, comparing.job, files, service, bench)
+        parts["check"] = plan_task_loss(work, comparing.job, files, service, tools)
     else:
         if wants_accuracy:
-            parts["scores"] = _plan_accuracy(work, service, bench)
+            parts["scores"] = _plan_accuracy(work, service, tools)
         if comparing is not None:
             from tinymlaas.workers.build.sample_check import plan_sample_check
 
-            parts["check"] = plan_sample_check(work.module, comparing.job, files, service, bench)
+            parts["check"] = plan_sample_check(work.module, comparing.job, files, service, tools)
     if comparing is not None and work.measuring is not None:
         from tinymlaas.workers.build.module_loss import plan_loss
 
         criteria = work.criteria or Criteria()
         parts["loss"] = plan_loss(
-            work.module, comparing.job, files, work.measuring, service, bench, criteria
+            work.module, comparing.job, files, work.measuring, service, tools, criteria
         )
 
     def combine(*results: Any) -> SampleResults:
@@ -281,30 +281,30 @@ def _evaluate_module(work: JudgeTask, task: PoolTask, bench: BuildTools) -> Task
     return TaskPlan(list(parts.values()), combine)
 
 
-def _plan_accuracy(work: JudgeTask, service: str, bench: BuildTools) -> CachedWork[Any]:
+def _plan_accuracy(work: JudgeTask, service: str, tools: BuildTools) -> CachedWork[Any]:
     from tinymlaas.verify.replay.accuracy import plan_accuracy
 
     criteria = work.criteria or Criteria()
-    bench.progress.stage(work.module[:12], "running labelled samples")
+    tools.progress.stage(work.module[:12], "running labelled samples")
     return plan_accuracy(
         work.module,
-        _load_file(work.samples, bench),
-        bench.store,
-        bench.toolchain_cache,
+        _load_file(work.samples, tools),
+        tools.store,
+        tools.toolchain_cache,
         service,
-        bench.pool,
+        tools.pool,
         work.sequence,
-        bench.compilers.get,
+        tools.compilers.get,
         criteria.meanings,
         criteria.limits,
     )
 
 
 @plans(kinds.TIME)
-def _time_modules(work: TimeTask, _: PoolTask, bench: BuildTools) -> TaskPlan[Times]:
+def _time_modules(work: TimeTask, _: PoolTask, tools: BuildTools) -> TaskPlan[Times]:
     from tinymlaas.verify.replay.stopwatch import plan_timing
 
-    return TaskPlan([plan_timing(work.modules, bench.store, bench.toolchain_cache, bench.pool)])
+    return TaskPlan([plan_timing(work.modules, tools.store, tools.toolchain_cache, tools.pool)])
 
 
 @handles(kinds.MEASURE)
@@ -316,15 +316,15 @@ def _measure_without_board(*_: object) -> BoardTimes:
     raise Failure("the task needs a physical board, but its worker owns no board")
 
 
-def _load_file(file: ModelFile, bench: BuildTools) -> UserFile:
+def _load_file(file: ModelFile, tools: BuildTools) -> UserFile:
     """Return a user's input file: from this machine if it is here, else from the object store.
 
     Raises:
         UsageError: it must be unpacked first. By its code, the scheduler has that done.
     """
-    if (given := bench.given.get(file.digest)) is not None:
+    if (given := tools.given.get(file.digest)) is not None:
         return given
-    data = bench.store.get(keys.blob(file.digest))
+    data = tools.store.get(keys.blob(file.digest))
     role = file.filename.partition(".")[0]  # tasks name a file by its role
     if needs_unpacking(data, role):
         raise UsageError(Code.NEEDS_UNPACKING(file=file.filename))

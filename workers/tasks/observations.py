@@ -75,7 +75,7 @@ def count_open_requests(before: int, note: TaskEvent) -> int:
     return before + 1 if note.what is EventKind.STORE_CALL else max(0, before - 1)
 
 
-def instrument_context(bench: BuildTools, note: Notes) -> BuildTools:
+def instrument_context(tools: BuildTools, note: Notes) -> BuildTools:
     """Instrument a workbench: report store requests, signatures and sandbox stops to `note`."""
 
     def stored(operation: str, fault: str | None, seconds: float) -> None:
@@ -97,7 +97,7 @@ def instrument_context(bench: BuildTools, note: Notes) -> BuildTools:
 
     sandbox.on_stop(lambda step, reason: note(TaskEvent(EventKind.STOP, step.value, reason)))
     on_unusable(lambda reason, message: note(TaskEvent(EventKind.UNUSABLE_OBJECT, reason, message)))
-    return replace(bench, store=observe(bench.store), signer=_ReportingSigner(bench.signer, note))
+    return replace(tools, store=observe(tools.store), signer=_ReportingSigner(tools.signer, note))
 
 
 @dataclass(frozen=True)

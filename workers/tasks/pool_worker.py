@@ -322,16 +322,16 @@ class BaseWorker(ABC):
         with self._lock:
             task, self._beat_at = self._task, time.monotonic()
         name = f"{self._who.worker}-{self._beat_at:.3f}"
-        source, standing = self._event_source(), self._status(task)
-        self._reported = standing
-        if has_probed_store and not (standing.leaving or self._leaving):
-            standing = standing.model_copy(update={"has_store": True})
+        source, heartbeat = self._event_source(), self._status(task)
+        self._reported = heartbeat
+        if has_probed_store and not (heartbeat.leaving or self._leaving):
+            heartbeat = heartbeat.model_copy(update={"has_store": True})
         # A scheduler that lacks the description could not ask for it after the last heartbeat.
-        if self._beat_at < self._short_until and not standing.leaving:
-            short = standing.model_copy(update={"description": None})
+        if self._beat_at < self._short_until and not heartbeat.leaving:
+            short = heartbeat.model_copy(update={"description": None})
             self._try_send(WorkerAlive(id=name, source=source, data=short))
         else:
-            self._try_send(WorkerSeen(id=name, source=source, data=standing))
+            self._try_send(WorkerSeen(id=name, source=source, data=heartbeat))
 
     def forget_roll_call(self) -> None:
         """Send full heartbeats again, since another scheduler's roll call may have been missed."""
@@ -565,11 +565,11 @@ class PoolWorker(BaseWorker):
 
     def _status(self, task: PoolTask | None) -> WorkerStanding:
         """Return the heartbeat. A paused worker is `leaving`, so no scheduler counts on it."""
-        standing = super()._status(task)
+        heartbeat = super()._status(task)
         fault = self._health.fault
         if fault is None or task is not None:
-            return standing
-        return standing.model_copy(update={"leaving": True, "fault": fault})
+            return heartbeat
+        return heartbeat.model_copy(update={"leaving": True, "fault": fault})
 
     def _run_with_progress(self, task: PoolTask, deliveries: int, trace: TaskTrace) -> TaskEnd:
         """Run a task. If this machine is at fault, ask for a retry instead of failing it."""

@@ -32,23 +32,23 @@ class TaskPlan(Generic[Result]):
     combine: Callable[..., Result] = lambda only: only
 
 
-def run_plan(plan: TaskPlan[Result], bench: BuildTools) -> Result:
+def run_plan(plan: TaskPlan[Result], tools: BuildTools) -> Result:
     """Return a task's result. Only the parts that the store lacks are computed, and then stored."""
-    prefetch(bench, (key for part in plan.parts for key in (part.key, *part.reads)))
-    return plan.combine(*(part.load_or_compute(bench.store) for part in plan.parts))
+    prefetch(tools, (key for part in plan.parts for key in (part.key, *part.reads)))
+    return plan.combine(*(part.load_or_compute(tools.store) for part in plan.parts))
 
 
-def prefetch(bench: BuildTools, wanted: Iterable[keys.Key]) -> None:
+def prefetch(tools: BuildTools, wanted: Iterable[keys.Key]) -> None:
     """Begin to read objects together, if the store is distant."""
-    if isinstance(bench.store, OverlappingStore):
-        bench.store.prefetch(wanted)
+    if isinstance(tools.store, OverlappingStore):
+        tools.store.prefetch(wanted)
 
 
 def plan_by_declaration(
     handler: Callable[[Any, PoolTask, BuildTools], Any],
     work: Model,
     task: PoolTask,
-    bench: BuildTools,
+    tools: BuildTools,
 ) -> TaskPlan[Any]:
     """Plan to store what `handler` returns, with the key and type that its `TaskKind` declares."""
     kind = kind_of(work)
@@ -56,11 +56,11 @@ def plan_by_declaration(
     if task.pool == PREPARE_POOL:
         key = make_result_key(work, task.service)
     else:
-        key = keys.accuracy(bench.pool, kind.key(work, task.service))
+        key = keys.accuracy(tools.pool, kind.key(work, task.service))
     inputs = list(_find_file_digests(work))  # by which an erasure finds the result
 
     def compute() -> Any:
-        return handler(work, task, bench)
+        return handler(work, task, tools)
 
     if issubclass(kind.result, Model):
         return TaskPlan([CachedWork(key, kind.result, compute, inputs=inputs)])
@@ -70,20 +70,20 @@ def plan_by_declaration(
 
 
 @contextlib.contextmanager
-def overlap_requests(task: PoolTask, bench: BuildTools) -> Iterator[BuildTools]:
-    """Yield `bench` with an `OverlappingStore` for `task`.
+def overlap_requests(task: PoolTask, tools: BuildTools) -> Iterator[BuildTools]:
+    """Yield `tools` with an `OverlappingStore` for `task`.
 
     Raises:
         StoreError: a write in the background has failed.
     """
     kind, work = decode_task(task.work)
     job = kind.candidate(work)
-    steps = () if job is None else (keys.references_prefix(bench.pool, job.static_digest),)
+    steps = () if job is None else (keys.references_prefix(tools.pool, job.static_digest),)
     store = OverlappingStore(
-        bench.store, lambda key: key.path.startswith(steps), is_new_model=task.is_new_model
+        tools.store, lambda key: key.path.startswith(steps), is_new_model=task.is_new_model
     )
     with contextlib.closing(store):
-        yield replace(bench, store=store)
+        yield replace(tools, store=store)
         store.flush()
 
 

@@ -100,9 +100,9 @@ def _task_process_main(
     sandbox.configure(contained)
     tool_versions.add_known(versions)
     reporter = _Reporter(pipe)
-    bench = replace(instrument_context(opener.open(), reporter.send_to_parent), progress=reporter)
+    tools = replace(instrument_context(opener.open(), reporter.send_to_parent), progress=reporter)
     with report_inputs_to(_log_inputs_done):
-        end = execute_task(PoolTask.model_validate_json(task), worker, bench, is_store_distant=True)
+        end = execute_task(PoolTask.model_validate_json(task), worker, tools, is_store_distant=True)
     pipe.send(tool_versions.export_known())
     pipe.send(end)
 

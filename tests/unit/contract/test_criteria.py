@@ -72,9 +72,9 @@ def test_evaluation_limit_requires_samples() -> None:
 
 def messages(given: CompileOrder) -> tuple[JobEnded, TaskSent]:
     end = JobEnd(tenant="acme", job_id="a" * 32, state=JobState.REJECTED, order=given)
-    need = WorkItem.of(make_quantise_task(given), "prepare", "1")
+    item = WorkItem.of(make_quantise_task(given), "prepare", "1")
     task = PoolTask(
-        task_id="a" * 32, action=need.action, pool=need.pool, service="1", seconds=1, work=need.work
+        task_id="a" * 32, action=item.digest, pool=item.pool, service="1", seconds=1, work=item.work
     )
     return JobEnded(id="1", source="test", data=end), TaskSent(id="1", source="test", data=task)
 

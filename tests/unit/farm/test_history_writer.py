@@ -16,7 +16,7 @@ from tinymlaas.contract.job.order import CompileOrder, Payload
 from tinymlaas.contract.job.usage import Amounts, MonthlyLimits, month_of
 from tinymlaas.farm.history_writer import HistoryWriter
 from tinymlaas.scheduler.jobs.admission import Admission, Policy, Quota
-from tinymlaas.scheduler.runtime.finisher import Finisher
+from tinymlaas.scheduler.runtime.finisher import StoreWriter
 from tinymlaas.scheduler.runtime.finisher_work import Receipt, Work
 from tinymlaas.scheduler.runtime.store import FarmStore
 from tinymlaas.storage import job_history, keys, retention
@@ -121,7 +121,7 @@ def test_batch_that_a_finisher_stores_during_the_takeover_is_counted_once(
     earlier_writes: int,
 ) -> None:
     store = Flaky()
-    finisher = Finisher(store)
+    finisher = StoreWriter(store)
     in_flight: list[Work] = []
     writes = itertools.count()
 

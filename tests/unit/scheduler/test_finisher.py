@@ -14,7 +14,7 @@ from tests.unit.scheduler.world import SERVICE, request
 from tinymlaas.contract.digest import sha256
 from tinymlaas.scheduler.runtime import file_memory
 from tinymlaas.scheduler.runtime.busy_time import BusyTime
-from tinymlaas.scheduler.runtime.finisher import Finisher
+from tinymlaas.scheduler.runtime.finisher import StoreWriter
 from tinymlaas.scheduler.runtime.finisher_work import StoreResult
 from tinymlaas.scheduler.runtime.store import FarmStore
 from tinymlaas.storage import keys
@@ -41,9 +41,9 @@ class Replicas:
         self.of_standby: list[str] = []
         own = ObservedStore(self.store, lambda name, *_: self.of_active.append(name))
         other = ObservedStore(self.store, lambda name, *_: self.of_standby.append(name))
-        standby = Finisher(other, lambda *_: IMAGE.sha256)
+        standby = StoreWriter(other, lambda *_: IMAGE.sha256)
         self.finish = partial(
-            Finisher(own).delegate_or_perform, lambda encode: standby.perform_encoded(encode())
+            StoreWriter(own).delegate_or_perform, lambda encode: standby.perform_encoded(encode())
         )
         self.active = FarmStore(own, finish=self.finish)
 
@@ -106,7 +106,7 @@ def test_copy_without_an_image_is_replaced_once_the_module_has_one() -> None:
     replicas.store.put(keys.tenant_copy("a", ARCHIVE), FILES[ARCHIVE])
     envelope = keys.module_envelope(ARCHIVE.sha256, "1" * 64)
     replicas.store.overwrite(keys.tenant_copy("a", envelope), b"no image")
-    finisher = Finisher(
+    finisher = StoreWriter(
         replicas.store, lambda _, data: None if data == b"no image" else IMAGE.sha256
     )
     finisher.perform(RESULT.model_copy(update={"was_stored": True}))
@@ -122,7 +122,7 @@ def test_record_with_nothing_to_copy_is_written_by_the_active_scheduler() -> Non
 def test_work_with_a_field_of_a_newer_version_is_refused() -> None:
     newer = RESULT.model_dump_json().replace("{", '{"encrypt":true,', 1)
     with pytest.raises(ValidationError, match="encrypt"):
-        Finisher(MemoryStore()).perform_encoded(newer.encode())
+        StoreWriter(MemoryStore()).perform_encoded(newer.encode())
 
 
 def test_load_is_the_average_of_all_threads_and_includes_unfinished_work() -> None:

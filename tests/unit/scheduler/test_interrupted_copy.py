@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from tests.unit.scheduler.test_finisher import ARCHIVE, FILES, IMAGE, RESULT
-from tinymlaas.scheduler.runtime.finisher import Finisher
+from tinymlaas.scheduler.runtime.finisher import StoreWriter
 from tinymlaas.storage import keys
 from tinymlaas.storage.memory import MemoryStore
 from tinymlaas.storage.port import StoreUnavailable
@@ -25,7 +25,7 @@ def test_incomplete_copy_has_no_archive_and_no_record(
             raise StoreUnavailable("the store is away")
         overwrite(key, data)
 
-    finisher = Finisher(store, lambda *_: IMAGE.sha256)
+    finisher = StoreWriter(store, lambda *_: IMAGE.sha256)
     monkeypatch.setattr(store, "overwrite", write_or_fail)
     with pytest.raises(StoreUnavailable):
         finisher.perform(RESULT)

@@ -47,7 +47,7 @@ def test_signature_changes_the_action_except_for_the_quantised_model() -> None:
     for make_task in (make_inspect_task, make_quantise_task):
         before = WorkItem.of(make_task(plain), "prepare", "s")
         after = WorkItem.of(make_task(chosen), "prepare", "s")
-        assert before.action != after.action
+        assert before.digest != after.digest
         assert "signature" not in before.work.model_dump_json()
         assert after.work.signature == "infer"
     assert make_inspect_task(chosen, "0" * 64).signature is None

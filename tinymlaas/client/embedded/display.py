@@ -41,14 +41,14 @@ class BuildProgressReporter(NullJobObserver):
     def on_job_planned(self, job: FarmJob) -> None:
         """Announce the candidate builds of a job; see `JobObserver.on_job_planned`."""
         self.progress.expect(
-            [self._register_candidate(job, need) for need in plan_of(job).pending_builds()]
+            [self._register_candidate(job, item) for item in plan_of(job).pending_builds()]
         )
 
-    def _register_candidate(self, job: FarmJob, need: WorkItem) -> str:
+    def _register_candidate(self, job: FarmJob, item: WorkItem) -> str:
         """Record the display name of an unfinished candidate build, and return it."""
-        task, place = candidate_of(need).task, plan_of(job).rows_by_build[need.action]
-        name = self._names[need.action] = candidate_name(
-            need.pool,
+        task, place = candidate_of(item).task, plan_of(job).rows_by_build[item.digest]
+        name = self._names[item.digest] = candidate_name(
+            item.pool,
             task.kernels,
             task.options,
             quantised=place.quantisation is not None,
@@ -60,31 +60,31 @@ class BuildProgressReporter(NullJobObserver):
         self._open.add(name)
         return name
 
-    def on_stored_result_found(self, job: FarmJob, need: WorkItem, report: CandidateReport) -> None:
+    def on_stored_result_found(self, job: FarmJob, item: WorkItem, report: CandidateReport) -> None:
         """Report a candidate with a stored result; see `JobObserver.on_stored_result_found`."""
-        self._register_candidate(job, need)
-        self._on_built(job, need, report)
+        self._register_candidate(job, item)
+        self._on_built(job, item, report)
 
-    def on_task_requested(self, job: FarmJob, need: WorkItem) -> None:
+    def on_task_requested(self, job: FarmJob, item: WorkItem) -> None:
         """Record a new task's order and display name; see `JobObserver.on_task_requested`."""
-        self._places[need.action] = next(self._count)
-        if need.runs_compiler:
-            self._register_candidate(job, need)  # a spare was not planned
+        self._places[item.digest] = next(self._count)
+        if item.runs_compiler:
+            self._register_candidate(job, item)  # a spare was not planned
         else:
-            judged = plan_of(job).rows_by_judge.get(need.action, [])
+            judged = plan_of(job).rows_by_judge.get(item.digest, [])
             for place in judged:
-                if (build := place.need or place.build) is not None:
-                    self._names[need.action] = self._names[build.action]
+                if (build := place.item or place.build) is not None:
+                    self._names[item.digest] = self._names[build.digest]
 
     def on_task_end(
-        self, job: FarmJob, need: WorkItem, end: TaskEnd, traceparent: str | None
+        self, job: FarmJob, item: WorkItem, end: TaskEnd, traceparent: str | None
     ) -> None:
         """Report the result of a finished build task; see `JobObserver.on_task_end`."""
         # The result has the reason too, but the other candidates may take long.
-        if (reasons := _list_failure_reasons(end)) and need.action in self._names:
-            self.progress.stage(self._names[need.action], FAILED_BECAUSE + reasons[0])
-        if end.outcome is not None and need.runs_compiler:
-            self._on_built(job, need, end.outcome.report.model_copy(update={"cached": end.cached}))
+        if (reasons := _list_failure_reasons(end)) and item.digest in self._names:
+            self.progress.stage(self._names[item.digest], FAILED_BECAUSE + reasons[0])
+        if end.outcome is not None and item.runs_compiler:
+            self._on_built(job, item, end.outcome.report.model_copy(update={"cached": end.cached}))
 
     def on_job_ending(self, job: FarmJob, event: JobEnded) -> None:
         """When a job ends, report the candidate builds that have not been reported yet."""
@@ -92,10 +92,10 @@ class BuildProgressReporter(NullJobObserver):
         for report in result.candidates if result is not None else ():
             self._report_candidate_end(name_of(report), report)
 
-    def _on_built(self, job: FarmJob, need: WorkItem, report: CandidateReport) -> None:
+    def _on_built(self, job: FarmJob, item: WorkItem, report: CandidateReport) -> None:
         """Report a build's result, unless its accuracy on samples is still to be measured."""
         if not plan_of(job).order.has_samples or not report.checked:
-            self._report_candidate_end(self._names[need.action], report)
+            self._report_candidate_end(self._names[item.digest], report)
 
     def _report_candidate_end(self, name: str, report: CandidateReport) -> None:
         if name in self._open:

@@ -148,7 +148,7 @@ class InProcessFarm:
         pools = (*self.registry.compilers, PREPARE_POOL)
         self._board = board
         policy = replace(_POLICY, boards={_BOARD_POOL: board.offer.board} if board else {})
-        core = _LocalCore(policy, clock, catalog.get, pools, self._service, trail=self._display)
+        core = _LocalCore(policy, clock, catalog.get, pools, self._service, observer=self._display)
         core.workers = self._workers
         core.known.not_installed = sorted(self.registry.unavailable.keys() & BUILT_IN.keys())
         ports = Ports(
@@ -305,15 +305,15 @@ class InProcessFarm:
         stage = functools.partial(self._report_task_stage, task)
         stage("starting")
         progress = self._display.task_progress(task.action, stage)
-        bench = replace(self._workbench, progress=progress)
+        tools = replace(self._workbench, progress=progress)
         try:
             logs = self._settings.toolchain_cache.with_name("logs")
             kind, work = decode_task(task.work)
             if kind.board(work) and self._board is not None:
-                return self._measure_on_board(task, self._board, bench.progress)
+                return self._measure_on_board(task, self._board, tools.progress)
             with report_inputs_to(progress.count_inputs):
                 return run_task(
-                    task, lambda: execute_task(task, task.pool, bench), logs, self._remark
+                    task, lambda: execute_task(task, task.pool, tools), logs, self._remark
                 )
         except Exception as error:
             _log.exception("internal error in a worker")

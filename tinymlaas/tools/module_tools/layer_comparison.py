@@ -50,9 +50,9 @@ def compare_layers(checked: CheckedModule, model: Path | None, progress: Progres
             f"compile the model again with --compiler {NATIVE}, and verify that module"
         )
     signer, cache = UserSigner(settings), settings.toolchain_cache
-    bench = BuildTools(registry, MemoryStore(), signer, cache, progress)
-    source = find_built_model(archive, GivenFiles(model), bench, takes_samples=False)
-    job = make_rebuild_job(archive, checked.asked, source, bench)
+    tools = BuildTools(registry, MemoryStore(), signer, cache, progress)
+    source = find_built_model(archive, GivenFiles(model), tools, takes_samples=False)
+    job = make_rebuild_job(archive, checked.asked, source, tools)
     golden = decode_golden(archive.members)
     progress.stage("module", "running it")
     ran = archive_run.run_archive(archive, split_samples(golden.inputs, golden.samples), cache)
@@ -61,7 +61,7 @@ def compare_layers(checked: CheckedModule, model: Path | None, progress: Progres
     exact_references = tflm_host.DISTRIBUTION, interpreter.NAME
     by_bits = before is not None and before.reference.startswith(exact_references)
     exact = by_bits and promises_exactness(compiler.describe(), job.task.summary, job.task.kernels)
-    data = bench.store.get(keys.blob(job.static_digest))
+    data = tools.store.get(keys.blob(job.static_digest))
     found = LayerProbe(job, compiler, data, exact, cache).compare_by_layer(golden, ran.outputs)
     progress.end("module", "compared")
     return found

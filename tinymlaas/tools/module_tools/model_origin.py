@@ -63,7 +63,7 @@ class BuiltModel:
 
 
 def find_built_model(
-    archive: Archive, given: GivenFiles, bench: BuildTools, *, takes_samples: bool = True
+    archive: Archive, given: GivenFiles, tools: BuildTools, *, takes_samples: bool = True
 ) -> BuiltModel:
     """Return the model that `archive` was built from.
 
@@ -92,7 +92,7 @@ def find_built_model(
     needs_only_model = step is not None and "samples" not in step.parameters
     if step is not None and (given.calibration is not None or (needs_only_model and own)):
         model = UserFile.of(own or _require_stored(original), name)
-        return _repeat_step(step, model, files, given, record, bench)
+        return _repeat_step(step, model, files, given, record, tools)
     if step is None:
         return BuiltModel(held or _require_stored(digest))
     if (made := held or _read_stored(digest)) is None:
@@ -209,7 +209,7 @@ def _repeat_step(
     opened: list[UserFile],
     given: GivenFiles,
     record: ModuleRecord,
-    bench: BuildTools,
+    tools: BuildTools,
 ) -> BuiltModel:
     """Repeat the job's quantisation or compression of `model`, and note if the result differs.
 
@@ -232,7 +232,7 @@ def _repeat_step(
         seconds=SECONDS,
         work=work,
     )
-    end = execute_task(task, "rebuild", replace(bench, given=files))
+    end = execute_task(task, "rebuild", replace(tools, given=files))
     made = (
         [each.inspection.source_digest for each in end.compression.forms] if end.compression else []
     )
@@ -243,7 +243,7 @@ def _repeat_step(
     digest = step.result if step.result in made else made[0]
     other = Difference(what=f"the {step.kind} model", before=step.result, now=digest)
     return BuiltModel(
-        bench.store.get(keys.blob(digest)),
+        tools.store.get(keys.blob(digest)),
         step=step.kind,
         repeated=True,
         difference=None if digest == step.result else other,

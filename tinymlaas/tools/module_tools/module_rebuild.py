@@ -73,14 +73,14 @@ def rebuild(
         Rejection: the model or candidate is refused today; says why.
         Failure: a step of ours broke.
     """
-    bench = _make_scratch_workbench(progress)
-    model = find_built_model(archive, given, bench)
-    job = make_rebuild_job(archive, asked, model, bench)
+    tools = _make_scratch_workbench(progress)
+    model = find_built_model(archive, given, tools)
+    job = make_rebuild_job(archive, asked, model, tools)
     if job.calibration is not None:  # the compiler quantises for itself
         samples = open_given_file("calibration", given, job.calibration, read_record(archive))
-        bench = replace(bench, given={job.calibration: samples})
-    _, digest = _run_build_job(job, bench)
-    again = read_archive(_with_job_facts(bench.store.get(keys.module_archive(digest)), archive))
+        tools = replace(tools, given={job.calibration: samples})
+    _, digest = _run_build_job(job, tools)
+    again = read_archive(_with_job_facts(tools.store.get(keys.module_archive(digest)), archive))
     steps = (model.step,) if model.step else ()
     return RebuildReport(
         identical=again.digest == archive.digest,
@@ -125,12 +125,12 @@ def with_detector(
 
     The new module is verified like any other, and signed with the user's own key.
     """
-    bench = _make_scratch_workbench(progress)
-    job = make_rebuild_job(archive, asked, model, bench, detector)
-    outcome, built = _run_build_job(job, bench)
-    finished = _with_job_facts(bench.store.get(keys.module_archive(built)), archive)
-    bench.store.put(keys.module_archive(sha256(finished)), finished)
-    return load_module(outcome.model_copy(update={"archive_digest": sha256(finished)}), job, bench)
+    tools = _make_scratch_workbench(progress)
+    job = make_rebuild_job(archive, asked, model, tools, detector)
+    outcome, built = _run_build_job(job, tools)
+    finished = _with_job_facts(tools.store.get(keys.module_archive(built)), archive)
+    tools.store.put(keys.module_archive(sha256(finished)), finished)
+    return load_module(outcome.model_copy(update={"archive_digest": sha256(finished)}), job, tools)
 
 
 def _with_job_facts(built: bytes, source: Archive) -> bytes:
@@ -154,9 +154,9 @@ def _make_scratch_workbench(progress: Progress) -> BuildTools:
     return BuildTools(registry, MemoryStore(), UserSigner(settings), cache, progress)
 
 
-def _run_build_job(job: CandidateJob, bench: BuildTools) -> tuple[Outcome, str]:
+def _run_build_job(job: CandidateJob, tools: BuildTools) -> tuple[Outcome, str]:
     """Run a build job, and return its outcome and the digest of the module's archive."""
-    outcome = build(job, bench)
+    outcome = build(job, tools)
     if outcome.archive_digest is None:
         failed = outcome.report.status is CandidateStatus.FAILED
         raise (Failure if failed else Rejection)(*outcome.report.reasons)
@@ -167,7 +167,7 @@ def make_rebuild_job(
     archive: Archive,
     asked: ExternalParameters,
     model: BuiltModel,
-    bench: BuildTools,
+    tools: BuildTools,
     detector: HeaderDetector | None = None,
 ) -> CandidateJob:
     """Return the build job that reproduces `archive`, after inspecting its model again.
@@ -179,10 +179,10 @@ def make_rebuild_job(
         Rejection: the model is refused today; says why.
     """
     name, kernels = compiler_and_kernels_of(archive)
-    described = bench.compilers.get(name).describe()
+    described = tools.compilers.get(name).describe()
     record, service = read_record(archive), service_digest()
     source = ModelSource(sha256(model.data), model.name, lambda: model.data)
-    stages = (service, bench.store, bench.progress)
+    stages = (service, tools.store, tools.progress)
     inspection = inspect_cached(
         source, asked.shapes, *stages, signature=asked.signature, stream=asked.stream
     )
