@@ -9,6 +9,7 @@ from typing import Any
 
 import numpy as np
 
+from tinymlaas.frameworks.classical.sparse_rows import takes_sparse_input
 from tinymlaas.frameworks.classical.tree_model import (
     Leaf,
     Link,
@@ -38,6 +39,7 @@ def read_trees(model: Any) -> TreeModel:
         link=link,
         base=_base_margin(sizes["base_score"], link),
         data_side=1,
+        zero_is_missing=takes_sparse_input(model),
     )
     _read_categories(learner, forest, found)
     missing = getattr(model, "missing", None)

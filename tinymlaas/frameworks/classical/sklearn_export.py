@@ -16,6 +16,7 @@ from tinymlaas.frameworks.classical.column_flow import list_branches
 from tinymlaas.frameworks.classical.feature_maps import to_pca
 from tinymlaas.frameworks.classical.formulas import is_users_transformer
 from tinymlaas.frameworks.classical.sklearn_converters import use_own_converters
+from tinymlaas.frameworks.classical.sparse_rows import mark_sparse_input
 from tinymlaas.frameworks.classical.transformers import register_own_transformers
 from tinymlaas.frameworks.classical.tree_model import OPSETS
 from tinymlaas.frameworks.classical.wrappers import is_kind, select_columns, unwrap
@@ -61,7 +62,9 @@ def export_estimator(model: Any, features: int, *, raw_scores: bool = False) -> 
     from skl2onnx import convert_sklearn
     from skl2onnx.common.data_types import FloatTensorType
 
-    model = _simplify(copy.deepcopy(model))
+    model = copy.deepcopy(model)
+    mark_sparse_input(model)
+    model = _simplify(model)
     folding.fold_scalers(model)
     parts = list(walk_estimators(model))
     # Without options of its own, a LinearSVC in a pipeline gets one that its converter refuses.

@@ -84,7 +84,7 @@ class TreeModel:
     With `average` the sums are divided by the number of trees. With `linear`, each prediction has
     one sum for a constant and then one for the coefficient of each feature. `missing` has, for each
     feature, another value than NaN that also means that it is missing, give or take
-    `missing_margin`. `categories` has the values of
+    `missing_margin`. With `zero_is_missing`, so does 0. `categories` has the values of
     each categorical feature; those `from_pandas` are columns of that type in a DataFrame.
     Where they are `texts`, the feature is a text's place among these.
     `data_side` is +1 if training values may lie just above a threshold, and -1 if on it.
@@ -101,6 +101,7 @@ class TreeModel:
     linear: bool = False
     missing: Sequence[float] | None = None
     missing_margin: float = 0.0
+    zero_is_missing: bool = False
     categories: dict[int, Sequence[float]] = field(default_factory=dict)
     texts: dict[int, Sequence[Any]] = field(default_factory=dict)
     from_pandas: bool = False
@@ -239,7 +240,11 @@ class TreeModel:
             distance = nodes.add("Abs", nodes.add("Sub", x, nodes.constant(self.missing)))
             marked = nodes.add("LessOrEqual", distance, nodes.constant(self.missing_margin))
             given = nodes.add("Where", marked, nodes.constant(np.nan), x)
-        scores = self._add_trees(nodes, given, inputs or TreeInputs())
+        inputs = inputs or TreeInputs()
+        if self.zero_is_missing:
+            is_zero = self._add_zero_test(nodes, x, inputs.scale)
+            given = nodes.add("Where", is_zero, nodes.constant(np.nan), given)
+        scores = self._add_trees(nodes, given, inputs)
         if self.linear:
             known = nodes.add("Where", nodes.add("IsNaN", given), nodes.constant(0.0), x)
             terms = nodes.add("Concat", nodes.constant([[1.0]]), known, axis=1)
@@ -251,6 +256,15 @@ class TreeModel:
         if any(self.base):
             scores = nodes.add("Add", scores, nodes.constant(self.base))
         return add_link(nodes, scores, self.link)
+
+    def _add_zero_test(self, nodes: Builder, x: str, scale: Scaling | None) -> str:
+        """Add nodes that tell which features are 0 once they have their `scale`."""
+        if scale is None:
+            return nodes.add("Equal", x, nodes.constant(0.0))
+        limits = np.full((2, self.features), [[-np.finfo(np.float32).smallest_subnormal], [0.0]])
+        below, last = place_thresholds(limits, scale, double=False, data_side=0)
+        is_above = nodes.add("Greater", x, nodes.constant(below))
+        return nodes.add("And", is_above, nodes.add("LessOrEqual", x, nodes.constant(last)))
 
     def _add_trees(self, nodes: Builder, x: str, inputs: TreeInputs) -> str:
         from onnx import helper

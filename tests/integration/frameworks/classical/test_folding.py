@@ -83,3 +83,36 @@ def test_missing_values_keep_their_side_after_a_scaler():
     model = fit("forest", "standard", rows, labels)
     got = run_outputs(convert_with(model, rows).model, rows)[1]
     np.testing.assert_allclose(got, model.predict_proba(rows), atol=1e-5)
+
+
+def encode_last_column(others):
+    encoder = pre.OneHotEncoder(handle_unknown="ignore")
+    return compose.make_column_transformer((encoder, [2]), remainder=others)
+
+
+SPARSE_STEPS = {
+    "standard": [encode_last_column(pre.StandardScaler())],
+    "minimum": [encode_last_column(pre.MinMaxScaler())],
+    "unscaled": [encode_last_column("passthrough")],
+    "scaled-after": [encode_last_column("passthrough"), pre.MaxAbsScaler()],
+    "selected": [encode_last_column(pre.RobustScaler()), feature_selection.SelectKBest(k=9)],
+    "only-encoded": [pre.OneHotEncoder(handle_unknown="ignore")],
+    "dense": [encode_last_column("passthrough").set_params(sparse_threshold=0)],
+}
+
+
+@pytest.mark.parametrize("steps", SPARSE_STEPS)
+@pytest.mark.parametrize("trees", ["xgboost", "lightgbm", "catboost"])
+@pytest.mark.wide("xgboost-minimum", "xgboost-dense")
+@pytest.mark.filterwarnings("ignore:X does not have valid feature names")
+def test_booster_behind_a_sparse_matrix_keeps_its_answers(trees, steps):
+    """XGBoost takes its zeros for missing values, also those that a scaler has made."""
+    random = np.random.default_rng(0)
+    rows = (random.integers([-3, 3, 0], [4, 9, 16], (600, 3)) * [1, 0.1, 1]).round(1)
+    if steps == "only-encoded":
+        rows = (10 * rows).round()
+    labels = (rows[:, 0] == 0) ^ (rows[:, 1] == 0.3) ^ (rows[:, 2] % 3 == 0)
+    parts = [base.clone(each) for each in (*SPARSE_STEPS[steps], TREES[trees])]
+    model = pipeline.make_pipeline(*parts).fit(rows[:400], labels[:400].astype(int))
+    got = run_outputs(convert_with(model, rows[:400]).model, rows[400:])[1]
+    np.testing.assert_allclose(got, model.predict_proba(rows[400:]), atol=1e-5)
