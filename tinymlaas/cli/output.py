@@ -7,6 +7,7 @@ import sys
 from collections.abc import Iterable, Iterator, Sequence
 from typing import TYPE_CHECKING
 
+from tinymlaas.contract.quoting import escape_controls
 from tinymlaas.reports import terminal
 
 if TYPE_CHECKING:
@@ -77,12 +78,12 @@ class Output:
     def notices(self, notices: Iterable[str]) -> None:
         """Print notes for the user on stderr."""
         for notice in notices:
-            terminal.write(sys.stderr, f"note: {notice}")
+            terminal.write(sys.stderr, f"note: {escape_controls(notice)}")
 
     def reasons(self, kind: str, reasons: Iterable[str]) -> None:
         """Print each reason on its own line on stderr, prefixed with `kind`, such as "error"."""
         for reason in reasons:
-            terminal.write(sys.stderr, f"{kind}: {reason}")
+            terminal.write(sys.stderr, f"{kind}: {escape_controls(reason)}")
 
     def json(self, value: Model) -> None:
         """Print `value` as one JSON object on stdout, in ASCII for any encoding of the terminal."""

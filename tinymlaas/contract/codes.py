@@ -11,6 +11,8 @@ from typing import Self
 
 from yaml.representer import Representer, SafeRepresenter
 
+from tinymlaas.contract.quoting import format_message
+
 FieldValue = str | int | float
 
 
@@ -502,7 +504,7 @@ class Code(Enum):
 
     def __call__(self, **fields: FieldValue) -> Message:
         """Return the message with these `fields`; its sentence need not show all of them."""
-        return Message(self.value.format(**fields), self.code, fields)
+        return Message(format_message(self.value, **fields), self.code, fields)
 
     def matches(self, message: str) -> bool:
         """Return whether `message` is of this kind."""

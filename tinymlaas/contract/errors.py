@@ -11,6 +11,7 @@ import re
 from enum import StrEnum
 
 from tinymlaas.contract.codes import with_default_code, with_text
+from tinymlaas.contract.quoting import escape_controls
 
 _MAX_REASON_CHARS = 2000  # characters of a reason: it may quote untrusted names of any length
 
@@ -74,8 +75,7 @@ def one_line(text: str) -> str:
 
     Control characters and bytes that are no text are escaped.
     """
-    folded = " ".join(text.split())
-    return "".join(c if c.isprintable() else ascii(c)[1:-1] for c in folded)
+    return escape_controls(" ".join(text.split()))
 
 
 class Rejection(TinymlaasError):

@@ -8,6 +8,7 @@ from collections.abc import Iterable, Sequence
 
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.tensors import DType, TensorSpec
+from tinymlaas.models.static_shapes import format_shape_option
 
 
 def check_input_names(shapes: Iterable[str], known: Sequence[str]) -> None:
@@ -45,7 +46,6 @@ def input_spec(
             )
         dims = list(shape)
     if None in dims:
-        raise UsageError(
-            f"{model}: input '{name}' is {tuple(declared)}; fix it with --shape {name}=D,D,…"
-        )
+        option = format_shape_option(name, ["D", "D", "…"])
+        raise UsageError(f"{model}: input '{name}' is {tuple(declared)}; fix it with {option}")
     return TensorSpec(name=name, shape=tuple(d for d in dims if d is not None), dtype=DType(dtype))

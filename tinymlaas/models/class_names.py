@@ -15,6 +15,7 @@ from itertools import count
 
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.models.classes import MAX_CLASSES
+from tinymlaas.contract.quoting import quote_argument
 from tinymlaas.contract.tensors import TensorSpec
 
 PLACE = "_class_place"
@@ -92,8 +93,8 @@ def choose_names(given: Sequence[str] | None, own: Sequence[str]) -> tuple[str, 
     """
     ours, theirs = ([name.casefold() for name in each] for each in (own, given or ()))
     if ours != theirs and sorted(ours) == sorted(theirs):
-        order = ",".join(own)[:200]
-        raise UsageError(f"--labels has the model's own classes in another order: give {order!a}")
+        order = quote_argument(",".join(own)[:200])
+        raise UsageError(f"--labels has the model's own classes in another order: give {order}")
     return tuple(given or own)
 
 

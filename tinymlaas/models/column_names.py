@@ -9,6 +9,7 @@ import re
 from collections.abc import Sequence
 
 from tinymlaas.contract.errors import UsageError
+from tinymlaas.contract.quoting import quote_argument
 from tinymlaas.contract.tensors import TensorSpec
 
 _MAX_NAME_CHARS = 16_000
@@ -50,7 +51,8 @@ def check_same_order(columns: Sequence[str], expected: Sequence[str], name: str,
     ours, theirs = ([*map(to_key, each)] for each in (columns, expected))
     if ours != theirs and sorted(ours) == sorted(theirs):
         listed = ",".join(each[:40] for each in expected[:_LISTED])
+        listed += ",…" if expected[_LISTED:] else ""
         raise UsageError(
             f"{name}: has the columns of {of} in another order: name them in the model's order, "
-            f'as in --columns "{listed}{",…" if expected[_LISTED:] else ""}"'
+            f"as in --columns {quote_argument(listed)}"
         )

@@ -8,6 +8,7 @@ from collections.abc import Callable, Hashable, Mapping, Sequence
 from tinymlaas.contract.codes import Code
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.models.model import ModelFormat, ModelSummary
+from tinymlaas.contract.quoting import quote_argument
 from tinymlaas.contract.tensors import DType, TensorSpec
 
 Pairs = tuple[tuple[int, int], ...]
@@ -173,7 +174,8 @@ def suggest_option(summary: ModelSummary) -> tuple[str, ...]:
 def format_pairs(summary: ModelSummary, pairs: Pairs) -> str:
     """Format state pairs as INPUT=OUTPUT, as the ``--state`` option takes them."""
     inputs, outputs = summary.inputs, summary.outputs
-    return _abridge([f"{_name(inputs[one])}={_name(outputs[other])}" for one, other in pairs])
+    words = (f"{_name(inputs[one])}={_name(outputs[other])}" for one, other in pairs)
+    return _abridge([*map(quote_argument, words)])
 
 
 def _pair_similar_names(summary: ModelSummary) -> Pairs:

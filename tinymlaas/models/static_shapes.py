@@ -9,6 +9,7 @@ from difflib import get_close_matches
 from typing import NamedTuple
 
 from tinymlaas.contract.errors import UsageError
+from tinymlaas.contract.quoting import format_message
 
 Shapes = Mapping[str, tuple[int, ...]]
 """The shapes of ``--shape name=1,49,10,1``, by input name."""
@@ -126,6 +127,11 @@ def _batch_note(settled: list[str]) -> tuple[str, ...]:
     return (f"the batch size of {inputs}{more} is dynamic: using 1; --shape sets another",)
 
 
+def format_shape_option(name: str, dims: Sequence[int | str]) -> str:
+    """Return the option that gives the input `name` these `dims`, for a message."""
+    return format_message("--shape {name}={dims}", name=name, dims=_format_dims(dims, ","))
+
+
 def _format_dims(dims: Sequence[int | str], separator: str = ", ") -> str:
     return separator.join(map(str, dims))
 
@@ -143,10 +149,11 @@ def _unknown_input_errors(names: list[str], shapes: Shapes) -> list[str]:
 def _dynamic_shape_message(declared: DeclaredInput, dims: Sequence[int | str]) -> str:
     """Return the error message for a model input whose shape is still dynamic."""
     if declared.dims is None:
-        return f"input {declared.name!r} has unknown rank: fix it with --shape {declared.name}=…"
+        option = format_shape_option(declared.name, ["…"])
+        return f"input {declared.name!r} has unknown rank: fix it with {option}"
     places = [dim if isinstance(dim, int) else _dim_placeholder(dim) for dim in dims]
     wanted = " and ".join(dict.fromkeys(place for place in places if isinstance(place, str)))
-    option = f"--shape {declared.name}={_format_dims(places, ',')}"
+    option = format_shape_option(declared.name, places)
     return (
         f"input {declared.name!r} has dynamic shape ({_format_dims(declared.dims)}): "
         f"fix it with {option}, a number of your choice for {wanted}"
@@ -159,7 +166,7 @@ def _dim_placeholder(dim: str) -> str:
 
 
 def _shape_conflict_errors(declared: DeclaredInput, given: tuple[int, ...]) -> list[str]:
-    option = f"--shape {declared.name}={','.join(map(str, given))}"
+    option = format_shape_option(declared.name, given)
     if any(dim <= 0 for dim in given):
         return [f"{option}: every dimension must be at least 1"]
     if declared.dims is None:

@@ -10,11 +10,11 @@ from typing import TYPE_CHECKING
 from tinymlaas.contract.accelerators import FPGA
 from tinymlaas.contract.codes import Code
 from tinymlaas.contract.errors import ReasonCode, TinymlaasError
+from tinymlaas.contract.quoting import command_line
 from tinymlaas.contract.requests.options import Options
 from tinymlaas.contract.text import path_text
 from tinymlaas.settings.sandbox import has_job_runner
 from tinymlaas.system.addresses import find_address
-from tinymlaas.system.host import command_line
 
 if TYPE_CHECKING:
     from tinymlaas.contract.device import DeviceProfile

@@ -4,12 +4,11 @@ from __future__ import annotations
 
 import ipaddress
 import os
-import re
-import shlex
 import sys
-from collections.abc import Iterable
 
 from tinymlaas.contract.errors import Failure
+from tinymlaas.contract.quoting import command_line as command_line  # noqa: PLC0414
+from tinymlaas.contract.quoting import quote_argument as quote_argument  # noqa: PLC0414
 
 _NAMES = {"win32": "Windows", "darwin": "macOS"}
 # Without these, Windows' programs find no system libraries, processor or file name extensions.
@@ -17,7 +16,6 @@ _WINDOWS_VARIABLES = (
     *("SYSTEMROOT", "WINDIR", "COMSPEC", "PATHEXT"),
     *("PROCESSOR_ARCHITECTURE", "NUMBER_OF_PROCESSORS"),
 )
-_PLAIN = re.compile(r"[\w+=:./\\-]+")
 
 
 class NeedsLinux(Failure):
@@ -63,20 +61,3 @@ def is_loopback(host: str) -> bool:
         return ipaddress.ip_address(host).is_loopback
     except ValueError:
         return host == "localhost"
-
-
-def quote_argument(word: str) -> str:
-    """Return an option's value for advice, so that it can be pasted into a shell.
-
-    Double quotes are preferred, since cmd.exe and Python read them too.
-    """
-    if word.isalnum() or word.isidentifier():
-        return word
-    return command_line([word]) if set(word) & set('"$`\\!') else f'"{word}"'
-
-
-def command_line(words: Iterable[str]) -> str:
-    """Return `words` quoted for this system's shell; cmd.exe knows no single quotes."""
-    if sys.platform != "win32":
-        return shlex.join(words)
-    return " ".join(word if _PLAIN.fullmatch(word) else f'"{word}"' for word in words)

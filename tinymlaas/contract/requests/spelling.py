@@ -7,6 +7,7 @@ Each other interface passes them through its `OptionSyntax`: ``add --max-loss 1%
 
 from __future__ import annotations
 
+import json
 import re
 from collections.abc import Collection
 from dataclasses import dataclass
@@ -21,7 +22,7 @@ _NAMES = {flag(name): name for name in OPTIONS}
 _COMPILERS = "native|cmsis-nn|tvm|tflm|emx|iree|ethos-u|gpu|fpga|nncase|xmos"
 _WORDS = "|".join((_COMPILERS, "auto|all|latency|flash|ram|none|anomaly", *Meaning))
 _QUOTED = r"\"[^\"]*\"|'[^']*'"
-_VALUE = rf"{_QUOTED}|[^\s;()'\"`]*[\d=/_][^\s;()'\"`]*|[A-Z]{{2,}}[\w.]*|(?:{_WORDS})\b"
+_VALUE = rf"(?:{_QUOTED})+|[^\s;()'\"`]*[\d=/_][^\s;()'\"`]*|[A-Z]{{2,}}[\w.]*|(?:{_WORDS})\b"
 # So is any word in a message that begins like ``--signature encode: there is none``.
 _SUBJECT = re.compile(r"^(--[a-z-]+) ([^\s'\"]+): ")
 _TOKEN = re.compile(
@@ -78,12 +79,13 @@ class OptionSyntax:
         if not value:
             return f"`{name}`{separator}"
         rest = given.removeprefix(value)
-        if re.fullmatch(_QUOTED, value):
-            value = value[1:-1]
+        if value[0] in "'\"":  # a shell's word has several parts if it holds both kinds of quote
+            value = "".join(part[1:-1] for part in re.findall(_QUOTED, value))
         quote = "" if re.fullmatch(r"\d+(\.\d+)?", value) else self.quote
         if " " in value:  # or the reader cannot see where it ends
             quote = '"'
-        written = (self.has_objects and _OBJECTS.get((name, value))) or f"{quote}{value}{quote}"
+        literal = json.dumps(value, ensure_ascii=False) if quote else value
+        written = (self.has_objects and _OBJECTS.get((name, value))) or literal
         return f"{name}={written}{rest}{separator}"
 
 

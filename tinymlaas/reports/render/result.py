@@ -13,9 +13,9 @@ from tinymlaas.contract.compiler_names import (
 from tinymlaas.contract.device import DeviceProfile
 from tinymlaas.contract.module.stand_in import OTHER_CORE, XTENSA_MACHINE
 from tinymlaas.contract.names import symbol_prefix
+from tinymlaas.contract.quoting import command_line
 from tinymlaas.contract.results.report import CompileResult
 from tinymlaas.reports.summary import brief as brief  # noqa: PLC0414 - its released place
-from tinymlaas.system.host import command_line
 from tinymlaas.targets.core_record import CoreFamily
 from tinymlaas.targets.cores import cores_in_families
 

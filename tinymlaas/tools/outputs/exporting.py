@@ -14,6 +14,7 @@ from tinymlaas.contract.digest import sha256
 from tinymlaas.contract.errors import UsageError
 from tinymlaas.contract.front_ends.features import differing_steps
 from tinymlaas.contract.job.order import MAX_FILE_BYTES
+from tinymlaas.contract.quoting import command_line
 from tinymlaas.module.archive import Archive
 from tinymlaas.module.exports import esp32_memory, teensy
 from tinymlaas.module.exports.package import Metadata, make_files, path_placeholders
@@ -23,7 +24,6 @@ from tinymlaas.module.exports.systems import MICROPYTHON, TFLM, BuildSystem
 from tinymlaas.module.exports.tflm_layout import FRONT_END_KERNEL_PATH
 from tinymlaas.module.graph_scales import io_tensors_with_scales
 from tinymlaas.module.record import read_record
-from tinymlaas.system.host import command_line
 from tinymlaas.system.inputs import read_input
 from tinymlaas.tools.outputs.delivery import check_directory, write_file
 

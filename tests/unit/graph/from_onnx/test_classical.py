@@ -270,7 +270,7 @@ def test_class_names_in_another_order_than_the_models_are_refused():
     assert class_names.choose_names(None, own) == own
     assert class_names.choose_names(("Idle", "Run"), own) == ("Idle", "Run")
     assert class_names.choose_names(("still", "fast"), own) == ("still", "fast")
-    with pytest.raises(UsageError, match="in another order: give 'idle,run'"):
+    with pytest.raises(UsageError, match='in another order: give "idle,run"'):
         class_names.choose_names(("Run", "Idle"), own)
 
 
