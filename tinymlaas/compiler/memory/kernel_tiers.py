@@ -78,7 +78,8 @@ class KernelTiers:
             if code := if_usable(small_cores.kernel(layer, function, far=far), layer):
                 return [KernelTier(code, 1)]
         quick = self.switches.for_speed and self.switches.is_on("specialise")
-        if quick and (code := soft_float_kernel(layer, self.target, function)):
+        capacity = self.switches.capacity
+        if quick and (code := soft_float_kernel(layer, self.target, function, capacity)):
             plain = generic_kernel(layer, function, CoreTraits.of(self.target, self.switches))
             return [KernelTier(code, 1), KernelTier(plain, _LIBRARY_FLOATS)]
         found: list[KernelTier] = []

@@ -169,3 +169,32 @@ def test_trees_that_are_combined_in_another_way_are_refused():
     averaged = static(draw_regressor(0, 2, 2, aggregate="AVERAGE"))
     with pytest.raises(UnsupportedModel, match=r"the average of all votes, and the module the sum"):
         encode_model(layout, averaged, ModelFormat.ONNX, None)
+
+
+@pytest.mark.parametrize(
+    "options", [{}, {"max-ram": "8000"}, {"max-ram": "100"}, {"objective": "ram"}]
+)
+def test_the_capacity_holds_under_any_limit_on_ram(options: dict[str, str]):
+    random = np.random.default_rng(0)
+    svm = {
+        "kernel_type": "RBF",
+        "kernel_params": [0.1, 0.0, 3.0],
+        "n_supports": 4,
+        "support_vectors": random.normal(size=4 * 32).tolist(),
+        "coefficients": random.normal(size=4).tolist(),
+        "rho": [0.1],
+    }
+    nodes = [
+        helper.make_node("Conv", ["x", "w"], ["a"], pads=[1] * 4),
+        helper.make_node("MaxPool", ["a"], ["b"], kernel_shape=[8, 8], strides=[8, 8]),
+        helper.make_node("Flatten", ["b"], ["c"]),
+        helper.make_node("SVMRegressor", ["c"], ["y"], domain="ai.onnx.ml", **svm),
+    ]
+    x = helper.make_tensor_value_info("x", TensorProto.FLOAT, [1, 1, 16, 16])
+    y = helper.make_tensor_value_info("y", TensorProto.FLOAT, [1, 1])
+    w = helper.make_tensor("w", TensorProto.FLOAT, [8, 1, 3, 3], random.normal(size=72))
+    opsets = [helper.make_opsetid("", 17), helper.make_opsetid("ai.onnx.ml", 1)]
+    graph = helper.make_graph(nodes, "net", [x], [y], [w])
+    model = helper.make_model(graph, opset_imports=opsets, ir_version=8).SerializeToString()
+    built = build_onnx(model, NO_FPU, capacity="40000", **options)
+    assert len(built.module.block.content) > 40_000

@@ -83,7 +83,7 @@ def has_soft_float_kernel(layer: Layer, target: CapabilityClass) -> TypeGuard[_M
 
 
 def soft_float_kernel(
-    layer: Layer, target: CapabilityClass, function: str, capacity: int | None = None
+    layer: Layer, target: CapabilityClass, function: str, capacity: int | None
 ) -> KernelCode | None:
     """Return the integer kernel of `layer`; None if it has none on `target`."""
     return if_usable(_select_kernel(layer, target, function, capacity), layer)
