@@ -15,6 +15,7 @@ from tinymlaas.compiler.kernels.common.vectors import simd_set_for_core
 from tinymlaas.compiler.kernels.convolution import esp_nn
 from tinymlaas.compiler.layers import DepthwiseLayer, ExternalCallLayer, Layer
 from tinymlaas.compiler.layers.features import FrontEndLayer
+from tinymlaas.compiler.layers.finite_checks import find_checked_inputs, find_checked_states
 from tinymlaas.compiler.layers.float32 import FloatLayer, QuantizeRowsLayer
 from tinymlaas.compiler.layers.loop import with_body_layers
 from tinymlaas.compiler.layers.steps import Program
@@ -34,6 +35,7 @@ from tinymlaas.contract.module.compiler import (
     Compiled,
     CompileTask,
     MovableWeights,
+    StateRange,
 )
 from tinymlaas.contract.module.weights_layout import CONSTANTS_FILE, LAYOUT_FILE
 from tinymlaas.contract.tensors import DType, TensorSpec
@@ -83,6 +85,18 @@ class BuiltModule:
     def layout(self) -> Layout:
         """The offset of each tensor in the module's arena."""
         return self.module.layout
+
+    @property
+    def state(self) -> StateRange | None:
+        """The part of the arena that holds the module's state, if it has any."""
+        values = self.program.values
+        offsets = {n: at for n, at in self.layout.persistent.items() if not values[n].resident}
+        if not offsets:
+            return None
+        start = min(offsets.values())
+        end = max(at + values[n].nbytes for n, at in offsets.items())
+        has_constants = len(offsets) < len(self.layout.persistent)
+        return StateRange(offset=start, size=end - start, needs_init=has_constants)
 
     @property
     def weight_bytes(self) -> int:
@@ -213,7 +227,10 @@ class BuiltModule:
             options=dict(task.options),
             taps=tuple(taps.describe_debug_copies(self.module.kept, self.program)),
             layers=layers,
-            stateful=any(not self.program.values[n].resident for n in self.layout.persistent),
+            stateful=self.state is not None,
+            state=self.state,
+            checked_inputs=tuple(map(self.program.inputs.index, find_checked_inputs(self.program))),
+            checks_state=bool(find_checked_states(self.program)),
             notes=(
                 *self.notes,
                 *self._kernel_notes(),

@@ -14,7 +14,7 @@ from tinymlaas.compiler.emit.source import emit_weights
 from tinymlaas.compiler.layers.steps import Program, Step, Value
 from tinymlaas.compiler.pipeline import add_stream_and_features
 from tinymlaas.contract.errors import UnsupportedModel
-from tinymlaas.contract.module.compiler import ArenaPlan, Compiled, CompileTask
+from tinymlaas.contract.module.compiler import ArenaPlan, Compiled, CompileTask, StateRange
 
 # These steps only copy bytes and compute features, so no layer gains from a specialised kernel.
 _SWITCHES = replace(placed.SWITCHES, off=placed.SWITCHES.off | {"specialise"})
@@ -104,6 +104,9 @@ def wrap_compiled_network(
         "cflags": tuple(dict.fromkeys((*network.cflags, *ours.cflags))),
         "weight_bytes": network.weight_bytes + ours.weight_bytes,
         "stateful": network.stateful or ours.stateful,
+        "state": _locate_state(network, ours),
+        "checked_inputs": ours.checked_inputs,
+        "checks_state": network.checks_state if network.stateful else ours.checks_state,
         "notes": (*network.notes, *placed.no_streaming_note(task.summary, network.compiler)),
         "stream": stream,
         "front_end": task.summary.front_end,
@@ -111,6 +114,13 @@ def wrap_compiled_network(
     added = {wrapper_file_name(name): source, built.module.weights_file: emit_weights(built.module)}
     encoded = {path: text.encode() for path, text in added.items()}
     return network.model_copy(update=changes), {**files, **encoded}
+
+
+def _locate_state(network: Compiled, ours: Compiled) -> StateRange | None:
+    """Return where a wrapped module's state is; None if the network keeps a part of it."""
+    if network.stateful or ours.state is None:
+        return None
+    return ours.state.model_copy(update={"needs_init": True}) if network.init else ours.state
 
 
 def _rename_entry_points(

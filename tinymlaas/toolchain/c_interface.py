@@ -29,6 +29,7 @@ from tinymlaas.toolchain.c_helpers import (
     user_name_code,
 )
 from tinymlaas.toolchain.c_readings import counts_message_code, readings_code
+from tinymlaas.toolchain.c_state import state_code
 from tinymlaas.toolchain.c_steps import steps_header, steps_source
 from tinymlaas.toolchain.c_weights import WeightsInUse
 from tinymlaas.toolchain.stream_interface import stream_header_code
@@ -111,16 +112,6 @@ _DRIVER = """\
  *
  * Except: it calls a driver, which may make system calls and has one device for all instances.
  * So do not run two instances at the same time, unless the driver makes them take turns.
-"""
-
-_STATE = """
-/* This module keeps state: its outputs depend on all inferences since {name}_init or {name}_reset.
- * Reset it between samples that do not continue each other. */
-#define {upper}_STATEFUL 1
-
-/* An inference returns this if a float input is NaN or infinite, and keeps the state; or if the
- * state has overflowed, and resets it. Float outputs are then NaN. Go on with the next reading. */
-#define TINYMLAAS_NOT_FINITE (-1000)
 """
 
 _RESET = """
@@ -267,7 +258,7 @@ def generate_header(
         exceptions=exceptions,
         reentrant="" if exceptions else f"; {name}_run is",
         concurrency="one at a time" if exceptions else "also at the same time",
-        state=_STATE.format(name=name, upper=upper) if compiled.stateful else "",
+        state=state_code(name, compiled),
         reset=_RESET.format(name=name) if compiled.stateful else "",
         input=_accessor_declaration(name, "input", "", compiled.inputs),
         output=_accessor_declaration(name, "output", "const ", compiled.outputs),
@@ -349,6 +340,8 @@ def _check_symbols_and_tensors(name: str, compiled: Compiled) -> None:
             raise CompilerCrashed(f"tensor {tensor.spec.name} lies outside the arena")
         if tensor.offset % tensor.spec.dtype.itemsize:
             raise CompilerCrashed(f"tensor {tensor.spec.name} is misaligned in the arena")
+    if compiled.state and compiled.state.offset + compiled.state.size > compiled.arena.size:
+        raise CompilerCrashed("the module's state lies outside the arena")
     if compiled.arena.alignment & (compiled.arena.alignment - 1):
         raise CompilerCrashed("the arena's alignment is not a power of two")
 

@@ -343,6 +343,20 @@ class ArenaPlan(Model):
     alignment: Annotated[int, Field(gt=0)] = 16
 
 
+class StateRange(Model):
+    """The bytes of the arena that hold all that one inference leaves for the next.
+
+    Attributes:
+        offset: Where they begin.
+        size: How many they are.
+        needs_init: Whether an inference also needs what init has put elsewhere in the arena.
+    """
+
+    offset: Annotated[int, Field(ge=0)]
+    size: Annotated[int, Field(ge=0)]
+    needs_init: bool = omittable(False)
+
+
 class Unlinked(Model):
     """Marks a module that is delivered as source code; `reason` says why it is not compiled.
 
@@ -426,6 +440,12 @@ class Compiled(Model):
     compiler that promises exact results are compared with the reference's. An updatable module has
     a `weights_layout`, and its own constants are in the file `constants`; both are `extras`.
     `movable_weights` are set if the option ``weights=ram`` could be added.
+
+    The header promises of a `stateful` module only what these fields say:
+
+    - `state`: where the state is. It must hold no addresses.
+    - `checked_inputs`: the inputs whose NaN or infinity makes `entry` return -1000 at once.
+    - `checks_state`: whether `entry` resets a state that has overflowed, and returns -1000.
     """
 
     interface: int = INTERFACE_VERSION
@@ -463,6 +483,9 @@ class Compiled(Model):
     weights_layout: RelativePath | None = omittable(None)
     constants: RelativePath | None = omittable(None)
     movable_weights: MovableWeights | None = omittable(None)
+    state: StateRange | None = omittable(None)
+    checked_inputs: tuple[int, ...] = omittable(())
+    checks_state: bool = omittable(False)
 
 
 class Unsupported(Model):

@@ -221,6 +221,8 @@ def _copy_sources_and_describe(
         static_data=True,  # some versions keep their error reporter there
         weight_bytes=len(module.model),
         stateful=not STATEFUL_METHODS.isdisjoint(module.methods),
+        checked_inputs=module.finite_checks.inputs,
+        checks_state=bool(module.finite_checks.states),
         unlinked=None
         if tree
         else Unlinked(reason=_UNLINKED, interpreter="tflite-micro", arena=module.tensor_arena),

@@ -62,6 +62,16 @@ class Module:
         if self.compiled.init:
             self._call(self.compiled.init)
 
+    def lose_all_but_the_state(self) -> None:
+        """Do what the header allows firmware to do between two inferences."""
+        state = self.compiled.state
+        place = slice(state.offset, state.offset + state.size)
+        saved = self._arena[place].copy()
+        self._arena[:] = 0xC3
+        if state.needs_init:
+            self.reset()
+        self._arena[place] = saved
+
     def run(self, inputs: Sequence[np.ndarray], status=0, *, in_steps=False) -> list[np.ndarray]:
         for tensor, value in zip(self.compiled.inputs, inputs, strict=True):
             assert (value.shape, value.dtype) == (tensor.spec.shape, tensor.spec.dtype.value)
@@ -71,10 +81,13 @@ class Module:
                 self._call(f"{self.compiled.entry}_step", step, status=status)
         else:
             self._call(self.compiled.entry, status=status)
-        return [
+        outputs = [
             np.ndarray(out.spec.shape, out.spec.dtype.value, self._arena, out.offset).copy()
             for out in self.compiled.outputs
         ]
+        if self.compiled.state:
+            self.lose_all_but_the_state()
+        return outputs
 
 
 def recording(spec: TensorSpec, axis: int, steps: int, rng: np.random.Generator) -> np.ndarray:

@@ -51,6 +51,9 @@ def row(last: float) -> list[np.ndarray]:
 @pytest.mark.parametrize("form", FORMS)
 def test_bad_input_keeps_the_state_and_an_overflow_resets_it(form: str, tmp_path: Path) -> None:
     module = Module(accumulator(), tmp_path, **STATE, **FORMS[form])
+    header = generate_header("net", module.compiled)
+    assert "If input 0 has NaN" in header
+    assert "If the state has overflowed" in header
     module.run(row(3))
     for count, bad in enumerate((np.nan, -np.nan, np.inf, -np.inf), 2):
         in_steps = "steps" in form and count % 2

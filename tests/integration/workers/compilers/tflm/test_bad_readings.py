@@ -18,6 +18,7 @@ from tinymlaas.contract.module.compiler import ArenaTensor, CompileTask
 from tinymlaas.contract.tensors import DType, TensorSpec
 from tinymlaas.models.summary import summarise
 from tinymlaas.targets import catalog
+from tinymlaas.toolchain.c_interface import generate_header
 from tinymlaas.workers.compilers.tflm import plugin, source_tree
 from tinymlaas.workers.compilers.tflm.cpp_source import FiniteChecks, Module, generate_source
 from tinymlaas.workers.compilers.tflm.finite_checks import find_finite_checks
@@ -83,6 +84,29 @@ def load_module(folder: Path, arena_bytes: int, output_offset: int, *words: obje
 def test_only_tensors_that_must_be_finite_are_checked(kind: str, inputs: tuple, states: int):
     checks = find_finite_checks(model_with_variable(kind))
     assert (checks.inputs, len(checks.states)) == (inputs, states)
+
+
+@pytest.mark.parametrize(
+    ("kind", "promises"),
+    [
+        ("sum", [True, True]),
+        ("missing values", [False, True]),
+        ("infinite constant", [True, False]),
+    ],
+)
+def test_header_promises_only_the_checks_that_the_module_has(kind: str, promises, tmp_path):
+    data = model_with_variable(kind)
+    task = CompileTask(
+        name="net",
+        model="model.tflite",
+        format=ModelFormat.TFLITE,
+        summary=summarise(data, ModelFormat.TFLITE),
+        target=catalog.get("nucleo-l4r5zi").capability_class(),
+        kernels=plugin.describe().kernels[0],
+    )
+    header = generate_header("net", plugin.compile(task, data, tmp_path))
+    assert ["has NaN" in header, "has overflowed" in header] == promises
+    assert "NET_STATE_BYTES" not in header
 
 
 def test_integer_model_has_no_checks():
