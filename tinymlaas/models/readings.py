@@ -61,7 +61,8 @@ def find_readings(summary: ModelSummary, model: bytes, sensor: Sensor | None) ->
     if trained is not None and trained.axes == found.axes:
         # For recordings without a rate, the features have only an assumed one.
         rate = trained.rate and (found.rate or trained.rate)
-        found = found.model_copy(update={"names": trained.names, "rate": rate})
+        means = trained.means if len(trained.means) == found.axes else ()
+        found = found.model_copy(update={"names": trained.names, "rate": rate, "means": means})
     are_headings = len(columns) == found.axes and not any(map(str.isdecimal, columns))
     names = found.names or (columns if are_headings else ())
     return found.model_copy(update={"names": names, "rate": sensor.rate or found.rate})

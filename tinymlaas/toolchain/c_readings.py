@@ -7,6 +7,7 @@ from tinymlaas.contract.front_ends.sensor import Readings
 from tinymlaas.contract.front_ends.stream import is_continuous
 from tinymlaas.contract.module.compiler import Compiled
 from tinymlaas.contract.tensors import DType, Quantization
+from tinymlaas.module.bridge import read_bridge_code
 from tinymlaas.toolchain.c_helpers import (
     c_float_literal,
     c_string_literal,
@@ -18,7 +19,8 @@ from tinymlaas.toolchain.c_weights import WeightsInUse
 _LAYOUT = """
 /* Input 0 takes {upper}_READINGS readings of a sensor, the oldest first. Each has {upper}_AXES
  * values, in the order and the units of the recordings that the model was trained on:
- *   input[{upper}_READING_INDEX(reading, axis)] = {name}_quantise_reading(real, axis); */
+ *   input[{upper}_READING_INDEX(reading, axis)] = {name}_quantise_reading(real, axis);
+ * If a read can fail, pass each reading through tinymlaas_bridge_reading first. */
 #define {upper}_AXES {readings.axes}u
 #define {upper}_READINGS {readings.count}u
 #define {upper}_READING_INDEX(reading, axis) ({index})
@@ -51,9 +53,9 @@ _OWN_STEPS = """\
 
 _QUANTISE = """
 /* A real value of this axis as an element of input 0: halves round away from zero, what is out of
- * range saturates, and NaN counts as 0. */
+ * range saturates, and NaN counts as {nan}. */
 static inline {upper}_INPUT0_TYPE {name}_quantise_reading(float real, uint32_t axis) {{
-  const float steps = real / {name}_axis_step(axis);
+{replace_nan}  const float steps = real / {name}_axis_step(axis);
 {rounding}}}
 """
 
@@ -63,6 +65,21 @@ static inline float {name}_quantise_reading(float real, uint32_t axis) {{
   (void)axis;
   return real;
 }}
+"""
+
+_UNCHANGED_BUT_NAN = """
+/* A real value of this axis as an element of input 0. NaN counts as the axis's mean in training. */
+static inline float {name}_quantise_reading(float real, uint32_t axis) {{
+{replace_nan}  return real;
+}}
+"""
+
+# 0 would be a jolt on an axis that feels gravity.
+_REPLACE_NAN = """\
+  static const float means[] = {{{means}}};
+  if (tinymlaas_magnitude_bits(real) > 0x7f800000u) {{
+    real = means[axis % {upper}_AXES];
+  }}
 """
 
 # A warning would fail under -Werror. A message does not, but gcc takes one only as a statement.
@@ -105,7 +122,8 @@ def readings_code(
     text += number_macros(f"{upper}_AXIS", dict(enumerate(readings.names)))
     texts = "".join(f"      {c_string_literal(each)},\n" for each in readings.names or [""])
     text += _NAMES.format(name=name, texts=texts)
-    return text + _conversion_code(name, compiled, graph_scale, in_use)
+    text += read_bridge_code()
+    return text + _conversion_code(name, compiled, readings, graph_scale, in_use)
 
 
 def counts_message_code(name: str, compiled: Compiled) -> str:
@@ -128,12 +146,21 @@ def _index_code(readings: Readings) -> str:
 
 
 def _conversion_code(
-    name: str, compiled: Compiled, graph_scale: Quantization | None, in_use: WeightsInUse
+    name: str,
+    compiled: Compiled,
+    readings: Readings,
+    graph_scale: Quantization | None,
+    in_use: WeightsInUse,
 ) -> str:
     upper = name.upper()
     spec = compiled.inputs[0].spec
+    means = ", ".join(map(c_float_literal, readings.means))
+    replace_nan = _REPLACE_NAN.format(upper=upper, means=means) if means else ""
     if spec.dtype is DType.FLOAT32:
-        return (_STEP + _UNCHANGED).format(name=name, body=_COMMON_STEP.format(step="1.0f"))
+        keeps_nan = not means or 0 in compiled.checked_inputs  # the inference then reports it
+        template = _STEP + (_UNCHANGED if keeps_nan else _UNCHANGED_BUT_NAN)
+        body = _COMMON_STEP.format(step="1.0f")
+        return template.format(name=name, body=body, replace_nan=replace_nan)
     scale = spec.quantization or graph_scale
     if scale is None or compiled.front_end is not None:
         in_use = WeightsInUse(name)  # new weights cannot change these steps
@@ -144,5 +171,12 @@ def _conversion_code(
         body = _COMMON_STEP.format(step=in_use.choose("scale", 0, linked))
     zero_point = in_use.choose("zero_point", 0, f"({scale.zero_point if scale else 0})")
     rounding = rounding_code(f"{upper}_INPUT0_TYPE", spec.dtype, zero_point)
-    code = (_STEP + _QUANTISE).format(name=name, upper=upper, body=body, rounding=rounding)
+    code = (_STEP + _QUANTISE).format(
+        name=name,
+        upper=upper,
+        body=body,
+        rounding=rounding,
+        replace_nan=replace_nan,
+        nan="the axis's mean in training" if means else "0",
+    )
     return in_use.guard(code)

@@ -23,7 +23,7 @@ from tinymlaas.samples.readers.training_sets.whole_data_set import DataSet
 from tinymlaas.training.data_checks import has_named_groups
 from tinymlaas.training.packing import unpack_data_set
 from tinymlaas.training.request import Design, Request, Result
-from tinymlaas.training.units import measure_rms
+from tinymlaas.training.units import measure_means, measure_rms
 from tinymlaas.training.verdict import add_verdict
 
 WHO = "train"
@@ -163,6 +163,7 @@ def _with_names(result: Result, data: DataSet) -> bytes:
         count=result.design.window,
         names=tuple(each[:MAX_HEADING_CHARS] for each in data.axes[:MAX_COLUMNS]),
         rate=data.rate,
+        means=() if data.is_table else measure_means(data)[:MAX_COLUMNS],
     )
     names = class_names.encode_names(result.classes) + encode_readings(readings)
     # With the headings as the name of its input, a module finds its columns in any table.

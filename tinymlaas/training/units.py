@@ -23,6 +23,13 @@ def measure_rms(data: DataSet) -> tuple[float, ...]:
     return tuple(float(f"{each:.3g}") for each in np.sqrt(np.atleast_1d(squares) / count))
 
 
+def measure_means(data: DataSet) -> tuple[float, ...]:
+    """Return the mean of each sensor axis, with the seven significant digits of a float."""
+    sums = sum(each.readings.sum(axis=0, dtype=np.float64) for each in data.recordings)
+    count = sum(len(each.readings) for each in data.recordings)
+    return tuple(float(f"{each:.7g}") for each in np.nan_to_num(np.atleast_1d(sums) / count))
+
+
 def restore_counts(data: DataSet, first: TrainingReport) -> DataSet:
     """Return sounds as 16-bit counts if the module's `first` training took them as counts.
 

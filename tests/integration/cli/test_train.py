@@ -73,6 +73,10 @@ def test_the_report_counts_the_answers_of_the_module(
         printed, periods = run_sensor_example(cli.home / f"tones-{system}", readings)
         assert printed == list(answers)
         assert np.median(periods) == pytest.approx(20_000, abs=100)
+    failing = readings[:3].copy()
+    failing[1, -1] = failing[2] = np.nan
+    printed, _ = run_sensor_example(cli.home / "tones-cmake", np.vstack([failing, readings[3:4]]))
+    assert printed == [*answers[:2], "The sensor gives no readings.", answers[3]]
     printed, _ = run_sensor_example(cli.home / "tones-cmake", readings[:1], clock_hz=20)
     assert "too coarse" in printed[0]
     assert "train with --stream" in (cli.home / "tones-cmake/example/sensor.c").read_text()

@@ -203,7 +203,8 @@ def test_a_module_goes_into_a_firmware_as_the_page_says() -> None:
     with guardian.scratch_folder("test-pages") as folder:
         newcomer(folder)
         names = ("recognise.c", "two.c", "turns.c")
-        for name, code in zip(names, blocks(page, "c"), strict=True):
+        files = [code for code in blocks(page, "c") if '"digits.h"' in code]
+        for name, code in zip(names, files, strict=True):
             (folder / name).write_text(code)
         assert run(page, folder, environment_of(folder), SECONDS) == []
         compiles_as_c_and_cpp(folder, "digits/include", *names)

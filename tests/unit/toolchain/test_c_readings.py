@@ -105,6 +105,43 @@ def test_readings_follow_the_scale_of_the_weights_in_use(tmp_path: Path) -> None
     assert list(run(tmp_path, real + image.encode(new))) == [5, 15, 25, 95, 127, 127]
 
 
+@pytest.mark.parametrize("flag", ["-O0", "-Ofast"])
+def test_nan_becomes_the_mean_of_training_and_no_count_is_reserved(tmp_path: Path, flag) -> None:
+    trained = Readings(axes=3, count=8, means=(0.0, 9.81, -50.0))
+    real = np.full((8, 3), np.nan, "float32")
+    real[1] = (-1e9, 1e9, 0)
+    build(tmp_path, make_header(MOTION.input, features=MOTION, trained=trained), FEED, "gcc", flag)
+    counts = np.frombuffer(run(tmp_path, real.tobytes()), "int16")
+    assert counts[:6].tolist() == [0, 9810, -200, -32768, 32767, 0]
+
+    floats = TensorSpec(name="x", shape=(1, 24), dtype="float32")
+    build(tmp_path, make_header(floats, trained=trained), FEED, "gcc", flag)
+    values = np.frombuffer(run(tmp_path, real.tobytes()), "float32")
+    assert values[:6].tolist() == pytest.approx([0, 9.81, -50, -1e9, 1e9, 0])
+
+
+@pytest.mark.parametrize("command", [("gcc", "-std=c99"), ("gcc", "-xc++", "-Ofast")])
+def test_bridge_repeats_one_reading_and_then_reports_a_dead_sensor(tmp_path: Path, command) -> None:
+    body = """static struct tinymlaas_bridge bridge[2];
+      float reading[2];
+      while (fread(reading, sizeof reading, 1, stdin)) {
+        if (tinymlaas_bridge_reading(bridge, reading, 2) == TINYMLAAS_SENSOR_DEAD) puts("dead");
+        else printf("%g,%g\\n", (double)reading[0], (double)reading[1]);
+      }"""
+    build(tmp_path, make_header(MOTION.input, features=MOTION), body, *command)
+    cases = [
+        ((np.nan, 0), "dead"),
+        ((1, 2), "1,2"),
+        ((np.nan, 3), "1,3"),
+        ((4, -np.inf), "4,3"),
+        *[((5, np.nan), "dead")] * 70_000,
+        ((6, 3e38), "6,3e+38"),
+        ((-np.nan, np.inf), "6,3e+38"),
+    ]
+    printed = run(tmp_path, np.float32([reading for reading, _ in cases]).tobytes())
+    assert printed.decode().split() == [line for _, line in cases]
+
+
 def test_any_heading_stays_text_in_the_header(tmp_path: Path) -> None:
     names = (
         "acc x (m/s²)",

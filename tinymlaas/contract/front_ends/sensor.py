@@ -17,6 +17,7 @@ RATE_TOLERANCE = 0.02  # a sensor's clock may be off by this share
 
 Column = Annotated[str, Field(min_length=1, max_length=MAX_HEADING_CHARS)]
 _Heading = Annotated[str, Field(max_length=MAX_HEADING_CHARS)]
+_Float32 = Annotated[float, Field(ge=-3.4e38, le=3.4e38)]
 Columns = Annotated[tuple[Column, ...], Field(min_length=1, max_length=MAX_COLUMNS)]
 
 
@@ -53,6 +54,7 @@ class Readings(Model):
         planes: The input is laid out as [planes, count, axes / planes].
         names: The axes' headings in their order, if they are known.
         rate: The readings a second, if that is known.
+        means: Each axis's mean in the recordings, for a signal that tinymlaas has trained on.
     """
 
     axes: Annotated[int, Field(ge=1)]
@@ -60,3 +62,4 @@ class Readings(Model):
     planes: Annotated[int, Field(ge=1)] = omittable(1)
     names: Annotated[tuple[_Heading, ...], Field(max_length=MAX_COLUMNS)] = omittable(())
     rate: Rate | None = omittable(None)
+    means: Annotated[tuple[_Float32, ...], Field(max_length=MAX_COLUMNS)] = omittable(())

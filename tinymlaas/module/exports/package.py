@@ -17,6 +17,7 @@ from tinymlaas.contract.front_ends.features import differing_steps
 from tinymlaas.contract.module.manifest import Level, ModuleManifest
 from tinymlaas.contract.module.stand_in import ESP_NN_MACRO
 from tinymlaas.module.archive import Archive
+from tinymlaas.module.bridge import add_bridge_if_missing
 from tinymlaas.module.exports import esp32_memory, teensy
 from tinymlaas.module.exports.budget import describe_budget
 from tinymlaas.module.exports.example import build_example
@@ -170,12 +171,7 @@ def make_files(
     files |= legal_files(archive, facts)
     if system is TFLM:
         files |= make_common_files() | {NOTICE_PATH: add_micro_notice(files[NOTICE_PATH])}
-    headers = files_under(archive, "include/") | {
-        f"{manifest.name}_{file}": rendered(file) for file in ("self_test.h", "golden.h")
-    }
-    headers[f"{manifest.name}.h"] += rendered("budget.h")
-    if facts.get("rescales_readings"):
-        headers[f"{manifest.name}.h"] += rendered("tflm/readings.h")
+    headers = _make_headers(archive, facts)
     files |= {f"{system.headers}/{file}": content for file, content in headers.items()}
     files |= {f"lib/{path}": content for path, content in libraries.items()}
     files |= {f"extras/{path}": content for path, content in extras.items()}
@@ -188,6 +184,19 @@ def make_files(
                 text = skip_if_agent_has_unit(text, manifest.name)
         files[f"{system.sources}/{file}"] = text
     return dict(sorted(files.items()))
+
+
+def _make_headers(archive: Archive, facts: Mapping[str, object]) -> dict[str, bytes]:
+    name = archive.manifest.name
+    headers = files_under(archive, "include/") | {
+        f"{name}_{file}": render(file, facts) for file in ("self_test.h", "golden.h")
+    }
+    if facts["readings"]:
+        headers[f"{name}.h"] = add_bridge_if_missing(headers[f"{name}.h"])
+    headers[f"{name}.h"] += render("budget.h", facts)
+    if facts.get("rescales_readings"):
+        headers[f"{name}.h"] += render("tflm/readings.h", facts)
+    return headers
 
 
 def legal_files(archive: Archive, facts: Mapping[str, object]) -> dict[str, bytes]:
