@@ -1,6 +1,6 @@
 """Adds a set of updatable modules to tests/integration/stored_modules/, with retrained models.
 
-    python -m scripts.stored_modules NAME
+    python -m scripts.stored_modules NAME [KIND ...]
 
 Run it when a release has new packers. A set stands for devices in the field, so none is ever made
 again: if a test of one fails, the product has broken a promise.
@@ -19,6 +19,7 @@ import numpy as np
 import tinymlaas
 from tests.support import retrained_models as models
 from tinymlaas.client.orders import load_job_model
+from tinymlaas.models.tflite.schema import IDENTIFIER
 
 FOLDER = Path(__file__).parents[1] / "tests" / "integration" / "stored_modules"
 BOARDS = {"m4": "nucleo-l4r5zi", "s3": "esp32-s3-devkitc-1", "rv32": "xiao-esp32c3"}
@@ -31,6 +32,8 @@ KINDS: dict[str, tuple[Any, tuple[int, ...], dict[str, Any], tuple[str, ...]]] =
     "trees": (models.forest, (models.WIDTH,), {}, ("m4", "s3")),
     "qdq": (models.in_qdq_form, (models.WIDTH,), {}, ("m4",)),
     "rounded": (models.with_left_weights, (32,), {"int8_weights": True}, ("m4",)),
+    "units": (models.with_unlike_units, (32,), {"int8_weights": True}, ("m4",)),
+    "stretch": (models.stretching, (models.WIDTH,), {}, ("m4",)),
     "branched": (models.branched, IMAGE, INT8, ("rv32",)),
     "int16": (models.branched, IMAGE, INT8 | {"activations": "int16x8"}, ("m4",)),
     "stream": (models.filter_bank, (16, 8), INT8 | {"stream": 2}, ("m4",)),
@@ -42,19 +45,23 @@ def main() -> None:
     """Write the modules of each kind that the set lacks, with a new model and samples."""
     parser = argparse.ArgumentParser(description=__doc__.splitlines()[0])
     parser.add_argument("name", help="of the new folder, such as the release's")
-    (target := FOLDER / parser.parse_args().name).mkdir(exist_ok=True)
-    for kind, (train, shape, quantising, cores) in KINDS.items():
+    parser.add_argument("kinds", nargs="*", default=KINDS, help="by default, all")
+    arguments = parser.parse_args()
+    (target := FOLDER / arguments.name).mkdir(exist_ok=True)
+    for kind in arguments.kinds:
+        train, shape, quantising, cores = KINDS[kind]
         if any(target.glob(f"{kind}-*.zip")):
             continue
-        new = load_job_model(train(2), tinymlaas.Options())
-        (target / f"{kind}.onnx").write_bytes(new.data or b"")
+        new = load_job_model(train(2), tinymlaas.Options()).data or b""
+        suffix = "tflite" if new[4:8] == IDENTIFIER else "onnx"
+        (target / f"{kind}.{suffix}").write_bytes(new)
         first, later = (models.samples(seed, 64, *shape) for seed in (1, 2))
         if "features" in quantising:
             first, later = ((2000 * each).astype(np.int16) for each in (first, later))
         np.save(target / f"{kind}.npy", later)
         options: dict[str, Any] = {"name": "net", "updatable": True, "option": "objective=latency"}
         options |= quantising
-        if quantising:
+        if quantising and kind != "units":
             options["calibration"] = first
         for core in cores:
             with tempfile.TemporaryDirectory() as folder:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import numpy as np
 
+from tests.fuzz.graphs.tflite_graph import TfliteGrower
 from tests.unit.compiler.onnx_networks import Net, quantised
 
 WIDTH = 12
@@ -54,6 +55,27 @@ def with_left_weights(seed: int) -> bytes:
     net = _start(seed, 1, 32)
     column = net("Transpose", net("Tanh", net.dense("x", 24, 32)))
     return net.model(net("Transpose", net("MatMul", net.weights(16, 24), column)))
+
+
+def with_unlike_units(seed: int) -> bytes:
+    """Return two dense layers. The first input has a large unit, and so has small weights."""
+    net = _start(seed, 1, 32)
+    weights = net.weights(24, 32)
+    weights[:, 0] /= 300
+    return net.model(net.dense(net("Tanh", net("Gemm", "x", weights, transB=1)), 16, 24))
+
+
+def stretching(seed: int) -> bytes:
+    """Return a TFLite classifier that stretches its input to 0..1, and so may divide by zero."""
+    net = TfliteGrower(np.random.default_rng(seed), quantised=False)
+    x = net.input([1, WIDTH])
+    low = net("REDUCE_MIN", x, [1], table="Reducer", keepDims=True)
+    high = net("REDUCE_MAX", x, [1], table="Reducer", keepDims=True)
+    gain = net("DIV", 1.0, net("SUB", high, low, table="Sub"), table="Div")
+    x = net("MUL", net("SUB", x, low, table="Sub"), gain, table="Mul")
+    x = net("FULLY_CONNECTED", x, net.weights(3, WIDTH), net.weights(3), table="FullyConnected")
+    net.graph.outputs = [net("SOFTMAX", x, table="Softmax", beta=1.0)]
+    return net.graph.file()
 
 
 def autoencoder(seed: int) -> bytes:

@@ -13,9 +13,10 @@ import pytest
 import tinymlaas
 from tests.support.retrained_models import LOG_MEL
 from tinymlaas.client.new_weights import make_weights
+from tinymlaas.contract.models.model import ModelFormat
 from tinymlaas.contract.requests.options import Options
-from tinymlaas.models.onnx.ort import ort
 from tinymlaas.models.quantising import quantised, to_real_values
+from tinymlaas.models.reference import open_reference
 from tinymlaas.module import image
 from tinymlaas.module.archive import read_archive
 from tinymlaas.module.record import read_record
@@ -30,7 +31,7 @@ QUICK = ("int8-m4",)
 def test_there_is_a_module_of_each_kind_for_each_core() -> None:
     kinds = {f"{kind}-{core}" for kind in ("int8", "float", "trees") for core in ("m4", "s3")}
     kinds |= {f"{kind}-m4" for kind in ("int16", "qdq", "stream", "features", "rounded")}
-    assert {each.stem for each in MODULES} >= {*kinds, "branched-rv32"}
+    assert {each.stem for each in MODULES} >= {*kinds, "branched-rv32", "stretch-m4", "units-m4"}
 
 
 @pytest.mark.parametrize(
@@ -43,7 +44,9 @@ def test_a_stored_module_computes_a_retrained_model(
 ) -> None:
     monkeypatch.setenv("TINYMLAAS_STORE", str(tmp_path))
     module, kind = read_archive(path.read_bytes()), path.stem.partition("-")[0]
-    model, x = path.with_name(f"{kind}.onnx"), np.load(path.with_name(f"{kind}.npy"))
+    format = ModelFormat.TFLITE if kind == "stretch" else ModelFormat.ONNX
+    model = path.with_name(f"{kind}.{format}")
+    x = np.load(path.with_name(f"{kind}.npy"))
     from_float = read_record(module).from_float or kind == "rounded"
     options = Options(calibration=x, accept_loss=True) if from_float else Options()
     made = image.decode(image.encode(make_weights(model, module, options).image))
@@ -59,7 +62,7 @@ def test_a_stored_module_computes_a_retrained_model(
     scores = np.concatenate([to_real_values(outputs[-1], last) for outputs in answers])
     if kind == "features":
         x = tinymlaas.compute_features(LOG_MEL, x).reshape(16, 16, 8)
-    session = ort.InferenceSession(model)
-    wanted = [session.run(None, {session.get_inputs()[0].name: row[None]})[-1] for row in x]
-    bound = 1e-5 if kind in ("float", "trees") else 0.03
+    runtime = open_reference(model.read_bytes(), format)
+    wanted = [runtime.run([row[None]])[-1] for row in x]
+    bound = 1e-5 if kind in ("float", "trees", "stretch") else 0.03
     assert np.abs(scores - np.concatenate(wanted)).mean() < bound
