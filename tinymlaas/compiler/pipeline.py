@@ -30,6 +30,7 @@ from tinymlaas.graph import Graph, from_tflite
 from tinymlaas.graph.from_onnx.decompositions.table import DECOMPOSITIONS
 from tinymlaas.graph.from_onnx.reading import OnnxModel
 from tinymlaas.graph.loops import LOOP, unroll_loops
+from tinymlaas.graph.saturation import mark_saturating_operators
 from tinymlaas.graph.while_loops import whiles_to_loops
 from tinymlaas.models.missing_values import model_accepts_nan
 
@@ -52,7 +53,10 @@ def to_graph(data: bytes, fmt: ModelFormat, switches: Switches) -> Graph:
     """
     if fmt is ModelFormat.ONNX:
         return OnnxModel(data).read(None, **_reader_options(switches))
-    return from_tflite.read(data)
+    graph = from_tflite.read(data)
+    if switches.saturate:
+        mark_saturating_operators(graph, by_value=not switches.updatable)
+    return graph
 
 
 def to_decomposed_graph(data: bytes, switches: Switches) -> Graph:

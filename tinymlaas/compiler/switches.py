@@ -60,6 +60,7 @@ class Switches:
     architecture, and on the `capacity`: the bytes for each tree ensemble or SVM.
     `earlier_layers` gives the layers that updatable modules of earlier releases have: no state is
     split, no convolution is cropped, and every ONNX Loop is unrolled.
+    Without `saturate`, TFLite's floats overflow to infinity, as they do in such modules.
     """
 
     objective: Literal["latency", "flash"] = "latency"
@@ -83,6 +84,7 @@ class Switches:
     updatable: bool = False
     capacity: int | None = None
     earlier_layers: bool = False
+    saturate: bool = True
 
     @property
     def overlap(self) -> bool:

@@ -73,11 +73,21 @@ def max_differences(expected: Sequence[Array], actual: Sequence[Array]) -> Array
     return np.stack(found, axis=1)
 
 
+def find_lost_numbers(expected: Sequence[Array], actual: Sequence[Array]) -> Array:
+    """Return which samples and outputs have NaN or infinity where a number is `expected`."""
+    pairs = zip(map(_flatten_rows, expected), map(_flatten_rows, actual), strict=True)
+    return np.stack([(np.isfinite(a) & ~np.isfinite(b)).any(axis=1) for a, b in pairs], axis=1)
+
+
 def pick_nearer(
     expected: Sequence[Array], exact: Sequence[Array], actual: Sequence[Array]
 ) -> tuple[Array, ...]:
-    """For each sample and output, pick whichever reference result is closer to the module's."""
+    """For each sample and output, pick whichever reference result is closer to the module's.
+
+    The `exact` result never replaces a number by NaN or infinity.
+    """
     better = max_differences(exact, actual) < max_differences(expected, actual)
+    better &= ~find_lost_numbers(expected, exact)
     found = tuple(each.copy() for each in expected)
     for number, each in enumerate(found):
         each[better[:, number]] = exact[number][better[:, number]]

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import numpy as np
 
-from tinymlaas.contract.compiler_names import TFLM, TFLM_ARM
+from tinymlaas.contract.compiler_names import TFLM, TFLM_ARM, WEIGHTS_BLOCK
 from tinymlaas.contract.errors import Failure, MachineFault, Rejection, TinymlaasError
 from tinymlaas.contract.job.jobs import CandidateJob
 from tinymlaas.contract.models.model import ModelFormat, ModelSummary
@@ -48,6 +48,7 @@ from tinymlaas.verify.reference.budget import GOLDEN_SAMPLES
 from tinymlaas.verify.reference.mixed_models import has_quantised_layers
 from tinymlaas.verify.reference.noisy_models import is_flat
 from tinymlaas.verify.reference.runners import FLOAT64, ModelFiles
+from tinymlaas.verify.reference.singularities import Singularity
 from tinymlaas.verify.sample_errors import Errors, max_differences, pick_nearer, sample_errors
 from tinymlaas.verify.tied_classes import accept_tied_classes
 from tinymlaas.workers.build.arena_comparison import ArenaView
@@ -72,6 +73,7 @@ from tinymlaas.workers.build.reference_outputs import (
     measure_tolerance,
     run_in_float64,
 )
+from tinymlaas.workers.build.undefined_answers import DefinedAnswers, keep_defined_answers
 from tinymlaas.workers.build.weak_checks import flat_outputs, name_unseen_classes, unfilled_warning
 from tinymlaas.workers.compilers.interface import Compiler
 
@@ -106,15 +108,23 @@ class Verdict:
 class ComparisonResult:
     """A module's errors on the samples that passed, excluding the `inconclusive` ones.
 
-    `by_float64` says that some passed only against float64. `remark` is for the user.
+    `by_float64` says that some passed only against float64. `remarks` are for the user.
     `layers_on_host` is as in `Coverage`.
     """
 
     numerics: Numerics
     inconclusive: int = 0
     by_float64: bool = False
-    remark: str = ""
+    remarks: tuple[str, ...] = ()
     layers_on_host: bool = False
+
+    def with_left_out(self, defined: DefinedAnswers) -> ComparisonResult:
+        """Return the result with the inputs that were not compared, and the remark on them."""
+        return replace(
+            self,
+            inconclusive=self.inconclusive + defined.left_out,
+            remarks=(*self.remarks, defined.remark),
+        )
 
 
 @dataclass(frozen=True)
@@ -122,7 +132,8 @@ class Verifier:
     """Checks the outputs that a job's module computed on `machine` against the reference.
 
     Without the `compiler`, no layers can be compared. `say` reports progress. `classes` are the
-    names of the model's classes, if it has any.
+    names of the model's classes, if it has any. A difference is inconclusive if the input has the
+    singularity `excused`, or a worse one.
     """
 
     job: CandidateJob
@@ -133,6 +144,7 @@ class Verifier:
     machine: str
     say: Callable[[str], None]
     classes: tuple[str, ...] = ()
+    excused: Singularity = Singularity.OVERFLOW
 
     @property
     def _summary(self) -> ModelSummary:
@@ -144,7 +156,10 @@ class Verifier:
         Raises:
             Failure: they are wrong; names the layer where that can be found.
         """
-        reference = self._accept_ties(reference, outputs)
+        whole = self._accept_ties(reference, outputs)
+        defined = self._keep_defined(whole, outputs, generated=True)
+        reference = defined.reference
+        outputs = defined.outputs
         golden = self._golden_to_store(reference, outputs)
         got = outputs[: golden.samples]
         expected = split_samples(golden.outputs, golden.samples)
@@ -172,7 +187,8 @@ class Verifier:
                 name += f" and {FLOAT64}"
         by_outputs = is_mixed(self._summary) and (stepwise is None or layers is None)
         found = {"export": export, "outputs_only": by_outputs}
-        coverage = self._build_coverage(reference, further).model_copy(update=found)
+        coverage = self._build_coverage(whole, further.with_left_out(defined))
+        coverage = coverage.model_copy(update=found)
         return Verdict(name + BY_OUTPUTS * by_outputs, numerics, golden, coverage, layers)
 
     def _prepare_reruns(
@@ -225,6 +241,26 @@ class Verifier:
             return reference
         accepted = accept_tied_classes(reference.vectors.outputs, stack(outputs))
         return replace(reference, vectors=replace(reference.vectors, outputs=accepted))
+
+    def _keep_defined(
+        self, reference: Reference, outputs: Outputs, *, generated: bool
+    ) -> DefinedAnswers:
+        """Leave out the inputs without a defined answer; fail a module that does not saturate."""
+        if self.exact and reference.facts.exact:
+            return DefinedAnswers(reference, outputs)
+        # The code of a released updatable module does not saturate, and must still take weights.
+        updatable = self.job.task.options.get(WEIGHTS_BLOCK) == "on"
+        excused = Singularity.SATURATED if updatable else self.excused
+        defined = keep_defined_answers(
+            self.files, reference, outputs, excused=excused, generated=generated
+        )
+        if generated and defined.unsaturated:
+            raise OutputMismatch(
+                f"{self.job.compiler} gives different results from {reference.name}: NaN or "
+                f"infinity on {self.machine} for {defined.unsaturated} of {len(outputs)} inputs, "
+                "which are flat or silent, where the reference gives numbers"
+            )
+        return defined
 
     def _golden_to_store(self, reference: Reference, outputs: Outputs) -> Vectors:
         """Choose the golden vectors for a module; one with state gets more, if they pass."""
@@ -314,16 +350,20 @@ class Verifier:
             OutputMismatch: its `outputs` for the inputs of `reference` are wrong.
         """
         reference = self._accept_ties(reference, outputs)
-        vectors, golden = reference.vectors, reference.golden
+        defined = self._keep_defined(reference, outputs, generated=True)
+        vectors = defined.reference.vectors
+        golden = defined.reference.golden
         bounds = [
             each and max(each, room) for each in self._tolerances(reference, [vectors.outputs])
         ]
-        found = self._check_each(reference, vectors, outputs, golden, sequence=True, bounds=bounds)
-        return self._build_coverage(reference, found)
+        found = self._check_each(
+            reference, vectors, defined.outputs, golden, sequence=True, bounds=bounds
+        )
+        return self._build_coverage(reference, found.with_left_out(defined))
 
     def _build_coverage(self, reference: Reference, found: ComparisonResult) -> Coverage:
         facts, vectors = reference.facts, reference.vectors
-        remarks = [facts.remark, found.remark, unfilled_warning(self._summary, vectors.samples)]
+        remarks = [facts.remark, *found.remarks, unfilled_warning(self._summary, vectors.samples)]
         unseen, detector = name_unseen_classes(self._summary, vectors.outputs, self.classes)
         return Coverage(
             inputs=vectors.samples,
@@ -351,11 +391,15 @@ class Verifier:
             Failure: they are wrong.
         """
         reference = self._accept_ties(reference, outputs)
+        defined = self._keep_defined(reference, outputs, generated=False)
+        reference = defined.reference
+        outputs = defined.outputs
         stepwise = self._verify_layer_by_layer(reference, outputs, golden, sequence=False)
         if stepwise is not None:
-            return stepwise[0]
+            return stepwise[0].with_left_out(defined)
         linked = self._summary.stateful
-        return self._check_each(reference, reference.vectors, outputs, golden, sequence=linked)
+        found = self._check_each(reference, reference.vectors, outputs, golden, sequence=linked)
+        return found.with_left_out(defined)
 
     def _tolerances(self, reference: Reference, expected: Outputs) -> list[float]:
         bounds = tolerances(
@@ -448,7 +492,10 @@ class Verifier:
         same = compare([vectors.outputs], [got], bounds).bit_exact
         counted = Errors(np.where(beyond, 0.0, errors.absolute), errors.scale)
         return ComparisonResult(
-            _worst_case_numerics(counted, bounds, bit_exact=same), doubtful.size, by_float64, remark
+            _worst_case_numerics(counted, bounds, bit_exact=same),
+            doubtful.size,
+            by_float64,
+            (remark,),
         )
 
     def _verify_layer_by_layer(

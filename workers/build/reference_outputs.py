@@ -37,6 +37,7 @@ from tinymlaas.verify.reference.inner_tensors import InnerTensors
 from tinymlaas.verify.reference.jobs import Effort, GoldenVectors
 from tinymlaas.verify.reference.rounding_tolerance import measure_summation_error
 from tinymlaas.verify.reference.runners import ModelFiles
+from tinymlaas.verify.reference.singularities import find_singularities
 from tinymlaas.workers.build.model_inspection import check_size_limits
 
 _FACTS = "facts"
@@ -191,6 +192,16 @@ def rank_samples(files: ModelFiles, samples: Sequence[Sequence[Array]], count: i
     except (Rejection, CompilerCrashed):  # the comparison that follows reports it
         return []
     return [number for number in dict.fromkeys(found) if 0 <= number < len(samples)][:count]
+
+
+def rate_singularities(files: ModelFiles, vectors: Vectors) -> list[int]:
+    """Return the `Singularity` of each input; 0 if the reference cannot show its tensors."""
+    samples = split_samples(vectors.inputs, vectors.samples)
+    try:
+        found = sandbox.call(find_singularities, files, samples, **_sandbox_job(files))
+    except (Rejection, CompilerCrashed):
+        found = []
+    return found if len(found) == len(samples) else [0] * len(samples)
 
 
 def measure_tolerance(files: ModelFiles, name: str, vectors: Vectors, *, sequence: bool) -> Array:

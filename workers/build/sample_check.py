@@ -143,7 +143,7 @@ def compare_on_samples(
         inconclusive=found.inconclusive,
         numerics=found.numerics,
         unvaried=flat_outputs(model.summary, [np.concatenate(pair) for pair in pairs], exact=exact),
-        remarks=(*remarks, *filter(None, [reference.facts.remark, found.remark])),
+        remarks=(*remarks, *filter(None, [reference.facts.remark, *found.remarks])),
         work=measure_sample_work(first.total if first else None, *timed, given=True),
         won=list_winning_classes(
             model.summary, reference.vectors.outputs, read_record(archive).classes

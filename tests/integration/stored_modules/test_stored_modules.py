@@ -11,7 +11,7 @@ import numpy as np
 import pytest
 
 import tinymlaas
-from tests.support.retrained_models import LOG_MEL
+from tests.support.retrained_models import LOG_MEL, stretching
 from tinymlaas.client.new_weights import make_weights
 from tinymlaas.contract.models.model import ModelFormat
 from tinymlaas.contract.requests.options import Options
@@ -22,7 +22,11 @@ from tinymlaas.module.archive import read_archive
 from tinymlaas.module.record import read_record
 from tinymlaas.module.updatable import linked_weights
 from tinymlaas.settings import from_environment
+from tinymlaas.storage import keys
+from tinymlaas.storage.memory import MemoryStore
+from tinymlaas.tools.audit.recheck import _recheck_archive
 from tinymlaas.workers.build.image_of_weights import run_weights_image
+from tinymlaas.workers.build.output_verification import OutputMismatch
 
 MODULES = sorted(Path(__file__).parent.glob("*/*.zip"))
 QUICK = ("int8-m4",)
@@ -66,3 +70,12 @@ def test_a_stored_module_computes_a_retrained_model(
     wanted = [runtime.run([row[None]])[-1] for row in x]
     bound = 1e-5 if kind in ("float", "trees", "stretch") else 0.03
     assert np.abs(scores - np.concatenate(wanted)).mean() < bound
+
+
+@pytest.mark.slow
+def test_recheck_finds_a_released_module_that_gives_nan_for_flat_inputs() -> None:
+    module = read_archive((Path(__file__).parent / "2027-01" / "stretch-m4.zip").read_bytes())
+    store = MemoryStore()
+    store.put(keys.blob_of(stretching(1)), stretching(1))
+    with pytest.raises(OutputMismatch, match="flat or silent"):
+        _recheck_archive(module, store, MemoryStore(), from_environment().toolchain_cache)

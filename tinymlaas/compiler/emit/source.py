@@ -12,7 +12,11 @@ from tinymlaas.compiler.emit.large_arrays import PREAMBLE, define_large, is_larg
 from tinymlaas.compiler.kernels.common.code import Constant, KernelCode, define_c_array
 from tinymlaas.compiler.kernels.common.library import inline_library_files, library_file_paths
 from tinymlaas.compiler.kernels.common.updatable import packed_constants, updatable_kernels
-from tinymlaas.compiler.layers.finite_checks import find_checked_inputs, find_checked_states
+from tinymlaas.compiler.layers.finite_checks import (
+    find_checked_inputs,
+    find_checked_states,
+    find_saturating_states,
+)
 from tinymlaas.compiler.layers.history import HistoryLayer, history_init_steps
 from tinymlaas.compiler.layers.steps import Program, Step
 from tinymlaas.compiler.memory.arena import Layout
@@ -148,7 +152,7 @@ def emit(module: Module) -> str:
     before = list(_emit_input_check(module))
     after = list(_emit_state_check(module))
     if before or after:
-        files.append("nn_finite.h")
+        files.append("nn_huge.h" if find_saturating_states(module.program) else "nn_finite.h")
     defines = ""
     if module.multiplier is not None and "nn_filters_s8.c" in files:
         defines = f"#define NN_MULTIPLIER {module.multiplier:#x}\n"
@@ -287,8 +291,11 @@ def _emit_state_check(module: Module) -> Iterator[str]:
 
 def _non_finite_condition(module: Module, numbers: Iterable[int]) -> str:
     values = module.program.values
+    saturating = find_saturating_states(module.program)
+    tests = {n: "nn_none_huge" if n in saturating else "nn_all_finite" for n in numbers}
     return " || ".join(
-        f"!nn_all_finite({_value_address(module, n)}, {values[n].nbytes // 4}u)" for n in numbers
+        f"!{test}({_value_address(module, n)}, {values[n].nbytes // 4}u)"
+        for n, test in tests.items()
     )
 
 

@@ -8,11 +8,18 @@ import numpy as np
 
 from tinymlaas.compiler.layers import MoveLayer, ReshapeLayer, ScatterLayer
 from tinymlaas.compiler.layers.classical import TreesLayer
-from tinymlaas.compiler.layers.float32 import ActivationF32Layer, BinaryF32Layer, SoftmaxF32Layer
+from tinymlaas.compiler.layers.float32 import (
+    ActivationF32Layer,
+    BinaryF32Layer,
+    ConvolutionF32,
+    SoftmaxF32Layer,
+)
 from tinymlaas.compiler.layers.history import HistoryLayer
 from tinymlaas.compiler.layers.indexing import GatherLayer, ScatterNdLayer, UnquantisedLayer
+from tinymlaas.compiler.layers.loop import with_body_layers
 from tinymlaas.compiler.layers.steps import Program, Step
 from tinymlaas.contract.tensors import DType
+from tinymlaas.models.float_limits import FLOAT_MAX, has_huge_values
 
 _COPIES = (ReshapeLayer, MoveLayer, HistoryLayer, GatherLayer, ScatterLayer, ScatterNdLayer)
 
@@ -49,6 +56,34 @@ def find_checked_states(program: Program) -> list[int]:
             if number in computed or any(number in step.outputs for step in later):
                 found.append(number)
     return found
+
+
+def find_saturating_states(program: Program) -> set[int]:
+    """Return the checked states that an overflow leaves huge but finite; see `graph.saturation`.
+
+    A state that starts at a huge constant, as a running minimum may, is left out.
+    """
+    if not (states := set(find_checked_states(program))):
+        return states
+    reached = {n for step in filter(_saturates, program.steps) for n in step.outputs}
+    reached |= {
+        n for x in _find_dependent_steps(program, reached, lambda _: True) for n in x.outputs
+    }
+    huge = {
+        number
+        for number, value in program.values.items()
+        if any(x is not None and has_huge_values(x) for x in (value.data, value.initial))
+    }
+    readers = _find_dependent_steps(program, huge, _keeps_elements_apart)
+    huge |= {n for step in filter(_keeps_elements_apart, readers) for n in step.outputs}
+    return (states & reached) - huge
+
+
+def _saturates(step: Step) -> bool:
+    layers = (
+        x for x in with_body_layers(step.layer) if isinstance(x, BinaryF32Layer | ConvolutionF32)
+    )
+    return any(layer.bounds[1] == FLOAT_MAX for layer in layers)
 
 
 def _find_states(program: Program) -> list[int]:

@@ -19,6 +19,7 @@ from tinymlaas.compiler.lower.variables import Variables
 from tinymlaas.contract.tensors import DType
 from tinymlaas.graph import ABSENT, Affine, Graph, Operator, Tensor
 from tinymlaas.graph.operators import ACTIVATION, CLAMPS, FUSED, FUSED_TANH
+from tinymlaas.graph.saturation import SATURATES
 from tinymlaas.models.arrays import Array
 
 LAYER = "LAYER"
@@ -156,7 +157,12 @@ class Context:
             raise CannotLower(f"input shape {source} does not match output shape {target}")
 
     def bounds(self) -> Bounds:
-        """Return the bounds of the operator's fused activation."""
+        """Return the bounds of the operator's fused activation; finite ones if it saturates."""
+        low, high = self._activation_bounds()
+        least, largest = self.operator.option(SATURATES) or UNBOUNDED
+        return max(low, least), min(high, largest)
+
+    def _activation_bounds(self) -> Bounds:
         if not (fused := self.operator.option(FUSED)):
             return UNBOUNDED
         if (name := _FUSED_NAMES.get(fused, str(fused))) not in CLAMPS:

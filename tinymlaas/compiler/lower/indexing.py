@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from math import prod
 
+from tinymlaas.compiler.layers.float32 import UNBOUNDED, ActivationF32Layer
 from tinymlaas.compiler.layers.indexing import GatherLayer, MinMaxLayer, ScatterNdLayer
 from tinymlaas.compiler.lower.context import Context
 from tinymlaas.compiler.lower.data_movement import common_itemsize
@@ -28,7 +29,14 @@ def lower_min_max_reduction(context: Context) -> None:
         index = require_type(context.output(), *_POSITIONS)
     else:
         common_itemsize(context.input(), context.output())
-    context.add(MinMaxLayer(kept, reduced, name.endswith("MAX"), dtype, index))
+    layer = MinMaxLayer(kept, reduced, name.endswith("MAX"), dtype, index)
+    if context.bounds() == UNBOUNDED:
+        context.add(layer)
+        return
+    extreme = context.new_tensor("extreme", context.output().shape, dtype)
+    context.add(layer, outputs=[extreme])
+    clamp = ActivationF32Layer("clamp", prod(extreme.shape), bounds=context.bounds())
+    context.add(clamp, [extreme])
 
 
 def lower_logical_reduction(context: Context) -> None:

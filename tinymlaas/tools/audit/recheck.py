@@ -7,6 +7,8 @@ from collections.abc import Iterator
 from enum import StrEnum
 from pathlib import Path
 
+import numpy as np
+
 from tinymlaas import sandbox
 from tinymlaas.contract.base import Model
 from tinymlaas.contract.codes import Code
@@ -35,6 +37,7 @@ from tinymlaas.tools.audit.affected import Module
 from tinymlaas.tools.modules import installed_compiler
 from tinymlaas.verify.reference import budget
 from tinymlaas.verify.reference.runners import ModelFiles
+from tinymlaas.verify.reference.singularities import Singularity
 from tinymlaas.verify.replay.archive_run import run_archive
 from tinymlaas.verify.run_job import RunFailed, RunTimedOut
 from tinymlaas.workers.build.arena_comparison import ArenaView
@@ -137,7 +140,16 @@ def _recheck_archive(
         archive, reference.samples, cache, thorough=True, runners=installed_compiler, shown=shown
     )
     exact = before is not None and before.numerics.tolerance == 0
-    judge = Verifier(job, files, None, exact, cache, ran.machine, lambda _: None)
+    judge = Verifier(
+        job,
+        files,
+        None,
+        exact,
+        cache,
+        ran.machine,
+        lambda _: None,
+        excused=_choose_excused(archive, files),
+    )
     expected = split_samples(reference.vectors.outputs, reference.vectors.samples)
     outputs = [[*own, *rest[len(own) :]] for own, rest in zip(ran.outputs, expected, strict=True)]
     coverage = judge.reverify(reference, outputs, before.numerics.tolerance if before else 0.0)
@@ -149,6 +161,19 @@ def _recheck_archive(
         *([_OVERLAP] if _io_overlaps(manifest) else []),
         *overflow_notes,
     )
+
+
+def _choose_excused(archive: Archive, files: ModelFiles) -> Singularity:
+    """Return the least singularity that excuses a difference from the reference.
+
+    Earlier releases did not stop TFLite's floats at the largest one, and stored the resulting NaN
+    as a golden output. An overflowing sum does not excuse such a module.
+    """
+    summary = files.summary
+    if summary.format is ModelFormat.ONNX or summary.stateful or not archive.manifest.verification:
+        return Singularity.OVERFLOW
+    is_finite = all(np.isfinite(each).all() for each in decode_golden(archive.members).outputs)
+    return Singularity.OVERFLOW if is_finite else Singularity.UNDEFINED
 
 
 def _check_sums(archive: Archive, files: ModelFiles) -> tuple[str, ...]:

@@ -37,7 +37,7 @@ from tinymlaas.verify.reference.mixed_models import (
     choose_reference_type,
     is_mixed_tflite,
 )
-from tinymlaas.verify.reference.streams import StreamReference
+from tinymlaas.verify.reference.streams import StreamReference, find_state_limit
 
 _MAX_CALLS = 300_000  # of Python functions in ONNX's evaluator, about a quarter of a second
 _MAX_FLOAT64_CALLS = 5 * _MAX_CALLS
@@ -144,7 +144,12 @@ class RuntimeFactory:
 
     def _wrap_model(self, model: Reference) -> Reference:
         if self._stream is not None:
-            model = StreamReference(model, self._stream, variables=self._summary.stateful)
+            model = StreamReference(
+                model,
+                self._stream,
+                variables=self._summary.stateful,
+                limit=find_state_limit(self._summary),
+            )
         return model if self._front_end is None else FrontEndReference(model, self._front_end)
 
     def openers_by_priority(self) -> list[Callable[..., Reference]]:

@@ -13,6 +13,7 @@ from tinymlaas.contract.errors import UnsupportedModel
 from tinymlaas.contract.models.model import ModelSummary
 from tinymlaas.contract.tensors import DType
 from tinymlaas.models.arrays import Array
+from tinymlaas.models.float_limits import has_huge_values
 from tinymlaas.models.numerics import compare, is_discrete, is_within, tolerances
 from tinymlaas.verify.reference import budget
 from tinymlaas.verify.reference.activity import Watch, pick_by_coverage
@@ -112,7 +113,18 @@ class InputSearch:
             room = budget.extra_count(summary) - len(further)
             further += self._sweep_logit(pool, min(room, _MAX_SWEPT))
         samples = [trial.sample for trial in further[: budget.extra_count(summary)]]
-        golden = self._choose_golden_inputs(novel if replace_golden else [], pool)
+        usual, edges = self._drawing.generate_golden_inputs(budget.GOLDEN_SAMPLES)
+        ordinary = []
+        for edge in edges:
+            outputs = self._try_sample(edge)
+            # Golden outputs share one range, so a huge one would let a self-test accept anything.
+            if outputs and any(map(has_huge_values, outputs)):
+                samples = [edge, *samples][: budget.extra_count(summary)]
+                needed += bool(needed)
+            elif outputs:
+                ordinary.append(edge)
+        golden = [*usual[: len(usual) - len(ordinary)], *ordinary]
+        golden = self._improve_golden_inputs(golden, novel if replace_golden else [], pool)
         return ChosenInputs(golden, samples, needed if next(points, None) is None else NEVER)
 
     def choose_stream_windows(self) -> list[Sample]:
@@ -293,11 +305,10 @@ class InputSearch:
             found |= {(number, *each) for each in enumerate(values.tolist())}
         return found
 
-    def _choose_golden_inputs(self, novel: list[Trial], pool: list[Trial]) -> list[Sample]:
-        """Choose the golden inputs, replacing those with near-equal outputs by `novel` ones."""
-        usual, edges = self._drawing.generate_golden_inputs(budget.GOLDEN_SAMPLES)
-        edges = [each for each in edges if self._try_sample(each) is not None]
-        golden = [*usual[: len(usual) - len(edges)], *edges]
+    def _improve_golden_inputs(
+        self, golden: list[Sample], novel: list[Trial], pool: list[Trial]
+    ) -> list[Sample]:
+        """Return the `golden` inputs, replacing those with near-equal outputs by `novel` ones."""
         outputs = [self._try_sample(each) for each in golden]
         spare = iter(pool)
         for place, found in enumerate(outputs):

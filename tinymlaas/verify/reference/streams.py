@@ -10,16 +10,24 @@ from collections.abc import Iterable, Iterator, Sequence
 import numpy as np
 
 from tinymlaas.contract.front_ends.stream import Stream
+from tinymlaas.contract.models.model import ModelFormat, ModelSummary
 from tinymlaas.contract.tensors import TensorSpec
 from tinymlaas.models.arrays import Array
+from tinymlaas.models.float_limits import FLOAT_MAX, HUGE, has_singular_operators
 from tinymlaas.models.reference import Reference
 
 
 class StreamReference:
     """A reference runtime that takes one hop per call, as a streaming module does."""
 
-    def __init__(self, model: Reference, stream: Stream, *, variables: bool) -> None:
-        """Wrap a freshly reset reference `model`, which may have stateful `variables`."""
+    def __init__(
+        self, model: Reference, stream: Stream, *, variables: bool, limit: float = np.inf
+    ) -> None:
+        """Wrap a freshly reset reference `model`, which may have stateful `variables`.
+
+        A state has overflowed once its magnitude reaches the `limit`.
+        """
+        self._limit = np.float32(limit)
         self._model, self._stream = model, stream
         self._has_variables = variables
         self._restarts = variables and stream.overlaps
@@ -57,19 +65,26 @@ class StreamReference:
         return shown + kept_tensors
 
     def _has_overflowed(self, given: int, computed: int) -> bool:
-        """Return whether a state is not finite, and is computed from itself, unlike a cache."""
+        """Return whether a state is past the limit, and unlike a cache depends on itself."""
         state = self._inputs[given]
-        if self._has_variables or np.isfinite(state).all():
+        if self._has_variables or (np.abs(state) < self._limit).all():
             return False
         inputs = [np.full_like(x, 0.7) if x.dtype.kind == "f" else x for x in self._inputs]
         first = [x if at in self._stream.given else np.zeros_like(x) for at, x in enumerate(inputs)]
-        if np.isinf(self._model.run(first)[computed]).any():
+        if (np.abs(self._model.run(first)[computed]) >= self._limit).any():
             return False  # it starts at infinity
         results = []
         for probe in (0.25, 0.5):
             inputs[given] = np.full_like(state, probe)
             results.append(self._model.run(inputs)[computed].copy())
         return bool(((results[0] != results[1]) & (results[0] != 0.25)).any())
+
+
+def find_state_limit(summary: ModelSummary) -> float:
+    """Return the magnitude of a state that has overflowed. TFLite's floats seldom get infinite."""
+    if summary.format is ModelFormat.ONNX:
+        return np.inf
+    return HUGE if has_singular_operators(summary) else FLOAT_MAX
 
 
 def split_into_hops(samples: Iterable[Sequence[Array]], stream: Stream) -> Iterator[list[Array]]:

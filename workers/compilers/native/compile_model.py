@@ -84,9 +84,10 @@ def encode_model(
     try:
         return encode_constants(layout, _make_program(data, fmt, switches, summary))
     except UnsupportedModel:
-        with suppress(UnsupportedModel):  # the module may be of an earlier release
-            earlier = replace(switches, earlier_layers=True)
-            return encode_constants(layout, _make_program(data, fmt, earlier, summary))
+        for earlier_layers in (False, True):  # the module may be of an earlier release
+            earlier = replace(switches, saturate=False, earlier_layers=earlier_layers)
+            with suppress(UnsupportedModel):
+                return encode_constants(layout, _make_program(data, fmt, earlier, summary))
         raise
 
 

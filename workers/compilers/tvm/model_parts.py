@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any
 
 from tinymlaas.compiler.layers import DelegatedLayer
 from tinymlaas.compiler.layers.steps import Program
-from tinymlaas.compiler.pipeline import to_program
+from tinymlaas.compiler.pipeline import to_graph, to_program
 from tinymlaas.compiler.switches import Switches
 from tinymlaas.contract.errors import UnsupportedModel
 from tinymlaas.contract.models.model import ModelFormat
@@ -99,7 +99,8 @@ class TfliteParts:
 
     def lower_with_placeholders(self, foreign: Mapping[int, str]) -> Program:
         """Lower the TFLite model, leaving `foreign` and unsupported operators to TVM."""
-        return to_program(from_tflite.read(self.data), self._switches, foreign=foreign)
+        graph = to_graph(self.data, ModelFormat.TFLITE, self._switches)
+        return to_program(graph, self._switches, foreign=foreign)
 
     def subgraph(self, inputs: Sequence[Any], outputs: Sequence[Any]) -> bytes:
         """Extract the TFLite subgraph that computes the tensors `outputs` from `inputs`."""

@@ -28,6 +28,7 @@ from tinymlaas.compiler.lower.resizing import nearest_indices
 from tinymlaas.contract.errors import UnsupportedModel
 from tinymlaas.graph import Graph
 from tinymlaas.graph.from_tflite import read
+from tinymlaas.graph.saturation import SATURATES, mark_saturating_operators
 from tinymlaas.models.tflite.editing import pack, unpack
 from tinymlaas.models.tflite.model import TfliteTensor, read_tflite
 from tinymlaas.workers.compilers.tvm.supported_operators import TFLITE_MOVES
@@ -37,6 +38,7 @@ from tinymlaas.workers.compilers.tvm.tflite_operator_fixes import batch_matmul, 
 def import_tflite(data: bytes) -> tvm.IRModule:
     """Return the Relax module of a TFLite model. Raises whatever TVM's importer raises."""
     ours, tensors = read(data), read_tflite(data).graphs[0].tensors
+    mark_saturating_operators(ours)
     model = tflite.Model.GetRootAs(_with_unique_tensor_names(data, tensors))
     return from_tflite(model, op_converter=partial(_Converter, ours))
 
@@ -81,6 +83,8 @@ class _Converter(OperatorConverter):  # type: ignore[misc]
             expr = convert(op=op)
         if expr is None or len(context.operator.outputs) != 1:
             return expr
+        if bounds := context.operator.option(SATURATES):
+            expr = relax.op.clip(expr, *bounds)
         expr = self.bb.normalize(expr)
         dtype, made = context.output().type_name.lower(), getattr(expr.ty, "dtype", None)
         return expr if made is None or str(made) == dtype else relax.op.astype(expr, dtype)

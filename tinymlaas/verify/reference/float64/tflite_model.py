@@ -14,12 +14,17 @@ import numpy as np
 
 from tinymlaas.contract.errors import UnsupportedModel
 from tinymlaas.models.arrays import Array
+from tinymlaas.models.float_limits import FLOAT_MAX
 from tinymlaas.models.tflite.editing import unpack
 from tinymlaas.models.tflite.model import constant_bytes, read_tflite
 from tinymlaas.verify.reference.float64 import widen, windows
 
 # By the numbers of ActivationFunctionType in schema.fbs: none, ReLU, ReLU from -1 to 1, ReLU6.
 _FUSED = {1: (0.0, np.inf), 2: (-1.0, 1.0), 3: (0.0, 6.0)}
+_SATURATING = {
+    *("ADD", "AVERAGE_POOL_2D", "CONV_2D", "DEPTHWISE_CONV_2D", "DIV", "FULLY_CONNECTED"),
+    *("MAX_POOL_2D", "MUL", "SUB"),
+}
 _SAME = 0
 _MIN_NORM = 1e-6
 
@@ -67,6 +72,8 @@ class Interpreter:
             results = _OPERATORS[operator.name](_Node(options, shapes[0]), *operands)
             if fused := getattr(options, "fusedActivationFunction", 0):
                 results = np.clip(results, *_FUSED[fused])
+            if operator.name in _SATURATING and results.dtype.kind == "f":
+                results = np.clip(results, -FLOAT_MAX, FLOAT_MAX)
             several = results if isinstance(results, list) else [results]
             for number, shape, result in zip(operator.outputs, shapes, several, strict=True):
                 values[number] = np.reshape(result, shape)

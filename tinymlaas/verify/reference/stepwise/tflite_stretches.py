@@ -24,7 +24,7 @@ from tinymlaas.verify.reference.stepwise.rules import (
     Rule,
     Samples,
 )
-from tinymlaas.verify.reference.streams import StreamReference
+from tinymlaas.verify.reference.streams import StreamReference, find_state_limit
 
 Promises = Collection[tuple[str, str]]
 """The type and name of each operator for which a compiler promises TFLM's bits."""
@@ -174,7 +174,8 @@ class TfliteStretches:
         reference: Reference = self._interpreter
         if (stream := self._summary.stream) is not None:
             variables = self._summary.unstreamed().stateful
-            reference = StreamReference(reference, stream, variables=variables)
+            limit = find_state_limit(self._summary)
+            reference = StreamReference(reference, stream, variables=variables, limit=limit)
         reference.reset()
         self._noise = noise
         found = []

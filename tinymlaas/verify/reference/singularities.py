@@ -1,0 +1,84 @@
+"""Finds the inputs on which a model computes NaN or infinity between its operators."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from enum import IntEnum
+from typing import NamedTuple
+
+import numpy as np
+
+from tinymlaas.contract.models.model import ModelFormat
+from tinymlaas.models.arrays import Array
+from tinymlaas.models.float_limits import has_huge_values
+from tinymlaas.models.reference import list_places
+from tinymlaas.models.tflite.model import read_tflite
+from tinymlaas.verify.reference.runners import ModelFiles, RuntimeFactory
+
+# Parts of operators' names in either format, in lower case.
+_TO_INTEGERS = ("cast", "quantize")
+_SUMMING = ("average", "conv", "fully", "gemm", "gru", "lstm", "matmul", "mean", "sum", "while")
+_COMPARING = ("clip", "max", "min", "relu", "sigmoid", "sign", "tanh", "topk")
+_GROWING = ("mul", "square")
+
+
+class Singularity(IntEnum):
+    """What a model computes for one input, from the harmless to the worst."""
+
+    NONE = 0
+    SATURATED = 1
+    """A tensor is huge or infinite, and the format defines all that follows."""
+    OVERFLOW = 2
+    """Huge numbers are summed, whose order then matters, or are made integers."""
+    UNDEFINED = 3
+    """NaN is compared or made an integer, which runtimes do differently; or a product overflows."""
+
+
+class _Operator(NamedTuple):
+    kind: str
+    inputs: Sequence[object]
+    outputs: Sequence[object]
+
+
+def find_singularities(files: ModelFiles, samples: Sequence[Sequence[Array]]) -> list[int]:
+    """Return the `Singularity` of each of a sequence of `samples`.
+
+    Raises:
+        UnsupportedModel: the reference cannot run the model, or show its tensors.
+    """
+    operators = _list_operators(files)
+    places = list_places(files.static, files.summary.format)
+    names = [operators[layer].outputs[output] for layer, output in places]
+    runtime = RuntimeFactory(files, samples[0]).open_standard(keep=places)
+    found = []
+    for sample in samples:
+        tensors = dict(zip(names, runtime.run(sample)[len(files.summary.outputs) :], strict=True))
+        huge = {name for name, x in tensors.items() if has_huge_values(x)}
+        nan = {name for name, x in tensors.items() if x.dtype.kind == "f" and np.isnan(x).any()}
+        found.append(int(max((_rate(each, huge, nan) for each in operators), default=0)))
+    return found
+
+
+def _rate(operator: _Operator, huge: set[object], nan: set[object]) -> Singularity:
+    def is_one_of(*parts: str) -> bool:
+        return any(part in operator.kind.lower() for part in parts)
+
+    reads_huge = not huge.isdisjoint(operator.inputs)
+    writes_huge = not huge.isdisjoint(operator.outputs)
+    if not nan.isdisjoint(operator.inputs) and is_one_of(*_COMPARING, *_TO_INTEGERS, *_SUMMING):
+        return Singularity.UNDEFINED
+    if writes_huge and not reads_huge and is_one_of(*_GROWING):
+        return Singularity.UNDEFINED
+    if reads_huge and is_one_of(*_SUMMING, *_TO_INTEGERS):
+        return Singularity.OVERFLOW
+    return Singularity.SATURATED if writes_huge else Singularity.NONE
+
+
+def _list_operators(files: ModelFiles) -> list[_Operator]:
+    if files.summary.format is ModelFormat.TFLITE:
+        operators = read_tflite(files.static).graphs[0].operators
+        return [_Operator(each.name, each.inputs, each.outputs) for each in operators]
+    from tinymlaas.models.onnx.graph import parse_onnx
+
+    nodes = parse_onnx(files.static).graph.node
+    return [_Operator(each.op_type, list(each.input), list(each.output)) for each in nodes]
