@@ -235,6 +235,8 @@ class Consumer(Reconnector):
         # On a first delivery the client has set this header, so it may hold anything.
         counted = headers.get("x-delivery-count", 0)
         wanted = next(each for each in self._subscriptions if each.queue == source)
+        if wanted.exchange is None:  # a private queue delivers without the majority
+            self._on_work_done()
         delivery = Delivery(
             AckToken(source, self.epoch, method.delivery_tag),
             body,

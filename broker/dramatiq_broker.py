@@ -68,7 +68,7 @@ class QuorumBroker(RabbitmqBroker):  # type: ignore[misc]
         )
         self.nodes = Nodes(url, name)
         self.turned_at: dict[str, float] = {}
-        self._limited = limited
+        self.is_limited = limited
 
     def last_consumer_loop_time(self) -> float:
         """Return when the slowest consumer last ran its loop, in `time.monotonic` seconds.
@@ -98,10 +98,10 @@ class QuorumBroker(RabbitmqBroker):  # type: ignore[misc]
         return dict(task_arguments(f"{queue_name}.XQ"))
 
     def _declare_queue(self, queue_name: str) -> Any:
-        return None if self._limited else super()._declare_queue(queue_name)
+        return None if self.is_limited else super()._declare_queue(queue_name)
 
     def _declare_dq_queue(self, queue_name: str) -> Any:
-        if self._limited:
+        if self.is_limited:
             return None
         arguments = task_arguments(f"{queue_name}.XQ", deliveries=REQUEST_DELIVERIES)
         return self.channel.queue_declare(
@@ -109,7 +109,7 @@ class QuorumBroker(RabbitmqBroker):  # type: ignore[misc]
         )
 
     def _declare_xq_queue(self, queue_name: str) -> Any:
-        if self._limited:
+        if self.is_limited:
             return None
         return self.channel.queue_declare(
             queue=f"{queue_name}.XQ", durable=True, arguments=dict(dead_queue_args())
@@ -137,6 +137,10 @@ class _QuorumConsumer(_RabbitmqConsumer):  # type: ignore[misc]
                 self.channel.basic_qos(prefetch_count=prefetch)
         except TinymlaasError as error:
             raise ConnectionClosed(error) from None
+        # RabbitMQ closes a connection whose probe finds no majority for 30 s, and would then give
+        # its task to a second worker. Nothing is ever sent to a limited user's queue for retries.
+        is_unused = broker.is_limited and queue_name.endswith(".DQ")
+        self.connection._impl.watchdog.is_holding_task = lambda: is_unused or bool(self.known_tags)
         fetched = self.channel.consume(queue_name, inactivity_timeout=timeout / 1000)
         self.iterator: Iterator[tuple[Any, Any, Any]] = map(self._record_delivery_count, fetched)
 

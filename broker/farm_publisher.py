@@ -47,7 +47,7 @@ class FarmPublisher:
         """Send a task to the pool's queue."""
         queue, message = task_message(pool, body, self._names)
         self._publisher.publish(
-            Message("", queue, message, content_type="application/json"),
+            Message("", queue, message, content_type="application/json", is_for_quorum=True),
             observing(self._observe, "task", confirmed),
         )
 
@@ -95,12 +95,14 @@ class FarmPublisher:
         """Send the scheduler the result of a task."""
         key = sender_routing_key(self._pool, OUTCOME_KEY)
         answered = observing(self._observe, "outcome", confirmed)
-        self._publisher.publish(Message(self._names.workers_exchange, key, body), answered)
+        message = Message(self._names.workers_exchange, key, body, is_for_quorum=True)
+        self._publisher.publish(message, answered)
 
     def send_heartbeat(self, body: bytes) -> None:
         """Send the scheduler a heartbeat or progress; it may be lost."""
         key = sender_routing_key(self._pool, SEEN_KEY)
-        self._publisher.publish(Message(self._names.workers_exchange, key, body, lasting=False))
+        exchange = self._names.workers_exchange
+        self._publisher.publish(Message(exchange, key, body, lasting=False, is_for_quorum=True))
 
 
 def observing(observe: Observe, to: str, confirmed: Confirmed) -> Confirmed:

@@ -124,9 +124,14 @@ class Reconnector(ABC):
         """Return whether a connection to RabbitMQ may be opened now."""
         return not self._is_suspended
 
-    def _awaits_confirms(self) -> bool:
-        """Return whether RabbitMQ has yet to confirm a message that this connection has sent."""
+    def _awaits_confirm(self) -> bool:
+        """Return whether a quorum queue has yet to confirm a message of this connection."""
         return False
+
+    def _on_work_done(self) -> None:
+        """Record that a quorum queue has delivered or confirmed a message, which saves a probe."""
+        if self._connection is not None:
+            self._connection.watchdog.health.on_work_done()
 
     def _on_ready(self) -> None:  # noqa: B027 - not all subclasses need it
         """React to the RabbitMQ channel being set up. The connection's thread calls this hook."""
@@ -159,7 +164,7 @@ class Reconnector(ABC):
             self.epoch += 1
         # After an alarm's time limit a new connection would be blocked too, and not know it.
         connection = self.nodes.open(self._ending.is_set, outlast_alarms=True)
-        connection.watchdog.awaits_confirms = self._awaits_confirms
+        connection.watchdog.awaits_confirm = self._awaits_confirm
         connection.add_on_close_callback(self._on_connection_closed)
         with self._guard:
             self._connection = connection

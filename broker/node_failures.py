@@ -22,12 +22,14 @@ class NodeFailure(Exception):
         is_lasting: Whether the node refused the connection and would refuse a retry too.
         is_reachable: Whether anything accepted the TCP connection.
         timed_out: Whether the attempt ran out of time.
+        lacks_majority: Whether the node has let us in, and then left the probe unanswered.
     """
 
     reason: str
     is_lasting: bool = False
     is_reachable: bool = True
     timed_out: bool = False
+    lacks_majority: bool = False
 
     def describe(self, label: str) -> str:
         """Return an error message, such as "cannot reach RabbitMQ at `label` (reason)"."""
@@ -51,7 +53,7 @@ def explain_node_failure(error: BaseException, node: Node) -> NodeFailure:
     if isinstance(error, workflow.AMQPConnectorStackTimeout):
         return NodeFailure(f"it does not speak AMQP, or is too slow; {_CHECK_URL}", timed_out=True)
     if type(error) is exceptions.AMQPConnectionError:  # from the watchdog
-        return NodeFailure(str(error.args[0]), timed_out=True)
+        return NodeFailure(str(error.args[0]), timed_out=True, lacks_majority=True)
     if isinstance(error, exceptions.AMQPError):
         return NodeFailure("the connection was lost after the login")
     return _explain_login(error if isinstance(error, LoginFailed) else LoginFailed(error), node)

@@ -16,17 +16,15 @@ from functools import partial
 from typing import Any
 
 from tinymlaas.broker.errors import BrokerError, BrokerUnavailable
+from tinymlaas.broker.health import FIRST_PROBE_SECONDS, PATIENT, PATIENT_CLIENT, QUICK, Limits
 from tinymlaas.broker.node_failures import NodeFailure, explain_node_failure
 from tinymlaas.broker.pika_connection import connection_class
 from tinymlaas.broker.urls import Node, parse_node_urls
-from tinymlaas.broker.watchdog import Limits, Watchdog
+from tinymlaas.broker.watchdog import Watchdog
 
 # The time-out of each step: DNS lookup, login and first answer. In a cluster, all nodes are tried
 # with the short time-out before any is tried with the long one.
 SHORT_SECONDS, LONG_SECONDS = 3.0, 10.0
-ONLY_NODE = Limits(tick=5.0, quiet=None, ping=10.0, request=20.0)
-PATIENT = Limits(tick=1.0, quiet=2.0, ping=10.0, request=20.0)
-QUICK = Limits(tick=0.5, quiet=1.0, ping=3.0, request=6.0)
 
 # When each host or address with its port last failed. All connections of a process share this, so
 # that only one of them has to wait for a silent node.
@@ -36,7 +34,8 @@ _failed_at: dict[tuple[str, int], float] = {}
 class Nodes:
     """The nodes of a cluster, as the URLs in TINYMLAAS_AMQP_URL name them.
 
-    They are tried in the order of the URLs, but those that have failed come last.
+    They are tried in the order of the URLs, but those that have failed come last. A single URL
+    may lead to a load balancer, so it is tried again at once if its node lacks the majority.
     """
 
     def __init__(self, url: str, name: str, *, quick: bool = False) -> None:
@@ -51,9 +50,11 @@ class Nodes:
         """
         self._nodes = parse_node_urls(url, name)
         self.are_several = len(self._nodes) > 1
-        self._limits = (QUICK if quick else PATIENT) if self.are_several else ONLY_NODE
+        of_client = QUICK if self.are_several else PATIENT_CLIENT
+        self._limits = of_client if quick else PATIENT
         self._last = self._nodes[0]
         self.failure: BrokerError | None = None  # of the last round, if no node has let us in since
+        self.lacks_majority = False  # whether a node of that round has left its probe unanswered
         self.is_first_round = False  # whether `open` is running, and has nodes left to try
 
     @property
@@ -94,14 +95,17 @@ class Nodes:
                     if cancelled():
                         raise BrokerUnavailable("cannot connect: the connection was closed")
                     try:
-                        connection = self._open_node(node, seconds, outlast_alarms)
+                        connection = self._open_node(node, seconds, outlast_alarms, cancelled)
                     except NodeFailure as failure:
                         failures[number] = failure
                         _note_failure(node.parameters.host, node)
                     else:
-                        self._last, self.failure = node, None
+                        self._last = node
+                        self.failure = None
+                        self.lacks_majority = False
                         return connection
                 self.failure = error = self._combine(failures)
+                self.lacks_majority = any(each.lacks_majority for each in failures.values())
                 self.is_first_round = False
                 nodes = [(number, node) for number, node in nodes if failures[number].timed_out]
         finally:
@@ -125,26 +129,32 @@ class Nodes:
         kind = BrokerError if all(f.is_lasting for f in failures.values()) else BrokerUnavailable
         return kind(f"cannot connect: {'; '.join(each)}")
 
-    def _open_node(self, node: Node, seconds: float, outlast_alarms: bool) -> Any:
+    def _open_node(
+        self, node: Node, seconds: float, outlast_alarms: bool, cancelled: Callable[[], bool]
+    ) -> Any:
         """Connect to the first address of `node` that answers. Raises NodeFailure."""
         try:
             addresses = _resolve(node.parameters.host, node.parameters.port, seconds)
         except (OSError, UnicodeError) as error:
             raise explain_node_failure(error, node) from None
-        failures = []
-        for address in sorted(addresses, key=partial(_last_failure, node=node)):
-            parameters = node.parameters_at(address, seconds)
-            if outlast_alarms:
-                parameters.blocked_connection_timeout = None
-            found = _log_in(parameters, replace(self._limits, ping=seconds))
-            if not isinstance(found, BaseException):
-                found.watchdog.limits = self._limits
-                found.add_on_close_callback(partial(_on_close, node, address))
-                return found
-            _note_failure(address, node)
-            failures.append(explain_node_failure(found, node))
+        failures: dict[str, NodeFailure] = {}
+        for probe_seconds in (seconds,) if self.are_several else FIRST_PROBE_SECONDS:
+            for address in sorted(addresses, key=partial(_last_failure, node=node)):
+                parameters = node.parameters_at(address, seconds)
+                if outlast_alarms:
+                    parameters.blocked_connection_timeout = None
+                found = _log_in(parameters, replace(self._limits, probe=probe_seconds))
+                if not isinstance(found, BaseException):
+                    found.watchdog.health.limits = self._limits
+                    found.add_on_close_callback(partial(_on_close, node, address))
+                    return found
+                _note_failure(address, node)
+                failures[address] = explain_node_failure(found, node)
+            addresses = [each for each in addresses if failures[each].lacks_majority]
+            if cancelled():
+                break
         # Report the most informative failure: a name often also has an unused address.
-        raise max(failures, key=lambda failure: (failure.is_lasting, failure.is_reachable))
+        raise max(failures.values(), key=lambda failure: (failure.is_lasting, failure.is_reachable))
 
 
 def run_loop_until(loop: Any, done: Callable[[], object]) -> None:
@@ -157,7 +167,7 @@ def run_loop_until(loop: Any, done: Callable[[], object]) -> None:
 def _log_in(parameters: Any, limits: Limits) -> Any:
     """Connect and log in with pika; return the connection, or the exception that ended it.
 
-    The connection gets a watchdog with `limits`. If those ask for pings, it must answer the first.
+    The connection gets a watchdog with `limits`, and must pass its first probe.
     """
     from pika.adapters.select_connection import IOLoop
 

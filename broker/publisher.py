@@ -32,7 +32,8 @@ class Message:
     """A message to publish under the routing key `key`.
 
     It survives a restart of the broker unless `lasting` is False. A repeated message has the same
-    `id`.
+    `id`. `is_for_quorum` says that only a quorum queue of the farm takes it, so that its confirm
+    shows whether the connection is well. Others may wait for a listener, or need no majority.
     """
 
     exchange: str
@@ -43,6 +44,7 @@ class Message:
     reply_to: str | None = None
     correlation_id: str | None = None
     headers: Mapping[str, Any] = field(default_factory=dict)
+    is_for_quorum: bool = False
     # Counted, not random: random bytes take a system call, during which other threads run.
     id: str = field(default_factory=lambda: f"{_ours}-{next(_numbers):x}")
 
@@ -62,6 +64,7 @@ class Publisher(Reconnector):
         self._bytes = 0  # of the bodies in `_waiting`
         self._sent: dict[int, str] = {}  # delivery tag to message id; for the link's thread
         self._on_the_way: set[str] = set()  # the ids in `_sent`
+        self._quorum_tags: set[int] = set()  # unconfirmed, with `is_for_quorum`
         self._returned: dict[str, str] = {}
         self._refused: dict[str, str] = {}  # of the ids in `_waiting`: RabbitMQ's reason
         self._tag = 0
@@ -150,9 +153,8 @@ class Publisher(Reconnector):
 
         return [confirms]
 
-    def _awaits_confirms(self) -> bool:
-        # On the only node, publishing again would not help, and would repeat the messages.
-        return self.nodes.are_several and bool(self._sent)
+    def _awaits_confirm(self) -> bool:
+        return bool(self._quorum_tags)
 
     def _on_ready(self) -> None:
         self._ready.set()  # first, so that a message published now is sent as well
@@ -179,6 +181,7 @@ class Publisher(Reconnector):
 
     def _on_connection_lost(self) -> None:
         self._sent.clear()
+        self._quorum_tags.clear()
         self._on_the_way.clear()
         self._returned.clear()
         self._tag = 0
@@ -199,6 +202,8 @@ class Publisher(Reconnector):
         if self._channel is None or not self._channel.is_open:
             return
         self._tag += 1
+        if message.is_for_quorum:
+            self._quorum_tags.add(self._tag)
         if mandatory:
             self._sent[self._tag] = message.id
             self._on_the_way.add(message.id)
@@ -227,7 +232,11 @@ class Publisher(Reconnector):
         method = frame.method
         tags = [method.delivery_tag]
         if method.multiple:
-            tags = [tag for tag in self._sent if tag <= method.delivery_tag]
+            unconfirmed = self._quorum_tags.union(self._sent)
+            tags = sorted(tag for tag in unconfirmed if tag <= method.delivery_tag)
+        if isinstance(method, pika.spec.Basic.Ack) and not self._quorum_tags.isdisjoint(tags):
+            self._on_work_done()
+        self._quorum_tags.difference_update(tags)
         for tag in tags:
             name = self._sent.pop(tag, None)
             if name is None:

@@ -1,104 +1,120 @@
-"""Ends a connection whose RabbitMQ node hangs.
+"""Applies `broker.health` to a connection of pika: sends its probes, and ends it if they hang.
 
-Heartbeats do not suffice: pika needs up to half a minute to miss them, and a node that answers no
-request may still send them.
+The probe removes a binding that does not exist. That changes nothing, yet RabbitMQ commits it as a
+transaction of its metadata store, which needs the majority (`rabbit_db_binding:delete/2`). Every
+role has the right to do so. Unlike a message, it does not get a consumer blocked during an alarm.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable
-from dataclasses import dataclass
 from types import SimpleNamespace
 from typing import Any
 
+from tinymlaas.broker.health import ConnectionHealth, Limits, Traffic, Verdict
 
-@dataclass(frozen=True)
-class Limits:
-    """The watchdog's time-outs for a RabbitMQ node, in seconds.
-
-    Attributes:
-        tick: The interval of the watchdog's timer.
-        quiet: How long a node may send only heartbeats before it is pinged. None means no pings.
-        ping: The time-out of a ping. It can be short, as a node answers without asking others.
-        request: The time-out of other requests. These may wait for other nodes, for example while a
-            queue elects its leader.
-    """
-
-    tick: float
-    quiet: float | None
-    ping: float
-    request: float
+_PROBE_NAME = "amq.gen-probe"  # as queue and as exchange; no user can declare either
+_MIN_DOWNLOAD_BYTES = 8 << 10  # in one tick
 
 
 class Watchdog:
-    """Aborts a RabbitMQ connection if its node does not answer a ping or request in time.
+    """Watches one connection, on its I/O thread.
 
-    It runs on the connection's I/O thread. It counts turns of its timer, not the clock's time:
-    while this process is suspended or busy, it could not have read an answer.
+    Attributes:
+        has_answered: Whether the first probe has passed.
+        awaits_confirm: Tells `Traffic.awaits_confirm`; a publisher sets it.
+        is_holding_task: Tells `Traffic.is_holding_task`; a worker's consumer sets it.
     """
 
     def __init__(self, connection: Any, limits: Limits) -> None:
-        """Start to watch `connection`. The first ping, if there are any, is sent at once."""
-        self.limits = limits
-        self.awaits_confirms: Callable[[], bool] = lambda: False
-        self.has_answered = limits.quiet is None
+        """Start to watch `connection`, and send the first probe."""
+        self.health = ConnectionHealth(limits, is_probing=True)
+        self.has_answered = False
+        self.awaits_confirm: Callable[[], bool] = lambda: False
+        self.is_holding_task: Callable[[], bool] = lambda: False
         self._connection = connection
-        self._blocked = False
-        self._pongs = self._frames = self._answers = self._unsent_bytes = 0
-        self._quiet_seconds = self._ping_seconds = self._request_seconds = 0.0
-        self._channel: Any = None
-        self._pinging = limits.quiet is not None
+        self._is_blocked = False
+        self._may_unbind = True
+        self._probes = 0  # that were answered
+        # The connection's counters at the last tick, and at the last answer.
+        self._frames = 0
+        self._answers = 0
+        self._unsent_bytes = 0
+        self._received_bytes = 0
+        self._answered_bytes = 0
         connection.add_on_connection_blocked_callback(self._on_blocked)
         connection.add_on_connection_unblocked_callback(self._on_unblocked)
-        if self._pinging:
-            self._channel = connection.channel(on_open_callback=self._on_channel)
-            # When pika's BlockingConnection closes, it expects its own cookie on every channel.
-            self._channel._set_cookie(SimpleNamespace(is_open=False))
+        self._channel = self._open_channel()
         connection.ioloop.call_later(limits.tick, self._tick)
 
     def _on_blocked(self, *_: object) -> None:
-        self._blocked = True  # during an alarm, RabbitMQ reads nothing from a publisher
+        self._is_blocked = True
 
     def _on_unblocked(self, *_: object) -> None:
-        self._blocked = False
+        self._is_blocked = False
 
-    def _on_channel(self, _: object) -> None:
-        self._pongs += 1
-        self._ping()
+    def _open_channel(self) -> Any:
+        channel = self._connection.channel(on_open_callback=lambda _: self._send_probe())
+        channel.add_on_close_callback(self._on_channel_closed)
+        # When pika's BlockingConnection closes, it expects its own cookie on every channel.
+        channel._set_cookie(SimpleNamespace(is_open=False))
+        return channel
 
-    def _ping(self) -> None:
-        self._pinging = True
-        if self._channel.is_open:
-            self._channel.basic_qos(prefetch_count=1, callback=self._on_pong)
+    def _on_channel_closed(self, *_: object) -> None:
+        """Go on with probes that need no rights: an operator may have narrowed ours."""
+        if self._may_unbind and self._connection.is_open:
+            self._may_unbind = False
+            self._channel = self._open_channel()
 
-    def _on_pong(self, _: object) -> None:
-        self._pongs += 1
-        self._pinging, self.has_answered = False, True
+    def _send_probe(self) -> None:
+        if not self._channel.is_open:
+            return
+        if self._may_unbind and self._probes % self.health.limits.majority_every == 0:
+            self._channel.queue_unbind(_PROBE_NAME, _PROBE_NAME, callback=self._on_probe_answered)
+        else:
+            self._channel.basic_qos(prefetch_count=1, callback=self._on_probe_answered)
+
+    def _on_probe_answered(self, _: object) -> None:
+        self._probes += 1
+        self.has_answered = True
+        self.health.on_probe_answered()
 
     def _tick(self) -> None:
-        connection, limits = self._connection, self.limits
+        connection = self._connection
         if connection.is_closed or connection._transport is None:
             return
-        frames, unsent = connection.channel_frames, connection._get_write_buffer_size()
-        answers = frames - self._pongs
-        excused = self._blocked or unsent < self._unsent_bytes  # an upload over a slow line
-        if excused or frames != self._frames:
-            self._quiet_seconds = self._ping_seconds = 0.0
-        else:
-            self._quiet_seconds += limits.tick
-            self._ping_seconds += limits.tick if self._pinging or connection.is_closing else 0.0
-        if excused or answers != self._answers or not self._awaits_answer():
-            self._request_seconds = 0.0
-        else:
-            self._request_seconds += limits.tick
-        self._frames, self._answers, self._unsent_bytes = frames, answers, unsent
-        if self._ping_seconds >= limits.ping or self._request_seconds >= limits.request:
+        verdict = self.health.tick(self._measure_traffic())
+        if verdict is Verdict.RECONNECT:
             connection.abort("it accepts the login but does not respond")
             return
-        if limits.quiet is not None and self._quiet_seconds >= limits.quiet and not self._pinging:
-            self._ping()
-        connection.ioloop.call_later(limits.tick, self._tick)
+        if verdict is Verdict.PROBE:
+            self._send_probe()
+        connection.ioloop.call_later(self.health.limits.tick, self._tick)
 
-    def _awaits_answer(self) -> bool:
-        channels = (c for c in self._connection._channels.values() if c is not self._channel)
-        return self.awaits_confirms() or any(c._blocking or c._on_getok_callback for c in channels)
+    def _measure_traffic(self) -> Traffic:
+        connection = self._connection
+        answers = connection.channel_frames - self._probes
+        unsent_bytes = connection._get_write_buffer_size()
+        is_downloading = connection.bytes_received - self._received_bytes >= _MIN_DOWNLOAD_BYTES
+        has_request = self._has_open_request()
+        if connection.channel_frames != self._frames:
+            self._answered_bytes = connection.bytes_sent
+        traffic = Traffic(
+            is_blocked=self._is_blocked,
+            is_transferring=is_downloading or unsent_bytes < self._unsent_bytes,
+            is_holding_task=self.is_holding_task() and not has_request,
+            awaits_confirm=self.awaits_confirm(),
+            awaits_answer=has_request and answers == self._answers,
+            unanswered_bytes=connection.bytes_sent - self._answered_bytes,
+        )
+        self._frames = connection.channel_frames
+        self._answers = answers
+        self._unsent_bytes = unsent_bytes
+        self._received_bytes = connection.bytes_received
+        return traffic
+
+    def _has_open_request(self) -> bool:
+        others = (each for each in self._connection._channels.values() if each is not self._channel)
+        return self._connection.is_closing or any(
+            each._blocking or each._on_getok_callback for each in others
+        )

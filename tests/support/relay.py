@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 import contextlib
+import itertools
 import select
 import socket
 import threading
 import time
+from collections.abc import Iterator
 from typing import Self
 from urllib.parse import urlsplit
 
@@ -14,11 +16,11 @@ CUTS = ("resets", "silence")
 
 
 class Relay:
-    """Leads from `url` to the server at `server_url`."""
+    """Leads from `url` to the server at `server_url`, or to it and `others` in turn."""
 
-    def __init__(self, server_url: str) -> None:
+    def __init__(self, server_url: str, *others: str) -> None:
         parts = urlsplit(server_url)
-        self._behind = (parts.hostname or "", parts.port or 0)
+        self.servers: Iterator[str] = itertools.cycle([server_url, *others])
         self._server = socket.create_server(("127.0.0.1", 0))
         login = "".join(parts.netloc.rpartition("@")[:2])
         port = self._server.getsockname()[1]
@@ -58,7 +60,9 @@ class Relay:
 
     def _serve(self, client: socket.socket) -> None:
         self._is_silent[client] = self._cut is not None
-        with contextlib.suppress(OSError), client, socket.create_connection(self._behind) as server:
+        behind = urlsplit(next(self.servers))
+        address = (behind.hostname, behind.port or 0)
+        with contextlib.suppress(OSError), client, socket.create_connection(address) as server:
             other = {client: server, server: client}
             for each in other:
                 each.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)

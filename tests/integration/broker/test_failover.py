@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import itertools
 import queue
 import secrets
 import socket
@@ -17,15 +18,16 @@ import pytest
 
 from tests.integration.broker.helpers import SECONDS, Received, count, opened, to
 from tests.support.faulty_node import FAULTS, FaultyNode
+from tests.support.relay import Relay
 from tests.support.waiting import eventually, until
 from tinymlaas.broker import nodes
 from tinymlaas.broker.connection import connect
 from tinymlaas.broker.declaration import declare, delete_topology
 from tinymlaas.broker.dramatiq_broker import QuorumBroker, make_actor, make_worker, task_message
 from tinymlaas.broker.errors import BrokerUnavailable
+from tinymlaas.broker.health import Limits
 from tinymlaas.broker.topology import Names, Queue, Topology
 from tinymlaas.broker.wakes import WakeListener, WakeSender
-from tinymlaas.broker.watchdog import Limits
 from tinymlaas.client.farms.connection import BrokerConnection
 from tinymlaas.contract.job.client_messages import JobName, StatusAsked
 from tinymlaas.farm.connections import declare_all, retry_until_success
@@ -37,8 +39,9 @@ _LOOKUP_FAULTS = ("unknown", "lookup-hangs")
 @pytest.fixture(autouse=True)
 def short_limits(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(nodes, "SHORT_SECONDS", 0.4)
-    for name in ("PATIENT", "QUICK"):
-        monkeypatch.setattr(nodes, name, Limits(tick=0.05, quiet=0.1, ping=0.5, request=1.0))
+    monkeypatch.setattr(nodes, "FIRST_PROBE_SECONDS", (0.4, 0.4, 0.4, 10.0))
+    for name in ("PATIENT", "PATIENT_CLIENT", "QUICK"):
+        monkeypatch.setattr(nodes, name, Limits(tick=0.05, quiet=0.1, probe=0.5, request=1.0))
     monkeypatch.setattr(dramatiq.worker, "CONSUMER_RESTART_DELAY_SECS", 0.05)
 
 
@@ -189,8 +192,6 @@ def test_first_node_is_gone_at_the_start(amqp_url: str, names: Names, fault: str
 @pytest.mark.parametrize("fault", FAULTS)
 def test_node_in_use_fails_later(amqp_url: str, names: Names, fault: str) -> None:
     def case(process: Any) -> None:
-        if fault == "hangs-on-queues" and process in (consumer, worker):
-            return  # it only acknowledges, which has no answer that it could miss
         with (
             FaultyNode(amqp_url) as node,
             process(f"{node.url},{amqp_url}", amqp_url, names) as use,
@@ -200,6 +201,24 @@ def test_node_in_use_fails_later(amqp_url: str, names: Names, fault: str) -> Non
             node.fail(fault)
             use()
             use()  # a consumer may have got the first on the old connection
+
+    sweep(case)
+
+
+def test_one_address_leads_to_a_node_without_the_majority_twice(
+    amqp_url: str, names: Names
+) -> None:
+    def case(process: Any) -> None:
+        with (
+            FaultyNode(amqp_url) as node,
+            Relay(node.url) as balancer,
+            process(balancer.url, amqp_url, names) as use,
+        ):
+            use()
+            node.fail("hangs-on-queues")
+            balancer.servers = itertools.chain([node.url] * 2, itertools.repeat(amqp_url))
+            use()
+            use()
 
     sweep(case)
 
@@ -215,11 +234,11 @@ def test_idle_connection_stays_with_a_node_that_answers(
     amqp_url: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(nodes, "SHORT_SECONDS", SECONDS)
-    monkeypatch.setattr(nodes, "PATIENT", Limits(tick=0.01, quiet=0.02, ping=5.0, request=0.1))
+    monkeypatch.setattr(nodes, "PATIENT", Limits(tick=0.01, quiet=0.02, probe=5.0, request=0.1))
     with FaultyNode(amqp_url) as node, connect(f"{node.url},{amqp_url}", "test") as connection:
         connection.sleep(0.5)
         assert connection.is_open
-        assert connection._impl.channel_frames > 3, "it was pinged"
+        assert connection._impl.channel_frames > 3, "it was probed"
 
 
 def test_slow_node_is_used_if_no_other_answers(

@@ -6,6 +6,7 @@ import threading
 from collections.abc import Callable
 from types import SimpleNamespace
 from typing import Any
+from unittest.mock import Mock
 
 import pytest
 
@@ -39,7 +40,7 @@ def test_backlogged_consumer_waits_once_per_event_loop_turn(
     monkeypatch.setattr(consumer, "_BACKLOG_SECONDS", 0.01)
     link = Consumer("amqp://localhost", "test", [Subscription("q", 1000)])
     loop = Loop()
-    link._connection = SimpleNamespace(ioloop=loop)
+    link._connection = SimpleNamespace(ioloop=loop, watchdog=Mock())
     method = SimpleNamespace(delivery_tag=1, routing_key="", redelivered=False)
     properties: Any = SimpleNamespace(
         headers=None, reply_to=None, correlation_id=None, expiration=None

@@ -21,6 +21,7 @@ class Sender:
     """Has published under the keys a, b and c, and collects the `outcomes` by key."""
 
     def __init__(self, publisher: Publisher, node: FakeNode) -> None:
+        self.publisher = publisher
         self.node = node
         self.outcomes: dict[str, Exception | None] = {}
         publisher.open()
@@ -71,3 +72,12 @@ def test_unconfirmed_messages_are_repeated_in_order_on_the_next_connection(sende
     assert [call.args[1] for call in second.sent.basic_publish.call_args_list] == ["a", "c"]
     second.confirm(Basic.Ack(2))  # each channel counts from 1
     assert sender.outcomes == {"b": None, "c": None}
+
+
+def test_only_a_quorum_queues_confirm_shows_that_the_connection_is_well(sender: Sender) -> None:
+    watchdog = sender.connection.watchdog
+    sender.publisher.publish(Message("", "heartbeat", b"body", is_for_quorum=True))
+    sender.connection.confirm(Basic.Ack(1))
+    assert (watchdog.awaits_confirm(), watchdog.health.on_work_done.called) == (True, False)
+    sender.connection.confirm(Basic.Ack(4, multiple=True))
+    assert (watchdog.awaits_confirm(), watchdog.health.on_work_done.called) == (False, True)

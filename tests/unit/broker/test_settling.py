@@ -35,6 +35,7 @@ class Channel:
 class Connection:
     def __init__(self, channel: Channel) -> None:
         self.channel = lambda: channel
+        self._impl = SimpleNamespace(watchdog=SimpleNamespace())
 
     def add_callback_threadsafe(self, call: Callable[[], None]) -> None:
         call()
@@ -64,3 +65,13 @@ def test_delivery_from_a_lost_connection_is_not_acked_on_the_next(connect, verb:
     getattr(after, verb)(new)
     assert channel.settled == [(verb, 1)]
     assert new.options["earlier_deliveries"] == 4
+
+
+def test_connection_is_not_probed_from_a_delivery_until_its_ack(connect) -> None:
+    consumer, _ = connect("task")
+    is_holding_task = consumer.connection._impl.watchdog.is_holding_task
+    assert not is_holding_task()
+    message = next(consumer)
+    assert is_holding_task()
+    consumer.ack(message)
+    assert not is_holding_task()

@@ -96,7 +96,7 @@ class BrokerConnection(EventDispatcher):
         self._wait_until_ready(self._publisher)
         body = event.model_dump_json(exclude_none=True).encode()
         key = verb if who is None else sender_routing_key(who, verb)
-        message = Message(self.names.requests, key, body, reply_to=reply)
+        message = Message(self.names.requests, key, body, reply_to=reply, is_for_quorum=True)
         deadline = time.monotonic() + self._patience
         while True:
             self._publisher.check_alarm(self._patience)

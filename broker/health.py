@@ -1,0 +1,127 @@
+"""The rule by which a connection leaves a RabbitMQ node that does not get its work done.
+
+A node that is cut off from the majority of its cluster keeps its clients. It sends heartbeats and
+answers simple requests, but delivers and confirms nothing. So a connection is well only while
+something gets through that needs the majority: its own work, or else a probe.
+
+The rule counts ticks, not the clock's time: a process that was suspended or busy could not have
+read an answer. `broker.watchdog` applies it to a real connection.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from enum import Enum, auto
+
+# How long successive new connections to one address wait for their first probe. One address may
+# hide several nodes, so the first tries are short. The last one is for a broker that is slow.
+FIRST_PROBE_SECONDS = (3.0, 3.0, 3.0, 10.0)
+_MIN_BYTES_PER_SECOND = 32 << 10
+_MAX_UPLOAD_SECONDS = 30.0
+
+
+@dataclass(frozen=True)
+class Limits:
+    """The timeouts of a connection, in seconds.
+
+    Attributes:
+        tick: The interval of `ConnectionHealth.tick`.
+        quiet: How long no work may get through before a probe is sent.
+        probe: The timeout of a probe.
+        request: The timeout of other requests and of confirms. These may wait while a queue elects
+            its leader.
+        majority_every: Only every so many probes need the majority; the others ask the node alone.
+            Each that does is a write to the disks of all nodes, and there may be many clients.
+    """
+
+    tick: float
+    quiet: float
+    probe: float
+    request: float
+    majority_every: int = 1
+
+
+PATIENT = Limits(tick=1.0, quiet=6.0, probe=10.0, request=20.0)
+PATIENT_CLIENT = Limits(tick=1.0, quiet=6.0, probe=10.0, request=20.0, majority_every=3)
+QUICK = Limits(tick=0.5, quiet=1.0, probe=3.0, request=6.0, majority_every=15)
+
+
+@dataclass(frozen=True)
+class Traffic:
+    """What a connection is doing at a tick.
+
+    Attributes:
+        is_blocked: RabbitMQ has an alarm, and so reads nothing from this publisher.
+        is_transferring: Much data is on its way, and answers wait behind it.
+        is_holding_task: It needs nothing until its task ends, and its loss would repeat the task.
+        awaits_confirm: A message for a quorum queue is not confirmed yet.
+        awaits_answer: Another request is open, and nothing was answered since the last tick.
+        unanswered_bytes: What was sent since the last answer, and so may still be in buffers.
+    """
+
+    is_blocked: bool = False
+    is_transferring: bool = False
+    is_holding_task: bool = False
+    awaits_confirm: bool = False
+    awaits_answer: bool = False
+    unanswered_bytes: int = 0
+
+
+class Verdict(Enum):
+    """What a connection has to do after a tick."""
+
+    WAIT = auto()
+    PROBE = auto()
+    RECONNECT = auto()
+
+
+class ConnectionHealth:
+    """Judges one connection."""
+
+    def __init__(self, limits: Limits, *, is_probing: bool = False) -> None:
+        """Start healthy; with `is_probing`, a probe has just been sent."""
+        self.limits = limits
+        self._is_probing = is_probing
+        self._quiet_seconds = 0.0
+        self._probe_seconds = 0.0
+        self._confirm_seconds = 0.0
+        self._answer_seconds = 0.0
+
+    def on_work_done(self) -> None:
+        """Record that a quorum queue has delivered or confirmed a message."""
+        self._quiet_seconds = 0.0
+        self._probe_seconds = 0.0
+        self._confirm_seconds = 0.0
+
+    def on_probe_answered(self) -> None:
+        """Record the answer to the probe."""
+        self._is_probing = False
+        self._quiet_seconds = 0.0
+
+    def tick(self, traffic: Traffic) -> Verdict:
+        """Count one more tick of waiting, and return what to do."""
+        limits = self.limits
+        if traffic.is_blocked or traffic.is_holding_task:
+            self.on_work_done()
+            self._answer_seconds = 0.0
+            return Verdict.WAIT
+        if traffic.is_transferring:
+            return Verdict.WAIT
+        self._quiet_seconds += limits.tick
+        self._probe_seconds = self._probe_seconds + limits.tick if self._is_probing else 0.0
+        self._confirm_seconds = (
+            self._confirm_seconds + limits.tick if traffic.awaits_confirm else 0.0
+        )
+        self._answer_seconds = self._answer_seconds + limits.tick if traffic.awaits_answer else 0.0
+        overdue_seconds = max(
+            self._probe_seconds - limits.probe,
+            self._confirm_seconds - limits.request,
+            self._answer_seconds - limits.request,
+        )
+        upload_seconds = min(traffic.unanswered_bytes // _MIN_BYTES_PER_SECOND, _MAX_UPLOAD_SECONDS)
+        if overdue_seconds >= upload_seconds:
+            return Verdict.RECONNECT
+        if self._is_probing or self._quiet_seconds < limits.quiet:
+            return Verdict.WAIT
+        self._is_probing = True
+        return Verdict.PROBE
