@@ -9,6 +9,9 @@ While it lacks the store, a worker takes no task, a standby takes no work as a f
 active scheduler keeps the lock. Once it is cut off, a worker returns its task, which uses up no
 retry, and a scheduler gives up the lock or does not ask for it. Processes of earlier versions do
 not count as peers. After a slow answer, the next probe may take twice as long.
+
+A process that the store refuses asks its peers too, since its clock or its credentials may be at
+fault. But it takes work until it is cut off: that is how jobs learn that they need the operator.
 """
 
 from __future__ import annotations
@@ -25,7 +28,11 @@ PEER_SECONDS = 10.0  # for which a peer's report counts
 _REPEAT_SECONDS = 2.0  # between two probes or reports; also how long a request hangs before a probe
 _PROBE_SECONDS = 5.0  # allows for one dead connection
 _SECOND_PROBE_SECONDS = 3.0
-_MAX_PROBE_SECONDS = 30.0
+_MAX_PROBE_SECONDS = 90.0
+_BUSY_PROBE_FACTOR = 3  # a probe may take so much longer while other requests are answered
+_STUCK_SECONDS = 10.0  # how long one request may hang among answered ones before a probe
+_OFFER_SECONDS = 120.0  # for which a process with slow answers offers to take over
+_REFUSED = "refused"
 _SLOW_SECONDS = 600.0  # after which a process with slow answers asks its peers again
 
 ProbeEnded = Callable[[str | None], None]
@@ -50,6 +57,7 @@ class StoreHealth(StoreOutageDetector):
         self._report = report
         self._lock = threading.RLock()
         self._fault: str | None = None
+        self.was_refused = False  # since the last probe that passed
         self._has_doubt = False
         self._is_asked = False
         self._is_probing = False
@@ -59,20 +67,28 @@ class StoreHealth(StoreOutageDetector):
         self._probed_at = -math.inf
         self._reported_at = -math.inf
         self._answered_at = -math.inf
+        self._slow_since = math.inf
+        self._first_asked_at = -math.inf
+        self._last_asked_at = -math.inf
         self._first_peer_at = -math.inf
         self._last_peer_at = -math.inf
 
     @property
-    def lacks_store(self) -> bool:
-        """Whether the store does not answer this process, which must then take no work."""
+    def needs_peer(self) -> bool:
+        """Whether this process's probe fails, so that it asks its peers."""
         return self._fault is not None
+
+    @property
+    def lacks_store(self) -> bool:
+        """Whether this process must take no work: it gets no answer, or is cut off."""
+        return self._fault in AWAY or self.is_cut_off
 
     @property
     def is_cut_off(self) -> bool:
         """Whether a peer has the store that this process lacks, and so should get its work."""
         now = self._now()
         has_peer = now - self._last_peer_at < PEER_SECONDS
-        return self.lacks_store and has_peer and now - self._first_peer_at > _SECOND_PROBE_SECONDS
+        return self.needs_peer and has_peer and now - self._first_peer_at > _SECOND_PROBE_SECONDS
 
     def describe_outage(self) -> str | None:
         """Return what jobs wait for, or None if the store answers."""
@@ -83,20 +99,25 @@ class StoreHealth(StoreOutageDetector):
         self._has_doubt = True
 
     def on_request_ended(self, who: Hashable, fault: str | None) -> None:
-        """Record the end of a request. A refusal is an answer: it needs an operator, not a peer."""
+        """Record the end of a request. Only a probe decides: a refusal may be of one object."""
         super().on_request_ended(who, fault)
-        if fault in AWAY:
+        if fault == _REFUSED:
+            self.was_refused = True
+        if fault in AWAY or fault == _REFUSED:
             self.request_probe()
-        else:
+        if fault not in AWAY:
             self._answered_at = self._now()
 
     def on_peer_report(self, has_store: bool) -> None:
         """Process a peer's report."""
         with self._lock:
-            if not self.lacks_store:
-                self._is_asked |= not has_store
-            elif has_store:
-                now = self._now()
+            now = self._now()
+            if not has_store and not self.needs_peer:
+                self._is_asked = True
+                if now - self._last_asked_at >= PEER_SECONDS:
+                    self._first_asked_at = now
+                self._last_asked_at = now
+            elif has_store and self.needs_peer:
                 if now - self._last_peer_at >= PEER_SECONDS:
                     self._first_peer_at = now
                     self._probe()
@@ -110,23 +131,47 @@ class StoreHealth(StoreOutageDetector):
                 self._resumed_at = now
             self._ticked_at = now
             if self._is_probing:
-                waited = now - max(self._probed_at, self._answered_at, self._resumed_at)
-                if waited > self._probe_seconds:
-                    self._fault = self._fault or "unavailable"
+                if self._is_probe_overdue(now) and self._fault not in AWAY:
+                    self._fault = "unavailable"
             elif now - self._probed_at >= _REPEAT_SECONDS and self._needs_probe():
                 self._probe()
-            if self.lacks_store and now - self._reported_at >= _REPEAT_SECONDS:
+            has_news = self.needs_peer or self._offers_slow_store(now)
+            if has_news and now - self._reported_at >= _REPEAT_SECONDS:
                 self._reported_at = now
-                self._report(False)
+                self._report(not self.needs_peer)
+
+    @property
+    def _is_slow(self) -> bool:
+        return self._probe_seconds > _PROBE_SECONDS
+
+    def _is_probe_overdue(self, now: float) -> bool:
+        """Answers to other requests buy a probe time, but not for ever: they may all be small."""
+        waited = now - max(self._probed_at, self._resumed_at)
+        is_silent = min(waited, now - self._answered_at) > self._probe_seconds
+        return is_silent or waited > _BUSY_PROBE_FACTOR * self._probe_seconds
+
+    def _offers_slow_store(self, now: float) -> bool:
+        """Return whether a peer has asked for so long that it cannot be just as slow as we are.
+
+        The offer has gaps, in which a peer returns whose link has been mended and is as slow.
+        """
+        if not self._is_slow or now - self._last_asked_at >= PEER_SECONDS:
+            return False
+        gap_seconds = self._probe_seconds + PEER_SECONDS
+        asked_seconds = self._last_asked_at - self._first_asked_at
+        return asked_seconds % (gap_seconds + _OFFER_SECONDS) > gap_seconds
 
     def _needs_probe(self) -> bool:
-        hangs = self.seconds_without_answer() > _REPEAT_SECONDS
-        is_slow = self._probe_seconds > _PROBE_SECONDS
-        return hangs or is_slow or self.lacks_store or self._has_doubt or self._is_asked
+        hangs = (
+            self.seconds_without_answer() > _REPEAT_SECONDS
+            or self.oldest_request_seconds() > _STUCK_SECONDS
+        )
+        return hangs or self._is_slow or self.needs_peer or self._has_doubt or self._is_asked
 
     def _probe(self) -> None:
         self._probed_at = self._now()
-        if self._probed_at - self._reported_at >= _SLOW_SECONDS:
+        if self._probed_at - self._slow_since >= _SLOW_SECONDS:
+            self._slow_since = math.inf
             self._probe_seconds = _PROBE_SECONDS
         on_end = partial(self._on_probe_ended, self._probed_at, self._is_asked)
         self._is_probing = True
@@ -142,12 +187,14 @@ class StoreHealth(StoreOutageDetector):
             self.on_request_ended(self, fault)
             took = self._now() - began
             is_prompt = took <= _PROBE_SECONDS
-            if fault in AWAY:
+            if fault in AWAY or fault == _REFUSED:
                 self._fault = fault
             elif is_prompt or not self.is_cut_off:  # a slow store is better than none
                 self._fault = None
+                self.was_refused &= self._has_doubt  # a request may have been refused meanwhile
                 # Else each slow probe would pause this process, and make its peers probe in turn.
                 self._probe_seconds = min(max(2 * took, _PROBE_SECONDS), _MAX_PROBE_SECONDS)
+                self._slow_since = min(self._slow_since, began) if self._is_slow else math.inf
                 self._last_peer_at = -math.inf
             if was_asked and is_prompt and fault is None:
                 self._report(True)

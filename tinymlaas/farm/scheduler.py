@@ -16,6 +16,7 @@ from functools import cache, partial
 from tinymlaas.broker.direct_replies import DirectReplies
 from tinymlaas.broker.farm_publisher import FarmPublisher
 from tinymlaas.broker.finisher_queue import FinisherQueue
+from tinymlaas.broker.link import Reconnector
 from tinymlaas.broker.publisher import Publisher
 from tinymlaas.broker.scheduler_peers import SchedulerPeers
 from tinymlaas.broker.scheduler_source import SchedulerSource
@@ -28,6 +29,7 @@ from tinymlaas.contract.job.faults import Cause, Fault, StoreFault
 from tinymlaas.contract.job.pool_messages import PREPARE_POOL
 from tinymlaas.farm.connections import Services, StartupInterrupted, TopologyDeclarer, open_services
 from tinymlaas.farm.environment import Environment, from_environment, with_built_in_pools
+from tinymlaas.farm.health_monitor import monitor_health
 from tinymlaas.farm.history_writer import HistoryWriter
 from tinymlaas.farm.http_server import HttpServer
 from tinymlaas.farm.init_process import fork_if_pid_1
@@ -36,7 +38,6 @@ from tinymlaas.farm.policy import TenantClasses, read_policy
 from tinymlaas.farm.self_checks import SelfChecks
 from tinymlaas.farm.signals import Stop, run_for_exit_status
 from tinymlaas.farm.spans import open_tracing
-from tinymlaas.farm.store_probes import watch_store
 from tinymlaas.module.source_digest import service_digest
 from tinymlaas.observability.logs import SCHEDULER_SERVICE, configure, get_logger
 from tinymlaas.observability.metrics import SchedulerMetrics
@@ -184,7 +185,6 @@ def _start_self_checks(services: Services, keyring: FarmKeyring) -> SelfChecks:
             raise StoreFault(f"the file that {KEYRING_VARIABLE} names does not exist", fault=fault)
 
     checks = SelfChecks()
-    checks.add_store_access_check(services.store, rights.scheduler_rights())
     checks.add_store_space_check(services.store)
     checks.add("keyring", check_keyring, _KEYRING_SECONDS)
     return checks
@@ -297,7 +297,7 @@ class _Scheduler:
         )
         core.checks = _start_self_checks(services, keyring)
         core.metrics, core.history = self._metrics, self._history
-        store = self._watch_store(amqp, services, own_name)
+        store = self._monitor_health(amqp, services, own_name, core.checks)
         records = self._open_store(environment, policy, names, store)
         ports = Ports(
             self._source,
@@ -323,14 +323,28 @@ class _Scheduler:
             amqp, services.wanted, self._publisher, self._source, checks=True
         )
 
-    def _watch_store(self, amqp: str, services: Services, own_name: str) -> ObjectStore:
-        """Begin to judge this scheduler's way to the store, and return the watched store."""
+    def _monitor_health(
+        self, amqp: str, services: Services, own_name: str, checks: SelfChecks
+    ) -> ObjectStore:
+        """Begin to judge whether this scheduler can work, and return the watched store."""
         self._peers = SchedulerPeers(amqp, services.names, self._publisher, own_name)
-        self._health = watch_store(services.store, self._peers.report)
-        self._peers.start(self._health.on_peer_report)
-        self._metrics.set_outages(lambda: self._publisher.alarm, self._health.describe_outage)
-        self._metrics.export_cut_off(lambda: self._health.is_cut_off)
-        return self._health.wrap_store(services.store, self._metrics.record_store_request)
+        self._health = monitor_health(
+            "scheduler",
+            services.store,
+            rights.scheduler_rights(),
+            list_links=self._list_needed_links,
+            report=self._peers.report,
+            checks=checks,
+        )
+        store_health = self._health.store
+        self._peers.start(store_health.on_peer_report)
+        self._metrics.set_outages(lambda: self._publisher.alarm, store_health.describe_outage)
+        self._metrics.export_cut_off(lambda: store_health.is_cut_off)
+        return store_health.wrap_store(services.store, self._metrics.record_store_request)
+
+    def _list_needed_links(self) -> list[Reconnector]:
+        of_active = self._source.links.values() if self._source.has_lock else ()
+        return [self._publisher, *of_active]
 
     def _open_store(
         self, environment: Environment, policy: Policy, names: Names, store: ObjectStore
@@ -392,7 +406,7 @@ class _Scheduler:
         state, probe_at = "", 0.0
         while not self._stop.wait(_LOOK_SECONDS) and loop.is_alive():
             self._redeclaring.redeclare_if_needed()
-            self._step_back_without_store()
+            self._step_back_if_unwell()
             if time.monotonic() >= probe_at:
                 probe_at = time.monotonic() + _PROBE_SECONDS
                 self._sender.probe_for_alarm()
@@ -424,12 +438,12 @@ class _Scheduler:
             raise RetryableFailure("the scheduler's main loop failed; see the log")
         _log.info("stopped; unfinished requests stay in the broker for the next scheduler")
 
-    def _step_back_without_store(self) -> None:
-        """Leave to other schedulers what this one cannot do; see `storage.health`."""
-        self._source.set_suspended(self._health.is_cut_off)
-        self._finishers.set_suspended(self._health.lacks_store and not self._source.has_lock)
+    def _step_back_if_unwell(self) -> None:
+        """Leave to other schedulers what this one cannot do; see `farm.health`."""
+        self._source.set_suspended(not self._health.may_hold_lock)
+        self._finishers.set_suspended(not (self._health.may_take_work or self._source.has_lock))
         if self._webhooks is not None:
-            self._webhooks.consumer.set_suspended(self._health.is_cut_off)
+            self._webhooks.consumer.set_suspended(self._health.store.is_cut_off)
 
     def _on_inactive(self) -> None:
         if self._service is not None:
@@ -450,7 +464,7 @@ class _Scheduler:
         connected = self._publisher.is_ready and self._source.is_ready
         broker = None if connected else "RabbitMQ, which does not answer"
         return Unreachable(
-            store=self._health.describe_outage(),
+            store=self._health.store.describe_outage(),
             broker=broker if alarm is None else str(alarm),
             schedulers_without_store=self._peers.list_without_store(PEER_SECONDS),
             silent_schedulers=self._peers.list_silent(),
@@ -475,17 +489,13 @@ class _Scheduler:
     def _check_readiness(self) -> Health:
         if self._service is None:
             return Health(False, "waiting for RabbitMQ and the store")
-        if not self._publisher.is_ready:
-            return Health(False, "no connection to RabbitMQ")
-        if (alarm := self._publisher.alarm) is not None:
-            return Health(False, f"waiting for {alarm}")
-        if self._health.is_cut_off:
-            return Health(False, "cut off from the store, which another scheduler can reach")
+        if (reason := self._health.why_unready()) is not None:
+            return Health(False, reason)
         # Ready all the same: it takes jobs, and tells their clients why they wait. All schedulers
         # share their settings, so if a fault made them unready, nobody would be left to say so.
         state = "standby: takes over when no other scheduler is active"
         waits = sorted(fault.waiting_status_text(pool) for pool, fault in self._core.present_faults)
         if self._source.is_ready:
             state = "active"
-        waits += filter(None, [self._health.describe_outage()])
+        waits += filter(None, [self._health.store.describe_outage()])
         return Health(True, "; waiting for ".join([state, *waits]))

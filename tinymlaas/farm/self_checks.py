@@ -28,6 +28,12 @@ _NOT_FOR_JOBS = (".probe/", "races/", "fleets/", "webhooks/")
 _log = get_logger(__name__)
 
 
+def list_job_folders(rights: Rights) -> list[str]:
+    """Return the folders that a role must be able to write, or its jobs wait."""
+    folders = (each.removesuffix("*") for each in rights.write)
+    return [each for each in folders if each not in _NOT_FOR_JOBS]
+
+
 def check_store_writable(store: S3Store, rights: Rights, key: Key, size: int) -> None:
     """Check that `size` bytes can be written in the folder of `rights` that `key` is in.
 
@@ -58,9 +64,7 @@ class SelfChecks:
 
     def add_store_access_check(self, store: S3Store, rights: Rights) -> None:
         """Check regularly that the S3 folders which jobs need can be read and written."""
-        folders = [each.removesuffix("*") for each in rights.write]
-        needed = [each for each in folders if each not in _NOT_FOR_JOBS]
-        probe = AccessProbe(store.client, store.bucket, store.prefix, needed)
+        probe = AccessProbe(store.client, store.bucket, store.prefix, list_job_folders(rights))
         self.add("store", probe.check, _STORE_SECONDS)
 
     def add_store_space_check(self, store: S3Store) -> None:

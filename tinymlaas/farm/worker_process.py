@@ -30,13 +30,13 @@ from tinymlaas.contract.wire import MalformedMessage
 from tinymlaas.farm import spans
 from tinymlaas.farm.connections import Services, TopologyDeclarer, open_services
 from tinymlaas.farm.environment import Environment
+from tinymlaas.farm.health_monitor import monitor_health
 from tinymlaas.farm.http_server import serve
 from tinymlaas.farm.outbox import BrokerOutbox
 from tinymlaas.farm.self_checks import SelfChecks
 from tinymlaas.farm.signals import Stop, kill_own_process
 from tinymlaas.farm.spans import open_tracing
 from tinymlaas.farm.stall_detector import StallDetector
-from tinymlaas.farm.store_probes import watch_store
 from tinymlaas.farm.task_logging import TaskTracer
 from tinymlaas.module.source_digest import service_digest
 from tinymlaas.observability.logs import WORKER_SERVICE, add_process_fields, get_logger
@@ -106,16 +106,23 @@ class WorkerProcess(ABC):
         names = services.names
         self._tracer = TaskTracer(self._tracing, names.pool_queue(pool), names.workers_exchange)
         publisher = FarmPublisher(self._publisher, names, pool, self._metrics.count_publish)
-        self._store_health = watch_store(services.store, self._report_store)
+        self._kills = Consumer(farm.amqp_url, f"{name} kills", [for_kills(pool, services.names)])
+        self._process_health = monitor_health(
+            "worker",
+            services.store,
+            rights,
+            list_links=lambda: (self._publisher, self._kills),
+            report=self._report_store,
+            checks=self._checks,
+        )
+        self._store_health = self._process_health.store
         self._metrics.export_cut_off(lambda: self._store_health.is_cut_off)
         self._worker = self._make_pool_worker(
             services, BrokerOutbox(publisher, lambda: stop.stop_requested)
         )
-        self._kills = Consumer(farm.amqp_url, f"{name} kills", [for_kills(pool, services.names)])
         self._metrics.export_broker_link("publisher", self._publisher)
         self._metrics.export_broker_link("kills", self._kills)
         self._metrics.set_outages(lambda: self._publisher.alarm, self._worker.describe_store_outage)
-        self._checks.add_store_access_check(services.store, rights)
         self._queue = names.pool_queue(pool)
         self._redeclaring = TopologyDeclarer(
             farm.amqp_url, services.wanted, self._publisher, self._kills
@@ -143,7 +150,7 @@ class WorkerProcess(ABC):
         return None
 
     def _find_hindrance(self) -> str | None:
-        if self._store_health.lacks_store:
+        if not self._process_health.may_take_work:
             return "the store does not answer"
         return self._reason_to_pause()
 
@@ -163,7 +170,9 @@ class WorkerProcess(ABC):
         while not self._stop.wait(_TURN_SECONDS):
             self._turn = time.monotonic()
             self._redeclaring.redeclare_if_needed()
-            self._worker.on_broker_checked(self._turn, is_connected=self._publisher.is_ready)
+            self._worker.on_broker_checked(
+                self._turn, is_connected=self._process_health.reaches_broker
+            )
             if epoch != (epoch := self._kills.epoch):
                 self._worker.forget_roll_call()
             heartbeat = self._turn - heartbeat_at >= _HELLO_SECONDS
@@ -237,7 +246,9 @@ class WorkerProcess(ABC):
     def _heartbeat_while_draining(self) -> None:
         """Send a heartbeat and do maintenance while the worker waits for its last task to end."""
         assert self._worker is not None  # noqa: S101 - made by __init__
-        self._worker.on_broker_checked(time.monotonic(), is_connected=self._publisher.is_ready)
+        self._worker.on_broker_checked(
+            time.monotonic(), is_connected=self._process_health.reaches_broker
+        )
         self._worker.send_heartbeat()
         self._do_maintenance(heartbeat=False)
 
@@ -302,12 +313,10 @@ class WorkerProcess(ABC):
             return Health(False, "waiting for RabbitMQ and the store")
         if self._stop.stop_requested:
             return Health(False, "draining")
-        if not (self._publisher.is_ready and self._kills.is_ready):
-            return Health(False, "no connection to RabbitMQ")
-        if (alarm := self._publisher.alarm) is not None:
-            return Health(False, f"waiting for {alarm}")
-        if self._store_health.is_cut_off:
-            return Health(False, "cut off from the store, which another worker can reach")
+        if (reason := self._process_health.why_unready()) is not None:
+            return Health(False, reason)
+        if (taking := self._taking) is not None and taking[0].nodes.failure is not None:
+            return Health(False, "no connection to RabbitMQ for tasks")
         awaited = self._worker.describe_store_outage()
         waits = [each for each in (awaited, self._reason_to_pause()) if each]
         waits += [each.waiting_status_text(self._pool_name) for each in self._checks.faults()]

@@ -350,7 +350,7 @@ class BaseWorker(ABC):
             action=task.action if task else None,
             task_id=task.task_id if task else None,
             leaving=(self._leaving or lacks_store) and (task is None or self._giving_up),
-            has_store=False if lacks_store else None,
+            has_store=False if self._store_health.needs_peer else None,
             waits_for=self.describe_store_outage(),
             signer=self._key,
         )

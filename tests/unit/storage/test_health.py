@@ -59,7 +59,7 @@ class Group:
                 process.tick()
 
 
-@pytest.mark.parametrize("link", [*BROKEN, "slow"])
+@pytest.mark.parametrize("link", [*BROKEN, "slow", "denied"])
 def test_a_process_is_cut_off_beside_a_healthy_peer_until_its_link_is_mended(link: str) -> None:
     group = Group(link, "good")
     group.run(12)
@@ -86,7 +86,7 @@ def test_nobody_is_cut_off_by_a_general_outage_whenever_it_ends(link: str) -> No
         assert not any(each.was_cut_off or each.health.lacks_store for each in group.processes)
 
 
-@pytest.mark.parametrize("links", [("denied", "good"), ("resets", "denied"), ("slow", "slow")])
+@pytest.mark.parametrize("links", [("denied", "denied"), ("resets", "denied"), ("slow", "slow")])
 def test_nobody_steps_back_for_an_operators_fault_or_a_slow_store(links: tuple[str, ...]) -> None:
     group = Group(*links)
     group.run(300)
@@ -140,3 +140,40 @@ def test_a_stalled_process_does_not_blame_the_store() -> None:
     group.now += 10
     group.run(0.5)
     assert not group.first.health.lacks_store
+
+
+def test_processes_that_are_all_refused_still_take_work() -> None:
+    group = Group("denied", "denied")
+    group.run(60)
+    assert [each.health.lacks_store for each in group.processes] == [False, False]
+
+
+@pytest.mark.parametrize("link", ["good", "denied"])
+def test_a_refused_request_counts_only_if_the_probe_is_refused_too(link: str) -> None:
+    group = Group("good", link)
+    refused = group.processes[1]
+    refused.health.on_request_ended("write", "refused")
+    group.run(10)
+    assert refused.was_cut_off == refused.health.was_refused == (link == "denied")
+
+
+def test_answers_to_small_requests_do_not_hide_that_large_ones_hang() -> None:
+    group = Group("good", "silence")
+    health = group.processes[1].health
+    health.on_request_started("large")
+    for _ in range(35):
+        health.on_request_ended("small", None)
+        group.run(1)
+    assert health.is_cut_off
+
+
+@pytest.mark.parametrize("link", [*BROKEN, "denied"])
+def test_a_peer_with_a_slow_store_takes_over_from_one_without_any(link: str) -> None:
+    group = Group(link, "slow")
+    group.run(75)
+    for _ in range(100):
+        assert [each.health.is_cut_off for each in group.processes] == [True, False]
+        group.run(1)
+    group.first.link = "slow"
+    group.run(200)
+    assert not group.first.health.needs_peer
