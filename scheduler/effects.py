@@ -148,7 +148,7 @@ class PollWorkers:
 
 @dataclass(frozen=True, slots=True)
 class StorePool:
-    """Save a worker pool's description in the store. A failed write is not retried."""
+    """Save a worker pool's description in the store. A failed write is retried."""
 
     description: PoolDescription
 

@@ -70,7 +70,8 @@ def _count_paused_workers(core: Core, pool: str) -> dict[str, int]:
 
 
 def _pool_queue_statuses(core: Core) -> Iterator[PoolQueue]:
-    oldest, seconds = core.actions.oldest_requests(), core.unfinished.clock_seconds()
+    oldest = core.actions.oldest_requests()
+    seconds = core.unfinished.clock_seconds()
     missing = core.known.missing_kernels()
     for name, now in sorted(core.current_pool_loads().items()):
         yield PoolQueue(

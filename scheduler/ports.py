@@ -110,6 +110,9 @@ class Unreachable:
     silent_schedulers: tuple[str, ...] = ()
 
 
+ALL_REACHABLE = Unreachable()
+
+
 class ModuleLost(Exception):
     """A file of a job's module is missing or damaged. The message names it."""
 

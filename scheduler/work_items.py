@@ -168,7 +168,8 @@ def make_judge_task(
     Its accuracy is measured on labelled ones, and it is compared with the reference on all. A
     worker that reports no coverage is of a version that cannot compare.
     """
-    module, files = report.module_digest, _sample_files(order)
+    module = report.module_digest
+    files = _sample_files(order)
     if module is None or not report.checked or not files:
         return None
     comparing = None

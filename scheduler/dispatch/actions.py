@@ -27,12 +27,13 @@ from tinymlaas.scheduler.dispatch.messages import (
     task_message,
     wake_message,
 )
-from tinymlaas.scheduler.dispatch.pools import Action, Pool
+from tinymlaas.scheduler.dispatch.pools import Pool
 from tinymlaas.scheduler.dispatch.retries import Retries
 from tinymlaas.scheduler.dispatch.suspect_tasks import SuspectTasks
+from tinymlaas.scheduler.dispatch.task_state import Action, TaskState
 from tinymlaas.scheduler.dispatch.telemetry import JobObserver, Meter
 from tinymlaas.scheduler.dispatch.wake_calls import WakeCalls
-from tinymlaas.scheduler.dispatch.worker_deaths import DEATHS, heartbeat_to_progress
+from tinymlaas.scheduler.dispatch.worker_deaths import heartbeat_to_progress
 from tinymlaas.scheduler.effects import Effect, KillTask, PollWorkers, SendTask
 from tinymlaas.scheduler.jobs.admission import Policy
 from tinymlaas.scheduler.jobs.job import CurrentJobs, FarmJob
@@ -76,7 +77,6 @@ class Actions:
         self._sent_models = RecentValues[tuple[str, str, str], bool](_SENT_MODELS_BYTES)
         self.pools: dict[str, Pool] = {}
         self._retries = Retries(policy, self._actions, self.pools, self._requeue)
-        self.merged = 0
 
     def __len__(self) -> int:
         return len(self._actions)
@@ -100,11 +100,10 @@ class Actions:
             if action is None:
                 action = self._actions[item.digest] = Action(item, idle_since=now)
             else:
-                self.merged += 1
                 self._meter.count_shared_task(job.tenant)
             action.waiters[job.key] = job
             self._observer.on_task_requested(job, item)
-            if action.sent is None and action.retry_at is None:
+            if action.state is TaskState.QUEUED:
                 self._lane_of(action).add(job, item.digest, may_catch_up=job.may_catch_up(now))
 
     def wake(self, name: str) -> None:
@@ -118,7 +117,7 @@ class Actions:
         The job's other actions in that pool leave the queue, so each of them must be moved too.
         """
         action = self._actions.get(digest)
-        if action is not None and action.sent is None and action.retry_at is None:
+        if action is not None and action.state is TaskState.QUEUED:
             self._lane_of(action).discard(job)
             self._lane_of(action).ready.appendleft(digest)
 
@@ -137,18 +136,23 @@ class Actions:
             self._observer.on_task_abandoned(job, digest)
             self._lane_of(action).discard(job)
             if action.waiters:
-                self._requeue(action)  # perhaps it was queued only in this job's group
-            elif action.sent is None:
+                self._keep_in_lane(action)  # perhaps it was queued only in this job's group
+            elif not action.has_task:
                 self._remove_action(digest)
             elif not action.killed:
                 self._kill(action)
 
     def _requeue(self, action: Action) -> None:
+        action.requeue()
+        self._keep_in_lane(action)
+
+    def _keep_in_lane(self, action: Action) -> None:
         """Make sure that an unsent work item is in its pool's queue, under one of the jobs that
         need it.
         """
-        digest, lane = action.item.digest, self._lane_of(action)
-        if action.sent is not None or action.retry_at is not None or digest in lane.ready:
+        digest = action.item.digest
+        lane = self._lane_of(action)
+        if action.state is not TaskState.QUEUED or digest in lane.ready:
             return
         if not any(digest in lane.groups.get(key, ()) for key in action.waiters):
             lane.add(next(iter(action.waiters.values())), digest)
@@ -192,17 +196,6 @@ class Actions:
         self._send_from = now + self._policy.settle_seconds
         for name in names:
             self._effects.append(PollWorkers(name, heartbeat_request_message(name, now)))
-        for pool in self.pools.values():
-            for digest in sorted(pool.out):
-                action = self._actions.get(digest)
-                if action is not None and action.begun:
-                    continue
-                pool.out.discard(digest)
-                if action is not None and action.waiters:
-                    action.sent, action.killed = None, False
-                    self._requeue(action)
-                else:
-                    self._remove_action(digest)
 
     def on_heartbeat(self, heartbeat: WorkerStanding, now: float) -> None:
         """Process a worker's heartbeat. The task it reports is not sent again, whichever scheduler
@@ -232,7 +225,7 @@ class Actions:
         action = self._find_action_in_pool(progress.pool, progress.action)
         if action is None:
             return None
-        if action.suspected is not None and progress.task_id == action.task_id:
+        if action.state is TaskState.SUSPECTED and progress.task_id == action.task_id:
             action.begun[progress.worker] = (
                 progress  # progress comes by another queue, so it may be late
             )
@@ -250,9 +243,9 @@ class Actions:
         return action if action is not None and action.item.pool == pool else None
 
     def _mark_running(self, action: Action, task_id: str, now: float) -> None:
-        action.seen = now
-        if action.sent is None and action.retry_at is None:  # an earlier scheduler has sent it
-            action.sent, action.task_id = now, task_id
+        action.seen_at = now
+        if action.state is TaskState.QUEUED:  # an earlier scheduler has sent it
+            action.adopt(task_id, now)
             self.pool(action.item.pool).out.add(action.item.digest)
         self._record_wait(action, now)
         if (
@@ -263,7 +256,8 @@ class Actions:
     def _record_wait(self, action: Action, began: float) -> None:
         """End the action's wait for a worker, if it was waiting."""
         if action.idle_since is not None:
-            waited, action.idle_since = max(0.0, began - action.idle_since), None
+            waited = max(0.0, began - action.idle_since)
+            action.idle_since = None
             self._meter.record_task_wait(action.item.pool, action.item.label, waited)
 
     def on_task_end(self, end: TaskEnd, now: float) -> Action | None:
@@ -271,7 +265,8 @@ class Actions:
 
         Return its work item if that is finished and jobs wait for it.
         """
-        digest, status = end.action, end.status
+        digest = end.action
+        status = end.status
         pool = self.pool(end.pool)
         pool.workers.mark_task_finished(end.worker, digest)
         self._over[end.task_id] = None
@@ -280,7 +275,7 @@ class Actions:
         action = self._find_action_in_pool(end.pool, digest)
         if action is None:
             return None
-        older = action.sent is None or end.task_id != action.task_id
+        older = not action.has_task or end.task_id != action.task_id
         if older and (status in _NO_END or self._retries.is_misdelivered(action, end)):
             return None  # the latest task's result is to come
         pool.out.discard(digest)
@@ -322,7 +317,7 @@ class Actions:
                 self._suspects.on_worker_died(name, action_of, now)
             if cut_off:
                 for digest in pool.out & self._actions.keys():
-                    self._actions[digest].seen = now
+                    self._actions[digest].seen_at = now
             elif pool.workers.count_idle():
                 lost += [self._resend_lost_task(pool, digest, now) for digest in [*pool.out]]
         for action in self._actions.values():
@@ -343,7 +338,6 @@ class Actions:
             self._remove_action(action.item.digest)
             return None
         if end is None:
-            action.sent, action.killed = None, False
             self._requeue(action)
         return end
 
@@ -353,7 +347,7 @@ class Actions:
         if action is None:
             pool.out.discard(digest)
             return None
-        unseen = now - action.seen > self._policy.unseen_seconds
+        unseen = now - action.seen_at > self._policy.unseen_seconds
         if not unseen or pool.workers.task_id_for_action(digest) is not None:
             return None
         pool.out.discard(digest)
@@ -373,7 +367,6 @@ class Actions:
             )
             reasons = (f"{reason} it: see the dead letters of the pool",)
             return end(status=TaskStatus.FAILED, reasons=reasons)
-        action.sent, action.killed = None, False
         self._requeue(action)
         return None
 
@@ -407,12 +400,13 @@ class Actions:
         Any number may have been held while a worker was idle. So those for which the pool has no
         workers go only before their tenant's other jobs, or they would hold up all tenants.
         """
-        lane, further = pool.short, []
+        lane = pool.short
+        further = []
         for action in filter(None, map(self._actions.get, pool.siblings.release())):
             action.held_once = True
             if len(lane.ready) < pool.workers.count():
                 lane.ready.append(action.item.digest)
-            elif action.sent is None:
+            elif not action.has_task:
                 further.append(action)
         for action in reversed(further):
             job = next(iter(action.waiters.values()))
@@ -454,7 +448,7 @@ class Actions:
     def _pop_next_action(self, pool: Pool, lane: Lane, now: float) -> Action | None:
         while (digest := lane.pop()) is not None:
             action = self._actions.get(digest)
-            if action is None or action.sent is not None or action.retry_at is not None:
+            if action is None or action.state is not TaskState.QUEUED:
                 continue
             if (task := pool.workers.task_id_for_action(digest)) is not None:
                 self._mark_running(action, task, now)  # an earlier scheduler has sent it
@@ -464,12 +458,8 @@ class Actions:
 
     def _send(self, pool: Pool, action: Action, now: float) -> None:
         self._sendings += 1
-        action.sent = action.seen = now
-        action.tries += 1
         facts = f"{action.item.digest} {now!r} {self._sendings} {id(self)}"
-        action.task_id = sha256(facts.encode())[:32]
-        action.begun = {}
-        action.patience = 1 if action.is_crash_suspect else DEATHS
+        action.send(sha256(facts.encode())[:32], now)
         pool.out.add(action.item.digest)
         if action.item.is_long:
             pool.long_passed_over = None
@@ -519,13 +509,14 @@ class Actions:
         found: dict[str, float] = {}
         for action in self._actions.values():
             if action.waiters and not self.is_running(action):
-                first, pool = next(iter(action.waiters.values())).received, action.item.pool
+                first = next(iter(action.waiters.values())).received
+                pool = action.item.pool
                 found[pool] = min(first, found.get(pool, first))
         return found
 
     def current_pool_loads(self, now: float) -> dict[str, PoolLoad]:
         """Return the load of each pool. Takes O(actions)."""
-        waiting = Counter(a.item.pool for a in self._actions.values() if a.sent is None)
+        waiting = Counter(a.item.pool for a in self._actions.values() if not a.has_task)
         oldest: dict[str, float] = {}
         for action in self._actions.values():
             if action.idle_since is not None:

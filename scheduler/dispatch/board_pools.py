@@ -28,7 +28,8 @@ class BoardPools:
 
         If the offer is new, return a description to store.
         """
-        offer, pool = heartbeat.board, heartbeat.pool
+        offer = heartbeat.board
+        pool = heartbeat.pool
         if offer is None or pool not in self.boards:
             return None
         before = self.offers(pool)

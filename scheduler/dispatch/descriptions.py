@@ -38,7 +38,8 @@ class Descriptions:
         heartbeat's description is added to the cache. Now and then, the pool is told which ones are
         cached.
         """
-        digest, pool = heartbeat.description_digest, heartbeat.pool
+        digest = heartbeat.description_digest
+        pool = heartbeat.pool
         if digest is None:  # the worker has no compiler, or is of an earlier version
             return heartbeat
         known = self._known[pool]

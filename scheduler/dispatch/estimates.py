@@ -10,7 +10,8 @@ from collections.abc import Sequence
 
 from tinymlaas.scheduler.dispatch.actions import Actions
 from tinymlaas.scheduler.dispatch.lanes import Lane
-from tinymlaas.scheduler.dispatch.pools import Action, Pool
+from tinymlaas.scheduler.dispatch.pools import Pool
+from tinymlaas.scheduler.dispatch.task_state import Action
 from tinymlaas.scheduler.jobs.job import FarmJob
 
 _OVERDUE = 2.0  # times the usual time
@@ -40,15 +41,16 @@ def _end_in_lane(
 ) -> float:
     if not pool.workers.count():
         raise _Unknown
-    ends = [_seconds_left(each, pool, now) for each in own if each.sent is not None]
-    waiting = [each for each in own if each.sent is None]
+    ends = [_seconds_left(each, pool, now) for each in own if each.has_task]
+    waiting = [each for each in own if not each.has_task]
     if not waiting:
         return max(ends)
     free_at = _when_workers_are_free(pool, lane, actions, now)
     if job.key in lane.groups:
         turns = (lane.count_jobs_ahead(job) + 1) * lane.queue.tenant_count() - 1
         if before := turns + len(lane.ready):
-            usual, (rounds, rest) = _known(lane.average), divmod(before, len(free_at))
+            usual = _known(lane.average)
+            rounds, rest = divmod(before, len(free_at))
             free_at = [at + usual * (rounds + (n < rest)) for n, at in enumerate(sorted(free_at))]
     for action in waiting:
         first = free_at.index(min(free_at))
@@ -59,7 +61,8 @@ def _end_in_lane(
 
 def _when_workers_are_free(pool: Pool, lane: Lane, actions: Actions, now: float) -> list[float]:
     """Return for each worker that serves `lane` the seconds until its task has ended."""
-    workers, out = pool.workers.count(), actions.sent_to(pool)
+    workers = pool.workers.count()
+    out = actions.sent_to(pool)
     if workers > 1:
         long = [each for each in out if each.item.is_long]
         short = [each for each in out if not each.item.is_long]
@@ -72,7 +75,7 @@ def _when_workers_are_free(pool: Pool, lane: Lane, actions: Actions, now: float)
 
 def _seconds_left(action: Action, pool: Pool, now: float) -> float:
     usual = _known(pool.averages.get(action.item.label))
-    spent = now - action.sent if action.sent is not None and action.begun else 0.0
+    spent = now - action.sent_at if action.has_task and action.begun else 0.0
     if spent > _OVERDUE * usual + _OVERDUE_SLACK_SECONDS:
         raise _Unknown
     return max(usual - spent, _MIN_SHARE_LEFT * usual)

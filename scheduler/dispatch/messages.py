@@ -14,7 +14,7 @@ from tinymlaas.contract.job.pool_messages import (
     TaskSent,
 )
 from tinymlaas.contract.job.task_adapter import encode_task
-from tinymlaas.scheduler.dispatch.pools import Action
+from tinymlaas.scheduler.dispatch.task_state import Action
 from tinymlaas.scheduler.dispatch.telemetry import TraceContexts
 from tinymlaas.scheduler.jobs.admission import Policy
 
@@ -29,7 +29,8 @@ def task_message(
 
     `sent` holds the trace contexts.
     """
-    item, first = action.item, next(iter(action.waiters.values()))
+    item = action.item
+    first = next(iter(action.waiters.values()))
     task = PoolTask(
         task_id=action.task_id,
         action=item.digest,

@@ -3,14 +3,13 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 
 from tinymlaas.contract.base import Model
 from tinymlaas.contract.compiler_names import RACES
 from tinymlaas.contract.job.pool_messages import (
     PREPARE_POOL,
     PoolDescription,
-    TaskStanding,
     WorkerStanding,
     missing_kernels,
 )
@@ -19,11 +18,9 @@ from tinymlaas.contract.module.compiler import CompilerDescription
 from tinymlaas.scheduler.dispatch.lanes import Lane, moving_average
 from tinymlaas.scheduler.dispatch.pool_versions import PoolVersions
 from tinymlaas.scheduler.dispatch.sibling_builds import SiblingBuilds
+from tinymlaas.scheduler.dispatch.task_state import Action
 from tinymlaas.scheduler.dispatch.wake_calls import WakeCalls
-from tinymlaas.scheduler.dispatch.worker_deaths import DEATHS, can_blame
-from tinymlaas.scheduler.effects import JobKey
 from tinymlaas.scheduler.jobs.admission import Policy
-from tinymlaas.scheduler.jobs.job import FarmJob
 from tinymlaas.scheduler.rules.former_names import required_pools, served_under_former_names
 from tinymlaas.scheduler.work_items import WorkItem
 
@@ -82,7 +79,8 @@ class LiveWorkers:
         if heartbeat.leaving:
             self._remove(heartbeat.worker)
             return
-        known, task = self._workers.get(heartbeat.worker), heartbeat.task_id or ""
+        known = self._workers.get(heartbeat.worker)
+        task = heartbeat.task_id or ""
         if known is None:
             self._last_join = now
         since = known.since if known is not None and known.task == task else now
@@ -204,9 +202,15 @@ class KnownPools:
     heard it from a worker. Jobs wake such a pool and wait, until it is *overdue*.
     """
 
-    def __init__(self, expected: Sequence[str], service: str, policy: Policy | None = None) -> None:
+    def __init__(
+        self,
+        expected: Sequence[str],
+        service: str,
+        policy: Policy | None = None,
+        not_installed: Sequence[str] = (),
+    ) -> None:
         """Start with no pool known. `expected` are the names of pools, `service` is our own
-        version.
+        version, and `not_installed` are compilers that a laptop could have.
         """
         self._expected = tuple(expected)
         self._own = service
@@ -220,11 +224,11 @@ class KnownPools:
         self._described: tuple[CompilerDescription, ...] | None = None
         self._since: float | None = None
         self.has_read_store = False
-        self.not_installed: Sequence[str] = ()  # compilers that a laptop could have
+        self.not_installed = not_installed
 
     def copy_without_descriptions(self) -> KnownPools:
         """Return the same expected pools, all of them missing."""
-        return KnownPools(self._expected, self._own, self._policy)
+        return KnownPools(self._expected, self._own, self._policy, self.not_installed)
 
     def seconds_waited_for_pools(self, now: float) -> float:
         """Return for how many seconds jobs have waited for missing pools."""
@@ -353,52 +357,6 @@ class KnownPools:
         return self._described
 
 
-@dataclass(slots=True, eq=False)
-class Action:
-    """One piece of work, such as building a candidate, and the jobs that wait for it.
-
-    An action is sent to its pool as a task, and again as another task if that is lost. `sent` is
-    None while the action waits. `begun` has the last report of each worker that has begun the
-    present task, and `died` that of workers that died while they worked on the action. `suspected`
-    is the time since which the action is suspected of killing its workers. The broker delivers the
-    task `patience` times before a worker returns it untried. `idle_since` is the time since which
-    no worker has been working on the action. `misdelivered` counts the tasks that reached a worker
-    of another version since its jobs last made progress. `waits_for` is the service for whose lack
-    the action waits to be retried, and `outages` counts the tries that ended so.
-    `held_once` says that it has waited for the same build for another board.
-    `failed_on` has the worker of each try that was repeated to reach another worker.
-    `failed_seconds` is the time of these tries together.
-    """
-
-    item: WorkItem
-    waiters: dict[JobKey, FarmJob] = field(default_factory=dict)
-    task_id: str = ""
-    sent: float | None = None
-    seen: float = 0.0
-    tries: int = 0
-    retry_at: float | None = None
-    killed: bool = False
-    begun: dict[str, TaskStanding] = field(default_factory=dict)
-    died: dict[str, TaskStanding] = field(default_factory=dict)
-    suspected: float | None = None
-    suspicions: int = 0
-    deliveries: int = 0
-    patience: int = DEATHS
-    unseen: int = 0
-    misdelivered: int = 0
-    idle_since: float | None = None
-    waits_for: str | None = None
-    outages: int = 0
-    held_once: bool = False
-    failed_on: tuple[str, ...] = ()
-    failed_seconds: float = 0.0
-
-    @property
-    def is_crash_suspect(self) -> bool:
-        """Whether so many workers have died on this work item that it is probably the cause."""
-        return can_blame(self.died)
-
-
 class Pool:
     """One worker pool: its live workers, and its two lanes of waiting work.
 
@@ -411,7 +369,8 @@ class Pool:
         """Create the worker pool `name`, with no workers and no queued work."""
         self.name = name
         self.workers = LiveWorkers(policy.worker_seconds)
-        self.short, self.long = Lane(policy), Lane(policy)
+        self.short = Lane(policy)
+        self.long = Lane(policy)
         self.out: set[str] = set()
         self.wake_calls = WakeCalls()
         self.siblings = SiblingBuilds(self.out)
@@ -426,7 +385,7 @@ class Pool:
     def is_running(self, action: Action) -> bool:
         """Return whether a live worker has begun the present task of `action`."""
         heard = map(self.workers.last_heartbeat_time, action.begun)
-        return action.sent is not None and any(each is not None for each in heard)
+        return action.has_task and any(each is not None for each in heard)
 
     def record_task_duration(self, item: WorkItem, seconds: float) -> None:
         """Add a task's duration to the moving averages."""

@@ -16,7 +16,8 @@ from tinymlaas.contract.job.pool_messages import (
     TaskEnd,
     TaskStatus,
 )
-from tinymlaas.scheduler.dispatch.pools import Action, LiveWorker, Pool
+from tinymlaas.scheduler.dispatch.pools import LiveWorker, Pool
+from tinymlaas.scheduler.dispatch.task_state import Action
 from tinymlaas.scheduler.jobs.admission import Policy
 
 _FIRST_RETRY_SECONDS = 0.5
@@ -63,9 +64,8 @@ class Retries:
 
     def requeue_due(self, now: float) -> None:
         """Queue the actions whose pause is over."""
-        for action in [a for a in self._paused.values() if (a.retry_at or 0.0) <= now]:
+        for action in [a for a in self._paused.values() if a.retry_at <= now]:
             del self._paused[action.item.digest]
-            action.retry_at = action.waits_for = None
             self._requeue(action)
 
     def forget(self, digest: str) -> None:
@@ -102,7 +102,6 @@ class Retries:
         """
         workers = self._pools[action.item.pool].workers
         others = self._other_capable_workers(action, worker)
-        action.sent, action.killed = None, False
         action.begun.pop(worker, None)
         action.tries -= 1
         action.misdelivered += 1
@@ -114,8 +113,7 @@ class Retries:
         if idle and action.misdelivered % (workers.count() + 1):  # pause after a round in vain
             self._requeue(action)
         else:
-            action.retry_at = now + _FIRST_RETRY_SECONDS
-            self._paused[action.item.digest] = action
+            self._pause(action, now + _FIRST_RETRY_SECONDS)
 
     def _may_succeed_elsewhere(self, action: Action, end: TaskEnd) -> bool:
         """Return whether a task may have failed by its machine, and another has yet to try it."""
@@ -141,27 +139,24 @@ class Retries:
         if repeats:
             action.tries -= 1
         action.failed_on += (worker,)
-        action.sent = None
-        action.killed = False
-        action.retry_at = now + _backoff_seconds(repeats, _MAX_OUTAGE_SECONDS)
-        self._paused[action.item.digest] = action
+        self._pause(action, now + _backoff_seconds(repeats, _MAX_OUTAGE_SECONDS))
 
     def _schedule_retry(self, action: Action, status: TaskStatus, now: float) -> None:
-        action.sent, action.killed = None, False
         if status is TaskStatus.KILLED:  # a new job needs it, which came while it was being killed
             self._requeue(action)
             return
-        action.retry_at = now + _backoff_seconds(action.tries - 1, _MAX_RETRY_SECONDS)
-        self._paused[action.item.digest] = action
+        self._pause(action, now + _backoff_seconds(action.tries - 1, _MAX_RETRY_SECONDS))
 
     def _retry_after_outage(self, action: Action, service: str, now: float) -> None:
         """Schedule a retry of a task that failed because `service` was down, without
         counting it.
         """
-        action.sent, action.killed, action.waits_for = None, False, service
-        action.retry_at = now + _backoff_seconds(action.outages, _MAX_OUTAGE_SECONDS)
+        self._pause(action, now + _backoff_seconds(action.outages, _MAX_OUTAGE_SECONDS), service)
         action.tries -= 1
         action.outages += 1
+
+    def _pause(self, action: Action, until: float, waits_for: str | None = None) -> None:
+        action.pause(until, waits_for)
         self._paused[action.item.digest] = action
 
 

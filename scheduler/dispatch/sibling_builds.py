@@ -42,7 +42,8 @@ class SiblingBuilds:
         first, its_target = self._first.get(family, ("", target))
         if first not in self._out:
             self.forget(first)
-            self._first[family], self._families[item.digest] = (item.digest, target), family
+            self._first[family] = (item.digest, target)
+            self._families[item.digest] = family
             return False
         if its_target == target:  # then something else differs, which the steps may depend on
             return False

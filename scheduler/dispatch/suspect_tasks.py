@@ -9,7 +9,8 @@ import math
 from collections.abc import Collection
 
 from tinymlaas.contract.job.pool_messages import TaskEnd, TaskStanding, TaskStatus
-from tinymlaas.scheduler.dispatch.pools import Action, Pool
+from tinymlaas.scheduler.dispatch.pools import Pool
+from tinymlaas.scheduler.dispatch.task_state import Action
 from tinymlaas.scheduler.dispatch.worker_deaths import (
     Death,
     RecentDeaths,
@@ -49,7 +50,7 @@ class SuspectTasks:
         for action in self._sent_again.values():
             action.died.pop(worker, None)
         for action in self._held.values():
-            if now - (action.suspected or 0.0) > _LATE_SECONDS:
+            if now - action.suspected_at > _LATE_SECONDS:
                 action.begun.pop(worker, None)
 
     def on_worker_stopped(self, worker: str) -> None:
@@ -65,9 +66,7 @@ class SuspectTasks:
         """Hold back a task that a worker returned unstarted because it was redelivered
         too often.
         """
-        action.deliveries += action.patience
-        action.suspected = now
-        action.suspicions += 1
+        action.suspect(now)
         self._held[action.item.digest] = action
 
     def forget(self, digest: str) -> None:
@@ -86,7 +85,7 @@ class SuspectTasks:
         known = {pool.name: pool for pool in pools}
         found = []
         for action in self._held.values():
-            held = now - (action.suspected or 0.0) - self._hold_seconds(action)
+            held = now - action.suspected_at - self._hold_seconds(action)
             if held <= 0.0:
                 continue
             harmless = not can_blame(self._dead_workers_reports(action, known[action.item.pool]))
@@ -106,7 +105,7 @@ class SuspectTasks:
         A worker is dead if it was working on the action and has sent no heartbeat since the task
         was returned.
         """
-        since = (action.suspected or 0.0) + _LATE_SECONDS
+        since = action.suspected_at + _LATE_SECONDS
         return action.died | {
             worker: progress
             for worker, progress in action.begun.items()
@@ -121,7 +120,7 @@ class SuspectTasks:
         for each in self._held.values():
             self._toll.attribute_to_action(each.item.digest, {*each.begun, *each.died})
         others = self._toll.count_other_causes(action.item.digest, self._held, now)
-        action.suspected, action.begun = None, {}
+        action.begun = {}
         self.forget(action.item.digest)
         if not is_guilty(len(action.died), action.suspicions, others):
             if action.died:

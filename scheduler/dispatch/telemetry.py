@@ -8,7 +8,7 @@ from tinymlaas.contract.job.client_messages import JobEnded, JobState
 from tinymlaas.contract.job.pool_messages import TaskEnd
 from tinymlaas.contract.module.board_times import TimingOutcome
 from tinymlaas.contract.results.report import CandidateReport
-from tinymlaas.scheduler.dispatch.pools import Action
+from tinymlaas.scheduler.dispatch.task_state import Action
 from tinymlaas.scheduler.jobs.job import FarmJob
 from tinymlaas.scheduler.work_items import WorkItem
 

@@ -40,7 +40,8 @@ DEATHS = 2
 _BEFORE_SECONDS = 300.0
 _SUSPICIONS = 8  # then the task is quarantined, whatever else has died
 _REMEMBERED = 1000  # deaths
-STARTING, UNKNOWN = "starting", "at an unknown stage"
+STARTING = "starting"
+UNKNOWN = "at an unknown stage"
 
 
 @dataclass(frozen=True, slots=True)

@@ -116,7 +116,8 @@ class Quota:
         if not self.known(tenant):
             raise FarmBusy(f"the usage of tenant {tenant} is being read: try again later")
         now = self.now()
-        used, renewed = self.used(tenant, month_of(now)), next_month(now)
+        used = self.used(tenant, month_of(now))
+        renewed = next_month(now)
         for name, most in limits.items():
             if getattr(used, name) >= most:
                 raise FarmBusy(
@@ -169,7 +170,8 @@ class Admission:
         self._bytes += len(order)
 
     def _check_capacity(self, tenant: str, order: bytes) -> None:
-        policy, own = self._policy, self._jobs[tenant]
+        policy = self._policy
+        own = self._jobs[tenant]
         if self._quota is not None:
             self._quota.check(tenant, own)
         later = "try again later, with the same id if you like"

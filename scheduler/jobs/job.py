@@ -123,7 +123,8 @@ class CurrentJobs:
     @contextmanager
     def mark_in_progress(self, *keys: JobKey) -> Iterator[None]:
         """Mark the jobs `keys` as being processed, so that an exception can be blamed on them."""
-        before, self.keys = self.keys, keys
+        before = self.keys
+        self.keys = keys
         yield
         self.keys = before  # not after an exception
 

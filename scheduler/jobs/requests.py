@@ -92,7 +92,8 @@ def read_request(delivery: Delivery, clock: Clock) -> tuple[FarmJob, tuple[bytes
     omitted = (order.deadline, order.device, order.labels, order.prepared)  # by the mark
     whole = all(each is None for each in omitted)
     mark = sha256(encoded)[:32] if whole else order.mark()
-    now, deadline = clock.seconds(), None
+    now = clock.seconds()
+    deadline = None
     reply = find_reply_queue(delivery, order.reply)
     if message.deadlineseconds is not None:
         deadline = now + message.deadlineseconds

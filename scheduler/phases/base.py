@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from collections import Counter
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import ClassVar, NamedTuple
@@ -64,7 +63,6 @@ class SharedState:
     policy: Policy
     boards: Boards
     board_pools: BoardPools
-    event_counts: Counter[str]
     # By the digests of order and model, since many jobs in a row may have the same order.
     listed: RecentValues[tuple[bytes, str], ListedCandidates] = field(
         default_factory=lambda: RecentValues(_LISTED_BYTES, _LISTED_SECONDS)

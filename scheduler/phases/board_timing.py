@@ -234,7 +234,8 @@ class TimeOnBoard(JobPhase):
                 "--flash measures from flash",
             )
         if board.clock_hz and found.clock_hz != board.clock_hz:
-            actual, usual = found.clock_hz / 1e6, board.clock_hz / 1e6
+            actual = found.clock_hz / 1e6
+            usual = board.clock_hz / 1e6
             plan.notes += (Code.OTHER_CLOCK(actual_mhz=actual, profile_mhz=usual),)
 
 
@@ -280,7 +281,8 @@ def _too_slow_by_estimate(plan: Plan) -> Sequence[int]:
 
     A real board may show that they are fast enough. There are none once any has been timed on one.
     """
-    reports, race = plan.reports(), plan.order.race
+    reports = plan.reports()
+    race = plan.order.race
     if any(each.on_board for each in reports):
         return ()
     unhurried = [each.model_copy(update={"real_time": None}) for each in reports]

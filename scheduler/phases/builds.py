@@ -154,7 +154,6 @@ class BuildCandidates(BudgetedPhase):
                 self.shared.observer.on_stored_result_found(self.job, row.item, cached)
                 judges += self._record_report(row, cached)
                 rows += [*activate_fallbacks(self.plan, row), *self._release_held_variants()]
-                self.shared.event_counts["hit"] += 1
                 self.shared.meter.count_cache_hit()
         return judges
 

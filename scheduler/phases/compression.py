@@ -328,7 +328,8 @@ def _apply_measured_loss(plan: Plan, end: TaskEnd) -> None:
     If the candidate then misses a limit, others that compute the same bits get its loss too.
     """
     (row,) = plan.rows_by_judge.pop(end.action)
-    report, found = row.report, end.loss
+    report = row.report
+    found = end.loss
     assert report is not None  # noqa: S101 - for the type checker
     checking = plan.model.original_outputs
     understood = not _has_front_end_or_state(plan.order) or (

@@ -150,7 +150,8 @@ def _collect_facts(plan: Plan, row: CandidateRow, winner: CandidateReport) -> Jo
 
     The column headings of a sample file are added later, by the worker.
     """
-    order, meanings = plan.order, plan.order.criteria.meanings
+    order = plan.order
+    meanings = plan.order.criteria.meanings
     prepared = order.prepared or Prepared()
     origin = Origin(
         model=order.model.digest,

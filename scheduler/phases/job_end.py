@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-from collections import Counter
 from collections.abc import Iterator
 from datetime import datetime
 from functools import partial
@@ -51,7 +50,8 @@ from tinymlaas.scheduler.rules.time_margin import time_limit_notes
 from tinymlaas.scheduler.rules.training import list_shortfalls
 from tinymlaas.system.recent_values import RecentValues
 
-_RESULT_BYTES, _RESULT_SECONDS = 8 << 20, 60.0
+_RESULT_BYTES = 8 << 20
+_RESULT_SECONDS = 60.0
 _PARSED = 8  # approximate bytes of memory for each byte of a result's JSON
 _STATES = {
     ResultStatus.DONE: JobState.DONE,
@@ -206,10 +206,9 @@ class JobFinisher:
         actions: Actions,
         meter: Meter,
         observer: JobObserver,
-        count: Counter[JobState],
         finished_jobs: FinishedJobs,
     ) -> None:
-        """Share the core's state. `count` counts finished jobs by state."""
+        """Share the core's state."""
         self._jobs = jobs
         self._effects = effects
         self._clock = clock
@@ -217,7 +216,6 @@ class JobFinisher:
         self._actions = actions
         self._meter = meter
         self._observer = observer
-        self._count = count
         self._finished_jobs = finished_jobs
         self._results = RecentValues[bytes, tuple[object, CompileResult]](
             _RESULT_BYTES, _RESULT_SECONDS, clock.seconds
@@ -241,7 +239,8 @@ class JobFinisher:
         """
         if plan.has_loss_limit:  # it depends on more
             return final_state_and_result(plan)
-        facts, known = (plan.reports(), plan.model.quantisation), self._results.get(mark)
+        facts = (plan.reports(), plan.model.quantisation)
+        known = self._results.get(mark)
         if known is not None and known[0] == facts:
             return JobState.DONE, known[1]
         state, result = final_state_and_result(plan)
@@ -258,7 +257,8 @@ class JobFinisher:
     ) -> None:
         """End a job with `state`, unless the store already has its record."""
         log = job.plan.failures.last_words if job.plan and state is JobState.QUARANTINED else None
-        now, took = self._clock.utc(), max(0.0, self._clock.seconds() - job.received)
+        now = self._clock.utc()
+        took = max(0.0, self._clock.seconds() - job.received)
         self.save_and_publish_end(job, end_event(job, state, reasons, result, now, log, took), log)
 
     def save_and_publish_end(self, job: FarmJob, event: JobEnded, log: bytes | None = None) -> None:
@@ -315,7 +315,6 @@ class JobFinisher:
         del self._jobs[key]
         if job.order:
             admission.release(job.tenant, job.order)
-        self._count[state] += 1
         self._observer.on_finished(job, state)
         seconds = self._clock.seconds() - job.received
         self.record_stage_duration(job, "publishing")

@@ -22,7 +22,8 @@ from tinymlaas.contract.results.report import CandidateStatus, candidate_name, n
 from tinymlaas.scheduler.dispatch.actions import Actions
 from tinymlaas.scheduler.dispatch.estimates import estimate_seconds
 from tinymlaas.scheduler.dispatch.messages import SOURCE
-from tinymlaas.scheduler.dispatch.pools import Action, KnownPools, Pool
+from tinymlaas.scheduler.dispatch.pools import KnownPools, Pool
+from tinymlaas.scheduler.dispatch.task_state import Action, TaskState
 from tinymlaas.scheduler.effects import Effect, JobKey, PublishStatus
 from tinymlaas.scheduler.jobs.fair_queue import FairQueue, PlanningQueue
 from tinymlaas.scheduler.jobs.job import FarmJob, read_order
@@ -92,7 +93,8 @@ def _describe_missing_pools(plan: Plan, known: KnownPools) -> list[str]:
 
 def missed_deadline_message(job: FarmJob, actions: Actions, known: KnownPools) -> str:
     """Return the message for a job that missed its deadline, with what it was waiting for."""
-    plan, waits = job.plan, list[str]()
+    plan = job.plan
+    waits = list[str]()
     wanted = actions.wanted_by(job)
     if job.held_up is not None:
         waits = [job.held_up]
@@ -100,7 +102,7 @@ def missed_deadline_message(job: FarmJob, actions: Actions, known: KnownPools) -
         waits = ["its turn"]
     elif plan is not None and job.phase is Phase.WAITING_FOR_POOL:
         waits = _describe_missing_pools(plan, known)
-    elif not any(action.sent is not None and action.begun for action in wanted):
+    elif not any(action.has_task and action.begun for action in wanted):
         for name in sorted({action.item.pool for action in wanted}):
             alive = actions.pool(name).workers.count()
             waits.append(f"a worker of pool {name}" + ("" if alive else ", which has none"))
@@ -218,13 +220,13 @@ def _describe_jobs_ahead(count: int) -> str:
 def _describe_pool_wait(job: FarmJob, own: list[Action], pool: Pool, actions: Actions) -> str:
     """Say why `job` waits for `pool`, in which it needs the actions `own`."""
     workers = pool.workers.count()
-    if any(each.suspected is not None for each in own):
+    if any(each.state is TaskState.SUSPECTED for each in own):
         return f"pool {pool.name}, which is checking whether this job kills its workers"
     if not workers and job.phase is Phase.TIMING_ON_BOARD:
         return f"pool {pool.name}, which has no working board now"
     if not workers:
         return f"pool {pool.name}, which has no workers now"
-    if any(each.sent is not None for each in own):
+    if any(each.has_task for each in own):
         return f"pool {pool.name}, which is working on it"
     lane = pool.lane_of(own[0].item)
     busy = "whose worker is busy" if workers == 1 else f"whose {workers} workers are busy"
@@ -334,7 +336,8 @@ class UnfinishedJobs:
         """Return the job counts by tenant and state, recomputed at most about once a second."""
         now = self._clock.seconds()
         if now - self._counted_at >= _COUNT_SECONDS:
-            self._counted_at, self._counted = now, self.count_by_tenant_and_state()
+            self._counted_at = now
+            self._counted = self.count_by_tenant_and_state()
         return self._counted
 
     def get(self, key: JobKey) -> FarmJob | None:

@@ -271,7 +271,7 @@ class Lifecycle:
         plan = plan_of(job)
         if plan.reads_store or plan.failures.quarantined or job.until is not None:
             return False
-        return all(action.sent is None for action in self._shared.actions.wanted_by(job))
+        return all(not action.has_task for action in self._shared.actions.wanted_by(job))
 
 
 def _present_phase(job: FarmJob) -> JobPhase:

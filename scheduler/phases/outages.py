@@ -26,11 +26,14 @@ class Outages:
 
     def tick(self, away: Unreachable) -> None:
         """Update what blocks each job, if there is an outage or fault now or was one last time."""
-        shared, now = self._shared, self._shared.clock.seconds()
-        seconds, self._at = now - self._at, now
+        shared = self._shared
+        now = self._shared.clock.seconds()
+        seconds = now - self._at
+        self._at = now
         if own := bool(away.store or away.broker):
             shared.pools.restart_wait_timer()  # a missing pool had no way to make itself known
-        before, self._any = self._any, own or bool(self._faults) or shared.actions.any_blocked()
+        before = self._any
+        self._any = own or bool(self._faults) or shared.actions.any_blocked()
         for job in shared.jobs.values() if before or self._any else ():
             service = self._find_blocking_cause(job, away)
             if service is not None and job.until is not None:
@@ -61,7 +64,8 @@ class Outages:
 
     def _find_worker_start_fault(self, job: FarmJob) -> str | None:
         """Return why the workers of a pool that `job` waits for cannot start, if that is known."""
-        actions, plan = self._shared.actions, job.plan
+        actions = self._shared.actions
+        plan = job.plan
         if plan is None:
             return None
         if job.phase is Phase.WAITING_FOR_POOL:

@@ -41,7 +41,8 @@ def reject_oversized(plan: Plan) -> None:
     for row in plan.table if limit is not None else ():
         if row.item is None or row.summary is None or limit is None:
             continue
-        job, size = candidate_of(row.item), row.summary.weight_bytes
+        job = candidate_of(row.item)
+        size = row.summary.weight_bytes
         can = row.item.abilities
         may_fit = can.own_memory or (can.drops_weights and size == min(sizes))
         if size > _WEIGHT_SLACK * limit and not may_fit:
@@ -131,7 +132,9 @@ def _goal(plan: Plan, pools: KnownPools) -> Goal:
 
     A time limit is converted to instructions, using the job's uncompressed quantised builds.
     """
-    order, limits, sized = plan.order, plan.order.race.limits, _sizing_compiler(pools)
+    order = plan.order
+    limits = plan.order.race.limits
+    sized = _sizing_compiler(pools)
     options = {n: value for n, value in order.options.items() if sized and n in sized.options}
     plain = [
         row.report
@@ -142,7 +145,8 @@ def _goal(plan: Plan, pools: KnownPools) -> Goal:
     own = min(memories, key=lambda memory: memory.needed_bytes, default=None)
     if own is not None or not (order.compiler in RACES or _is_named_compiler(order, sized)):
         options |= dict.fromkeys(PACKED, "none")
-    instructions, measured = limits.instructions, None
+    instructions = limits.instructions
+    measured = None
     if instructions is not None and sized is not None:
         counted = (r.instructions for r in plain if r.compiler == sized.name)
         measured = next(filter(None, counted), None)

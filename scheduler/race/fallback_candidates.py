@@ -61,7 +61,8 @@ def _is_fallback_for(row: CandidateRow, first: CandidateRow) -> bool:
     """
     if first.item is None or row.summary is not first.summary:
         return False
-    job, spares = candidate_of(first.item), first.item.abilities.spare_kernels
+    job = candidate_of(first.item)
+    spares = first.item.abilities.spare_kernels
     if row.item is not None:
         other = candidate_of(row.item)
         found = (other.compiler, spares.get(other.task.kernels), other.task.options)
@@ -90,7 +91,9 @@ def activate_fallbacks(plan: Plan, place: CandidateRow) -> list[CandidateRow]:
 
 
 def _activate_ram_limited(plan: Plan, place: CandidateRow) -> list[CandidateRow]:
-    row, report, place.limited = place.limited, place.built or place.report, None
+    row = place.limited
+    report = place.built or place.report
+    place.limited = None
     limit = plan.order.race.limits.ram_bytes
     if row is None or row.item is None or report is None or limit is None:
         return []
@@ -106,7 +109,9 @@ def _activate_ram_limited(plan: Plan, place: CandidateRow) -> list[CandidateRow]
 
 def _replace_with_fallback(plan: Plan, place: CandidateRow) -> list[CandidateRow]:
     """Replace a candidate that rejected the model by its fallback, and return that fallback."""
-    spare, report, place.spare = place.spare, place.report, None
+    spare = place.spare
+    report = place.report
+    place.spare = None
     if spare is None or report is None or not _is_refusal(report):
         return []
     at = plan.table.index(place)

@@ -106,7 +106,8 @@ def with_loss_or_nearest_miss(plan: Plan, result: CompileResult) -> CompileResul
 
 
 def _with_winner_loss(plan: Plan, result: CompileResult, chosen: int) -> CompileResult:
-    rows, reports = [row for row in plan.table if row.report is not None], [*result.candidates]
+    rows = [row for row in plan.table if row.report is not None]
+    reports = [*result.candidates]
     winner = reports[chosen]
     judged = (each for each in reports if each.compression and each.compression.layers)
     lossy = next((each for each in judged if each is not winner), None)

@@ -43,7 +43,9 @@ def drop_skipped_compilers(plan: Plan, pools: KnownPools) -> None:
         else:
             (plan.left_out.not_installed if lack else plan.left_out.cannot_win).setdefault(*absence)
     if not plan.table and not plan.left_out.reserve:  # only they can say why there is no module
-        plan.table, plan.left_out.cannot_win, plan.left_out.not_installed = table, {}, {}
+        plan.table = table
+        plan.left_out.cannot_win = {}
+        plan.left_out.not_installed = {}
     if plan.order.compiler == AUTO and plan.order.options:
         _hold_back_lacking_options(plan, compilers)
     _hold_back_outpaced(plan)
@@ -110,7 +112,8 @@ def _hold_back_lacking_options(plan: Plan, compilers: dict[str, CompilerDescript
 def _hold_back_source_only(plan: Plan, compilers: dict[str, CompilerDescription]) -> None:
     """Keep candidates that emit only source code in reserve, since they cannot be measured."""
     plan.left_out.own_compiler = next((c for c in compilers.values() if c.can.spare_kernels), None)
-    table, plan.table = plan.table, []
+    table = plan.table
+    plan.table = []
     for row in table:
         if row.item is None or not _emits_only_source(row.item):
             plan.table.append(row)
@@ -144,7 +147,8 @@ def _cannot_win_reason(
 
     This also applies to its rejections, which would only obscure those of the competing compilers.
     """
-    order, made_by = plan.order, candidate_of(row.item) if row.item else row.report
+    order = plan.order
+    made_by = candidate_of(row.item) if row.item else row.report
     about = compilers.get(made_by.compiler) if made_by else None
     if about is None or row.summary is None or order.compiler != AUTO:
         return None

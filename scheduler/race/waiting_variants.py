@@ -121,7 +121,8 @@ def _skip_reason(
 
     `first` is the report of the compiler's first variant, whose build made the estimate `variant`.
     """
-    order, limits = plan.order, plan.order.race.limits
+    order = plan.order
+    limits = plan.order.race.limits
     if variant is None:
         return None
     # A variant over the RAM limit is recompiled with that limit, and its code may then differ.

@@ -107,7 +107,8 @@ def missing_compiler_report(accelerator: str) -> CandidateReport:
     """Return the report that no compiler for the board's accelerator is installed."""
     name = COMPILER_OF.get(accelerator)
     if name is None:
-        name, reason = "accelerator", _no_vendor_compiler_message("accelerator", accelerator)
+        name = "accelerator"
+        reason = _no_vendor_compiler_message("accelerator", accelerator)
     else:
         reason = _install_hint(name)
     return CandidateReport(

@@ -92,7 +92,8 @@ def apply_time_limit(
     if priced is None or priced.milliseconds is None:
         unknown = {"verdict": Verdict.UNLIKELY, "reasons": ("its time is not known",)}
         return board.model_copy(update=unknown)
-    took, most = worst_factor * priced.milliseconds, 1e3 * seconds
+    took = worst_factor * priced.milliseconds
+    most = 1e3 * seconds
     found: dict[str, object] = {"milliseconds": priced.milliseconds, "time_level": Level.ESTIMATED}
     if (error := priced.time_error) is not None:
         notes = narrow_margin_notes(took, most, error, board.board)
@@ -108,7 +109,8 @@ def apply_time_limit(
 
 def _differ_only_in_options(one: CandidateEstimate, other: CandidateEstimate) -> bool:
     """Return whether two candidates differ only in their options."""
-    a, b = one.candidate, other.candidate
+    a = one.candidate
+    b = other.candidate
     return (a.compiler.name, a.kernels) == (b.compiler.name, b.kernels)
 
 

@@ -72,7 +72,8 @@ class QualityChecks:
         self, own: Evaluation | None, threshold: AnomalyThreshold | None
     ) -> Findings:
         """Check a module by its `own` evaluation, and by the `threshold` in its header."""
-        named, compared = self.limits.metrics or (), self.compared
+        named = self.limits.metrics or ()
+        compared = self.compared
         other = compared
         if not self.quantised:
             # The model as given is the original, from which a verified module does not differ.
@@ -119,7 +120,8 @@ def check_own_arithmetic(report: CandidateReport, limits: Limits) -> CandidateRe
         return report  # --max-loss replaces the default limits, and checks the others itself
     named = [each for each in limits.metrics or () if each.name in AGAINST_ORIGINAL]
     found = check_user_limits(loss.evaluation, named)
-    broken, doubts = found.broken, found.doubts
+    broken = found.broken
+    doubts = found.doubts
     if not limits.accept_loss:
         damage = check_default_limits(loss.evaluation)
         doubts += damage.doubts

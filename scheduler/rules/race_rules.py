@@ -30,7 +30,8 @@ _LOST_PARTS = 3  # only the worst are named
 
 def broken_limits(report: CandidateReport, limits: Limits) -> list[str]:
     """Return a reason for each of the job's limits that a candidate breaks or may break."""
-    sizes, outputs = _upper_limit_violations(report, limits), _quality_violations(report, limits)
+    sizes = _upper_limit_violations(report, limits)
+    outputs = _quality_violations(report, limits)
     return [*sizes, *outputs, *real_time_violations(report), *(report.shortfalls or ())]
 
 
@@ -63,7 +64,8 @@ def _quality_violations(report: CandidateReport, limits: Limits) -> Iterator[str
         if report.loss is None:  # it is measured if it would win, and judged again then
             return
         if report.loss.value > limits.loss + _ROUNDING:
-            found, most = percent(report.loss.value), percent(limits.loss)
+            found = percent(report.loss.value)
+            most = percent(limits.loss)
             yield f"its loss is {found}, up to {most} is allowed"
         if report.loss.evaluation is not None:
             yield from check_part_losses(report.loss.evaluation, limits.loss).broken[:_LOST_PARTS]
@@ -72,7 +74,8 @@ def _quality_violations(report: CandidateReport, limits: Limits) -> Iterator[str
             ]
         elif limits.metrics:
             yield "the workers are too old to measure what --limit names: upgrade them"
-    error, own = error_against_original(report), report.own_arithmetic
+    error = error_against_original(report)
+    own = report.own_arithmetic
     if own is not None and own.calibration_samples and own.loss is None:
         error = None  # it was measured only on the samples that the compiler was given
     if limits.error is not None and (error is None or error > limits.error):
@@ -267,7 +270,8 @@ def rank(
     left = [index for index in left if index not in off]
     if not left:
         return Ranking(None, lost)
-    weights, by = race.of(objective), _RankingMetrics.of(candidates[index] for index in left)
+    weights = race.of(objective)
+    by = _RankingMetrics.of(candidates[index] for index in left)
     costs = _log_costs({index: candidates[index] for index in left}, weights, by)
     least = min(costs.values())
     near = [index for index in left if costs[index] <= least + log(1 + NEAR)]
@@ -318,7 +322,8 @@ def _sort_key(
     report: CandidateReport, cost: float, by: _RankingMetrics
 ) -> tuple[float, float, float, str]:
     """Return the sort key among candidates of similar cost: size, then cost, then speed."""
-    size, speed = _flash_plus_ram_bytes(report), by.value(report, Objective.LATENCY)
+    size = _flash_plus_ram_bytes(report)
+    speed = by.value(report, Objective.LATENCY)
     return (
         inf if size is None else size,
         cost,
@@ -345,7 +350,8 @@ def _explain_loss(
     if above <= 0:
         unknown = [by.label(each) for each in weights if numbers[each] == (None, None)]
         alike = f"{' and '.join(unknown)} are not known for either" if unknown else _AS_GOOD
-        size, least = _flash_plus_ram_bytes(report), _flash_plus_ram_bytes(chosen)
+        size = _flash_plus_ram_bytes(report)
+        least = _flash_plus_ram_bytes(chosen)
         if size is None or least is None or size <= least:
             return alike
         return f"{alike} but larger: {size:,} bytes of flash and RAM together, not {least:,}"

@@ -41,7 +41,8 @@ def reject_impossible(
     admitted: dict[tuple[str, str | None, object], Candidate | CandidateReport] = {}
     for number, candidate in enumerate(candidates):
         rejected = find_rejection(candidate, summary, target, able)
-        compiler, kernels = candidate.compiler, candidate.kernels
+        compiler = candidate.compiler
+        kernels = candidate.kernels
         first = compiler.can.spare_kernels.get(kernels)
         if rejected is None or (compiler.name, first, None) not in admitted:
             place = (compiler.name, kernels, None if rejected else number)
@@ -110,7 +111,8 @@ def find_rejection(
 
 def _reject_wrong_format(candidate: Candidate, summary: ModelSummary) -> CandidateReport:
     """Reject a candidate that cannot read the model's format; for a float model, suggest int8."""
-    reason, code = f"does not read {summary.format} models", ReasonCode.OTHER_FORMAT
+    reason = f"does not read {summary.format} models"
+    code = ReasonCode.OTHER_FORMAT
     if not summary.quantised and candidate.compiler.accelerators:
         # The hint is needed even if another compiler wins.
         reason += " (--calibration makes an int8 TFLite model of a float one)"

@@ -47,7 +47,8 @@ def smaller_module_notes(
     most = min(_MUCH_SMALLER * used, used - _MIN_SAVED_BYTES)
     if smaller := [each for each in usable if 0 < _bytes_of(each, "flash") < most]:
         best = min(smaller, key=lambda each: each.cycles or 0)
-        needed, is_estimate = _bytes_of(best, "flash"), best in estimated
+        needed = _bytes_of(best, "flash")
+        is_estimate = best in estimated
         yield Code.SMALLER_VARIANT(
             candidate=name_of(best),
             needed_bytes=needed,

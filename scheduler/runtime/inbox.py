@@ -86,7 +86,8 @@ class MessageDispatcher:
         """Process a worker's message. It is acknowledged at once, as its outcome is already in the
         store.
         """
-        body, core = delivery.body, self._core
+        body = delivery.body
+        core = self._core
         try:
             kind = _read_message_type(body, MAX_TRUSTED_BYTES)
             if kind == TaskEnded.TYPE:

@@ -178,8 +178,7 @@ class Service:
         """Run timers and the core's effects; return the seconds until the next timer."""
         now = self.last_turn = self._ports.clock.seconds()
         if now >= self._tick_at:
-            self._core.away = self._ports.away()
-            self._core.tick()
+            self._core.tick(self._ports.away())
             self._tick_at = now + _TICK_SECONDS
         self._calls.run_due_retries(now)
         self._perform_effects()
@@ -329,7 +328,8 @@ class Service:
             self._queries.query(read, found, lambda _: found(None))
 
     def _store_request_files(self, effect: do.StoreFiles) -> None:
-        key, size = effect.key, sum(map(len, effect.files))
+        key = effect.key
+        size = sum(map(len, effect.files))
         self.budget.add(size)
         self._upload_bytes += size
 
@@ -414,7 +414,8 @@ class Service:
         return partial(self._core.on_stored_outcomes_read, key, outcomes, races)
 
     def _publish_status(self, effect: do.PublishStatus) -> None:
-        status, body = effect.event.data, effect.event.to_json()
+        status = effect.event.data
+        body = effect.event.to_json()
         if effect.reply is not None:
             self._ports.events.reply(effect.reply, body)
         elif status.state is not None:
@@ -432,7 +433,9 @@ class Service:
         """Send "farm busy" to a request's sender and all listeners; if that fails,
         dead-letter it.
         """
-        events, end, body = self._ports.events, effect.event.data, effect.event.to_json()
+        events = self._ports.events
+        end = effect.event.data
+        body = effect.event.to_json()
         if effect.reply is not None:
             events.reply(effect.reply, body)
         key = routing_key(end.tenant, end.job_id, end.state)

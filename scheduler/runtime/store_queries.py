@@ -83,7 +83,8 @@ class StoreQueries:
         is dropped, or its result would be published by two schedulers. `submit` replaces the usual
         threads.
         """
-        here, there = contextvars.copy_context(), contextvars.copy_context()
+        here = contextvars.copy_context()
+        there = contextvars.copy_context()
         in_term = partial(self._calls.call_in_term, None if job is None else self._calls.term)
 
         def then(call: Callable[[], None], fault: Fault | None = None) -> None:

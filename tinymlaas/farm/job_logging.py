@@ -27,7 +27,7 @@ from tinymlaas.farm.spans import message_attrs
 from tinymlaas.observability.logs import get_logger
 from tinymlaas.observability.metrics import task_outcome_label
 from tinymlaas.observability.tracing import SpanRef, Tracing, end_span, reference_to
-from tinymlaas.scheduler.dispatch.pools import Action
+from tinymlaas.scheduler.dispatch.task_state import Action
 from tinymlaas.scheduler.dispatch.telemetry import TraceContexts
 from tinymlaas.scheduler.effects import JobKey
 from tinymlaas.scheduler.jobs.job import FarmJob

@@ -12,6 +12,7 @@ import time
 from collections.abc import Sequence
 from dataclasses import replace
 from functools import cache, partial
+from typing import Any
 
 from tinymlaas.broker.direct_replies import DirectReplies
 from tinymlaas.broker.farm_publisher import FarmPublisher
@@ -43,7 +44,7 @@ from tinymlaas.observability.logs import SCHEDULER_SERVICE, configure, get_logge
 from tinymlaas.observability.metrics import SchedulerMetrics
 from tinymlaas.scheduler.core import Core
 from tinymlaas.scheduler.jobs.admission import Policy, Quota
-from tinymlaas.scheduler.ports import Unreachable
+from tinymlaas.scheduler.ports import ALL_REACHABLE, Unreachable
 from tinymlaas.scheduler.runtime.finisher import StoreWriter
 from tinymlaas.scheduler.runtime.finisher_work import Receipt, Work
 from tinymlaas.scheduler.runtime.in_memory import SystemClock
@@ -193,19 +194,24 @@ def _start_self_checks(services: Services, keyring: FarmKeyring) -> SelfChecks:
 class _CoreWithMetrics(Core):
     """A core that updates the metrics each second, on the thread that may read its state."""
 
-    metrics: SchedulerMetrics
-    history: HistoryWriter
-    checks: SelfChecks
-    present_faults: frozenset[tuple[str | None, Fault]] = frozenset()  # any thread may read it
+    def __init__(
+        self, *, metrics: SchedulerMetrics, history: HistoryWriter, checks: SelfChecks, **core: Any
+    ) -> None:
+        super().__init__(meter=metrics, **core)
+        self.metrics = metrics
+        self.history = history
+        self.checks = checks
+        # Any thread may read this.
+        self.present_faults: frozenset[tuple[str | None, Fault]] = frozenset()
 
     def on_activated(self) -> None:
         """Become the active scheduler, and have the job history checked for gaps."""
         super().on_activated()
         self.history.schedule_catch_up_scan()
 
-    def tick(self) -> None:
+    def tick(self, away: Unreachable = ALL_REACHABLE) -> None:
         """Run the scheduler's periodic checks, then update the metrics and log new faults."""
-        super().tick()
+        super().tick(away)
         self.metrics.set_gauges(self.unfinished.cached_counts(), self.current_pool_loads())
         self.metrics.set_missing_kernels(self.known.missing_kernels())
         # A scheduler that has lost the lock hears no more of the pools' faults.
@@ -285,18 +291,18 @@ class _Scheduler:
         quota = Quota(policy.limits, self._history.cached_usage, clock.utc, self._history.has_usage)
         keyring = FarmKeyring(environment.own.keyring)
         core = self._core = _CoreWithMetrics(
-            policy,
-            clock,
-            catalog.get,
-            pools,
-            version,
-            self._metrics,
-            self._observer,
-            quota,
-            keyring,
+            metrics=self._metrics,
+            history=self._history,
+            checks=_start_self_checks(services, keyring),
+            policy=policy,
+            clock=clock,
+            boards=catalog.get,
+            pools=pools,
+            service=version,
+            observer=self._observer,
+            quota=quota,
+            keys=keyring,
         )
-        core.checks = _start_self_checks(services, keyring)
-        core.metrics, core.history = self._metrics, self._history
         store = self._monitor_health(amqp, services, own_name, core.checks)
         records = self._open_store(environment, policy, names, store)
         ports = Ports(

@@ -320,9 +320,11 @@ class BaseWorker(ABC):
         With `has_probed_store`, it offers to take the work of peers that lack the store.
         """
         with self._lock:
-            task, self._beat_at = self._task, time.monotonic()
+            task = self._task
+            self._beat_at = time.monotonic()
         name = f"{self._who.worker}-{self._beat_at:.3f}"
-        source, heartbeat = self._event_source(), self._status(task)
+        source = self._event_source()
+        heartbeat = self._status(task)
         self._reported = heartbeat
         if has_probed_store and not (heartbeat.leaving or self._leaving):
             heartbeat = heartbeat.model_copy(update={"has_store": True})

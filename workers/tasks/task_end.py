@@ -39,7 +39,8 @@ def retry_fields(error: TinymlaasError, pool: str) -> dict[str, Any]:
     awaited = fault = None
     # Any other refusal may be of this very object, such as of its size, and cannot be fixed.
     if isinstance(error, StoreFault) and error.fault.cause is not Cause.STORE_REFUSED:
-        awaited, fault = error.fault.waiting_status_text(pool), error.fault
+        awaited = error.fault.waiting_status_text(pool)
+        fault = error.fault
     elif error.retryable:
         other = f"a service that its worker needs ({error.reasons[0][:200]})"
         awaited = AWAY.get(failure_kind(error) or "", other)

@@ -176,7 +176,8 @@ def _wait_for_task(
     def spent() -> float:
         return time.monotonic() - began
 
-    follow, waiting = _ProgressTracker(log, watch), _StoreWaitTimer()
+    follow = _ProgressTracker(log, watch)
+    waiting = _StoreWaitTimer()
     while True:
         if not watch.wanted():
             return ended(TaskStatus.KILLED)

@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
-from collections import deque
+from collections import Counter, deque
 
 from tinymlaas.contract.job.delivery import Reply
+from tinymlaas.contract.job.pool_messages import TaskEnd
+from tinymlaas.scheduler.dispatch.telemetry import NullMeter
 from tinymlaas.scheduler.ports import Confirmed
 
 
@@ -53,3 +55,16 @@ class MemoryPublisher:
             known.append(body)
         if confirmed is not None:
             confirmed(None if known is not None else LookupError(f"no queue {to.queue}"))
+
+
+class CountingMeter(NullMeter):
+    """Implements `Meter`: counts what becomes of tasks."""
+
+    def __init__(self) -> None:
+        self.counts: Counter[str] = Counter()
+
+    def count_shared_task(self, tenant: str) -> None:
+        self.counts["shared"] += 1
+
+    def task_ended(self, end: TaskEnd, kind: str) -> None:
+        self.counts[end.status] += 1

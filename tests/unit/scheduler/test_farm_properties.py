@@ -94,7 +94,7 @@ def test_no_job_is_lost_or_ends_twice(jobs, mishaps, seed, inspected) -> None:
     assert not any(worker.task for worker in world.workers)
     assert len(world.core) == 0
     assert len(world.core.actions) == 0
-    assert world.core._turns.is_idle()
+    assert world.core._term.turns.is_idle()
     assert all(not pool.out for pool in world.core.actions.pools.values())
     assert not any(p.short.groups or p.long.groups for p in world.core.actions.pools.values())
 
@@ -112,7 +112,7 @@ def _mishap(world: World, messages, kind: str, which: int) -> None:
             message.to_json() == d.body for d in world.unacked.values()
         ):
             world.submit(message)
-    elif (message.data.tenant, message.id) in world.core._jobs:
+    elif (message.data.tenant, message.id) in world.core._term.jobs:
         name = JobName(tenant=message.data.tenant, job_id=message.id)
         world.core.cancel(name, AckToken("control", world.epoch, -1))
 

@@ -92,10 +92,10 @@ def test_time_budget_is_paused_during_an_outage(service: str) -> None:
     world.submit(request("a", "1", budget=10))
     wait(world, 5)
     world.workers[0].waits_for = STORE if service == STORE else None
-    world.core.away = Unreachable(broker=BROKER if service == BROKER else None)
+    world.away = Unreachable(broker=BROKER if service == BROKER else None)
     wait(world, 600)
     assert standing(world).waits_for == (service,)
-    world.workers[0].waits_for, world.core.away = None, Unreachable()
+    world.workers[0].waits_for, world.away = None, Unreachable()
     wait(world, 3)
     assert not world.events
     wait(world, 5)
@@ -106,7 +106,7 @@ def test_a_task_that_cannot_be_sent_is_not_lost() -> None:
     world = World()
     world.dispatch = lambda: None  # type: ignore[method-assign]
     world.submit(request("a", "1"))
-    world.core.away = Unreachable(broker=BROKER)
+    world.away = Unreachable(broker=BROKER)
     wait(world, 3600, 5)
     assert (len(world.queues["cc"]), world.events) == (1, [])
 
@@ -114,7 +114,7 @@ def test_a_task_that_cannot_be_sent_is_not_lost() -> None:
 def test_a_missing_pool_is_not_given_up_during_an_outage() -> None:
     world = World(pools={"cc": 1, "dd": 0})
     world.submit(request("a", "1"))
-    world.core.away = Unreachable(store=STORE)
+    world.away = Unreachable(store=STORE)
     wait(world, 100)
     assert not world.started
 

@@ -33,7 +33,7 @@ def test_reactivated_scheduler_drops_jobs_that_another_has_ended() -> None:
     assert len(world.events) == told, "an end is told once"
     assert len(first) == 0
     assert len(first.actions) == 0
-    assert first._turns.is_idle()
+    assert first._term.turns.is_idle()
     assert first._admission._jobs.total() == first._admission._bytes == 0
 
 

@@ -16,6 +16,7 @@ from datetime import UTC, datetime, timedelta
 from typing import Any
 
 from tests.unit.scheduler.facts import BOARD, compiler, inspection, quantisation, summary
+from tests.unit.scheduler.memory_ports import CountingMeter
 from tinymlaas.contract.device import DeviceProfile
 from tinymlaas.contract.digest import sha256
 from tinymlaas.contract.errors import UnknownBoard
@@ -47,7 +48,7 @@ from tinymlaas.contract.wire import MAX_TRUSTED_BYTES, parse
 from tinymlaas.scheduler import effects as do
 from tinymlaas.scheduler.core import Core
 from tinymlaas.scheduler.jobs.admission import Policy
-from tinymlaas.scheduler.ports import OrderFacts
+from tinymlaas.scheduler.ports import OrderFacts, Unreachable
 
 START = datetime(2026, 1, 1, tzinfo=UTC)
 SERVICE = "service-1"
@@ -107,6 +108,8 @@ class World:
 
     def __post_init__(self) -> None:
         self.now = 0.0
+        self.away = Unreachable()
+        self.meter = CountingMeter()
         self._agenda: list[tuple[float, int, Callable[[], None]]] = []
         self._order = itertools.count()
         self.unacked: dict[int, Delivery] = {}
@@ -165,7 +168,7 @@ class World:
         """Let every worker send a heartbeat."""
         for worker in self.workers:
             self._hello(worker)
-        self.core.tick()
+        self.core.tick(self.away)
 
     def unfinished(self) -> bool:
         return bool(self.unacked or any(self.queues.values()) or any(w.task for w in self.workers))
@@ -187,7 +190,7 @@ class World:
 
     def _scheduler(self) -> Core:
         policy = replace(self.policy, settle_seconds=0.0)
-        return Core(policy, self, board, [*self.pools, PREPARE_POOL], SERVICE)
+        return Core(policy, self, board, [*self.pools, PREPARE_POOL], SERVICE, self.meter)
 
     def _activate(self, core: Core) -> None:
         self.epoch += 1

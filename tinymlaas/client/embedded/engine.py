@@ -11,7 +11,7 @@ import math
 import threading
 from collections.abc import Callable
 from dataclasses import replace
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 from tinymlaas.client.embedded.descriptions import describe
 from tinymlaas.client.embedded.display import BuildProgressReporter
@@ -91,13 +91,15 @@ _SCHEDULER_STOPPED = "the scheduler has stopped after an internal error: create 
 class _LocalCore(Core):
     """The scheduler core, changed to start workers only once all tasks are queued by priority."""
 
-    workers: Workers
+    def __init__(self, workers: Workers, **core: Any) -> None:
+        super().__init__(**core)
+        self._workers = workers
 
     def drain_effects(self) -> list[Effect]:
         """Return the scheduler's pending effects; once there are none, start the queued tasks."""
         effects = super().drain_effects()
         if not effects:
-            self.workers.start_queued_tasks()
+            self._workers.start_queued_tasks()
         return effects
 
 
@@ -148,9 +150,16 @@ class InProcessFarm:
         pools = (*self.registry.compilers, PREPARE_POOL)
         self._board = board
         policy = replace(_POLICY, boards={_BOARD_POOL: board.offer.board} if board else {})
-        core = _LocalCore(policy, clock, catalog.get, pools, self._service, observer=self._display)
-        core.workers = self._workers
-        core.known.not_installed = sorted(self.registry.unavailable.keys() & BUILT_IN.keys())
+        core = _LocalCore(
+            self._workers,
+            policy=policy,
+            clock=clock,
+            boards=catalog.get,
+            pools=pools,
+            service=self._service,
+            observer=self._display,
+            not_installed=sorted(self.registry.unavailable.keys() & BUILT_IN.keys()),
+        )
         ports = Ports(
             JoinedSources(*self._sources.values()),
             {role.value: role for role in QueueRole},

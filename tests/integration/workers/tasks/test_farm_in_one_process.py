@@ -11,7 +11,7 @@ import pytest
 from tests.integration.cli.models import small_onnx
 from tests.integration.workers.tasks.benches import open_bench
 from tests.support.waiting import until
-from tests.unit.scheduler.memory_ports import MemoryPools, MemoryPublisher
+from tests.unit.scheduler.memory_ports import CountingMeter, MemoryPools, MemoryPublisher
 from tinymlaas.contract.job.client_messages import CompileRequested, JobEnded, JobState
 from tinymlaas.contract.job.order import CompileOrder, Payload
 from tinymlaas.contract.job.pool_messages import PREPARE_POOL
@@ -44,7 +44,10 @@ class Farm:
         self.requests, self.pool_events = MemorySource("requests"), MemorySource("pool")
         self.pools, self.events = MemoryPools(), MemoryPublisher()
         clock = SystemClock()
-        self.core = Core(Policy(), clock, catalog.get, ["handmade", PREPARE_POOL], SERVICE)
+        self.meter = CountingMeter()
+        self.core = Core(
+            Policy(), clock, catalog.get, ["handmade", PREPARE_POOL], SERVICE, self.meter
+        )
         library = FarmStore(self.bench.store)
         control = MemorySource("control")
         ports = Ports(
@@ -127,7 +130,7 @@ def test_a_model_goes_in_and_a_signed_module_comes_out(
         "bad": JobState.REJECTED,
         "other": JobState.REJECTED,
     }, reasons
-    assert farm.core.event_counts["done"] == 2 + 2, "two inspections, one build and its last step"
+    assert farm.meter.counts["done"] == 2 + 2, "two inspections, one build and its last step"
     result = ends["1"].result
     assert result is not None
     assert result.chosen is not None

@@ -1,0 +1,246 @@
+"""Takes requests in: each becomes a job, joins the job that it repeats, or is refused."""
+
+from __future__ import annotations
+
+from collections import OrderedDict
+from datetime import datetime
+
+from tinymlaas.contract.codes import Code
+from tinymlaas.contract.errors import FarmBusy
+from tinymlaas.contract.job.client_messages import JobEnded, JobName, JobState
+from tinymlaas.contract.job.delivery import AckToken, Delivery
+from tinymlaas.contract.wire import MalformedMessage
+from tinymlaas.scheduler.effects import (
+    Ack,
+    DeadLetter,
+    Effect,
+    JobKey,
+    ReadBeforeRefusing,
+    Refuse,
+    ReplyBusy,
+    StoreFiles,
+)
+from tinymlaas.scheduler.jobs.admission import Admission, NotAdmitted, Quota
+from tinymlaas.scheduler.jobs.backlog import TakeoverBacklog
+from tinymlaas.scheduler.jobs.cancellations import PendingCancellations
+from tinymlaas.scheduler.jobs.deadlines import Deadlines
+from tinymlaas.scheduler.jobs.job import FarmJob
+from tinymlaas.scheduler.jobs.plan import Phase
+from tinymlaas.scheduler.jobs.requests import (
+    has_same_order,
+    make_refusal,
+    read_request,
+    retries_failure,
+)
+from tinymlaas.scheduler.phases.base import SharedState
+from tinymlaas.scheduler.phases.job_end import (
+    FinishedJobs,
+    busy_event,
+    refused_event,
+)
+from tinymlaas.scheduler.phases.lifecycle import Lifecycle
+
+_BUSY_REJECTIONS = 10_000
+_TOO_LATE = (
+    "its deadline passed before the scheduler received it: send it again with a later deadline"
+)
+_ID_REUSED = "job id {} was used by a different request: choose another id"
+
+
+class RequestIntake:
+    """Decides on clients' compile requests and cancellations during one term."""
+
+    def __init__(
+        self,
+        shared: SharedState,
+        lifecycle: Lifecycle,
+        *,
+        deadlines: Deadlines,
+        cancellations: PendingCancellations,
+        finished_jobs: FinishedJobs,
+        quota: Quota | None,
+    ) -> None:
+        """Start with no request. Admitted jobs go to `lifecycle`."""
+        self._shared = shared
+        self._lifecycle = lifecycle
+        self._deadlines = deadlines
+        self._cancellations = cancellations
+        self._finished_jobs = finished_jobs
+        self._active_since = shared.clock.seconds()
+        self._admission = Admission(shared.policy, quota)
+        self._backlog = TakeoverBacklog(shared.clock)
+        self._awaiting_record: dict[AckToken, tuple[Delivery, FarmJob, tuple[bytes, ...]]] = {}
+        # With the reasons, and the request's sending.
+        self._rejected_as_busy: OrderedDict[JobKey, tuple[tuple[str, ...], str]] = OrderedDict()
+
+    def on_compile_request(self, delivery: Delivery) -> None:
+        """Process a compile request. A repeated delivery changes nothing."""
+        try:
+            job, files = read_request(delivery, self._shared.clock)
+        except MalformedMessage as error:
+            self._refuse_request(delivery, error.reasons)
+            return
+        job.is_backlog = self._backlog.includes(job)
+        with self._shared.current.mark_in_progress(job.key):
+            self._add_or_merge_job(delivery, job, files)
+
+    def reconsider_request(self, token: AckToken, record: JobEnded | None) -> None:
+        """Decide on a request that came while the farm was full, or after a cancellation, given its
+        job's stored `record`.
+        """
+        if token not in self._awaiting_record:  # the broker delivers it again
+            return
+        delivery, job, files = self._awaiting_record.pop(token)
+        with self._shared.current.mark_in_progress(job.key):
+            if record is not None:
+                self._cancellations.drop_if_late(job, record, self._active_since)
+            if record is None or job.key in self._shared.jobs or retries_failure(job, record):
+                self._add_or_merge_job(delivery, job, files, has_read_record=True)
+            elif has_same_order(job, record):
+                self._accept(job)
+                self._shared.ending.save_and_publish_end(job, record)
+                job.order = b""  # it was not counted, so it must not be released
+            else:
+                self._refuse_request(delivery, (_ID_REUSED.format(job.job_id),))
+
+    def _add_or_merge_job(
+        self,
+        delivery: Delivery,
+        job: FarmJob,
+        files: tuple[bytes, ...],
+        *,
+        has_read_record: bool = False,
+    ) -> None:
+        known = self._shared.jobs.get(job.key)
+        if known is not None and known.mark != job.mark:
+            self._refuse_request(
+                delivery,
+                (
+                    f"job id {job.job_id} is in use by a different request, still open: choose "
+                    "another id",
+                ),
+            )
+        elif known is None:
+            self._admit(delivery, job, files, has_read_record=has_read_record)
+        elif known.saved and known.end is not None and retries_failure(job, known.end):
+            self.release(known.key, known.end.data.state)  # its client has heard of the failure
+            self._admit(delivery, job, files, has_read_record=has_read_record)
+        else:
+            known.merge_redelivery(job)
+
+    def _refuse_request(self, delivery: Delivery, reasons: tuple[str, ...]) -> None:
+        self._shared.meter.count_invalid_request()
+        found = make_refusal(delivery, reasons)
+        if found is None:
+            self._emit(DeadLetter(delivery.token, "; ".join(reasons)))
+        else:
+            reply, event = found
+            self._emit(Refuse(delivery.token, reply, event))
+
+    def refuse_reused_id(self, job: FarmJob) -> None:
+        """Refuse a job whose id already belongs to a finished job with another order."""
+        reason = _ID_REUSED.format(job.job_id)
+        self._shared.turns.withdraw(job)
+        self._shared.ending.drop_plan(job)
+        self._shared.jobs.pop(job.key, None)
+        self._shared.observer.on_request_refused(job, reason)
+        if job.order:
+            self._admission.release(job.tenant, job.order)
+        self._shared.meter.count_invalid_request()
+        for number, token in enumerate(reversed(job.tokens)):
+            if job.replies:  # the same request may have come from several senders
+                reply = job.replies[-1 - number % len(job.replies)]
+                self._emit(Refuse(token, reply, refused_event(job, (reason,))))
+            else:
+                self._emit(DeadLetter(token, reason))
+
+    def _reject_as_busy(self, delivery: Delivery, job: FarmJob, busy: FarmBusy) -> None:
+        """Tell the client that the farm is busy. Nothing is stored, so the job id stays free."""
+        self._shared.meter.count_busy_refusal(job.tenant)
+        self._rejected_as_busy[job.key] = busy.reasons, job.sendings[0]
+        if len(self._rejected_as_busy) > _BUSY_REJECTIONS:
+            self._rejected_as_busy.popitem(last=False)
+        reply = job.replies[0] if job.replies else None
+        self._emit(ReplyBusy(delivery.token, reply, busy_event(job, busy), delivery.correlation_id))
+
+    def _accept(self, job: FarmJob) -> None:
+        self._rejected_as_busy.pop(job.key, None)
+        self._shared.jobs[job.key] = job
+        self._shared.meter.count_accepted_job(job.tenant)
+
+    def _read_record(self, delivery: Delivery, job: FarmJob, files: tuple[bytes, ...]) -> None:
+        """Put a request aside until `reconsider_request` is called with its job's record."""
+        self._awaiting_record[delivery.token] = delivery, job, files
+        self._emit(ReadBeforeRefusing(delivery.token, job.key, 2 * len(delivery.body)))
+
+    def _admit(
+        self, delivery: Delivery, job: FarmJob, files: tuple[bytes, ...], *, has_read_record: bool
+    ) -> None:
+        self._cancellations.drop_if_after_refusal(job)
+        if not has_read_record and job.key in self._cancellations:
+            self._read_record(delivery, job, files)
+            return
+        refused: tuple[JobState, tuple[str, ...]] | None = None
+        again = job.redelivered or self._finished_jobs.has_ended_permanently(job.key)
+        try:
+            self._admission.admit(job.tenant, job.order, again=again)
+        except FarmBusy as busy:
+            # "Try later" would tell all listeners that a job which is done has failed.
+            if not has_read_record and job.key not in self._rejected_as_busy:
+                self._read_record(delivery, job, files)
+                return
+            if not job.promised:
+                self._reject_as_busy(delivery, job, busy)
+                return
+            refused = JobState.FAILED, busy.reasons
+        except NotAdmitted as error:
+            refused = JobState.REJECTED, error.reasons
+        self._accept(job)
+        if refused:
+            state, reasons = refused
+            self._shared.ending.end_with_state(job, state, reasons)
+            job.order = b""  # it was not counted, so it must not be released
+            return
+        if self._cancellations.pop(job.key):
+            self._shared.ending.end_with_state(
+                job, JobState.CANCELLED, ("cancelled before it started",)
+            )
+            return
+        if job.deadline is not None and job.deadline <= job.received:
+            self._shared.ending.end_with_state(job, JobState.FAILED, (_TOO_LATE,))
+            return
+        if job.deadline is not None:
+            self._deadlines.add(job.deadline, job.key)
+        if files:
+            self._emit(StoreFiles(job.key, files, job.priority))
+        else:
+            self._lifecycle.enqueue(job)
+
+    def cancel(self, name: JobName, token: AckToken, sent: datetime | None = None) -> None:
+        """Cancel a job, as asked at `sent`. The message is acknowledged when the job has ended."""
+        key = (name.tenant, name.job_id)
+        job = self._shared.jobs.get(key)
+        if job is None:
+            _, refused = self._rejected_as_busy.get(key, ((), None))
+            self._cancellations.add(
+                key, self._shared.clock.seconds(), sent.timestamp() if sent else None, refused
+            )
+            self._emit(Ack(token))
+            return
+        job.tokens = (*job.tokens, token)
+        job.cancel_requested = True  # a job that is ending may yet turn out to need a repair
+        if job.phase is not Phase.ENDING:
+            with self._shared.current.mark_in_progress(key):
+                self._shared.ending.end_with_state(job, JobState.CANCELLED, (Code.CANCELLED(),))
+
+    def find_busy_reasons(self, key: JobKey) -> tuple[str, ...]:
+        """Return why a job was told to try later, if it was."""
+        reasons, _ = self._rejected_as_busy.get(key, ((), None))
+        return reasons
+
+    def release(self, key: JobKey, state: JobState) -> None:
+        """Forget a job whose end is stored and published, which makes room for another."""
+        self._shared.ending.forget_finished_job(key, state, self._admission)
+
+    def _emit(self, effect: Effect) -> None:
+        self._shared.effects.append(effect)
