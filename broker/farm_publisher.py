@@ -51,6 +51,10 @@ class FarmPublisher:
             observing(self._observe, "task", confirmed),
         )
 
+    def purge(self, pool: str) -> None:
+        """Drop the tasks that wait in the pool's queue."""
+        self._publisher.purge(self._names.pool_queue(pool))
+
     def kill(self, pool: str, body: bytes) -> None:
         """Broadcast a control message, such as "stop this task", to every worker of the pool."""
         message = Message(self._names.kill_exchange, pool, body, lasting=False)

@@ -129,6 +129,16 @@ class Publisher(Reconnector):
         if problem[0] is not None:
             raise problem[0]
 
+    def purge(self, queue: str) -> None:
+        """Drop the messages that wait in `queue`, unless there is no connection or an alarm."""
+
+        def send() -> None:
+            if self.is_ready and self.alarm is None and self._channel.is_open:
+                # Without a callback pika awaits no answer, so no later message overtakes this.
+                self._channel.queue_purge(queue)
+
+        self.call_on_io_thread(send)
+
     def check_alarm(self, seconds: float) -> None:
         """Raise `BrokerBlocked` if an alarm has blocked this publisher for `seconds`."""
         alarm = self.alarm

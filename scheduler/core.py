@@ -418,7 +418,6 @@ class Core:
         wanted = self.actions.get(end.action)
         action = self.actions.on_task_end(end, self._clock.seconds())
         if end.action == WAKE_ACTION:
-            self.actions.pool(end.pool).wake_calls.on_taken(self._clock.seconds())
             return
         self._meter.task_ended(end, wanted.item.label if wanted else infer_label(end))
         if action is None:

@@ -139,6 +139,13 @@ class KillTask:
 
 
 @dataclass(frozen=True, slots=True)
+class PurgePool:
+    """Drop the tasks that wait in a pool's queue. It is best effort."""
+
+    pool: str
+
+
+@dataclass(frozen=True, slots=True)
 class PollWorkers:
     """Ask every worker of a pool for a heartbeat."""
 
@@ -215,6 +222,7 @@ Effect = (
     | ReadBoardTimes
     | SendTask
     | KillTask
+    | PurgePool
     | PollWorkers
     | StorePool
     | StoreRaceRecord

@@ -6,7 +6,7 @@ time an action is sent, that is a new *task*.
 
 from __future__ import annotations
 
-from collections import Counter, OrderedDict
+from collections import Counter
 from collections.abc import Callable, Iterable
 from functools import partial
 
@@ -22,30 +22,34 @@ from tinymlaas.contract.job.task_adapter import is_dropped_by_older_workers
 from tinymlaas.contract.job.task_kinds import INSPECT
 from tinymlaas.scheduler.dispatch.lanes import LONG_TURN_SECONDS, Lane
 from tinymlaas.scheduler.dispatch.messages import (
+    WAKE_ACTION,
     heartbeat_request_message,
     kill_message,
+    make_call_id,
     task_message,
     wake_message,
 )
 from tinymlaas.scheduler.dispatch.pools import Pool
 from tinymlaas.scheduler.dispatch.retries import Retries
 from tinymlaas.scheduler.dispatch.suspect_tasks import SuspectTasks
+from tinymlaas.scheduler.dispatch.task_copies import TaskCopies
 from tinymlaas.scheduler.dispatch.task_state import Action, TaskState
 from tinymlaas.scheduler.dispatch.telemetry import JobObserver, Meter
 from tinymlaas.scheduler.dispatch.wake_calls import WakeCalls
 from tinymlaas.scheduler.dispatch.worker_deaths import heartbeat_to_progress
-from tinymlaas.scheduler.effects import Effect, KillTask, PollWorkers, SendTask
+from tinymlaas.scheduler.effects import Effect, KillTask, PollWorkers, PurgePool, SendTask
 from tinymlaas.scheduler.jobs.admission import Policy
 from tinymlaas.scheduler.jobs.job import CurrentJobs, FarmJob
 from tinymlaas.scheduler.work_items import WorkItem
 from tinymlaas.system.recent_values import RecentValues
 
-_REMEMBERED = 10_000
 _SENT_MODELS_BYTES = 4 << 20
 _NO_END = frozenset(
     {TaskStatus.KILLED, TaskStatus.RETRY, TaskStatus.SUSPECT}
 )  # task ends after which the work is still to be done
-_UNSEEN_SENDINGS = 10  # then the task fails: perhaps no worker can read it
+_MAX_PROMPT_SENDINGS = 10  # of a task that no worker begins
+_MAX_PAUSE_DOUBLINGS = 5
+_UNNEEDED_TIMES = 3  # times `unseen_seconds`: long enough for an autoscaler to see a wake-up call
 _UNWANTED_SECONDS = 30.0  # an unwanted task may go on if jobs are still to be planned
 
 
@@ -73,7 +77,7 @@ class Actions:
         self._send_from = 0.0
         self._sendings = 0
         self._actions: dict[str, Action] = {}
-        self._over: OrderedDict[str, None] = OrderedDict()  # recently finished tasks
+        self._copies = TaskCopies(effects, meter)
         self._sent_models = RecentValues[tuple[str, str, str], bool](_SENT_MODELS_BYTES)
         self.pools: dict[str, Pool] = {}
         self._retries = Retries(policy, self._actions, self.pools, self._requeue)
@@ -165,8 +169,8 @@ class Actions:
         self._effects.append(KillTask(pool, kill_message(task_id, action)))
 
     def kill_unwanted(self, now: float, all_planned: Callable[[], bool]) -> None:
-        """Kill tasks that no job needs: an earlier scheduler has sent them, or the message to kill
-        them was lost.
+        """Kill tasks that no job needs: an earlier scheduler has sent them, the message to kill
+        them was lost, or another copy has ended.
 
         A job that is not planned yet may need such a task, so killing waits for that, but not for
         long.
@@ -174,9 +178,11 @@ class Actions:
         for pool in self.pools.values():
             for worker in pool.workers.busy_workers():
                 digest = worker.action or ""
-                if worker.kill_sent or digest in self._actions or worker.task in self._over:
+                if worker.kill_sent or digest in self._actions:
                     continue
-                if now - worker.since > _UNWANTED_SECONDS or all_planned():
+                if is_copy := self._copies.has_ended(worker.task):
+                    self._copies.count(pool, worker)
+                if is_copy or now - worker.since > _UNWANTED_SECONDS or all_planned():
                     worker.kill_sent = True
                     self._kill_task(pool.name, worker.task, digest)
 
@@ -201,9 +207,7 @@ class Actions:
         """Process a worker's heartbeat. The task it reports is not sent again, whichever scheduler
         sent it.
         """
-        if (
-            heartbeat.task_id in self._over
-        ):  # heartbeats come by another queue, so this one may be late
+        if self._copies.is_late_report(heartbeat.task_id, heartbeat.worker):
             heartbeat = heartbeat.model_copy(update={"action": None, "task_id": None})
         self._suspects.on_heartbeat(heartbeat.worker, now)
         pool = self.pool(heartbeat.pool)
@@ -219,6 +223,7 @@ class Actions:
         if action is not None:
             self._mark_running(action, heartbeat.task_id or "", now)
             action.begun.setdefault(heartbeat.worker, heartbeat_to_progress(heartbeat))
+            self._copies.stop_later_copies(pool, action, heartbeat.worker, now)
 
     def on_task_progress(self, progress: TaskStanding, now: float) -> Action | None:
         """Process a task's progress. Return its action if any job waits for it."""
@@ -229,7 +234,7 @@ class Actions:
             action.begun[progress.worker] = (
                 progress  # progress comes by another queue, so it may be late
             )
-        if progress.task_id in self._over:
+        if self._copies.is_late_report(progress.task_id, progress.worker):
             return None
         self._mark_running(action, progress.task_id, now)
         action.begun[progress.worker] = progress
@@ -244,14 +249,13 @@ class Actions:
 
     def _mark_running(self, action: Action, task_id: str, now: float) -> None:
         action.seen_at = now
+        action.unseen = 0
         if action.state is TaskState.QUEUED:  # an earlier scheduler has sent it
             action.adopt(task_id, now)
             self.pool(action.item.pool).out.add(action.item.digest)
         self._record_wait(action, now)
-        if (
-            action.killed and not action.waiters
-        ):  # this worker has not received the message to give it up
-            self._kill(action)
+        if action.killed and not action.waiters:  # this worker has missed the message
+            self._kill_task(action.item.pool, task_id, action.item.digest)
 
     def _record_wait(self, action: Action, began: float) -> None:
         """End the action's wait for a worker, if it was waiting."""
@@ -269,9 +273,9 @@ class Actions:
         status = end.status
         pool = self.pool(end.pool)
         pool.workers.mark_task_finished(end.worker, digest)
-        self._over[end.task_id] = None
-        while len(self._over) > _REMEMBERED:
-            self._over.popitem(last=False)
+        self._copies.on_task_end(end)
+        if digest == WAKE_ACTION:
+            self._on_call_taken(pool, end.task_id, now)
         action = self._find_action_in_pool(end.pool, digest)
         if action is None:
             return None
@@ -291,6 +295,13 @@ class Actions:
             self._remove_action(digest)
             return action
         return None
+
+    def _on_call_taken(self, pool: Pool, task_id: str, now: float) -> None:
+        pool.wake_calls.on_taken(now)
+        for action in self.sent_to(pool):
+            if make_call_id(action.task_id) == task_id:
+                action.is_overtaken = True
+                action.seen_at = now  # its worker's heartbeat may still be on its way
 
     def blocker(self, digest: str) -> str | None:
         """Return the name of the unavailable service that blocks a work item, or None."""
@@ -319,7 +330,9 @@ class Actions:
                 for digest in pool.out & self._actions.keys():
                     self._actions[digest].seen_at = now
             elif pool.workers.count_idle():
-                lost += [self._resend_lost_task(pool, digest, now) for digest in [*pool.out]]
+                lost += [self._resend_lost_task(pool, digest, now) for digest in sorted(pool.out)]
+            self._withdraw_if_unneeded(pool, now, cut_off=cut_off)
+            pool.wake_calls.is_wanted = False  # each job that needs the pool says so at each tick
         for action in self._actions.values():
             if action.idle_since is None and not self.is_running(action):
                 action.idle_since = now  # its worker has died, or it is to be tried again
@@ -328,6 +341,24 @@ class Actions:
             with self._current.mark_in_progress(*action.waiters):
                 judged.append(self._resolve_suspect_task(action, now))
         return [end for end in (*lost, *judged) if end is not None]
+
+    def _withdraw_if_unneeded(self, pool: Pool, now: float, *, cut_off: bool) -> None:
+        """Empty the queue of a pool without workers, once no job has needed it for a while.
+
+        Nobody else would take its wake-up calls and cancelled tasks, and they would raise alerts.
+        """
+        if pool.needed_at is None:
+            return
+        is_in_use = cut_off or pool.workers.count() or pool.wake_calls.is_wanted
+        if is_in_use or any(action.waiters for action in self.sent_to(pool)):
+            pool.needed_at = now
+        elif now - pool.needed_at > _UNNEEDED_TIMES * self._policy.unseen_seconds:
+            self._effects.append(PurgePool(pool.name))
+            for digest in pool.out:
+                self._remove_action(digest)
+            pool.out.clear()
+            pool.wake_calls = WakeCalls()
+            pool.needed_at = None
 
     def _resolve_suspect_task(self, action: Action, now: float) -> TaskEnd | None:
         """Decide on a task that is suspected of crashing workers: return its failure, or
@@ -342,12 +373,20 @@ class Actions:
         return end
 
     def _resend_lost_task(self, pool: Pool, digest: str, now: float) -> TaskEnd | None:
-        """Send a lost task again. Return its end if that cannot be expected to help."""
+        """Send a lost task again. Return its end if that cannot be expected to help.
+
+        A task that no worker can read looks like one that only waits in the queue. So after many
+        sendings a wake-up call is queued behind it, and it fails only if a worker answers that.
+        Until then the pauses grow, since its copies pile up.
+        """
         action = self._actions.get(digest)
         if action is None:
             pool.out.discard(digest)
             return None
-        unseen = now - action.seen_at > self._policy.unseen_seconds
+        pause = self._policy.unseen_seconds
+        if action.waiters and not action.is_overtaken and action.unseen > _MAX_PROMPT_SENDINGS:
+            pause *= 2 ** min(action.unseen - _MAX_PROMPT_SENDINGS, _MAX_PAUSE_DOUBLINGS)
+        unseen = now - action.seen_at > pause
         if not unseen or pool.workers.task_id_for_action(digest) is not None:
             return None
         pool.out.discard(digest)
@@ -361,12 +400,13 @@ class Actions:
         if is_dropped_by_older_workers(action.item.kind) and len(capable) < pool.workers.count():
             return end(status=TaskStatus.STALE)
         action.unseen += 1
-        if action.unseen > _UNSEEN_SENDINGS:
+        if action.is_overtaken and action.unseen > _MAX_PROMPT_SENDINGS:
             reason = (
-                f"the task was sent {action.unseen} times and no idle worker of {pool.name} started"
+                f"the task was sent {action.unseen} times and no idle worker of {pool.name} "
+                "started it: see the dead letters of the pool"
             )
-            reasons = (f"{reason} it: see the dead letters of the pool",)
-            return end(status=TaskStatus.FAILED, reasons=reasons)
+            return end(status=TaskStatus.FAILED, reasons=(reason,))
+        self._meter.count_lost_task(pool.name)
         self._requeue(action)
         return None
 
@@ -382,7 +422,7 @@ class Actions:
         for pool in self.pools.values():
             if pool.wake_calls.is_wanted:  # its tasks may come from an unsigned description
                 if pool.wake_calls.claim_if_due(now):
-                    self._effects.append(SendTask(pool.name, wake_message(pool.name, now)))
+                    self._publish(pool, wake_message(pool.name, f"{pool.name} {now!r}"), now)
                 continue
             self._release_siblings(pool)
             window = max(pool.workers.count(), 1) * self._policy.per_worker
@@ -465,6 +505,12 @@ class Actions:
             pool.long_passed_over = None
         sent = self._observer.on_task_sent(action)
         message = task_message(action, self._policy, sent, is_new_model=self._claim_first(action))
+        self._publish(pool, message, now)
+        if action.unseen >= _MAX_PROMPT_SENDINGS:
+            self._publish(pool, wake_message(pool.name, action.task_id), now)
+
+    def _publish(self, pool: Pool, message: bytes, now: float) -> None:
+        pool.needed_at = now
         self._effects.append(SendTask(pool.name, message))
 
     def _claim_first(self, action: Action) -> bool:

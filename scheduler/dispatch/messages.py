@@ -53,13 +53,18 @@ def task_message(
     return event.to_json()
 
 
-def wake_message(pool: str, now: float) -> bytes:
-    """Return a task whose only use is to make an autoscaler start a worker.
+def make_call_id(cause: str) -> str:
+    """Return the task id of the `wake_message` that is sent for `cause`."""
+    return sha256(f"wake {cause}".encode())[:32]
+
+
+def wake_message(pool: str, cause: str) -> bytes:
+    """Return a task without work: it makes an autoscaler start a worker, or tests a queue.
 
     No worker has its version, so those of any release return it untried.
     """
     task = PoolTask(
-        task_id=sha256(f"wake {pool} {now!r}".encode())[:32],
+        task_id=make_call_id(cause),
         action=WAKE_ACTION,
         pool=pool,
         service="wake-up call",

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 
 from tinymlaas.contract.base import Model
@@ -33,7 +33,8 @@ class LiveWorker:
 
     `service` is its version of tinymlaas, and `compiler` its compiler's version and build.
     `kill_sent` is True once the worker was told to give up its task. `waits_for` is a service that
-    is away for it. `board` is the one that it owns.
+    is away for it. `board` is the one that it owns. `is_doubling` says that its task was counted
+    as a second copy.
     """
 
     seen: float
@@ -44,6 +45,7 @@ class LiveWorker:
     compiler: tuple[str, str] | None
     waits_for: str | None = None
     board: BoardOffer | None = None
+    is_doubling: bool = False
     kill_sent: bool = False
 
     def can_do(self, item: WorkItem) -> bool:
@@ -83,18 +85,19 @@ class LiveWorkers:
         task = heartbeat.task_id or ""
         if known is None:
             self._last_join = now
-        since = known.since if known is not None and known.task == task else now
+        before = known if known is not None and known.task == task else None
         about = heartbeat.description
         compiler = None if about is None else (about.version, about.build)
         self._workers[heartbeat.worker] = LiveWorker(
-            now,
-            heartbeat.action,
-            task,
-            since,
-            heartbeat.service,
-            compiler,
-            heartbeat.waits_for,
-            heartbeat.board,
+            seen=now,
+            action=heartbeat.action,
+            task=task,
+            since=before.since if before else now,
+            service=heartbeat.service,
+            compiler=compiler,
+            waits_for=heartbeat.waits_for,
+            board=heartbeat.board,
+            is_doubling=before is not None and before.is_doubling,
         )
         self._reindex(heartbeat.worker, known.action if known else None, heartbeat.action)
         if heartbeat.waits_for:
@@ -158,6 +161,10 @@ class LiveWorkers:
         None.
         """
         return next((each.task for each in self._by_action.get(action, {}).values()), None)
+
+    def find_by_action(self, action: str) -> Mapping[str, LiveWorker]:
+        """Return the workers that report `action`, by name."""
+        return self._by_action.get(action, {})
 
     def blocker(self, action: str | None = None) -> str | None:
         """Return the unavailable service that blocks the worker on `action`, or else
@@ -362,7 +369,8 @@ class Pool:
 
     `out` holds the work items that have been sent to it. `average` is the time of a task, and
     `averages` that of each kind. `long_passed_over` is the time since which long work has waited
-    while none was running. While `wake_calls` are wanted, it gets no other task.
+    while none was running. While `wake_calls` are wanted, it gets no other task. `needed_at` is
+    when a job last needed what is in its queue at the broker; None if nothing can be there.
     """
 
     def __init__(self, name: str, policy: Policy) -> None:
@@ -373,6 +381,7 @@ class Pool:
         self.long = Lane(policy)
         self.out: set[str] = set()
         self.wake_calls = WakeCalls()
+        self.needed_at: float | None = None
         self.siblings = SiblingBuilds(self.out)
         self.average: float | None = None
         self.averages: dict[str, float] = {}

@@ -41,7 +41,8 @@ class Action:
         suspicions: How often a worker has returned it untried, after too many deliveries.
         deliveries: The deliveries of those tasks together.
         patience: How often the task is delivered before a worker returns it untried.
-        unseen: How many of its tasks were lost.
+        unseen: How many of its tasks in a row no worker has begun.
+        is_overtaken: Whether a worker has taken a message that was queued behind the task.
         misdelivered: The tasks that reached another version since its jobs last made progress.
         waits_for: The service for whose lack it is paused.
         outages: How many tries have ended for the lack of a service.
@@ -67,6 +68,7 @@ class Action:
     deliveries: int = 0
     patience: int = DEATHS
     unseen: int = 0
+    is_overtaken: bool = False
     misdelivered: int = 0
     waits_for: str | None = None
     outages: int = 0
@@ -97,6 +99,7 @@ class Action:
         self.task_id = task_id
         self.sent_at = now
         self.seen_at = now
+        self.is_overtaken = False
 
     def pause(self, until: float, waits_for: str | None = None) -> None:
         """Go from sent to paused, after a try that has failed."""

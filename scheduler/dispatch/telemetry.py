@@ -48,6 +48,14 @@ class Meter(Protocol):
         """Count a job that joins a task which another job waits for already."""
         return None
 
+    def count_lost_task(self, pool: str) -> None:
+        """Count a task that is sent again, because no idle worker has begun it."""
+        return None
+
+    def count_doubled_task(self, pool: str) -> None:
+        """Count a second copy of a task that a worker was found to run."""
+        return None
+
     def count_cache_hit(self) -> None:
         """Count a cache hit: a candidate whose build result was already in the store."""
         return None

@@ -332,6 +332,10 @@ class UnfinishedJobs:
             for kind, (number, received) in alike.items()
         }
 
+    def count_messages(self, queue: str) -> int:
+        """Return how many messages of `queue` the jobs hold unacknowledged."""
+        return sum(token.source == queue for job in self._jobs.values() for token in job.tokens)
+
     def cached_counts(self) -> dict[tuple[str, JobState], TenantLoad]:
         """Return the job counts by tenant and state, recomputed at most about once a second."""
         now = self._clock.seconds()

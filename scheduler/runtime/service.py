@@ -67,7 +67,7 @@ class Ports:
     `roles` maps the names of queues to their roles. Messages are trusted by their queue, so no
     client can pass for a worker. `memory` is a store that answers only from memory: see
     `CacheMiss`. `away` tells which services are away. `read_usage` makes a tenant's usage known to
-    the core's quota; it may wait for the store.
+    the core's quota; it may wait for the store. `purge_pool` empties a pool's queue.
     """
 
     source: MessageSource
@@ -79,6 +79,7 @@ class Ports:
     memory: SchedulerStore | None = None
     away: Callable[[], Unreachable] = Unreachable
     read_usage: Callable[[str], None] = lambda _: None
+    purge_pool: Callable[[str], None] = lambda _: None
 
 
 class Service:
@@ -284,7 +285,14 @@ class Service:
                 self._queries.write_best_effort(
                     lambda: ports.store.store_race_record(core, record, is_new)
                 )
-            case do.SendTask() | do.KillTask() | do.PollWorkers() | do.StorePool() | do.ReadPools():
+            case (
+                do.SendTask()
+                | do.KillTask()
+                | do.PollWorkers()
+                | do.PurgePool()
+                | do.StorePool()
+                | do.ReadPools()
+            ):
                 self._perform_pool_effect(effect)
             case do.PublishStatus():
                 self._publish_status(effect)
@@ -354,7 +362,13 @@ class Service:
         )
 
     def _perform_pool_effect(
-        self, effect: do.SendTask | do.KillTask | do.PollWorkers | do.StorePool | do.ReadPools
+        self,
+        effect: do.SendTask
+        | do.KillTask
+        | do.PollWorkers
+        | do.PurgePool
+        | do.StorePool
+        | do.ReadPools,
     ) -> None:
         ports = self._ports
         match effect:
@@ -362,6 +376,8 @@ class Service:
                 self._send_task(effect)
             case do.KillTask(pool, body) | do.PollWorkers(pool, body):
                 ports.pools.kill(pool, body)
+            case do.PurgePool(pool):
+                ports.purge_pool(pool)
             case do.StorePool(description):
                 is_storing = description.pool in self._unstored_pools
                 self._unstored_pools[description.pool] = description

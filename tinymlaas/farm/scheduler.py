@@ -195,12 +195,19 @@ class _CoreWithMetrics(Core):
     """A core that updates the metrics each second, on the thread that may read its state."""
 
     def __init__(
-        self, *, metrics: SchedulerMetrics, history: HistoryWriter, checks: SelfChecks, **core: Any
+        self,
+        *,
+        metrics: SchedulerMetrics,
+        history: HistoryWriter,
+        checks: SelfChecks,
+        request_queue: str,
+        **core: Any,
     ) -> None:
         super().__init__(meter=metrics, **core)
         self.metrics = metrics
         self.history = history
         self.checks = checks
+        self._request_queue = request_queue
         # Any thread may read this.
         self.present_faults: frozenset[tuple[str | None, Fault]] = frozenset()
 
@@ -213,6 +220,7 @@ class _CoreWithMetrics(Core):
         """Run the scheduler's periodic checks, then update the metrics and log new faults."""
         super().tick(away)
         self.metrics.set_gauges(self.unfinished.cached_counts(), self.current_pool_loads())
+        self.metrics.set_requests_held(self.unfinished.count_messages(self._request_queue))
         self.metrics.set_missing_kernels(self.known.missing_kernels())
         # A scheduler that has lost the lock hears no more of the pools' faults.
         met = self.faults.current_faults() if self.away.broker is None else ()
@@ -294,6 +302,7 @@ class _Scheduler:
             metrics=self._metrics,
             history=self._history,
             checks=_start_self_checks(services, keyring),
+            request_queue=names.compile_queue,
             policy=policy,
             clock=clock,
             boards=catalog.get,
@@ -315,6 +324,7 @@ class _Scheduler:
             records.cache_only_view(),
             self._unavailable_services,
             self._history.read_usage,
+            purge_pool=sender.purge,
         )
         self._service = Service(core, ports, name=own_name)
         self._line = BrokerLink(

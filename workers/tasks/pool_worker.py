@@ -41,6 +41,7 @@ from tinymlaas.contract.job.pool_messages import (
     WorkerAlive,
     WorkerSeen,
     WorkerStanding,
+    make_copy_id,
 )
 from tinymlaas.contract.job.task_adapter import decode_task
 from tinymlaas.contract.module.compiler import CompilerDescription
@@ -164,7 +165,7 @@ class BaseWorker(ABC):
         self._killed: deque[str] = deque(maxlen=_KILLS_REMEMBERED)
         self._task: PoolTask | None = None
         self._disconnected_at: float | None = None  # during the present task
-        self._is_task_dropped = False
+        self._drop_reason: str | None = None  # why the present task is left to a peer
         # A task comes again if its connection is lost, often to the same worker.
         self._ends: RecentValues[str, TaskEnd] = RecentValues(_ENDS_BYTES)
         self._beat_at = 0.0
@@ -190,7 +191,7 @@ class BaseWorker(ABC):
         with self._lock:
             self._task = task
             self._disconnected_at = None
-            self._is_task_dropped = False
+            self._drop_reason = None
         self.send_heartbeat()
         is_done = False
         try:
@@ -198,9 +199,9 @@ class BaseWorker(ABC):
                 end = self._ends.get(task.task_id) or self._add_signer_fingerprint(
                     self._get_task_result(task, deliveries, trace)
                 )
-                if self._is_task_dropped and end.status is TaskStatus.KILLED:
+                if self._drop_reason and end.status is TaskStatus.KILLED:
                     # A peer runs it under the same id, so a report would end the peer's run.
-                    _log.warning("gave up a task, since RabbitMQ cannot be reached")
+                    _log.warning("gave up a task, since %s", self._drop_reason)
                     return end
                 encoded = self._encode_task_ended(end, trace.start_publish_span(end))
                 if (size := len(encoded)) > MAX_TRUSTED_BYTES:  # the scheduler would not read it
@@ -230,7 +231,7 @@ class BaseWorker(ABC):
             elif self._disconnected_at is None:
                 self._disconnected_at = now
             elif now - self._disconnected_at > _NO_BROKER_SECONDS:
-                self._is_task_dropped = True
+                self._drop_reason = "RabbitMQ cannot be reached"
 
     def _raise_if_cut_off(self) -> None:
         """End the running task if a peer has the store that this worker lacks.
@@ -311,7 +312,9 @@ class BaseWorker(ABC):
             return
         task_id = parse(body, TaskKilled).data.task_id
         with self._lock:
-            if task_id not in self._killed:
+            if self._task and task_id == make_copy_id(self._task.task_id, self._who.worker):
+                self._drop_reason = "another worker has begun it earlier"
+            elif task_id not in self._killed:
                 self._killed.append(task_id)
 
     def send_heartbeat(self, has_probed_store: bool = False) -> None:
@@ -394,7 +397,7 @@ class BaseWorker(ABC):
 
     def _not_cancelled(self, task: PoolTask) -> bool:
         with self._lock:
-            return task.task_id not in self._killed and not self._is_task_dropped
+            return task.task_id not in self._killed and not self._drop_reason
 
     def _load_stored_outcome(self, task: PoolTask, deliveries: int = 1) -> Outcome | None:
         """Return the stored outcome of a build if its module is there, and signed if need be."""

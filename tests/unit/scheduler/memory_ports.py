@@ -68,3 +68,9 @@ class CountingMeter(NullMeter):
 
     def task_ended(self, end: TaskEnd, kind: str) -> None:
         self.counts[end.status] += 1
+
+    def count_lost_task(self, pool: str) -> None:
+        self.counts["lost"] += 1
+
+    def count_doubled_task(self, pool: str) -> None:
+        self.counts["doubled"] += 1

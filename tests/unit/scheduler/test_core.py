@@ -16,6 +16,7 @@ from tinymlaas.contract.job.delivery import AckToken, Reply
 from tinymlaas.contract.job.pool_messages import PREPARE_POOL, PoolTask, TaskStatus
 from tinymlaas.contract.wire import MalformedMessage, parse
 from tinymlaas.scheduler import effects as do
+from tinymlaas.scheduler.dispatch.messages import WAKE_ACTION
 from tinymlaas.scheduler.effects import Effect, SaveFinalRecord
 from tinymlaas.scheduler.jobs.admission import Policy
 
@@ -305,7 +306,11 @@ def test_unreadable_task_is_not_resent_forever() -> None:
     sent: list[PoolTask] = []
 
     def lose() -> None:
-        sent.extend(task for task, _ in world.queues["cc"])
+        for task, _ in world.queues["cc"]:
+            if task.action == WAKE_ACTION:  # workers of any release can read this one
+                world._ended(task, "cc-0", TaskStatus.STALE)
+            else:
+                sent.append(task)
         world.queues["cc"].clear()
 
     world.dispatch = lose  # type: ignore[method-assign]

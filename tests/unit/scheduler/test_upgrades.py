@@ -13,7 +13,8 @@ from tests.unit.scheduler.test_outages import wait
 from tests.unit.scheduler.test_rolling_update import NEW, Updating
 from tests.unit.scheduler.world import SERVICE, Worker, board, request
 from tinymlaas.contract.codes import Code
-from tinymlaas.contract.job.client_messages import JobState
+from tinymlaas.contract.job.client_messages import JobName, JobState
+from tinymlaas.contract.job.delivery import AckToken
 from tinymlaas.contract.job.pool_messages import PREPARE_POOL, PoolDescription, TaskStatus
 from tinymlaas.scheduler import effects as do
 from tinymlaas.scheduler.core import Core
@@ -140,7 +141,7 @@ def test_a_dead_pool_is_waited_for_once_by_each_release(world: Upgrading) -> Non
 
 def test_a_lost_wake_up_call_is_repeated_but_few_pile_up(world: Upgrading) -> None:
     world.restart_asleep(NEW)
-    world.send("after")
+    world.send("after", name="new")
     world.queues.clear()
     wait(world, 200, step=10)
     assert world.woken_pools() == {"cc", PREPARE_POOL}
@@ -148,7 +149,29 @@ def test_a_lost_wake_up_call_is_repeated_but_few_pile_up(world: Upgrading) -> No
     wait(world, 20, step=10)
     assert len(world.queues["cc"]) == 1
     wait(world, 24 * 3600, step=600)
-    assert len(world.queues["cc"]) < 10
+    assert 1 < len(world.queues["cc"]) < 10
+
+
+@pytest.mark.parametrize("release", [NEW, SERVICE], ids=["wake-up calls", "a task"])
+def test_a_cancelled_job_leaves_nothing_in_a_dead_pool(world: Upgrading, release: str) -> None:
+    world.restart_asleep(release)
+    world.send("cancelled", name="new")
+    wait(world, 200, step=10)
+    assert "cc" in world.woken_pools()
+    world.core.cancel(JobName(tenant="a", job_id="cancelled"), AckToken("control", 0, 0))
+    wait(world, 90, step=10)
+    assert not world.woken_pools()
+    assert not any(load.oldest for load in world.core.current_pool_loads().values())
+    world.send("next", name="new")
+    assert "cc" in world.woken_pools()
+
+
+def test_wake_up_calls_end_with_a_job_that_is_served_from_the_store(world: Upgrading) -> None:
+    world.restart_asleep(NEW)
+    world.send("after")
+    wait(world, 400, step=10)
+    assert world.build_of("after")
+    assert not world.woken_pools()
 
 
 def test_a_pool_without_a_description_is_woken(world: Upgrading) -> None:

@@ -37,6 +37,7 @@ from tinymlaas.contract.job.pool_messages import (
     TaskStanding,
     TaskStatus,
     WorkerStanding,
+    make_copy_id,
 )
 from tinymlaas.contract.module.board_times import BoardTime
 from tinymlaas.contract.module.compiler import CompilerDescription
@@ -266,6 +267,8 @@ class World:
                 self.dispatch()
             case do.KillTask(pool, body):
                 self._kill(pool, parse(body, TaskKilled).data.task_id)
+            case do.PurgePool(pool):
+                self.queues.pop(pool, None)
             case do.PollWorkers(pool, _):
                 for worker in self.workers:
                     if worker.pool == pool:
@@ -362,6 +365,10 @@ class World:
 
     def _kill(self, pool: str, task_id: str) -> None:
         for worker in self.workers:
+            if worker.task and make_copy_id(worker.task.task_id, worker.name) == task_id:
+                worker.task = None
+                worker.life += 1
+                self._hello(worker)
             if worker.pool == pool and worker.task and worker.task.task_id == task_id:
                 self.end(worker, TaskStatus.KILLED)
                 return

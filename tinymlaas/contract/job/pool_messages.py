@@ -15,7 +15,7 @@ from tinymlaas.contract.base import Model, omittable
 from tinymlaas.contract.coded_model import CodedModel, Sentences
 from tinymlaas.contract.compiler_names import NATIVE
 from tinymlaas.contract.device import CapabilityClass, Timing
-from tinymlaas.contract.digest import Sha256
+from tinymlaas.contract.digest import Sha256, sha256
 from tinymlaas.contract.envelope import Event, ExtendedEvent, Traceparent
 from tinymlaas.contract.front_ends.features import GivenFeatures
 from tinymlaas.contract.front_ends.sensor import Sensor
@@ -292,6 +292,14 @@ class TaskSent(ExtendedEvent):
     }
     type: Literal["tinymlaas.pool.task.v1"] = "tinymlaas.pool.task.v1"
     data: PoolTask
+
+
+def make_copy_id(task_id: str, worker: str) -> str:
+    """Return the id by which a `TaskKill` stops only `worker`'s copy of a task that runs twice.
+
+    Earlier workers take it for the id of another task, so they do not stop both copies.
+    """
+    return sha256(f"{task_id} {worker}".encode())[:32]
 
 
 class TaskKill(Model):

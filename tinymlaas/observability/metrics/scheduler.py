@@ -68,6 +68,9 @@ class SchedulerMetrics(FarmMetrics):
         self._hits = self.counter(table.CACHE_HITS)
         self._merges = self.counter(table.MERGES)
         self._retries = self.counter(table.RETRIES)
+        self._lost = self.counter(table.TASKS_LOST)
+        self._doubled = self.counter(table.TASKS_DOUBLED)
+        self._requests_held = self.gauge(table.REQUESTS_HELD)
         self._quarantines = self.counter(table.QUARANTINES)
         self._tasks = self.gauge(table.POOL_TASKS)
         self._oldest_task = self.gauge(table.OLDEST_TASK_SECONDS)
@@ -118,6 +121,8 @@ class SchedulerMetrics(FarmMetrics):
 
     def _init_pool_labels(self, pool: str) -> None:
         self._retries.labels(pool)
+        self._lost.labels(pool)
+        self._doubled.labels(pool)
         self._quarantines.labels(pool)
         for kind in _PREPARED if pool == PREPARE_POOL else ("build",):
             self._task_wait.labels(pool, kind)
@@ -131,6 +136,18 @@ class SchedulerMetrics(FarmMetrics):
     def count_accepted_job(self, tenant: str) -> None:
         """Count an accepted job under its tenant's class."""
         self._accepted.labels(self._class(tenant)).inc()
+
+    def count_lost_task(self, pool: str) -> None:
+        """Count a task that is sent again, because no idle worker has begun it."""
+        self._lost.labels(pool).inc()
+
+    def count_doubled_task(self, pool: str) -> None:
+        """Count a second copy of a task."""
+        self._doubled.labels(pool).inc()
+
+    def set_requests_held(self, count: int) -> None:
+        """Export how many requests the unfinished jobs hold."""
+        self._requests_held.set(count)
 
     def count_invalid_request(self) -> None:
         """Count a message that is not a valid request, or that reuses another order's job id."""

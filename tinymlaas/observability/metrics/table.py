@@ -262,6 +262,23 @@ RETRIES = _counter(
     SCHEDULER,
     "pool",
 )
+TASKS_LOST = _counter(
+    "tinymlaas_tasks_lost",
+    "Tasks sent again because no idle worker had begun them.",
+    SCHEDULER,
+    "pool",
+)
+TASKS_DOUBLED = _counter(
+    "tinymlaas_tasks_doubled",
+    "Second copies of tasks that were found running, as after a worker's connection closed.",
+    SCHEDULER,
+    "pool",
+)
+REQUESTS_HELD = _gauge(
+    "tinymlaas_requests_held",
+    "Requests that stay unacknowledged in RabbitMQ until their jobs end.",
+    SCHEDULER,
+)
 QUARANTINES = _counter(
     "tinymlaas_quarantines", "Tasks quarantined because they killed workers.", SCHEDULER, "pool"
 )
