@@ -1,0 +1,172 @@
+"""Generates from a seed what happens to a farm: its jobs and its faults, as plain data.
+
+The simulation and the tests with real servers play the same schedules. Each seed first chooses a
+few kinds of fault, and uses only those, since faults of one kind often hide those of another.
+"""
+
+from __future__ import annotations
+
+import math
+import random
+from collections.abc import Collection
+from dataclasses import dataclass, replace
+from enum import StrEnum
+
+START_SECONDS = 60.0  # all jobs are sent, and all faults begin, within this time
+EVERYBODY = "all"
+NODES = ("node-0", "node-1", "node-2")
+POOLS = ("prepare", "cc")
+TENANTS = ("a", "b", "c")
+SCHEDULER_LINKS = ("publisher", "control", "requests", "peers")
+WORKER_LINKS = ("publisher", "tasks", "kills")
+
+
+class Kind(StrEnum):
+    """The kinds of fault."""
+
+    # Of a link
+    RESET = "reset"  # open connections close, once
+    SILENT = "silent"
+    SLOW = "slow"  # answers come `delay` late
+    REFUSE = "refuse"  # the broker takes no connection; the store answers 403
+    NO_ANSWERS = "no answers"
+    NO_REQUESTS = "no requests"
+    LATE_WRITE = "late write"  # the store carries out some writes `delay` late
+    SMALL_ONLY = "small only"  # bodies of more than one packet are lost, as with a wrong MTU
+    REPEAT = "repeat"  # confirmed messages arrive again after `delay`
+    # Of a process, which is replaced or goes on when the fault ends
+    KILL = "kill"
+    FREEZE = "freeze"
+    UPGRADE = "upgrade"
+    # Of a pool: its workers stop, and after the fault they start once its queue has a message
+    SLEEP = "sleep"
+    # Of the broker
+    PARTITION = "partition"  # a node is cut off from the others, but keeps its clients
+    NODE_DOWN = "node down"
+    ALARM = "alarm"
+
+
+@dataclass(frozen=True)
+class Job:
+    """A request whose build takes `seconds`. Jobs with the same `model` share that build.
+
+    With `fails_once`, the compiler crashes until the client has heard of the failure.
+    """
+
+    at: float
+    tenant: str
+    job_id: str
+    model: str
+    seconds: float
+    cancel_at: float | None = None
+    resend_at: float | None = None
+    fails_once: bool = False
+
+
+@dataclass(frozen=True)
+class Fault:
+    """A fault of `target`: a process, a pool, a node or `EVERYBODY`.
+
+    `link` is "store", "broker" for all connections to it, the name of one of those, or empty.
+    """
+
+    at: float
+    seconds: float
+    kind: Kind
+    target: str
+    link: str = ""
+    delay: float = 0.0
+
+
+@dataclass(frozen=True)
+class Schedule:
+    """One run.
+
+    If it names `healthy` processes and nodes, the faults of all others have infinite `seconds`:
+    they stay until every job has ended, since faults that always heal would hide a stall.
+    """
+
+    seed: int
+    processes: tuple[str, ...]
+    jobs: tuple[Job, ...]
+    faults: tuple[Fault, ...]
+    healthy: frozenset[str] = frozenset()
+
+
+def role_of(process: str) -> str:
+    """Return "scheduler", "node" or a pool's name."""
+    return process.partition("-")[0]
+
+
+def make_schedule(seed: int, kinds: Collection[Kind] = tuple(Kind)) -> Schedule:
+    """Return a schedule with at least ten jobs, and at least three faults of the given kinds."""
+    rng = random.Random(seed)
+    counts = {"scheduler": 2, "prepare": 2, "cc": rng.randint(2, 3)}
+    processes = tuple(f"{role}-{n}" for role, count in counts.items() for n in range(count))
+    jobs = _make_jobs(rng)
+    chosen = rng.sample(sorted(kinds), min(len(kinds), rng.randint(1, 5)))
+    faults = [_make_fault(rng, rng.choice(chosen), processes) for _ in range(rng.randint(3, 8))]
+    healthy: set[str] = set()
+    if rng.random() < 0.5:
+        healthy = {f"{role}-{rng.randrange(count)}" for role, count in counts.items()}
+        healthy.update(rng.sample(NODES, 2))
+        others = {*processes, *NODES} - healthy
+        faults = [replace(f, seconds=math.inf) if f.target in others else f for f in faults]
+    faults.sort(key=lambda fault: fault.at)
+    return Schedule(seed, processes, jobs, tuple(faults), frozenset(healthy))
+
+
+def _draw_seconds(rng: random.Random, shortest: float, longest: float) -> float:
+    """Return a duration whose logarithm is uniform, so that each timeout is passed at times."""
+    return round(shortest * (longest / shortest) ** rng.random(), 2)
+
+
+def _make_jobs(rng: random.Random) -> tuple[Job, ...]:
+    jobs: list[Job] = []
+    spread = rng.choice((5.0, START_SECONDS, START_SECONDS))
+    longest = rng.choice((3.0, 20.0, 90.0))
+    for number in range(rng.randint(10, 14)):
+        job = Job(
+            at=round(rng.uniform(0, spread), 2),
+            tenant=rng.choices(TENANTS, weights=(4, 2, 1))[0],
+            job_id=f"job-{number}",
+            model=f"m{number}",
+            seconds=_draw_seconds(rng, 0.3, longest),
+        )
+        sound = [each for each in jobs if not each.fails_once]
+        if sound and rng.random() < 0.25:
+            twin = rng.choice(sound)
+            job = replace(job, model=twin.model, seconds=twin.seconds)
+        elif rng.random() < 0.15:
+            job = replace(job, fails_once=True)
+        if rng.random() < 0.15:
+            job = replace(job, cancel_at=round(job.at + _draw_seconds(rng, 0.1, 40), 2))
+        if job.fails_once or rng.random() < 0.15:
+            job = replace(job, resend_at=round(job.at + _draw_seconds(rng, 1, 60), 2))
+        jobs.append(job)
+    return tuple(sorted(jobs, key=lambda job: job.at))
+
+
+def _make_fault(rng: random.Random, kind: Kind, processes: tuple[str, ...]) -> Fault:
+    fault = Fault(
+        at=round(rng.uniform(0, START_SECONDS), 2),
+        seconds=_draw_seconds(rng, 2, 300),
+        kind=kind,
+        target=rng.choice((*processes, "scheduler-0", EVERYBODY)),
+    )
+    if kind in (Kind.KILL, Kind.FREEZE, Kind.UPGRADE):
+        return fault
+    if kind in (Kind.PARTITION, Kind.NODE_DOWN):
+        return replace(fault, target=rng.choice(NODES))
+    if kind is Kind.SLEEP:
+        return replace(fault, target=rng.choice(POOLS))
+    if kind is Kind.ALARM:
+        return replace(fault, target=EVERYBODY)
+    connections = SCHEDULER_LINKS if role_of(fault.target) == "scheduler" else WORKER_LINKS
+    link = rng.choice(("store", "broker", rng.choice(connections)))
+    if kind in (Kind.LATE_WRITE, Kind.SMALL_ONLY):
+        link = "store"
+    elif kind is Kind.REPEAT:
+        link = "publisher"
+    has_delay = kind in (Kind.SLOW, Kind.LATE_WRITE, Kind.REPEAT)
+    return replace(fault, link=link, delay=_draw_seconds(rng, 0.5, 14) if has_delay else 0.0)
