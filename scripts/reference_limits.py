@@ -23,6 +23,8 @@ from tinymlaas.devices import lwm2m
 from tinymlaas.devices.management import fleet_devices
 from tinymlaas.farm import http_server
 from tinymlaas.models.model_limits import DEFAULT_LIMITS as MODEL
+from tinymlaas.models.model_limits import MAX_LOOP_STEPS
+from tinymlaas.models.tflite import tensor_lists
 from tinymlaas.module import archive, stored_zip
 from tinymlaas.samples.readers import folder_samples, loading
 from tinymlaas.samples.readers.formats import file_formats, picture_files
@@ -59,6 +61,11 @@ def _files() -> Rows:
         "dimensions of a tensor; its size": f"{MODEL.rank}; {_size(MODEL.tensor_bytes)}",
         "work of the model": (
             f"{_size(MODEL.activation_bytes)} of activations, {MODEL.macs // 10**9}·10⁹ MACs"
+        ),
+        "steps of a loop": f"{MAX_LOOP_STEPS:,}",
+        "numbers in a tensor list; in all; loops that fill lists": (
+            f"{tensor_lists._MAX_ELEMENTS:,}; {tensor_lists._MAX_TOTAL_ELEMENTS:,}; "
+            f"{tensor_lists._MAX_LOOPS}"
         ),
         "sample file": (
             f"{_size(file_formats.MAX_SAMPLES_BYTES)}, "

@@ -4,6 +4,10 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
+from tinymlaas.contract.errors import UnsupportedModel
+
+MAX_LOOP_STEPS = 1 << 15
+
 
 @dataclass(frozen=True)
 class ModelLimits:
@@ -39,3 +43,11 @@ class ModelLimits:
 
 
 DEFAULT_LIMITS = ModelLimits()
+
+
+def long_loop_error(finding: str) -> UnsupportedModel:
+    """Return the refusal of a loop with too many steps, which begins with the `finding`."""
+    return UnsupportedModel(
+        f"{finding}, and the limit is {MAX_LOOP_STEPS:,} steps: export the model for a shorter "
+        "sequence, and keep its state with --state"
+    )

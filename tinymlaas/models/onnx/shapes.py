@@ -8,11 +8,13 @@ from typing import Any
 from tinymlaas.contract.errors import InvalidModel, UnsupportedModel
 from tinymlaas.models.export_mark import find_mark
 from tinymlaas.models.library_output import first_line
+from tinymlaas.models.model_limits import MAX_LOOP_STEPS, long_loop_error
 from tinymlaas.models.onnx.branches import inline_branches_and_sequences
 from tinymlaas.models.onnx.ceil_mode import drop_window_beyond_input
 from tinymlaas.models.onnx.export_mistakes import refuse_random_outputs, warn_of_swapped_batch
 from tinymlaas.models.onnx.graph import all_value_infos, names_read_by, parse_onnx, runtime_inputs
 from tinymlaas.models.onnx.kernel_sizes import check_kernels
+from tinymlaas.models.onnx.loop_steps import check_trip_counts, stop_at_limit
 from tinymlaas.models.onnx.operator_sets import DEFAULT_DOMAINS, default_opset
 from tinymlaas.models.onnx.same_padding import NOTE, explicit_pads, set_pads, transposed_pads
 from tinymlaas.models.onnx.shape_folding import fold_shapes
@@ -46,6 +48,7 @@ def fix_onnx_shapes(data: bytes, shapes: Shapes) -> StaticModel:
     data, notes, right = upgrade_model(data)
     model = parse_onnx(data)
     refuse_random_outputs(model.graph)
+    check_trip_counts(model.graph)
     declared = [_declared_input(value) for value in runtime_inputs(model.graph)]
     resolved, settled = resolve(declared, shapes)
     notes = (*notes, *settled)
@@ -107,12 +110,17 @@ def _measure_outputs(model: Any, inferred: Any) -> dict[str, tuple[int, ...]]:
     options = ort.SessionOptions()
     options.intra_op_num_threads = 1
     options.log_severity_level = _ONLY_FATAL_ERRORS
+    trial = parse_onnx(model.SerializeToString())
+    steps = stop_at_limit(trial.graph)
     try:
-        session = ort.InferenceSession(model.SerializeToString(), options, ["CPUExecutionProvider"])
-        results = session.run(names, zeros)
+        session = ort.InferenceSession(trial.SerializeToString(), options, ["CPUExecutionProvider"])
+        results = session.run([*names, *steps.values()], zeros)
     except Exception as error:  # a dozen classes without a public common base
         raise UnsupportedModel(f"onnxruntime cannot run the model: {first_line(error)}") from error
-    return {name: np.shape(result) for name, result in zip(names, results, strict=True)}
+    for place, rows in zip(steps, results[len(names) :], strict=True):
+        if len(rows) > MAX_LOOP_STEPS:
+            raise long_loop_error(f"operator {place} (Loop) takes too many steps")
+    return {name: np.shape(result) for name, result in zip(names, results, strict=False)}
 
 
 def _fix_ceil_mode_pools(model: Any) -> bool:

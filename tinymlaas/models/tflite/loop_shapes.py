@@ -1,4 +1,4 @@
-"""Finds the shapes in and after a TFLite model's loops, by running it once.
+"""Finds the shapes in and after a TFLite model's loops, by running their first steps.
 
 Keras writes a recurrent layer as a WHILE. If its batch or its length is open, the file has
 placeholders for these shapes, and LiteRT too computes them only during an inference.
@@ -9,14 +9,18 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any
 
+import numpy as np
+
 from tinymlaas.contract.errors import UnsupportedModel
 from tinymlaas.models.library_output import first_line, suppress_output
 from tinymlaas.models.tflite import litert
 from tinymlaas.models.tflite.editing import pack, unpack
 from tinymlaas.models.tflite.model import TfliteGraph, read_tflite
 from tinymlaas.models.tflite.shape_folding import constant_tensor_indices
+from tinymlaas.models.tflite.subgraph_editor import SubgraphEditor
 
 Shape = tuple[int, ...]
+_TRIAL_STEPS = 2
 
 
 def has_open_loop(graph: TfliteGraph) -> bool:
@@ -28,17 +32,63 @@ def has_open_loop(graph: TfliteGraph) -> bool:
 
 
 def run_on_zeros(data: bytes, inputs: Mapping[int, Shape]) -> Any:
-    """Return LiteRT's interpreter after one inference; see `set_shapes_by_running`."""
+    """Return LiteRT's interpreter after one inference, in which all loops end early."""
     try:
-        interpreter = litert.open_interpreter(data, litert.FAST_KERNELS, inputs)
+        interpreter = litert.open_interpreter(_shorten_loops(data), litert.FAST_KERNELS, inputs)
         with suppress_output():
             for index in inputs:
                 interpreter.tensor(index)().fill(0)
             interpreter.invoke()
-    except (RuntimeError, ValueError) as error:
+    except (RuntimeError, TypeError, ValueError) as error:  # a subgraph may lack its vectors
         reason = first_line(error)
         raise UnsupportedModel(f"the model cannot take these shapes: {reason}") from error
     return interpreter
+
+
+def _shorten_loops(data: bytes) -> bytes:
+    """Give each WHILE a further variable, which counts down and ends it after a few steps."""
+    tree = unpack(data)
+    conditions: set[int] = set()
+    bodies: set[int] = set()
+    for number, graph in enumerate(read_tflite(data).graphs):
+        editor = SubgraphEditor(tree, number)
+        for found, loop in zip(graph.operators, editor.graph.operators or (), strict=True):
+            if found.name == "WHILE" and len(found.subgraphs) == 2:
+                steps = 1 if number else _TRIAL_STEPS  # those of nested loops multiply
+                loop.inputs = [*found.inputs, editor.add_constant(steps)]
+                loop.outputs = [*found.outputs, editor.add_tensor("INT32")]
+                conditions.add(found.subgraphs[0])
+                bodies.add(found.subgraphs[1])
+    for number in conditions:
+        _end_at_zero(SubgraphEditor(tree, number))
+    for number in bodies:
+        _count_down(SubgraphEditor(tree, number))
+    return pack(tree)
+
+
+def _end_at_zero(condition: SubgraphEditor) -> None:
+    graph = condition.graph
+    (original,) = graph.outputs
+    left = condition.add_tensor("INT32")
+    has_steps = condition.add_tensor("BOOL")
+    both = condition.add_tensor("BOOL")
+    graph.inputs = [*graph.inputs, left]
+    graph.outputs = [both]
+    graph.operators = [
+        *(graph.operators or ()),
+        condition.make_operator("GREATER", [left, condition.add_constant(0)], has_steps),
+        condition.make_operator("LOGICAL_AND", [original, has_steps], both),
+    ]
+
+
+def _count_down(body: SubgraphEditor) -> None:
+    graph = body.graph
+    before = body.add_tensor("INT32")
+    after = body.add_tensor("INT32")
+    graph.inputs = [*graph.inputs, before]
+    graph.outputs = [*graph.outputs, after]
+    step = body.make_operator("ADD", [before, body.add_constant(-1)], after)
+    graph.operators = [*(graph.operators or ()), step]
 
 
 def set_shapes_by_running(data: bytes, inputs: Mapping[int, Shape]) -> bytes:
@@ -47,7 +97,7 @@ def set_shapes_by_running(data: bytes, inputs: Mapping[int, Shape]) -> bytes:
     `inputs` has the shape of each input, by tensor index.
 
     Raises:
-        UnsupportedModel: LiteRT cannot run the model with these shapes.
+        UnsupportedModel: LiteRT cannot run the model with these shapes, or a loop changes one.
     """
     tree = unpack(data)
     interpreter = run_on_zeros(data, inputs)
@@ -72,7 +122,18 @@ def set_shapes_by_running(data: bytes, inputs: Mapping[int, Shape]) -> bytes:
                     inner.tensors[index].shape = main.tensors[outer].shape
             for index, outer in zip(body.outputs, loop.outputs, strict=True):
                 main.tensors[outer].shape = body.tensors[index].shape
+            _require_steady_shapes(main, loop)
     return pack(tree)
+
+
+def _require_steady_shapes(main: Any, loop: Any) -> None:
+    """Refuse a loop whose variables grow, since its first steps do not show their final shapes."""
+    for before, after in zip(loop.inputs, loop.outputs, strict=True):
+        if not np.array_equal(main.tensors[before].shape, main.tensors[after].shape):
+            raise UnsupportedModel(
+                "the tensors of a WHILE must keep their shapes between iterations: collect its "
+                "steps in a tf.TensorArray of the full size"
+            )
 
 
 def _find_varying_slices(body: TfliteGraph) -> list[int]:

@@ -8,6 +8,7 @@ Inner shapes are recomputed from the inputs, because converters store wrong ones
 
 from __future__ import annotations
 
+import re
 from collections.abc import Sequence
 
 from tinymlaas.contract.codes import Code
@@ -20,7 +21,8 @@ from tinymlaas.models.tflite.declared_shapes import match_declared_shapes
 from tinymlaas.models.tflite.dilation import fuse_dilated_convs
 from tinymlaas.models.tflite.int4_weights import widen_int4_weights
 from tinymlaas.models.tflite.loop_shapes import has_open_loop, set_shapes_by_running
-from tinymlaas.models.tflite.model import TfliteGraph, TfliteTensor, read_tflite
+from tinymlaas.models.tflite.loop_steps import check_loops
+from tinymlaas.models.tflite.model import TfliteGraph, TfliteModel, TfliteTensor, read_tflite
 from tinymlaas.models.tflite.shape_folding import (
     SHAPED_BY_VALUES,
     constant_tensor_indices,
@@ -29,6 +31,8 @@ from tinymlaas.models.tflite.shape_folding import (
 )
 from tinymlaas.models.tflite.sparse_weights import densify_weights
 from tinymlaas.models.tflite.tensor_lists import has_tensor_lists, replace_tensor_lists
+
+_RANDOM = re.compile(r"RANDOM_|MULTINOMIAL|STABLEHLO_RNG_|CUSTOM\.(Flex\w*)?(Random|Multinomial)")
 
 
 def fix_tflite_shapes(data: bytes, shapes: Shapes) -> StaticModel:
@@ -40,7 +44,9 @@ def fix_tflite_shapes(data: bytes, shapes: Shapes) -> StaticModel:
     data = match_declared_shapes(densify_weights(widen_int4_weights(data)))
     model = read_tflite(data)
     graph = model.graphs[0]
+    _refuse_random_numbers(model)
     _refuse_data_dependence(graph)
+    check_loops(data)
     inputs = [graph.tensors[index] for index in graph.inputs]
     resolved, notes = resolve([_declared_input(tensor, shapes) for tensor in inputs], shapes)
     resized = any(resolved[tensor.name] != tensor.shape for tensor in inputs)
@@ -58,6 +64,7 @@ def fix_tflite_shapes(data: bytes, shapes: Shapes) -> StaticModel:
         data = _fold_or_reject(data, [each.shape for each in graph.tensors], find_foldable(graph))
     elif resized or find_foldable(graph) or _has_stale_shape(data, graph, resolved):
         data = _propagate_and_fold(data, graph, resolved, resized=resized)
+    check_loops(data)  # again, for steps that follow from the shapes
     return StaticModel(split_batch_padding(fuse_dilated_convs(data)), notes)
 
 
@@ -130,6 +137,16 @@ def _propagate_shapes(
             f"the model cannot take these shapes: {first_line(error)}"
         ) from error
     return [tuple(map(int, details.get(n, each.shape))) for n, each in enumerate(graph.tensors)]
+
+
+def _refuse_random_numbers(model: TfliteModel) -> None:
+    names = (each.name for graph in model.graphs for each in graph.operators)
+    if name := next(filter(_RANDOM.match, names), None):
+        raise UnsupportedModel(
+            f"{name}: random numbers are not supported. Dropout, noise and augmentation layers "
+            "draw them in training mode: export the model again with training=False, or after "
+            "model.eval(). If it samples on purpose, end it at its probabilities"
+        )
 
 
 def _refuse_data_dependence(graph: TfliteGraph) -> None:

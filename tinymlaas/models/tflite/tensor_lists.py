@@ -20,15 +20,17 @@ from typing import Any
 import numpy as np
 
 from tinymlaas.contract.errors import UnsupportedModel
-from tinymlaas.models.library_output import suppress_output
-from tinymlaas.models.tflite.editing import add_buffer, pack, unpack
+from tinymlaas.models.tflite.editing import pack, unpack
 from tinymlaas.models.tflite.loop_shapes import Shape, run_on_zeros
+from tinymlaas.models.tflite.loop_steps import CountedLoop, LoopAnalysis
 from tinymlaas.models.tflite.model import TfliteGraph, TfliteModel, read_tflite
+from tinymlaas.models.tflite.subgraph_editor import SubgraphEditor
 
 _LIST = "VARIANT"
 _PREFIX = "CUSTOM.FlexTensorList"
 _MAX_ELEMENTS = 1 << 22
-_LAST_INDEX = "last index of tensor list"
+_MAX_TOTAL_ELEMENTS = 1 << 23
+_MAX_LOOPS = 64  # that fill lists; each takes a trial
 _OTHER_USE = "are not simply read or filled by one loop"
 _UNROLL = "unroll=True in its recurrent layers"
 _FULL_SIZE = "the full size for each tf.TensorArray, and without dynamic_size=True"
@@ -69,16 +71,21 @@ def replace_tensor_lists(data: bytes, inputs: Mapping[int, Shape]) -> bytes:
         UnsupportedModel: a list is not used as a recurrent layer uses it, or is too large.
     """
     model = read_tflite(data)
-    main = model.graphs[0]
+    analysis = LoopAnalysis(data)
     try:
         lists = list(_find_lists(model))
         _require_no_other_use(model, lists)
         shapes: dict[_LoopList, Shape] = {}
         filled = [each for each in lists if each.write is not None]
+        if len({each.loop for each in filled}) > _MAX_LOOPS:
+            raise _refusal(f"may be filled by at most {_MAX_LOOPS} loops", "a fixed batch size")
         for _, group in groupby(filled, lambda each: each.loop):
             measured = list(group)
             trial = run_on_zeros(_Rewriter(data, model).rewrite(lists, shapes, measured), inputs)
-            shapes |= {each: _read_shape(trial, main, each) for each in measured}
+            shapes |= _measure_lists(trial, model, analysis, measured)
+            if sum(map(prod, shapes.values())) > _MAX_TOTAL_ELEMENTS:
+                why = f"may hold at most {_MAX_TOTAL_ELEMENTS:,} numbers together"
+                raise _refusal(why, "shorter sequences")
         return _Rewriter(data, model).rewrite(lists, shapes)
     except (IndexError, ValueError):  # an operator has the wrong operands
         raise _refusal("are malformed") from None
@@ -137,87 +144,32 @@ def _require_no_other_use(model: TfliteModel, lists: Sequence[_LoopList]) -> Non
                 raise _refusal(_OTHER_USE)
 
 
-def _read_shape(trial: Any, main: TfliteGraph, found: _LoopList) -> Shape:
-    """Return a list's length and the shape of its items, from the interpreter of the trial."""
-    length = trial.get_tensor(main.operators[found.source].inputs[1]).item()
-    latest = trial.get_tensor(main.operators[found.loop].outputs[found.position])
-    shape = (length, *latest.shape[1:])
-    if length and not 0 < prod(shape) <= _MAX_ELEMENTS:  # a list that grows may begin empty
-        raise _refusal(f"must hold 1 to {_MAX_ELEMENTS:,} numbers each")
-    with suppress_output():
-        body = trial.get_tensor_details(main.operators[found.loop].subgraphs[1])
-    (marker,) = (each for each in body if each["name"] == f"{_LAST_INDEX} {found.position}")
-    if marker["shape"][0] >= length:
-        raise _refusal("are written beyond their end", _FULL_SIZE)
-    return shape
+def _measure_lists(
+    trial: Any, model: TfliteModel, analysis: LoopAnalysis, lists: Sequence[_LoopList]
+) -> dict[_LoopList, Shape]:
+    """Return the length and item shape of one loop's `lists`, from the interpreter of its trial."""
+    main = model.graphs[0]
+    loop = main.operators[lists[0].loop]
+    counted = analysis.count(main, loop, lambda index: trial.get_tensor(index).item())
+    if counted is None:
+        raise _refusal("are filled by a loop without a fixed number of steps")
+    shapes = {}
+    for found in lists:
+        length = trial.get_tensor(main.operators[found.source].inputs[1]).item()
+        shapes[found] = (length, *trial.get_tensor(loop.outputs[found.position]).shape[1:])
+        # A list that grows may begin empty.
+        if length and not 0 < prod(shapes[found]) <= _MAX_ELEMENTS:
+            raise _refusal(f"must hold 1 to {_MAX_ELEMENTS:,} numbers each")
+        if _find_largest_index(model.graphs[loop.subgraphs[1]], found, counted) >= length:
+            raise _refusal("are written beyond their end", _FULL_SIZE)
+    return shapes
 
 
-class _SubgraphEditor:
-    """Adds tensors to a subgraph, and collects the operators that replace some of its own."""
-
-    def __init__(self, tree: Any, number: int) -> None:
-        from ai_edge_litert import schema_py_generated as schema
-
-        self._schema = schema
-        self._tree = tree
-        self.graph = tree.subgraphs[number]
-        self.replacements: dict[int, list[Any]] = {}
-
-    def add_tensor(self, dtype: str, shape: Shape = ()) -> int:
-        tensor = self._schema.TensorT()
-        tensor.name = f"tensor list {len(self.graph.tensors)}".encode()
-        self.graph.tensors.append(tensor)
-        self.declare(len(self.graph.tensors) - 1, dtype, shape)
-        return len(self.graph.tensors) - 1
-
-    def add_constant(self, value: Any, dtype: str = "INT32") -> int:
-        array = np.asarray(value, dtype.lower())
-        index = self.add_tensor(dtype, array.shape)
-        self.graph.tensors[index].buffer = add_buffer(self._tree, array.tobytes())
-        return index
-
-    def declare(self, index: int, dtype: str, shape: Shape) -> None:
-        tensor = self.graph.tensors[index]
-        tensor.type = getattr(self._schema.TensorType, dtype)
-        tensor.shape = list(shape)
-        tensor.shapeSignature = tensor.variantTensors = None
-
-    def make_operator(self, name: str, inputs: Sequence[int], output: int) -> Any:
-        code = self._schema.OperatorCodeT()
-        code.builtinCode = getattr(self._schema.BuiltinOperator, name)
-        placeholder = self._schema.BuiltinOperator.PLACEHOLDER_FOR_GREATER_OP_CODES
-        code.deprecatedBuiltinCode = min(code.builtinCode, placeholder)
-        self._tree.operatorCodes.append(code)
-        operator = self._schema.OperatorT()
-        operator.opcodeIndex = len(self._tree.operatorCodes) - 1
-        operator.inputs = list(inputs)
-        operator.outputs = [output]
-        if name in ("GATHER", "CONCATENATION"):  # along axis 0, which is the default
-            table = f"{name.capitalize()}Options"
-            operator.builtinOptionsType = getattr(self._schema.BuiltinOptions, table)
-            operator.builtinOptions = getattr(self._schema, f"{table}T")()
-        return operator
-
-    def make_reshape(self, x: int, shape: Shape, output: int) -> Any:
-        return self.make_operator("RESHAPE", [x, self.add_constant(shape)], output)
-
-    def make_zeros(self, count: int) -> tuple[list[Any], int]:
-        """Return operators that give `count` zeros, up to the longest list, and their result."""
-        wanted, shape, zeros = (self.add_tensor("INT32", (1,)) for _ in range(3))
-        return [
-            self.make_reshape(count, (1,), wanted),
-            self.make_operator("MINIMUM", [wanted, self.add_constant([_MAX_ELEMENTS])], shape),
-            self.make_operator("FILL", [shape, self.add_constant(0)], zeros),
-        ], zeros
-
-    def apply_replacements(self) -> None:
-        operators = enumerate(self.graph.operators or ())
-        self.graph.operators = [
-            new for place, old in operators for new in self.replacements.get(place, [old])
-        ]
-        for index, tensor in enumerate(self.graph.tensors or ()):
-            if tensor.type == self._schema.TensorType.VARIANT:  # nothing uses it any more
-                self.declare(index, "FLOAT32", ())
+def _find_largest_index(body: TfliteGraph, found: _LoopList, counted: CountedLoop) -> float:
+    if found.write is None or body.operators[found.write].inputs[1] not in counted.counters:
+        raise _refusal(_OTHER_USE)
+    index = counted.counters[body.operators[found.write].inputs[1]]
+    return max(index.start, index.start + index.increment * (counted.steps - 1))
 
 
 class _Rewriter:
@@ -226,7 +178,7 @@ class _Rewriter:
     def __init__(self, data: bytes, model: TfliteModel) -> None:
         self._tree = unpack(data)
         self._graphs = model.graphs
-        self._editors = [_SubgraphEditor(self._tree, n) for n in range(len(model.graphs))]
+        self._editors = [SubgraphEditor(self._tree, n) for n in range(len(model.graphs))]
 
     def rewrite(
         self,
@@ -280,14 +232,10 @@ class _Rewriter:
         dtype = self._graphs[number].tensors[item].type
         if dtype not in ("FLOAT32", "INT32", "INT64", "BOOL"):
             raise _refusal(f"hold {dtype.lower()}")
-        zeros = np.zeros(shape or (1,))
+        zeros = np.zeros(shape or (1,), dtype.lower())
         self._pass_to_loop(found, self._editors[0].add_constant(zeros, dtype), dtype, zeros.shape)
         if shape is None:
-            # After a run LiteRT has a body's shapes, not its values, so the index becomes a shape.
-            fill, marker = body.make_zeros(index)
-            body.graph.tensors[marker].name = f"{_LAST_INDEX} {found.position}".encode()
-            latest = body.make_operator("EXPAND_DIMS", [item, body.add_constant(0)], after)
-            operators = [*fill, latest]
+            operators = [body.make_operator("EXPAND_DIMS", [item, body.add_constant(0)], after)]
         elif shape[0] == 1:  # a layer that returns only its last step
             operators = [body.make_reshape(item, shape, after)]
         else:

@@ -15,7 +15,7 @@ LIST = schema.TensorType.VARIANT
 STEPS = 5
 
 
-def running_sums(length=STEPS, last="Stack", *, computed=False, backwards=False) -> bytes:
+def running_sums(length=STEPS, last="Stack", *, computed=False, backwards=False, loops=1) -> bytes:
     main, condition, body = TfliteBuilder(), TfliteBuilder(), TfliteBuilder()
     condition.buffers = body.buffers = main.buffers
     condition.codes = body.codes = main.codes
@@ -61,13 +61,17 @@ def running_sums(length=STEPS, last="Stack", *, computed=False, backwards=False)
     if computed:
         count = add(main, "ADD", [count, integers(main, 0)], (), INT32)
     sums = add(main, "Reserve", [unknown, count])
-    initial, ends = [integers(main, 0), rows, sums, first], variables(main)
-    main.operator("WHILE", initial, ends, "WhileOptions", condSubgraphIndex=1, bodySubgraphIndex=2)
+    initial = [integers(main, 0), rows, sums, first]
+    for number in range(loops):
+        ends = variables(main)
+        called = {"condSubgraphIndex": 2 * number + 1, "bodySubgraphIndex": 2 * number + 2}
+        main.operator("WHILE", initial, ends, "WhileOptions", **called)
     y = add(main, last, [ends[2], unknown], (1, 1, 3), FLOAT)
 
     tree = main.tree([x, first], [y])
-    tree.subgraphs += condition.tree(range(4), [more]).subgraphs
-    tree.subgraphs += body.tree(range(4), results).subgraphs
+    for _ in range(loops):
+        tree.subgraphs += condition.tree(range(4), [more]).subgraphs
+        tree.subgraphs += body.tree(range(4), results).subgraphs
     for operator, name in flex:
         code = schema.OperatorCodeT()
         code.builtinCode = code.deprecatedBuiltinCode = schema.BuiltinOperator.CUSTOM
@@ -123,3 +127,8 @@ def test_loop_may_index_a_tensor_with_its_counter(tmp_path):
     x = np.arange(STEPS * 3, dtype="f4").reshape(STEPS, 1, 3)
     (got,) = compiled(found.model, tmp_path).run([x, x[1]])
     np.testing.assert_array_equal(got, x[1] + x[::-1].cumsum(axis=0))
+
+
+def test_lists_that_are_too_large_together_are_refused():
+    with pytest.raises(UnsupportedModel, match="at most 8,388,608 numbers together"):
+        inspect(running_sums((1 << 22) // 3, loops=3), "sums", {"x": (STEPS, 1, 3)})

@@ -10,6 +10,7 @@ import numpy as np
 from tinymlaas.contract.errors import UnsupportedModel
 from tinymlaas.graph.from_onnx.decompositions.graph_pieces import stack, unstack
 from tinymlaas.graph.from_onnx.decompositions.onnx_definitions import rename_values
+from tinymlaas.models.model_limits import MAX_LOOP_STEPS, long_loop_error
 from tinymlaas.models.onnx.graph_walk import Rewriter
 from tinymlaas.models.onnx.node_fields import Node, attributes, input_at
 
@@ -39,6 +40,8 @@ def loop(node: Node, walk: Rewriter) -> None:
     condition = going or walk.const(np.array(True))
     rows: list[list[str]] = []  # the scan outputs of each step
     while (count is None or len(rows) < count.item()) and _constant_condition(walk, condition):
+        if len(rows) == MAX_LOOP_STEPS:
+            raise long_loop_error("Loop: it takes too many steps")
         counter = walk.const(np.array(len(rows), dtype=np.int64))
         condition, *results = _inline_subgraph(walk, body, [counter, condition, *states])
         states = results[: len(states)]

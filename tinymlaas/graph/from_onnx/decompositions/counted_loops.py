@@ -12,6 +12,7 @@ from typing import Any
 import numpy as np
 
 from tinymlaas.models.arrays import Array
+from tinymlaas.models.model_limits import MAX_LOOP_STEPS
 from tinymlaas.models.onnx.graph import names_read_by, remove_unused_nodes
 from tinymlaas.models.onnx.graph_walk import Rewrite, Rewriter
 from tinymlaas.models.onnx.node_evaluation import NOT_FOLDED, evaluate
@@ -20,7 +21,6 @@ from tinymlaas.models.onnx.node_fields import Node, attributes, input_at
 ROLLED_BODY = "rolled_body"
 """The attribute with the body's graph. Such a Loop has the operands and options of a LOOP."""
 _MIN_TURNS = 8
-_MAX_TURNS = 1 << 15
 
 _Known = dict[str, Array]
 
@@ -116,14 +116,14 @@ def _evaluate_counters(
     """
     body = attributes(node)["body"]
     number, going = (each.name for each in body.input[:2])
-    limit = walk.constant(node.input[0]) if node.input[0] else np.array(_MAX_TURNS + 1)
+    limit = walk.constant(node.input[0]) if node.input[0] else np.array(MAX_LOOP_STEPS + 1)
     first = (input_at(node, 1) or walk.const(np.array(True)), *node.input[2:])
     ends = zip(body.input[1:], first, body.output, strict=False)
     links = [(x.name, start, y.name) for x, start, y in ends if x.name in (going, *counters)]
     present = {x: data for x, start, _ in links if (data := walk.constant(start)) is not None}
     unchanging = _fold_known_nodes(body, dict(constants), walk)
     turns: list[_Known] = []
-    while limit is not None and len(present) == len(links) and len(turns) <= _MAX_TURNS:
+    while limit is not None and len(present) == len(links) and len(turns) <= MAX_LOOP_STEPS:
         if len(turns) >= limit.item() or not present[going].item():
             return turns
         known = unchanging | present | {number: np.array(len(turns), np.int64)}
