@@ -14,6 +14,11 @@ _ADVICE = (
     "apply tf.abs, or tf.math.real and tf.math.imag, directly to the result of the FFT, and go on "
     "with real numbers"
 )
+_DCT_ADVICE = (
+    "if this is the DCT of tf.signal.mfccs_from_log_mel_spectrograms or tf.signal.dct, compute "
+    "matrix = THAT_FUNCTION(tf.eye(bins)).numpy() beforehand, and use tf.matmul(x, matrix) in the "
+    "model"
+)
 
 
 def check_complex_tensors(graph: TfliteGraph) -> None:
@@ -32,6 +37,13 @@ def check_complex_tensors(graph: TfliteGraph) -> None:
     for place, operator in enumerate(graph.operators):
         known = operator.name in (TRANSFORM, *RESHAPES, *PARTS)
         if not known and found.intersection((*operator.inputs, *operator.outputs)):
+            advice = _DCT_ADVICE if _has_cosine_transform(graph) else _ADVICE
             raise UnsupportedModel(
-                f"operator {place} ({operator.name}) is not supported for complex64: {_ADVICE}"
+                f"operator {place} ({operator.name}) is not supported for complex64: {advice}"
             )
+
+
+def _has_cosine_transform(graph: TfliteGraph) -> bool:
+    """Return whether only the real part of a complex product is used, as in TensorFlow's DCT."""
+    products = {each.outputs for each in graph.operators if each.name in ("MUL", "CUSTOM.FlexMul")}
+    return {each.name for each in graph.operators if each.inputs in products} & {*PARTS} == {"REAL"}
