@@ -70,6 +70,7 @@ class CandidateRow:
     report: CandidateReport | None = None
     board: DeviceProfile | None = None
     spare: CandidateRow | None = None  # takes its place if it refuses the model
+    refusal: tuple[str, ...] = ()  # of the row whose place this spare has taken
     limited: CandidateRow | None = None  # is built too if this one needs too much RAM
     hops_per_second: float | None = None
     compression: Compression | None = None  # names a compressed form
@@ -108,6 +109,8 @@ class CandidateRow:
         """
         self.build = self.item or self.build
         self.item = self.built = None
+        if self.refusal and report.status is CandidateStatus.FAILED:
+            report = report.model_copy(update={"reasons": (*self.refusal, *report.reasons)})
         if report.movable_weights is not None:
             self.movable_weights = report.movable_weights
             report = report.model_copy(update={"movable_weights": None})

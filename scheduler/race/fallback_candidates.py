@@ -118,6 +118,7 @@ def _replace_with_fallback(plan: Plan, place: CandidateRow) -> list[CandidateRow
     if spare.item is None:  # it says that these kernels are not installed
         plan.table.insert(at + 1, spare)
         return []
+    spare.refusal = report.reasons
     plan.table[at] = plan.rows_by_build[spare.item.digest] = spare
     return [spare]
 

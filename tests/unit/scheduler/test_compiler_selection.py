@@ -69,6 +69,18 @@ def test_tvm_kernels_are_tried_after_a_refusal_unless_it_is_for_size(facts, then
     assert world.records["t", "third"].data.result.candidates[0].cached
 
 
+def test_a_crash_of_tvm_does_not_hide_why_our_kernels_refused():
+    world = farm(pools=("native",))
+    raced(world)
+    refuse_all(world, reasons=("ours",))
+    refusals = dict(world.outcomes)
+    raced(world, "second")
+    crash = CandidateReport(compiler="native", kernels="tvm", status="failed", reasons=("crash",))
+    world.outcomes = dict.fromkeys(world.outcomes, Outcome(report=crash)) | refusals
+    raced(world, "third")
+    assert world.records["t", "third"].data.result.candidates[0].reasons == ("ours", "crash")
+
+
 def test_a_refusal_says_if_tvm_is_missing():
     world = farm({"native": {"unavailable": {"tvm": "no TVM"}}}, pools=("native",))
     assert raced(world) == ["native/portable"]

@@ -26,6 +26,7 @@ from tinymlaas.contract.errors import UnsupportedModel
 from tinymlaas.contract.models.model import ModelFormat, ModelSummary
 from tinymlaas.contract.tensors import DType
 from tinymlaas.workers.compilers.tvm.model_parts import Parts, open_model_parts
+from tinymlaas.workers.compilers.tvm.supported_operators import names_for
 
 if TYPE_CHECKING:
     from tinymlaas.workers.compilers.tvm.supplied_steps import TvmPartCompiler
@@ -67,10 +68,15 @@ def generate(
         from tinymlaas.workers.compilers.tvm.supplied_steps import TvmPartCompiler
 
         tvm = TvmPartCompiler(target, switches)
-        with contextlib.redirect_stdout(sys.stderr):  # TVM's importers print
-            program = (
-                _fill_with_tvm(program, parts, tvm) if program else parts.compile_part(data, tvm)
-            )
+        try:
+            with contextlib.redirect_stdout(sys.stderr):  # TVM's importers print
+                if program is None:
+                    program = parts.compile_part(data, tvm)
+                else:
+                    program = _fill_with_tvm(program, parts, tvm)
+        except UnsupportedModel as error:
+            own = _list_own_reasons(parts, fmt, str(error))
+            raise UnsupportedModel(*own, *error.reasons) from error
     return to_c(
         add_stream_and_features(program, summary), f"{name}_run", target, switches, tapped=tapped
     )
@@ -85,6 +91,27 @@ def lower_if_fully_native(data: bytes, fmt: ModelFormat, switches: Switches) -> 
     """Return the program of a model that needs nothing of TVM; None for other models."""
     own = lower_with_placeholders(data, fmt, switches)
     return own if own and not any(map(_is_tvm_layer, own.steps)) else None
+
+
+def _list_own_reasons(parts: Parts, fmt: ModelFormat, failure: str) -> list[str]:
+    """Say why our kernels have refused the operators that TVM's `failure` is about."""
+    try:
+        steps = parts.lower_with_placeholders({}).steps
+    except UnsupportedModel as error:
+        return [reason for reason in error.reasons if reason not in failure]
+    refused = [
+        (step.origin.rpartition(" ")[0], step.layer)
+        for step in steps
+        if isinstance(step.layer, DelegatedLayer)
+    ]
+    named = [(name, layer) for name, layer in refused if name in failure] or refused
+    # Notes show only the first reason, and an operator that TVM lacks is the likely cause.
+    named.sort(key=lambda each: each[0] in names_for(fmt, DType.FLOAT32))
+    return [
+        f"operator {layer.index} ({name}): {layer.reason}"
+        for name, layer in named
+        if layer.reason not in failure
+    ]
 
 
 def _is_tvm_layer(step: Step) -> bool:

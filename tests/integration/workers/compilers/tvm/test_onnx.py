@@ -271,7 +271,7 @@ def test_refusals_name_the_operator(nodes, constants, reason):
         return
     with pytest.raises(UnsupportedModel) as caught:
         generate(model, ModelFormat.ONNX, HOST)
-    assert caught.value.reasons[0].startswith(reason)
+    assert caught.value.reasons[-1].startswith(reason)
     assert "\n" not in caught.value.reasons[0]
 
 
